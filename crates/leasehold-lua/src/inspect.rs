@@ -75,7 +75,7 @@ impl Listed {
 
     /// Whether it excludes all others.
     pub fn is_exclusive(&self) -> bool {
-        self.id.split(|&byte| byte == b'|').nth(2) == Some(b"w")
+        matches!(self.id.split(|&byte| byte == b'|').nth(2), Some(b"w" | b"p"))
     }
 }
 

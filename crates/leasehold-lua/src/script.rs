@@ -118,7 +118,7 @@ mod tests {
     fn included_text_uses_the_pieces_around_it() {
         let source = expand("--#include clock\n--#include mutex/acquire", &[]);
         assert_eq!(source.matches("redis.call('TIME')").count(), 1);
-        assert_eq!(source.matches("local function mint()").count(), 1);
+        assert_eq!(source.matches("local function mint(").count(), 1);
     }
 
     #[test]

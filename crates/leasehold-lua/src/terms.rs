@@ -73,6 +73,8 @@ impl Word for Mode {
 pub enum Share {
     /// All of it: nobody else holds.
     Exclusive,
+    /// All of a mutex, for up to 64 tasks in a row. The 63 fencing tokens below its own are reserved for them.
+    Passing,
     /// Beside other readers.
     Read,
     /// A number of permits.

@@ -10,6 +10,7 @@ use crate::terms::Share;
 pub fn acquisition_id(uuid: &str, lease_ms: u64, share: Share, inbox: &[u8]) -> Vec<u8> {
     let head = match share {
         Share::Exclusive => format!("{uuid}|{lease_ms}|w|"),
+        Share::Passing => format!("{uuid}|{lease_ms}|p|"),
         Share::Read => format!("{uuid}|{lease_ms}|r|"),
         Share::Weight(weight) => format!("{uuid}|{lease_ms}|{weight}|"),
     };

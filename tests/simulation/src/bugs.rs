@@ -61,7 +61,7 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
         "if not deadline or deadline <= now_ms or found[2] then return 0",
         "if not deadline then deadline, rest = 0, '|0|' end\n  if found[2] then return 0",
     ),
-    bug(Mutex, "tokens-repeat", "if number + APART > fresh then", "if false then"),
+    bug(Mutex, "tokens-repeat", "if number + step > fresh then", "if false then"),
     bug(Mutex, "tokens-never-expire", "'PX', fence_ms, 'GET'", "'GET'"),
     bug(Mutex, "check-grants-nobody", "local again = settle(callers)", "local again = 0"),
     bug(

@@ -224,7 +224,7 @@ impl Reader<'_> {
 fn share_of(id: &str) -> Share {
     match id.split('|').nth(2) {
         Some("r") => Share::Read,
-        Some("w") | None => Share::Exclusive,
+        Some("w" | "p") | None => Share::Exclusive,
         Some(weight) => Share::Weight(weight.parse().unwrap_or_default()),
     }
 }

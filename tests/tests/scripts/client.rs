@@ -48,7 +48,7 @@ impl Client {
     }
 
     pub(crate) fn writes(&self) -> bool {
-        self.share == Share::Exclusive
+        matches!(self.share, Share::Exclusive | Share::Passing)
     }
 
     pub(crate) fn weight(&self) -> u32 {

@@ -22,7 +22,7 @@ fn tasks_share_one_hold() {
     play(Kind::Mutex, async |rig| {
         let (client, (_, server)) = (rig.client().await, rig.simulation());
         let lock = passing(&client, LockOptions::default());
-        lock.acquire().await.unwrap().release().await.unwrap(); // this sends the scripts
+        client.lock().acquire().await.release().await; // this sends the scripts
         let (before, last) = (server.commands(), Arc::new(AtomicU64::new(0)));
         let mut tasks = JoinSet::new();
         for _ in 0..64 {
@@ -39,6 +39,40 @@ fn tasks_share_one_hold() {
         let next = lock.acquire().await.unwrap();
         assert!(next.fencing_token().get() > last.load(Ordering::Relaxed));
         next.release().await.unwrap();
+    });
+}
+
+/// I5: the clock was set back, so each token follows from the one before.
+#[test]
+fn tokens_grow_after_a_crash_in_mid_turn() {
+    play(Kind::Mutex, async |rig| {
+        let (client, other) = (rig.client().await, rig.client().await);
+        let theirs = Mutex::new(other.session(), "lock").unwrap();
+        let before = theirs.acquire().await.unwrap().fencing_token();
+        sleep(SECOND).await;
+        let (_, server) = rig.simulation();
+        server.set_time(server.time() - 10 * MINUTE);
+        let lock = passing(&client, LockOptions::default());
+        let first = async { lock.acquire().await.unwrap().fencing_token() };
+        let (first, second) = client.run(async { join!(first, lock.acquire()) }).await;
+        rig.kill(&client);
+        let after = theirs.acquire_within(MINUTE).await.unwrap();
+        let tokens = [first, second.unwrap().fencing_token(), after.fencing_token()];
+        assert_eq!(tokens.map(|token| token.get() - before.get()), [1, 2, 65]);
+        after.release().await.unwrap();
+    });
+}
+
+/// I5: if tokens grew faster than the clock, they would fall back when Redis loses its data.
+#[test]
+fn lone_task_skips_no_tokens() {
+    play(Kind::Mutex, async |rig| {
+        let (client, (_, server)) = (rig.client().await, rig.simulation());
+        let lock = passing(&client, LockOptions::default());
+        lock.acquire().await.unwrap().release().await.unwrap();
+        server.set_time(server.time() - MINUTE);
+        let token = async || lock.acquire().await.unwrap().fencing_token().get();
+        assert_eq!(token().await + 1, token().await);
     });
 }
 

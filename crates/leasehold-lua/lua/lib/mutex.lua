@@ -46,7 +46,7 @@ local function left_of(id) return hold.entries[id] - now_ms end
 local function token_of(_) return hold.token end
 
 local function fits(_) return hold.exists and 0 or 1 end
-local function token_for(_) return mint() end
+local function token_for(id) return mint(id) end
 
 -- Milliseconds until the hold ends by itself. A key without an expiry was written by others, and counts as held for a
 -- day.

@@ -5,7 +5,7 @@
 -- Each waiter has a deadline of its own, and no other waiter changes its ticket or deadline (I12). A waiter without a
 -- deadline counts as dead. Both keys live as long as the latest deadline (I17).
 -- An id is uuid|lease_ms|share|inbox, so that any client's call can grant the lock to this waiter. The share is w
--- (excludes all others), r (reads) or a number of permits.
+-- (excludes all others), p (the same, but it passes from task to task), r (reads) or a number of permits.
 local function split_id(id)
   local uuid, lease, share, inbox = string.match(id, '^([^|]*)|(%d+)|(%w+)|(.*)$')
   return uuid, tonumber(lease or 0), share, inbox

@@ -73,11 +73,11 @@ local function last_token()
   if not tonumber(last) then error('WRONGTYPE the fencing token key holds something else') end
   return last
 end
-local function token_for(id) return writes(id) and mint() or last_token() end
+local function token_for(id) return writes(id) and mint(id) or last_token() end
 local function token_of(id)
   local _, minted = note_of(id)
   if minted == '0' then minted = last_token() end
-  if minted == '0' and writes(id) then minted = mint() end
+  if minted == '0' and writes(id) then minted = mint(id) end
   return minted
 end
 

@@ -28,7 +28,7 @@ local id, owner, note, lease_ms, mode, terms = ARGV[1], ARGV[2], ARGV[3], tonumb
 
 -- The usual case: the lock is free, nobody waits, and nothing was cancelled.
 if redis.call('EXISTS', holds, queue, gone) == 0 then
-  local minted = mint()
+  local minted = mint(id)
   local deadline = text(now_ms + lease_ms)
   local since = string.sub(now_text, 1, -4) -- the same moment in milliseconds
   redis.call('HSET', holds, 'owner', owner, 'token', minted, id, deadline .. '|' .. since .. '|' .. note)

@@ -45,7 +45,7 @@ local function quickly()
   -- EXISTS counts a key as often as it is named. So 0 to 2 means that nobody waits and nothing was cancelled.
   local there = redis.call('EXISTS', holds, notes, queue, queue, queue, gone, gone, gone)
   if there ~= 0 and not (reads and there == 2 and beside_readers()) then return nil end
-  local minted = reads and (redis.call('GET', token) or '0') or mint()
+  local minted = reads and (redis.call('GET', token) or '0') or mint(id)
   if not tonumber(minted) then return nil end
   local deadline = text(now_ms + lease_ms)
   if not reads then

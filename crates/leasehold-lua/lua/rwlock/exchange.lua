@@ -42,7 +42,7 @@ local function exchange()
   if not writes(id) then
     minted = token_of(old) -- its own: the token key may have been forgotten while it wrote
   elseif not minted then
-    minted = mint()
+    minted = mint(id)
   end
   remove({ old })
   ended(old)

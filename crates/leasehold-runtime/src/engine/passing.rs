@@ -7,9 +7,10 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use leasehold_lua::Share;
 use tokio::sync::OwnedMutexGuard;
 
 use super::request::Request;
@@ -23,8 +24,8 @@ use crate::position::Position;
 use crate::state::HoldState;
 use crate::token::FencingToken;
 
-/// How many tasks use the lock in one turn, at most. `lib/token.lua` leaves as many tokens free for them.
-const MOST_USES: u64 = 64;
+/// How often the lock is passed on in one turn, at most. `lib/token.lua` reserves a token for each time.
+const MOST_PASSES: u64 = 63;
 
 /// After this time, no other task of the process gets the lock.
 const LONGEST_TURN: Duration = Duration::from_millis(10);
@@ -43,6 +44,8 @@ struct Process<M: Exclusive> {
     place: Arc<tokio::sync::Mutex<Option<Place<M>>>>,
     /// How many tasks wait.
     waiting: AtomicUsize,
+    /// No other task was waiting at the last release.
+    was_idle: AtomicBool,
     /// The lock, on its way from one task to the next.
     passed: Mutex<Option<Turn<M>>>,
     /// When the process began to ask the server for the lock, and its position in the queue. `None` if it has the lock.
@@ -60,8 +63,8 @@ type Place<M> = Mutex<Pin<Box<dyn Future<Output = Result<Guard<M>, AcquireError>
 struct Turn<M: Exclusive> {
     guard: Guard<M>,
     end: Moment,
-    /// How many tasks have used the lock, including the present one.
-    uses: u64,
+    /// How often the lock can still be passed on. The last task gets the token of the hold itself.
+    passes: u64,
     place: Kept<M>,
 }
 
@@ -74,6 +77,7 @@ impl<M: Exclusive> Passing<M> {
         let process = Process {
             place: Arc::default(),
             waiting: AtomicUsize::new(0),
+            was_idle: AtomicBool::new(false),
             passed: Mutex::default(),
             call: Mutex::default(),
         };
@@ -158,7 +162,7 @@ impl<M: Exclusive> Passing<M> {
         let Some(mut place) = place else { return too_late() };
         let passed = process.passed.lock().take();
         if let Some(turn) = passed.filter(|turn| turn.guard.is_held()) {
-            return Ok(Some(self.hand_out(Turn { uses: turn.uses + 1, ..turn }, place)));
+            return Ok(Some(self.hand_out(Turn { passes: turn.passes - 1, ..turn }, place)));
         }
         // The call of the task before is bound to its runtime until it has a position.
         drop(place.take_if(|_| process.position().is_none()));
@@ -176,12 +180,17 @@ impl<M: Exclusive> Passing<M> {
         if !state.is_held() {
             give_up(&kept); // It was lost before.
         }
-        let token = FencingToken::new(state.token.get() + turn.uses - 1);
+        let token = FencingToken::new(state.token.get() - turn.passes);
         PassingGuard { state, token, process: self.process.clone(), turn: Some(turn), place: kept }
     }
 
     fn queue(&self) -> Place<M> {
-        let (request, position) = self.request.with_position();
+        let (mut request, position) = self.request.with_position();
+        // I5: a lone task reserves no tokens, because it could use them up faster than the server's clock advances.
+        let Process { was_idle, waiting, .. } = &*self.process;
+        if !was_idle.load(Ordering::SeqCst) || waiting.load(Ordering::SeqCst) > 1 {
+            request.spec = Arc::new(request.spec.sharing(Share::Passing));
+        }
         *self.process.call.lock() = Some((now(), position));
         Mutex::new(Box::pin(request.wait(None, None)))
     }
@@ -192,7 +201,9 @@ impl<M: Exclusive> Turn<M> {
         let place = Kept::default();
         let kept = place.clone();
         guard.hold.state.on_loss(move || give_up(&kept));
-        Self { guard, end: now().plus(LONGEST_TURN), uses: 1, place }
+        let has_tokens = guard.hold.state.plan.spec.share() == Share::Passing;
+        let passes = if has_tokens { MOST_PASSES } else { 0 };
+        Self { guard, end: now().plus(LONGEST_TURN), passes, place }
     }
 }
 
@@ -242,15 +253,17 @@ impl<M: Exclusive> Process<M> {
     fn pass(self: &Arc<Self>, turn: Turn<M>) -> Option<Guard<M>> {
         let (hold, end) = (&turn.guard.hold, turn.end);
         let options = hold.state.plan.options();
-        let may_pass = self.waiting.load(Ordering::SeqCst) > 0
-            && turn.uses < MOST_USES
+        let is_idle = self.waiting.load(Ordering::SeqCst) == 0;
+        self.was_idle.store(is_idle, Ordering::SeqCst);
+        let may_pass = !is_idle
+            && turn.passes > 0
             && options.renewed // Otherwise each task has a right to the full lease …
             && options.hold_at_least.is_zero() // … and here to keep others out for a while.
             && hold.check_validity().is_ok();
         if !may_pass {
             return Some(turn.guard);
         }
-        if turn.uses == 1 {
+        if turn.passes == MOST_PASSES {
             // Perhaps the next task is not polled. Then the lock must not stay here.
             let process = Arc::downgrade(self);
             hold.session.give(Task::Run(Box::pin(async move {

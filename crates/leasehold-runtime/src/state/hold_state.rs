@@ -60,7 +60,7 @@ impl HoldState {
         let limit = if options.renewed { since.plus(options.hold_at_most) } else { Moment::NEVER };
         let weight = match plan.spec.share() {
             Share::Weight(weight) => weight,
-            Share::Exclusive | Share::Read => 1,
+            Share::Exclusive | Share::Passing | Share::Read => 1,
         };
         let inner = Inner {
             phase: Phase::Held,
@@ -92,7 +92,7 @@ impl HoldState {
     }
 
     pub(crate) fn is_exclusive(&self) -> bool {
-        self.plan.spec.share() == Share::Exclusive
+        matches!(self.plan.spec.share(), Share::Exclusive | Share::Passing)
     }
 
     pub(crate) fn deadline(&self) -> Moment {

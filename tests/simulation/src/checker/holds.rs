@@ -90,8 +90,10 @@ impl Checker {
             excuses.lost_token && (*share == Share::Read || !excuses.set_back.is_zero());
         let is_excused = may_restart || excuses.forgotten.contains(label);
         let grows = |highest: &Grant| match share {
-            Share::Exclusive if highest.owner != *owner => Some(*token) > highest.token,
-            Share::Exclusive | Share::Read => Some(*token) >= highest.token,
+            Share::Exclusive | Share::Passing if highest.owner != *owner => {
+                Some(*token) > highest.token
+            }
+            Share::Exclusive | Share::Passing | Share::Read => Some(*token) >= highest.token,
             Share::Weight(_) => true,
         };
         match state.holds.highest.clone() {

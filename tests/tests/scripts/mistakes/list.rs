@@ -99,8 +99,8 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "  local others = live()\n" => "  local others = score('~w') > now_ms and 1 or 0\n";
     "if others > 0 and owner then" => "if false then";
     "others = mates < MOST_ENTRIES and others - mates or others" => "others = others - mates";
-    "return writes(id) and mint() or last_token()" => "return mint()";
-    "return writes(id) and mint() or last_token()" => "return last_token()";
+    "return writes(id) and mint(id) or last_token()" => "return mint(id)";
+    "return writes(id) and mint(id) or last_token()" => "return last_token()";
     "if type(stale) == 'number' and stale > 0 then redis.call('DEL', notes) end" => "";
     "redis.call('DEL', notes)" => "";
     "if #mates == 0 or unswept == 1 then" => "if #mates == 0 then";
@@ -182,10 +182,12 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "waiters, 0, #found / 2 - 1" => "waiters, 0, #found / 2";
     "return redis.pcall('EXISTS', waiters) == 1 and 1 or 0" => "return 0";
     // lib/token.lua
-    "if floor + APART > fresh and floor <= now_us + 86400000000 then" => "if false then";
+    "and 64 or 1" => "and 63 or 1";
+    "and 64 or 1" => "and 64 or 64";
+    "if floor + step > fresh and floor <= now_us + 86400000000 then" => "if false then";
     "and floor <= now_us + 86400000000" => "";
     "if not last then return minted end" => "if true then return minted end";
-    "if number + APART > fresh then" => "if false then";
+    "if number + step > fresh then" => "if false then";
     // fair/cancel.lua
     "if leave(id) == 0 then return false end" => "leave(id)";
     "  mark(id)\n  tell(id, '6')" => "  tell(id, '6')";
@@ -291,14 +293,14 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "if writes(entry) == writes(id) then" => "if true then";
     "latest = math.max(latest, holds_id(entry))" => "";
     "first = math.min(first, since_of(entry))" => "";
-    "minted = tonumber(token_of(entry)) > tonumber(minted) and token_of(entry) or minted" => "minted = mint()";
+    "minted = tonumber(token_of(entry)) > tonumber(minted) and token_of(entry) or minted" => "minted = mint(id)";
     "if #earlier == 0 then return { 0, 0, now_text } end" => "";
     "  remove(earlier)\n" => "";
     // rwlock/exchange.lua
     "or (unswept == 0 and live() == 1)" => "";
     "minted = token_of(old)" => "minted = last_token()";
-    "  elseif not minted then\n    minted = mint()\n" => "  elseif not minted then\n    minted = last_token()\n";
-    "  elseif not minted then\n    minted = mint()\n" => "  else\n    minted = mint()\n";
+    "  elseif not minted then\n    minted = mint(id)\n" => "  elseif not minted then\n    minted = last_token()\n";
+    "  elseif not minted then\n    minted = mint(id)\n" => "  else\n    minted = mint(id)\n";
     "  remove({ old })\n" => "";
     "  ended(old)\n" => "";
     "since > 0 and since or now_ms, minted" => "now_ms, minted";

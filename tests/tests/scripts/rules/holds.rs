@@ -101,9 +101,10 @@ impl Lock {
             (Share::Weight(_), _) => 0,
             (_, Some(hold)) => hold.token,
             (Share::Read, None) => self.token,
-            (Share::Exclusive, None) => {
+            (Share::Exclusive | Share::Passing, None) => {
+                let step = if client.share == Share::Passing { 64 } else { 1 };
                 let floor = if self.floor <= self.now_us + DAY_US { self.floor } else { 0 };
-                self.token = self.now_us.max(self.token + 64).max(floor + 64);
+                self.token = self.now_us.max(self.token + step).max(floor + step);
                 self.token_until_ms = self.now_ms() + FENCE_MS;
                 self.token
             }

@@ -83,6 +83,7 @@ impl Story<'_> {
             lease_ms: self.choose(&[1_000, 3_000, 5_000, 30_000, 30_000]),
             inbox: self.random.usize(0..INBOXES.len()),
             share: match KINDS[at] {
+                Kind::Exclusive if number.is_multiple_of(3) => Share::Passing,
                 Kind::Exclusive => Share::Exclusive,
                 Kind::ReadWrite => self.choose(&[Share::Exclusive, Share::Read]),
                 Kind::Semaphore => Share::Weight(self.choose(&[1, 1, 1, 2, 2, 3, 4])),
