@@ -41,7 +41,7 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
     ),
     bug(Mutex, "cancel-marks-never-expire", "redis.call('PEXPIRE', gone, 60000)", ""),
     bug(Mutex, "release-ends-any-hold", "redis.call('HEXISTS', holds, id) == 1", "true"),
-    bug(Mutex, "release-forgets-the-queue", "and redis.call('EXISTS', queue) == 0 then", "then"),
+    bug(Mutex, "release-forgets-the-queue", "and redis.call('EXISTS', queue) == 0", ""),
     bug(Mutex, "release-grants-nobody", "reply[2] = settle({})", "reply[2] = 0"),
     bug(
         Mutex,
@@ -78,7 +78,12 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
         "'EXISTS', holds, queue, gone) == 0",
         "'EXISTS', holds, gone) == 0",
     ),
-    bug(FairLock, "newest-waiter-goes-first", "'ZRANGE', queue, 0, 0", "'ZRANGE', queue, -1, -1"),
+    bug(
+        FairLock,
+        "newest-waiter-goes-first",
+        "'ZRANGE', queue, '0', '0'",
+        "'ZRANGE', queue, -1, -1",
+    ),
     bug(
         RwLock,
         "writer-ignores-readers",

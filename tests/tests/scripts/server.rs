@@ -66,8 +66,8 @@ pub(crate) struct Servers([InMemory; 2]);
 const SMALL_BOUNDS: &[(&str, &str)] = &[
     ("MOST_DEAD, MOST_GRANTS = 32, 128", "MOST_DEAD, MOST_GRANTS = 2, 2"),
     (
-        "MOST_EXPIRED, MOST_ENTRIES = 1000000000, 256, 64",
-        "MOST_EXPIRED, MOST_ENTRIES = 1000000000, 2, 3",
+        "MOST_EXPIRED, MOST_ENTRIES = '1000000000', 256, 64",
+        "MOST_EXPIRED, MOST_ENTRIES = '1000000000', 2, 3",
     ),
     ("local MOST_ENTRIES = 64", "local MOST_ENTRIES = 3"),
     ("local MOST_TOLD = 100", "local MOST_TOLD = 2"),

@@ -4,7 +4,7 @@
 local function release()
   -- A write that usually changes nothing. It makes a replica answer READONLY instead of a false "not held", and after
   -- it Redis refuses no write of this script for lack of memory. It also limits the size of the zset.
-  redis.call('ZREMRANGEBYRANK', gone, 0, -10001)
+  redis.call('ZREMRANGEBYRANK', gone, '0', '-10001')
   read_hold()
   local reply
   if cools(id) then

@@ -19,22 +19,21 @@ local function listening(inbox)
   return listeners[inbox]
 end
 
-local function announce(id, minted, ms)
-  local uuid, _, _, inbox = split_id(id)
+local function announce(uuid, inbox, minted, ms)
   if not listening(inbox) then return 0 end
   local message = uuid .. ' 1 ' .. minted .. ' ' .. text(ms) .. ' ' .. now_text
   return redis.pcall('PUBLISH', inbox, message)
 end
 
 local function grant(head, owner, note, callers, looks)
-  local _, lease = split_id(head)
+  local uuid, lease, _, inbox = split_id(head)
   local ms = callers[head] and lease or math.min(lease, grant_ms)
   local minted = token_for(head) -- fails if the key has a wrong type, so it comes before any change
   leave(head)
   take(head, owner, note, ms, minted)
   -- A waiter whose inbox has no subscriber is dead, unless its last check said that it looks for its grant itself. An
   -- error does not count as dead: the next check finds the grant.
-  if not callers[head] and announce(head, minted, ms) == 0 and not looks then
+  if not callers[head] and announce(uuid, inbox, minted, ms) == 0 and not looks then
     end_now(head)
     return false
   end
@@ -45,7 +44,7 @@ local function settle(callers)
   if unswept == 1 then return 1 end
   local dead, granted = 0, 0
   while dead < MOST_DEAD and granted < MOST_GRANTS do
-    local head = redis.call('ZRANGE', queue, 0, 0)[1]
+    local head = redis.call('ZRANGE', queue, '0', '0')[1]
     if not head then
       -- Only a hash can be ours.
       if type(redis.pcall('HLEN', timeouts)) == 'number' then redis.call('DEL', timeouts) end

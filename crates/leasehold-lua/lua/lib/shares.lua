@@ -9,7 +9,7 @@
 -- (called when holds are removed), `raised` (called when a deadline was moved), `cools_beside` (whether a hold cools
 -- down even if its owner has others), `cool` (called when a hold becomes a cool-down; returns until when) and `ended`
 -- (called when a hold has ended).
-local LOWEST, MOST_EXPIRED, MOST_ENTRIES = 1000000000, 256, 64
+local LOWEST, MOST_EXPIRED, MOST_ENTRIES = '1000000000', 256, 64
 local unswept = 0
 local idle_ms, weight_of, forget, raised, cools_beside, cool, ended
 
@@ -93,7 +93,7 @@ end
 -- Removes expired holds before anything is granted, a limited number in each call. Otherwise they would come back to
 -- life beside later ones if the clock is set back.
 local function read_hold()
-  local ended = redis.call('ZRANGEBYSCORE', holds, text(LOWEST), text(now_ms), 'LIMIT', 0, MOST_EXPIRED)
+  local ended = redis.call('ZRANGEBYSCORE', holds, LOWEST, text(now_ms), 'LIMIT', '0', MOST_EXPIRED)
   if #ended > 0 then remove(ended) end
   unswept = #ended == MOST_EXPIRED and 1 or 0
 end
@@ -123,7 +123,7 @@ local function end_now(id) drop_entry(cools(id) and '-' .. id or id, 0) end
 
 -- The members that end first, each followed by its deadline.
 local function first_to_end(most)
-  return redis.call('ZRANGEBYSCORE', holds, '(' .. text(now_ms), '+inf', 'WITHSCORES', 'LIMIT', 0, most)
+  return redis.call('ZRANGEBYSCORE', holds, '(' .. text(now_ms), '+inf', 'WITHSCORES', 'LIMIT', '0', most)
 end
 
 -- Milliseconds until the first hold ends; 0 if nobody holds.

@@ -21,8 +21,8 @@ local id, late, at_least_ms, terms = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 
 -- The usual case: it is the only entry (beside owner and token), nobody waits, and no acquire may still arrive. Redis
 -- refuses DEL on a replica, as it should, but not for lack of memory.
-if late == '0' and at_least_ms == '0' and redis.call('HLEN', holds) == 3
-  and redis.call('HEXISTS', holds, id) == 1 and redis.call('EXISTS', queue) == 0 then
+if late == '0' and at_least_ms == '0' and redis.call('EXISTS', queue) == 0
+  and redis.call('HLEN', holds) == 3 and redis.call('HEXISTS', holds, id) == 1 then
   redis.call('DEL', holds)
   return '1 0'
 end

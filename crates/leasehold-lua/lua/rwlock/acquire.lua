@@ -32,7 +32,7 @@ local reads = string.find(id, '^[^|]*|%d+|r|')
 -- No writer holds, nothing has expired, and neither id nor owner is known. An id in its cool-down was released, so this
 -- is a late copy.
 local function beside_readers()
-  local first = redis.call('ZRANGE', holds, 0, 0, 'WITHSCORES')
+  local first = redis.call('ZRANGE', holds, '0', '0', 'WITHSCORES')
   if tonumber(first[2] or 0) <= now_ms then return false end
   local against = redis.call('ZMSCORE', holds, '~w', '-' .. id)
   if against[1] or against[2] then return false end

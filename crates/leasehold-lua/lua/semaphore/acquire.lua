@@ -34,7 +34,7 @@ local server = tonumber(found[4] or 0)
 local sum = tonumber(found[3] or 0) + tonumber(string.match(id, '^[^|]*|%d+|(%d+)|'))
 if not found[1] and not found[2] and sum <= server
   and redis.call('EXISTS', queue, gone) == 0
-  and redis.call('ZCOUNT', holds, 1000000000, text(now_ms)) == 0
+  and redis.call('ZCOUNT', holds, '1000000000', text(now_ms)) == 0
   and redis.call('HEXISTS', notes, '=' .. owner) == 0 then
   local since = string.sub(now_text, 1, -4) -- the same moment in milliseconds
   redis.call('HSET', notes, id, since .. '|0|' .. owner .. '|' .. note, '=' .. owner, cmsgpack.pack({ id }))

@@ -133,10 +133,10 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     // lib/settle.lua
     "callers[head] and lease or math.min(lease, grant_ms)" => "lease";
     "if not callers[head] and announce" => "if announce";
-    "announce(head, minted, ms) == 0" => "announce(head, minted, ms) == -1";
+    "announce(uuid, inbox, minted, ms) == 0" => "announce(uuid, inbox, minted, ms) == -1";
     "== 0 and not looks then" => "== 0 then";
     "if unswept == 1 then return 1 end" => "";
-    "redis.call('ZRANGE', queue, 0, 0)[1]" => "redis.call('ZRANGE', queue, -1, -1)[1]";
+    "redis.call('ZRANGE', queue, '0', '0')[1]" => "redis.call('ZRANGE', queue, -1, -1)[1]";
     "if deadline <= now_ms then" => "if false then";
     "elseif grant(head, owner, note, callers, looks) then\n      granted = granted + 1"
         => "elseif grant(head, owner, note, callers, looks) then\n      return 0";
@@ -263,6 +263,7 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "most > 0 and redis.call('ZRANGE', queue, 0, most - 1, 'WITHSCORES') or {}"
         => "redis.call('ZRANGE', queue, 0, most - 1, 'WITHSCORES')";
     // mutex/release.lua
+    "and redis.call('EXISTS', queue) == 0\n" => "\n";
     "if late == '0' and at_least_ms == '0' and redis" => "if at_least_ms == '0' and redis";
     "if late == '0' and at_least_ms == '0' and redis" => "if late == '0' and redis";
     "redis.call('HLEN', holds) == 3" => "redis.call('HLEN', holds) >= 3";
@@ -324,7 +325,7 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "and sum <= server" => "and sum <= server + 1";
     "redis.call('EXISTS', queue, gone) == 0" => "redis.call('EXISTS', gone) == 0";
     "redis.call('EXISTS', queue, gone) == 0" => "redis.call('EXISTS', queue) == 0";
-    "and redis.call('ZCOUNT', holds, 1000000000, text(now_ms)) == 0" => "";
+    "and redis.call('ZCOUNT', holds, '1000000000', text(now_ms)) == 0" => "";
     "and redis.call('HEXISTS', notes, '=' .. owner) == 0 then" => "then";
     "if redis.call('PTTL', holds) < least_ms then redis.call('PEXPIREAT', holds, ends) end" => "";
     "if redis.call('PTTL', notes) < least_ms then redis.call('PEXPIREAT', notes, ends) end" => "";
