@@ -44,6 +44,19 @@ fn acquire_without_a_reply_counts_once() {
     });
 }
 
+#[test]
+fn try_without_a_reply_finds_its_hold() {
+    simulated(Kind::ALL, async |rig| {
+        let lock = rig.lock().await;
+        for loss in LOSSES {
+            rig.lose_reply(lock.client(), loss);
+            let hold = lock.try_acquire().await.unwrap().expect("it is free");
+            assert_eq!(lock.holders().await.len(), 1);
+            hold.release().await;
+        }
+    });
+}
+
 /// B33
 #[test]
 fn waiter_queues_once() {

@@ -19,7 +19,7 @@ fn acquire_and_release(lock: &Lock) -> tokio::task::JoinHandle<()> {
     tokio::spawn(async move { lock.acquire().await.release().await })
 }
 
-/// B136: each call has its own limit. A reply may take up to 2 s.
+/// B136: each call has its own limit. A reply may take up to 2 s, and a try or a release waits for two.
 #[test]
 fn silent_server_delays_no_call_beyond_its_limit() {
     simulated(Kind::ALL, async |rig: &Rig| {
@@ -32,9 +32,11 @@ fn silent_server_delays_no_call_beyond_its_limit() {
         assert!(start.elapsed() <= SECOND / 2 + 10 * MS, "{:?}", start.elapsed());
         let start = Instant::now();
         lock.try_acquire().await.unwrap_err();
+        assert!(start.elapsed() <= 2 * 2 * SECOND + 10 * MS, "{:?}", start.elapsed());
+        let start = Instant::now();
         hold.extend(SECOND).await.unwrap_err();
         lock.adopt(hold.owner()).await.unwrap_err();
-        assert!(start.elapsed() <= 3 * 2 * SECOND + 10 * MS, "{:?}", start.elapsed());
+        assert!(start.elapsed() <= 2 * 2 * SECOND + 10 * MS, "{:?}", start.elapsed());
         let start = Instant::now();
         hold.try_release().await.unwrap_err();
         assert!(start.elapsed() <= 2 * 2 * SECOND + 10 * MS, "{:?}", start.elapsed());

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::bundle::Bundle;
 use super::request::Request;
-use crate::clock::{Moment, Sample, now};
+use crate::clock::{Sample, now};
 use crate::config_error::ConfigError;
 use crate::error::{AcquireError, LostReason};
 use crate::guard::{Any, LostFuture, Mode};
@@ -118,13 +118,13 @@ impl fmt::Debug for Member {
 /// Dropping the future releases what was acquired.
 pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, AcquireError> {
     if let Some(first) = first_of_one_call(members) {
-        let until = now().plus(first.handle().core.settings.timeouts.response);
-        let Some(holds) = at_once(first, members, until).await? else { return Ok(None) };
+        let wait = Wait::trying(&first.handle().core);
+        let Some(holds) = at_once(first, members, wait).await? else { return Ok(None) };
         return bundle(holds).map(Some);
     }
     let mut holds = Vec::with_capacity(members.len());
     for member in members {
-        let wait = Wait::once(member.handle().core.settings.timeouts.response);
+        let wait = Wait::trying(&member.handle().core);
         let Some(hold) = member.0.hold(wait, Uuid::new_v4).await? else { return Ok(None) };
         holds.push(hold);
     }
@@ -143,8 +143,8 @@ pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, Acqui
 pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, AcquireError> {
     let (began, until) = (now(), now().plus(wait));
     if let Some(first) = first_of_one_call(members) {
-        let until = Wait::up_to(wait, &first.handle().core).until;
-        if let Some(holds) = at_once(first, members, until).await? {
+        let wait = Wait::up_to(wait, &first.handle().core);
+        if let Some(holds) = at_once(first, members, wait).await? {
             return bundle(holds);
         }
     }
@@ -202,10 +202,10 @@ fn bundle(holds: Vec<Hold>) -> Result<Bundle, AcquireError> {
 async fn at_once(
     first: &Member,
     members: &[Member],
-    until: Moment,
+    wait: Wait,
 ) -> Result<Option<Vec<Hold>>, AcquireError> {
     let acquiring: Vec<_> = members.iter().map(|member| Acquiring::begin(member.spec())).collect();
-    let acquired = Box::pin(one_call(first.handle(), members, until)).await;
+    let acquired = Box::pin(one_call(first.handle(), members, wait)).await;
     for (which, member) in acquiring.into_iter().enumerate() {
         let token = |holds: &Option<Vec<Hold>>| Some(holds.as_ref()?.get(which)?.state.token);
         member.ended(acquired.as_ref().map(token));
@@ -216,7 +216,7 @@ async fn at_once(
 async fn one_call(
     session: &SessionHandle,
     members: &[Member],
-    until: Moment,
+    wait: Wait,
 ) -> Result<Option<Vec<Hold>>, AcquireError> {
     let mut flights = Vec::with_capacity(members.len());
     for member in members {
@@ -227,7 +227,7 @@ async fn one_call(
     let elements: Vec<_> = flights.iter().map(|flight| element(&flight.plan)).collect();
     let call = multi::acquire(&elements, session.core.terms());
     let (answer, reply) = loop {
-        let Some(sent) = ask(&mut flights, &call, until).await? else { return Ok(Some(vec![])) };
+        let Some(sent) = ask(&mut flights, &call, wait).await? else { return Ok(Some(vec![])) };
         if !matches!(sent.1, MultiReply::Busy { again: true, .. }) {
             break sent;
         }
@@ -258,10 +258,10 @@ async fn one_call(
 async fn ask(
     flights: &mut [InFlight],
     call: &Call,
-    until: Moment,
+    wait: Wait,
 ) -> Result<Option<(Answer, MultiReply)>, AcquireError> {
     let Some((first, others)) = flights.split_first_mut() else { return Ok(None) };
-    let sent = first.send_with(others, call, until).await;
+    let sent = first.send_with(others, wait.caller, call, wait.until).await;
     match sent.map_err(|failed| first.failed(failed.error))? {
         // These acquisitions do not queue, so the worker cannot have granted them: this is a shutdown.
         Reply::Decided(_) => Err(AcquireError::Closed { name: first.plan.name().clone() }),

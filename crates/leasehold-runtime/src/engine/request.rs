@@ -9,7 +9,6 @@ use leasehold_lua::{Call, Keys, Terms};
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use crate::clock::Moment;
 use crate::error::{AcquireError, AdoptError};
 use crate::guard::{Guard, Mode};
 use crate::handle::Core;
@@ -53,6 +52,8 @@ impl<M: Mode> Request<M> {
 
     /// Acquires the lock if it is free and nobody waits for it; `None` if not. One round trip.
     ///
+    /// If no reply comes within the session's response timeout, this asks once more and waits as long again.
+    ///
     /// # Errors
     /// As [`acquire_within`](Self::acquire_within), except those about waiting.
     ///
@@ -61,7 +62,7 @@ impl<M: Mode> Request<M> {
     pub fn try_acquire(
         &self,
     ) -> impl Future<Output = Result<Option<Guard<M>>, AcquireError>> + Send + use<M> {
-        self.clone().run(|core| Wait::once(core.settings.timeouts.response))
+        self.clone().run(Wait::trying)
     }
 
     /// Acquires the lock, waiting up to `wait`. A wait under a millisecond is one attempt.
@@ -106,10 +107,8 @@ impl<M: Mode> Request<M> {
     ) -> impl Future<Output = Result<Guard<M>, AcquireError>> + Send + use<M> {
         let (request, name) = (self.clone(), self.spec.name().clone());
         async move {
-            let wait = |core: &Core| match limit {
-                Some(limit) => Wait { option, ..Wait::up_to(limit, core) },
-                None => Wait { queues: true, until: Moment::NEVER, option: None },
-            };
+            let wait =
+                |core: &Core| Wait { option, ..Wait::up_to(limit.unwrap_or(Duration::MAX), core) };
             let acquired = request.run(wait).await?;
             acquired.ok_or(AcquireError::busy(name, limit.unwrap_or_default()))
         }

@@ -10,7 +10,7 @@ use super::extend::extend;
 use super::hold::Hold;
 use super::in_flight::{Granted, InFlight, Reply};
 use super::replicate::replicated;
-use super::send::Answer;
+use super::send::{Answer, Caller};
 use crate::clock::{Moment, Sample, now, sleep_until};
 use crate::error::{AcquireError, BackendError, ExtendError};
 use crate::handle::{Core, SessionHandle};
@@ -25,6 +25,7 @@ pub(crate) struct Wait {
     pub(crate) until: Moment,
     /// The option that set this limit.
     pub(crate) option: Option<&'static str>,
+    pub(crate) caller: Caller,
 }
 
 /// Timers count whole milliseconds. In less time no server could reply, and a free lock would seem to be unreachable.
@@ -33,7 +34,12 @@ pub(crate) const SHORTEST_WAIT: Duration = Duration::from_millis(1);
 impl Wait {
     /// Asks once, for at most `timeout`.
     pub(crate) fn once(timeout: Duration) -> Self {
-        Self { queues: false, until: now().plus(timeout), option: None }
+        Self { queues: false, until: now().plus(timeout), option: None, caller: Caller::User }
+    }
+
+    /// Asks once, and once more if the reply is lost.
+    pub(crate) fn trying(core: &Core) -> Self {
+        Self { caller: Caller::Trying, ..Self::once(core.settings.timeouts.response) }
     }
 
     /// Waits for up to `wait`. Less than a millisecond is one full attempt.
@@ -41,7 +47,7 @@ impl Wait {
         if wait < SHORTEST_WAIT {
             return Self::once(core.settings.timeouts.response);
         }
-        Self { queues: true, until: now().plus(wait), option: None }
+        Self { queues: true, ..Self::once(wait) }
     }
 }
 
@@ -90,7 +96,7 @@ async fn attempt(
     let begun = InFlight::begin(session, plan.clone(), false);
     let mut flight = begun.ok_or_else(|| AcquireError::Closed { name: name.clone() })?;
     let (answer, reply) = loop {
-        let sent = flight.send(&call, wait.until).await;
+        let sent = flight.send_with(&mut [], wait.caller, &call, wait.until).await;
         let answer = match sent.map_err(|failed| flight.failed(failed.error))? {
             Reply::Decided(outcome) => return flight.decide(outcome).map(Some),
             Reply::Answer(answer) => answer,

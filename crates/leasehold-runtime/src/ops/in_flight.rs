@@ -67,13 +67,14 @@ impl InFlight {
     /// Sends a call until it is answered, unless the worker decides first: by a message that grants the lock, or a
     /// shutdown.
     pub(crate) async fn send(&mut self, call: &Call, until: Moment) -> Result<Reply, NoAnswer> {
-        self.send_with(&mut [], call, until).await
+        self.send_with(&mut [], Caller::User, call, until).await
     }
 
     /// Sends one call for this and `others`.
     pub(crate) async fn send_with(
         &mut self,
         others: &mut [Self],
+        caller: Caller,
         call: &Call,
         until: Moment,
     ) -> Result<Reply, NoAnswer> {
@@ -87,7 +88,7 @@ impl InFlight {
         let answer = tokio::select! {
             biased;
             Ok(outcome) = &mut self.outcome => return Ok(Reply::Decided(outcome)),
-            answer = send(core, Caller::User, call, until, sent) => answer,
+            answer = send(core, caller, call, until, sent) => answer,
         };
         let surely_not_run = answer.as_ref().is_err_and(|failed| !failed.doubtful);
         if answer.is_ok() || surely_not_run {

@@ -17,6 +17,9 @@ const SHORTEST_TRY: Duration = Duration::from_millis(10);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Caller {
     User,
+    /// A user who tries to acquire a lock. The time limit covers only one copy. If that gets no reply, another one has
+    /// as long again to find out whether it acquired the lock.
+    Trying,
     /// The worker may have tens of thousands of calls at a time. They take turns, so that renewals need not wait for
     /// all of them.
     Worker,
@@ -48,9 +51,9 @@ pub(crate) struct NoAnswer {
 /// followed by a pause.
 pub(crate) async fn send(
     core: &Core,
-    caller: Caller,
+    mut caller: Caller,
     call: &Call,
-    until: Moment,
+    mut until: Moment,
     mut copy_lost: impl FnMut(),
 ) -> Result<Answer, NoAnswer> {
     check_runtime().map_err(|error| NoAnswer { error, doubtful: false })?;
@@ -67,6 +70,9 @@ pub(crate) async fn send(
         if failure.may_have_run {
             doubtful = true;
             copy_lost();
+            if failure.timed_out && caller == Caller::Trying {
+                (caller, until) = (Caller::User, until.plus(core.settings.timeouts.response));
+            }
         }
         // A copy that was cut short by the end of the wait says nothing about the server: report the error before it.
         let error = match earlier.take() {
@@ -101,7 +107,7 @@ async fn send_once(
     until: Moment,
 ) -> (Moment, Result<Reply, Failure>) {
     let (router, _turn) = match caller {
-        Caller::User => (&core.commands, None),
+        Caller::User | Caller::Trying => (&core.commands, None),
         Caller::Worker => (&core.background, core.turn().await),
     };
     let sent = now();
