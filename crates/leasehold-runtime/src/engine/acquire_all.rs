@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::future::{select_all, try_join_all};
 use leasehold_lua::multi::{self, Element, MultiReply};
 use leasehold_lua::{Call, Share};
-use uuid::Uuid;
 
 use super::bundle::Bundle;
 use super::request::Request;
@@ -125,7 +124,7 @@ pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, Acqui
     let mut holds = Vec::with_capacity(members.len());
     for member in members {
         let wait = Wait::trying(&member.handle().core);
-        let Some(hold) = member.0.hold(wait, Uuid::new_v4).await? else { return Ok(None) };
+        let Some(hold) = member.0.hold(wait, None).await? else { return Ok(None) };
         holds.push(hold);
     }
     bundle(holds).map(Some)
@@ -158,7 +157,7 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
             if was_tried && left < SHORTEST_WAIT && wait >= SHORTEST_WAIT {
                 return Ok(None);
             }
-            member.0.hold(Wait::up_to(left, &member.handle().core), Uuid::new_v4).await
+            member.0.hold(Wait::up_to(left, &member.handle().core), None).await
         };
         let lost = async {
             let held: Vec<_> = holds.iter().map(|hold| LostFuture::new(&hold.state)).collect();
@@ -220,7 +219,7 @@ async fn one_call(
 ) -> Result<Option<Vec<Hold>>, AcquireError> {
     let mut flights = Vec::with_capacity(members.len());
     for member in members {
-        let plan = member.0.plan(Uuid::new_v4());
+        let plan = member.0.plan(None);
         let closed = || AcquireError::Closed { name: member.spec().name().clone() };
         flights.push(InFlight::begin(session, plan, false).ok_or_else(closed)?);
     }

@@ -1,7 +1,6 @@
 //! Exchanging a guard for another kind of guard of the same lock.
 
 use leasehold_lua::{Acquisition, Call, Keys, Terms};
-use uuid::Uuid;
 
 use super::request::Request;
 use crate::error::{BackendError, Lost};
@@ -40,7 +39,7 @@ pub async fn exchange<M: Mode, N: Mode>(
     if !same_lock || !request.session.handle.is_same(&guard.hold.session) {
         return Err(ExchangeError::Foreign(guard));
     }
-    let plan = request.by(guard.owner()).plan(Uuid::new_v4());
+    let plan = request.by(guard.owner()).plan(None);
     match Box::pin(ops::exchange(guard.hold, plan, call)).await {
         Ok(hold) => Ok(Guard::new(hold)),
         Err(NotExchanged::Refused(hold)) => Err(ExchangeError::Refused(Guard::new(hold))),

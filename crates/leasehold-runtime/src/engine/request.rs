@@ -119,18 +119,18 @@ impl<M: Mode> Request<M> {
         wait: impl FnOnce(&Core) -> Wait + Send,
     ) -> Result<Option<Guard<M>>, AcquireError> {
         let wait = wait(&self.session.handle.core);
-        Ok(self.hold(wait, Uuid::new_v4).await?.map(Guard::new))
+        Ok(self.hold(wait, None).await?.map(Guard::new))
     }
 
-    /// Acquires a hold that is not in a guard yet. `uuid` names each attempt.
+    /// Acquires a hold that is not in a guard yet. Without `uuid`, each attempt gets a new one.
     pub(crate) async fn hold(
         &self,
         wait: Wait,
-        uuid: impl Fn() -> Uuid + Send + Sync,
+        uuid: Option<Uuid>,
     ) -> Result<Option<Hold>, AcquireError> {
         let acquiring = Acquiring::begin(&self.spec);
         // Boxed, because it would make every caller's future large.
-        let call = Box::pin(ops::acquire(&self.session.handle, || self.plan(uuid()), wait));
+        let call = Box::pin(ops::acquire(&self.session.handle, || self.plan(uuid), wait));
         let acquired = acquiring.run(call).await;
         let token = |hold: &Option<Hold>| hold.as_ref().map(|hold| hold.state.token);
         acquiring.ended(acquired.as_ref().map(token));
@@ -148,7 +148,7 @@ impl<M: Mode> Request<M> {
         &self,
         call: impl FnOnce(&Keys, leasehold_lua::Acquisition<'_>, Terms) -> Call,
     ) -> Result<Guard<M>, AdoptError> {
-        let plan = self.plan(Uuid::new_v4());
+        let plan = self.plan(None);
         Box::pin(ops::adopt(&self.session.handle, plan, call)).await.map(Guard::new)
     }
 
@@ -164,8 +164,9 @@ impl<M: Mode> Request<M> {
     }
 
     /// The plan of one attempt.
-    pub(crate) fn plan(&self, uuid: Uuid) -> Arc<Plan> {
+    pub(crate) fn plan(&self, uuid: Option<Uuid>) -> Arc<Plan> {
         let identity = &self.session.handle.core.identity;
+        let uuid = uuid.unwrap_or_else(|| identity.new_uuid());
         let mut acquisition = Acquisition::new(uuid, identity, &self.spec, self.owner.as_ref());
         acquisition.seat = self.position.clone().map(Seat::new);
         Arc::new(Plan { spec: self.spec.clone(), acquisition })

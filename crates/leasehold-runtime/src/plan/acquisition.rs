@@ -29,6 +29,23 @@ pub(crate) struct Identity {
     pub(crate) next_trace: AtomicU64,
     pub(crate) host: String,
     pub(crate) pid: u32,
+    /// Random bytes for the next acquisitions. One system call fetches them for many.
+    pub(crate) random: Mutex<Vec<uuid::Bytes>>,
+}
+
+impl Identity {
+    /// The random part of a new acquisition's id.
+    pub(crate) fn new_uuid(&self) -> Uuid {
+        let mut random = self.random.lock();
+        loop {
+            if let Some(bytes) = random.pop() {
+                return uuid::Builder::from_random_bytes(bytes).into_uuid();
+            }
+            let mut fresh = [[0; 16]; 64];
+            getrandom::fill(fresh.as_flattened_mut()).expect("the system has random numbers");
+            random.extend(fresh);
+        }
+    }
 }
 
 /// One attempt to acquire something. Its id is never used again.

@@ -155,6 +155,7 @@ impl SessionBuilder {
             next_trace: random().into(),
             host: host(),
             pid: std::process::id(),
+            random: Default::default(),
         };
         let given = self.commands.is_some();
         let core = Core::new(self.settings, identity, self.topology, self.commands, self.events);

@@ -143,7 +143,7 @@ impl Nodes {
     ) -> Result<Option<Hold>, AcquireError> {
         let node = &self.0.nodes[at];
         let answer = match self.check_distinct(at, timeout).await {
-            Ok(()) => node.request.hold(Wait::once(timeout), || uuid).await,
+            Ok(()) => node.request.hold(Wait::once(timeout), Some(uuid)).await,
             Err(error) => Err(error),
         };
         node.silent.store(answer.as_ref().is_err_and(is_silence), Ordering::Relaxed);
