@@ -21,6 +21,7 @@ use tokio::process::Command;
 use tokio::runtime::Builder;
 
 use load::{Load, Sample};
+use locks::{BARE, MUTEX, OTHERS};
 use plan::{Network, Run};
 use server::Server;
 use table::Table;
@@ -73,6 +74,9 @@ async fn measure(rounds: usize, text: &str) -> Result<Table> {
     let servers = Servers::start().await;
     let mut plan = plan::plan();
     plan.retain(|run| run.section.contains(text) || run.lock.contains(text));
+    if plan.is_empty() {
+        return Err(format!("no table or lock has {text} in its name").into());
+    }
     for round in 0..rounds {
         for (number, run) in plan.iter().enumerate().filter(|(_, run)| round == 0 || !run.once) {
             let (row, progress) = (&run.rows[0].0, 100 * number / plan.len());
@@ -83,11 +87,15 @@ async fn measure(rounds: usize, text: &str) -> Result<Table> {
                 Ok(sample) => run.rows.iter().for_each(|(row, figure)| {
                     table.add([run.section, row, &run.column], figure(&sample));
                 }),
-                Err(error) => eprintln!("\r\x1b[K{}, {row}: {error}", run.lock),
+                // If another crate fails under a load, its cells stay empty.
+                Err(error) if OTHERS.contains(&run.lock) => eprintln!(": {error}"),
+                Err(error) => return Err(format!("{} failed ({row}): {error}", run.lock).into()),
             }
         }
     }
     eprint!("\r\x1b[K");
+    table.add_ratio(plan::FREE, MUTEX, BARE);
+    table.add_ratio(plan::HAND_OVER, MUTEX, BARE);
     table.add_ratio(plan::GROWTH, plan::MANY, plan::FEW);
     Ok(table)
 }

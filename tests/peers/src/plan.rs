@@ -91,15 +91,19 @@ fn hand_over(network: Network, place: &str) -> Vec<Run> {
 }
 
 fn busy_lock(network: Network, place: &str) -> Vec<Run> {
-    let run = |processes, tasks, who: &str| {
+    let run = |processes, tasks, who: &str, rival: &str, fairness: Figure| {
         let run = Run::new(BUSY, shared(tasks, Work::Nothing, 2 * SECOND)).at(network).once();
         Run { processes, ..run }
             .row(format!("{who}{place}: acquired per second"), per_second)
-            .row(format!("{who}{place}: least / most successful task"), fairness)
+            .row(format!("{who}{place}: least / most successful {rival}"), fairness)
             .row(format!("{who}{place}: longest wait in ms"), |sample| ms(sample.longest_wait))
             .with(&[&[MUTEX, PASSING], OTHERS])
     };
-    [run(1, 8, "8 tasks"), run(4, 4, "4 processes with 4 tasks")].concat()
+    [
+        run(1, 8, "8 tasks", "task", |sample| fairness(sample, 1)),
+        run(4, 4, "4 processes with 4 tasks", "process", |sample| fairness(sample, 4)),
+    ]
+    .concat()
 }
 
 fn commands() -> Vec<Run> {
@@ -125,6 +129,7 @@ fn primitives() -> Vec<Run> {
         run(free(1), "free locks of 1 task: acquired and released per second", per_second)
             .with(&[&[BARE], OURS]),
         run(free(64), "free locks of 64 tasks: acquired and released per second", per_second)
+            .row("processor time of Redis for each of them, in µs", server_us)
             .with(&[&[BARE], OURS]),
         run(in_turn(), "from a release until the next task has the lock, in ms", median_hand_over)
             .with(&[&[BARE], OURS]),
@@ -180,9 +185,7 @@ fn cluster() -> Vec<Run> {
         Run { column: column.into(), ..Run::new(CLUSTER, Load { window: SECOND, ..free(64) }) }
             .at(network)
             .row("acquired and released per second", per_second)
-            .row("processor time of each server for one lock, in µs", |sample| {
-                sample.during.cpu.as_secs_f64() * 1e6 / acquired(sample)
-            })
+            .row("processor time of each server for one lock, in µs", server_us)
             .with(&[&[MUTEX]])
     };
     [run(Network::Loopback, "one server"), run(Network::Cluster, "three masters")].concat()
@@ -228,13 +231,18 @@ fn acquired(sample: &Sample) -> f64 {
     sample.acquired.iter().sum::<u32>().into()
 }
 
+fn server_us(sample: &Sample) -> f64 {
+    sample.during.cpu.as_secs_f64() * 1e6 / acquired(sample)
+}
+
 fn per_second(sample: &Sample) -> f64 {
     acquired(sample) / sample.window.as_secs_f64()
 }
 
-fn fairness(sample: &Sample) -> f64 {
-    let least = sample.acquired.iter().min().copied().unwrap_or_default();
-    f64::from(least) / f64::from(sample.acquired.iter().max().copied().unwrap_or_default().max(1))
+/// Compares groups of `tasks` tasks: how often the least successful one got the lock, divided by the most successful.
+fn fairness(sample: &Sample, tasks: usize) -> f64 {
+    let groups = || sample.acquired.chunks(tasks).map(|group| group.iter().sum::<u32>());
+    f64::from(groups().min().unwrap_or(0)) / f64::from(groups().max().unwrap_or(0).max(1))
 }
 
 fn hand_over_within(sample: &Sample, share: f64) -> f64 {
