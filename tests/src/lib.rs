@@ -44,7 +44,7 @@ pub use clock_shim::ServerClock;
 pub use poll::eventually;
 pub use proxy::{FaultProxy, Pick};
 pub use server::{Authority, CommandCalls, Server, ServerBuilder, free_port};
-pub use soak::rounds;
+pub use soak::{is_soak, rounds};
 pub use worker::Worker;
 
 /// Runs the examples of the main README as doc tests. The README belongs to no other package.
