@@ -14,6 +14,7 @@ const TEMPLATES: &[&str] = &[
     "DEL K K",
     "EXISTS K K",
     "PTTL K",
+    "PERSIST K",
     "PEXPIRE K N",
     "PEXPIREAT K T",
     "PEXPIREAT K T",

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_runtime::{Event, LockOptions};
 use leasehold_tests::scenarios::waiting::{line_up, queue_has, waiter};
 use leasehold_tests::scenarios::{Hold, Kind, simulated};
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -64,6 +64,23 @@ fn slow_server_keeps_up_with_renewals() {
         rig.simulation().1.slow_down(Duration::ZERO);
         drop(holds);
         client.is_idle().await;
+    });
+}
+
+/// Redis needs longer than a lease for all cancellations, so the session may send only a few at a time.
+#[test]
+fn burst_of_cancellations_delays_no_renewal() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let lock = rig.lock_with(LockOptions::default().lease(4 * SECOND)).await;
+        let hold = lock.acquire().await;
+        let waiters: Vec<_> = (0..4_000).map(|_| waiter(&lock)).collect();
+        queue_has(&lock, 4_000).await;
+        rig.simulation().1.slow_down(Duration::from_micros(5));
+        waiters.iter().for_each(JoinHandle::abort);
+        sleep(9 * SECOND).await;
+        assert_eq!(lock.client().session().statistics().tracked, 1);
+        assert_eq!(lock.client().reported(|_| true), 0);
+        hold.release().await;
     });
 }
 

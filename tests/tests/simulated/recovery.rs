@@ -44,6 +44,22 @@ fn silent_server_delays_no_call_beyond_its_limit() {
     });
 }
 
+/// Keys lose their expiry with `PERSIST`, or when a backup is restored without it.
+#[test]
+fn lease_ends_although_its_key_never_expires() {
+    simulated(Kind::EXCLUSIVE, async |rig: &Rig| {
+        let (lock, (_, server)) = (rig.lock().await, rig.simulation());
+        let start = Instant::now();
+        drop(lock.acquire().await.detach());
+        for key in server.snapshot().keys() {
+            server.run(&["PERSIST", str::from_utf8(&key.0).unwrap()]);
+        }
+        assert!(server.snapshot().values().all(|item| item.expires_ms.is_none()));
+        lock.acquire().await.release().await;
+        assert!((30 * SECOND..31 * SECOND).contains(&start.elapsed()), "{:?}", start.elapsed());
+    });
+}
+
 /// B90: this is tested for each key, with a held lock and a free one.
 #[test]
 fn lock_works_again_after_losing_any_key() {

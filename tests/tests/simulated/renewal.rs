@@ -52,6 +52,24 @@ fn hold_outlasts_lost_renewals() {
     });
 }
 
+/// The lease is shorter than the response timeout, so the session has to replace the connection before that.
+#[test]
+fn short_lease_outlasts_a_silent_connection() {
+    simulated(Kind::ALL, async |rig| {
+        for lease in [300 * MS, 500 * MS, SECOND] {
+            let lock = rig.lock_with(LockOptions::default().lease(lease)).await;
+            let hold = lock.acquire().await;
+            sleep(SECOND).await;
+            for connection in rig.connections(lock.client()) {
+                rig.simulation().1.silence(connection, LEASE);
+            }
+            sleep(2 * LEASE).await;
+            assert!(hold.is_held(), "{lease:?}");
+            hold.release().await;
+        }
+    });
+}
+
 /// B01, B07, W16 (I3): the network delays renewals by up to 40 ms, so that releases overtake some of them.
 #[test]
 fn renewal_may_meet_a_release() {

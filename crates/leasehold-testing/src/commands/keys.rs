@@ -44,6 +44,10 @@ pub(super) fn pexpireat(database: &mut Database, arguments: Arguments<'_>) -> Ou
     Ok(Reply::Int(database.store.expire_at(arguments[0], expires_ms).into()))
 }
 
+pub(super) fn persist(database: &mut Database, arguments: Arguments<'_>) -> Outcome {
+    Ok(Reply::Int(database.store.persist(arguments[0]).into()))
+}
+
 pub(super) fn flushall(database: &mut Database, arguments: Arguments<'_>) -> Outcome {
     if arguments.iter().any(|option| !is(option, "SYNC") && !is(option, "ASYNC")) {
         return Err(Error::Syntax);

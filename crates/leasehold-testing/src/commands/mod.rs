@@ -40,6 +40,7 @@ static COMMANDS: &[Command] = &[
     command("HLEN", (1, 1), hashes::hlen),
     command("HMGET", (2, ANY), hashes::hmget),
     command("HSET", (3, ANY), hashes::hset),
+    command("PERSIST", (1, 1), keys::persist),
     command("PEXPIRE", (2, 2), keys::pexpire),
     command("PEXPIREAT", (2, 2), keys::pexpireat),
     command("PTTL", (1, 1), keys::pttl),

@@ -97,6 +97,13 @@ impl Store {
         true
     }
 
+    /// Removes the expiry of a key. Returns whether it had one.
+    pub(crate) fn persist(&mut self, key: &[u8]) -> bool {
+        let had_expiry = self.entry(key).and_then(|entry| entry.expires_ms.take()).is_some();
+        self.has_changed |= had_expiry;
+        had_expiry
+    }
+
     /// Returns whether the key existed.
     pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
         self.has_changed = true;
