@@ -4,7 +4,6 @@ mod link;
 mod pick;
 mod resp;
 
-use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 use std::thread::JoinHandle;
@@ -74,11 +73,6 @@ impl FaultProxy {
         self.shared.state().faults.delay = each_way;
     }
 
-    /// Drops all published messages. Confirmations of subscriptions still arrive.
-    pub fn drop_pushes(&self, on: bool) {
-        self.shared.state().faults.drop_pushes = on;
-    }
-
     /// Drops the replies to these commands. The commands run on the server, and the connection stays open.
     ///
     /// Everything that the server sends later on the same connection is dropped too, because TCP never skips data. To
@@ -99,29 +93,13 @@ impl FaultProxy {
         self.shared.state().faults.cut_after_request = of;
     }
 
-    /// Closes the connection in the middle of the reply to each of these commands. The commands run on the server.
-    pub fn cut_mid_reply(&self, of: Pick) {
-        self.shared.state().faults.cut_mid_reply = of;
-    }
-
     /// Drops all data in both directions. Connections seem to stay open, even if the other side closes them.
     ///
     /// After this fault, a connection that has lost data stays silent in that direction, because TCP never skips data.
     /// Other connections and new ones work again.
     pub fn black_hole(&self, on: bool) {
-        self.black_hole_ways(on, on);
-    }
-
-    /// Like [`FaultProxy::black_hole`], with a separate switch for each direction: what clients send, and what the
-    /// server sends.
-    pub fn black_hole_ways(&self, requests: bool, answers: bool) {
-        self.shared.state().faults.black_hole = BlackHole { requests, answers };
+        self.shared.state().faults.black_hole = on;
         self.shared.changed.notify_all();
-    }
-
-    /// Closes new connections at once. Existing ones stay open.
-    pub fn refuse(&self, on: bool) {
-        self.shared.state().faults.refuse = on;
     }
 
     /// Closes all connections that are open now.
@@ -131,25 +109,13 @@ impl FaultProxy {
         }
     }
 
-    /// How often clients have sent this command. The name is in lower case.
-    #[must_use]
-    pub fn commands(&self, name: &str) -> u64 {
-        self.shared.state().counts.commands.get(name).copied().unwrap_or(0)
-    }
-
-    /// How many messages were lost by [`FaultProxy::drop_pushes`].
-    #[must_use]
-    pub fn pushes_dropped(&self) -> u64 {
-        self.shared.state().counts.pushes_dropped
-    }
-
     /// How many replies were lost by [`FaultProxy::drop_replies`].
     #[must_use]
     pub fn replies_dropped(&self) -> u64 {
         self.shared.state().counts.replies_dropped
     }
 
-    /// How many connections clients have opened, without the refused ones.
+    /// How many connections clients have opened.
     #[must_use]
     pub fn connections(&self) -> u64 {
         self.shared.state().counts.connections
@@ -172,14 +138,11 @@ impl Drop for FaultProxy {
 
 fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
     for client in listener.incoming().flatten() {
-        let state = shared.state();
-        if state.stopping {
+        if shared.state().stopping {
             return;
         }
-        let refuse = state.faults.refuse;
-        drop(state);
         // If the server is down, the client's socket is dropped, which closes the connection.
-        if !refuse && let Ok(link) = Link::connect(client, shared) {
+        if let Ok(link) = Link::connect(client, shared) {
             shared.enter(&link);
             link.start();
         }
@@ -206,26 +169,14 @@ struct State {
 #[derive(Debug)]
 struct Faults {
     delay: Duration,
-    drop_pushes: bool,
     drop_replies: Pick,
     replace_replies: (Pick, String),
     cut_after_request: Pick,
-    cut_mid_reply: Pick,
-    black_hole: BlackHole,
-    refuse: bool,
-}
-
-/// The directions in which all data is dropped.
-#[derive(Clone, Copy, Debug, Default)]
-struct BlackHole {
-    requests: bool,
-    answers: bool,
+    black_hole: bool,
 }
 
 #[derive(Debug, Default)]
 struct Counts {
-    commands: HashMap<String, u64>,
-    pushes_dropped: u64,
     replies_dropped: u64,
     connections: u64,
 }
@@ -234,13 +185,10 @@ impl Shared {
     fn to(upstream: SocketAddr) -> Self {
         let faults = Faults {
             delay: Duration::ZERO,
-            drop_pushes: false,
             drop_replies: Pick::none(),
             replace_replies: (Pick::none(), String::new()),
             cut_after_request: Pick::none(),
-            cut_mid_reply: Pick::none(),
-            black_hole: BlackHole::default(),
-            refuse: false,
+            black_hole: false,
         };
         let counts = Counts::default();
         let state = State { faults, counts, links: Vec::new(), stopping: false };
@@ -262,9 +210,9 @@ impl Shared {
         self.state().links.iter().filter_map(Weak::upgrade).collect()
     }
 
-    fn wait_for_end_of_black_hole(&self, way: fn(BlackHole) -> bool) {
+    fn wait_for_end_of_black_hole(&self) {
         let state = self.state();
-        let is_active = |state: &mut State| way(state.faults.black_hole) && !state.stopping;
+        let is_active = |state: &mut State| state.faults.black_hole && !state.stopping;
         drop(self.changed.wait_while(state, is_active).expect("no panic inside"));
     }
 }

@@ -12,7 +12,7 @@ use std::thread;
 use std::time::Instant;
 
 use super::resp::{first_word, value_len, word_count};
-use super::{BlackHole, Faults, Shared};
+use super::{Faults, Shared};
 
 #[derive(Debug)]
 pub(super) struct Link {
@@ -35,13 +35,9 @@ struct Awaited {
 #[derive(Clone, Debug)]
 enum Fate {
     Arrives,
-    /// Only this value is dropped.
-    Skipped,
     /// This value and everything after it are dropped. Otherwise the client would take the next reply for this one.
     Lost,
     ReplacedBy(String),
-    /// The first half arrives, then the connection is closed.
-    Torn,
     /// The connection is closed before the value arrives, even if the server answers immediately.
     Outrun,
 }
@@ -58,7 +54,6 @@ struct Request {
 struct Answer {
     due: Instant,
     bytes: Vec<u8>,
-    then_cut: bool,
 }
 
 impl Link {
@@ -101,13 +96,12 @@ impl Link {
         });
     }
 
-    /// Counts a command and decides its fate.
+    /// Decides the fate of a command.
     fn request(&self, command: &[u8]) -> Request {
         let name = first_word(command);
         let confirmations =
             if name.ends_with("subscribe") { (word_count(command) - 1).max(1) } else { 0 };
         let mut state = self.shared.state();
-        *state.counts.commands.entry(name).or_default() += 1;
         let fate = state.faults.fate_of_reply(command);
         let then_cut = state.faults.cut_after_request.selects(command);
         let fate = if then_cut { Fate::Outrun } else { fate };
@@ -123,14 +117,14 @@ impl Link {
         let mut queue = Queue::of(requests);
         let mut lost = false;
         while let Some(batch) = queue.next_due(|request| request.due) {
-            lost |= self.in_black_hole(requests_of);
+            lost |= self.in_black_hole();
             if !lost && !self.send(batch) {
                 break;
             }
         }
         // Only close the sending half: the server still has to answer earlier commands. If its replies were not read,
         // TCP would reset the connection instead of closing it.
-        self.shared.wait_for_end_of_black_hole(requests_of);
+        self.shared.wait_for_end_of_black_hole();
         self.server.shutdown(Shutdown::Write).ok();
     }
 
@@ -154,11 +148,9 @@ impl Link {
     fn read_answers(&self, answers: &Sender<Answer>) {
         let mut silent = false;
         each_value(&self.server, |value| {
-            let (bytes, then_cut) = match self.fate(value) {
-                Fate::Arrives => (value.to_vec(), false),
-                Fate::ReplacedBy(reply) => (reply.into_bytes(), false),
-                Fate::Torn => (value[..value.len() / 2].to_vec(), true),
-                Fate::Skipped => return,
+            let bytes = match self.fate(value) {
+                Fate::Arrives => value.to_vec(),
+                Fate::ReplacedBy(reply) => reply.into_bytes(),
                 Fate::Outrun => {
                     silent = true;
                     return;
@@ -171,7 +163,7 @@ impl Link {
             };
             if !silent {
                 let due = Instant::now() + self.shared.state().faults.delay;
-                answers.send(Answer { due, bytes, then_cut }).ok();
+                answers.send(Answer { due, bytes }).ok();
             }
         });
     }
@@ -181,7 +173,6 @@ impl Link {
             return self.fate_of_reply();
         }
         match first_word(value).as_str() {
-            "message" | "pmessage" | "smessage" => self.fate_of_message(),
             kind if kind.ends_with("subscribe") => self.fate_of_confirmation(),
             _ => Fate::Arrives,
         }
@@ -190,15 +181,6 @@ impl Link {
     fn fate_of_reply(&self) -> Fate {
         let awaited = self.awaited.lock().expect("no panic inside").pop_front();
         awaited.map_or(Fate::Arrives, |awaited| awaited.fate)
-    }
-
-    fn fate_of_message(&self) -> Fate {
-        let mut state = self.shared.state();
-        if state.faults.drop_pushes {
-            state.counts.pushes_dropped += 1;
-            return Fate::Skipped;
-        }
-        Fate::Arrives
     }
 
     /// The server also sends a confirmation without a request, when a slot moves away. Then none is awaited.
@@ -219,40 +201,28 @@ impl Link {
         let mut queue = Queue::of(answers);
         let mut lost = false;
         while let Some(batch) = queue.next_due(|answer| answer.due) {
-            lost |= self.in_black_hole(answers_of);
-            let torn = batch.iter().position(|answer| answer.then_cut);
-            let whole = &batch[..torn.map_or(batch.len(), |at| at + 1)];
-            let bytes: Vec<_> = whole.iter().flat_map(|answer| &answer.bytes).copied().collect();
-            if !lost && ((&self.client).write_all(&bytes).is_err() || torn.is_some()) {
+            lost |= self.in_black_hole();
+            let bytes: Vec<_> = batch.iter().flat_map(|answer| &answer.bytes).copied().collect();
+            if !lost && (&self.client).write_all(&bytes).is_err() {
                 break;
             }
         }
-        self.shared.wait_for_end_of_black_hole(answers_of);
+        self.shared.wait_for_end_of_black_hole();
         self.client.shutdown(Shutdown::Both).ok();
     }
 
-    fn in_black_hole(&self, way: fn(BlackHole) -> bool) -> bool {
-        way(self.shared.state().faults.black_hole)
+    fn in_black_hole(&self) -> bool {
+        self.shared.state().faults.black_hole
     }
-}
-
-fn requests_of(hole: BlackHole) -> bool {
-    hole.requests
-}
-
-fn answers_of(hole: BlackHole) -> bool {
-    hole.answers
 }
 
 impl Faults {
     fn fate_of_reply(&mut self, command: &[u8]) -> Fate {
         let (replaced, reply) = &mut self.replace_replies;
         // Every fault has to count every command, whatever the other faults do.
-        let torn = self.cut_mid_reply.selects(command);
         match (self.drop_replies.selects(command), replaced.selects(command)) {
             (true, _) => Fate::Lost,
             (false, true) => Fate::ReplacedBy(format!("{reply}\r\n")),
-            (false, false) if torn => Fate::Torn,
             (false, false) => Fate::Arrives,
         }
     }

@@ -16,7 +16,6 @@ pub struct Pick {
 enum Rule {
     Next(u64),
     Every(u64),
-    AtRandom { percent: u64, seed: u64 },
 }
 
 impl Pick {
@@ -24,12 +23,6 @@ impl Pick {
     #[must_use]
     pub fn none() -> Self {
         Self::next(0)
-    }
-
-    /// All commands.
-    #[must_use]
-    pub fn all() -> Self {
-        Self::every(1)
     }
 
     /// The next `count` commands.
@@ -43,12 +36,6 @@ impl Pick {
     pub fn every(nth: u64) -> Self {
         assert!(nth > 0, "to select no command, use Pick::none()");
         Self::by(Rule::Every(nth))
-    }
-
-    /// Each command with this probability. The seed and the command's number decide.
-    #[must_use]
-    pub fn at_random(percent: u64, seed: u64) -> Self {
-        Self::by(Rule::AtRandom { percent, seed })
     }
 
     /// Restricts the selection to commands that contain these bytes, such as a script's hash or an argument. Only these
@@ -68,7 +55,6 @@ impl Pick {
         match self.rule {
             Rule::Next(count) => self.counted <= count,
             Rule::Every(nth) => self.counted.is_multiple_of(nth),
-            Rule::AtRandom { percent, seed } => mix(seed ^ mix(self.counted)) % 100 < percent,
         }
     }
 
@@ -79,14 +65,6 @@ impl Pick {
 
 fn contains(bytes: &[u8], part: &[u8]) -> bool {
     part.is_empty() || bytes.windows(part.len()).any(|window| window == part)
-}
-
-/// The finaliser of splitmix64.
-fn mix(value: u64) -> u64 {
-    let value = value.wrapping_add(0x9E37_79B9_7F4A_7C15);
-    let value = (value ^ (value >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    let value = (value ^ (value >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    value ^ (value >> 31)
 }
 
 #[cfg(test)]
@@ -105,15 +83,5 @@ mod tests {
         assert_eq!(selected(Pick::next(2), &commands), [0, 1]);
         assert_eq!(selected(Pick::next(2).containing("x"), &commands), [1, 3]);
         assert_eq!(selected(Pick::every(2).containing("x"), &commands), [3, 5]);
-        assert_eq!(selected(Pick::all(), &commands).len(), 6);
-    }
-
-    #[test]
-    fn random_selection_depends_on_the_seed() {
-        let commands = [""; 1000];
-        let once = selected(Pick::at_random(20, 1), &commands);
-        assert_eq!(once, selected(Pick::at_random(20, 1), &commands));
-        assert_ne!(once, selected(Pick::at_random(20, 2), &commands));
-        assert!((150..250).contains(&once.len()), "{} of 1000 at 20 %", once.len());
     }
 }

@@ -67,11 +67,10 @@ async fn proxy_faults_affect_one_command() {
         connection.incr("count", 1).await
     }
     type Fault = fn(&FaultProxy, Pick);
-    let faults: [(Fault, bool); 4] = [
+    let faults: [(Fault, bool); 3] = [
         (|proxy, pick| proxy.replace_replies(pick, "-TRYAGAIN later"), true),
         (FaultProxy::drop_replies, false),
         (FaultProxy::cut_after_request, false),
-        (FaultProxy::cut_mid_reply, false),
     ];
     let server = Server::start();
     let proxy = FaultProxy::to(&server);
