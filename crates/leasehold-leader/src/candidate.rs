@@ -80,7 +80,8 @@ impl Candidate {
     /// takes its place.
     pub(crate) async fn lost(&self, guard: &mut MutexGuard) {
         while timeout(DAY, guard.lost()).await.is_err() {
-            let next = self.mutex.by(guard.owner()).try_acquire().await;
+            let acquiring = self.mutex.by(guard.owner()).try_acquire();
+            let Ok(next) = guard.while_held(acquiring).await else { return };
             // With another token, the mutex was lost just now, and this is a new hold.
             if let Ok(Some(next)) = next
                 && next.fencing_token() == guard.fencing_token()

@@ -117,6 +117,28 @@ fn next_process_leads_when_the_leader_stops() {
     });
 }
 
+/// Once a day, a leader replaces its hold. Here its lease ends while it waits for the reply.
+#[test]
+fn leader_notices_a_loss_during_its_daily_call() {
+    play(Kind::Mutex, async |rig| {
+        let client = rig.client_with(|builder| builder.response_timeout(MINUTE)).await;
+        let (role, terms) = (Role::new(client.session(), "role").unwrap(), Terms::default());
+        let noted = terms.clone();
+        drop(spawn(&client, async move {
+            role.run(async |term| {
+                let _term = noted.begin("first", term.fencing_token().get());
+                sleep(2 * DAY).await;
+            })
+            .await
+        }));
+        sleep(DAY - SECOND).await;
+        rig.silence(&client, MINUTE);
+        sleep(LEASE).await;
+        assert!(terms.last().until.is_some(), "it still leads");
+        sleep(MINUTE).await;
+    });
+}
+
 #[test]
 fn next_process_leads_when_the_work_panics() {
     play(Kind::Mutex, async |rig| {
