@@ -47,7 +47,8 @@ fn client_holds_hundreds_of_locks() {
 }
 
 /// Redis needs six seconds to renew everything. If the client sent all renewals at once, most replies would come too
-/// late, and it would send them again and again.
+/// late, and it would send them again and again. A very short lease is lost meanwhile, but its holder learns that in
+/// time.
 #[test]
 fn slow_server_keeps_up_with_renewals() {
     simulated(&[Kind::Mutex], async |rig| {
@@ -57,12 +58,17 @@ fn slow_server_keeps_up_with_renewals() {
             let lock = client.lock_with(&number.to_string(), LockOptions::default());
             holds.push(lock.acquire().await);
         }
+        let short =
+            client.lock_with("short", LockOptions::default().lease(SECOND / 2)).acquire().await;
         rig.simulation().1.slow_down(Duration::from_nanos(1_900));
         rig.cut(&client); // now the client asks about everything
+        let start = Instant::now();
+        short.lost().await;
+        assert!(start.elapsed() < SECOND, "the loss was reported after {:?}", start.elapsed());
         sleep(120 * SECOND).await;
         assert_eq!(holds.iter().filter(|hold| !hold.is_held()).count(), 0);
         rig.simulation().1.slow_down(Duration::ZERO);
-        drop(holds);
+        drop((holds, short));
         client.is_idle().await;
     });
 }

@@ -62,10 +62,14 @@ pub(super) fn batches(core: &Core, due: Vec<(Uuid, Moment)>) -> Vec<Vec<Renewal>
     full
 }
 
-/// Sends one batch once, when it is its turn. Holds that get no answer are due again after a pause.
+/// Sends one batch once, when it is its turn or cannot wait any longer. Holds that get no answer are due again
+/// after a pause.
 pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
     let Some(first) = batch.first() else { return };
-    let _turn = core.background.renewal_turn(first.state.plan.spec.key()).await;
+    // The first hold is the most urgent one. It needs time for two attempts, and nothing else would report its loss.
+    let spare = first.state.deadline().left().saturating_sub(LONGEST_WAIT * 2);
+    let turn = core.background.renewal_turn(first.state.plan.spec.key());
+    let _turn = tokio::time::timeout(spare, turn).await;
     // Meanwhile some may have been released, which ends their jobs, or lost.
     batch.retain(|Renewal { state, .. }| {
         let is_held = state.is_held();
