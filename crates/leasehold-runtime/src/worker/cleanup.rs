@@ -3,19 +3,29 @@
 use std::sync::Arc;
 
 use leasehold_lua::reply::ReleaseReply;
+use tokio::sync::mpsc;
 
 use crate::clock::now;
 use crate::error::LostReason;
 use crate::event::Event;
-use crate::handle::{Cleanup, Core};
+use crate::handle::{Cleanup, Core, Task};
 use crate::ops::{Caller, send};
 use crate::plan::Plan;
 use crate::telemetry;
 
 /// Ends an acquisition. It tries until the server replies, or until everything has ended by itself: a hold ends with
-/// its lease, or with a longer one that its holder asked for; a waiter ends with its deadline and the grant that it may
-/// get until then. Returns whether it has ended.
-pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, late: bool, cleanup: Cleanup) -> bool {
+/// its lease; a waiter ends with its deadline and the grant that it may get until then. Returns `false` if it has given
+/// up before that.
+///
+/// An extended hold lasts longer, so it goes back to `tasks`. Otherwise the holds of one unreachable server could take
+/// all turns for hours.
+pub(super) async fn end(
+    core: Arc<Core>,
+    tasks: mpsc::UnboundedSender<Task>,
+    plan: Arc<Plan>,
+    late: bool,
+    mut cleanup: Cleanup,
+) -> bool {
     let settings = &core.settings;
     let held = plan.options().lease.max(settings.timeouts.response);
     let (call, longest) = match cleanup {
@@ -27,7 +37,7 @@ pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, late: bool, cleanup: C
             (plan.release(late, core.terms()), held)
         }
     };
-    let until = now().plus(longest).max(plan.latest_end().unwrap_or(now()));
+    let until = now().plus(longest);
     let (mut verdict, mut doubtful) = (None, false);
     // Only the first reply says what happened. A script that wants another call just has more waiters to grant to.
     while let Ok(answer) = send(&core, Caller::Worker, &call, until, || ()).await {
@@ -38,6 +48,12 @@ pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, late: bool, cleanup: C
         if !again {
             break;
         }
+    }
+    if verdict.is_none() && until.passed() && plan.latest_end().is_some_and(|end| !end.passed()) {
+        if let Cleanup::ReleaseAndReport { doubtful } = &mut cleanup {
+            *doubtful = true;
+        }
+        return tasks.send(Task::End { plan, late, cleanup }).is_ok();
     }
     core.acquisitions.forget(plan.uuid());
     mark!(

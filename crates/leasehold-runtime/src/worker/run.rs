@@ -128,7 +128,8 @@ impl Worker {
         while self.cleanups.len() < MOST_TURNS
             && let Some((plan, late, cleanup)) = self.unended.pop_front()
         {
-            self.cleanups.spawn(cleanup::end(self.core.clone(), plan, late, cleanup));
+            let (core, tasks) = (self.core.clone(), self.grants.tasks.clone());
+            self.cleanups.spawn(cleanup::end(core, tasks, plan, late, cleanup));
         }
     }
 
