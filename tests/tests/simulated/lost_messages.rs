@@ -53,6 +53,8 @@ fn try_without_a_reply_finds_its_hold() {
             let hold = lock.try_acquire().await.unwrap().expect("it is free");
             assert_eq!(lock.holders().await.len(), 1);
             hold.release().await;
+            rig.lose_reply(lock.client(), loss);
+            lock.acquire_within(Duration::ZERO).await.unwrap().release().await;
         }
     });
 }

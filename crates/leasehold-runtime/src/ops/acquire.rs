@@ -45,7 +45,7 @@ impl Wait {
     /// Waits for up to `wait`. Less than a millisecond is one full attempt.
     pub(crate) fn up_to(wait: Duration, core: &Core) -> Self {
         if wait < SHORTEST_WAIT {
-            return Self::once(core.settings.timeouts.response);
+            return Self::trying(core);
         }
         Self { queues: true, ..Self::once(wait) }
     }

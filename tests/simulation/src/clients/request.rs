@@ -9,9 +9,9 @@ use tokio::time::Instant;
 use super::Client;
 use crate::log::log;
 
-/// With a wait of less than a millisecond, a client still asks the server once. That may last until the response
-/// timeout.
-const SHORTEST_WAIT: Duration = Duration::from_secs(2);
+/// With a wait of less than a millisecond, a client still asks the server once, and again if it gets no reply. That may
+/// last for two response timeouts.
+const SHORTEST_WAIT: Duration = Duration::from_secs(4);
 
 /// After its time is over, a waiter takes up to 250 ms more to ask the server for the current holder.
 const HOLDER_QUERY: Duration = Duration::from_millis(252);
