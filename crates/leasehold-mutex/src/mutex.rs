@@ -126,7 +126,8 @@ impl Mutex {
         self.request.acquire_within(wait)
     }
 
-    /// Acquires the lock if it is free and nobody waits for it. Otherwise returns `None`. One round trip.
+    /// Acquires the lock if it is free and nobody waits for it. Otherwise returns `None`. One round trip, and a second
+    /// one if the reply is lost.
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire), except those about waiting.
@@ -164,6 +165,9 @@ impl Mutex {
     /// On the server, a turn is one hold. So [`queue`](Self::queue) and `max_waiters` count each process once, and
     /// [`holders`](Self::holders) shows one holder for the whole turn. With `hold_at_least` or a fixed lease, the lock
     /// is never passed on. The time that `wait_replicas` takes is part of the wait.
+    ///
+    /// Passing begins with the first turn after tasks have had to wait for each other. Each call of this method makes a
+    /// separate group of tasks, which the server treats like another process.
     ///
     /// If the lock is passed on, its release does not ask the server, and so may not notice that Redis has lost it.
     ///

@@ -1,5 +1,6 @@
 //! Mutexes that pass from task to task within a process.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -16,13 +17,22 @@ fn passing(client: &Client, options: LockOptions) -> PassingMutex {
     Mutex::with_options(client.session(), "lock", options).unwrap().passing()
 }
 
+/// A lock whose tasks have waited for each other, so its next turn can have several holders.
+async fn contended(client: &Client) -> PassingMutex {
+    let lock = passing(client, LockOptions::default());
+    let guard = lock.acquire().await.unwrap();
+    let mut waiting = pin!(lock.acquire());
+    assert!(waiting.as_mut().now_or_never().is_none());
+    guard.release().await.unwrap();
+    lock.clone()
+}
+
 /// 64 tasks take one acquire and one release. Each has a larger fencing token.
 #[test]
 fn tasks_share_one_hold() {
     play(Kind::Mutex, async |rig| {
         let (client, (_, server)) = (rig.client().await, rig.simulation());
-        let lock = passing(&client, LockOptions::default());
-        client.lock().acquire().await.release().await; // this sends the scripts
+        let lock = contended(&client).await;
         let (before, last) = (server.commands(), Arc::new(AtomicU64::new(0)));
         let mut tasks = JoinSet::new();
         for _ in 0..64 {
@@ -48,11 +58,11 @@ fn tokens_grow_after_a_crash_in_mid_turn() {
     play(Kind::Mutex, async |rig| {
         let (client, other) = (rig.client().await, rig.client().await);
         let theirs = Mutex::new(other.session(), "lock").unwrap();
+        let lock = contended(&client).await;
         let before = theirs.acquire().await.unwrap().fencing_token();
         sleep(SECOND).await;
         let (_, server) = rig.simulation();
         server.set_time(server.time() - 10 * MINUTE);
-        let lock = passing(&client, LockOptions::default());
         let first = async { lock.acquire().await.unwrap().fencing_token() };
         let (first, second) = client.run(async { join!(first, lock.acquire()) }).await;
         rig.kill(&client);
@@ -68,7 +78,7 @@ fn tokens_grow_after_a_crash_in_mid_turn() {
 fn lone_task_skips_no_tokens() {
     play(Kind::Mutex, async |rig| {
         let (client, (_, server)) = (rig.client().await, rig.simulation());
-        let lock = passing(&client, LockOptions::default());
+        let lock = contended(&client).await;
         lock.acquire().await.unwrap().release().await.unwrap();
         server.set_time(server.time() - MINUTE);
         let token = async || lock.acquire().await.unwrap().fencing_token().get();
@@ -112,7 +122,7 @@ fn processes_take_turns() {
 fn lock_is_not_kept_for_a_silent_task() {
     play(Kind::Mutex, async |rig| {
         let (client, other) = (rig.client().await, rig.client().await);
-        let lock = passing(&client, LockOptions::default());
+        let lock = contended(&client).await;
         let guard = lock.acquire().await.unwrap();
         let mut silent = Box::pin(lock.acquire());
         assert!(silent.as_mut().now_or_never().is_none());
@@ -149,6 +159,27 @@ fn process_keeps_its_place() {
         sleep(10 * MS).await;
         assert_eq!(theirs.queue().await.unwrap().length, 0);
         held.release().await.unwrap();
+    });
+}
+
+/// After an outage, each task is at the head for only a millisecond before it gives up. A reply takes longer than that.
+#[test]
+fn backlog_of_tasks_recovers_from_an_outage() {
+    play(Kind::Mutex, async |rig| {
+        let client = rig.client().await;
+        let lock = passing(&client, LockOptions::default());
+        rig.simulation().0.slow_down(1000, 10 * MS);
+        rig.silence(&client, SECOND / 2);
+        let mut tasks = Vec::new();
+        for _ in 0..1_000 {
+            let lock = lock.clone();
+            tasks
+                .push(spawn(&client, async move { lock.acquire_within(200 * MS).await.map(drop) }));
+            sleep(MS).await;
+        }
+        for task in tasks.split_off(700) {
+            task.await.unwrap().unwrap();
+        }
     });
 }
 

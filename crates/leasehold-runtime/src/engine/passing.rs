@@ -5,12 +5,13 @@
 //! lock goes to the next process. So everything in this module happens above an ordinary request and its guard.
 
 use std::fmt;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use leasehold_lua::Share;
+use tokio::runtime;
 use tokio::sync::OwnedMutexGuard;
 
 use super::request::Request;
@@ -44,8 +45,8 @@ struct Process<M: Exclusive> {
     place: Arc<tokio::sync::Mutex<Option<Place<M>>>>,
     /// How many tasks wait.
     waiting: AtomicUsize,
-    /// No other task was waiting at the last release.
-    was_idle: AtomicBool,
+    /// Another task was waiting at the last release.
+    was_contended: AtomicBool,
     /// The lock, on its way from one task to the next.
     passed: Mutex<Option<Turn<M>>>,
     /// When the process began to ask the server for the lock, and its position in the queue. `None` if it has the lock.
@@ -55,9 +56,13 @@ struct Process<M: Exclusive> {
 /// What the first task of a process owns.
 type Owned<M> = OwnedMutexGuard<Option<Place<M>>>;
 
-/// A wait in the server's queue. If the task that waits gives up, the next one continues. Only the task that owns the
-/// place polls it; the mutex makes it `Sync`.
-type Place<M> = Mutex<Pin<Box<dyn Future<Output = Result<Guard<M>, AcquireError>> + Send>>>;
+/// A wait in the server's queue. If the task that waits gives up, the next one continues.
+struct Place<M: Exclusive> {
+    /// Only the task that owns the place polls this; the mutex makes it `Sync`.
+    acquiring: Mutex<BoxFuture<'static, Result<Guard<M>, AcquireError>>>,
+    /// The runtime that polled it last.
+    runtime: runtime::Id,
+}
 
 /// A time in which the process has the lock.
 struct Turn<M: Exclusive> {
@@ -77,7 +82,7 @@ impl<M: Exclusive> Passing<M> {
         let process = Process {
             place: Arc::default(),
             waiting: AtomicUsize::new(0),
-            was_idle: AtomicBool::new(false),
+            was_contended: AtomicBool::new(false),
             passed: Mutex::default(),
             call: Mutex::default(),
         };
@@ -92,8 +97,8 @@ impl<M: Exclusive> Passing<M> {
         self.wait(self.request.spec.options.max_wait, Some("max_wait")).await
     }
 
-    /// Acquires the lock if it is free and nobody waits for it, neither here nor on the server; `None` if not. At most
-    /// one round trip.
+    /// Acquires the lock if it is free and nobody waits for it, neither here nor on the server; `None` if not. One
+    /// round trip, or none if another task of this process has it.
     ///
     /// # Errors
     /// As [`Request::try_acquire`].
@@ -165,9 +170,11 @@ impl<M: Exclusive> Passing<M> {
             return Ok(Some(self.hand_out(Turn { passes: turn.passes - 1, ..turn }, place)));
         }
         // The call of the task before is bound to its runtime until it has a position.
-        drop(place.take_if(|_| process.position().is_none()));
-        let acquiring = place.get_or_insert_with(|| self.queue());
-        let acquired = in_time(until, acquiring.get_mut()).await;
+        let runtime = runtime::Handle::current().id();
+        drop(place.take_if(|place| place.runtime != runtime && process.position().is_none()));
+        let queued = place.get_or_insert_with(|| self.queue(runtime));
+        queued.runtime = runtime;
+        let acquired = in_time(until, queued.acquiring.get_mut()).await;
         let Some(acquired) = acquired else { return too_late() };
         *place = None;
         Ok(Some(self.hand_out(Turn::begin(acquired?), place)))
@@ -184,15 +191,22 @@ impl<M: Exclusive> Passing<M> {
         PassingGuard { state, token, process: self.process.clone(), turn: Some(turn), place: kept }
     }
 
-    fn queue(&self) -> Place<M> {
+    fn queue(&self, runtime: runtime::Id) -> Place<M> {
         let (mut request, position) = self.request.with_position();
-        // I5: a lone task reserves no tokens, because it could use them up faster than the server's clock advances.
-        let Process { was_idle, waiting, .. } = &*self.process;
-        if !was_idle.load(Ordering::SeqCst) || waiting.load(Ordering::SeqCst) > 1 {
+        if self.expects_to_pass() {
             request.spec = Arc::new(request.spec.sharing(Share::Passing));
         }
         *self.process.call.lock() = Some((now(), position));
-        Mutex::new(Box::pin(request.wait(None, None)))
+        Place { acquiring: Mutex::new(Box::pin(request.wait(None, None))), runtime }
+    }
+
+    /// I5: only such a turn reserves tokens. A lone task could use them up faster than the server's clock advances.
+    fn expects_to_pass(&self) -> bool {
+        let (process, options) = (&self.process, &self.request.spec.options);
+        let is_contended = process.waiting.load(Ordering::SeqCst) > 1;
+        (is_contended || process.was_contended.load(Ordering::SeqCst))
+            && options.renewed // Otherwise each task has a right to the full lease …
+            && options.hold_at_least.is_zero() // … and here to keep others out for a while.
     }
 }
 
@@ -252,14 +266,9 @@ impl<M: Exclusive> Process<M> {
     /// Passes the lock to the next task, or returns it if nobody waits or the turn is over.
     fn pass(self: &Arc<Self>, turn: Turn<M>) -> Option<Guard<M>> {
         let (hold, end) = (&turn.guard.hold, turn.end);
-        let options = hold.state.plan.options();
-        let is_idle = self.waiting.load(Ordering::SeqCst) == 0;
-        self.was_idle.store(is_idle, Ordering::SeqCst);
-        let may_pass = !is_idle
-            && turn.passes > 0
-            && options.renewed // Otherwise each task has a right to the full lease …
-            && options.hold_at_least.is_zero() // … and here to keep others out for a while.
-            && hold.check_validity().is_ok();
+        let is_contended = self.waiting.load(Ordering::SeqCst) > 0;
+        self.was_contended.store(is_contended, Ordering::SeqCst);
+        let may_pass = is_contended && turn.passes > 0 && hold.check_validity().is_ok();
         if !may_pass {
             return Some(turn.guard);
         }
