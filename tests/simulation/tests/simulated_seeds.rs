@@ -1,6 +1,7 @@
 //! Runs a fixed list of seeds, so the result is always the same. `scripts/simulate` runs new seeds.
 
 use std::path::Path;
+use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
@@ -28,4 +29,14 @@ fn fixed_seeds_keep_all_promises() {
             scope.spawn(check_seeds);
         }
     });
+}
+
+#[test]
+fn seed_prints_the_same_log_in_every_process() {
+    for seed in 1..=10 {
+        let mut replay = Command::new(env!("CARGO_BIN_EXE_simulate"));
+        replay.args(["--seed", &seed.to_string()]);
+        let [first, second] = [(); 2].map(|()| replay.output().expect("it starts").stdout);
+        assert!(!first.is_empty() && first == second, "seed {seed}");
+    }
 }

@@ -139,6 +139,15 @@ impl Rig {
         }
     }
 
+    /// The process id that the clients report.
+    #[must_use]
+    pub fn pid(&self) -> u32 {
+        match self.server {
+            AnyServer::Simulated(..) => 1,
+            AnyServer::Real(_) => std::process::id(),
+        }
+    }
+
     /// Deletes all data on the server.
     pub async fn lose_data(&self) {
         match &self.server {

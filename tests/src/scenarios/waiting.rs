@@ -212,7 +212,7 @@ pub async fn queue_shows_who_waits(rig: &Rig) {
     let waiters = lock.queue().await.waiters;
     let labels: Vec<_> = waiters.iter().map(|waiter| (waiter.position, &*waiter.label)).collect();
     assert_eq!(labels, [(0, "first"), (1, "second")]);
-    assert!(waiters.iter().all(|waiter| waiter.alive && waiter.pid == std::process::id()));
+    assert!(waiters.iter().all(|waiter| waiter.alive && waiter.pid == rig.pid()));
     let [first, second] = [&waiters[0], &waiters[1]].map(|waiter| waiter.waiting_for);
     assert!(
         second + CLOCK_TOLERANCE >= SECOND / 10 && first + CLOCK_TOLERANCE >= second + SECOND / 10

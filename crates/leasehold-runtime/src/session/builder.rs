@@ -149,12 +149,13 @@ impl SessionBuilder {
         self.topology.check()?;
         crate::telemetry::describe();
         let id = uuid::Uuid::new_v4().simple().to_string();
+        let (host, pid) = host_and_pid();
         let identity = Identity {
             inbox: leasehold_lua::keys::inbox_channel(&self.settings.prefix, &id),
             trace: random(),
             next_trace: random().into(),
-            host: host(),
-            pid: std::process::id(),
+            host,
+            pid,
             random: Default::default(),
         };
         let given = self.commands.is_some();
@@ -229,11 +230,16 @@ fn no_worker(why: &dyn fmt::Display) -> ConnectError {
     ConnectError::Connect(BackendError::new(BackendErrorKind::Unsupported, text))
 }
 
-/// The name of this machine, for people who look at a holder. A `|` would end it too early.
-fn host() -> String {
+/// Identifies this process to people who look at a holder. A `|` would end the host name too early.
+fn host_and_pid() -> (String, u32) {
+    #[cfg(feature = "simulation")]
+    if crate::simulation::started().is_some() {
+        return ("simulation".to_owned(), 1);
+    }
     let name =
         std::fs::read_to_string("/proc/sys/kernel/hostname").or_else(|_| std::env::var("HOSTNAME"));
-    name.unwrap_or_default().trim().replace('|', "_").chars().take(64).collect()
+    let host = name.unwrap_or_default().trim().replace('|', "_").chars().take(64).collect();
+    (host, std::process::id())
 }
 
 impl fmt::Debug for SessionBuilder {
