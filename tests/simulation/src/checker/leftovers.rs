@@ -1,13 +1,33 @@
-//! Nothing is held or waited for after a shutdown, and every key expires.
+//! Nothing is held or waited for after a failed request or a shutdown, and every key expires.
 
 use std::time::Duration;
 
 use leasehold_testing::Data;
+use tokio::time::Instant;
 
-use super::{Checker, Excuses};
+use super::{Checker, Excuses, State};
 use crate::lock_state::LockState;
 
+/// How long a session may take to undo a request while nothing disturbs it.
+const CLEANUP: Duration = Duration::from_millis(200);
+
 impl Checker {
+    /// A request has failed, or its future was dropped.
+    pub(crate) fn gave_up(&self, label: &str) {
+        self.state.lock().given_up.insert(label.to_owned(), Instant::now());
+    }
+
+    /// Checks that such a request soon neither holds nor waits, even if its cancellation has overtaken it (I9).
+    pub(super) fn check_given_up(&self, lock: &LockState) {
+        let State { given_up, excuses, .. } = &*self.state.lock();
+        let is_overdue = |at: &Instant| *at > excuses.disturbed_until && at.elapsed() > CLEANUP;
+        for (label, _) in lock.holds.iter().chain(&lock.waiters) {
+            if given_up.get(label).is_some_and(is_overdue) {
+                self.fail(format_args!("{label} is still at the server after it gave up"));
+            }
+        }
+    }
+
     /// Checks that no session has left a hold or a waiter behind. If an outage prevented a release, the hold ends with
     /// its lease. That time has passed, unless the clock was set back. `read` returns the lock as it will be after the
     /// given time.

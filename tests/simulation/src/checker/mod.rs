@@ -43,6 +43,8 @@ struct State {
     arrivals: Arrivals,
     /// The ids of all released holds.
     released: BTreeSet<String>,
+    /// The labels of requests that failed or were dropped, and when that happened.
+    given_up: BTreeMap<String, Instant>,
     /// Owners that were detached. Any process may adopt their holds at any time.
     detached: BTreeSet<String>,
     latch: Latch,
@@ -95,6 +97,7 @@ impl Checker {
             limits: BTreeMap::new(),
             arrivals: Arrivals::default(),
             released: BTreeSet::new(),
+            given_up: BTreeMap::new(),
             detached: BTreeSet::new(),
             latch: Latch::default(),
             excuses,
@@ -111,6 +114,7 @@ impl Checker {
         self.check_order(&before, &lock);
         self.check_hand_over(&before, &lock);
         self.check_released(&before, &lock);
+        self.check_given_up(&lock);
         let State { lock: known, limits, excuses, .. } = &mut *self.state.lock();
         // A hold that was taken away may overlap with the next one, because its client learns of the end later.
         let taken = before.holds.iter().filter(|(_, hold)| lock.taken_away.contains(&hold.id));

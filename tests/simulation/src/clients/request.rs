@@ -78,6 +78,7 @@ impl Client {
         let (since, frozen_before) = (Instant::now(), self.process.time_frozen());
         let Some(acquired) = self.run_or_drop(lock.acquire(*wait)).await else {
             log!(self.world, "{label}: drops its request after {:?}", since.elapsed());
+            self.world.checker.gave_up(label);
             return None;
         };
         let frozen = self.process.time_frozen() - frozen_before;
@@ -93,6 +94,10 @@ impl Client {
             Ok(None) => log!(self.world, "{label}: the lock is not free"),
             Err(error) => log!(self.world, "{label}: {error}"),
         }
-        acquired.ok().flatten()
+        let guard = acquired.ok().flatten();
+        if guard.is_none() {
+            self.world.checker.gave_up(label);
+        }
+        guard
     }
 }
