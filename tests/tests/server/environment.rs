@@ -17,7 +17,9 @@ use crate::{MACHINE, MS, SECOND, quick_session};
 #[tokio::test]
 async fn full_server_refuses_newcomers_only() {
     let server = Server::start();
-    let session = quick_session(&server.url()).connect().await.unwrap();
+    // Over this connection each call travels alone. In a group, Redis refuses nothing after the first write.
+    let session = quick_session(&server.url()).commands(server.connection().await);
+    let session = session.connect().await.unwrap();
     let held = Everything::acquire(&session).await;
     let renewed = Kind::Mutex.lock(&session, "renewed", LockOptions::default().lease(4 * SECOND));
     let renewed = renewed.acquire().await.unwrap();
