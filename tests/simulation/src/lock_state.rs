@@ -37,6 +37,8 @@ pub(crate) struct LockState {
 #[derive(Debug, Clone)]
 pub(crate) struct Entry {
     pub(crate) id: String,
+    /// Tells apart the attempts of one request, which have the same label. Empty if the note is gone.
+    pub(crate) trace: String,
     /// Empty if the hold was released before `hold_at_least` was over.
     pub(crate) owner: String,
     pub(crate) share: Share,
@@ -145,11 +147,13 @@ impl Reader<'_> {
     }
 
     /// Returns `None` if it has expired.
-    fn entry(&self, id: &str, owner: &str, deadline_ms: u128) -> Option<Entry> {
+    fn entry(&self, id: &str, owner: &str, note: &str, deadline_ms: u128) -> Option<Entry> {
         let left_ms = u64::try_from(deadline_ms.checked_sub(self.now_ms)?).ok()?;
         let left = Duration::from_millis(left_ms);
         let (id, owner, share) = (id.to_owned(), owner.to_owned(), share_of(id));
-        (left_ms > 0).then_some(Entry { id, owner, share, left })
+        // A note ends with `trace|session|pid|host|label`.
+        let trace = note.rsplit('|').nth(4).unwrap_or_default().to_owned();
+        (left_ms > 0).then_some(Entry { id, trace, owner, share, left })
     }
 
     /// Reads a lock that only one owner can hold. Its hash has the fields `id -> deadline|since|note`, `owner`, and
@@ -159,14 +163,15 @@ impl Reader<'_> {
         let owner = self.data.field(&key, b"owner").map_or("", text);
         let mut holds = Vec::new();
         if let Some(id) = self.data.field(&key, b"cooling").map(text) {
-            let entry = self.entry(id, "", self.now_ms + 1);
+            let entry = self.entry(id, "", "", self.now_ms + 1);
             holds.extend(entry.map(|entry| (id.to_owned(), entry)));
             return LockState { holds, ..LockState::default() };
         }
         for (id, value) in self.data.fields(&key).map(|(id, value)| (text(id), text(value))) {
             let deadline = value.split('|').next().and_then(|deadline| deadline.parse().ok());
             if id.contains('|')
-                && let Some(entry) = deadline.and_then(|deadline| self.entry(id, owner, deadline))
+                && let Some(entry) =
+                    deadline.and_then(|deadline| self.entry(id, owner, value, deadline))
             {
                 holds.push((label(value).to_owned(), entry));
             }
@@ -187,7 +192,7 @@ impl Reader<'_> {
             }
             let note = self.data.field(&notes, id.as_bytes()).map_or("", text);
             let owner = note.split('|').nth(2).unwrap_or_default();
-            let Some(mut entry) = self.entry(id, owner, whole(score)) else { continue };
+            let Some(mut entry) = self.entry(id, owner, note, whole(score)) else { continue };
             if let Some(weight) = self.data.score(&key, format!("={id}").as_bytes()) {
                 entry.share = Share::Weight(permits(weight));
             }
@@ -206,7 +211,7 @@ impl Reader<'_> {
             let value = text(self.data.field(&timeouts, id)?);
             let (deadline, rest) = value.split_once('|')?;
             let deadline = deadline.split('!').next()?.parse().ok()?;
-            let entry = self.entry(text(id), rest.split('|').next()?, deadline)?;
+            let entry = self.entry(text(id), rest.split('|').next()?, value, deadline)?;
             Some((label(value).to_owned(), entry))
         };
         self.data.members(&queue).filter_map(waiter).collect()

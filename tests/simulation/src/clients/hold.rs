@@ -107,7 +107,8 @@ impl Client {
 
     async fn release<M: Mode>(&mut self, label: String, guard: Guard<M>) {
         let owner = guard.owner().as_str().to_owned();
-        let is_ours = |(known, hold): &(String, Entry)| *known == label && hold.owner == owner;
+        let trace = guard.trace().to_string();
+        let is_ours = |(_, hold): &(String, Entry)| hold.trace == trace;
         let at_server = self.world.lock_state().holds.into_iter().find(is_ours);
         let before = BeforeRelease {
             is_held: guard.is_held(),
