@@ -8,6 +8,8 @@ use leasehold_tests::scenarios::waiting::{queue_has, waiter};
 use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
 use tokio::time::{Instant, sleep};
 
+use crate::client::silence_inbox;
+
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -303,6 +305,26 @@ fn lost_message_delays_a_waiter_by_one_second() {
             hold.release().await;
         }
         assert_eq!(lock.client().session().statistics().pushed_grants, 0);
+    });
+}
+
+/// An operator ends a grant before its waiter hears of it. The waiter's check gets the lock again, and only then does
+/// the message about the first grant's end arrive.
+#[test]
+fn hold_is_released_after_a_stale_loss() {
+    simulated(Kind::EXCLUSIVE, async |rig| {
+        let (operator, lock) = (rig.lock().await, rig.lock().await);
+        let hold = operator.acquire().await;
+        let waiting = waiter(&lock);
+        queue_has(&operator, 1).await;
+        silence_inbox(rig, lock.client(), 1_500 * MS);
+        hold.release().await;
+        operator.force_release().await;
+        let (hold, _) = waiting.await.unwrap();
+        sleep(2 * SECOND).await;
+        drop(hold);
+        lock.client().is_idle().await;
+        assert!(!operator.is_locked().await);
     });
 }
 

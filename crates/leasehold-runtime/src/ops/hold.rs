@@ -80,8 +80,7 @@ impl Hold {
         core.schedule.remove(&self.job()); // I3: stop renewing before releasing
         let late = core.acquisitions.end(uuid).unwrap_or(false);
         let Some(reason) = lost else { return Ok(late) };
-        let gone = matches!(reason, LostReason::NotOwner | LostReason::ForceReleased) && !late;
-        if gone || reason == LostReason::Shutdown {
+        if reason == LostReason::Shutdown {
             core.acquisitions.forget(uuid);
         } else {
             self.session.end(&self.state.plan, late, Cleanup::Release);
