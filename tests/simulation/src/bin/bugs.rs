@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use leasehold_simulation::{Primitive, SCRIPT_BUGS, ScriptBug, run_with};
 
-/// The number of seeds to try for each bug. They take about a minute on two cores.
+/// The number of seeds to try for each bug. They take one to three minutes on two cores.
 const SEEDS: u64 = 2000;
 
 fn main() -> ExitCode {
