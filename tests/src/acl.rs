@@ -8,9 +8,14 @@ const PASSWORD: &str = "pass";
 
 /// The lines of the ACL rule in the guide. It is for sessions with the key prefix `app:`.
 fn documented() -> impl Iterator<Item = &'static str> {
-    let guide = include_str!("../../crates/leasehold/src/guide/operations.md");
-    let (_, rule) = guide.split_once("ACL SETUSER app on >password ").expect("the rule");
-    rule.lines().take_while(|line| *line != "```")
+    rule_in(include_str!("../../crates/leasehold/src/guide/operations.md")).into_iter()
+}
+
+/// The lines of the ACL rule in this version of the guide's page on operations.
+#[must_use]
+pub fn rule_in(page: &str) -> Vec<&str> {
+    let (_, rule) = page.split_once("ACL SETUSER app on >password ").expect("the rule");
+    rule.lines().take_while(|line| *line != "```").collect()
 }
 
 /// The commands that the guide's rule allows: first those for all primitives, then those that only some need.
@@ -25,9 +30,14 @@ pub fn commands() -> [Vec<&'static str>; 2] {
 
 /// Creates a user with the documented rights, for sessions with this key prefix.
 pub async fn user(server: &Server, name: &str, prefix: &str) {
-    let rule = documented().flat_map(str::split_whitespace).map(|it| it.replace("app:", prefix));
-    let begin = ["reset", "on", ">pass"].map(str::to_owned);
-    set(server, name, &begin.into_iter().chain(rule).collect::<Vec<_>>()).await;
+    let rule = documented().collect::<Vec<_>>().join(" ");
+    user_with(server, name, &rule.replace("app:", prefix)).await;
+}
+
+/// Creates a user with the rights of this rule.
+pub async fn user_with(server: &Server, name: &str, rule: &str) {
+    let words = ["reset", "on", ">pass"].into_iter().chain(rule.split_whitespace());
+    set(server, name, &words.map(str::to_owned).collect::<Vec<_>>()).await;
 }
 
 /// Changes a user's rights, with a rule such as `+command`, `-command` or `resetchannels`. Open connections are

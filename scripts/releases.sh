@@ -1,0 +1,52 @@
+# Builds programs against earlier releases, which it takes from git. Source this file in the root of the repository, do
+# not run it.
+# shellcheck shell=bash
+
+# shellcheck disable=SC2034 # for the scripts that source this file
+last_release=$(<tests/upgrade/last_release)
+releases=${CARGO_TARGET_DIR:-target}/releases
+[[ $releases == /* ]] || releases=$PWD/$releases
+
+# sources_of COMMIT: prints a folder with the sources of this commit. Exits with status 69 if git does not have it.
+sources_of() {
+  local folder=$releases/$1 unpacked
+  if [[ ! -d $folder ]]; then
+    git cat-file -e "$1^{commit}" 2>/dev/null ||
+      fail 69 "the git history with the release ${1:0:7} is missing (in a shallow clone: git fetch --unshallow)"
+    mkdir -p "$releases"
+    unpacked=$(mktemp -d "$folder.XXXXXX")
+    git archive "$1" | tar -x -C "$unpacked" || exit
+    mv "$unpacked" "$folder"
+  fi
+  echo "$folder"
+}
+
+# build_against COMMIT NAME SOURCE FEATURES [DEPENDENCY]: builds the program $releases/debug/NAME from the file SOURCE,
+# with these features of that commit's crate `leasehold`. All programs start from our lock file, so that they share the
+# build of their dependencies.
+build_against() {
+  local sources project=$releases/$2
+  sources=$(sources_of "$1") || exit
+  mkdir -p "$project"
+  cp Cargo.lock "$project"
+  cat >"$project/Cargo.toml" <<END
+[package]
+name = "$2"
+edition = "2024"
+
+[[bin]]
+name = "$2"
+path = '$PWD/$3'
+
+[dependencies]
+leasehold = { path = '$sources/crates/leasehold', features = ["${4// /\", \"}"] }
+tokio = { version = "1", features = ["full"] }
+${5:-}
+
+[profile.dev]
+debug = false
+
+[workspace]
+END
+  cargo build --manifest-path "$project/Cargo.toml" --target-dir "$releases"
+}
