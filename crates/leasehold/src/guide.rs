@@ -26,6 +26,7 @@
 //! * [Operations](operations): check a server, watch locks, Redis permissions, keys
 //! * [The command line](command_line): run any program under a lock, and see who holds it
 //! * [Metrics](metrics): what to watch in Prometheus, with alert rules and a dashboard
+//! * [Upgrades](upgrades): what stays the same, and how old and new processes share a server
 //! * [Cluster, Sentinel and replicas](topologies)
 //! * [TLS and Unix sockets](tls)
 //! * [Hot keys](hot_keys), and why not to share one hash tag
@@ -44,10 +45,12 @@ macro_rules! pages {
     ($($(#[$attribute:meta])* $page:ident)*) => {$(
         $(#[$attribute])*
         /// [cancel_safety]: cancel_safety
+        /// [command_line]: command_line
         /// [efficiency_or_correctness]: efficiency_or_correctness
         /// [leases]: leases
         /// [loss_and_fencing]: loss_and_fencing
         /// [metrics]: metrics
+        /// [operations]: operations
         /// [other_services]: other_services
         /// [owners]: owners
         /// [quorum_lock]: quorum_lock
@@ -94,6 +97,7 @@ pages! {
     command_line
     #[cfg(not(doctest))] // like `limits`
     metrics
+    upgrades
     topologies
     tls
     hot_keys
