@@ -3,6 +3,7 @@
 //! - [`scenarios`]: tests that run over every kind of lock, in simulated time and on a real server.
 //! - [`Server`]: a Redis server for one test. It can be frozen, killed and restarted, its clock can be shifted
 //!   ([`ServerClock`]), and it can use TLS ([`Authority`]).
+//! - [`ClosedPort`]: the address of a server that cannot be reached.
 //! - [`topology`]: a cluster, and a master with replicas and sentinels.
 //! - [`FaultProxy`]: a proxy between a client and a server that delays, loses or breaks chosen commands and replies.
 //! - [`fake`]: an address whose server can be exchanged.
@@ -43,7 +44,7 @@ mod worker;
 pub use clock_shim::ServerClock;
 pub use poll::eventually;
 pub use proxy::{FaultProxy, Pick};
-pub use server::{Authority, CommandCalls, Server, ServerBuilder, free_port};
+pub use server::{Authority, ClosedPort, CommandCalls, Server, ServerBuilder, free_port};
 pub use soak::{is_soak, rounds};
 pub use worker::Worker;
 

@@ -1,6 +1,7 @@
 //! A real Redis server for one test.
 
 mod authority;
+mod closed_port;
 mod process;
 
 use std::ffi::OsString;
@@ -18,6 +19,7 @@ use tempfile::TempDir;
 
 use crate::ServerClock;
 pub use authority::Authority;
+pub use closed_port::ClosedPort;
 pub use process::free_port;
 use process::{Launch, Process};
 

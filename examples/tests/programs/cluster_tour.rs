@@ -3,9 +3,10 @@
 use std::io::{BufRead, BufReader, Read};
 use std::net::{Ipv4Addr, TcpStream};
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
 use std::time::Duration;
 
-use leasehold_tests::eventually;
+use leasehold_tests::{ClosedPort, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::common;
@@ -21,10 +22,11 @@ struct Ran {
 }
 
 fn cluster_tour(arguments: &[&str]) -> Child {
+    static CLOSED: LazyLock<ClosedPort> = LazyLock::new(ClosedPort::reserve);
     let mut command = Command::new(env!("CARGO_BIN_EXE_cluster_tour"));
     let (stdout, stderr) = (Stdio::piped(), Stdio::piped());
     // The program must not use an existing server.
-    let command = command.args(arguments).env("REDIS_URL", "redis://127.0.0.1:1/");
+    let command = command.args(arguments).env("REDIS_URL", CLOSED.url());
     command.stdout(stdout).stderr(stderr).spawn().expect("the program starts")
 }
 

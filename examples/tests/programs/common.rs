@@ -3,7 +3,7 @@
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use leasehold_tests::{Server, eventually};
+use leasehold_tests::{ClosedPort, Server, eventually};
 
 /// The result of a program that has exited.
 #[derive(Debug)]
@@ -49,7 +49,8 @@ pub(crate) fn assert_errors_explain(program: &str) {
     let no_address = ran(Command::new(program).env_remove("REDIS_URL").output());
     let wanted = "scripts/with-redis";
     assert!(!no_address.success && no_address.stderr.contains(wanted), "{no_address:?}");
-    let no_server = ran(Command::new(program).env("REDIS_URL", "redis://127.0.0.1:1/").output());
+    let closed = ClosedPort::reserve();
+    let no_server = ran(Command::new(program).env("REDIS_URL", closed.url()).output());
     let wanted = "redis is unreachable";
     assert!(!no_server.success && no_server.stderr.contains(wanted), "{no_server:?}");
     let wrong_argument = ran(Command::new(program).arg("--unknown").output());

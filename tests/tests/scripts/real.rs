@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use leasehold_lua::{Script, scripts};
 use leasehold_testing::{Bytes, Item, Snapshot, Value as Data};
-use leasehold_tests::Server;
+use leasehold_tests::{ClosedPort, Server};
 use redis::{Arg, Cmd, FromRedisValue, Parser, ServerError, Value, cmd};
 
 use crate::server::{InMemory, Redis, Seen, is_push, sha1};
@@ -176,6 +176,8 @@ fn is_same_error(in_memory: &Value, real: &Value) -> bool {
 /// A real server that is out of memory or a replica from time to time. A refused call must not change any data.
 pub(crate) struct Refusing {
     real: Real,
+    /// The master that it follows as a replica.
+    master: ClosedPort,
     random: fastrand::Rng,
     /// The scripts that a replica has answered.
     pub(crate) answered: BTreeSet<&'static str>,
@@ -183,7 +185,8 @@ pub(crate) struct Refusing {
 
 impl Refusing {
     pub(crate) fn start() -> Self {
-        Self { real: Real::start(), random: fastrand::Rng::with_seed(1), answered: BTreeSet::new() }
+        let (master, random) = (ClosedPort::reserve(), fastrand::Rng::with_seed(1));
+        Self { real: Real::start(), master, random, answered: BTreeSet::new() }
     }
 }
 
@@ -194,9 +197,10 @@ impl Redis for Refusing {
 
     fn ask(&mut self, command: &Cmd) -> Result<Seen, String> {
         let command_of = |words: &str| Cmd::new().arg(words.split(' ').collect::<Vec<_>>()).take();
+        let follow = format!("REPLICAOF 127.0.0.1 {}", self.master.addr().port());
         let (refuse, recover) = match self.random.u8(0..6) {
             0 => ("CONFIG SET maxmemory 1", "CONFIG SET maxmemory 0"),
-            1 => ("REPLICAOF 127.0.0.1 1", "REPLICAOF NO ONE"),
+            1 => (follow.as_str(), "REPLICAOF NO ONE"),
             _ => return self.real.ask(command),
         };
         let before = self.real.ask(&command_of(refuse))?.data;

@@ -10,7 +10,7 @@ use leasehold_tests::lock::Lock;
 use leasehold_tests::rig::{Watch, dropped_after, kill_connections, moment};
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, session};
-use leasehold_tests::{Server, eventually, rounds};
+use leasehold_tests::{ClosedPort, Server, eventually, rounds};
 use redis::AsyncCommands;
 use tokio::task::JoinSet;
 
@@ -122,10 +122,9 @@ async fn commands_to_another_server_are_refused() {
 /// One address accepts connections but never answers, and the other refuses them.
 #[tokio::test]
 async fn connecting_ends_with_its_timeout() {
-    let listen = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    let silent = listen();
-    let refusing = listen().local_addr().unwrap();
-    for address in [silent.local_addr().unwrap(), refusing] {
+    let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let refusing = ClosedPort::reserve();
+    for address in [silent.local_addr().unwrap(), refusing.addr()] {
         let builder = Session::builder(format!("redis://{address}/")).unwrap();
         let began = Watch::start();
         let refused = builder.connect_timeout(500 * MS).connect().await.unwrap_err();

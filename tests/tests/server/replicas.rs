@@ -7,7 +7,7 @@ use leasehold_tests::rig::Watch;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, run_command, session};
 use leasehold_tests::verbs::Everything;
-use leasehold_tests::{Server, eventually};
+use leasehold_tests::{ClosedPort, Server, eventually};
 
 use crate::{MACHINE, MS, SECOND, quick_session};
 
@@ -21,7 +21,8 @@ async fn replica_refuses_all_calls() {
     let server = Server::start();
     let session = quick_session(&server.url()).connect().await.unwrap();
     let held = Everything::acquire(&session).await;
-    run_command(&server, &["REPLICAOF", "127.0.0.1", "1"]).await;
+    let master = ClosedPort::reserve();
+    run_command(&server, &["REPLICAOF", "127.0.0.1", &master.addr().port().to_string()]).await;
     let refusals = held.use_all().await;
     let read_only = |kind: &Option<_>| *kind == Some(BackendErrorKind::ReadOnly);
     assert!(refusals.len() > 12 && refusals.values().all(read_only), "{refusals:?}");

@@ -12,7 +12,7 @@ use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, inboxes};
 use leasehold_tests::topology::{Cluster, Sentinels};
 use leasehold_tests::verbs::causes;
-use leasehold_tests::{Authority, Server, eventually};
+use leasehold_tests::{Authority, ClosedPort, Server, eventually};
 
 use crate::SECOND;
 
@@ -152,18 +152,19 @@ fn tls_needs_a_crypto_provider() {
         assert!(ended.status.success() && text.contains("refused, then opened"), "{ended:?}");
         return;
     }
-    let nowhere = "rediss://127.0.0.1:1/";
+    let closed = ClosedPort::reserve();
+    let nowhere = &format!("rediss://{}/", closed.addr());
     let without_provider = async || {
         for builder in [
             Session::builder(nowhere),
             Session::cluster_builder([nowhere]),
             Session::sentinel_builder([nowhere], "orders"),
-            Session::sentinel_builder(["redis://127.0.0.1:1/"], "rediss://orders/"),
+            Session::sentinel_builder([closed.url()], "rediss://orders/"),
         ] {
             let failed = builder.unwrap().connect().await;
             assert!(matches!(failed, Err(ConnectError::NoCryptoProvider)), "{failed:?}");
         }
-        let (kind, _) = refused(Session::builder("redis://127.0.0.1:1/")).await;
+        let (kind, _) = refused(Session::builder(closed.url())).await;
         assert_eq!(kind, BackendErrorKind::Unreachable, "without TLS, no provider is needed");
         let authority = Authority::new(); // installs a provider
         let server = Server::builder().tls(&authority).start();

@@ -1,15 +1,15 @@
 //! Tests of the test helpers whose bugs could hide failures elsewhere, and of the scripts that find servers.
 
 use std::fs::Permissions;
-use std::io::{BufRead, BufReader};
-use std::net::TcpStream;
+use std::io::{BufRead, BufReader, ErrorKind};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use leasehold_tests::scene::TIMEOUT;
-use leasehold_tests::{FaultProxy, Pick, Server, eventually};
+use leasehold_tests::{ClosedPort, FaultProxy, Pick, Server, eventually};
 use redis::AsyncCommands;
 use redis::aio::MultiplexedConnection;
 use rustix::process::{Pid, Signal, kill_process};
@@ -36,6 +36,13 @@ async fn server_counts_its_commands() {
         (calls.of(&["incrby"]), calls.of(&["get", "incrby"]), calls.of(&["get"])),
         (3, 3, 0)
     );
+}
+
+#[test]
+fn closed_port_refuses_connections_and_stays_reserved() {
+    let closed = ClosedPort::reserve();
+    assert_eq!(TcpListener::bind(closed.addr()).unwrap_err().kind(), ErrorKind::AddrInUse);
+    assert_eq!(TcpStream::connect(closed.addr()).unwrap_err().kind(), ErrorKind::ConnectionRefused);
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use leasehold_mutex::{ConnectError, LockOptions, Mutex, ReleaseError, Session};
 use leasehold_tests::scene::{TIMEOUT, mutex, run_command};
 use leasehold_tests::topology::{Sentinels, Topology};
-use leasehold_tests::{Server, eventually, free_port};
+use leasehold_tests::{ClosedPort, Server, eventually};
 use tokio::task::JoinSet;
 
 use crate::crowd::Crowd;
@@ -17,8 +17,8 @@ use crate::{SECOND, primitives, sessions};
 #[tokio::test]
 async fn session_finds_the_master_by_one_sentinel() {
     let (sentinels, no_sentinel) = (Sentinels::start().await, Server::start());
-    let dead = format!("redis://127.0.0.1:{}/", free_port());
-    let urls = [dead, no_sentinel.url(), sentinels.urls()[0].clone()];
+    let dead = ClosedPort::reserve();
+    let urls = [dead.url(), no_sentinel.url(), sentinels.urls()[0].clone()];
     let builder = Session::sentinel_builder(&urls, format!("redis://{}/3", sentinels.service()));
     let session = builder.unwrap().connect().await.unwrap();
     primitives::use_all(&session, "a").await;

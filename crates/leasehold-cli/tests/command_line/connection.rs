@@ -1,7 +1,7 @@
 //! The program finds Redis as services do, and repeats no secret.
 
 use leasehold_tests::topology::{Cluster, Sentinels};
-use leasehold_tests::{Authority, Server};
+use leasehold_tests::{Authority, ClosedPort, Server};
 
 use crate::{leasehold, read};
 
@@ -49,7 +49,8 @@ fn certificates_come_from_files() {
     let (code, _, said) = run(&server.url(), &held);
     assert!(code == 69 && said.contains("TLS"), "{said}");
     assert_eq!(run(&server.url(), &["--tls-ca", "/none", "ls"]).0, 78);
-    assert_eq!(run("redis://127.0.0.1:1/", &["--tls-ca", file, "ls"]).0, 64, "not encrypted");
+    let closed = ClosedPort::reserve();
+    assert_eq!(run(&closed.url(), &["--tls-ca", file, "ls"]).0, 64, "not encrypted");
 }
 
 /// I19
@@ -57,14 +58,16 @@ fn certificates_come_from_files() {
 fn errors_and_help_contain_no_password() {
     let server = Server::builder().password("secret").start();
     let wrong = server.url().replace("secret", "hush");
+    let closed = ClosedPort::reserve();
+    let unreachable = format!("redis://:hush@{}/", closed.addr());
     for (url, arguments, expected) in [
         (&*wrong, &["ls"][..], 69),
-        ("redis://:hush@127.0.0.1:1/", &["ls"], 69),
+        (&unreachable, &["ls"], 69),
         ("redis://:hush@127.0.0.1:port/", &["ls"], 64),
         ("hush", &["ls"], 64),
-        ("redis://:hush@127.0.0.1/", &["ls", "--nonsense"], 64),
-        ("redis://:hush@127.0.0.1/", &["--help"], 0),
-        ("redis://:hush@127.0.0.1/", &["lock", "--help"], 0),
+        (&unreachable, &["ls", "--nonsense"], 64),
+        (&unreachable, &["--help"], 0),
+        (&unreachable, &["lock", "--help"], 0),
     ] {
         let (code, out, said) = run(url, arguments);
         assert_eq!(code, expected, "{said}");
