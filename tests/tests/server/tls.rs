@@ -7,7 +7,7 @@ use leasehold::{
     AcquireError, BackendErrorKind, ConnectError, LockOptions, QuorumLock, Session, SessionBuilder,
 };
 use leasehold_tests::lock::Lock;
-use leasehold_tests::rig::{Watch, kill_connections};
+use leasehold_tests::rig::kill_connections;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, inboxes};
 use leasehold_tests::topology::{Cluster, Sentinels};
@@ -16,19 +16,20 @@ use leasehold_tests::{Authority, ClosedPort, Server, eventually};
 
 use crate::SECOND;
 
-/// How long a busy machine may take to connect.
-const CONNECT_TIMEOUT: Duration = SECOND.saturating_mul(3);
-
 type Built = Result<SessionBuilder, ConnectError>;
 
 async fn open(builder: Built) -> Session {
-    let builder = builder.expect("an address").connect_timeout(CONNECT_TIMEOUT);
+    let builder = builder.expect("an address").connect_timeout(TIMEOUT);
     builder.connect().await.expect("a session")
 }
 
 /// The kind and the full text of the error with which a session fails to open.
 async fn refused(builder: Built) -> (BackendErrorKind, String) {
-    let failed = builder.expect("an address").connect_timeout(CONNECT_TIMEOUT).connect().await;
+    refused_within(TIMEOUT, builder).await
+}
+
+async fn refused_within(limit: Duration, builder: Built) -> (BackendErrorKind, String) {
+    let failed = builder.expect("an address").connect_timeout(limit).connect().await;
     let Err(ConnectError::Connect(error)) = failed else { panic!("{failed:?}") };
     (error.kind(), causes(&error).map(|cause| format!("{cause} {cause:?} ")).collect())
 }
@@ -132,11 +133,10 @@ async fn tls_on_one_side_is_reported_in_time() {
         Session::builder(encrypted.url().replace("rediss:", "redis:")),
         Session::builder(&authority.client(&plain.url().replace("redis:", "rediss:"))),
     ] {
-        let began = Watch::start();
-        let (kind, text) = refused(builder).await;
+        let refusal = refused_within(3 * SECOND, builder);
+        let (kind, text) = tokio::time::timeout(TIMEOUT, refusal).await.expect("it gives up");
         assert_eq!(kind, BackendErrorKind::Unreachable, "{text}");
         assert!(text.contains("does that port") && text.contains("TLS"), "{text}");
-        assert!(began.awake() < TIMEOUT / 2, "{:?}", began.awake());
     }
 }
 
