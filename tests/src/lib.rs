@@ -15,7 +15,6 @@
 //! - [`refused`]: code that must not compile.
 //! - [`rig`]: monitors commands, keys and connections of a server, and measures time.
 //! - [`history`]: checks that holds did not overlap and that their tokens grew.
-//! - [`measure`]: medians and CPU time.
 //! - [`eventually`]: waits until a condition holds. Tests use it instead of sleeping.
 //! - [`rounds`]: how often a long loop runs, with and without `scripts/test --soak`.
 //!
@@ -28,7 +27,6 @@ mod clock_shim;
 pub mod fake;
 pub mod history;
 pub mod lock;
-pub mod measure;
 mod poll;
 pub mod proxy;
 pub mod refused;

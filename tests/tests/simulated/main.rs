@@ -14,6 +14,7 @@ mod limits;
 mod lost_messages;
 mod order;
 mod outages;
+mod pace;
 mod passing;
 mod positions;
 mod recovery;

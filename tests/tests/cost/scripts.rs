@@ -1,8 +1,8 @@
 //! The cost of a script does not grow with the number of holders and waiters, and expired entries are removed in small
 //! steps (I18).
 //!
-//! The tests count the commands that a script runs, and measure the processor time of the server. Neither depends on
-//! other load on the machine.
+//! The tests count the commands that a script runs, and the values that go into them and come out. Neither depends
+//! on the speed of the machine.
 
 use std::time::Duration;
 
@@ -19,8 +19,6 @@ use redis::{Cmd, Connection, Value, cmd};
 const FEW: u32 = 200;
 /// The size of a large crowd.
 const MANY: u32 = 10_000;
-/// The longest time that a script may block the server.
-const LONGEST: Duration = Duration::from_millis(20);
 
 const TERMS: Terms =
     Terms { wait_ms: 900_000, check_ms: 1_000, grant_ms: 60_000, fence_ms: 60_000, floor: 0 };
@@ -170,46 +168,46 @@ impl Meter {
         cmd("INFO").arg(section).query(&mut self.connection).expect("INFO")
     }
 
-    fn processor_time(&mut self) -> Duration {
-        let info = self.info("cpu");
-        let seconds = ["used_cpu_user:", "used_cpu_sys:"].into_iter().map(|name| {
-            let line = info.lines().find_map(|line| line.strip_prefix(name)).expect("a time");
-            line.trim().parse::<f64>().expect("seconds")
-        });
-        Duration::from_secs_f64(seconds.sum())
-    }
-
-    /// Runs a script. Returns its reply, the number of commands that it ran, and the processor time.
-    fn run(&mut self, call: &Call) -> (Value, u64, Duration) {
+    /// Runs a script. Returns its reply and its cost.
+    fn run(&mut self, call: &Call) -> (Value, Cost) {
         cmd("CONFIG").arg("RESETSTAT").exec(&mut self.connection).expect("CONFIG");
-        let before = self.processor_time();
-        let eval = command("EVAL", call.script.source(), call);
-        let reply = eval.query(&mut self.connection).expect("the script succeeds");
-        let took = self.processor_time().saturating_sub(before);
+        let script = include_str!("count_values.lua").replace("--#script", call.script.source());
+        let eval = command("EVAL", &script, call);
+        let (reply, values) = eval.query(&mut self.connection).expect("the script succeeds");
         let stats = self.info("commandstats");
         let commands = stats.lines().filter_map(|line| {
             let (name, rest) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;
             let is_from_test = ["eval", "info", "config|resetstat"].contains(&name);
             (!is_from_test).then(|| rest.split(',').next()?.parse::<u64>().ok())?
         });
-        (reply, commands.sum(), took)
+        (reply, Cost { commands: commands.sum(), values })
     }
 
-    /// Runs all calls and returns the number of commands of each. The test fails if one blocks the server for too long.
-    fn costs(&mut self, calls: Vec<(&'static str, Call)>) -> Vec<(&'static str, u64)> {
+    /// Runs all calls and returns the cost of each. The test fails if one could have read a whole large crowd.
+    fn costs(&mut self, calls: Vec<(&'static str, Call)>) -> Vec<(&'static str, Cost)> {
         let cost = |(name, call): (&'static str, Call)| {
-            let (_, commands, took) = self.run(&call);
-            assert!(took < LONGEST, "{name} takes {took:?}");
-            (name, commands)
+            let (_, cost) = self.run(&call);
+            assert!(cost.values < u64::from(MANY), "{name}: {cost:?}");
+            (name, cost)
         };
         calls.into_iter().map(cost).collect()
     }
 }
 
-fn assert_same_costs(crowd: &str, few: &[(&str, u64)], many: &[(&str, u64)]) {
+/// The work of one call.
+#[derive(Clone, Copy, Debug)]
+struct Cost {
+    commands: u64,
+    /// The arguments of these commands and the elements of their replies. A single command can read a whole queue.
+    values: u64,
+}
+
+fn assert_same_costs(crowd: &str, few: &[(&str, Cost)], many: &[(&str, Cost)]) {
     println!("{crowd}: {few:?}\n{many:?}");
     for ((name, few), (_, many)) in few.iter().zip(many) {
-        assert!(*few > 0 && *many <= few + 4, "{name}, {crowd}: {many} commands instead of {few}");
+        let is_same = many.commands <= few.commands + 4 && many.values <= few.values + 20;
+        let is_counted = few.commands > 0 && few.values > few.commands;
+        assert!(is_counted && is_same, "{name}, {crowd}: {many:?} instead of {few:?}");
     }
 }
 
@@ -262,7 +260,7 @@ fn expired_holds_are_removed_in_steps() {
         server.clock().forward(Duration::from_millis(crowd.lease_ms + 10_000));
         let costs = meter.costs(crowd.calls(MANY));
         println!("{}, expired: {costs:?}", crowd.name);
-        assert!(costs.iter().all(|(_, commands)| *commands < 5 * u64::from(STEP)), "{costs:?}");
+        assert!(costs.iter().all(|(_, cost)| cost.commands < 5 * u64::from(STEP)), "{costs:?}");
         let mut steps = 0;
         loop {
             let (reply, ..) = meter.run(&crowd.release(MANY + 100));
@@ -278,7 +276,7 @@ fn expired_holds_are_removed_in_steps() {
 
 /// This multi-lock has 64 members, which is the maximum.
 #[test]
-fn large_multi_lock_is_acquired_quickly() {
+fn large_multi_lock_needs_few_commands() {
     let server = Server::start();
     let mut meter = Meter { connection: server.client().get_connection().expect("a connection") };
     let crowd = CROWDS[0];
@@ -294,5 +292,5 @@ fn large_multi_lock_is_acquired_quickly() {
     };
     let call = multi::acquire(&(0..64).map(element).collect::<Vec<_>>(), TERMS);
     let costs = meter.costs(vec![("take 64 locks", call)]);
-    assert!(costs[0].1 < 64 * 12, "{costs:?}");
+    assert!(costs[0].1.commands < 64 * 12, "{costs:?}");
 }
