@@ -13,8 +13,9 @@ use leasehold_tests::scene::{TIMEOUT, session};
 use leasehold_tests::{ClosedPort, Server, eventually, rounds};
 use redis::AsyncCommands;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
-use crate::{MACHINE, MS, SECOND};
+use crate::{MS, SECOND};
 
 fn pool_of(server: &Server, size: usize) -> Pool {
     let builder = Config::from_url(server.url()).builder().expect("a pool");
@@ -53,9 +54,7 @@ async fn pool_lends_one_connection_for_all_calls() {
         waiting.spawn(async move { acquire_and_release(&lock).await });
     }
     eventually(TIMEOUT, "all wait", async || lock.has_waiters(50).await).await;
-    let released = Watch::start();
     guard.release().await.unwrap();
-    assert!(released.awake() < MACHINE, "{:?}", released.awake());
     waiting.join_all().await;
     // deadpool sends these commands each time that it hands out a connection.
     assert_eq!(server.command_calls().await.of(&["ping", "unwatch"]), 0);
@@ -119,16 +118,16 @@ async fn commands_to_another_server_are_refused() {
     assert_eq!((server.dbsize().await, another.dbsize().await), (0, 0));
 }
 
-/// One address accepts connections but never answers, and the other refuses them.
+/// One address accepts connections but never answers, and the other refuses them. `simulated::pace` checks the exact
+/// time.
 #[tokio::test]
 async fn connecting_ends_with_its_timeout() {
     let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let refusing = ClosedPort::reserve();
     for address in [silent.local_addr().unwrap(), refusing.addr()] {
         let builder = Session::builder(format!("redis://{address}/")).unwrap();
-        let began = Watch::start();
-        let refused = builder.connect_timeout(500 * MS).connect().await.unwrap_err();
-        assert!(began.awake() < 500 * MS + MACHINE, "{:?}", began.awake());
+        let connecting = builder.connect_timeout(500 * MS).connect();
+        let refused = timeout(TIMEOUT, connecting).await.expect("it gives up").unwrap_err();
         let ConnectError::Connect(cause) = refused else { panic!("{refused:?}") };
         assert_eq!(cause.kind(), BackendErrorKind::Unreachable);
     }

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold::{AcquireError, BackendErrorKind, LockOptions, LostReason};
 use leasehold_lua::Script;
-use leasehold_tests::rig::{Monitor, Watch};
+use leasehold_tests::rig::Monitor;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, keys_left, run_command, session};
 use leasehold_tests::verbs::{Everything, Refusals};
 use leasehold_tests::{FaultProxy, Server, eventually, rounds};
 use redis::AsyncCommands;
 
-use crate::{MACHINE, MS, SECOND, quick_session};
+use crate::{MS, SECOND, quick_session};
 
 /// New locks and waiters need memory. Renewing, changing and releasing existing locks does not.
 #[tokio::test]
@@ -77,11 +77,12 @@ async fn evicted_hold_is_lost_at_its_next_renewal() {
     while connection.set::<_, _, ()>(format!("other {filled}"), &filling).await.is_ok() {
         filled += 1;
     }
-    let evicted = Watch::start();
-    for guard in guards {
+    let before = session.statistics().renewals;
+    for guard in &guards {
         assert_eq!(guard.lost().await, LostReason::Expired);
     }
-    assert!(evicted.awake() < 2 * SECOND + MACHINE, "{:?}", evicted.awake());
+    let renewals = session.statistics().renewals - before;
+    assert!(renewals <= guards.len() as u64, "{renewals} renewals");
 }
 
 /// The connections of a waiter break, and the server accepts no new ones.

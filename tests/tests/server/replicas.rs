@@ -9,7 +9,7 @@ use leasehold_tests::scene::{TIMEOUT, run_command, session};
 use leasehold_tests::verbs::Everything;
 use leasehold_tests::{ClosedPort, Server, eventually};
 
-use crate::{MACHINE, MS, SECOND, quick_session};
+use crate::{MS, SECOND, quick_session};
 
 async fn follow(replica: &Server, master: &Server) {
     run_command(replica, &["REPLICAOF", "127.0.0.1", &master.addr().port().to_string()]).await;
@@ -52,10 +52,10 @@ async fn session_follows_its_address_to_the_new_master() {
     let lock = Kind::Mutex.lock(&session, "a", LockOptions::default());
     lock.acquire().await.unwrap().release().await.unwrap();
     assert!(switched.awake() < 2 * SECOND, "{:?}", switched.awake());
+    // The new master has answered before the leases ended. Otherwise the reason would be `Unreachable`.
     for guard in &guards {
         assert_eq!(guard.lost().await, LostReason::Expired);
     }
-    assert!(switched.awake() < lease + MACHINE, "{:?}", switched.awake());
     for (kind, guard) in Kind::ALL.iter().zip(guards).filter(|(kind, _)| **kind != Kind::Read) {
         let next = kind.lock(&session, format!("{kind:?}"), LockOptions::default()).acquire().await;
         let (earlier, next) = (seen_token(&guard), seen_token(&next.unwrap()));

@@ -7,7 +7,7 @@ use leasehold::{
     LockOptions, Mutex, Session,
 };
 use leasehold_tests::lock::Lock;
-use leasehold_tests::rig::{PttlSampler, Watch, connections, dropped_after};
+use leasehold_tests::rig::{PttlSampler, connections, dropped_after};
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, hash_of, keys_left, session, session_with_timeout};
 use leasehold_tests::{FaultProxy, Pick, Server, eventually};
@@ -203,13 +203,11 @@ fn guard_can_end_anywhere() {
     ];
     for (place, end) in ends {
         let guard = runtime.block_on(lock.acquire()).unwrap();
-        let ended = Watch::start();
         end(guard);
+        // The timeout is much shorter than the lease of 30 s, so the lock was released.
         let released = async || session.statistics().tracked == 0;
         runtime.block_on(eventually(TIMEOUT, place, released));
         assert!(runtime.block_on(lock.try_acquire()).unwrap().is_some(), "{place}");
-        // Much less than the lease of 30 s, so the lock was released.
-        assert!(ended.awake() < 2 * SECOND, "{place}: {:?}", ended.awake());
     }
     assert_eq!(runtime.block_on(keys_left(&server)), [""; 0]);
 }

@@ -1,7 +1,6 @@
 //! Holders, waiters and a latch on one master. They must survive when their master is replaced.
 
 use std::sync::{Arc, Mutex as Lock};
-use std::time::Instant;
 
 use leasehold_fair_lock::FairLock;
 use leasehold_latch::{Latch, LatchError};
@@ -14,8 +13,6 @@ use leasehold_tests::eventually;
 use leasehold_tests::scene::{TIMEOUT, inboxes};
 use leasehold_tests::topology::Topology;
 use tokio::task::{JoinHandle, JoinSet};
-
-use crate::CHECK;
 
 const NAME: &str = "crowd";
 
@@ -43,7 +40,9 @@ pub(crate) struct Crowd<'a> {
     lines: Vec<Line>,
     inboxes: usize,
     latch: Latch,
-    waits: JoinHandle<(Result<(), LatchError>, Instant)>,
+    waits: JoinHandle<Result<(), LatchError>>,
+    /// The session that waits for the latch.
+    listener: Session,
     counts: JoinSet<u64>,
 }
 
@@ -81,11 +80,11 @@ impl<'a> Crowd<'a> {
         let (latch, theirs) = (latch(&sessions[0]), latch(&sessions[1]));
         assert!(latch.arm(3).await.expect("an answer"));
         assert_eq!(latch.count_down_as("before").await.expect("an answer"), 2);
-        let waits =
-            tokio::spawn(async move { (theirs.wait_within(6 * TIMEOUT).await, Instant::now()) });
+        let waits = tokio::spawn(async move { theirs.wait_within(6 * TIMEOUT).await });
         eventually(TIMEOUT, "it waits", async || sessions[1].statistics().listening == 1).await;
         let inboxes = inboxes(topology.master_of(&lines[0].queue).await).await;
-        Self { topology, lines, inboxes, latch, waits, counts: JoinSet::new() }
+        let listener = sessions[1].clone();
+        Self { topology, lines, inboxes, latch, waits, listener, counts: JoinSet::new() }
     }
 
     /// Counts the latch down in the background, even if no server can answer at the moment.
@@ -135,9 +134,11 @@ impl<'a> Crowd<'a> {
         assert_eq!(self.latch.count_down_as("before").await.expect("an answer"), 2);
         assert!(!self.waits.is_finished(), "the latch needs one more count");
         assert_eq!(self.latch.count_down_as("after").await.expect("an answer"), 0);
-        let open = Instant::now();
-        let (result, at) = self.waits.await.expect("no panic inside");
-        assert!(result.is_ok() && at <= open + CHECK, "{result:?} after {:?}", at - open);
+        let before = self.listener.statistics().looks;
+        let waited = tokio::time::timeout(TIMEOUT, self.waits).await.expect("the waiter wakes");
+        waited.expect("no panic inside").expect("the latch is open");
+        let looks = self.listener.statistics().looks - before;
+        assert!(looks <= 1, "the waiter asked {looks} times after the latch had opened");
         assert!(self.latch.reset().await.expect("an answer"));
     }
 }

@@ -36,10 +36,6 @@ use tokio::sync::OnceCell;
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The longest time until a waiter notices a free lock without a message. Waiters check once a second, and the rest is
-/// tolerance for a busy machine.
-const CHECK: Duration = Duration::from_millis(1_500);
-
 /// A cluster with three masters, shared by all tests that do not change it.
 async fn shared_cluster() -> &'static Cluster {
     static CLUSTER: OnceCell<Cluster> = OnceCell::const_new();

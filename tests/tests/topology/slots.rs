@@ -1,7 +1,5 @@
 //! Slots that move from one master to another.
 
-use std::time::Instant;
-
 use leasehold_multi_lock::MultiLock;
 use leasehold_mutex::{AcquireError, BackendErrorKind, LockOptions, Mutex, Name, Session};
 use leasehold_tests::eventually;
@@ -9,7 +7,7 @@ use leasehold_tests::scene::{TIMEOUT, inboxes, keys, mutex};
 use leasehold_tests::topology::{Cluster, Topology};
 use tokio::join;
 
-use crate::{CHECK, SECOND, info, sessions};
+use crate::{SECOND, info, sessions};
 
 /// How often the nodes have refused a call with this error.
 async fn refusals(cluster: &Cluster, word: &str) -> u64 {
@@ -87,12 +85,12 @@ async fn waiter_gets_the_lock_from_a_new_master(
         eventually(TIMEOUT, "it queues", queues).await;
         cluster.move_slot_of(&keys("c").holds, new_master).await;
         guard.release().await.unwrap();
-        Instant::now()
+        two.statistics().checks
     };
-    let waits = async { (next.acquire_within(TIMEOUT).await.unwrap(), Instant::now()) };
-    let ((next, granted), released) = join!(waits, release);
-    assert!(granted <= released + CHECK, "{:?}", granted - released);
-    next.release().await.unwrap();
+    let (next, before) = join!(next.acquire_within(TIMEOUT), release);
+    let checks = two.statistics().checks - before;
+    assert!(checks <= 1, "{checks} checks after the release");
+    next.unwrap().release().await.unwrap();
     eventually(TIMEOUT, "both have subscribed there", async || inboxes(node).await == 2).await;
 }
 
