@@ -15,7 +15,7 @@ mod story;
 
 use std::cell::RefCell;
 
-use leasehold_tests::{is_soak, rounds};
+use leasehold_tests::{is_quick, is_soak, rounds};
 use proptest::collection::vec;
 use proptest::prelude::any;
 use proptest::test_runner::{Config, RngSeed, TestCaseError, TestError, TestRunner};
@@ -26,10 +26,10 @@ use story::cases::{self, CASES};
 
 /// Calls `play` with `count` random sequences. A sequence consists of a seed for its start and one seed for each step.
 /// If a sequence fails, it is shortened as far as it still fails. Then it runs again to print its log.
-/// The sequences are the same in each run, except with `scripts/test --soak`.
+/// The sequences are the same in each run, except with `scripts/test --soak`. A quick run plays the first fifth of them.
 fn play(count: u32, play: impl FnMut(u64, &[u64], Log) -> Outcome) {
     let config = Config {
-        cases: rounds(count),
+        cases: rounds(if is_quick() { count / 5 } else { count }),
         rng_seed: if is_soak() { RngSeed::Random } else { RngSeed::Fixed(1) },
         failure_persistence: None,
         max_shrink_time: 30_000,

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use leasehold_lua::scripts;
+use leasehold_tests::is_quick;
 
 use crate::server::Servers;
 use crate::story::cases::{self, CASES};
@@ -25,11 +26,13 @@ const BEST: [u64; 34] = [
 /// prints their numbers.
 const OTHERS: u64 = 1_000;
 
+/// A quick run tries every tenth mistake.
 #[test]
 fn every_mistake_in_a_script_is_noticed() {
+    let step = if is_quick() { 10 } else { 1 };
     let (next, missed) = (AtomicUsize::new(0), Mutex::new(vec![]));
     let search = || {
-        while let Some(mistake) = MISTAKES.get(next.fetch_add(1, Ordering::Relaxed)) {
+        while let Some(mistake) = MISTAKES.get(next.fetch_add(step, Ordering::Relaxed)) {
             if !is_noticed(*mistake) {
                 missed.lock().expect("nobody panics").push(*mistake);
             }
