@@ -1,25 +1,20 @@
 //! Databases for the examples: SQLite in a file, or a PostgreSQL server. Both run the same statements.
 
-use std::collections::HashMap;
+#[cfg(feature = "postgres")]
+mod postgres;
+
 use std::path::Path;
 use std::time::Duration;
 
 use rusqlite::{Connection, OptionalExtension, TransactionBehavior, params_from_iter};
-use tokio::task::{JoinSet, block_in_place};
-use tokio_postgres::types::ToSql;
+use tokio::task::block_in_place;
 
 use crate::Failure;
+#[cfg(feature = "postgres")]
+pub use postgres::Postgres;
 
 /// How long a statement waits while another process writes.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// The fencing check relies on these settings, so they are not left to the server's defaults.
-const POSTGRES_SETTINGS: &str = "
-    -- If an UPDATE has to wait for another transaction, it then checks its WHERE clause against the new row.
-    SET default_transaction_isolation = 'read committed';
-    -- A worker that is frozen inside a transaction would otherwise hold its row locks forever.
-    SET idle_in_transaction_session_timeout = '5s';
-";
 
 /// Opens a SQLite file that other processes may write at the same time.
 ///
@@ -39,21 +34,16 @@ pub enum Database {
     /// A SQLite file.
     Sqlite(Connection),
     /// A schema on a PostgreSQL server.
+    #[cfg(feature = "postgres")]
     Postgres(Postgres),
 }
 
-/// A connection to PostgreSQL, and its prepared statements.
-#[derive(Debug)]
-pub struct Postgres {
-    client: tokio_postgres::Client,
-    schema: String,
-    prepared: HashMap<&'static str, tokio_postgres::Statement>,
-    /// The task that does the connection's I/O. It is aborted when this is dropped.
-    _driver: JoinSet<Result<(), tokio_postgres::Error>>,
-}
-
 /// A parameter of a statement: a number or a string.
-pub trait Value: rusqlite::ToSql + ToSql + Sync {}
+#[cfg(feature = "postgres")]
+pub trait Value: rusqlite::ToSql + tokio_postgres::types::ToSql + Sync {}
+/// A parameter of a statement: a number or a string.
+#[cfg(not(feature = "postgres"))]
+pub trait Value: rusqlite::ToSql + Sync {}
 impl Value for i64 {}
 impl Value for &str {}
 
@@ -68,7 +58,10 @@ impl Database {
     /// The database failed.
     pub async fn open(folder: &Path, name: &str) -> Result<Self, Failure> {
         match std::env::var("POSTGRES_URL") {
+            #[cfg(feature = "postgres")]
             Ok(url) => Self::postgres(&url, name).await,
+            #[cfg(not(feature = "postgres"))]
+            Ok(_) => Err("POSTGRES_URL is set, but the feature `postgres` is off".into()),
             Err(_) => Self::sqlite(&folder.join(name)),
         }
     }
@@ -88,15 +81,9 @@ impl Database {
     ///
     /// # Errors
     /// The server is unreachable or refuses the connection.
+    #[cfg(feature = "postgres")]
     pub async fn postgres(url: &str, schema: &str) -> Result<Self, Failure> {
-        let (client, connection) = tokio_postgres::connect(url, tokio_postgres::NoTls).await?;
-        let mut driver = JoinSet::new();
-        driver.spawn(connection);
-        client.batch_execute(POSTGRES_SETTINGS).await?;
-        let enter = format!("CREATE SCHEMA IF NOT EXISTS {schema}; SET search_path = {schema}");
-        client.batch_execute(&enter).await?;
-        let (schema, prepared) = (schema.to_owned(), HashMap::new());
-        Ok(Self::Postgres(Postgres { client, schema, prepared, _driver: driver }))
+        Ok(Self::Postgres(Postgres::connect(url, schema).await?))
     }
 
     /// Deletes a PostgreSQL schema with all its tables. A SQLite file is left for the caller to delete.
@@ -106,9 +93,8 @@ impl Database {
     pub async fn remove(self) -> Result<(), Failure> {
         match self {
             Self::Sqlite(_) => Ok(()),
-            Self::Postgres(Postgres { client, schema, .. }) => {
-                Ok(client.batch_execute(&format!("DROP SCHEMA {schema} CASCADE")).await?)
-            }
+            #[cfg(feature = "postgres")]
+            Self::Postgres(postgres) => Ok(postgres.remove().await?),
         }
     }
 
@@ -121,7 +107,8 @@ impl Database {
             Self::Sqlite(connection) => {
                 Ok(block_in_place(|| connection.execute_batch(statements))?)
             }
-            Self::Postgres(postgres) => Ok(postgres.client.batch_execute(statements).await?),
+            #[cfg(feature = "postgres")]
+            Self::Postgres(postgres) => Ok(postgres.execute(statements).await?),
         }
     }
 
@@ -133,12 +120,11 @@ impl Database {
         &mut self,
         (sql, values): Statement<'_>,
     ) -> Result<Option<[i64; N]>, Failure> {
-        let mut numbers = [0; N];
-        let columns = numbers.iter_mut().enumerate();
         match self {
             Self::Sqlite(connection) => {
+                let mut numbers = [0; N];
                 let read = |row: &rusqlite::Row<'_>| {
-                    for (at, number) in columns {
+                    for (at, number) in numbers.iter_mut().enumerate() {
                         *number = row.get(at)?;
                     }
                     Ok(())
@@ -148,15 +134,8 @@ impl Database {
                 })?;
                 Ok(found.map(|()| numbers))
             }
-            Self::Postgres(postgres) => {
-                let statement = postgres.prepare(sql).await?;
-                let row = postgres.client.query_opt(&statement, &for_postgres(values)).await?;
-                let Some(row) = row else { return Ok(None) };
-                for (at, number) in columns {
-                    *number = row.try_get(at)?;
-                }
-                Ok(Some(numbers))
-            }
+            #[cfg(feature = "postgres")]
+            Self::Postgres(postgres) => Ok(postgres.row((sql, values)).await?),
         }
     }
 
@@ -173,6 +152,7 @@ impl Database {
             Self::Sqlite(connection) => {
                 Ok(block_in_place(|| sqlite_all_or_none(connection, statements))?)
             }
+            #[cfg(feature = "postgres")]
             Self::Postgres(postgres) => Ok(postgres.all_or_none(statements).await?),
         }
     }
@@ -193,43 +173,6 @@ fn sqlite_all_or_none(
     Ok(None)
 }
 
-impl Postgres {
-    async fn all_or_none(
-        &mut self,
-        statements: &[Statement<'_>],
-    ) -> Result<Option<usize>, tokio_postgres::Error> {
-        let mut prepared = Vec::new();
-        for (sql, values) in statements {
-            prepared.push((self.prepare(sql).await?, for_postgres(values)));
-        }
-        let transaction = self.client.transaction().await?;
-        for (index, (statement, values)) in prepared.iter().enumerate() {
-            if transaction.execute(statement, values).await? == 0 {
-                transaction.rollback().await?;
-                return Ok(Some(index));
-            }
-        }
-        transaction.commit().await?;
-        Ok(None)
-    }
-
-    async fn prepare(
-        &mut self,
-        sql: &'static str,
-    ) -> Result<tokio_postgres::Statement, tokio_postgres::Error> {
-        if let Some(statement) = self.prepared.get(sql) {
-            return Ok(statement.clone());
-        }
-        let statement = self.client.prepare(sql).await?;
-        self.prepared.insert(sql, statement.clone());
-        Ok(statement)
-    }
-}
-
 fn for_sqlite(values: &[&dyn Value]) -> impl rusqlite::Params {
     params_from_iter(values.iter().map(|value| *value as &dyn rusqlite::ToSql))
-}
-
-fn for_postgres<'a>(values: &[&'a dyn Value]) -> Vec<&'a (dyn ToSql + Sync)> {
-    values.iter().map(|value| *value as &(dyn ToSql + Sync)).collect()
 }

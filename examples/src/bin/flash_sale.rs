@@ -1,6 +1,6 @@
-//! A flash sale: four processes fill orders from the same stock, which is too small for all of them. The sale runs five
-//! times: without protection, with a lock, with one transaction, with one Lua script, and with a worker that is frozen
-//! while it holds a lock. `scripts/demo` starts the servers and runs this program.
+//! A flash sale of music CDs: four processes fill orders from the same stock, which is too small for all of them. The
+//! sale runs five times: without protection, with a lock, with one transaction, with one Lua script, and with a worker
+//! that is frozen while it holds a lock. `scripts/demo` starts the servers and runs this program.
 //!
 //! The database is the PostgreSQL server in `POSTGRES_URL`, or SQLite if that is not set. The exit status is 0 if every
 //! run had the expected result.
@@ -61,7 +61,8 @@ async fn demo(count: usize) -> Result<(), Failure> {
     let sold = with_crew(async |crew| {
         until_interrupted(async {
             println!(
-                "{WORKERS} processes handle {} orders at once. The stock is enough for {STOCK_PERCENT} % of them.\n\
+                "An online shop sells music CDs. It has only {STOCK_PERCENT} % of the discs that its customers order.\n\
+                 {WORKERS} processes handle {} orders at once, and must not sell a disc that the shop does not have.\n\
                  Database: {database}. Orders: {}.\n",
                 grouped(count),
                 orders::SOURCE,
