@@ -76,3 +76,15 @@ async fn missing_rights_are_judged_by_what_they_break() {
         }
     }
 }
+
+#[tokio::test]
+async fn missing_right_to_count_subscribers_is_reported() {
+    let server = Server::start();
+    acl::user(&server, "app", "").await;
+    let session = session(&acl::url(&server, "app")).await;
+    assert_eq!(worst(&session.preflight().await.unwrap(), Subject::Messages), Severity::Good);
+    acl::change(&server, "app", "-pubsub").await;
+    let found = session.preflight().await.unwrap();
+    assert_eq!(worst(&found, Subject::Messages), Severity::Warning, "{found}");
+    assert!(found.to_string().contains("PUBSUB NUMSUB"), "{found}");
+}

@@ -44,6 +44,24 @@ fn late_grant_makes_no_second_holder() {
     });
 }
 
+/// I1: the script may not ask for subscribers, and `PUBLISH` counts none. A replica or another node of a cluster may
+/// have delivered the message all the same, so the grant has to last.
+#[test]
+fn published_grant_is_never_taken_back() {
+    simulated(Kind::EXCLUSIVE, async |rig| {
+        let (lock, uncounted) = (rig.lock().await, rig.lock().await);
+        let hold = lock.acquire().await;
+        drop(waiter(&uncounted));
+        queue_has(&lock, 1).await;
+        rig.kill(uncounted.client());
+        rig.simulation().1.forbid(Some("pubsub"));
+        let start = Instant::now();
+        hold.release().await;
+        lock.acquire().await.release().await;
+        assert!((1999 * MS..2020 * MS).contains(&start.elapsed()), "{:?}", start.elapsed());
+    });
+}
+
 /// The acquire is not polled when the lock is granted, as can happen in a `select!` loop.
 #[test]
 fn unused_grant_ends_soon() {

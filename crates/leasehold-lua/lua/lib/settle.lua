@@ -3,13 +3,11 @@
 -- returns 1: the client repeats the call at once (I18).
 -- `callers` maps the ids of the present call to true. They learn of the grant from the reply, and get their full lease.
 -- All others get one message, and the short grant lease.
--- Of the kind it uses `unswept`, `fits` (1, 0, or -1 for never), `token_for`, `take` and `end_now`.
+-- Of the kind it uses `unswept`, `fits` (1, 0, or -1 for never), `token_for` and `take`.
 local MOST_DEAD, MOST_GRANTS = 32, 128
 local refused, listeners = {}, {}
 
--- I1: ask for subscribers before publishing. PUBLISH also reaches replicas, but does not count their subscribers. After
--- a failover, an inbox may still be subscribed at the old master, now a replica. It would learn of a grant that is
--- taken back here, and its waiter would start to work.
+-- Whether a message to this inbox may arrive. If the user may not ask, the answer is yes.
 local function listening(inbox)
   if not inbox then return false end -- not an id of ours, so there is no client
   if listeners[inbox] == nil then
@@ -19,24 +17,23 @@ local function listening(inbox)
   return listeners[inbox]
 end
 
-local function announce(uuid, inbox, minted, ms)
-  if not listening(inbox) then return 0 end
-  local message = uuid .. ' 1 ' .. minted .. ' ' .. text(ms) .. ' ' .. now_text
-  return redis.pcall('PUBLISH', inbox, message)
-end
-
+-- Returns false if the waiter is dead: its inbox has no subscriber, and its last check did not say that it looks for
+-- its grant itself.
+-- I1: this is decided first, and a grant is never taken back. The result of PUBLISH proves nothing, because the message
+-- also reaches replicas and the other nodes of a cluster, whose subscribers it does not count.
 local function grant(head, owner, note, callers, looks)
   local uuid, lease, _, inbox = split_id(head)
+  local is_notified = not callers[head] and listening(inbox)
+  if not (callers[head] or is_notified or looks) then
+    leave(head)
+    return false
+  end
   local ms = callers[head] and lease or math.min(lease, grant_ms)
   local minted = token_for(head) -- fails if the key has a wrong type, so it comes before any change
   leave(head)
   take(head, owner, note, ms, minted)
-  -- A waiter whose inbox has no subscriber is dead, unless its last check said that it looks for its grant itself. An
-  -- error does not count as dead: the next check finds the grant.
-  if not callers[head] and announce(uuid, inbox, minted, ms) == 0 and not looks then
-    end_now(head)
-    return false
-  end
+  -- After an error, the waiter's next check finds the grant.
+  if is_notified then redis.pcall('PUBLISH', inbox, uuid .. ' 1 ' .. minted .. ' ' .. text(ms) .. ' ' .. now_text) end
   return true
 end
 

@@ -281,11 +281,24 @@ async fn messages(core: &Core, server: &Address) -> Result<Verdict, BackendError
             let text = "the session receives no messages just now, so waiters get locks up to a second late";
             Ok((Warning, text.into()))
         }
-        Ok(_) => Ok((Good, "the session receives messages".into())),
+        Ok(_) => subscribers(core, server).await,
         Err(failure) if failure.error.kind() == BackendErrorKind::NoPermission => {
             let text = "waiters get locks up to a second late, because no message can be sent";
             Ok((Warning, format!("{text}: {}", failure.error)))
         }
         Err(failure) => Err(failure.error),
+    }
+}
+
+/// Scripts recognise a crashed waiter by its missing subscription. They ignore a refusal, so no trial shows it.
+async fn subscribers(core: &Core, server: &Address) -> Result<Verdict, BackendError> {
+    match core.background.command(server, &[b"PUBSUB", b"NUMSUB", &core.identity.inbox]).await {
+        Ok(_) => Ok((Good, "the session receives messages".into())),
+        Err(failure) if failure.transient => Err(failure.error),
+        Err(failure) => {
+            let text =
+                "a crashed waiter delays the queue by grant_lease, because PUBSUB NUMSUB fails";
+            Ok((Warning, format!("{text}: {}", failure.error)))
+        }
     }
 }

@@ -132,9 +132,10 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "(tonumber(weight) or 0) > limit" => "false";
     // lib/settle.lua
     "callers[head] and lease or math.min(lease, grant_ms)" => "lease";
-    "if not callers[head] and announce" => "if announce";
-    "announce(uuid, inbox, minted, ms) == 0" => "announce(uuid, inbox, minted, ms) == -1";
-    "== 0 and not looks then" => "== 0 then";
+    "not callers[head] and listening(inbox)" => "listening(inbox)";
+    "if not (callers[head] or is_notified or looks) then" => "if false then";
+    "(callers[head] or is_notified or looks)" => "(is_notified or looks)";
+    "(callers[head] or is_notified or looks)" => "(callers[head] or is_notified)";
     "if unswept == 1 then return 1 end" => "";
     "redis.call('ZRANGE', queue, '0', '0')[1]" => "redis.call('ZRANGE', queue, -1, -1)[1]";
     "if deadline <= now_ms then" => "if false then";

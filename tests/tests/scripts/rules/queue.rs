@@ -54,15 +54,11 @@ impl Lock {
             let is_caller = callers.iter().any(|caller| caller.number == client.number);
             match (is_alive, room) {
                 (true, Room::Free) if is_caller => self.take(&client, client.lease_ms),
-                (true, Room::Free) => {
+                (true, Room::Free) if self.listening[client.inbox] || looks_until_ms > now => {
                     let lease_ms = client.lease_ms.min(GRANT_MS);
                     self.take(&client, lease_ms);
                     let token = self.holds.last().map_or(0, |hold| hold.token);
-                    let is_received =
-                        self.push(&client, &format!("1 {token} {lease_ms} {}", self.now_us));
-                    if !is_received && looks_until_ms <= now {
-                        self.holds.pop();
-                    }
+                    self.push(&client, &format!("1 {token} {lease_ms} {}", self.now_us));
                 }
                 (true, Room::Never) if !is_caller => drop(self.push(&client, "5")),
                 _ => {}
