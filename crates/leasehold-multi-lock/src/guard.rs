@@ -53,7 +53,7 @@ impl MultiGuard {
     /// Runs `work` while all members are held. If one is lost, `work` is dropped at its next await point.
     ///
     /// # Errors
-    /// [`Lost`] if a member was lost first.
+    /// [`Lost`] if a member was lost before the work ended, even during its last step.
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`. The guard keeps the members.
@@ -61,7 +61,7 @@ impl MultiGuard {
         tokio::select! {
             biased;
             lost = self.lost() => Err(lost),
-            output = work => Ok(output),
+            output = work => self.bundle.lost_member().map_or(Ok(output), Err),
         }
     }
 

@@ -57,7 +57,7 @@ impl QuorumGuard {
     /// Runs `work` while the lock is held. If it is lost, `work` is dropped at its next await point.
     ///
     /// # Errors
-    /// [`Lost`] if the lock was lost first.
+    /// [`Lost`] if the lock was lost before the work ended, even during its last step.
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`. The guard keeps the lock.
@@ -65,7 +65,7 @@ impl QuorumGuard {
         tokio::select! {
             biased;
             lost = self.lost() => Err(lost),
-            output = work => Ok(output),
+            output = work => self.quorum.lost().map_or(Ok(output), Err),
         }
     }
 

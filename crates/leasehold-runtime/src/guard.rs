@@ -95,7 +95,8 @@ impl<M: Mode> Guard<M> {
     /// Runs `work` as long as the lock is held. If the lock is lost, the work is dropped at its next await point.
     ///
     /// # Errors
-    /// [`Lost`] if the lock was lost first. If the work itself returns a `Result`, write
+    /// [`Lost`] if the lock was lost before the work ended. If that happened during its last step, the work has run to
+    /// its end, and its output is dropped. If the work itself returns a `Result`, write
     /// `guard.while_held(work).await??`.
     ///
     /// # Cancel safety
@@ -185,7 +186,8 @@ pub(crate) async fn while_held<F: Future>(
     tokio::select! {
         biased;
         reason = LostFuture::new(state) => Err(state.loss(reason)),
-        output = work => Ok(output),
+        // The last step of the work may have taken any time.
+        output = work => state.lost().map_or(Ok(output), |reason| Err(state.loss(reason))),
     }
 }
 

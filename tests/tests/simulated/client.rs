@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use leasehold_simulation::{Loss, Process};
 use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
 use tokio::task::JoinHandle;
@@ -63,4 +64,12 @@ pub(crate) async fn call_twice<T>(
         meanwhile.await;
     };
     tokio::join!(client.run(call), meanwhile).0
+}
+
+/// Lets time pass while no task runs, as a step of work does that blocks its thread.
+pub(crate) fn block_for(span: Duration) {
+    let start = Instant::now();
+    // The first poll moves the clock. After that, the future only yields.
+    assert!(tokio::time::advance(span).now_or_never().is_none());
+    assert_eq!(start.elapsed(), span);
 }

@@ -11,7 +11,7 @@ use tokio::join;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::client::{MINUTE, MS, SECOND, play, spawn};
+use crate::client::{MINUTE, MS, SECOND, block_for, play, spawn};
 
 fn passing(client: &Client, options: LockOptions) -> PassingMutex {
     Mutex::with_options(client.session(), "lock", options).unwrap().passing()
@@ -237,5 +237,15 @@ fn failed_attempts_say_why() {
             assert!(matches!(unreachable, Err(AcquireError::Backend { .. })), "{unreachable:?}");
         }
         sleep(2 * MINUTE).await;
+    });
+}
+
+#[test]
+fn loss_in_the_last_step_fails_the_work() {
+    play(Kind::Mutex, async |rig| {
+        let lock = passing(&rig.client().await, LockOptions::default());
+        let guard = lock.acquire().await.unwrap();
+        assert!(guard.while_held(async { block_for(SECOND) }).await.is_ok());
+        assert!(guard.while_held(async { block_for(MINUTE) }).await.is_err());
     });
 }

@@ -9,6 +9,8 @@ use leasehold_tests::scenarios::waiting::waiter;
 use leasehold_tests::scenarios::{Kind, simulated};
 use tokio::time::{Instant, sleep};
 
+use crate::client::block_for;
+
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -215,5 +217,15 @@ fn failed_renewal_affects_no_other_hold() {
         let lost = (0..20).filter(|number| !holds[*number].is_held());
         assert_eq!(lost.collect::<Vec<_>>(), [0, 7, 19]);
         assert_eq!((client.reported(is_loss), client.reported(|_| true)), (3, 3));
+    });
+}
+
+#[test]
+fn loss_in_the_last_step_fails_the_work() {
+    simulated(Kind::ALL, async |rig| {
+        let hold = rig.lock().await.acquire().await;
+        assert_eq!(hold.while_held(async { block_for(LEASE / 2) }).await, Ok(()));
+        let lost = hold.while_held(async { block_for(LEASE) }).await.unwrap_err();
+        assert_eq!(lost.reason, LostReason::Expired);
     });
 }

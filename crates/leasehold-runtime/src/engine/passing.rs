@@ -341,7 +341,7 @@ impl<M: Exclusive> PassingGuard<M> {
     /// Runs `work` as long as the lock is held. If the lock is lost, the work is dropped at its next await point.
     ///
     /// # Errors
-    /// [`Lost`] if the lock was lost first.
+    /// [`Lost`] if the lock was lost before the work ended, even during its last step.
     ///
     /// # Cancel safety
     /// Dropping the future drops the work. The guard keeps the lock.

@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Client, HOUR, MS, SECOND, dropped_at, with_servers};
+use crate::client::block_for;
 
 fn fair_lock(client: &Client, name: &str, options: LockOptions) -> FairLock {
     FairLock::with_options(&client.sessions[0], name, options).unwrap()
@@ -461,5 +462,15 @@ fn shutdown_ends_an_acquire() {
         let (refused, ()) = join!(acquiring, shutdown);
         assert!(matches!(refused, Ok(Err(AcquireError::Closed { .. }))), "{refused:?}");
         servers.sessions.borrow_mut().clear(); // One of them has given up.
+    });
+}
+
+#[test]
+fn loss_in_the_last_step_fails_the_work() {
+    with_servers(1, async |servers| {
+        let client = servers.client("one").await;
+        let guard = MultiLock::all(client.mutexes(["a", "b"])).acquire().await.unwrap();
+        assert!(guard.while_held(async { block_for(SECOND) }).await.is_ok());
+        assert!(guard.while_held(async { block_for(HOUR) }).await.is_err());
     });
 }

@@ -12,6 +12,7 @@ use tokio::join;
 use tokio::time::{Instant, sleep};
 
 use super::{HOUR, MS, SECOND, dropped_at, with_servers};
+use crate::client::block_for;
 
 /// The default lease.
 const LEASE: Duration = Duration::from_secs(30);
@@ -308,5 +309,15 @@ fn shutdown_of_a_majority_of_sessions_releases() {
         assert_eq!(guard.lost().await.reason, LostReason::Shutdown);
         let refused = lock.acquire().await;
         assert!(matches!(refused, Err(AcquireError::Closed { .. })), "{refused:?}");
+    });
+}
+
+#[test]
+fn loss_in_the_last_step_fails_the_work() {
+    with_servers(3, async |servers| {
+        let client = servers.client("one").await;
+        let guard = client.quorum_lock(plain()).acquire().await.unwrap();
+        assert!(guard.while_held(async { block_for(SECOND) }).await.is_ok());
+        assert!(guard.while_held(async { block_for(HOUR) }).await.is_err());
     });
 }
