@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use leasehold_simulation::{Loss, Process};
+use leasehold_simulation::{ConnectionId, Loss, Process};
 use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -72,4 +72,26 @@ pub(crate) fn block_for(span: Duration) {
     // The first poll moves the clock. After that, the future only yields.
     assert!(tokio::time::advance(span).now_or_never().is_none());
     assert_eq!(start.elapsed(), span);
+}
+
+/// The connection over which a new client renews, checks and cleans up. It is the first that it has opened apart from
+/// its inbox.
+pub(crate) fn background_connection(rig: &Rig, client: &Client) -> ConnectionId {
+    let mut connections = rig.connections(client).into_iter();
+    connections.find(|id| !rig.simulation().1.is_subscribed(*id)).unwrap()
+}
+
+/// Holds back the next check of a new client's waiters. It arrives when the server is healed.
+pub(crate) async fn stall_next_check(rig: &Rig, client: &Client) {
+    let checks = || client.session().statistics().checks;
+    let next_check = async || {
+        let before = checks();
+        while checks() == before {
+            sleep(MS).await;
+        }
+    };
+    next_check().await; // This one sends its script to the server.
+    sleep(20 * MS).await;
+    rig.simulation().1.silence(background_connection(rig, client), HOUR);
+    next_check().await;
 }

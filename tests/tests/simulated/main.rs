@@ -9,6 +9,7 @@ mod crowds;
 mod exclusion;
 mod jobs;
 mod latch;
+mod late_calls;
 mod leader;
 mod limits;
 mod lost_messages;

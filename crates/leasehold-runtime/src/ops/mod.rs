@@ -17,7 +17,7 @@ pub(crate) use exchange::{NotExchanged, exchange};
 pub(crate) use extend::{extend, read_renewal};
 pub(crate) use hold::Hold;
 pub(crate) use in_flight::{InFlight, Reply};
-pub(crate) use release::release;
+pub(crate) use release::{loss_in, release};
 pub(crate) use replicate::replicated;
 pub use send::Answer;
 pub(crate) use send::{Caller, NoAnswer, check_runtime, send};

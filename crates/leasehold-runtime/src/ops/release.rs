@@ -20,6 +20,17 @@ pub(crate) async fn release(mut hold: Hold) -> Result<(), ReleaseError> {
     Releasing { session, state, late, cleanup }.send().await
 }
 
+/// The reason why the release of a hold did not find it; `None` if it has released it.
+pub(crate) fn loss_in(reply: &ReleaseReply) -> Option<LostReason> {
+    match reply {
+        ReleaseReply::Released { .. } => None,
+        ReleaseReply::NotHeld { why, .. } => Some(LostReason::of(*why)),
+        // The server had lost the hold, and a late acquire or check has put its id into the queue.
+        ReleaseReply::Left { holder: Some(_), .. } => Some(LostReason::NotOwner),
+        ReleaseReply::Left { holder: None, .. } => Some(LostReason::Expired),
+    }
+}
+
 /// A release that has not been confirmed.
 struct Releasing {
     session: SessionHandle,
@@ -51,14 +62,13 @@ impl Releasing {
             core.acquisitions.forget(plan.uuid());
         }
         // I7: only the reply to the only copy says that it was not held.
-        match reply {
-            ReleaseReply::Released { .. } | ReleaseReply::Left { .. } => Ok(()),
-            ReleaseReply::NotHeld { why, .. } if !answer.doubtful => {
-                let reason = LostReason::of(why);
+        match loss_in(&reply) {
+            None => Ok(()),
+            Some(reason) if !answer.doubtful => {
                 self.state.report_loss(reason);
                 Err(self.state.loss(reason).into())
             }
-            ReleaseReply::NotHeld { .. } => Err(self.unknown(BackendError::timed_out())),
+            Some(_) => Err(self.unknown(BackendError::timed_out())),
         }
     }
 

@@ -6,10 +6,9 @@ use leasehold_lua::reply::ReleaseReply;
 use tokio::sync::mpsc;
 
 use crate::clock::now;
-use crate::error::LostReason;
 use crate::event::Event;
 use crate::handle::{Cleanup, Core, Task};
-use crate::ops::{Caller, send};
+use crate::ops::{Caller, loss_in, send};
 use crate::plan::Plan;
 use crate::telemetry;
 
@@ -69,15 +68,12 @@ pub(super) async fn end(
 /// I7: "not held" says nothing if an earlier copy may have released it.
 fn report(core: &Core, plan: &Plan, verdict: Option<&ReleaseReply>, doubtful: bool) {
     let name = plan.name().clone();
-    match verdict {
-        Some(ReleaseReply::Released { .. } | ReleaseReply::Left { .. }) => {}
-        Some(ReleaseReply::NotHeld { why, .. }) if !doubtful => {
-            let reason = LostReason::of(*why);
+    match verdict.map(loss_in) {
+        Some(None) => {}
+        Some(Some(reason)) if !doubtful => {
             telemetry::lost(&plan.spec, reason);
             core.events.emit(&Event::Lost { name, reason });
         }
-        Some(ReleaseReply::NotHeld { .. }) | None => {
-            core.events.emit(&Event::ReleaseUnknown { name });
-        }
+        Some(Some(_)) | None => core.events.emit(&Event::ReleaseUnknown { name }),
     }
 }
