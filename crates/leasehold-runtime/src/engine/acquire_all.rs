@@ -10,15 +10,18 @@ use leasehold_lua::{Call, Share};
 
 use super::bundle::Bundle;
 use super::request::Request;
-use crate::clock::{Sample, now};
+use crate::clock::{Moment, Sample, now};
 use crate::config_error::ConfigError;
 use crate::error::{AcquireError, LostReason};
 use crate::guard::{Any, LostFuture, Mode};
-use crate::handle::SessionHandle;
+use crate::handle::{Core, SessionHandle};
 use crate::ops::{Answer, Hold, InFlight, Reply, SHORTEST_WAIT, Wait, replicated};
 use crate::plan::{Plan, Spec};
 use crate::session::Session;
 use crate::telemetry::Acquiring;
+
+/// When a wait is over, the members that are left have this long together.
+const OVERTIME: Duration = Duration::from_millis(200);
 
 /// A lock that a multi-lock can acquire together with others.
 #[derive(Clone)]
@@ -131,7 +134,8 @@ pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, Acqui
 }
 
 /// Acquires all members, waiting up to `wait` for all of them together. One call, if that can acquire them and they are
-/// free. Otherwise they are acquired in their order, so all callers have to sort them in the same way.
+/// free. Otherwise they are acquired in their order, so all callers have to sort them in the same way. Members
+/// that are left when the time is up are still asked for once, which takes at most 200 ms for all of them.
 ///
 /// # Errors
 /// As [`Request::acquire_within`]. The error names the member. If a member is lost while another one is waited for, the
@@ -150,15 +154,7 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
     let mut holds: Vec<Hold> = Vec::with_capacity(members.len());
     for member in members {
         let name = member.spec().name();
-        let was_tried = !holds.is_empty() || first_of_one_call(members).is_some();
-        let acquiring = async {
-            let left = until.left();
-            // The time is up. A wait under a millisecond would be a full attempt, which may take much longer.
-            if was_tried && left < SHORTEST_WAIT && wait >= SHORTEST_WAIT {
-                return Ok(None);
-            }
-            member.0.hold(Wait::up_to(left, &member.handle().core), None).await
-        };
+        let acquiring = member.0.hold(rest_of(wait, until, &member.handle().core), None);
         let lost = async {
             let held: Vec<_> = holds.iter().map(|hold| LostFuture::new(&hold.state)).collect();
             if held.is_empty() { std::future::pending().await } else { select_all(held).await.0 }
@@ -176,6 +172,16 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
         holds.push(acquired?);
     }
     bundle(holds)
+}
+
+/// The wait for the next member, if all of them together have `wait`, which ends at `until`.
+fn rest_of(wait: Duration, until: Moment, core: &Core) -> Wait {
+    let left = until.left();
+    if left < SHORTEST_WAIT && wait >= SHORTEST_WAIT {
+        // The time is up, but only its server can say that a member is busy. A full attempt might take much longer.
+        return Wait::once(until.plus(OVERTIME).left());
+    }
+    Wait::up_to(left, core)
 }
 
 fn lost_meanwhile(name: crate::Name, reason: LostReason) -> AcquireError {

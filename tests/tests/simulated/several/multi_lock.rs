@@ -1,9 +1,11 @@
 //! Multi-locks: all members are held, or none (I16).
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use leasehold_fair_lock::FairLock;
 use leasehold_multi_lock::{AcquireError, Event, LostReason, MultiLock, Name, Owner, ReleaseError};
 use leasehold_mutex::{LockOptions, Mutex, Session};
@@ -472,5 +474,36 @@ fn loss_in_the_last_step_fails_the_work() {
         let guard = MultiLock::all(client.mutexes(["a", "b"])).acquire().await.unwrap();
         assert!(guard.while_held(async { block_for(SECOND) }).await.is_ok());
         assert!(guard.while_held(async { block_for(HOUR) }).await.is_err());
+    });
+}
+
+/// The first member uses up the wait. The second one is busy only if its server says so, and a silent server delays the
+/// result by 200 ms at most.
+#[test]
+fn short_wait_calls_no_free_member_busy() {
+    with_servers(2, async |servers| {
+        let [one, two] = servers.clients(["one", "two"]).await;
+        let [a, b] = [0, 1].map(|at| Mutex::new(&one.sessions[at], "a").unwrap());
+        let both = MultiLock::of(&a).and(&b);
+        both.acquire().await.unwrap().release().await.unwrap(); // this sends the scripts
+        // The first member is granted in the last millisecond of the wait.
+        let acquire = async || {
+            let mut acquiring = pin!(both.acquire_within(100 * MS));
+            assert!(acquiring.as_mut().now_or_never().is_none());
+            sleep(100 * MS).await;
+            acquiring.await
+        };
+        acquire().await.unwrap().release().await.unwrap();
+
+        let held = Mutex::new(&two.sessions[1], "a").unwrap().acquire().await.unwrap();
+        let busy = acquire().await;
+        assert!(matches!(busy, Err(AcquireError::TimedOut { .. })), "{busy:?}");
+        held.release().await.unwrap();
+
+        servers.all[1].silence_process("one", SECOND);
+        let start = Instant::now();
+        let unanswered = acquire().await;
+        assert!(matches!(unanswered, Err(AcquireError::Backend { .. })), "{unanswered:?}");
+        assert!(start.elapsed() <= 301 * MS, "{:?}", start.elapsed());
     });
 }
