@@ -242,14 +242,8 @@ impl HoldState {
 
     /// The hold is released or given away. Returns the loss if there was one before.
     pub(crate) fn release(&self) -> Option<LostReason> {
-        let lost = self.lost();
-        let _guarded = {
-            let mut inner = self.inner.lock();
-            if lost.is_none() {
-                inner.phase = Phase::Released;
-            }
-            inner.guarded.take()
-        };
+        let lost = self.enter(Phase::Released).err();
+        let _guarded = self.inner.lock().guarded.take();
         lost
     }
 
@@ -259,10 +253,18 @@ impl HoldState {
 
     /// Another hold is about to take its place.
     pub(crate) fn suspend(&self) -> Result<(), LostReason> {
-        if let Some(reason) = self.lost() {
+        self.enter(Phase::Suspended(None))
+    }
+
+    /// Changes the phase, unless the hold is lost. Another thread may store a loss at any moment, so the test and the
+    /// change are one step.
+    fn enter(&self, next: Phase) -> Result<(), LostReason> {
+        self.lost(); // Records a deadline that has passed.
+        let mut inner = self.inner.lock();
+        if let Phase::Lost(reason) = inner.phase {
             return Err(reason);
         }
-        self.inner.lock().phase = Phase::Suspended(None);
+        inner.phase = next;
         Ok(())
     }
 
@@ -296,6 +298,50 @@ impl Inner {
             LostReason::Unreachable
         } else {
             LostReason::Expired
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
+    use crate::options::LockOptions;
+    use crate::plan::{Acquisition, Identity, Spec};
+
+    fn plan() -> Arc<Plan> {
+        let (inbox, next_trace, host, random) = Default::default();
+        let identity = Identity { inbox, trace: 0, next_trace, host, pid: 0, random };
+        let spec = Spec::new(&leasehold_lua::mutex::VERBS, b"", "a".into(), LockOptions::default());
+        let spec = Arc::new(spec.unwrap());
+        let acquisition = Acquisition::new(identity.new_uuid(), &identity, &spec, None);
+        Arc::new(Plan { spec, acquisition })
+    }
+
+    /// Another thread keeps storing losses in the hold that this one is about to release or suspend.
+    #[test]
+    fn concurrent_loss_is_never_overwritten() {
+        let plan = plan();
+        let hold = |_| HoldState::new(plan.clone(), 1, Moment::NEVER, Events::default());
+        let holds: Vec<_> = (0..200_000).map(hold).collect();
+        let current = AtomicUsize::new(0);
+        let results: Vec<_> = std::thread::scope(|scope| {
+            scope.spawn(|| {
+                while let Some(hold) = holds.get(current.load(Ordering::Relaxed)) {
+                    hold.lose(LostReason::ForceReleased);
+                }
+            });
+            let end = |(number, hold): (usize, &HoldState)| {
+                let lost = if number % 2 == 0 { hold.release() } else { hold.suspend().err() };
+                current.store(number + 1, Ordering::Relaxed);
+                lost
+            };
+            holds.iter().enumerate().map(end).collect()
+        });
+        for (hold, lost) in holds.iter().zip(results) {
+            assert_eq!(hold.ended.is_cancelled(), lost.is_some());
+            assert_eq!(hold.known_loss(), lost);
         }
     }
 }
