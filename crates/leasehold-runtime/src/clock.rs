@@ -1,10 +1,12 @@
-//! The only module that reads time. Local deadlines use a monotonic clock. The order of waiters and the leases depend
-//! only on the server's clock.
+//! The only module that reads time. Local deadlines use a monotonic clock that goes on while the machine is suspended.
+//! The order of waiters and the leases depend only on the server's clock.
 //!
 //! A local deadline must never be later than the server's (I2). The server ran a call after it was sent, so the time of
 //! sending plus the lease would be safe if both clocks ran at the same rate. [`Drift`] subtracts what they may differ
 //! by: 1 % and 2 ms by default, as in the Redlock article
 //! (<https://redis.io/docs/latest/develop/use/patterns/distributed-locks/>).
+
+mod suspend;
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -20,10 +22,12 @@ pub(crate) struct Moment(u64);
 pub(crate) fn now() -> Moment {
     static ANCHOR: OnceLock<Instant> = OnceLock::new();
     // The anchor is one second in the past, so that a moment shortly before the first one exists too.
-    let anchor = *ANCHOR.get_or_init(Instant::now);
+    let after = |time| Moment(1_000_000_000).plus(time);
     #[cfg(feature = "simulation")]
-    let anchor = crate::simulation::started().unwrap_or(anchor);
-    Moment(1_000_000_000 + nanos(anchor.elapsed()))
+    if let Some(started) = crate::simulation::started() {
+        return after(crate::simulation::time_suspended() + started.elapsed());
+    }
+    after(suspend::missed() + ANCHOR.get_or_init(Instant::now).elapsed())
 }
 
 /// The local wall clock, since 1970. The preflight compares it with the server's; nothing else depends on it.
@@ -75,13 +79,21 @@ impl Default for Moment {
     }
 }
 
-/// Sleeps until a moment of this clock.
+/// Sleeps until a moment of this clock. Timers stand still while the machine is suspended, so this may end that much
+/// too late.
 pub(crate) async fn sleep_until(moment: Moment) {
     if moment == Moment::NEVER {
         std::future::pending().await
     }
     // tokio's timer counts whole milliseconds and rounds up: never early, at most one late.
     tokio::time::sleep(moment.left()).await;
+}
+
+/// Sleeps until a moment of this clock, but for a second at most. A caller that looks at the clock and sleeps again
+/// notices a suspend of the machine within that second.
+pub(crate) async fn sleep_towards(moment: Moment) {
+    let next_look = now().plus(Duration::from_secs(1));
+    sleep_until(if moment == Moment::NEVER { moment } else { moment.min(next_look) }).await;
 }
 
 /// How much faster than the server's the local clock may seem to run.

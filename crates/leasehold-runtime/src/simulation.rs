@@ -19,6 +19,7 @@ use tokio::time::Instant;
 thread_local! {
     static MARKS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
     static START: Cell<Option<Instant>> = const { Cell::new(None) };
+    static SUSPENDED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     static PROCESS: RefCell<Option<Arc<dyn Process>>> = const { RefCell::new(None) };
 }
 
@@ -47,6 +48,16 @@ pub fn start() {
 /// When the simulation on this thread started.
 pub(crate) fn started() -> Option<Instant> {
     START.get()
+}
+
+/// The machine of all clients was suspended for `span`: their clock jumps, and their timers do not.
+pub fn suspend(span: Duration) {
+    SUSPENDED.set(SUSPENDED.get() + span);
+}
+
+/// The sum of all suspends on this thread.
+pub(crate) fn time_suspended() -> Duration {
+    SUSPENDED.get()
 }
 
 /// Counts a rare situation, so that a long run can say what it never met.

@@ -27,3 +27,4 @@ mod semaphore;
 mod settings;
 mod several;
 mod stories;
+mod suspends;

@@ -6,7 +6,7 @@ use std::sync::{Arc, MutexGuard};
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-use crate::clock::{Backoff, Moment, now, sleep_until};
+use crate::clock::{Backoff, Moment, now, sleep_towards};
 use crate::mutex::Mutex;
 
 /// A job that the worker repeats until it is removed.
@@ -132,7 +132,7 @@ impl Schedule {
                 Err(next) => next,
             };
             tokio::select! {
-                () = sleep_until(next) => {}
+                () = sleep_towards(next) => {}
                 () = self.earlier.notified() => {}
             }
         }

@@ -1,0 +1,53 @@
+//! The machine of the clients is suspended. Its timers stand still, while leases on the server run out (I2).
+
+use std::time::Duration;
+
+use leasehold_runtime::{LockOptions, LostReason, simulation};
+use leasehold_tests::scenarios::{Kind, Rig, simulated};
+use tokio::join;
+use tokio::time::{Instant, sleep};
+
+use crate::client::{HOUR, MINUTE, MS, SECOND};
+
+fn suspend(rig: &Rig, span: Duration) {
+    let (_, server) = rig.simulation();
+    server.set_time(server.time() + span);
+    simulation::suspend(span);
+}
+
+#[test]
+fn lease_ends_during_a_suspend() {
+    simulated(Kind::ALL, async |rig| {
+        let hold = rig.lock().await.acquire().await;
+        suspend(rig, MINUTE);
+        assert!(!hold.is_held());
+        assert_eq!(hold.remaining(), Duration::ZERO);
+    });
+}
+
+/// Nothing else is due for an hour.
+#[test]
+fn loss_is_reported_soon_after_a_suspend() {
+    simulated(Kind::ALL, async |rig| {
+        let hold = rig.lock_with(LockOptions::default().fixed(HOUR)).await.acquire().await;
+        let (reason, resumed) = join!(hold.lost(), async {
+            sleep(1500 * MS).await;
+            suspend(rig, HOUR);
+            Instant::now()
+        });
+        assert_eq!(reason, LostReason::Expired);
+        assert!(resumed.elapsed() <= SECOND, "{:?}", resumed.elapsed());
+    });
+}
+
+/// The renewal has become due meanwhile, and its timer would end after the lease.
+#[test]
+fn hold_outlasts_a_short_suspend() {
+    simulated(Kind::ALL, async |rig| {
+        let hold = rig.lock().await.acquire().await;
+        sleep(SECOND).await;
+        suspend(rig, 25 * SECOND);
+        sleep(MINUTE).await;
+        hold.release().await;
+    });
+}
