@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_current_process_group, kill_process};
 use rustix::time::{ClockId, clock_gettime};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, stdin};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncWriteExt, BufReader, stdin};
 use tokio::process::{Child, ChildStdin, Command};
 
 use crate::signals::Signals;
@@ -23,6 +23,9 @@ const NAME: &str = "lock-warden";
 
 /// No command runs until this [`uptime`].
 pub(crate) const NEVER: Duration = Duration::from_secs(1 << 32);
+
+/// Timers stand still while the machine is suspended, so the warden looks at the clock at least this often.
+const LONGEST_SLEEP: Duration = Duration::from_millis(100);
 
 /// The warden, as the first process sees it.
 #[derive(Debug)]
@@ -79,22 +82,66 @@ pub(crate) async fn guard() -> ExitCode {
     rustix::thread::set_name(c"lock-warden").ok(); // The name is only for people.
     let Ok(_signals) = Signals::receive() else { return ExitCode::FAILURE };
     println!("ready");
-    let (mut left, mut process) = (Duration::MAX, None);
-    let mut orders = BufReader::new(stdin()).lines();
-    // The loop ends when the time is up, or when the first process is gone.
-    while let Ok(Ok(Some(order))) = tokio::time::timeout(left, orders.next_line()).await {
-        let (until, pid) = order.split_once(' ').unwrap_or_default();
-        left = Duration::from_millis(until.parse().unwrap_or(0)).saturating_sub(uptime());
-        process = pid.parse().ok().and_then(Pid::from_raw);
-    }
-    if let Some(process) = process {
+    if let Some(process) = follow_orders(BufReader::new(stdin()), uptime).await {
         kill_process(process, Signal::KILL).ok();
     }
     kill_current_process_group(Signal::KILL).ok();
     ExitCode::FAILURE
 }
 
-/// A clock that both processes share.
+/// Returns when the time is up, or when the first process is gone; with the command, if it is outside the group.
+async fn follow_orders(
+    orders: impl AsyncBufRead + Unpin,
+    uptime: impl Fn() -> Duration,
+) -> Option<Pid> {
+    let (mut orders, mut until, mut process) = (orders.lines(), NEVER, None);
+    loop {
+        let pause = until.saturating_sub(uptime()).min(LONGEST_SLEEP);
+        match tokio::time::timeout(pause, orders.next_line()).await {
+            Ok(Ok(Some(order))) => {
+                let (millis, pid) = order.split_once(' ').unwrap_or_default();
+                until = Duration::from_millis(millis.parse().unwrap_or(0));
+                process = pid.parse().ok().and_then(Pid::from_raw);
+            }
+            Err(_) if uptime() < until => {}
+            Ok(Ok(None) | Err(_)) | Err(_) => return process,
+        }
+    }
+}
+
+/// A clock that both processes share. Like a lease, it goes on while the machine is suspended.
 pub(crate) fn uptime() -> Duration {
-    clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default()
+    #[cfg(any(target_os = "linux", target_os = "android"))]
+    let clock = ClockId::Boottime;
+    #[cfg(not(any(target_os = "linux", target_os = "android")))]
+    let clock = ClockId::Monotonic;
+    clock_gettime(clock).try_into().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    #[tokio::test]
+    async fn time_runs_out_during_a_suspend() {
+        let (mut first_process, orders) = tokio::io::duplex(64);
+        first_process.write_all(format!("{} 7\n", HOUR.as_millis()).as_bytes()).await.unwrap();
+        let clock = Cell::new(Duration::ZERO);
+        let following = async {
+            let process = follow_orders(BufReader::new(orders), || clock.get()).await;
+            (process, clock.get())
+        };
+        let suspend = async {
+            sleep(3 * LONGEST_SLEEP).await;
+            clock.set(HOUR);
+        };
+        let (ended, ()) = tokio::join!(timeout(HOUR / 60, following), suspend);
+        assert_eq!(ended, Ok((Pid::from_raw(7), HOUR)));
+    }
 }
