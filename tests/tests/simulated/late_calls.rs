@@ -1,12 +1,12 @@
 //! Calls that are sent, arrive or end late change only what they were started for.
 
-use leasehold_runtime::{LostReason, ReleaseError};
+use leasehold_runtime::{LockOptions, LostReason, ReleaseError};
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scenarios::waiting::{queue_has, waiter};
 use leasehold_tests::scene::is_loss;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use crate::client::{MS, play, stall_next_check};
+use crate::client::{HOUR, MINUTE, MS, SECOND, background_connection, play, stall_next_check};
 
 /// I7: the server loses a hold, and a late check puts its id back into the queue. Leaving the queue is no release.
 #[test]
@@ -35,6 +35,35 @@ fn release_from_the_queue_reports_the_loss() {
                 assert_eq!(ours.client().reported(is_loss), 1);
                 other.release().await;
             }
+        });
+    }
+}
+
+/// I11: releases without a reply take all turns of the worker, so a check has to wait. Meanwhile its waiter gives up,
+/// and the check of the next waiter begins. The first check must not end the checks of that one.
+#[test]
+fn late_check_leaves_the_next_waiter_checked() {
+    for kind in Kind::EXCLUSIVE {
+        play(*kind, async |rig| {
+            let (ours, theirs) = (rig.lock().await, rig.lock().await);
+            let (client, mut others) = (ours.client(), Vec::new());
+            for number in 0..300 {
+                let other = client.lock_with(&number.to_string(), LockOptions::default());
+                others.push(other.acquire().await);
+            }
+            let held = theirs.acquire().await;
+            let waiting = async {
+                ours.acquire_within(1100 * MS).await.unwrap_err();
+                timeout(2 * MINUTE, ours.acquire_within(HOUR)).await
+            };
+            let (acquired, ()) = tokio::join!(waiting, async {
+                sleep(750 * MS).await;
+                rig.simulation().1.silence(background_connection(rig, client), 1650 * MS);
+                drop(others);
+                sleep(20 * SECOND).await; // A waiter without checks is presumed dead by now.
+                held.release().await;
+            });
+            acquired.expect("the lock is free").unwrap().release().await;
         });
     }
 }

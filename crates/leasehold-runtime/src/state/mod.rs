@@ -9,5 +9,5 @@ mod topics;
 pub(crate) use acquisitions::{Acquisitions, Outcome};
 pub(crate) use hold_state::HoldState;
 pub(crate) use replication::{Confirmations, Confirmed, Replication, Request};
-pub(crate) use schedule::{Due, Job, Schedule};
+pub(crate) use schedule::{Job, Run, Schedule};
 pub(crate) use topics::{Registration, Topics};

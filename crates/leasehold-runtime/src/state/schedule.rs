@@ -20,13 +20,39 @@ pub(crate) enum Job {
     Look(Arc<[u8]>),
 }
 
-/// A job that is due, and since when.
-pub(crate) struct Due {
+/// One run of a job. It schedules the next one. If it is dropped before that, it counts as failed.
+///
+/// The job may be removed and added again while it runs. Then it has other runs, and this one schedules nothing.
+pub(crate) struct Run {
     pub(crate) job: Job,
-    pub(crate) at: Moment,
+    /// Since when the job is due.
+    pub(crate) due: Moment,
+    number: u64,
+    schedule: Arc<Schedule>,
 }
 
-/// When each job is due. A job that was taken rests until it is scheduled again.
+impl Run {
+    /// The run has succeeded. The next one is due at `at`, or earlier if that was requested meanwhile.
+    pub(crate) fn next_at(&self, at: Moment) {
+        self.schedule.finish(self, |pauses| {
+            pauses.reset();
+            at
+        });
+    }
+
+    /// The run has failed: the next one is due after a pause that grows, and no later than `latest`.
+    pub(crate) fn next_soon(&self, latest: Moment) {
+        self.schedule.finish(self, |pauses| now().plus(pauses.pause()).min(latest));
+    }
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        self.next_soon(Moment::NEVER);
+    }
+}
+
+/// When each job is due. A job that was taken rests until its run schedules it again.
 #[derive(Default)]
 pub(crate) struct Schedule {
     table: Mutex<Table>,
@@ -40,11 +66,14 @@ struct Table {
     due: BTreeSet<(Moment, Job)>,
     /// Until when the worker sleeps.
     sleeps_until: Moment,
+    /// How many runs have begun, which numbers them.
+    runs: u64,
 }
 
 struct Entry {
     at: Moment,
-    running: bool,
+    /// The number of the run that is under way.
+    running: Option<u64>,
     /// Another run was requested by this time, while the job was running.
     again_by: Moment,
     pauses: Backoff,
@@ -53,7 +82,7 @@ struct Entry {
 impl Schedule {
     /// Adds a job, or brings it forward. `pauses` are those after failed runs.
     pub(crate) fn add(&self, job: Job, at: Moment, pauses: impl FnOnce() -> Backoff) {
-        let (never, running) = (Moment::NEVER, false);
+        let (never, running) = (Moment::NEVER, None);
         let entry = || Entry { at: never, running, again_by: never, pauses: pauses() };
         self.table.lock().entries.entry(job.clone()).or_insert_with(entry);
         self.bring_forward(&job, at);
@@ -63,7 +92,7 @@ impl Schedule {
     pub(crate) fn bring_forward(&self, job: &Job, at: Moment) {
         let mut table = self.table.lock();
         let Some(entry) = table.entries.get_mut(job) else { return };
-        if entry.running {
+        if entry.running.is_some() {
             entry.again_by = entry.again_by.min(at);
         } else if at < entry.at {
             self.set(table, job, at);
@@ -87,26 +116,13 @@ impl Schedule {
         }
     }
 
-    /// A run has succeeded. The next one is due at `at`, or earlier if that was requested meanwhile.
-    pub(crate) fn next_at(&self, job: &Job, at: Moment) {
-        self.finish(job, |pauses| {
-            pauses.reset();
-            at
-        });
-    }
-
-    /// A run has failed: the next one is due after a pause that grows, and no later than `latest`.
-    pub(crate) fn next_soon(&self, job: &Job, latest: Moment) {
-        self.finish(job, |pauses| now().plus(pauses.pause()).min(latest));
-    }
-
-    fn finish(&self, job: &Job, next: impl FnOnce(&mut Backoff) -> Moment) {
+    fn finish(&self, run: &Run, next: impl FnOnce(&mut Backoff) -> Moment) {
         let mut table = self.table.lock();
-        // Another run may belong to a job of this key that was removed and added again.
-        let Some(entry) = table.entries.get_mut(job).filter(|it| it.running) else { return };
-        entry.running = false;
+        let entry = table.entries.get_mut(&run.job);
+        let Some(entry) = entry.filter(|it| it.running == Some(run.number)) else { return };
+        entry.running = None;
         let at = next(&mut entry.pauses).min(std::mem::take(&mut entry.again_by));
-        self.set(table, job, at);
+        self.set(table, &run.job, at);
     }
 
     /// Wakes the worker if it expects to sleep for longer.
@@ -125,7 +141,7 @@ impl Schedule {
     ///
     /// # Cancel safety
     /// Nothing is lost: what was taken is returned at once.
-    pub(crate) async fn due(&self) -> Vec<Due> {
+    pub(crate) async fn due(self: &Arc<Self>) -> Vec<Run> {
         loop {
             let next = match self.take_due() {
                 Ok(due) => return due,
@@ -139,15 +155,17 @@ impl Schedule {
     }
 
     /// Takes the jobs that are due, or returns when the next one will be.
-    fn take_due(&self) -> Result<Vec<Due>, Moment> {
+    fn take_due(self: &Arc<Self>) -> Result<Vec<Run>, Moment> {
         let (mut table, at) = (self.table.lock(), now());
         let mut taken = Vec::new();
         while table.due.first().is_some_and(|(first, _)| *first <= at) {
-            let Some((at, job)) = table.due.pop_first() else { break };
+            let Some((due, job)) = table.due.pop_first() else { break };
+            table.runs += 1;
+            let number = table.runs;
             if let Some(entry) = table.entries.get_mut(&job) {
-                entry.running = true;
+                entry.running = Some(number);
             }
-            taken.push(Due { job, at });
+            taken.push(Run { job, due, number, schedule: self.clone() });
         }
         if !taken.is_empty() {
             return Ok(taken);

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-use super::schedule::{Job, Schedule};
+use super::schedule::{Job, Run, Schedule};
 use crate::clock::{Backoff, Moment, now};
 use crate::error::BackendError;
 use crate::mutex::Mutex;
@@ -32,6 +32,7 @@ pub(crate) struct Registration {
 pub(crate) struct DueLook {
     pub(crate) registration: Registration,
     number: u64,
+    run: Run,
 }
 
 struct Waiter {
@@ -139,11 +140,11 @@ impl Topics {
     }
 
     /// A look at this topic is about to be sent.
-    pub(crate) fn begin_look(&self, key: &Arc<[u8]>) -> Option<DueLook> {
+    pub(crate) fn begin_look(&self, key: &Arc<[u8]>, run: Run) -> Option<DueLook> {
         let mut table = self.table.lock();
         let entry = table.entries.get_mut(key)?;
         entry.looks += 1;
-        Some(DueLook { registration: entry.registration.clone(), number: entry.looks })
+        Some(DueLook { registration: entry.registration.clone(), number: entry.looks, run })
     }
 
     /// A look was answered. The next one is due at `next`, or soon if that is `None`. Returns the registration if
@@ -227,13 +228,11 @@ impl Topics {
         due: &DueLook,
         next: Option<Moment>,
     ) -> Option<Registration> {
-        let key = due.registration.topic.key();
-        let job = Job::Look(key.clone());
         match next {
-            Some(next) => self.schedule.next_at(&job, next),
-            None => self.schedule.next_soon(&job, Moment::NEVER),
+            Some(next) => due.run.next_at(next),
+            None => due.run.next_soon(Moment::NEVER),
         }
-        self.end_if_unused(table, key)
+        self.end_if_unused(table, due.registration.topic.key())
     }
 
     fn end_if_unused(&self, table: &mut Table, key: &Arc<[u8]>) -> Option<Registration> {

@@ -12,13 +12,13 @@ use crate::clock::{Moment, Sample, jittered, now};
 use crate::error::{AcquireError, BackendError, BackendErrorKind};
 use crate::handle::{Core, Task};
 use crate::plan::{Plan, Spec};
-use crate::state::Job;
+use crate::state::Run;
 
 /// One call asks for at most this many waiters.
 const LARGEST_CHECK: usize = 100;
 
 /// Asks for all waiters for one lock, and schedules their next check.
-pub(super) async fn check(grants: Grants, key: Arc<[u8]>) {
+pub(super) async fn check(grants: Grants, key: Arc<[u8]>, run: Run) {
     let core = grants.core.clone();
     let plans = core.acquisitions.waiters(&key);
     let Some(spec) = plans.first().map(|plan| plan.spec.clone()) else { return };
@@ -32,11 +32,10 @@ pub(super) async fn check(grants: Grants, key: Arc<[u8]>) {
             }
         }
     }
-    let job = Job::Check(key);
     match next.filter(|_| core.hears_of(spec.key())) {
-        Some(next) => core.schedule.next_at(&job, next),
+        Some(next) => run.next_at(next),
         // Without messages, or after a failure, the next check comes after a short pause.
-        None => core.schedule.next_soon(&job, Moment::NEVER),
+        None => run.next_soon(Moment::NEVER),
     }
 }
 

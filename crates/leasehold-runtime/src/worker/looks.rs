@@ -10,12 +10,12 @@ use crate::error::BackendError;
 use crate::handle::{Core, Task};
 use crate::ops::{Caller, send};
 use crate::plan::Listener;
-use crate::state::Registration;
+use crate::state::{Registration, Run};
 
 /// Looks once, and schedules the next look.
-pub(super) async fn look(grants: Grants, key: Arc<[u8]>) {
+pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
     let core = &grants.core;
-    let Some(due) = core.topics.begin_look(&key) else { return };
+    let Some(due) = core.topics.begin_look(&key, run) else { return };
     let topic = &due.registration.topic;
     let call = topic.look(listener(core, &due.registration), core.terms());
     core.counters.looks.fetch_add(1, Ordering::Relaxed);

@@ -14,7 +14,7 @@ use crate::error::LostReason;
 use crate::event::Event;
 use crate::handle::Core;
 use crate::options::whole_ms;
-use crate::state::{HoldState, Job};
+use crate::state::{HoldState, Run};
 use crate::telemetry;
 
 /// One call renews at most this many holds, which takes the server about a quarter of a millisecond.
@@ -26,24 +26,23 @@ const LONGEST_WAIT: Duration = Duration::from_secs(2);
 /// A hold that is due for renewal.
 pub(super) struct Renewal {
     state: Arc<HoldState>,
-    due: Moment,
+    run: Run,
 }
 
 /// Sorts the due holds into calls. Those that have ended are reported instead.
-pub(super) fn batches(core: &Core, due: Vec<(Uuid, Moment)>) -> Vec<Vec<Renewal>> {
+pub(super) fn batches(core: &Core, due: Vec<(Uuid, Run)>) -> Vec<Vec<Renewal>> {
     let mut renewals = Vec::with_capacity(due.len());
-    for (uuid, due) in due {
-        let job = Job::Renew(uuid);
+    for (uuid, run) in due {
         let Some(state) = core.acquisitions.held(uuid).filter(|state| state.lost().is_none())
         else {
-            core.schedule.remove(&job);
+            core.schedule.remove(&run.job);
             continue;
         };
         if !state.plan.options().renewed {
-            core.schedule.next_at(&job, state.deadline());
+            run.next_at(state.deadline());
             continue;
         }
-        renewals.push(Renewal { state, due });
+        renewals.push(Renewal { state, run });
     }
     // Holds with about the same time left share a call, because a call waits only as long as its most urgent hold can.
     renewals.sort_by_key(|renewal| renewal.state.deadline());
@@ -71,10 +70,10 @@ pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
     let turn = core.background.renewal_turn(first.state.plan.spec.key());
     let _turn = tokio::time::timeout(spare, turn).await;
     // Meanwhile some may have been released, which ends their jobs, or lost.
-    batch.retain(|Renewal { state, .. }| {
+    batch.retain(|Renewal { state, run }| {
         let is_held = state.is_held();
         if state.known_loss().is_some() {
-            core.schedule.remove(&Job::Renew(state.plan.uuid()));
+            core.schedule.remove(&run.job);
         }
         is_held
     });
@@ -93,7 +92,7 @@ pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
                 settle(&core, renewal, lease_ms, sent, &answer);
             }
         }
-        Ok(_) | Err(_) => batch.iter().for_each(|renewal| failed(&core, &renewal.state)),
+        Ok(_) | Err(_) => batch.iter().for_each(|renewal| failed(&core, renewal)),
     }
 }
 
@@ -112,42 +111,42 @@ fn patience(batch: &[Renewal], sent: Moment) -> Duration {
 }
 
 fn settle(core: &Core, renewal: &Renewal, lease_ms: u64, sent: Moment, answer: &RenewReply) {
-    let (state, job) = (&renewal.state, Job::Renew(renewal.state.plan.uuid()));
+    let Renewal { state, run } = renewal;
     let lease = state.plan.options().lease;
     match answer {
         RenewReply::Renewed { left_ms, token } => {
             let asked = Duration::from_millis(lease_ms);
             if state.renewed(*token, core.deadline(sent, *left_ms, asked)) {
-                core.schedule.next_at(&job, state.next_look(sent.plus(lease / 3)));
+                run.next_at(state.next_look(sent.plus(lease / 3)));
                 report(core, renewal);
             } else {
-                core.schedule.remove(&job);
+                core.schedule.remove(&run.job);
             }
         }
         RenewReply::NotHeld { why } => {
             // If a release has overtaken this renewal, the hold is released, and this is no loss.
-            core.schedule.remove(&job);
+            core.schedule.remove(&run.job);
             state.lose(LostReason::of(*why));
         }
         RenewReply::Refused { error } if error.contains("WRONGTYPE") => {
-            core.schedule.remove(&job);
+            core.schedule.remove(&run.job);
             state.lose(LostReason::NotOwner);
         }
-        RenewReply::Refused { .. } => failed(core, state),
+        RenewReply::Refused { .. } => failed(core, renewal),
     }
 }
 
-fn failed(core: &Core, state: &HoldState) {
+fn failed(core: &Core, Renewal { state, run }: &Renewal) {
     telemetry::renewal_failed(&state.plan.spec);
-    let (failures, job) = (state.renewal_failed(), Job::Renew(state.plan.uuid()));
-    core.schedule.next_soon(&job, state.deadline());
+    let failures = state.renewal_failed();
+    run.next_soon(state.deadline());
     if state.is_held() {
         core.events.emit(&Event::RenewalFailed { name: state.plan.name().clone(), failures });
     }
 }
 
 fn report(core: &Core, renewal: &Renewal) {
-    let (state, by) = (&renewal.state, now().since(renewal.due));
+    let (state, by) = (&renewal.state, now().since(renewal.run.due));
     let name = || state.plan.name().clone();
     telemetry::renewed(&state.plan.spec, by);
     if by > state.plan.options().lease / 3 {

@@ -10,7 +10,7 @@ use super::{JoinSet, checks, cleanup, grants, inboxes, looks, renewals};
 use crate::error::{ConnectError, ShutdownError};
 use crate::handle::{Cleanup, Core, MOST_TURNS, Task};
 use crate::plan::Plan;
-use crate::state::{Due, Job};
+use crate::state::{Job, Run};
 
 /// Starts the worker. It reports to `ready` whether the session can receive messages.
 pub(crate) fn start(
@@ -133,16 +133,16 @@ impl Worker {
         }
     }
 
-    fn run_due(&mut self, due: Vec<Due>) {
+    fn run_due(&mut self, due: Vec<Run>) {
         let mut holds = Vec::new();
-        for Due { job, at } in due {
-            match job {
-                Job::Renew(uuid) => holds.push((uuid, at)),
+        for run in due {
+            match run.job.clone() {
+                Job::Renew(uuid) => holds.push((uuid, run)),
                 Job::Check(key) => {
-                    self.running.spawn(checks::check(self.grants.clone(), key));
+                    self.running.spawn(checks::check(self.grants.clone(), key, run));
                 }
                 Job::Look(key) => {
-                    self.running.spawn(looks::look(self.grants.clone(), key));
+                    self.running.spawn(looks::look(self.grants.clone(), key, run));
                 }
             }
         }
