@@ -44,6 +44,8 @@ local function exchange()
   elseif not minted then
     minted = mint(id)
   end
+  -- I6: a late acquire or check of the old id would begin its hold again.
+  mark(old)
   remove({ old })
   ended(old)
   add(id, since > 0 and since or now_ms, minted, owner, note, deadline)

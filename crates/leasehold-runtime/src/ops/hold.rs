@@ -120,12 +120,9 @@ impl Hold {
         self.state.loss(self.state.known_loss().unwrap_or(reason))
     }
 
-    /// Another hold has taken its place.
+    /// Another hold has taken its place. The server remembers that, and refuses late calls of this one.
     pub(crate) fn replaced(mut self) {
-        if let Ok(true) = self.leave() {
-            // A copy of its acquire may still arrive, and would acquire again.
-            self.session.end(&self.state.plan, true, Cleanup::Cancel);
-        } else {
+        if self.leave().is_ok() {
             self.session.core.acquisitions.forget(self.state.plan.uuid());
         }
     }

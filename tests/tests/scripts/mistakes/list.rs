@@ -303,6 +303,7 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "minted = token_of(old)" => "minted = last_token()";
     "  elseif not minted then\n    minted = mint(id)\n" => "  elseif not minted then\n    minted = last_token()\n";
     "  elseif not minted then\n    minted = mint(id)\n" => "  else\n    minted = mint(id)\n";
+    "  mark(old)\n" => "";
     "  remove({ old })\n" => "";
     "  ended(old)\n" => "";
     "since > 0 and since or now_ms, minted" => "now_ms, minted";

@@ -73,6 +73,7 @@ impl Lock {
             }
             let token = if new.writes() { self.token_for(new) } else { self.token_of(&hold) };
             self.drop_hold(old);
+            self.mark(Mark::Cancelled(old.number));
             self.add(Hold { client: *new, token, ..hold });
         }
         let hold = self.held(new).expect("it holds");

@@ -1,7 +1,9 @@
 //! Upgrades (a reader becomes the writer) and downgrades (the writer becomes a reader).
 
+use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use leasehold_rwlock::{Event, LockOptions, LostReason, ReadGuard, UpgradeError, WriteGuard};
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::is_loss;
@@ -9,7 +11,7 @@ use tokio::join;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Lock;
-use crate::client::{HOUR, MINUTE, MS, SECOND, assert_after, call_twice, play};
+use crate::client::{HOUR, MINUTE, MS, SECOND, assert_after, call_twice, play, stall_next_check};
 
 fn refused(upgraded: Result<WriteGuard, UpgradeError>) -> ReadGuard {
     match upgraded {
@@ -168,6 +170,30 @@ fn refused_upgrades_delay_no_renewals_or_events() {
         }
         assert_eq!(client.reported(|event| matches!(event, Event::HeldLong { .. })), 1);
         other.release().await.unwrap();
+        reading.release().await.unwrap();
+    });
+}
+
+/// I6: a check from the time when the writer waited arrives just after its downgrade, and is answered first.
+#[test]
+fn late_check_brings_back_no_downgraded_writer() {
+    play(Kind::Write, async |rig| {
+        let [ours, theirs] = Lock::two(rig).await;
+        let first = theirs.write().acquire().await.unwrap();
+        let waiting = ours.waiter(ours.write()).await;
+        stall_next_check(rig, &ours.client).await;
+        first.release().await.unwrap();
+        let (writing, _) = waiting.await.unwrap();
+        let mut downgrading = pin!(ours.downgrade(writing));
+        // Once the server has run the downgrade, nobody polls it until the check is answered.
+        while theirs.counts().await != (1, 0) {
+            assert!(downgrading.as_mut().now_or_never().is_none());
+            sleep(20 * MS).await;
+        }
+        rig.simulation().1.heal();
+        sleep(20 * MS).await;
+        let reading = downgrading.await.unwrap();
+        assert_eq!(theirs.counts().await, (1, 0));
         reading.release().await.unwrap();
     });
 }
