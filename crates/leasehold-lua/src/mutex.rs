@@ -42,5 +42,5 @@ fn holds_and_gone(keys: &Keys) -> Words {
 
 /// Adopts all holds of this acquisition's owner. [`AdoptReply`](crate::reply::AdoptReply) reads the reply.
 pub fn adopt(keys: &Keys, acquisition: Acquisition<'_>) -> Call {
-    Call { script: &ADOPT, keys: holds_and_gone(keys), args: acquisition.args() }
+    Call { script: &ADOPT, keys: holds_and_gone(keys).with(&*keys.queue), args: acquisition.args() }
 }

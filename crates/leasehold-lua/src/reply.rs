@@ -214,7 +214,7 @@ pub enum AdoptReply {
         /// Why.
         why: Why,
     },
-    /// Cancelled before this call arrived.
+    /// Cancelled before this call arrived, or its id is in the queue.
     Cancelled,
 }
 
@@ -268,7 +268,7 @@ pub enum ExchangeReply {
         /// Call again at once: that hold may have expired.
         again: bool,
     },
-    /// The new hold was cancelled before this call arrived. Nothing was changed.
+    /// The new hold was cancelled before this call arrived, or its id is in the queue. Nothing was changed.
     Cancelled,
 }
 

@@ -49,6 +49,6 @@ pub fn exchange(keys: &Keys, old: &[u8], acquisition: Acquisition<'_>, terms: Te
 /// [`AdoptReply`](crate::reply::AdoptReply) reads the reply.
 pub fn adopt(keys: &Keys, acquisition: Acquisition<'_>, terms: Terms) -> Call {
     let args = acquisition.args().with(terms);
-    let keys = Words::from([&*keys.holds, &keys.token, &keys.gone, &keys.notes]);
+    let keys = Words::from([&*keys.holds, &keys.token, &keys.gone, &keys.notes, &keys.queue]);
     Call { script: &ADOPT, keys, args }
 }

@@ -68,5 +68,5 @@ pub fn limit_set(reply: &Reply) -> Result<bool, DecodeError> {
 
 /// Adopts all permits of this acquisition's owner.
 pub fn adopt(keys: &Keys, acquisition: Acquisition<'_>) -> Call {
-    Call { script: &ADOPT, keys: part_keys(keys), args: acquisition.args() }
+    Call { script: &ADOPT, keys: part_keys(keys).with(&*keys.queue), args: acquisition.args() }
 }

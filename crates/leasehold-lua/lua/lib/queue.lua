@@ -73,3 +73,6 @@ local function is_gone(id)
   local until_ms = redis.call('ZSCORE', gone, id)
   return until_ms and tonumber(until_ms) > now_ms
 end
+
+-- Whether an exchange or an adoption may begin a hold with this id. One that waits would be granted a second time.
+local function is_new(id) return not is_gone(id) and not redis.call('ZSCORE', queue, id) end

@@ -4,6 +4,7 @@ acquires a lock that the owner does not hold.
 
 KEYS[1]  holds     hash: the hold
 KEYS[2]  gone      zset: what has ended -> how long that is remembered, ms
+KEYS[3]  queue     zset: waiting id -> ticket
 ARGV[1]  id        text: uuid|lease_ms|share|inbox of the new entry
 ARGV[2]  owner     text: whose hold is adopted
 ARGV[3]  note      text: description of the new holder
@@ -11,9 +12,9 @@ ARGV[4]  lease_ms  number: length of the lease
 
 returns {1, token, left_ms, now_us}   adopted
 returns {0, why, now_us}              not held by that owner: 0 absent, 1 another holder
-returns {4, now_us}                   cancelled before it arrived
+returns {4, now_us}                   cancelled before it arrived, or its id is in the queue
 ]]
-local holds, gone = KEYS[1], KEYS[2]
+local holds, gone, queue = KEYS[1], KEYS[2], KEYS[3]
 local id, owner, note, lease_ms = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
 
 --#include clock
@@ -24,7 +25,7 @@ local id, owner, note, lease_ms = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
 redis.call('ZREMRANGEBYRANK', gone, 0, -10001)
 read_hold()
 if not holds_id(id) then
-  if is_gone(id) then return { 4, now_text } end
+  if not is_new(id) then return { 4, now_text } end
   if not may_reenter(id, owner) then return { 0, (hold.exists and not hold.cooling) and 1 or 0, now_text } end
   local earlier, latest, first = {}, hold.latest, now_ms
   for entry, _ in pairs(hold.entries) do

@@ -6,6 +6,7 @@ KEYS[1]  holds     zset: id -> deadline, ms
 KEYS[2]  token     string: the last fencing token
 KEYS[3]  gone      zset: what has ended -> how long that is remembered, ms
 KEYS[4]  notes     hash: id -> since, token, owner, note
+KEYS[5]  queue     zset: waiting id -> ticket
 ARGV[1]  id        text: uuid|lease_ms|share|inbox of the new hold; its share says which side
 ARGV[2]  owner     text: whose holds are adopted
 ARGV[3]  note      text: description of the new holder
@@ -14,9 +15,9 @@ ARGV[5]  terms     text: settings of the session, see lib/terms
 
 returns {1, token, left_ms, now_us}   adopted
 returns {0, why, now_us}              that owner does not hold that side: 0 absent
-returns {4, now_us}                   cancelled before it arrived
+returns {4, now_us}                   cancelled before it arrived, or its id is in the queue
 ]]
-local holds, token, gone, notes = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
+local holds, token, gone, notes, queue = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
 local id, owner, note, lease_ms, terms = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4]), ARGV[5]
 
 --#include clock
@@ -29,7 +30,7 @@ local id, owner, note, lease_ms, terms = ARGV[1], ARGV[2], ARGV[3], tonumber(ARG
 redis.call('ZREMRANGEBYRANK', gone, 0, -10001)
 read_hold()
 if not holds_id(id) then
-  if is_gone(id) then return { 4, now_text } end
+  if not is_new(id) then return { 4, now_text } end
   local earlier, latest, first, minted = {}, now_ms + lease_ms, now_ms, writes(id) and '0' or last_token()
   for _, entry in ipairs(entries_of(owner)) do
     if writes(entry) == writes(id) then

@@ -18,7 +18,7 @@ ARGV[5]  terms     text: settings of the session, see lib/terms
 returns {1, again, token, left_ms, now_us}   the new one holds, now or since an earlier copy of this call
 returns {0, again, why}                      the old one did not hold: 0 absent, 1 adopted by another, 2 forced away
 returns {2, again}                           somebody else holds, or more has expired than one call removes; no hold was changed
-returns {4}                                  the new one was cancelled before this call arrived; nothing was changed
+returns {4}                                  the new one was cancelled before this call arrived, or is in the queue; nothing was changed
 ]]
 local holds, queue, timeouts, token, gone, notes = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5], KEYS[6]
 local old, id, owner, note, terms = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
@@ -54,7 +54,7 @@ end
 redis.call('ZREMRANGEBYRANK', gone, 0, -10001)
 read_hold()
 if not holds_id(id) then
-  if is_gone(id) then return { 4 } end
+  if not is_new(id) then return { 4 } end
   if not holds_id(old) then return { 0, settle({}), why_not_held(old) } end
   if writes(id) and not may_write() then return { 2, unswept } end
   exchange()

@@ -5,6 +5,7 @@ acquires permits that the owner does not hold.
 KEYS[1]  holds     zset: id -> deadline, ms; limit and used
 KEYS[2]  gone      zset: what has ended -> how long that is remembered, ms
 KEYS[3]  notes     hash: id -> since, token, owner, note
+KEYS[4]  queue     zset: waiting id -> ticket
 ARGV[1]  id        text: uuid|lease_ms|share|inbox of the new hold; its share is not used
 ARGV[2]  owner     text: whose holds are adopted
 ARGV[3]  note      text: description of the new holder
@@ -12,9 +13,9 @@ ARGV[4]  lease_ms  number: length of the lease
 
 returns {1, token, left_ms, now_us, weight}   adopted, now or by an earlier copy of this call; token is 0
 returns {0, why, now_us}                      not held by that owner: 0 absent
-returns {4, now_us}                           cancelled before it arrived, or ended since
+returns {4, now_us}                           cancelled before it arrived, ended since, or its id is in the queue
 ]]
-local holds, gone, notes = KEYS[1], KEYS[2], KEYS[3]
+local holds, gone, notes, queue = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
 local id, owner, note, lease_ms = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
 
 --#include clock
@@ -26,7 +27,7 @@ local id, owner, note, lease_ms = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
 redis.call('ZREMRANGEBYRANK', gone, 0, -10001)
 if not holds_id(id) then
   -- An expired copy of this hold is still counted in #u, so the hold must not be created again.
-  if is_gone(id) or cools(id) or redis.call('ZSCORE', holds, id) then return { 4, now_text } end
+  if not is_new(id) or cools(id) or redis.call('ZSCORE', holds, id) then return { 4, now_text } end
   local earlier = entries_of(owner)
   if #earlier == 0 then return { 0, 0, now_text } end
   local weight, first, latest, moved = 0, now_ms, now_ms + lease_ms, {}

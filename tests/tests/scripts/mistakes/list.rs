@@ -76,6 +76,7 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "return until_ms and tonumber(until_ms) > now_ms" => "return false";
     "return until_ms and tonumber(until_ms) > now_ms" => "return until_ms";
     "redis.call('PEXPIRE', gone, 60000)" => "";
+    " and not redis.call('ZSCORE', queue, id) end" => " end";
     // lib/release.lua
     "if late == '1' then" => "if false then";
     "reply[2] = settle({})" => "reply[2] = 0";
@@ -290,8 +291,8 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "if there == 0 or redis.call('PTTL', notes) < lease_ms then" => "if there == 0 then";
     "redis.call('HDEL', notes, id, '=' .. owner)\n    return" => "return";
     // rwlock/adopt.lua
-    "read_hold()\nif not holds_id(id) then\n  if is_gone(id) then return { 4, now_text } end"
-        => "if not holds_id(id) then\n  if is_gone(id) then return { 4, now_text } end";
+    "read_hold()\nif not holds_id(id) then\n  if not is_new(id) then return { 4, now_text } end"
+        => "if not holds_id(id) then\n  if not is_new(id) then return { 4, now_text } end";
     "if writes(entry) == writes(id) then" => "if true then";
     "latest = math.max(latest, holds_id(entry))" => "";
     "first = math.min(first, since_of(entry))" => "";
@@ -308,7 +309,7 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "  ended(old)\n" => "";
     "since > 0 and since or now_ms, minted" => "now_ms, minted";
     "minted, owner, note, deadline)\nend" => "minted, owner, note, now_ms + 30000)\nend";
-    "if is_gone(id) then return { 4 } end\n  if not holds_id(old)" => "if not holds_id(old)";
+    "if not is_new(id) then return { 4 } end\n  if not holds_id(old)" => "if not holds_id(old)";
     "if not holds_id(old) then return { 0, settle({}), why_not_held(old) } end"
         => "if not holds_id(old) then add(old, now_ms, '0', owner, note, now_ms + 1000) end";
     "if writes(id) and not may_write() then return { 2, unswept } end" => "";
@@ -337,7 +338,7 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "  remove(earlier)\n" => "";
     "moved[#moved + 1], moved[#moved + 2] = '0', '=' .. entry" => "";
     "if not holds_id(id) then\n  -- An expired" => "if true then\n  -- An expired";
-    "if is_gone(id) or cools(id) or redis.call('ZSCORE', holds, id) then return { 4, now_text } end\n  local earlier"
+    "if not is_new(id) or cools(id) or redis.call('ZSCORE', holds, id) then return { 4, now_text } end\n  local earlier"
         => "local earlier";
     "or redis.call('ZSCORE', holds, id) then return { 4, now_text } end\n  local earlier"
         => "then return { 4, now_text } end\n  local earlier";

@@ -18,7 +18,7 @@ impl Lock {
             self.clear_remains();
         }
         if self.held(heir).is_none() {
-            if self.is_cancelled(heir) || (self.kind == Kind::Semaphore && self.cools(heir)) {
+            if !self.is_new(heir) || (self.kind == Kind::Semaphore && self.cools(heir)) {
                 return AdoptReply::Cancelled;
             }
             let mut earlier = self.held_by(heir.owner);
@@ -60,7 +60,7 @@ impl Lock {
     pub(crate) fn exchange(&mut self, old: &Client, new: &Client) -> ExchangeReply {
         self.clear_remains();
         if self.held(new).is_none() {
-            if self.is_cancelled(new) {
+            if !self.is_new(new) {
                 return ExchangeReply::Cancelled;
             }
             let Some(hold) = self.held(old) else {
@@ -80,6 +80,11 @@ impl Lock {
         let (token, left_ms) = (self.token_of(&hold), hold.until_ms - self.now_ms());
         self.settle(&[]);
         ExchangeReply::Done { again: false, token, left_ms, now_us: self.now_us }
+    }
+
+    /// Whether an exchange or an adoption may begin a hold of this client.
+    fn is_new(&self, client: &Client) -> bool {
+        !self.is_cancelled(client) && self.position(client).is_none()
     }
 
     /// Ends these holds or their cool-downs. Returns for each whether this caller has ended it, now or earlier.

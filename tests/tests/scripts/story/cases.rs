@@ -84,6 +84,18 @@ pub(crate) const CASES: &[Case] = &[
         Acquire(reader(10, 1, 30)), LoseNotes,
         Do(|story| story.exchange(RWLOCK, reader(10, 1, 30), writer(11, 1, 30))),
     ]),
+    ("a waiting writer is not the new id of an exchange or an adoption", RWLOCK, false, &[
+        Acquire(reader(10, 1, 30)), Acquire(reader(11, 2, 30)), Acquire(writer(12, 3, 30)), Acquire(writer(13, 1, 30)),
+        Release(reader(11, 2, 30), 0), Do(|story| story.exchange(RWLOCK, reader(10, 1, 30), writer(13, 1, 30))),
+        Adopt(writer(13, 1, 30)), Inspect,
+    ]),
+    ("a waiter adopts no mutex", MUTEX, false, &[
+        Acquire(writer(10, 1, 30)), Acquire(writer(11, 2, 30)), Acquire(writer(12, 2, 30)), Release(writer(10, 1, 30), 0),
+        Adopt(writer(12, 2, 30)), Inspect,
+    ]),
+    ("a waiter adopts no permits", SEMAPHORE, false, &[
+        Acquire(permits(3, 10, 1, 30)), Acquire(permits(1, 11, 1, 30)), Adopt(permits(1, 11, 1, 30)), Inspect,
+    ]),
     ("lost holds leave nothing behind", RWLOCK, false, &[Do(lost_holds)]),
     ("expired entries stay expired after an adoption", MUTEX, false, &[
         Acquire(writer(10, 1, 1)), Acquire(writer(11, 1, 30)), Pass(2_000), Adopt(writer(12, 1, 30)), Pass(-1_500), Inspect,

@@ -40,10 +40,8 @@ impl Story<'_> {
     fn pair(&mut self, at: usize, sort: usize, new: (Client, Client)) -> (Client, Client) {
         let earlier = self.pairs.get(&(at, sort)).copied();
         // Do not repeat a call whose hold has expired: when the server has removed the hold, the copy would count as a
-        // new call. Nor if the new client waits: the new id of an exchange or an adoption never does.
-        let lock = &self.locks[at];
-        let may_repeat = |new: &Client| !lock.remains(new) && lock.position(new).is_none();
-        let earlier = earlier.filter(|(_, new)| may_repeat(new)).filter(|_| self.one_in(3));
+        // new call.
+        let earlier = earlier.filter(|(_, new)| !self.locks[at].remains(new) && self.one_in(3));
         let pair = earlier.unwrap_or(new);
         self.pairs.insert((at, sort), pair);
         self.known[at].push(pair.1);
