@@ -3,8 +3,8 @@
 use leasehold_lua::wire::acquisition_id;
 use leasehold_lua::{Acquisition, Share};
 
-/// The channels of three processes. They contain a `|`, because a user's key prefix may contain one too.
-pub(crate) const INBOXES: [&str; 3] = ["inbox|0", "inbox|1", "inbox|2"];
+/// The channels of three processes. They contain what looks like a share, because a user's key prefix may do so too.
+pub(crate) const INBOXES: [&str; 3] = ["inbox|1|p|0", "inbox|1|r|1", "inbox|1|w|2"];
 
 /// Owners with smaller numbers have many acquisitions. The others have only one.
 pub(crate) const SHARED_OWNERS: u32 = 2;

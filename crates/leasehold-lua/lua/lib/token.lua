@@ -9,7 +9,7 @@ floor = tonumber(floor)
 -- A hold that passes from task to task (share p) also gets the 63 numbers below its token. Other holds must not skip
 -- numbers: the tokens of a busy lock would run ahead of the clock, and fall back if the key is lost.
 local function mint(id)
-  local step = string.find(id, '|p|', 1, true) and 64 or 1
+  local step = string.find(id, '^[^|]*|%d+|p|') and 64 or 1
   local fresh, minted = now_us, now_text
   if floor + step > fresh and floor <= now_us + 86400000000 then
     fresh = floor + step

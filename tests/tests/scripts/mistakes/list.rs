@@ -184,6 +184,7 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "waiters, 0, #found / 2 - 1" => "waiters, 0, #found / 2";
     "return redis.pcall('EXISTS', waiters) == 1 and 1 or 0" => "return 0";
     // lib/token.lua
+    "'^[^|]*|%d+|p|'" => "'|p|'";
     "and 64 or 1" => "and 63 or 1";
     "and 64 or 1" => "and 64 or 64";
     "if floor + step > fresh and floor <= now_us + 86400000000 then" => "if false then";
