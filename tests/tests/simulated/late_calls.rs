@@ -1,6 +1,10 @@
 //! Calls that are sent, arrive or end late change only what they were started for.
 
+use futures_util::FutureExt;
+use futures_util::future::join;
+use leasehold_mutex::Mutex;
 use leasehold_runtime::{LockOptions, LostReason, ReleaseError};
+use leasehold_simulation::Process;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scenarios::waiting::{queue_has, waiter};
 use leasehold_tests::scene::is_loss;
@@ -66,4 +70,23 @@ fn late_check_leaves_the_next_waiter_checked() {
             acquired.expect("the lock is free").unwrap().release().await;
         });
     }
+}
+
+/// I9: an acquire is dropped while it waits to travel with others. Then the caller's runtime stands still for longer
+/// than the server remembers a cancellation, as it may between two calls of `block_on`.
+#[test]
+fn dropped_acquire_is_not_sent_later() {
+    play(Kind::Mutex, async |rig| {
+        let client = rig.client().await;
+        let [a, b] = ["a", "b"].map(|name| Mutex::new(client.session(), name).unwrap());
+        a.acquire().await.unwrap().release().await.unwrap(); // this sends the scripts
+        let runtime = Process::new("runtime", rig.simulation().0);
+        let both = runtime.run(async { join(a.acquire(), b.acquire()).now_or_never() }).await;
+        assert!(both.is_none());
+        runtime.freeze();
+        sleep(2 * MINUTE).await;
+        runtime.thaw();
+        sleep(SECOND).await;
+        assert!(!a.is_locked().await.unwrap() && !b.is_locked().await.unwrap());
+    });
 }

@@ -23,14 +23,17 @@ const LARGEST_GROUP: usize = 32;
 
 /// The calls on one connection.
 pub(super) struct Gathering {
-    /// The groups that are not sent yet. All but the last are full.
-    groups: Mutex<Vec<Group>>,
+    /// The calls that are not sent yet.
+    waiting: Mutex<Vec<Waiting>>,
     /// Every call on its way has a clone.
     on_its_way: Arc<()>,
     /// The server has refused to run calls together.
     is_refused: AtomicBool,
     response_timeout: Duration,
 }
+
+/// A call, and where its answer goes.
+type Waiting = (Call, oneshot::Sender<Answer>);
 
 /// Calls that are sent as one.
 #[derive(Default)]
@@ -44,8 +47,8 @@ type Answer = Option<Result<Reply, Failure>>;
 
 impl Gathering {
     pub(super) fn new(response_timeout: Duration) -> Arc<Self> {
-        let (groups, on_its_way, is_refused) = Default::default();
-        Arc::new(Self { groups, on_its_way, is_refused, response_timeout })
+        let (waiting, on_its_way, is_refused) = Default::default();
+        Arc::new(Self { waiting, on_its_way, is_refused, response_timeout })
     }
 
     /// Sends a call, together with others if there are any.
@@ -68,17 +71,10 @@ impl Gathering {
 
     fn join(self: &Arc<Self>, connection: &Connection, call: &Call) -> oneshot::Receiver<Answer> {
         let (caller, answer) = oneshot::channel();
-        let mut groups = self.groups.lock();
-        let is_first = groups.is_empty();
-        match groups.last_mut() {
-            Some(group) if group.callers.len() < LARGEST_GROUP => group.add(call, caller),
-            _ => {
-                let mut group = Group::default();
-                group.add(call, caller);
-                groups.push(group);
-            }
-        }
-        drop(groups);
+        let (call, mut waiting) = (call.clone(), self.waiting.lock());
+        let is_first = waiting.is_empty();
+        waiting.push((call, caller));
+        drop(waiting);
         if is_first {
             let sending = self.clone().send(connection.clone());
             #[cfg(feature = "simulation")]
@@ -96,7 +92,7 @@ impl Gathering {
     async fn send(self: Arc<Self>, connection: Connection) {
         let _on_its_way = self.on_its_way.clone();
         tokio::task::yield_now().await;
-        let groups = std::mem::take(&mut *self.groups.lock());
+        let groups = into_groups(std::mem::take(&mut *self.waiting.lock()));
         join_all(groups.into_iter().map(|group| self.send_group(group, connection.clone()))).await;
     }
 
@@ -124,9 +120,18 @@ impl Gathering {
     }
 }
 
-impl Group {
-    fn add(&mut self, call: &Call, caller: oneshot::Sender<Answer>) {
-        self.calls.add(call);
-        self.callers.push(caller);
+/// I9: leaves out the calls whose callers are gone. The runtime may have stood still for so long that the server has
+/// forgotten their cancellation.
+fn into_groups(waiting: Vec<Waiting>) -> Vec<Group> {
+    let mut wanted = waiting.into_iter().filter(|(_, caller)| !caller.is_closed()).peekable();
+    let mut groups = Vec::new();
+    while wanted.peek().is_some() {
+        let mut group = Group::default();
+        for (call, caller) in wanted.by_ref().take(LARGEST_GROUP) {
+            group.calls.add(&call);
+            group.callers.push(caller);
+        }
+        groups.push(group);
     }
+    groups
 }
