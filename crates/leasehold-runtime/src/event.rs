@@ -1,11 +1,11 @@
 //! Events: what a session reports about its locks.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::LostReason;
 use crate::name::Name;
+use crate::shield::shielded;
 
 /// Something that operators may want to know. It contains neither passwords nor ids of acquisitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,12 +84,12 @@ pub(crate) type Callback = dyn Fn(&Event) + Send + Sync;
 pub(crate) struct Events(pub(crate) Option<Arc<Callback>>);
 
 impl Events {
-    /// Calls the user's callback. If that panics, neither the renewals nor the caller may stop.
+    /// Logs the event, and calls the user's callback. If either panics, neither the renewals nor the caller may stop.
     pub(crate) fn emit(&self, event: &Event) {
         #[cfg(feature = "tracing")]
-        trace(event);
+        shielded(|| trace(event));
         if let Some(callback) = &self.0 {
-            drop(catch_unwind(AssertUnwindSafe(|| callback(event))));
+            shielded(|| callback(event));
         }
     }
 }

@@ -31,6 +31,7 @@ mod owner;
 mod plan;
 mod position;
 mod session;
+mod shield;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub mod simulation;

@@ -16,6 +16,7 @@ mod lost_messages;
 mod order;
 mod outages;
 mod pace;
+mod panics;
 mod passing;
 mod positions;
 mod recovery;

@@ -1,15 +1,20 @@
 //! Metrics and spans of acquires and holds, for operators, each behind a feature of its own.
+//!
+//! The worker records what happens to holds, so all of that is shielded from panics of the recorder and the log.
 
 #[cfg_attr(not(feature = "metrics"), path = "metrics_off.rs")]
 mod metrics;
 #[cfg_attr(not(feature = "tracing"), path = "spans_off.rs")]
 mod spans;
 
+use std::time::Duration;
+
 use crate::clock::{Moment, now};
 use crate::error::{AcquireError, LostReason};
 use crate::plan::Spec;
+use crate::shield::shielded;
 use crate::token::FencingToken;
-pub(crate) use metrics::{describe, lost, renewal_failed, renewed};
+pub(crate) use metrics::describe;
 use spans::Span;
 
 /// A call that is waiting for a lock, until it is dropped.
@@ -72,17 +77,39 @@ fn outcome(acquired: Result<bool, &AcquireError>) -> &'static str {
 
 /// A hold that is in a guard, until it is dropped.
 pub(crate) struct Held {
-    _held: metrics::Held,
-    span: Span,
+    metrics: Option<metrics::Held>,
+    span: Option<Span>,
 }
 
 impl Held {
     pub(crate) fn new(spec: &Spec, token: FencingToken) -> Self {
-        Self { _held: metrics::Held::new(spec), span: Span::hold(spec, token) }
+        let metrics = shielded(|| metrics::Held::new(spec));
+        Self { metrics, span: shielded(|| Span::hold(spec, token)) }
     }
 
     /// The hold ends because the lock was lost.
     pub(crate) fn lost(self, reason: LostReason) {
-        self.span.lost(reason);
+        shielded(|| self.span.as_ref().map(|span| span.lost(reason)));
     }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        shielded(|| self.metrics = None);
+        shielded(|| self.span = None);
+    }
+}
+
+/// A hold ended before it was released.
+pub(crate) fn lost(spec: &Spec, reason: LostReason) {
+    shielded(|| metrics::lost(spec, reason));
+}
+
+/// A renewal was answered, `lag` after it was due.
+pub(crate) fn renewed(spec: &Spec, lag: Duration) {
+    shielded(|| metrics::renewed(spec, lag));
+}
+
+pub(crate) fn renewal_failed(spec: &Spec) {
+    shielded(|| metrics::renewal_failed(spec));
 }
