@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use leasehold_lua::Terms;
@@ -67,6 +67,8 @@ pub(crate) struct Core {
     turns: Semaphore,
     clocks: Mutex<HashMap<Address, ServerClock>>,
     highest_token: AtomicU64,
+    /// What was left on the server when the worker died.
+    abandoned: OnceLock<ShutdownError>,
 }
 
 #[derive(Default)]
@@ -105,6 +107,7 @@ impl Core {
             turns: Semaphore::new(MOST_TURNS),
             clocks: Mutex::default(),
             highest_token: AtomicU64::new(0),
+            abandoned: OnceLock::new(),
         }
     }
 
@@ -114,6 +117,17 @@ impl Core {
     /// which must not wait behind all of them.
     pub(crate) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
         self.turns.acquire().await.ok() // Never closed.
+    }
+
+    /// Closes the session because its worker has died: nothing would be renewed, checked or cleaned up any more. What
+    /// the server has ends with its lease.
+    pub(crate) fn abandon(&self) {
+        let unanswered = self.acquisitions.len();
+        if unanswered > 0 {
+            self.abandoned.get_or_init(|| ShutdownError { unanswered });
+        }
+        drop(self.acquisitions.close());
+        drop(self.topics.close());
     }
 
     /// The settings of this session that every script needs.
@@ -251,7 +265,11 @@ impl SessionHandle {
     pub(crate) async fn shutdown(&self, within: Duration) -> Result<(), ShutdownError> {
         let (done, ended) = oneshot::channel();
         self.give(Task::Shutdown { within, done });
-        // No reply: the worker had stopped already.
-        ended.await.unwrap_or(Ok(()))
+        if let Ok(result) = ended.await {
+            return result;
+        }
+        // The worker had stopped already, or has died. Closing its queue is the last thing that it does.
+        self.tasks.closed().await;
+        self.core.abandoned.get().cloned().map_or(Ok(()), Err)
     }
 }

@@ -1,16 +1,20 @@
 //! Panics in code of the user that the session's thread calls.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::task::{Context, Wake, Waker};
 
-use leasehold_runtime::{Event, LockOptions};
+use leasehold_mutex::{Mutex, Session};
+use leasehold_runtime::{AcquireError, Event, LockOptions, LostReason};
+use leasehold_simulation::{Network, Process, simulate};
 use leasehold_tests::scenarios::{Kind, Rig, simulated};
 use leasehold_tests::scene::is_loss;
 use metrics::{Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Recorder, SharedString, Unit};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::{Dispatch, Subscriber, span};
 
-use crate::client::{MINUTE, SECOND};
+use crate::client::{HOUR, MINUTE, SECOND};
 
 /// A log and a metrics recorder that can be made to panic whenever they are used.
 #[derive(Clone, Default)]
@@ -122,5 +126,39 @@ fn panic_of_the_recorder_stops_no_renewal() {
         let recorder = Fragile::default();
         let _installed = metrics::set_default_local_recorder(&recorder);
         recorder.disturbs_no_hold(rig).await;
+    });
+}
+
+struct PanickingWaker;
+
+impl Wake for PanickingWaker {
+    fn wake(self: Arc<Self>) {
+        panic!("broken on purpose");
+    }
+}
+
+/// The worker dies when it wakes a task, because the lease of that task's lock has ended.
+#[test]
+fn session_without_its_worker_is_closed() {
+    simulate(1, || async {
+        let network = Network::new(1);
+        network.add_server("server", 1);
+        let scenario = async {
+            let session = Session::connect("redis://server/").await.unwrap();
+            let lock = Mutex::new(&session, "lock").unwrap();
+            let guard = lock.acquire().await.unwrap();
+            let options = LockOptions::default().fixed(SECOND);
+            let expiring = Mutex::with_options(&session, "expiring", options).unwrap();
+            let expiring = expiring.acquire().await.unwrap();
+            let (mut lost, waker) = (pin!(expiring.lost()), Waker::from(Arc::new(PanickingWaker)));
+            assert!(lost.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+
+            let waited = timeout(2 * SECOND, lock.acquire_within(HOUR)).await.expect("it ends");
+            assert!(matches!(waited, Err(AcquireError::Closed { .. })), "{waited:?}");
+            assert_eq!(guard.lost().await, LostReason::Shutdown);
+            assert!(matches!(lock.try_acquire().await, Err(AcquireError::Closed { .. })));
+            assert_eq!(session.shutdown(SECOND).await.unwrap_err().unanswered, 3);
+        };
+        Process::new("client", &network).run(scenario).await;
     });
 }

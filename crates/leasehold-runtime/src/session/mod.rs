@@ -30,6 +30,10 @@ const SHUTDOWN: Duration = Duration::from_secs(5);
 ///
 /// Clones share the session. It ends when the last clone, lock and guard are gone.
 ///
+/// A panic in your event callback, log or metrics recorder does not stop the session's thread. If the thread dies for
+/// another reason, the session is closed: guards report [`Shutdown`](crate::LostReason::Shutdown), acquires fail with
+/// [`Closed`](crate::AcquireError::Closed), and [`shutdown`](Self::shutdown) reports the locks that were not released.
+///
 /// # At the end of a process
 /// Dropped guards are released in the background, and a process that exits does not wait for that. [`run`](Self::run)
 /// and [`shutdown`](Self::shutdown) do.

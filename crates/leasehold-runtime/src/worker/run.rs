@@ -1,9 +1,11 @@
 //! The loop of the worker, and the shutdown.
 
 use std::collections::VecDeque;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{JoinSet, checks, cleanup, grants, inboxes, looks, renewals};
@@ -57,6 +59,17 @@ async fn run(
     mut tasks: mpsc::UnboundedReceiver<Task>,
     ready: oneshot::Sender<Result<(), ConnectError>>,
 ) {
+    let working = AssertUnwindSafe(work(core.clone(), &mut tasks, ready));
+    if working.catch_unwind().await.is_err() {
+        core.abandon();
+    }
+}
+
+async fn work(
+    core: Arc<Core>,
+    tasks: &mut mpsc::UnboundedReceiver<Task>,
+    ready: oneshot::Sender<Result<(), ConnectError>>,
+) {
     let (tasks_of_own, own) = mpsc::unbounded_channel();
     let grants = grants::Grants { core: core.clone(), tasks: tasks_of_own };
     let mut receiving = JoinSet::new();
@@ -71,9 +84,9 @@ async fn run(
         background: JoinSet::new(),
         unconfirmed: 0,
     };
-    match worker.serve(&mut tasks).await {
-        Some((within, done)) => worker.shut_down(&mut tasks, within, done).await,
-        None => worker.finish(&mut tasks, &mut Vec::new()).await,
+    match worker.serve(tasks).await {
+        Some((within, done)) => worker.shut_down(tasks, within, done).await,
+        None => worker.finish(tasks, &mut Vec::new()).await,
     }
     // The inbox closes last, because grants may still be on their way.
     receiving.shutdown().await;
