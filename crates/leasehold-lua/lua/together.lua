@@ -33,13 +33,20 @@ local scripts = {
   end,
 }
 
+-- Redis checks `maxmemory` only until a script's first write, which may be that of a release. So this asks first, by a
+-- write that changes nothing (the key is a queue), and a full server runs no acquires.
+local probe = redis.pcall('ZADD', keys[2], 'XX', '0', '')
+local is_full = type(probe) == 'table' and string.find(probe.err, 'OOM ', 1, true)
+
 local replies, key, word = {}, 1, 2
 for call = 1, #plan, 3 do
   -- The characters count up from `0`, which is 48.
   local script, key_count, word_count = string.byte(plan, call, call + 2)
   local next_key, next_word = key + key_count - 48, word + word_count - 48
   local own_keys, own_words = { unpack(keys, key, next_key - 1) }, { unpack(words, word, next_word - 1) }
-  local done, reply = pcall(scripts[script - 47], own_keys, own_words)
+  local done, reply = false, probe
+  local is_acquire = script % 2 == 0
+  if not (is_full and is_acquire) then done, reply = pcall(scripts[script - 47], own_keys, own_words) end
   if not done then
     -- As the server itself reports it: first a code, and at the end that a script was running.
     local problem = type(reply) == 'table' and reply.err or reply

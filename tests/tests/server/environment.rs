@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::join_all;
 use leasehold::{AcquireError, BackendErrorKind, LockOptions, LostReason};
 use leasehold_lua::Script;
 use leasehold_tests::rig::Monitor;
@@ -17,9 +18,7 @@ use crate::{MS, SECOND, quick_session};
 #[tokio::test]
 async fn full_server_refuses_newcomers_only() {
     let server = Server::start();
-    // Over this connection each call travels alone. In a group, Redis refuses nothing after the first write.
-    let session = quick_session(&server.url()).commands(server.connection().await);
-    let session = session.connect().await.unwrap();
+    let session = quick_session(&server.url()).connect().await.unwrap();
     let held = Everything::acquire(&session).await;
     let renewed = Kind::Mutex.lock(&session, "renewed", LockOptions::default().lease(4 * SECOND));
     let renewed = renewed.acquire().await.unwrap();
@@ -33,6 +32,28 @@ async fn full_server_refuses_newcomers_only() {
     renewed.release().await.unwrap();
     let nothing = async || session.statistics().tracked == 0;
     eventually(TIMEOUT, "refused waiters have left their queues", nothing).await;
+}
+
+/// These calls travel together, the releases first. Redis itself refuses nothing after a script's first write.
+#[tokio::test]
+async fn full_server_refuses_acquires_behind_releases() {
+    let server = Server::start();
+    let session = session(&server.url()).await;
+    let lock =
+        |age, kind: &Kind| kind.lock(&session, format!("{age} {kind:?}"), LockOptions::default());
+    let mut guards = Vec::new();
+    for kind in Kind::ALL {
+        guards.push(lock("old", kind).acquire().await.unwrap());
+    }
+    run_command(&server, &["CONFIG", "SET", "maxmemory", "1"]).await;
+    let releasing = join_all(guards.into_iter().map(|guard| guard.release()));
+    let acquiring = join_all(Kind::ALL.iter().map(async |kind| lock("new", kind).acquire().await));
+    let (released, acquired) = futures_util::future::join(releasing, acquiring).await;
+    assert!(released.iter().all(Result::is_ok), "{released:?}");
+    for acquired in acquired {
+        let Err(AcquireError::Backend { source, .. }) = acquired else { panic!("{acquired:?}") };
+        assert_eq!(source.kind(), BackendErrorKind::OutOfMemory);
+    }
 }
 
 /// If the server refuses a waiter's check, the waiter gets an error and leaves the queue. Otherwise the lock could be
