@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use leasehold_lua::Terms;
-use tokio::sync::{Notify, Semaphore, SemaphorePermit, mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::backend::{Address, Commands, Failure, Router, Timeouts, Topology};
 use crate::clock::{Drift, Moment, Sample, ServerClock};
@@ -16,7 +16,7 @@ use crate::event::{Event, Events};
 use crate::mutex::Mutex;
 use crate::options::{LockOptions, whole_ms};
 use crate::plan::{Identity, Plan};
-use crate::state::{Acquisitions, Registration, Replication, Schedule, Topics};
+use crate::state::{Acquisitions, Registration, Replication, Schedule, Topics, Turn, Turns};
 
 /// The options of a session, validated.
 #[derive(Debug, Clone)]
@@ -40,10 +40,6 @@ impl Settings {
     }
 }
 
-/// How many calls of the worker are under way at a time, apart from renewals. Each renewal may have to wait for all of
-/// them.
-pub(crate) const MOST_TURNS: usize = 256;
-
 /// Everything that belongs to a session, except its worker. It must not keep the worker running.
 pub(crate) struct Core {
     pub(crate) identity: Identity,
@@ -64,7 +60,10 @@ pub(crate) struct Core {
     /// Wakes callers that pause before another attempt, because the server is back.
     pub(crate) came_back: Notify,
     pub(crate) counters: Counters,
-    turns: Semaphore,
+    /// For the worker's calls, apart from renewals.
+    calls: Turns,
+    /// For cleanups, which keep their turns during the pauses between their calls.
+    cleanups: Turns,
     clocks: Mutex<HashMap<Address, ServerClock>>,
     highest_token: AtomicU64,
     /// What was left on the server when the worker died.
@@ -104,19 +103,26 @@ impl Core {
             events,
             came_back: Notify::new(),
             counters: Counters::default(),
-            turns: Semaphore::new(MOST_TURNS),
+            calls: Turns::default(),
+            cleanups: Turns::default(),
             clocks: Mutex::default(),
             highest_token: AtomicU64::new(0),
             abandoned: OnceLock::new(),
         }
     }
 
-    /// Waits until the worker may send another call, which keeps the returned permit until it ends.
+    /// Waits until the worker may send another call to the server of this key. The call keeps the turn until it ends.
     ///
     /// There may be tens of thousands of releases and checks at a time, and they share a connection with the renewals,
     /// which must not wait behind all of them.
-    pub(crate) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
-        self.turns.acquire().await.ok() // Never closed.
+    pub(crate) async fn turn(&self, key: &[u8]) -> Turn {
+        self.calls.take(self.topology.master_of(key)).await
+    }
+
+    /// Waits until the worker may begin another cleanup at the server of this key. Without a limit, all of them would
+    /// keep calling a server that is down.
+    pub(crate) async fn cleanup_turn(&self, key: &[u8]) -> Turn {
+        self.cleanups.take(self.topology.master_of(key)).await
     }
 
     /// Closes the session because its worker has died: nothing would be renewed, checked or cleaned up any more. What

@@ -134,3 +134,26 @@ fn keys_of_a_killed_client_expire() {
         assert_eq!(server.snapshot().len(), 0);
     });
 }
+
+/// Far more guards are dropped during an outage than the session can try to release at a time.
+#[test]
+fn expired_holds_are_forgotten_during_an_outage() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (client, mut holds) = (rig.client().await, Vec::new());
+        // The releases of the long leases come first, and keep their turns.
+        for (count, lease) in [(300, 60 * SECOND), (2_000, 3 * SECOND)] {
+            for _ in 0..count {
+                let options = LockOptions::default().lease(lease);
+                holds.push(client.lock_with(&holds.len().to_string(), options).acquire().await);
+            }
+        }
+        rig.silence(&client, 100 * SECOND);
+        drop(holds);
+        sleep(4 * SECOND).await;
+        assert_eq!(client.session().statistics().tracked, 300);
+        sleep(57 * SECOND).await;
+        assert_eq!(client.session().statistics().tracked, 0);
+        assert_eq!(client.reported(|event| matches!(event, Event::ReleaseUnknown { .. })), 2_300);
+        sleep(60 * SECOND).await;
+    });
+}

@@ -191,3 +191,27 @@ async fn preflight_checks_every_master() {
         }
     }
 }
+
+/// The session keeps trying to release the locks of the frozen master for ten minutes.
+#[tokio::test]
+async fn frozen_master_delays_no_release_at_another() {
+    let cluster = Cluster::start(2, 0).await;
+    for node in cluster.nodes() {
+        run_command(node, &["CONFIG", "SET", "cluster-node-timeout", "600000"]).await;
+    }
+    let (ours, theirs) = (session(&cluster).await, session(&cluster).await);
+    let options = LockOptions::default().lease(600 * SECOND);
+    let (names, mut others) = (cluster.name_for_each_master("a").await, Vec::new());
+    for number in 0..300 {
+        let name = Name::in_group(names[1].as_str(), number.to_string());
+        let lock = Mutex::with_options(&ours, name, options.clone()).unwrap();
+        others.push(lock.acquire().await.unwrap());
+    }
+    assert!(cluster.nodes()[1].dbsize().await >= 300);
+    let guard = mutex(&ours, &names[0], options.clone()).acquire().await.unwrap();
+    cluster.nodes()[1].freeze();
+    drop(others);
+    drop(guard);
+    let next = mutex(&theirs, &names[0], options).acquire_within(TIMEOUT).await;
+    next.unwrap().release().await.unwrap();
+}

@@ -28,6 +28,6 @@ pub(crate) use address::Address;
 pub use commands::Commands;
 pub(crate) use connect::Timeouts;
 pub(crate) use failure::Failure;
-pub(crate) use router::Router;
+pub(crate) use router::{Router, key_of};
 pub(crate) use subscription::{Subscription, SubscriptionEvent};
 pub(crate) use topology::Topology;

@@ -228,7 +228,8 @@ impl Router {
     }
 }
 
-fn key_of(call: &Call) -> &[u8] {
+/// The key that decides which server gets a call.
+pub(crate) fn key_of(call: &Call) -> &[u8] {
     call.keys.iter().next().unwrap_or_default()
 }
 

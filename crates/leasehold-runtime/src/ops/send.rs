@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_lua::{Call, Reply};
 
-use crate::backend::Failure;
+use crate::backend::{Failure, key_of};
 use crate::clock::{Backoff, Moment, now, sleep_until};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::handle::Core;
@@ -108,7 +108,7 @@ async fn send_once(
 ) -> (Moment, Result<Reply, Failure>) {
     let (router, _turn) = match caller {
         Caller::User | Caller::Trying => (&core.commands, None),
-        Caller::Worker => (&core.background, core.turn().await),
+        Caller::Worker => (&core.background, core.turn(key_of(call)).await),
     };
     let sent = now();
     (sent, router.call(call, until.since(sent)).await)

@@ -5,9 +5,11 @@ mod hold_state;
 mod replication;
 mod schedule;
 mod topics;
+mod turns;
 
 pub(crate) use acquisitions::{Acquisitions, Outcome};
 pub(crate) use hold_state::HoldState;
 pub(crate) use replication::{Confirmations, Confirmed, Replication, Request};
 pub(crate) use schedule::{Job, Run, Schedule};
 pub(crate) use topics::{Registration, Topics};
+pub(crate) use turns::{Turn, Turns};

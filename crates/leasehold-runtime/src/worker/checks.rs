@@ -42,7 +42,7 @@ pub(super) async fn check(grants: Grants, key: Arc<[u8]>, run: Run) {
 /// Returns whether the script wants the same call again, and when the next check is due if it answered.
 async fn check_chunk(grants: &Grants, spec: &Spec, plans: &[Arc<Plan>]) -> (bool, Option<Moment>) {
     let core = &grants.core;
-    let _turn = core.turn().await;
+    let _turn = core.turn(spec.key()).await;
     // Choose the waiters after the pause. One that has left meanwhile would be put back into the queue, and the lock
     // would be granted to nobody (I9).
     let asked = core.acquisitions.asking(plans);

@@ -3,57 +3,26 @@
 use std::sync::Arc;
 
 use leasehold_lua::reply::ReleaseReply;
-use tokio::sync::mpsc;
+use tokio::time::timeout;
 
-use crate::clock::now;
+use crate::clock::{Moment, now};
 use crate::event::Event;
-use crate::handle::{Cleanup, Core, Task};
+use crate::handle::{Cleanup, Core};
 use crate::ops::{Caller, loss_in, send};
 use crate::plan::Plan;
 use crate::telemetry;
 
-/// Ends an acquisition. It tries until the server replies, or until everything has ended by itself: a hold ends with
-/// its lease; a waiter ends with its deadline and the grant that it may get until then. Returns `false` if it has given
-/// up before that.
-///
-/// An extended hold lasts longer, so it goes back to `tasks`. Otherwise the holds of one unreachable server could take
-/// all turns for hours.
-pub(super) async fn end(
-    core: Arc<Core>,
-    tasks: mpsc::UnboundedSender<Task>,
-    plan: Arc<Plan>,
-    late: bool,
-    mut cleanup: Cleanup,
-) -> bool {
-    let settings = &core.settings;
-    let held = plan.options().lease.max(settings.timeouts.response);
-    let (call, longest) = match cleanup {
-        Cleanup::Cancel => {
-            let waits = settings.waiter_deadline + settings.grant_lease;
-            (plan.cancel(late, core.terms()), held.max(waits))
-        }
-        Cleanup::Release | Cleanup::ReleaseAndReport { .. } => {
-            (plan.release(late, core.terms()), held)
-        }
+/// Ends an acquisition. It tries until the server replies, or until everything has ended by itself. The wait for its
+/// turn counts towards that time, so an outage leaves nothing in memory for longer. Returns `false` if it has given up
+/// before that.
+pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, late: bool, cleanup: Cleanup) -> bool {
+    let until = ends_by_itself(&core, &plan, cleanup);
+    let (verdict, doubtful) = match timeout(until.left(), core.cleanup_turn(plan.spec.key())).await
+    {
+        // Boxed, because tens of thousands of cleanups may wait for their turns.
+        Ok(_turn) => Box::pin(ask(&core, &plan, late, cleanup, until)).await,
+        Err(_) => (None, false),
     };
-    let until = now().plus(longest);
-    let (mut verdict, mut doubtful) = (None, false);
-    // Only the first reply says what happened. A script that wants another call just has more waiters to grant to.
-    while let Ok(answer) = send(&core, Caller::Worker, &call, until, || ()).await {
-        let Ok(reply) = ReleaseReply::decode(&answer.reply) else { break };
-        let again = reply.again() && !until.passed();
-        doubtful |= verdict.is_none() && answer.doubtful;
-        verdict.get_or_insert(reply);
-        if !again {
-            break;
-        }
-    }
-    if verdict.is_none() && until.passed() && plan.latest_end().is_some_and(|end| !end.passed()) {
-        if let Cleanup::ReleaseAndReport { doubtful } = &mut cleanup {
-            *doubtful = true;
-        }
-        return tasks.send(Task::End { plan, late, cleanup }).is_ok();
-    }
     core.acquisitions.forget(plan.uuid());
     mark!(
         if cleanup == Cleanup::Cancel && matches!(verdict, Some(ReleaseReply::Released { .. })),
@@ -63,6 +32,44 @@ pub(super) async fn end(
         report(&core, &plan, verdict.as_ref(), before || doubtful);
     }
     verdict.is_some() || until.passed()
+}
+
+/// A hold ends with its lease, or with its extension. A waiter ends with its deadline, and the grant that it may get
+/// until then.
+fn ends_by_itself(core: &Core, plan: &Plan, cleanup: Cleanup) -> Moment {
+    let settings = &core.settings;
+    let mut longest = plan.options().lease.max(settings.timeouts.response);
+    if cleanup == Cleanup::Cancel {
+        longest = longest.max(settings.waiter_deadline + settings.grant_lease);
+    }
+    let end = now().plus(longest);
+    plan.latest_end().map_or(end, |latest| latest.max(end))
+}
+
+/// Returns the server's first reply, and whether an earlier copy of the call got none.
+async fn ask(
+    core: &Core,
+    plan: &Plan,
+    late: bool,
+    cleanup: Cleanup,
+    until: Moment,
+) -> (Option<ReleaseReply>, bool) {
+    let call = match cleanup {
+        Cleanup::Cancel => plan.cancel(late, core.terms()),
+        Cleanup::Release | Cleanup::ReleaseAndReport { .. } => plan.release(late, core.terms()),
+    };
+    let (mut verdict, mut doubtful) = (None, false);
+    // Only the first reply says what happened. A script that wants another call just has more waiters to grant to.
+    while let Ok(answer) = send(core, Caller::Worker, &call, until, || ()).await {
+        let Ok(reply) = ReleaseReply::decode(&answer.reply) else { break };
+        let again = reply.again() && !until.passed();
+        doubtful |= verdict.is_none() && answer.doubtful;
+        verdict.get_or_insert(reply);
+        if !again {
+            break;
+        }
+    }
+    (verdict, doubtful)
 }
 
 /// I7: "not held" says nothing if an earlier copy may have released it.

@@ -19,7 +19,7 @@ pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
     let topic = &due.registration.topic;
     let call = topic.look(listener(core, &due.registration), core.terms());
     core.counters.looks.fetch_add(1, Ordering::Relaxed);
-    let _turn = core.turn().await;
+    let _turn = core.turn(&key).await;
     let left = match core.background.call(&call, core.settings.timeouts.response).await {
         Ok(reply) => match topic.read(&reply) {
             Ok(look) => {

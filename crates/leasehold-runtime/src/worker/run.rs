@@ -1,6 +1,5 @@
 //! The loop of the worker, and the shutdown.
 
-use std::collections::VecDeque;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{JoinSet, checks, cleanup, grants, inboxes, looks, renewals};
 use crate::error::{ConnectError, ShutdownError};
-use crate::handle::{Cleanup, Core, MOST_TURNS, Task};
-use crate::plan::Plan;
+use crate::handle::{Cleanup, Core, Task};
 use crate::state::{Job, Run};
 
 /// Starts the worker. It reports to `ready` whether the session can receive messages.
@@ -46,8 +44,6 @@ struct Worker {
     running: JoinSet<()>,
     /// Each task ends an acquisition, and returns whether the server has confirmed it.
     cleanups: JoinSet<bool>,
-    /// Acquisitions to end when a task has finished. If all tasks began at once, renewals would be late.
-    unended: VecDeque<(Arc<Plan>, bool, Cleanup)>,
     /// Tasks for others. They are aborted when the worker stops.
     background: JoinSet<()>,
     /// How many cleanups ended without a confirmation during a shutdown.
@@ -80,7 +76,6 @@ async fn work(
         grants,
         running: JoinSet::new(),
         cleanups: JoinSet::new(),
-        unended: VecDeque::new(),
         background: JoinSet::new(),
         unconfirmed: 0,
     };
@@ -109,7 +104,7 @@ impl Worker {
                 Some(task) = self.own.recv() => drop(self.start(task)),
                 due = core.schedule.due() => self.run_due(due),
                 Some(_) = self.running.join_next() => {}
-                Some(_) = self.cleanups.join_next() => self.clean_up(),
+                Some(_) = self.cleanups.join_next() => {}
                 Some(_) = self.background.join_next() => {}
             }
         }
@@ -120,8 +115,7 @@ impl Worker {
         let core = self.core.clone();
         match task {
             Task::End { plan, late, cleanup } => {
-                self.unended.push_back((plan, late, cleanup));
-                self.clean_up();
+                self.cleanups.spawn(cleanup::end(core, plan, late, cleanup));
             }
             Task::Leave(registration) => {
                 self.running.spawn(looks::leave(core, registration));
@@ -135,15 +129,6 @@ impl Worker {
             Task::Shutdown { done, .. } => return Some(done),
         }
         None
-    }
-
-    fn clean_up(&mut self) {
-        while self.cleanups.len() < MOST_TURNS
-            && let Some((plan, late, cleanup)) = self.unended.pop_front()
-        {
-            let (core, tasks) = (self.core.clone(), self.grants.tasks.clone());
-            self.cleanups.spawn(cleanup::end(core, tasks, plan, late, cleanup));
-        }
     }
 
     fn run_due(&mut self, due: Vec<Run>) {
@@ -211,7 +196,6 @@ impl Worker {
                 Some(task) = self.own.recv() => task,
                 Some(confirmed) = self.cleanups.join_next() => {
                     self.unconfirmed += usize::from(!confirmed.unwrap_or(false));
-                    self.clean_up();
                     continue;
                 }
                 Some(_) = self.running.join_next() => continue,

@@ -1,0 +1,35 @@
+//! Limits on what the worker does at a time. Each server has its own, so one that does not answer delays no other.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::backend::Address;
+use crate::mutex::Mutex;
+
+/// How many turns there are for each server. A renewal may have to wait for as many calls.
+const MOST_TURNS: usize = 256;
+
+/// The turns of all servers.
+#[derive(Default)]
+pub(crate) struct Turns(Mutex<HashMap<Address, Arc<Semaphore>>>);
+
+/// A turn, which ends when it is dropped.
+pub(crate) type Turn = Option<OwnedSemaphorePermit>;
+
+impl Turns {
+    /// Waits for a turn at this server. Callers get their turns in the order in which they came.
+    pub(crate) async fn take(&self, server: Address) -> Turn {
+        self.of(server).acquire_owned().await.ok() // Never closed.
+    }
+
+    fn of(&self, server: Address) -> Arc<Semaphore> {
+        let mut servers = self.0.lock();
+        if !servers.contains_key(&server) {
+            // Forget those that nobody uses, or former masters would pile up.
+            servers.retain(|_, turns| Arc::strong_count(turns) > 1);
+        }
+        servers.entry(server).or_insert_with(|| Arc::new(Semaphore::new(MOST_TURNS))).clone()
+    }
+}
