@@ -1,6 +1,7 @@
 //! Masters that become replicas, and replicas that become masters.
 
-use leasehold::{BackendErrorKind, LockOptions, LostReason, Session};
+use futures_util::future::join_all;
+use leasehold::{BackendErrorKind, LockOptions, LostReason, ReleaseError, Session};
 use leasehold_runtime::engine::seen_token;
 use leasehold_tests::fake::Switch;
 use leasehold_tests::rig::Watch;
@@ -21,11 +22,31 @@ async fn replica_refuses_all_calls() {
     let server = Server::start();
     let session = quick_session(&server.url()).connect().await.unwrap();
     let held = Everything::acquire(&session).await;
+    let mut lasting = Vec::new();
+    for kind in Kind::ALL {
+        let options = LockOptions::default().lease(600 * SECOND);
+        lasting.push(
+            kind.lock(&session, format!("lasting {kind:?}"), options).acquire().await.unwrap(),
+        );
+    }
     let master = ClosedPort::reserve();
     run_command(&server, &["REPLICAOF", "127.0.0.1", &master.addr().port().to_string()]).await;
-    let refusals = held.use_all().await;
-    let read_only = |kind: &Option<_>| *kind == Some(BackendErrorKind::ReadOnly);
-    assert!(refusals.len() > 12 && refusals.values().all(read_only), "{refusals:?}");
+    let releasing = join_all(lasting.into_iter().map(|guard| guard.release()));
+    let (refusals, released) = tokio::join!(held.use_all(), releasing);
+    for released in released {
+        let Err(ReleaseError::Backend { source, .. } | ReleaseError::Unknown { source, .. }) =
+            released
+        else {
+            panic!("{released:?}")
+        };
+        assert_eq!(source.kind(), BackendErrorKind::ReadOnly);
+    }
+    assert!(refusals.len() > 12, "{refusals:?}");
+    for (verb, kind) in refusals {
+        // Calls are repeated until their time is over, and the short leases of these guards end meanwhile.
+        let has_expired = kind.is_none() && ["release", "downgrade"].contains(&verb);
+        assert!(kind == Some(BackendErrorKind::ReadOnly) || has_expired, "{verb}: {kind:?}");
+    }
     run_command(&server, &["REPLICAOF", "NO", "ONE"]).await;
     for kind in Kind::ALL {
         let lock = kind.lock(&session, format!("{kind:?}"), LockOptions::default());
