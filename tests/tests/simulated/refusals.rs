@@ -27,13 +27,12 @@ const TEMPORARY: [&str; 8] = [
 ];
 
 /// Errors that do not go away by waiting.
-const PERMANENT: [(&str, BackendErrorKind); 9] = [
+const PERMANENT: [(&str, BackendErrorKind); 8] = [
     ("OOM command not allowed when used memory > 'maxmemory'.", BackendErrorKind::OutOfMemory),
     ("NOPERM this user has no permissions", BackendErrorKind::NoPermission),
     ("NOAUTH Authentication required.", BackendErrorKind::Auth),
     ("WRONGTYPE Operation against a key", BackendErrorKind::WrongType),
     ("CROSSSLOT Keys in request don't hash to the same slot", BackendErrorKind::CrossSlot),
-    ("READONLY You can't write against a read only replica.", BackendErrorKind::ReadOnly),
     ("ERR unknown command 'EVALSHA'", BackendErrorKind::Unsupported),
     ("ERR value is not an integer or out of range", BackendErrorKind::Server),
     ("MISCONF Redis is configured to save RDB snapshots", BackendErrorKind::Server),
@@ -123,6 +122,31 @@ fn temporary_error_is_reported_after_the_wait() {
     });
 }
 
+/// The address leads to the former master for a while after a failover.
+#[test]
+fn replica_is_asked_again_until_the_deadline() {
+    const ERROR: &str = "READONLY You can't write against a read only replica.";
+    simulate(1, || async {
+        let scene = Scene::new().await;
+        let guard = scene.delayed(ERROR, scene.lock.acquire()).await.unwrap();
+        scene.delayed(ERROR, guard.extend(3 * SECOND)).await.unwrap();
+        scene.delayed(ERROR, guard.release()).await.unwrap();
+
+        let guard = scene.process.run(scene.lock.acquire()).await.unwrap();
+        scene.delayed(ERROR, async { drop(guard) }).await;
+        sleep(SECOND).await;
+        assert!(!scene.process.run(scene.lock.is_locked()).await.unwrap());
+
+        let start = Instant::now();
+        let (acquired, commands) =
+            scene.refused(ERROR, scene.lock.acquire_within(3 * SECOND)).await;
+        assert_eq!(kind_of(&acquired.unwrap_err()), BackendErrorKind::ReadOnly);
+        assert!((3000 * MS..3010 * MS).contains(&start.elapsed()), "{:?}", start.elapsed());
+        // Each call opens a new connection, which takes three commands.
+        assert!(commands <= 4 * 12, "{commands} commands in 3 s");
+    });
+}
+
 /// B113, B118
 #[test]
 fn permanent_errors_are_reported_at_once() {
@@ -132,9 +156,7 @@ fn permanent_errors_are_reported_at_once() {
             let start = Instant::now();
             let (acquired, commands) = scene.refused(error, scene.lock.acquire()).await;
             assert_eq!(kind_of(&acquired.unwrap_err()), kind, "{error}");
-            // After this error, the session connects again, because the address may now lead to the new master.
-            let asked_again = kind == BackendErrorKind::ReadOnly;
-            assert!(commands == 1 || asked_again, "{error}: {commands} commands");
+            assert_eq!(commands, 1, "{error}");
             let guard = scene.process.run(scene.lock.acquire()).await.unwrap();
             let (released, _) = scene.refused(error, guard.release()).await;
             let Err(ReleaseError::Backend { source, .. }) = released else {

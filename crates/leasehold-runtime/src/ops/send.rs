@@ -47,8 +47,8 @@ pub(crate) struct NoAnswer {
 /// to the first (I6). `copy_lost` is called whenever a copy got no reply and may still arrive.
 ///
 /// The first command after an idle connection broke always fails, so it is repeated at once; so is a call to a server
-/// that has become a replica, which leads to a new connection and perhaps to the new master. Other passing problems are
-/// followed by a pause.
+/// that has become a replica, which leads to a new connection and perhaps to the new master. That happens once. An
+/// address may follow a failover late, so further failures that may pass are followed by pauses.
 pub(crate) async fn send(
     core: &Core,
     mut caller: Caller,
@@ -58,7 +58,7 @@ pub(crate) async fn send(
 ) -> Result<Answer, NoAnswer> {
     check_runtime().map_err(|error| NoAnswer { error, doubtful: false })?;
     let mut pauses = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
-    let (mut doubtful, mut hurried, mut read_only) = (false, false, false);
+    let (mut doubtful, mut hurried) = (false, false);
     let mut earlier: Option<BackendError> = None;
     loop {
         let (sent, failure) = match send_once(core, caller, call, until).await {
@@ -79,11 +79,9 @@ pub(crate) async fn send(
             Some(earlier) if failure.timed_out && until.passed() => earlier,
             Some(_) | None => failure.error,
         };
-        let replica = error.kind() == BackendErrorKind::ReadOnly;
-        if !failure.transient || (replica && read_only) || until.passed() {
+        if !failure.transient || until.passed() {
             return Err(NoAnswer { error, doubtful });
         }
-        read_only |= replica;
         if needs_new_connection && !std::mem::replace(&mut hurried, true) {
             continue;
         }
