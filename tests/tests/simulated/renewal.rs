@@ -229,3 +229,19 @@ fn loss_in_the_last_step_fails_the_work() {
         assert_eq!(lost.reason, LostReason::Expired);
     });
 }
+
+/// A round trip takes 8 s, which the session is set up for.
+#[test]
+fn hold_outlasts_replies_within_the_response_timeout() {
+    simulated(Kind::ALL, async |rig| {
+        let client = rig.client_with(|builder| builder.response_timeout(10 * SECOND)).await;
+        let hold = client.lock().acquire().await;
+        hold.extend(SECOND).await.unwrap(); // this sends the script
+        let (_, server) = rig.simulation();
+        rig.connections(&client).into_iter().for_each(|id| server.delay(id, 4 * SECOND));
+        sleep(4 * LEASE).await;
+        assert_eq!(client.reported(|_| true), 0);
+        server.heal();
+        hold.release().await;
+    });
+}

@@ -20,8 +20,8 @@ use crate::telemetry;
 /// One call renews at most this many holds, which takes the server about a quarter of a millisecond.
 const LARGEST_BATCH: usize = 128;
 
-/// The longest wait for a reply. A short lease has a shorter one.
-const LONGEST_WAIT: Duration = Duration::from_secs(2);
+/// With no more than this left, a hold does not wait for its turn: it needs time for two attempts.
+const URGENT: Duration = Duration::from_secs(4);
 
 /// A hold that is due for renewal.
 pub(super) struct Renewal {
@@ -65,8 +65,8 @@ pub(super) fn batches(core: &Core, due: Vec<(Uuid, Run)>) -> Vec<Vec<Renewal>> {
 /// after a pause.
 pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
     let Some(first) = batch.first() else { return };
-    // The first hold is the most urgent one. It needs time for two attempts, and nothing else would report its loss.
-    let spare = first.state.deadline().left().saturating_sub(LONGEST_WAIT * 2);
+    // The first hold is the most urgent one. Nothing else would report its loss.
+    let spare = first.state.deadline().left().saturating_sub(URGENT);
     let turn = core.background.renewal_turn(first.state.plan.spec.key());
     let _turn = tokio::time::timeout(spare, turn).await;
     // Meanwhile some may have been released, which ends their jobs, or lost.
@@ -104,10 +104,11 @@ fn joined(batch: &[Renewal], leases: &[u64]) -> Option<Call> {
     Some(call)
 }
 
-/// Half of what the most urgent hold has left, so that a second and a third attempt are possible.
+/// Half of what the most urgent hold has left, so that a second and a third attempt are possible. No call waits
+/// longer than the response timeout.
 fn patience(batch: &[Renewal], sent: Moment) -> Duration {
     let left = batch.iter().map(|renewal| renewal.state.deadline().since(sent)).min();
-    (left.unwrap_or_default() / 2).clamp(Duration::from_millis(1), LONGEST_WAIT)
+    (left.unwrap_or_default() / 2).max(Duration::from_millis(1))
 }
 
 fn settle(core: &Core, renewal: &Renewal, lease_ms: u64, sent: Moment, answer: &RenewReply) {
