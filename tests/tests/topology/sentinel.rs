@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use leasehold_mutex::{ConnectError, LockOptions, Mutex, ReleaseError, Session};
+use leasehold_tests::rig::kill_connections;
 use leasehold_tests::scene::{TIMEOUT, mutex, run_command};
 use leasehold_tests::topology::{Sentinels, Topology};
 use leasehold_tests::{ClosedPort, Server, eventually};
@@ -78,4 +79,24 @@ async fn manual_failover_fails_no_acquire() {
     for (rounds, lost) in tasks.join_all().await {
         assert!(rounds > 20 && lost <= 1, "{rounds} rounds, {lost} lost");
     }
+}
+
+/// The broken connections make the session doubt its master, and no sentinel settles that.
+#[tokio::test]
+async fn silent_sentinels_delay_no_call() {
+    let sentinels = Sentinels::start().await;
+    let builder = Session::sentinel_builder(sentinels.urls(), sentinels.service()).unwrap();
+    // A lookup would wait for each sentinel for longer than a call may take.
+    let builder = builder.connect_timeout(6 * TIMEOUT).response_timeout(TIMEOUT);
+    let session = builder.connect().await.unwrap();
+    let guard = mutex(&session, "held", LockOptions::default()).acquire().await.unwrap();
+    sentinels.sentinels().iter().for_each(Server::freeze);
+    kill_connections(&sentinels.servers()[0], "normal").await;
+    let free = mutex(&session, "free", LockOptions::default());
+    for _ in 0..5 {
+        free.acquire_within(TIMEOUT).await.unwrap().release().await.unwrap();
+        guard.extend(30 * SECOND).await.unwrap();
+        tokio::time::sleep(SECOND / 10).await; // Lookups are at least 50 ms apart.
+    }
+    guard.release().await.unwrap();
 }

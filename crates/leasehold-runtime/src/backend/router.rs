@@ -74,13 +74,18 @@ impl Router {
 
     async fn route(&self, call: &Call, within: Duration) -> Result<Reply, Failure> {
         let end = now().plus(within.min(self.timeouts.response));
-        let lookup = timeout(end.left(), self.look_up_masters(false)).await;
-        let lookup = lookup.map_err(|_| Failure::connecting_timed_out())?;
         let key = key_of(call);
         let (mut server, mut asking) = (self.topology.master_of(key), false);
+        // A master that is only in doubt gets the call, while the worker looks up the masters. Otherwise sentinels that
+        // do not answer would use up the time of calls to a healthy master.
         if server == Address::default() {
-            lookup?;
-            self.topology.doubt();
+            let lookup = timeout(end.left(), self.look_up_masters(false)).await;
+            let lookup = lookup.map_err(|_| Failure::connecting_timed_out())?;
+            server = self.topology.master_of(key);
+            if server == Address::default() {
+                lookup?;
+                self.topology.doubt();
+            }
         }
         let mut redirects = 0;
         loop {

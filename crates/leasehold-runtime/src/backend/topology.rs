@@ -147,7 +147,7 @@ impl Topology {
         drop(tokio::time::timeout(longest, self.changes.notified()).await);
     }
 
-    /// Reports a failure that a change of masters would explain. The next call looks them up.
+    /// Reports a failure that a change of masters would explain. The worker looks them up.
     pub(crate) fn doubt(&self) {
         let mut state = self.state.lock();
         if state.doubted.is_none() && !self.is_watched() {
