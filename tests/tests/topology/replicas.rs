@@ -323,3 +323,21 @@ async fn impossible_replica_waits_are_refused_at_once() {
     let refused = tokio::time::timeout(TIMEOUT, mutex(&all.session, "a", tiny).acquire()).await;
     assert!(matches!(refused, Ok(Err(AcquireError::ValidityTooShort { .. }))), "{refused:?}");
 }
+
+/// The first acquire is no longer polled while the master waits for the replica, as if its runtime were blocked.
+#[tokio::test]
+async fn unpolled_acquire_delays_no_other() {
+    let replicated = Replicated::start(1).await;
+    let [a, b] = ["a", "b"].map(|name| mutex(&replicated.session, name, within(1, 3 * TIMEOUT)));
+    replicated.replicas[0].freeze();
+    let mut unpolled = Box::pin(a.acquire());
+    tokio::select! {
+        acquired = &mut unpolled => panic!("{acquired:?}"),
+        () = replicated.is_blocked() => {}
+    }
+    replicated.replicas[0].thaw();
+    let acquired = tokio::time::timeout(TIMEOUT, b.acquire()).await.expect("it does not hang");
+    acquired.unwrap().release().await.unwrap();
+    unpolled.await.unwrap().release().await.unwrap();
+    replicated.assert_clean().await;
+}

@@ -1,5 +1,6 @@
 //! Waiting until replicas have confirmed a hold.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_lua::Reply;
@@ -9,7 +10,7 @@ use super::hold::Hold;
 use crate::backend::{Failure, Router, Timeouts};
 use crate::clock::{Backoff, Moment, now, sleep_until};
 use crate::error::{AcquireError, LostReason};
-use crate::handle::Core;
+use crate::handle::{Core, Task};
 use crate::options::{Replicas, whole_ms};
 use crate::state::{Confirmations, Confirmed, HoldState, Request};
 
@@ -46,7 +47,7 @@ async fn confirm(hold: &Hold, wanted: Replicas) -> Result<bool, AcquireError> {
     let mut pauses = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
     let (mut left, name) = (Duration::ZERO, state.plan.name().clone());
     loop {
-        let failure = match ask(core, &confirmations, hold, left).await {
+        let failure = match ask(&confirmations, hold, left).await {
             Ok(Confirmed::By(acknowledged)) if acknowledged < u64::from(wanted.count) => {
                 let wanted = wanted.count;
                 return Err(AcquireError::NotReplicated { name, wanted, acknowledged });
@@ -67,27 +68,23 @@ async fn confirm(hold: &Hold, wanted: Replicas) -> Result<bool, AcquireError> {
     }
 }
 
-/// The task that gets the turn asks for everybody who waits. If its future is dropped, the others ask again.
+/// The worker asks the server, so that no caller depends on another one being polled. This takes two exchanges at most,
+/// each with its timeout: the one that is under way, and the next one.
 async fn ask(
-    core: &Core,
-    confirmations: &Confirmations,
+    confirmations: &Arc<Confirmations>,
     hold: &Hold,
     left: Duration,
 ) -> Result<Confirmed, Failure> {
-    let mut reply = confirmations.join(hold.state.clone(), left);
-    loop {
-        tokio::select! {
-            biased;
-            answer = &mut reply => match answer {
-                Ok(answer) => return answer,
-                Err(_) => reply = confirmations.join(hold.state.clone(), left),
-            },
-            _turn = confirmations.turn.lock() => serve(core, confirmations).await,
-        }
-    }
+    let reply = confirmations.join(hold.state.clone(), left);
+    let (core, confirmations) = (hold.session.core.clone(), confirmations.clone());
+    hold.session.give(Task::Run(Box::pin(async move { serve(&core, &confirmations).await })));
+    // Only a shutdown ends the worker's task early, and that ends the hold too.
+    reply.await.unwrap_or_else(|_| Err(Failure::timed_out()))
 }
 
+/// The task that gets the turn asks for everybody who waits.
 async fn serve(core: &Core, confirmations: &Confirmations) {
+    let _turn = confirmations.turn.lock().await;
     let (batch, wanted) = (confirmations.take_waiting(), confirmations.wanted);
     if batch.is_empty() {
         return;
