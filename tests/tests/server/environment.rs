@@ -174,11 +174,12 @@ async fn scripts_touch_only_the_keys_they_declare() {
         run_command(&server, &["SCRIPT", "LOAD", script.source()]).await;
     }
     let monitor = Monitor::of(&server);
-    // Over a connection that the user has opened, no calls travel together.
+    // Over a connection that the user has opened, no calls travel together. Over the session's own they do.
     let session = quick_session(&server.url()).commands(server.connection().await);
     let session = session.connect().await.unwrap();
     assert_eq!(Everything::acquire(&session).await.use_all().await, Refusals::new());
-    ran.insert("together");
+    let grouping = quick_session(&server.url()).connect().await.unwrap();
+    assert_eq!(Everything::acquire(&grouping).await.use_all().await, Refusals::new());
     let mut declared: Vec<String> = Vec::new();
     for line in monitor.commands(&server).await {
         let (from, command) = line.split_once("] ").unwrap_or_default();
