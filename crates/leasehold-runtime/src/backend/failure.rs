@@ -9,6 +9,19 @@ use crate::error::{BackendError, BackendErrorKind as Kind};
 const TRANSIENT: &str =
     "LOADING BUSY TRYAGAIN CLUSTERDOWN MASTERDOWN MOVED ASK NOREPLICAS UNKILLABLE";
 
+/// Such errors without a code of their own. All but the last are met by a command inside a script.
+const TRANSIENT_PHRASES: [&str; 6] = [
+    "while the cluster is down",
+    "non local key in a cluster",
+    "access a slot not served",
+    "during rehashing of the slot",
+    "on a stale replica",
+    "max number of clients",
+];
+
+/// A script meets these errors at its first write, or not at all. So it has changed nothing.
+const BEFORE_ANY_WRITE: [&str; 4] = ["READONLY", "OOM", "NOREPLICAS", "MISCONF"];
+
 /// The reason why a call failed.
 #[derive(Clone)]
 pub(crate) struct Failure {
@@ -16,6 +29,8 @@ pub(crate) struct Failure {
     pub(crate) error: BackendError,
     /// The script may have run, or may still run. If `false`, it certainly has not.
     pub(crate) may_have_run: bool,
+    /// The server has replied with this error. Only a script that met it halfway may have run.
+    pub(crate) is_refusal: bool,
     /// A retry may succeed.
     pub(crate) transient: bool,
     /// No reply came in time.
@@ -34,7 +49,8 @@ pub(super) enum Redirect<'a> {
 impl Failure {
     /// A failure of a call that has not run.
     fn new(error: BackendError) -> Self {
-        Self { may_have_run: false, transient: error.is_transient(), timed_out: false, error }
+        let transient = error.is_transient();
+        Self { may_have_run: false, is_refusal: false, transient, timed_out: false, error }
     }
 
     /// The call was sent, and no reply came in time.
@@ -103,24 +119,28 @@ impl From<RedisError> for Failure {
     fn from(error: RedisError) -> Self {
         let detail = error.detail().unwrap_or_default();
         let (kind, text) = match error.code() {
-            Some(code) => (kind_of(code, detail), format!("{code} {detail}").trim_end().to_owned()),
+            Some(code) => {
+                let text = format!("{code} {detail}").trim_end().to_owned();
+                (kind_of(&text), text)
+            }
             None if error.kind() == ErrorKind::AuthenticationFailed => (Kind::Auth, String::new()),
             None if error.kind() == ErrorKind::RESP3NotSupported => {
                 (Kind::Unsupported, "RESP3 is needed".to_owned())
             }
             None => (Kind::Unreachable, error.to_string()),
         };
-        let may_have_run = if kind == Kind::Unreachable {
-            !error.is_connection_refusal()
-        } else {
-            // An error that a script met halfway names the script. Any other is a refusal to run it, and so are these
-            // two, which come before the first write.
+        let is_refusal = kind != Kind::Unreachable;
+        let may_have_run = if is_refusal {
+            // An error that a script met halfway names the script. Any other is a refusal to run it.
             let names_script = detail.contains("script: ") || detail.contains("user_script");
-            names_script && !matches!(kind, Kind::ReadOnly | Kind::OutOfMemory)
+            names_script && !BEFORE_ANY_WRITE.iter().any(|code| has_code(&text, code))
+        } else {
+            !error.is_connection_refusal()
         };
         let timed_out = error.is_timeout();
         Self {
             may_have_run,
+            is_refusal,
             timed_out,
             ..Self::new(BackendError::new(kind, text).with_source(error))
         }
@@ -130,14 +150,14 @@ impl From<RedisError> for Failure {
 impl BackendError {
     /// An error that a script caught and put into its reply.
     pub(crate) fn caught_by_script(text: &str) -> Self {
-        let (code, detail) = text.split_once(' ').unwrap_or((text, ""));
-        Self::new(kind_of(code, detail), text)
+        Self::new(kind_of(text), text)
     }
 
     /// Whether the cause passes by itself, as a failover does.
     pub(crate) fn is_transient(&self) -> bool {
         matches!(self.kind(), Kind::Unreachable | Kind::ReadOnly)
-            || TRANSIENT.split(' ').any(|code| code == self.code())
+            || TRANSIENT.split(' ').any(|code| has_code(self.detail(), code))
+            || TRANSIENT_PHRASES.iter().any(|phrase| self.detail().contains(phrase))
     }
 
     /// The first word of a server's error.
@@ -147,33 +167,48 @@ impl BackendError {
 }
 
 /// The kind of a server's error.
-fn kind_of(code: &str, detail: &str) -> Kind {
-    const CODES: [(&str, Kind); 8] = [
+fn kind_of(text: &str) -> Kind {
+    const CODES: [(&str, Kind); 11] = [
         ("NOAUTH", Kind::Auth),
         ("WRONGPASS", Kind::Auth),
+        // Protected mode: the server has no password, and accepts only local connections.
+        ("DENIED", Kind::Auth),
+        ("NOPROTO", Kind::Unsupported),
         ("NOPERM", Kind::NoPermission),
         ("WRONGTYPE", Kind::WrongType),
         ("READONLY", Kind::ReadOnly),
+        // Valkey's replicas say this instead, if the connection has asked for it.
+        ("REDIRECT", Kind::ReadOnly),
         // The answer to a `WAIT` when the master becomes a replica.
         ("UNBLOCKED", Kind::ReadOnly),
         ("OOM", Kind::OutOfMemory),
         ("CROSSSLOT", Kind::CrossSlot),
     ];
     // Errors without a code of their own.
-    const PHRASES: [(&str, Kind); 5] = [
+    const PHRASES: [(&str, Kind); 6] = [
+        ("hash to the same slot", Kind::CrossSlot),
         ("wait cannot be used with replica", Kind::ReadOnly),
         ("executing the script can't", Kind::NoPermission),
         ("acl failure in script", Kind::NoPermission),
         ("unknown command", Kind::Unsupported),
         ("unknown redis command", Kind::Unsupported),
     ];
-    // Servers before 7.0 wrap an error that a script met in an `ERR`, with the code inside.
-    let is_wrapped = code == "ERR" && detail.contains("user_script");
-    let lower = detail.to_lowercase();
+    let lower = text.to_lowercase();
     let by_phrase = PHRASES.iter().find(|(phrase, _)| lower.contains(phrase));
-    let by_code =
-        CODES.iter().find(|(known, _)| *known == code || (is_wrapped && detail.contains(known)));
+    let by_code = CODES.iter().find(|(code, _)| has_code(text, code));
     by_phrase.or(by_code).map_or(Kind::Server, |(_, kind)| *kind)
+}
+
+/// Whether a server's error has this code. Servers before 7.0 wrap an error that a script met in an `ERR`, with the code
+/// inside.
+fn has_code(text: &str, code: &str) -> bool {
+    let mut words = text.split(' ');
+    match words.next() {
+        Some("ERR") if text.contains("user_script") => {
+            words.any(|word| word.trim_start_matches('-') == code)
+        }
+        first => first == Some(code),
+    }
 }
 
 #[cfg(test)]
@@ -183,21 +218,76 @@ mod tests {
     #[test]
     fn script_error_of_an_old_server_is_unwrapped() {
         let wrapped = "Error running script (call to f_1): @user_script:3: @user_script: 3: -READONLY You can't write";
-        assert_eq!(kind_of("ERR", wrapped), Kind::ReadOnly);
-        assert_eq!(
-            kind_of("ERR", "user_script:9: WRONGTYPE the fencing token key"),
-            Kind::WrongType
-        );
-        assert_eq!(kind_of("ERR", "a user named READONLY"), Kind::Server);
+        assert_eq!(kind_of(&format!("ERR {wrapped}")), Kind::ReadOnly);
+        assert_eq!(kind_of("ERR user_script:9: WRONGTYPE the fencing token key"), Kind::WrongType);
+        assert_eq!(kind_of("ERR a user named READONLY"), Kind::Server);
         let denied = "The user executing the script can't run this command or subcommand script: 1, on @user_script:2.";
-        assert_eq!(kind_of("ERR", denied), Kind::NoPermission);
-        assert_eq!(kind_of("OOM", "command not allowed"), Kind::OutOfMemory);
+        assert_eq!(kind_of(&format!("ERR {denied}")), Kind::NoPermission);
+        assert_eq!(kind_of("OOM command not allowed"), Kind::OutOfMemory);
     }
 
     #[test]
     fn wait_on_a_demoted_master_is_read_only() {
-        assert_eq!(kind_of("UNBLOCKED", "force unblock"), Kind::ReadOnly);
+        assert_eq!(kind_of("UNBLOCKED force unblock"), Kind::ReadOnly);
         let refusal = "WAIT cannot be used with replica instances. Please also note that";
-        assert_eq!(kind_of("ERR", refusal), Kind::ReadOnly);
+        assert_eq!(kind_of(&format!("ERR {refusal}")), Kind::ReadOnly);
+    }
+
+    /// The failure for this error of the server.
+    fn failure(text: &str) -> Failure {
+        let reply = redis::parse_redis_value(format!("-{text}\r\n").as_bytes()).unwrap();
+        reply.extract_error().unwrap_err().into()
+    }
+
+    /// The error of a command inside a script, as servers report it before 7.0 and since.
+    fn in_script(text: &str) -> [Failure; 2] {
+        let old = format!(
+            "ERR Error running script (call to f_1): @user_script:3: @user_script: 3: -{text}"
+        );
+        [failure(&old), failure(&format!("{text} script: 1f, on @user_script:3."))]
+    }
+
+    #[test]
+    fn refused_first_write_has_changed_nothing() {
+        for (text, transient) in [
+            ("READONLY You can't write against a read only replica.", true),
+            ("NOREPLICAS Not enough good replicas to write.", true),
+            ("OOM command not allowed when used memory > 'maxmemory'.", false),
+            ("MISCONF Errors writing to the AOF file: No space left on device", false),
+        ] {
+            for failure in in_script(text) {
+                assert!(failure.is_refusal && !failure.may_have_run, "{}", failure.error);
+                assert_eq!(failure.transient, transient, "{}", failure.error);
+            }
+        }
+    }
+
+    #[test]
+    fn trouble_of_a_cluster_passes_inside_scripts_too() {
+        for text in [
+            "ERR Script attempted to execute a command while the cluster is down",
+            "ERR Script attempted to execute a write command while the cluster is down and readonly",
+            "ERR Script attempted to access a non local key in a cluster node",
+            "ERR Script attempted to access a slot not served",
+            "ERR Can not execute the command on a stale replica",
+        ] {
+            for failure in in_script(text) {
+                assert!(failure.is_refusal && failure.may_have_run && failure.transient, "{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn refused_connections_have_their_kinds() {
+        for (text, kind, transient) in [
+            ("ERR max number of clients reached", Kind::Server, true),
+            ("ERR max number of clients + cluster connections reached", Kind::Server, true),
+            ("DENIED Running in protected mode", Kind::Auth, false),
+            ("NOPROTO unsupported protocol version", Kind::Unsupported, false),
+            ("REDIRECT 10.0.0.2:6379", Kind::ReadOnly, true),
+        ] {
+            let failure = failure(text);
+            assert_eq!((failure.error.kind(), failure.transient), (kind, transient), "{text}");
+        }
     }
 }
