@@ -42,8 +42,8 @@ pub enum LatchError {
     /// A setting is not valid. Nothing was sent.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// A call that changes the latch was sent and got no reply. It may have run, or may still run.
-    #[error("no reply to a change of the latch \"{name}\": {source}")]
+    /// A call that changes the latch got no reply, or failed halfway. It may have run, or may still run.
+    #[error("the latch \"{name}\" may or may not have changed: {source}")]
     Unknown {
         /// The latch.
         name: Name,

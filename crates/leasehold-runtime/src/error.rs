@@ -186,7 +186,7 @@ pub enum LostReason {
     HoldLimit,
     /// An operator released it by force.
     ForceReleased,
-    /// Redis did not answer until the lease had to be considered over. It may still be held there.
+    /// Redis did not answer, or refused the renewals, until the lease had to be considered over. It may still be held there.
     Unreachable,
     /// The session was shut down.
     Shutdown,
@@ -210,7 +210,9 @@ impl fmt::Display for LostReason {
             Self::NotOwner => "somebody else holds it",
             Self::HoldLimit => "it was held as long as hold_at_most allows",
             Self::ForceReleased => "an operator released it by force",
-            Self::Unreachable => "redis was unreachable until its lease ended",
+            Self::Unreachable => {
+                "redis was unreachable or refused its renewals until its lease ended"
+            }
             Self::Shutdown => "the session was shut down",
         })
     }
@@ -243,8 +245,9 @@ pub enum ReleaseError {
         /// The last thing that went wrong.
         source: BackendError,
     },
-    /// The release did not reach the server. The session keeps trying until the lease ends.
-    #[error("releasing \"{name}\" failed: {source}; the session keeps trying until its lease ends")]
+    /// The release did not reach the server, or was refused. The session tries again in the background, and goes on until
+    /// the lease ends if the cause may pass.
+    #[error("releasing \"{name}\" failed: {source}; it may stay held until its lease ends")]
     Backend {
         /// The lock.
         name: Name,

@@ -41,7 +41,7 @@ pub enum Event {
         /// Why.
         reason: LostReason,
     },
-    /// A release got no reply, so the lock may have been lost before. It is free when its lease ends, or earlier.
+    /// A release got no reply or was refused, so the lock may have been lost before. It is free when its lease ends, or earlier.
     ReleaseUnknown {
         /// The lock.
         name: Name,
@@ -102,7 +102,7 @@ fn trace(event: &Event) {
         Event::Late { by, .. } => tracing::warn!(lock, ?by, "renewal was late"),
         Event::HeldLong { held_for, .. } => tracing::warn!(lock, ?held_for, "held for long"),
         Event::Lost { reason, .. } => tracing::error!(lock, %reason, "lock lost"),
-        Event::ReleaseUnknown { .. } => tracing::warn!(lock, "no reply to a release"),
+        Event::ReleaseUnknown { .. } => tracing::warn!(lock, "release not confirmed"),
         Event::LimitDiffers { ours, server, .. } => {
             tracing::warn!(lock, ours, server, "semaphore has another limit");
         }

@@ -70,7 +70,7 @@ fn log_of(event: &Event) -> (Level, &'static str) {
         Event::RenewalFailed { .. } => (Level::WARN, "renewal failed"),
         Event::Late { .. } => (Level::WARN, "renewal was late"),
         Event::HeldLong { .. } => (Level::WARN, "held for long"),
-        Event::ReleaseUnknown { .. } => (Level::WARN, "no reply to a release"),
+        Event::ReleaseUnknown { .. } => (Level::WARN, "release not confirmed"),
         Event::LimitDiffers { .. } => (Level::WARN, "another limit"),
         Event::InboxDown => (Level::WARN, "receiving no messages"),
         Event::InboxUp => (Level::WARN, "receiving messages again"),

@@ -186,3 +186,29 @@ async fn changed_password_is_noticed_by_the_next_connection() {
     kill_connections(&server, "normal").await;
     assert_eq!(refusal(&lock.acquire().await.unwrap_err()), BackendErrorKind::Auth);
 }
+
+/// The server refuses a command inside the script, so its error names the script. That is still a reply.
+#[tokio::test]
+async fn refusal_inside_a_script_is_no_missing_reply() {
+    let server = Server::start();
+    acl::user(&server, "app", "app:").await;
+    let session = session_of(&server, "app").await;
+    let no_replicas = ["CONFIG", "SET", "min-replicas-to-write", "1"];
+    let no_right = ["ACL", "SETUSER", "app", "-@hash"];
+    let mut guards = Vec::new();
+    for name in ["a", "b"] {
+        let lock = Kind::Mutex.lock(&session, name, LockOptions::default());
+        guards.push(lock.acquire().await.unwrap());
+    }
+    for (guard, (change, named)) in
+        guards.into_iter().zip([(no_replicas, "NOREPLICAS"), (no_right, "lacks a right")])
+    {
+        run_command(&server, &change).await;
+        let extended = guard.extend(40 * SECOND).await.unwrap_err();
+        assert!(matches!(extended, ExtendError::Backend { .. }), "{extended}");
+        let released = guard.release().await.unwrap_err();
+        assert!(matches!(released, ReleaseError::Backend { .. }), "{released}");
+        assert!(released.to_string().contains(named), "{released}");
+        run_command(&server, &["CONFIG", "SET", "min-replicas-to-write", "0"]).await;
+    }
+}

@@ -52,7 +52,7 @@ impl TopicLine {
         }
         let until = now().plus(core.settings.timeouts.response);
         let answer = send(core, Caller::User, call, until, || ()).await;
-        answer.map_err(|NoAnswer { error, doubtful }| AskError::Failed { error, doubtful })
+        answer.map_err(|NoAnswer { error, doubtful, .. }| AskError::Failed { error, doubtful })
     }
 
     /// Waits until the present round has ended, for up to `within`, or without a limit. A message ends the wait without

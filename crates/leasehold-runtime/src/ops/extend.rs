@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_lua::Reply;
 use leasehold_lua::reply::RenewReply;
 
-use super::send::{Caller, NoAnswer, send};
+use super::send::{Caller, send};
 use crate::clock::now;
 use crate::error::{BackendError, ExtendError, LostReason};
 use crate::handle::SessionHandle;
@@ -27,9 +27,9 @@ pub(crate) async fn extend(
     let until = state.deadline().min(now().plus(core.settings.timeouts.response));
     state.plan.may_end_at(until.plus(lease));
     let answer = send(core, Caller::User, &call, until, || ()).await;
-    let answer = answer.map_err(|failed| not_extended(state, failed))?;
+    let answer = answer.map_err(|failed| not_extended(state, failed.error, failed.unanswered))?;
     let renewal = read_renewal(&answer.reply);
-    match renewal.map_err(|error| not_extended(state, NoAnswer { error, doubtful: true }))? {
+    match renewal.map_err(|error| not_extended(state, error, answer.doubtful))? {
         Ok((token, left_ms)) => {
             let goes_on = state.renewed(token, core.deadline(answer.sent, left_ms, lease));
             // The hold may have been lost while the reply was on its way.
@@ -56,9 +56,9 @@ pub(crate) fn read_renewal(reply: &Reply) -> Result<Result<(u64, u64), LostReaso
     }
 }
 
-fn not_extended(state: &HoldState, failed: NoAnswer) -> ExtendError {
-    let (name, source) = (state.plan.name().clone(), failed.error);
-    if failed.doubtful {
+fn not_extended(state: &HoldState, source: BackendError, unanswered: bool) -> ExtendError {
+    let name = state.plan.name().clone();
+    if unanswered {
         ExtendError::Unknown { name, source }
     } else {
         ExtendError::Backend { name, source }

@@ -52,7 +52,7 @@ impl Releasing {
         let name = plan.name().clone();
         let answer = match answer {
             Ok(answer) => answer,
-            Err(failed) if failed.doubtful => return Err(self.unknown(failed.error)),
+            Err(failed) if failed.unanswered => return Err(self.unknown(failed.error)),
             Err(failed) => return Err(ReleaseError::Backend { name, source: failed.error }),
         };
         let reply = ReleaseReply::decode(&answer.reply)

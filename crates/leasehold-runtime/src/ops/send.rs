@@ -41,6 +41,8 @@ pub(crate) struct NoAnswer {
     pub(crate) error: BackendError,
     /// A copy may have run, or may still run.
     pub(crate) doubtful: bool,
+    /// A copy got no reply. Otherwise each one was refused, perhaps halfway, or was never sent.
+    pub(crate) unanswered: bool,
 }
 
 /// Sends a call, and sends it again while that may help, until `until`. Every script replies to a second copy as it did
@@ -56,9 +58,9 @@ pub(crate) async fn send(
     mut until: Moment,
     mut copy_lost: impl FnMut(),
 ) -> Result<Answer, NoAnswer> {
-    check_runtime().map_err(|error| NoAnswer { error, doubtful: false })?;
+    check_runtime().map_err(|error| NoAnswer { error, doubtful: false, unanswered: false })?;
     let mut pauses = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
-    let (mut doubtful, mut hurried) = (false, false);
+    let (mut doubtful, mut unanswered, mut hurried) = (false, false, false);
     let mut earlier: Option<BackendError> = None;
     loop {
         let (sent, failure) = match send_once(core, caller, call, until).await {
@@ -69,6 +71,7 @@ pub(crate) async fn send(
         let needs_new_connection = failure.needs_new_connection();
         if failure.may_have_run {
             doubtful = true;
+            unanswered |= !failure.is_refusal;
             copy_lost();
             if failure.timed_out && caller == Caller::Trying {
                 (caller, until) = (Caller::User, until.plus(core.settings.timeouts.response));
@@ -80,7 +83,7 @@ pub(crate) async fn send(
             Some(_) | None => failure.error,
         };
         if !failure.transient || until.passed() {
-            return Err(NoAnswer { error, doubtful });
+            return Err(NoAnswer { error, doubtful, unanswered });
         }
         if needs_new_connection && !std::mem::replace(&mut hurried, true) {
             continue;
@@ -88,7 +91,7 @@ pub(crate) async fn send(
         let resume = now().max(sent).plus(pauses.pause());
         if resume.plus(SHORTEST_TRY) >= until {
             sleep_until(until).await;
-            return Err(NoAnswer { error, doubtful });
+            return Err(NoAnswer { error, doubtful, unanswered });
         }
         earlier = Some(error);
         tokio::select! {
