@@ -165,6 +165,13 @@ impl Core {
         self.inboxes.lock().servers.get(&server).copied().unwrap_or(false)
     }
 
+    /// The masters from which messages arrive.
+    pub(crate) fn heard_masters(&self) -> Vec<Address> {
+        let (mut masters, inboxes) = (self.topology.masters(), self.inboxes.lock());
+        masters.retain(|master| inboxes.servers.get(master) == Some(&true));
+        masters
+    }
+
     /// Notes whether messages arrive from a server; `None` if it is no longer a master.
     pub(crate) fn inbox_is_up(&self, server: &Address, is_up: Option<bool>) {
         let mut inboxes = self.inboxes.lock();

@@ -3,11 +3,11 @@
 use leasehold_fair_lock::FairLock;
 use leasehold_multi_lock::MultiLock;
 use leasehold_mutex::{
-    BackendErrorKind, ConnectError, LockOptions, LostReason, Mutex, Name, Session, Severity,
+    BackendErrorKind, ConnectError, Event, LockOptions, LostReason, Mutex, Name, Session, Severity,
     Subject,
 };
 use leasehold_rwlock::RwLock;
-use leasehold_tests::scene::{TIMEOUT, mutex, run_command};
+use leasehold_tests::scene::{EventLog, TIMEOUT, inboxes, mutex, run_command};
 use leasehold_tests::topology::Cluster;
 use leasehold_tests::{Server, acl, eventually};
 
@@ -214,4 +214,31 @@ async fn frozen_master_delays_no_release_at_another() {
     drop(guard);
     let next = mutex(&theirs, &names[0], options).acquire_within(TIMEOUT).await;
     next.unwrap().release().await.unwrap();
+}
+
+#[tokio::test]
+async fn session_opens_while_a_master_is_down() {
+    let cluster = Cluster::start(3, 0).await;
+    for node in cluster.nodes() {
+        run_command(node, &["CONFIG", "SET", "cluster-node-timeout", "600000"]).await;
+    }
+    let names = cluster.name_for_each_master("a").await;
+    cluster.nodes()[1].freeze();
+    cluster.nodes()[2].kill();
+    let events = EventLog::default();
+    let builder = Session::cluster_builder(&cluster.urls()[..1]).unwrap();
+    let builder = builder.connect_timeout(3 * SECOND).response_timeout(3 * SECOND);
+    let session = events.record(builder).connect().await.unwrap();
+    assert_eq!(events.all(), [Event::InboxDown]);
+    let lock = |name: &str| mutex(&session, name, LockOptions::default().max_wait(TIMEOUT));
+    lock(&names[0]).acquire().await.unwrap().release().await.unwrap();
+
+    cluster.nodes()[1].thaw();
+    let subscribed = async || inboxes(&cluster.nodes()[1]).await == 1;
+    eventually(TIMEOUT, "the session subscribes at the master that is back", subscribed).await;
+    lock(&names[1]).acquire().await.unwrap().release().await.unwrap();
+    let report = session.preflight().await.unwrap();
+    let problems = report.findings.iter().filter(|it| it.severity == Severity::Problem);
+    let [problem] = problems.collect::<Vec<_>>()[..] else { panic!("{report}") };
+    assert!(problem.text.contains(&cluster.nodes()[2].addr().to_string()), "{report}");
 }

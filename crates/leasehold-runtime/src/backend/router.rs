@@ -51,13 +51,9 @@ impl Router {
         router
     }
 
-    /// Connects to every master.
-    pub(crate) async fn connect(&self) -> Result<(), Failure> {
-        self.look_up_masters(false).await?;
-        for master in self.topology.masters() {
-            self.node(&master)?.connect().await?;
-        }
-        Ok(())
+    /// Connects to a server, if there is no connection yet.
+    pub(crate) async fn connect(&self, server: &Address) -> Result<(), Failure> {
+        self.node(server)?.connect().await
     }
 
     /// Sends a call once, to the master of its first key. Takes one round trip, or two if the server has forgotten the

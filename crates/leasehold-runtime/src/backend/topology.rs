@@ -176,7 +176,7 @@ impl Topology {
         matches!(self.kind, Kind::Sentinels(_))
     }
 
-    pub(super) fn masters(&self) -> Vec<Address> {
+    pub(crate) fn masters(&self) -> Vec<Address> {
         self.state.lock().slots.masters()
     }
 

@@ -167,7 +167,9 @@ impl SessionBuilder {
         worker::start(core.clone(), taken, ready).map_err(|error| no_worker(&error))?;
         opened.await.map_err(|_| no_worker(&"it has stopped"))??;
         let connect = |failure: Failure| ConnectError::Connect(failure.error);
-        core.commands.connect().await.map_err(connect)?;
+        for master in core.heard_masters() {
+            core.commands.connect(&master).await.map_err(connect)?;
+        }
         if given && !leads_to_same_database(&core).await.map_err(connect)? {
             return Err(ConnectError::OtherServer);
         }

@@ -103,7 +103,13 @@ pub(super) async fn run(core: &Core) -> Result<Preflight, BackendError> {
     let masters = core.background.masters().await.map_err(|failure| failure.error)?;
     let mut findings = Vec::new();
     for master in &masters {
-        for (subject, (severity, text)) in check(core, master).await? {
+        let found = match check(core, master).await {
+            Err(error) if masters.len() > 1 && error.is_transient() => {
+                vec![(Subject::Server, (Problem, format!("its locks do not work now: {error}")))]
+            }
+            found => found?,
+        };
+        for (subject, (severity, text)) in found {
             let text = if masters.len() > 1 { format!("{master}: {text}") } else { text };
             findings.push(Finding { subject, severity, text });
         }

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::join_all;
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
@@ -17,7 +17,7 @@ use crate::error::ConnectError;
 /// The masters are looked up at most this often, however many signs of a change there are.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
 
-/// Runs until it is aborted. Reports to `ready` whether all inboxes could be opened; if not, there is no session.
+/// Runs until it is aborted. Reports to `ready` whether the inboxes could be opened; if not, there is no session.
 pub(super) async fn keep(grants: Grants, ready: oneshot::Sender<Result<(), ConnectError>>) {
     let core = grants.core.clone();
     let opened = match open(&grants).await {
@@ -26,7 +26,7 @@ pub(super) async fn keep(grants: Grants, ready: oneshot::Sender<Result<(), Conne
     };
     let mut inboxes = Inboxes { grants, tasks: HashMap::new(), running: JoinSet::new() };
     for (server, inbox) in opened {
-        inboxes.add(server, Some(inbox));
+        inboxes.add(server, inbox);
     }
     drop(ready.send(Ok(())));
     loop {
@@ -39,14 +39,24 @@ pub(super) async fn keep(grants: Grants, ready: oneshot::Sender<Result<(), Conne
     }
 }
 
-async fn open(grants: &Grants) -> Result<Vec<(Address, Inbox)>, ConnectError> {
+/// Opens an inbox at each master. Those that are down for now get none, as long as one is up. They come last, so the
+/// session reports them as it would if they had failed later.
+async fn open(grants: &Grants) -> Result<Vec<(Address, Option<Inbox>)>, ConnectError> {
     let servers = grants.core.background.masters().await;
     let servers = servers.map_err(|failure| ConnectError::Connect(failure.error))?;
-    let opening = servers.into_iter().map(async |server| {
-        let opened = inbox::open(grants, &server).await;
-        opened.map(|inbox| (server, inbox)).map_err(inbox::refusal)
-    });
-    try_join_all(opening).await
+    let results = join_all(servers.iter().map(|server| inbox::open(grants, server))).await;
+    let is_any_up = results.iter().any(Result::is_ok);
+    let mut opened = Vec::new();
+    for (server, result) in servers.into_iter().zip(results) {
+        match result {
+            Err(failure) if !(is_any_up && failure.transient) => {
+                return Err(inbox::refusal(failure));
+            }
+            result => opened.push((server, result.ok())),
+        }
+    }
+    opened.sort_by_key(|(_, inbox)| inbox.is_none());
+    Ok(opened)
 }
 
 struct Inboxes {
