@@ -82,6 +82,18 @@ impl Verbs {
         Call { script: self.renew, keys: (self.renewal_keys)(keys), args }
     }
 
+    /// The same for a slot that is moving. A cluster then refuses a call if one of its keys is missing, and `:gone`
+    /// usually is. So this names a hash of the hold in its place, which the scripts treat as a `:gone` without marks.
+    #[doc(hidden)]
+    pub fn renew_in_moving_slot(&self, keys: &Keys, id: &[u8], lease_ms: u64) -> Call {
+        let mut call = self.renew(keys, id, lease_ms);
+        let has_notes = call.keys.iter().any(|key| key == &*keys.notes);
+        let hash = if has_notes { &*keys.notes } else { &*keys.holds };
+        let existing = call.keys.iter().map(|key| if key == &*keys.gone { hash } else { key });
+        call.keys = Words::new().with_all(existing);
+        call
+    }
+
     /// Lists at most `most` holds, those that end first. [`Inspection`](crate::inspect::Inspection) reads
     /// the reply.
     pub fn inspect(&self, keys: &Keys, most: u32) -> Call {

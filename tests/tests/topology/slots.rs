@@ -3,9 +3,11 @@
 use leasehold_multi_lock::MultiLock;
 use leasehold_mutex::{AcquireError, BackendErrorKind, LockOptions, Mutex, Name, Session};
 use leasehold_tests::eventually;
+use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, inboxes, keys, mutex};
 use leasehold_tests::topology::{Cluster, Topology};
 use tokio::join;
+use tokio::time::sleep;
 
 use crate::{SECOND, info, sessions};
 
@@ -110,4 +112,36 @@ async fn keys_of_two_slots_are_refused_at_one_node() {
     let member = |name| Mutex::new(&session, Name::in_group("group", name)).unwrap();
     let together = MultiLock::of(&member("a")).and(&member("b"));
     together.acquire().await.unwrap().release().await.unwrap();
+}
+
+/// The holds share a slot. Half of the time, the keys of some are at the new master already.
+#[tokio::test]
+async fn holds_outlast_a_slow_move() {
+    let topology = Topology::Cluster(Cluster::start(2, 0).await);
+    let Topology::Cluster(cluster) = &topology else { unreachable!("created above") };
+    let [session] = sessions(&topology).await;
+    let (lease, mut held) = (6 * SECOND, Vec::new());
+    for kind in Kind::ALL {
+        let name = Name::in_group("g", format!("{kind:?}"));
+        let lock = kind.lock(&session, name, LockOptions::default().lease(lease));
+        held.push((lock.acquire().await.unwrap(), lock));
+    }
+    let key = held[0].1.keys().holds.clone();
+    let from = cluster.master_of(&key).await;
+    cluster.begin_move(&key, 1 - from).await;
+    sleep(lease).await;
+
+    let port = cluster.nodes()[1 - from].addr().port();
+    let mut migrate = redis::cmd("MIGRATE");
+    migrate.arg("127.0.0.1").arg(port).arg("").arg(0).arg(5_000).arg("KEYS");
+    for (_, lock) in held.iter().step_by(2) {
+        migrate.arg(&*lock.keys().holds).arg(&*lock.keys().notes);
+    }
+    migrate.exec_async(&mut cluster.nodes()[from].connection().await).await.unwrap();
+    sleep(lease).await;
+
+    cluster.finish_move(&key, 1 - from).await;
+    for (guard, _) in held {
+        guard.release().await.unwrap();
+    }
 }

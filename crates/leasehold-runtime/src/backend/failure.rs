@@ -99,6 +99,11 @@ impl Failure {
         kind == Kind::ReadOnly || (kind == Kind::Unreachable && !self.timed_out)
     }
 
+    /// The slot is on its way to another node, and neither node has all keys of the call.
+    pub(crate) fn is_slot_moving(&self) -> bool {
+        self.error.code() == "TRYAGAIN"
+    }
+
     /// The server has forgotten the script.
     pub(super) fn is_unknown_script(&self) -> bool {
         self.error.code() == "NOSCRIPT"

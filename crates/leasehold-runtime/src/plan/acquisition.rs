@@ -152,6 +152,10 @@ impl Plan {
         self.spec.verbs.renew(self.spec.keys(), &self.acquisition.id, lease_ms)
     }
 
+    pub(crate) fn renew_in_moving_slot(&self, lease_ms: u64) -> Call {
+        self.spec.verbs.renew_in_moving_slot(self.spec.keys(), &self.acquisition.id, lease_ms)
+    }
+
     /// Ends the hold. `late`: a copy of an earlier call may still arrive, and must find that it is too late.
     pub(crate) fn release(&self, late: bool, terms: Terms) -> Call {
         self.end(late, self.options().hold_at_least, terms)

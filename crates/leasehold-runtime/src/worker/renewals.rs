@@ -1,19 +1,23 @@
 //! Renewals: many holds in one call, each with its own answer.
 
 use std::collections::HashMap;
+use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use leasehold_lua::Call;
 use leasehold_lua::reply::RenewReply;
 use uuid::Uuid;
 
+use crate::backend::Failure;
 use crate::clock::{Moment, now};
 use crate::error::LostReason;
 use crate::event::Event;
 use crate::handle::Core;
 use crate::options::whole_ms;
+use crate::plan::Plan;
 use crate::state::{HoldState, Run};
 use crate::telemetry;
 
@@ -77,31 +81,44 @@ pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
         }
         is_held
     });
-    let lease_ms = |state: &HoldState| whole_ms(state.allowed(state.plan.options().lease)).max(1);
-    let leases: Vec<_> = batch.iter().map(|renewal| lease_ms(&renewal.state)).collect();
-    let sent = now();
-    let Some(call) = joined(&batch, &leases) else { return };
-    core.counters.renewals.fetch_add(1, Ordering::Relaxed);
-    let answer = core.background.call(&call, patience(&batch, sent)).await;
-    if let Err(failure) = &answer {
-        core.note_failure(failure);
-    }
-    match answer.map(|reply| RenewReply::decode(&reply)) {
-        Ok(Ok((_, answers))) if answers.len() == batch.len() => {
-            for ((renewal, lease_ms), answer) in batch.iter().zip(leases).zip(answers) {
-                settle(&core, renewal, lease_ms, sent, &answer);
-            }
+    match send(&core, &batch, Plan::renew).await {
+        Ok(()) => {}
+        // A move may take longer than a lease. Some holds may be at the new node already, so each has to ask alone.
+        Err(failure) if failure.is_slot_moving() => {
+            let alone = async |renewal| {
+                let sent = send(&core, slice::from_ref(renewal), Plan::renew_in_moving_slot).await;
+                sent.unwrap_or_else(|_| failed(&core, renewal));
+            };
+            join_all(batch.iter().map(alone)).await;
         }
-        Ok(_) | Err(_) => batch.iter().for_each(|renewal| failed(&core, renewal)),
+        Err(_) => batch.iter().for_each(|renewal| failed(&core, renewal)),
     }
 }
 
-fn joined(batch: &[Renewal], leases: &[u64]) -> Option<Call> {
-    let each = batch.iter().zip(leases);
-    let mut calls = each.map(|(renewal, lease_ms)| renewal.state.plan.renew(*lease_ms));
-    let mut call = calls.next()?;
+/// Sends the renewals that `call_of` makes as one call, and acts on its answers.
+async fn send(
+    core: &Core,
+    batch: &[Renewal],
+    call_of: fn(&Plan, u64) -> Call,
+) -> Result<(), Failure> {
+    let lease_ms = |state: &HoldState| whole_ms(state.allowed(state.plan.options().lease)).max(1);
+    let leases: Vec<_> = batch.iter().map(|renewal| lease_ms(&renewal.state)).collect();
+    let sent = now();
+    let mut calls =
+        batch.iter().zip(&leases).map(|(it, lease_ms)| call_of(&it.state.plan, *lease_ms));
+    let Some(mut call) = calls.next() else { return Ok(()) };
     calls.for_each(|other| call.join(&other));
-    Some(call)
+    core.counters.renewals.fetch_add(1, Ordering::Relaxed);
+    let reply = core.background.call(&call, patience(batch, sent)).await;
+    match RenewReply::decode(&reply.inspect_err(|failure| core.note_failure(failure))?) {
+        Ok((_, answers)) if answers.len() == batch.len() => {
+            for ((renewal, lease_ms), answer) in batch.iter().zip(leases).zip(answers) {
+                settle(core, renewal, lease_ms, sent, &answer);
+            }
+        }
+        Ok(_) | Err(_) => batch.iter().for_each(|renewal| failed(core, renewal)),
+    }
+    Ok(())
 }
 
 /// Half of what the most urgent hold has left, so that a second and a third attempt are possible. No call waits
