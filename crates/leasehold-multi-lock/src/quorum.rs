@@ -7,6 +7,9 @@ use leasehold_runtime::{AcquireError, ConfigError, LockOptions, Name, Session};
 
 use crate::quorum_guard::QuorumGuard;
 
+/// The default of [`QuorumOptions::retries`].
+const RETRIES: u32 = 5;
+
 /// A lock that is held while a majority of several independent Redis servers agree (Redlock). By default,
 /// [`acquire`](Self::acquire) gives up after 5 seconds, and a lock that is held for 10 minutes is lost. Both can be
 /// changed with [`QuorumOptions`].
@@ -108,16 +111,22 @@ impl QuorumLock {
     /// # Cancel safety
     /// Dropping the future releases what was granted.
     pub async fn acquire(&self) -> Result<QuorumGuard, AcquireError> {
-        self.acquire_within(self.options.max_wait).await
+        self.try_for(self.options.max_wait, RETRIES).await
     }
 
-    /// Acquires the lock, trying for up to `wait`. Otherwise the same as [`acquire`](Self::acquire).
+    /// Acquires the lock, trying until `wait` is over, unless you have set [`QuorumOptions::retries`]. Otherwise the same
+    /// as [`acquire`](Self::acquire).
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire).
     pub async fn acquire_within(&self, wait: Duration) -> Result<QuorumGuard, AcquireError> {
-        let quorum = Quorum::acquire(&self.nodes, wait, self.options.retries).await?;
-        Ok(QuorumGuard::new(quorum))
+        self.try_for(wait, u32::MAX).await
+    }
+
+    /// `retries` applies unless the options have a number of their own.
+    async fn try_for(&self, wait: Duration, retries: u32) -> Result<QuorumGuard, AcquireError> {
+        let retries = self.options.retries.unwrap_or(retries);
+        Ok(QuorumGuard::new(Quorum::acquire(&self.nodes, wait, retries).await?))
     }
 
     /// Acquires the lock if a majority of the servers grants it at once. Returns `None` if too many of them are busy.
@@ -140,7 +149,7 @@ pub struct QuorumOptions {
     each: LockOptions,
     node_timeout: Duration,
     max_wait: Duration,
-    retries: u32,
+    retries: Option<u32>,
 }
 
 impl Default for QuorumOptions {
@@ -149,7 +158,7 @@ impl Default for QuorumOptions {
             each: LockOptions::default(),
             node_timeout: Duration::from_millis(50),
             max_wait: Duration::from_secs(5),
-            retries: 5,
+            retries: None,
         }
     }
 }
@@ -176,8 +185,9 @@ impl QuorumOptions {
     }
 
     /// How often [`acquire`](QuorumLock::acquire) tries again. Default: 5 times, with pauses from 50 ms to 2 s.
+    /// A number that you set also limits [`acquire_within`](QuorumLock::acquire_within).
     pub fn retries(mut self, retries: u32) -> Self {
-        self.retries = retries;
+        self.retries = Some(retries);
         self
     }
 }

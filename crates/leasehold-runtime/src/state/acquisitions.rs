@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot};
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::hold_state::HoldState;
@@ -70,11 +71,14 @@ pub(crate) struct Acquisitions {
     schedule: Arc<Schedule>,
     /// The table has become empty.
     emptied: Notify,
+    /// Cancelled when the session is closed, for callers that pause between two acquisitions.
+    pub(crate) closed: CancellationToken,
 }
 
 impl Acquisitions {
     pub(crate) fn new(schedule: Arc<Schedule>) -> Self {
-        Self { table: Mutex::default(), schedule, emptied: Notify::new() }
+        let (table, emptied, closed) = Default::default();
+        Self { table, schedule, emptied, closed }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -231,6 +235,7 @@ impl Acquisitions {
         };
         let ended: Vec<_> = table.tracked.values_mut().map(end).collect();
         drop(table);
+        self.closed.cancel();
         let notify = |(phase, plan, late, replaces): (Phase, Arc<Plan>, bool, bool)| match phase {
             Phase::Waiting(waiter) => {
                 let closed = AcquireError::Closed { name: plan.name().clone() };

@@ -1,10 +1,11 @@
 //! Quorum locks: a majority of several independent servers grants them.
 
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use leasehold_multi_lock::{
-    AcquireError, BackendErrorKind, LostReason, NodeRelease, QuorumLock, QuorumOptions,
-    QuorumReleaseError,
+    AcquireError, BackendErrorKind, LostReason, NodeRelease, QuorumGuard, QuorumLock,
+    QuorumOptions, QuorumReleaseError,
 };
 use leasehold_mutex::{LockOptions, Session};
 use leasehold_testing::Bytes;
@@ -319,5 +320,51 @@ fn loss_in_the_last_step_fails_the_work() {
         let guard = client.quorum_lock(plain()).acquire().await.unwrap();
         assert!(guard.while_held(async { block_for(SECOND) }).await.is_ok());
         assert!(guard.while_held(async { block_for(HOUR) }).await.is_err());
+    });
+}
+
+#[test]
+fn wait_uses_all_of_its_time() {
+    with_servers(3, async |servers| {
+        let [one, two] = servers.clients(["one", "two"]).await;
+        let guard = one.quorum_lock(plain()).acquire().await.unwrap();
+        let waited = async |acquiring: Pin<&mut dyn Future<Output = _>>| {
+            let start = Instant::now();
+            let acquired: Result<QuorumGuard, _> = acquiring.await;
+            assert!(matches!(acquired, Err(AcquireError::TimedOut { .. })), "{acquired:?}");
+            start.elapsed()
+        };
+        let (lock, limited) = (two.quorum_lock(plain()), two.quorum_lock(plain().retries(5)));
+        let whole = waited(pin!(lock.acquire_within(60 * SECOND))).await;
+        assert!((60_000 * MS..60_050 * MS).contains(&whole), "{whole:?}");
+        assert!(waited(pin!(lock.acquire())).await < 3 * SECOND, "five retries by default");
+        assert!(waited(pin!(limited.acquire_within(60 * SECOND))).await < 3 * SECOND);
+
+        let release = async {
+            sleep(59_990 * MS).await;
+            guard.release().await.unwrap();
+        };
+        join!(lock.acquire_within(60 * SECOND), release).0.unwrap().release().await.unwrap();
+    });
+}
+
+#[test]
+fn shutdown_of_a_majority_ends_a_wait() {
+    with_servers(3, async |servers| {
+        let [one, two] = servers.clients(["one", "two"]).await;
+        let guard = one.quorum_lock(plain()).acquire().await.unwrap();
+        let lock = two.quorum_lock(plain());
+        let acquire = async { (lock.acquire_within(HOUR).await, Instant::now()) };
+        let shut_down = async {
+            for session in &two.sessions[..2] {
+                sleep(10 * SECOND).await;
+                session.shutdown(SECOND).await.unwrap();
+            }
+            Instant::now()
+        };
+        let ((acquired, ended), closed) = join!(acquire, shut_down);
+        assert!(matches!(acquired, Err(AcquireError::Closed { .. })), "{acquired:?}");
+        assert!(ended.max(closed) - ended.min(closed) <= 10 * MS);
+        guard.release().await.unwrap();
     });
 }

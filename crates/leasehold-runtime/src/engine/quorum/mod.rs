@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use crate::clock::{Backoff, now};
+use crate::clock::{Backoff, now, sleep_until};
 use crate::error::{AcquireError, BackendError, ExtendError, Lost, ReleaseError};
 use crate::name::Name;
 use crate::ops;
@@ -42,7 +42,7 @@ impl Quorum {
         Ok(holds.map(|holds| Self(Majority::begin(nodes.clone(), holds))))
     }
 
-    /// Tries up to `retries` more times, for up to `wait`, with growing pauses.
+    /// Tries up to `retries` more times, with growing pauses. The last attempt begins when `wait` is over.
     ///
     /// # Errors
     /// As [`try_acquire`](Self::try_acquire), and [`TimedOut`](AcquireError::TimedOut) if the lock was busy at the last
@@ -64,12 +64,15 @@ impl Quorum {
                 Err(error) if error.may_pass() => error,
                 Err(error) => return Err(error),
             };
-            let pause = pauses.pause();
-            if retries == 0 || pause >= until.left() {
+            if retries == 0 || until.passed() {
                 return Err(refused);
             }
             retries -= 1;
-            tokio::time::sleep(pause).await;
+            tokio::select! {
+                biased;
+                () = nodes.closed() => return Err(AcquireError::Closed { name: nodes.name().clone() }),
+                () = sleep_until(until.min(now().plus(pauses.pause()))) => {}
+            }
         }
     }
 

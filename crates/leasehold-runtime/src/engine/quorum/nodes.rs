@@ -100,6 +100,12 @@ impl Nodes {
         self.0.nodes.iter().map(|node| &node.request.session.handle)
     }
 
+    /// Resolves when so many sessions are shut down that the others are no majority.
+    pub(super) async fn closed(&self) {
+        let each = self.sessions().map(|session| session.core.acquisitions.closed.cancelled());
+        each.collect::<FuturesUnordered<_>>().take(self.majority()).count().await;
+    }
+
     /// Asks all servers at once. Returns the holds of a majority, or `None` if too many servers are busy. Grants that
     /// are not returned are released.
     ///
