@@ -3,6 +3,7 @@
 mod multi_lock;
 mod quorum_assumptions;
 mod quorum_lock;
+mod unpolled;
 
 use std::cell::RefCell;
 use std::pin::pin;

@@ -15,7 +15,7 @@ use crate::config_error::ConfigError;
 use crate::error::{AcquireError, LostReason};
 use crate::guard::{Any, LostFuture, Mode};
 use crate::handle::{Core, SessionHandle};
-use crate::ops::{Answer, Hold, InFlight, Reply, SHORTEST_WAIT, Wait, replicated};
+use crate::ops::{Answer, Hold, InFlight, Reply, SHORTEST_WAIT, Wait, attending, replicated};
 use crate::plan::{Plan, Spec};
 use crate::session::Session;
 use crate::telemetry::Acquiring;
@@ -127,7 +127,9 @@ pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, Acqui
     let mut holds = Vec::with_capacity(members.len());
     for member in members {
         let wait = Wait::trying(&member.handle().core);
-        let Some(hold) = member.0.hold(wait, None).await? else { return Ok(None) };
+        let Some(hold) = attending(&holds, member.0.hold(wait, None)).await? else {
+            return Ok(None);
+        };
         holds.push(hold);
     }
     bundle(holds).map(Some)
@@ -142,7 +144,7 @@ pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, Acqui
 /// error is [`ValidityTooShort`](AcquireError::ValidityTooShort).
 ///
 /// # Cancel safety
-/// Dropping the future releases what was acquired.
+/// Dropping the future releases what was acquired. If it is not polled for a lease, that is no longer renewed.
 pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, AcquireError> {
     let (began, until) = (now(), now().plus(wait));
     if let Some(first) = first_of_one_call(members) {
@@ -161,7 +163,7 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
         };
         let acquired = tokio::select! {
             biased;
-            acquired = acquiring => acquired,
+            acquired = attending(&holds, acquiring) => acquired,
             reason = lost => return Err(lost_meanwhile(name.clone(), reason)),
         };
         let mut acquired = acquired

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::{Backoff, Moment, now};
+use crate::clock::{Backoff, Moment, now, sleep_until};
 use crate::error::{AcquireError, Lost, LostReason};
 use crate::handle::{Cleanup, SessionHandle};
 use crate::owner::Owner;
@@ -125,6 +125,22 @@ impl Hold {
         if self.leave().is_ok() {
             self.session.core.acquisitions.forget(self.state.plan.uuid());
         }
+    }
+}
+
+/// Runs a step of an acquire that has these holds already. They are renewed only as long as this is polled.
+pub(crate) async fn attending<F: Future>(holds: &[Hold], step: F) -> F::Output {
+    let attend = async {
+        loop {
+            holds.iter().for_each(|hold| hold.state.attend());
+            let pause = holds.iter().map(|hold| hold.lease() / 2).min();
+            sleep_until(pause.map_or(Moment::NEVER, |pause| now().plus(pause))).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        output = step => output,
+        never = attend => never,
     }
 }
 

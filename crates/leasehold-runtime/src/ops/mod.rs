@@ -15,7 +15,7 @@ pub(crate) use acquire::{SHORTEST_WAIT, Wait, acquire};
 pub(crate) use adopt::adopt;
 pub(crate) use exchange::{NotExchanged, exchange};
 pub(crate) use extend::{extend, read_renewal};
-pub(crate) use hold::Hold;
+pub(crate) use hold::{Hold, attending};
 pub(crate) use in_flight::{InFlight, Reply};
 pub(crate) use release::{loss_in, release};
 pub(crate) use replicate::replicated;

@@ -1,12 +1,13 @@
 //! Waiting until replicas have confirmed a hold.
 
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_lua::Reply;
 
 use super::extend::read_renewal;
-use super::hold::Hold;
+use super::hold::{Hold, attending};
 use crate::backend::{Failure, Router, Timeouts};
 use crate::clock::{Backoff, Moment, now, sleep_until};
 use crate::error::{AcquireError, LostReason};
@@ -21,7 +22,7 @@ pub(crate) async fn replicated(hold: &Hold) -> Result<(), AcquireError> {
     tokio::select! {
         biased;
         () = state.ended.cancelled() => {}
-        confirmed = confirm(hold, wanted) => match confirmed? {
+        confirmed = attending(slice::from_ref(hold), confirm(hold, wanted)) => match confirmed? {
             true if state.is_held() => return Ok(()),
             _ => {}
         },

@@ -41,6 +41,8 @@ struct Inner {
     weight: u32,
     /// Exists from when a guard is handed out until the hold ends. Only then is a loss reported.
     guarded: Option<telemetry::Held>,
+    /// Before that: when the acquire that has this hold was last seen to be polled.
+    attended: Moment,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -71,6 +73,7 @@ impl HoldState {
             reported_long: false,
             weight,
             guarded: None,
+            attended: since,
         };
         Self {
             token: FencingToken::new(token),
@@ -157,6 +160,18 @@ impl HoldState {
         let reports = !inner.reported_long && self.since.plus(age).passed();
         inner.reported_long |= reports;
         reports
+    }
+
+    /// The acquire that has this hold is still being polled.
+    pub(crate) fn attend(&self) {
+        self.inner.lock().attended = now();
+    }
+
+    /// Whether the hold is worth a renewal. One that is in no guard may belong to a future that is no longer polled,
+    /// and must not keep others waiting for that.
+    pub(crate) fn is_wanted(&self) -> bool {
+        let inner = self.inner.lock();
+        inner.guarded.is_some() || !inner.attended.plus(self.plan.options().lease).passed()
     }
 
     /// A guard is handed out: from now on a loss is reported, or at once if the hold is lost already.

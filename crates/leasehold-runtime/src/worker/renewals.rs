@@ -46,6 +46,10 @@ pub(super) fn batches(core: &Core, due: Vec<(Uuid, Run)>) -> Vec<Vec<Renewal>> {
             run.next_at(state.deadline());
             continue;
         }
+        if !state.is_wanted() {
+            run.next_soon(state.deadline());
+            continue;
+        }
         renewals.push(Renewal { state, run });
     }
     // Holds with about the same time left share a call, because a call waits only as long as its most urgent hold can.
