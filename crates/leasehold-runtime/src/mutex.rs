@@ -1,14 +1,22 @@
 //! A mutex that is not poisoned by panics.
+//!
+//! Unit tests get that of loom, which tries every order in which threads can lock it. So they have to use it inside
+//! `loom::model`.
 
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::PoisonError;
+#[cfg(not(test))]
+pub(crate) use std::sync::{Mutex as Plain, MutexGuard};
+
+#[cfg(test)]
+pub(crate) use loom::sync::{Mutex as Plain, MutexGuard};
 
 /// A mutex that can still be locked after a panic. Use it only for data that is valid at every moment.
 #[derive(Default)]
-pub(crate) struct Mutex<T>(std::sync::Mutex<T>);
+pub(crate) struct Mutex<T>(Plain<T>);
 
 impl<T> Mutex<T> {
     pub(crate) fn new(value: T) -> Self {
-        Self(std::sync::Mutex::new(value))
+        Self(Plain::new(value))
     }
 
     pub(crate) fn get_mut(&mut self) -> &mut T {

@@ -310,18 +310,20 @@ mod tests {
 
     #[test]
     fn failure_during_a_lookup_stays_in_doubt() {
-        let topology = Topology::cluster(["redis://10.0.0.1:7"]).unwrap();
-        let source = Address::new("10.0.0.1", 7);
-        topology.learn(all_at(7), now(), source.clone());
-        assert_eq!(topology.state.lock().doubted, None, "the control");
-        // One node reports a new master while another one still replies with the old masters.
-        let asked = now();
-        let moved = redis::make_extension_error("MOVED".into(), Some("0 10.0.0.1:8".into()));
-        let redirect = topology.learn_from(&moved.into(), &source, 0);
-        assert_eq!(redirect, Some((Address::new("10.0.0.1", 8), false)));
-        topology.learn(all_at(7), asked, source.clone());
-        assert!(topology.state.lock().doubted.is_some());
-        topology.learn(all_at(8), now(), source);
-        assert_eq!(topology.state.lock().doubted, None);
+        loom::model(|| {
+            let topology = Topology::cluster(["redis://10.0.0.1:7"]).unwrap();
+            let source = Address::new("10.0.0.1", 7);
+            topology.learn(all_at(7), now(), source.clone());
+            assert_eq!(topology.state.lock().doubted, None, "the control");
+            // One node reports a new master while another one still replies with the old masters.
+            let asked = now();
+            let moved = redis::make_extension_error("MOVED".into(), Some("0 10.0.0.1:8".into()));
+            let redirect = topology.learn_from(&moved.into(), &source, 0);
+            assert_eq!(redirect, Some((Address::new("10.0.0.1", 8), false)));
+            topology.learn(all_at(7), asked, source.clone());
+            assert!(topology.state.lock().doubted.is_some());
+            topology.learn(all_at(8), now(), source);
+            assert_eq!(topology.state.lock().doubted, None);
+        });
     }
 }

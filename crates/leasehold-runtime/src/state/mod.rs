@@ -13,3 +13,6 @@ pub(crate) use replication::{Confirmations, Confirmed, Replication, Request};
 pub(crate) use schedule::{Job, Run, Schedule};
 pub(crate) use topics::{Registration, Topics};
 pub(crate) use turns::{Turn, Turns};
+
+#[cfg(test)]
+mod races;

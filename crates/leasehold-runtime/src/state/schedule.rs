@@ -1,13 +1,13 @@
 //! The jobs of the worker, and when each is due.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use tokio::sync::Notify;
 use uuid::Uuid;
 
 use crate::clock::{Backoff, Moment, now, sleep_towards};
-use crate::mutex::Mutex;
+use crate::mutex::{Mutex, MutexGuard};
 
 /// A job that the worker repeats until it is removed.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -155,7 +155,7 @@ impl Schedule {
     }
 
     /// Takes the jobs that are due, or returns when the next one will be.
-    fn take_due(self: &Arc<Self>) -> Result<Vec<Run>, Moment> {
+    pub(super) fn take_due(self: &Arc<Self>) -> Result<Vec<Run>, Moment> {
         let (mut table, at) = (self.table.lock(), now());
         let mut taken = Vec::new();
         while table.due.first().is_some_and(|(first, _)| *first <= at) {

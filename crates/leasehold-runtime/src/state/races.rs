@@ -1,0 +1,199 @@
+//! Guards and the worker change a hold and the schedule from different threads. loom runs each of these tests in every
+//! order in which its threads can take their locks.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
+
+use loom::thread::spawn;
+use uuid::Uuid;
+
+use super::hold_state::HoldState;
+use super::schedule::{Job, Run, Schedule};
+use crate::clock::{Backoff, Moment, now};
+use crate::error::LostReason::{self, Expired, ForceReleased, NotOwner};
+use crate::event::{Event, Events};
+use crate::options::LockOptions;
+use crate::plan::{Acquisition, Identity, Plan, Spec};
+
+const JOB: Job = Job::Renew(Uuid::nil());
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// Counts events, callbacks or wake-ups.
+#[derive(Default)]
+struct Counter(AtomicUsize);
+
+impl Counter {
+    fn get(&self) -> usize {
+        self.0.load(Ordering::SeqCst)
+    }
+}
+
+impl Wake for Counter {
+    fn wake(self: Arc<Self>) {
+        self.0.fetch_add(1, Ordering::SeqCst);
+    }
+}
+
+/// A hold with the token 1, and the number of its reported losses.
+fn hold_until(deadline: Moment) -> (Arc<HoldState>, Arc<Counter>) {
+    let (inbox, next_trace, host, random) = Default::default();
+    let identity = Identity { inbox, trace: 0, next_trace, host, pid: 0, random };
+    let spec = Spec::new(&leasehold_lua::mutex::VERBS, b"", "a".into(), LockOptions::default());
+    let spec = Arc::new(spec.expect("the default options"));
+    let acquisition = Acquisition::new(Uuid::nil(), &identity, &spec, None);
+    let losses = Arc::new(Counter::default());
+    let count = Waker::from(losses.clone());
+    let events = Events(Some(Arc::new(move |_: &Event| count.wake_by_ref())));
+    (Arc::new(HoldState::new(Arc::new(Plan { spec, acquisition }), 1, deadline, events)), losses)
+}
+
+/// Runs `theirs` on another thread while `ours` runs on this one.
+fn race<S: Send + Sync + 'static, A, B: 'static>(
+    shared: &Arc<S>,
+    ours: impl FnOnce(&Arc<S>) -> A,
+    theirs: impl FnOnce(&Arc<S>) -> B + 'static,
+) -> (A, B) {
+    let other = shared.clone();
+    let theirs = spawn(move || theirs(&other));
+    (ours(shared), theirs.join().expect("no panic inside"))
+}
+
+/// The state, the futures that wait for a loss, and the events all say the same.
+fn assert_lost(hold: &HoldState, losses: &Counter, reason: Option<LostReason>) {
+    assert_eq!(hold.lost(), reason);
+    assert_eq!(hold.ended.is_cancelled(), reason.is_some());
+    assert_eq!(losses.get(), usize::from(reason.is_some()));
+}
+
+#[test]
+fn release_reports_exactly_the_loss_that_came_first() {
+    loom::model(|| {
+        let (hold, losses) = hold_until(Moment::NEVER);
+        hold.hand_out();
+        let (lost, ()) = race(&hold, |it| it.release(), |it| it.lose(ForceReleased));
+        assert_lost(&hold, &losses, lost);
+        assert!(!hold.is_held());
+    });
+}
+
+#[test]
+fn loss_during_a_refused_exchange_counts() {
+    loom::model(|| {
+        let (hold, losses) = hold_until(Moment::NEVER);
+        hold.hand_out();
+        let exchange = |it: &Arc<HoldState>| it.suspend().map_or((), |()| it.resume());
+        race(&hold, exchange, |it| it.lose(ForceReleased));
+        assert_lost(&hold, &losses, Some(ForceReleased));
+    });
+}
+
+#[test]
+fn loss_is_reported_once_while_the_guard_is_made() {
+    loom::model(|| {
+        let (hold, losses) = hold_until(Moment::NEVER);
+        race(&hold, |it| it.hand_out(), |it| it.lose(NotOwner));
+        assert_lost(&hold, &losses, Some(NotOwner));
+    });
+}
+
+#[test]
+fn two_losses_agree_on_one_reason() {
+    loom::model(|| {
+        let (hold, losses) = hold_until(now());
+        hold.hand_out();
+        let (seen, ()) = race(&hold, |it| it.lost(), |it| it.lose(ForceReleased));
+        assert!(matches!(seen, Some(Expired | ForceReleased)), "{seen:?}");
+        assert_lost(&hold, &losses, seen);
+    });
+}
+
+/// I4
+#[test]
+fn late_renewal_revives_no_hold_that_was_seen_lost() {
+    loom::model(|| {
+        let (hold, losses) = hold_until(now());
+        hold.hand_out();
+        let (seen, _) = race(&hold, |it| it.lost(), |it| it.renewed(1, Moment::NEVER));
+        assert_lost(&hold, &losses, seen);
+        assert_eq!(hold.is_held(), seen.is_none());
+    });
+}
+
+#[test]
+fn callback_never_misses_a_loss() {
+    loom::model(|| {
+        let (hold, _) = hold_until(Moment::NEVER);
+        let calls = Arc::new(Counter::default());
+        let count = Waker::from(calls.clone());
+        race(&hold, |it| it.on_loss(move || count.wake_by_ref()), |it| it.lose(Expired));
+        assert!(calls.get() > 0);
+    });
+}
+
+fn add(schedule: &Arc<Schedule>) {
+    schedule.add(JOB, now(), || Backoff::new(HOUR, HOUR));
+}
+
+/// The runs that are due. No future waits for more.
+fn take(schedule: &Arc<Schedule>) -> Vec<Run> {
+    schedule.take_due().unwrap_or_default()
+}
+
+/// A schedule whose only job is running.
+fn running() -> (Arc<Schedule>, Run) {
+    let schedule = Arc::new(Schedule::default());
+    add(&schedule);
+    let run = take(&schedule).pop().expect("it is due");
+    (schedule, run)
+}
+
+#[test]
+fn request_during_a_run_is_never_lost() {
+    loom::model(|| {
+        let (schedule, run) = running();
+        race(&schedule, |_| run.next_at(now().plus(HOUR)), |it| it.ask_about_all());
+        assert_eq!(take(&schedule).len(), 1);
+    });
+}
+
+/// I3
+#[test]
+fn removed_job_does_not_return() {
+    loom::model(|| {
+        let (schedule, run) = running();
+        race(&schedule, |_| run.next_at(now()), |it| it.remove(&JOB));
+        assert_eq!((take(&schedule).len(), schedule.holds()), (0, 0));
+    });
+}
+
+#[test]
+fn old_run_leaves_a_job_that_was_added_again_alone() {
+    loom::model(|| {
+        let (schedule, old) = running();
+        let run_again = |it: &Arc<Schedule>| {
+            it.remove(&JOB);
+            add(it);
+            take(it).pop().expect("it is due").next_at(now());
+        };
+        race(&schedule, |_| old.next_at(Moment::NEVER), run_again);
+        assert_eq!(take(&schedule).len(), 1);
+    });
+}
+
+/// I11
+#[test]
+fn new_job_wakes_a_worker_that_falls_asleep() {
+    loom::model(|| {
+        let (schedule, wakes) = (Arc::new(Schedule::default()), Arc::new(Counter::default()));
+        let waker = Waker::from(wakes.clone());
+        let (mut context, mut due) = (Context::from_waker(&waker), pin!(schedule.due()));
+        let (mut polled, ()) = race(&schedule, |_| due.as_mut().poll(&mut context), add);
+        if polled.is_pending() && wakes.get() > 0 {
+            polled = due.poll(&mut context);
+        }
+        assert!(matches!(polled, Poll::Ready(runs) if runs.len() == 1));
+    });
+}
