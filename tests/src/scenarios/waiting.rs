@@ -178,13 +178,15 @@ pub async fn silent_holders_follow_in_order_of_arrival(rig: &Rig) {
         waiting.push(waiter(&rig.lock_with(LockOptions::default().fixed(LEASE)).await));
         queue_has(&first, number).await;
     }
+    let released = Instant::now();
     hold.release().await;
     let (mut silent, mut last) = (Vec::new(), Instant::now() - LEASE);
-    for waiting in waiting {
+    for (leases, waiting) in (0..).zip(waiting) {
         let (hold, granted) = waiting.await.unwrap();
-        let after = granted - last;
-        // The earlier grant may have been seen late, too.
-        assert!(after + rig.slack() >= LEASE && after <= LEASE + rig.slack(), "{after:?}");
+        // Any grant may be seen late, so only the time since the release shows one that is early.
+        let (since, after) = (granted - released, granted - last);
+        assert!(since + CLOCK_TOLERANCE >= LEASE * leases, "{since:?}");
+        assert!(after <= LEASE + rig.slack(), "{after:?}");
         silent.push(hold);
         last = granted;
     }
