@@ -1,9 +1,11 @@
 //! Compares the locks of leasehold with bare commands and with other crates. `scripts/bench` runs it.
 //!
-//! `plan.rs` lists what is measured. This process starts the servers, and another copy of itself for each load. To
-//! compare one more crate, implement `Lock` for it in `locks.rs`, and add its name there.
+//! `plan.rs` lists what is measured, and `limits.rs` how fast leasehold has to be. This process starts the servers, and
+//! another copy of itself for each load. To compare one more crate, implement `Lock` for it in `locks.rs`, and add its
+//! name there.
 
 mod guide;
+mod limits;
 mod load;
 mod locks;
 mod plan;
@@ -29,6 +31,9 @@ use table::Table;
 /// In the working directory, like the plots.
 const RESULTS: &str = "results.json";
 
+/// The rounds of a full run. Only a limit that is missed in all of them makes the benchmark fail.
+const ROUNDS: usize = 3;
+
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 fn main() -> Result<()> {
@@ -41,7 +46,7 @@ async fn run() -> Result<()> {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
     let (rounds, text) = match arguments[..] {
-        [] => (3, ""),
+        [] => (ROUNDS, ""),
         ["--quick"] => (1, ""),
         ["--only", text] => (1, text),
         ["--update"] => return guide::update(&serde_json::from_slice(&fs::read(RESULTS)?)?),
@@ -55,6 +60,17 @@ async fn run() -> Result<()> {
         for (name, svg) in plots::draw(&table) {
             fs::write(format!("{name}.svg"), svg)?;
         }
+    }
+    let verdicts = limits::check(&table);
+    if !verdicts.is_empty() {
+        println!("### Limits\n");
+        verdicts.iter().for_each(|verdict| println!("- {verdict}"));
+    }
+    if verdicts.iter().any(|verdict| !verdict.is_met()) {
+        if rounds == ROUNDS {
+            return Err("leasehold has missed a limit".into());
+        }
+        println!("\nA single round can miss a limit by chance. Run scripts/bench without options.");
     }
     Ok(())
 }

@@ -38,10 +38,12 @@ pub const HAND_OVER: &str =
     "Busy locks: time from a release until the next task has the lock, in ms";
 const BUSY: &str = "One busy lock, released as soon as it is acquired";
 pub const COMMANDS: &str = "Commands that are sent to Redis";
-const PRIMITIVES: &str = "The primitives of leasehold";
+pub const PRIMITIVES: &str = "The primitives of leasehold";
 const LEASES: &str = "100,000 locks, held by one process for 30 s";
 pub const GROWTH: &str = "How cost grows: time of the scripts for each lock, in µs";
 const CLUSTER: &str = "One server or a cluster: free locks of 64 tasks";
+
+pub const SERVER_TIME: &str = "processor time of Redis for each of them, in µs";
 
 pub const FEW: &str = "1,000";
 pub const MANY: &str = "10,000";
@@ -129,7 +131,7 @@ fn primitives() -> Vec<Run> {
         run(free(1), "free locks of 1 task: acquired and released per second", per_second)
             .with(&[&[BARE], OURS]),
         run(free(64), "free locks of 64 tasks: acquired and released per second", per_second)
-            .row("processor time of Redis for each of them, in µs", server_us)
+            .row(SERVER_TIME, server_us)
             .with(&[&[BARE], OURS]),
         run(in_turn(), "from a release until the next task has the lock, in ms", median_hand_over)
             .with(&[&[BARE], OURS]),

@@ -43,10 +43,19 @@ impl Table {
         }
     }
 
+    /// The rows of a section.
+    pub fn rows(&self, section: &str) -> Vec<&str> {
+        distinct(self.cells.iter().filter(|cell| cell.section == section).map(|cell| &*cell.row))
+    }
+
+    /// The value of each round.
+    pub fn values(&self, section: &str, row: &str, column: &str) -> Option<&[f64]> {
+        Some(&self.cells.iter().find(|cell| cell.is(section, row, column))?.values)
+    }
+
     /// The median of all rounds.
     pub fn value(&self, section: &str, row: &str, column: &str) -> Option<f64> {
-        let cell = self.cells.iter().find(|cell| cell.is(section, row, column))?;
-        let mut sorted = cell.values.clone();
+        let mut sorted = self.values(section, row, column)?.to_vec();
         sorted.sort_by(f64::total_cmp);
         sorted.get(sorted.len() / 2).copied()
     }
@@ -65,7 +74,7 @@ impl fmt::Display for Table {
         for section in distinct(self.cells.iter().map(|cell| &*cell.section)) {
             let cells = || self.cells.iter().filter(|cell| cell.section == section);
             let columns = distinct(cells().map(|cell| &*cell.column));
-            let rows = distinct(cells().map(|cell| &*cell.row));
+            let rows = self.rows(section);
             let width = rows.iter().map(|row| row.chars().count()).max().unwrap_or_default();
             writeln!(f, "\n### {section}\n\n| {:width$} | {} |", "", columns.join(" | "))?;
             let lines = columns.iter().map(|column| format!("{}:|", "-".repeat(column.len() + 1)));
