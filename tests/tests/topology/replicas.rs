@@ -61,7 +61,7 @@ impl Replicated {
     }
 
     async fn is_blocked(&self) {
-        let is_blocked = async || info(&self.master, "clients").await.contains("d_clients:1");
+        let is_blocked = async || info(&self.master, "clients").await.contains("blocked_clients:1");
         eventually(TIMEOUT, "the master waits for a replica", is_blocked).await;
     }
 }
