@@ -44,6 +44,11 @@ print_header() { sed -n '2,/^[^#]/{ s/^# \{0,1\}//p; }' "$1"; }
 
 # cargo_with_progress ARGS…: runs `cargo ARGS…`. Shows how far it is, and its errors and warnings.
 cargo_with_progress() {
+  # In the bash of macOS, `read` does not distinguish a timeout from the end of its input.
+  if ((BASH_VERSINFO[0] < 4)); then
+    cargo "$@"
+    return
+  fi
   CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=120 cargo --color=never "$@" 2>&1 |
     follow read_build $'\r' >&2
 }

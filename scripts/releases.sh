@@ -48,5 +48,5 @@ debug = false
 
 [workspace]
 END
-  cargo build --manifest-path "$project/Cargo.toml" --target-dir "$releases"
+  cargo_with_progress build --manifest-path "$project/Cargo.toml" --target-dir "$releases"
 }
