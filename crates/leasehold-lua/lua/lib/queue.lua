@@ -56,7 +56,10 @@ local function leave(id)
 end
 
 -- Remembers for a minute that something has ended. No copy of an earlier call takes longer than that to arrive.
+-- Each mark makes the key last longer, so it also removes marks whose minute is over.
 local function mark(member)
+  local old = redis.call('ZRANGE', gone, '-inf', text(now_ms), 'BYSCORE', 'LIMIT', 0, 128)
+  if old[1] then redis.call('ZREM', gone, unpack(old)) end
   redis.call('ZADD', gone, text(now_ms + 60000), member)
   redis.call('PEXPIRE', gone, 60000)
 end

@@ -79,7 +79,8 @@ impl Lock {
 
 impl Lock {
     pub(super) fn mark(&mut self, mark: Mark) {
-        let until_ms = self.now_ms() + MARK_MS;
+        let (now, until_ms) = (self.now_ms(), self.now_ms() + MARK_MS);
+        self.marks.retain(|_, until| *until > now);
         self.marks.insert(mark, until_ms);
         self.marks_until_ms = self.marks_until_ms.max(until_ms);
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use leasehold_rwlock::{Event, LockOptions, LostReason, ReadGuard, UpgradeError, WriteGuard};
+use leasehold_testing::Value;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::is_loss;
 use tokio::join;
@@ -195,5 +196,21 @@ fn late_check_brings_back_no_downgraded_writer() {
         let reading = downgrading.await.unwrap();
         assert_eq!(theirs.counts().await, (1, 0));
         reading.release().await.unwrap();
+    });
+}
+
+#[test]
+fn marks_of_exchanges_do_not_pile_up() {
+    play(Kind::Write, async |rig| {
+        let [lock, _] = Lock::two(rig).await;
+        for _ in 0..200 {
+            let writing = lock.write().acquire().await.unwrap();
+            lock.downgrade(writing).await.unwrap().release().await.unwrap();
+            sleep(5 * SECOND).await;
+        }
+        let snapshot = rig.simulation().1.snapshot();
+        let (_, gone) = snapshot.iter().find(|(key, _)| key.0.ends_with(b":gone")).unwrap();
+        let Value::SortedSet(marks) = &gone.value else { panic!("{gone:?}") };
+        assert_eq!(marks.len(), 12, "those of the last minute");
     });
 }
