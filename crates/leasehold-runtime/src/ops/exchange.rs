@@ -51,7 +51,8 @@ pub(crate) async fn exchange(
         let answer = match new.send(&call, until).await {
             Ok(Reply::Answer(answer)) => answer,
             Ok(Reply::Decided(_)) => return lost(old, LostReason::Shutdown),
-            Err(failed) if failed.doubtful || doubtful => {
+            // Refusals that may pass were repeated until the old hold had ended.
+            Err(failed) if failed.doubtful || doubtful || until.passed() => {
                 return lost(old, LostReason::Unreachable);
             }
             Err(failed) => return Err(NotExchanged::Backend(old.resume(), failed.error)),

@@ -214,3 +214,16 @@ fn marks_of_exchanges_do_not_pile_up() {
         assert_eq!(marks.len(), 12, "those of the last minute");
     });
 }
+
+#[test]
+fn upgrade_that_is_refused_for_a_lease_reports_the_loss() {
+    play(Kind::Read, async |rig| {
+        let [lock, _] = Lock::two(rig).await;
+        let reading = lock.read().acquire().await.unwrap();
+        let server = rig.simulation().1;
+        server.answer_scripts(Some("-READONLY You can't write against a read only replica."));
+        let upgraded = lock.try_upgrade(reading).await;
+        assert!(matches!(upgraded, Err(UpgradeError::Lost(_))), "{upgraded:?}");
+        server.answer_scripts(None);
+    });
+}
