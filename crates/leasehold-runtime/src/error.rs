@@ -47,7 +47,7 @@ pub enum ConnectError {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AcquireError {
-    /// The lock was busy for the whole wait.
+    /// The lock was busy for the whole wait, or the other members of a multi-lock have used up the time.
     #[error(
         "gave up waiting for \"{name}\" after {:?}{}",
         rounded(*.waited), details(*.option, .holder.as_deref(), *.held_by_this_session)

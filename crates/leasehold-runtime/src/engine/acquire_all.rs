@@ -14,7 +14,7 @@ use crate::clock::{Moment, Sample, now};
 use crate::config_error::ConfigError;
 use crate::error::{AcquireError, LostReason};
 use crate::guard::{Any, LostFuture, Mode};
-use crate::handle::{Core, SessionHandle};
+use crate::handle::SessionHandle;
 use crate::ops::{Answer, Hold, InFlight, Reply, SHORTEST_WAIT, Wait, attending, replicated};
 use crate::plan::{Plan, Spec};
 use crate::session::Session;
@@ -154,9 +154,10 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
         }
     }
     let mut holds: Vec<Hold> = Vec::with_capacity(members.len());
+    let mut wait = SharedWait { wait, until, overtime: None };
     for member in members {
         let name = member.spec().name();
-        let acquiring = member.0.hold(rest_of(wait, until, &member.handle().core), None);
+        let acquiring = wait.acquire(member);
         let lost = async {
             let held: Vec<_> = holds.iter().map(|hold| LostFuture::new(&hold.state)).collect();
             if held.is_empty() { std::future::pending().await } else { select_all(held).await.0 }
@@ -176,14 +177,30 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
     bundle(holds)
 }
 
-/// The wait for the next member, if all of them together have `wait`, which ends at `until`.
-fn rest_of(wait: Duration, until: Moment, core: &Core) -> Wait {
-    let left = until.left();
-    if left < SHORTEST_WAIT && wait >= SHORTEST_WAIT {
+/// The wait for all members together.
+struct SharedWait {
+    wait: Duration,
+    until: Moment,
+    /// When the overtime ends, once it has begun.
+    overtime: Option<Moment>,
+}
+
+impl SharedWait {
+    /// Acquires the next member; `None` if it is busy, or if the others have used up the time.
+    async fn acquire(&mut self, member: &Member) -> Result<Option<Hold>, AcquireError> {
+        let left = self.until.left();
+        if left >= SHORTEST_WAIT || self.wait < SHORTEST_WAIT {
+            return member.0.hold(Wait::up_to(left, &member.handle().core), None).await;
+        }
         // The time is up, but only its server can say that a member is busy. A full attempt might take much longer.
-        return Wait::once(until.plus(OVERTIME).left());
+        let has_all_of_it = self.overtime.is_none();
+        let end = *self.overtime.get_or_insert(now().plus(OVERTIME));
+        match member.0.hold(Wait::once(end.left()), None).await {
+            // What was left may have been less than a round trip, so this says nothing about the server.
+            Err(error) if error.may_pass() && end.passed() && !has_all_of_it => Ok(None),
+            acquired => acquired,
+        }
     }
-    Wait::up_to(left, core)
 }
 
 fn lost_meanwhile(name: crate::Name, reason: LostReason) -> AcquireError {

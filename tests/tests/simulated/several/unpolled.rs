@@ -2,10 +2,12 @@
 
 use std::pin::pin;
 
+use futures_util::FutureExt;
 use leasehold_multi_lock::{AcquireError, MultiLock};
+use leasehold_mutex::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{HOUR, SECOND, with_servers};
+use super::{HOUR, MS, SECOND, with_servers};
 
 /// The default lease is 30 s, and `hold_at_most` is ten minutes.
 #[test]
@@ -26,5 +28,20 @@ fn first_member_is_kept_only_while_polled() {
         let resumed = acquiring.await;
         assert!(matches!(resumed, Err(AcquireError::ValidityTooShort { .. })), "{resumed:?}");
         first.release().await.unwrap();
+    });
+}
+
+/// The future is polled long after its wait has ended. Its second member still gets an attempt.
+#[test]
+fn late_poll_blames_no_healthy_server() {
+    with_servers(2, async |servers| {
+        let client = servers.client("one").await;
+        let [a, b] = [0, 1].map(|at| Mutex::new(&client.sessions[at], "a").unwrap());
+        let both = MultiLock::of(&a).and(&b);
+        both.acquire().await.unwrap().release().await.unwrap(); // this sends the scripts
+        let mut acquiring = pin!(both.acquire_within(100 * MS));
+        assert!(acquiring.as_mut().now_or_never().is_none());
+        sleep(SECOND).await;
+        acquiring.await.unwrap().release().await.unwrap();
     });
 }
