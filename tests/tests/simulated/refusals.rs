@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use leasehold_mutex::{
     AcquireError, BackendErrorKind, ExtendError, LockOptions, LostReason, Mutex, ReleaseError,
     Session,
@@ -276,5 +277,21 @@ fn script_is_sent_in_full_once() {
         let guard = scene.process.run(scene.lock.acquire()).await.unwrap();
         assert_eq!(scene.server.commands() - before, 2);
         scene.process.run(guard.release()).await.unwrap();
+    });
+}
+
+#[test]
+fn replica_gets_no_flood_of_connections() {
+    simulate(1, || async {
+        let scene = Scene::new().await;
+        let acquires = (0..400).map(|number| {
+            let lock = Mutex::new(&scene.session, number.to_string()).unwrap();
+            async move { lock.acquire_within(10 * SECOND).await.unwrap_err() }
+        });
+        scene.server.start_recording();
+        scene.refused("READONLY You can't write", join_all(acquires)).await;
+        let recorded = scene.server.take_recording();
+        let connections = recorded.windows(5).filter(|word| word == b"HELLO").count();
+        assert!((5..=110).contains(&connections), "{connections} connections in 10 s");
     });
 }

@@ -14,17 +14,23 @@ use super::connect::Timeouts;
 use super::connections::{Connections, Open};
 use super::failure::Failure;
 use super::script;
-use crate::clock::now;
+use crate::clock::{Moment, now};
+use crate::mutex::Mutex;
 
 /// How many renewals are under way to a server at a time, each with up to 128 holds. If more were, the replies of a slow
 /// server would come too late. Then all would be sent again, and the server would never catch up.
 const MOST_RENEWALS: usize = 32;
+
+/// While an address leads to a replica, it gets a new connection at most this often.
+const BETWEEN_RECONNECTS: Duration = Duration::from_millis(100);
 
 /// A server, and the connections to it.
 pub(super) struct Node {
     pub(super) renewals: Arc<Semaphore>,
     connections: Arc<Connections>,
     timeouts: Timeouts,
+    /// When a connection was last closed because it led to a replica.
+    left_replica: Mutex<Option<Moment>>,
 }
 
 impl Node {
@@ -36,7 +42,8 @@ impl Node {
         gathers: bool,
     ) -> Self {
         let connections = Connections::new(server, commands, timeouts, gathers);
-        Self { renewals: Arc::new(Semaphore::new(MOST_RENEWALS)), connections, timeouts }
+        let renewals = Arc::new(Semaphore::new(MOST_RENEWALS));
+        Self { renewals, connections, timeouts, left_replica: Mutex::default() }
     }
 
     /// Connects, if there is no connection yet.
@@ -123,10 +130,24 @@ impl Node {
         if !failure.is_some_and(|failure| failure.timed_out) {
             open.replied();
         }
-        if failure.is_some_and(Failure::needs_new_connection) {
+        if failure.is_some_and(|it| it.needs_new_connection() && self.may_reconnect_after(it)) {
             self.connections.close(&open);
         }
         reply
+    }
+
+    /// A connection to a replica still works, and the next one may lead to the same server. So not every refused call
+    /// gets a new one.
+    fn may_reconnect_after(&self, failure: &Failure) -> bool {
+        if !failure.is_refusal {
+            return true;
+        }
+        let mut last = self.left_replica.lock();
+        let may = last.is_none_or(|last| last.plus(BETWEEN_RECONNECTS).passed());
+        if may {
+            *last = Some(now());
+        }
+        may
     }
 }
 
