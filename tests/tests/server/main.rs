@@ -26,9 +26,6 @@ use leasehold::{Session, SessionBuilder};
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// How late something may happen on a busy machine with two cores.
-const MACHINE: Duration = Duration::from_millis(600);
-
 /// A session that checks its queues more often, which makes tests faster.
 fn quick_session(url: &str) -> SessionBuilder {
     let builder = Session::builder(url).expect("a URL");

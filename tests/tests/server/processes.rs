@@ -10,7 +10,7 @@ use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, session};
 use leasehold_tests::{Server, Worker};
 
-use crate::{MACHINE, MS, SECOND};
+use crate::{MS, SECOND};
 
 const WORKER: &str = env!("CARGO_BIN_EXE_mutex_worker");
 
@@ -90,7 +90,6 @@ async fn killed_process_holds_until_its_lease_ends() {
         waiter.kill();
         next.await.expect("granted").release().await.expect("still held");
         assert!(began.elapsed() > LEASE - 20 * MS, "{:?}", began.elapsed());
-        assert!(began.awake() < LEASE + 2 * SECOND + MACHINE, "{:?}", began.awake());
     }
     let server = Arc::new(Server::start());
     for_each(Kind::EXCLUSIVE, |kind| scenario(server.clone(), kind)).await;

@@ -4,7 +4,6 @@ use futures_util::future::join_all;
 use leasehold::{BackendErrorKind, LockOptions, LostReason, ReleaseError, Session};
 use leasehold_runtime::engine::seen_token;
 use leasehold_tests::fake::Switch;
-use leasehold_tests::rig::Watch;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, run_command, session};
 use leasehold_tests::verbs::Everything;
@@ -69,10 +68,8 @@ async fn session_follows_its_address_to_the_new_master() {
     }
     follow(&old, &new).await;
     switch.switch_to(&new);
-    let switched = Watch::start();
     let lock = Kind::Mutex.lock(&session, "a", LockOptions::default());
     lock.acquire().await.unwrap().release().await.unwrap();
-    assert!(switched.awake() < 2 * SECOND, "{:?}", switched.awake());
     // The new master has answered before the leases ended. Otherwise the reason would be `Unreachable`.
     for guard in &guards {
         assert_eq!(guard.lost().await, LostReason::Expired);

@@ -224,11 +224,12 @@ async fn many_locks_share_a_wait() {
     let waits = all.calls(&["wait"]).await - before;
     assert!((1..=100).contains(&waits), "{waits} for 200 locks");
     all.replicas[0].freeze();
-    let start = Watch::start();
+    let before = all.calls(&["wait"]).await;
     for refused in acquire(100, 100 * MS).await {
         assert_not_replicated(refused, 1, 0);
     }
-    assert!(start.awake() < 3 * SECOND, "they do not wait one after the other");
+    let waits = all.calls(&["wait"]).await - before;
+    assert!((1..=30).contains(&waits), "{waits} for 100 locks: they wait one after the other");
 }
 
 /// I9, I20: the future is dropped, the connection breaks, an operator releases the lock by force, or the session shuts
