@@ -11,7 +11,7 @@ releases=${CARGO_TARGET_DIR:-target}/releases
 sources_of() {
   local folder=$releases/$1 unpacked
   if [[ ! -d $folder ]]; then
-    git cat-file -e "$1^{commit}" 2>/dev/null ||
+    git cat-file -e "$1^{commit}" ||
       fail 69 "the git history with the release ${1:0:7} is missing (in a shallow clone: git fetch --unshallow)"
     mkdir -p "$releases"
     unpacked=$(mktemp -d "$folder.XXXXXX")

@@ -115,7 +115,7 @@ pub enum NodeRelease {
     NotHeld,
     /// The server had lost the lock before.
     Lost(LostReason),
-    /// The server did not reply, or refused the call. Its session keeps trying until the lease ends.
+    /// The server did not reply, or refused the call. Its session tries again in the background.
     Unknown(ReleaseError),
 }
 

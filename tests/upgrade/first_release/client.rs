@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use leasehold::{Any, FairLock, Guard, Mutex, Options, Owner, RwLock, Semaphore, Session};
+use leasehold::{Any, FairLock, Guard, Mutex, Name, Options, Owner, RwLock, Semaphore, Session};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -19,6 +19,8 @@ async fn main() -> Result<()> {
     let builder = Session::builder(url)?.prefix("app:");
     let builder = builder.connect_timeout(MINUTE).response_timeout(MINUTE);
     let session = builder.grant_lease(HOUR).waiter_deadline(HOUR).connect().await?;
+    let name =
+        name.split_once('/').map_or(name.as_str().into(), |(it, name)| Name::in_group(it, name));
     let lease = Duration::from_millis(lease.parse()?);
     let options = Options::default().lease(lease).hold_at_most(24 * HOUR);
 
@@ -42,7 +44,7 @@ async fn main() -> Result<()> {
             }
             _ => return Err("unknown command".into()),
         };
-        match acquire(&session, name, options.clone(), kind, &owner, wait).await? {
+        match acquire(&session, name.clone(), options.clone(), kind, &owner, wait).await? {
             Ok((token, guard)) => {
                 println!("held {token} {}", guard.owner().as_str());
                 held = Some(guard);
@@ -57,13 +59,13 @@ async fn main() -> Result<()> {
 /// Returns the guard with its fencing token, or with 0 if it has none. Permits always have a random owner.
 async fn acquire(
     session: &Session,
-    name: &str,
+    name: Name,
     options: Options,
     kind: &str,
     owner: &Owner,
     wait: Duration,
 ) -> Result<std::result::Result<(u64, Guard<Any>), leasehold::AcquireError>> {
-    let rwlock = RwLock::new(session, name, options.clone())?;
+    let rwlock = RwLock::new(session, name.clone(), options.clone())?;
     Ok(match kind {
         "mutex" => {
             let guard = Mutex::new(session, name, options)?.by(owner).acquire_within(wait).await;

@@ -47,7 +47,7 @@ const FILES: [(&str, &str); 5] = [
 ];
 
 /// Each has a text, its replacement, and a part of the line that then no longer holds.
-const BREAKS: [(&str, &str, &str); 16] = [
+const BREAKS: [(&str, &str, &str); 17] = [
     ("count: u32", "count: u64", "base::argument(u32)"),
     ("-> u32", "-> u64", "base::result() -> u32"),
     ("bound<T>", "bound<T: Send>", "base::bound<T>"),
@@ -57,6 +57,7 @@ const BREAKS: [(&str, &str, &str); 16] = [
     ("std::sync::Arc", "std::rc::Rc", "Send for base::Shared"),
     ("pub x: u8", "pub x: u8, pub y: u8", "base::Point { x }"),
     ("pub width: u8", "pub width: u8, private: u8", "base::Size { width }"),
+    ("First }", "First { why: u8 } }", "base::Open::First {  }"),
     ("{ One }", "{ One, Two }", "base::Closed { One }"),
     ("fn required(&self);", "fn required(&self); fn more(&self);", "base::Mode { required }"),
     ("pub use crate::Plain;", "", "base::exports::Plain"),
@@ -66,7 +67,8 @@ const BREAKS: [(&str, &str, &str); 16] = [
     ("['extra', 'spare']", "[]", "feature base/both enables extra"),
 ];
 
-const COMPATIBLE: [(&str, &str); 8] = [
+const COMPATIBLE: [(&str, &str); 9] = [
+    ("Guard(u8);", "Guard { named: u8 }"),
     ("inner", "moved"),
     ("count: u32", "renamed: u32"),
     ("pub struct Other", "#[derive(Debug)] pub struct Other"),

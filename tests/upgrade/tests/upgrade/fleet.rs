@@ -29,9 +29,10 @@ pub(crate) async fn both_ways(test: impl AsyncFn(&Fleet)) {
 /// The same with this client of a release.
 pub(crate) async fn both_ways_with(old: &'static Path, test: impl AsyncFn(&Fleet)) {
     let new = Path::new(CURRENT);
-    for (a, b) in [(old, new), (new, old)] {
+    // A difference between the keys of two versions shows in either direction, so each tests another form of name.
+    for (a, b, name) in [(old, new, "order:{42}=%é"), (new, old, "shop:{1}/order:42")] {
         println!("A is {}, and B is {}", a.display(), b.display());
-        let fleet = Fleet::start(a, b).await;
+        let fleet = Fleet::start(a, b, name).await;
         test(&fleet).await;
         fleet.assert_nothing_refused().await;
     }
@@ -44,35 +45,37 @@ pub(crate) struct Fleet {
     others: [Server; 2],
     a: &'static Path,
     b: &'static Path,
+    /// The beginning of all names of locks, perhaps with a group.
+    name: &'static str,
 }
 
 impl Fleet {
-    async fn start(a: &'static Path, b: &'static Path) -> Self {
+    async fn start(a: &'static Path, b: &'static Path, name: &'static str) -> Self {
         let server = || Server::builder().clock_shim().start();
-        let fleet = Self { server: server(), others: [server(), server()], a, b };
+        let fleet = Self { server: server(), others: [server(), server()], a, b, name };
         fleet.create_users().await;
         fleet
     }
 
     /// Starts a process of A that uses locks of this kind. They are named after the kind.
     pub(crate) async fn a(&self, kind: &str) -> Client {
-        Client::start(self.a, &self.urls(kind), kind).await
+        Client::start(self.a, &self.urls(kind), &self.name(kind)).await
     }
 
     /// The same for B.
     pub(crate) async fn b(&self, kind: &str) -> Client {
-        Client::start(self.b, &self.urls(kind), kind).await
+        Client::start(self.b, &self.urls(kind), &self.name(kind)).await
     }
 
     /// The same for the working tree.
     pub(crate) async fn current(&self, kind: &str) -> Client {
-        Client::start(Path::new(CURRENT), &self.urls(kind), kind).await
+        Client::start(Path::new(CURRENT), &self.urls(kind), &self.name(kind)).await
     }
 
     /// Starts a process of B that is connected through a proxy.
     pub(crate) async fn b_through(&self, proxy: &FaultProxy, kind: &str) -> Client {
         let (server, proxy) = (self.server.addr().to_string(), proxy.addr().to_string());
-        Client::start(self.b, &self.urls(kind).replace(&server, &proxy), kind).await
+        Client::start(self.b, &self.urls(kind).replace(&server, &proxy), &self.name(kind)).await
     }
 
     /// Waits until a client calls another script. If the only active client is a waiter, this is its next check, so it
@@ -120,6 +123,10 @@ impl Fleet {
         for (server, user) in self.servers().flat_map(|it| [(it, "full"), (it, "basic")]) {
             assert_eq!(acl::refused(server, user).await, [""; 0], "refused to {user}");
         }
+    }
+
+    fn name(&self, kind: &str) -> String {
+        format!("{} {kind}", self.name)
     }
 
     fn urls(&self, kind: &str) -> String {

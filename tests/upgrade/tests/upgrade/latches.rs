@@ -1,16 +1,12 @@
 //! Latches.
 
-use leasehold::redis;
 use leasehold_tests::{FaultProxy, Pick, eventually};
 
 use crate::fleet::{Fleet, PATIENCE, both_ways};
 
 /// Waits until a session waits for the latch.
 async fn has_a_waiter(fleet: &Fleet) {
-    let mut connection = fleet.server.connection().await;
-    let mut exists = redis::cmd("EXISTS");
-    exists.arg("app:lh1:latch:{latch}:waiters");
-    let waits = async || exists.query_async(&mut connection).await.expect("EXISTS");
+    let waits = async || fleet.server.keys().await.iter().any(|key| key.ends_with(b":waiters"));
     eventually(PATIENCE, "it waits", waits).await;
 }
 

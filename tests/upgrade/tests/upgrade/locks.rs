@@ -206,6 +206,20 @@ async fn readers_join_a_downgraded_writer() {
     .await;
 }
 
+#[tokio::test]
+async fn cool_down_keeps_the_other_version_out() {
+    both_ways(async |fleet| {
+        let (mut a, mut b) = (fleet.a("write").await, fleet.b("write").await);
+        a.run("cool").await;
+        for kind in ["mutex", "write", "permits"] {
+            assert_eq!(b.ask(&format!("try {kind}")).await, "busy");
+            assert_eq!(b.ask(&format!("force {kind}")).await, "1");
+            b.hold(&format!("try {kind}")).await;
+        }
+    })
+    .await;
+}
+
 /// Both clients are configured with a limit of 2.
 #[tokio::test]
 async fn stored_limit_binds_both_versions() {

@@ -21,7 +21,14 @@ pub(crate) fn list(file: &Path) -> Result<Listing> {
             continue;
         }
         let is_impl = item["inner"]["impl"].is_object();
-        let line = without_modules(&public.to_string(), !is_impl);
+        let mut line = without_modules(&public.to_string(), !is_impl);
+        // A struct whose fields are all private may give them names.
+        if let Some((name, fields)) = line.strip_suffix(')').and_then(|it| it.split_once('('))
+            && item["inner"]["struct"].is_object()
+            && fields.split(", ").all(|field| field == "_")
+        {
+            line = name.to_owned();
+        }
         listing.extend(docs.target(item).map(|target| format!("{line} is {target}")));
         listing.extend(docs.closed_set(item).map(|names| format!("{line} {{ {names} }}")));
         listing.insert(line);
@@ -87,7 +94,7 @@ impl Docs {
             ("enum", _) => &inner["variants"],
             ("trait", _) => &inner["items"],
             (_, Some(fields)) if fields["has_stripped_fields"] == false => &fields["fields"],
-            ("struct", None) if inner["kind"] == "unit" => &Value::Null,
+            ("struct" | "variant", None) if inner["kind"].is_string() => &Value::Null,
             _ => return None,
         };
         let members = each(members).map(|id| self.item(id)).filter(|member| !has_default(member));

@@ -19,6 +19,8 @@ const LIMIT: u32 = 2;
 pub(crate) struct Locks {
     kinds: Arc<Kinds>,
     holds: Vec<Hold>,
+    /// The same locks with `hold_at_least`.
+    cooling: Kinds,
 }
 
 /// One lock of each kind, all with the same name.
@@ -72,18 +74,10 @@ macro_rules! inspect {
 }
 
 impl Locks {
-    pub(crate) fn new(sessions: Vec<Session>, name: &str, options: LockOptions) -> Result<Self> {
-        let session = &sessions[0];
-        let mutex = Mutex::with_options(session, name, options.clone())?;
-        let fair = FairLock::with_options(session, name, options.clone())?;
-        let rwlock = RwLock::with_options(session, name, options.clone())?;
-        let semaphore = Semaphore::with_options(session, name, LIMIT, options.clone())?;
-        let multi = MultiLock::of(&mutex).and(&fair).and(rwlock.write()).and(&semaphore);
-        let quorum = QuorumOptions::default().each(options).node_timeout(MINUTE).retries(10_000);
-        let quorum = QuorumLock::with_options(&sessions, name, quorum).ok();
-        let (name, passing) = (name.into(), mutex.passing());
-        let kinds = Kinds { name, mutex, passing, fair, rwlock, semaphore, multi, quorum };
-        Ok(Self { kinds: Arc::new(kinds), holds: Vec::new() })
+    pub(crate) fn new(sessions: Vec<Session>, name: &Name, options: LockOptions) -> Result<Self> {
+        let kinds = Arc::new(Kinds::new(&sessions, name, options.clone())?);
+        let cooling = Kinds::new(&sessions, name, options.hold_at_least(HOUR))?;
+        Ok(Self { kinds, holds: Vec::new(), cooling })
     }
 
     pub(crate) async fn run(&mut self, words: &[&str]) -> Result<String> {
@@ -96,6 +90,12 @@ impl Locks {
             ["downgrade" | "upgrade"] => Some(kinds.exchange(self.holds.pop()).await?),
             [verb @ ("release" | "extend" | "detach" | "lost")] => {
                 return self.use_hold(verb).await;
+            }
+            ["cool"] => {
+                for kind in ["mutex", "write", "permits"] {
+                    release(self.cooling.acquire(kind).await?).await?;
+                }
+                return Ok("ok".into());
             }
             _ => return operate(kinds, words).await,
         };
@@ -195,6 +195,19 @@ async fn release(hold: Hold) -> Result<()> {
 }
 
 impl Kinds {
+    fn new(sessions: &[Session], name: &Name, options: LockOptions) -> Result<Self> {
+        let session = &sessions[0];
+        let mutex = Mutex::with_options(session, name.clone(), options.clone())?;
+        let fair = FairLock::with_options(session, name.clone(), options.clone())?;
+        let rwlock = RwLock::with_options(session, name.clone(), options.clone())?;
+        let semaphore = Semaphore::with_options(session, name.clone(), LIMIT, options.clone())?;
+        let multi = MultiLock::of(&mutex).and(&fair).and(rwlock.write()).and(&semaphore);
+        let quorum = QuorumOptions::default().each(options).node_timeout(MINUTE).retries(10_000);
+        let quorum = QuorumLock::with_options(sessions, name.clone(), quorum).ok();
+        let (name, passing) = (name.clone(), mutex.passing());
+        Ok(Self { name, mutex, passing, fair, rwlock, semaphore, multi, quorum })
+    }
+
     async fn acquire(&self, kind: &str) -> Result<Hold> {
         Ok(match kind {
             "mutex" => Hold::Mutex(self.mutex.acquire().await?),

@@ -1,13 +1,14 @@
 //! A process that uses locks as its standard input says. The suite `upgrade` builds it twice, against the last release
 //! and against the working tree, so it may only use the API of that release.
 //!
-//! Its arguments are the URL, the name of all its locks, and their lease in milliseconds. A quorum lock needs three
-//! URLs, separated by commas. It prints `ready`, and then one line for each command. An error is `error: TEXT`.
+//! Its arguments are the URL, the name of all its locks (`NAME` or `GROUP/NAME`), and their lease in milliseconds. A
+//! quorum lock needs three URLs, separated by commas. It prints `ready`, and then one line for each command. An error is `error: TEXT`.
 //!
 //! | Command | Answer |
 //! |---|---|
 //! | `acquire KIND [OWNER]`, `try KIND`, `adopt KIND OWNER`, `downgrade`, `upgrade` | `held TOKEN OWNER`, or `busy` |
 //! | `release`, `extend`, `detach` | `ok`; these apply to the newest hold |
+//! | `cool` | `ok`, after it has released a mutex, a write lock and all permits that stay closed for an hour |
 //! | `lost` | the reason, once the newest hold is lost |
 //! | `holders KIND`, `waiters KIND` | their process ids |
 //! | `force KIND`, `cancel` | how many holds or waiters of the fair lock it has ended |
@@ -24,7 +25,7 @@ mod work;
 
 use std::time::Duration;
 
-use leasehold::{Latch, LatchOptions, LockOptions, Session};
+use leasehold::{Latch, LatchOptions, LockOptions, Name, Session};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::locks::Locks;
@@ -48,7 +49,10 @@ async fn main() -> Result<()> {
     let lease = Duration::from_millis(lease.parse()?);
     let options = LockOptions::default().lease(lease).hold_at_most(24 * HOUR).wait_forever();
     let session = sessions[0].clone();
-    let latch = Latch::with_options(&session, &**name, LatchOptions::default().wait_forever())?;
+    let name =
+        &name.split_once('/').map_or(name.as_str().into(), |(it, name)| Name::in_group(it, name));
+    let latch =
+        Latch::with_options(&session, name.clone(), LatchOptions::default().wait_forever())?;
     let mut work = Work::new(&session, name, &options)?;
     let mut locks = Locks::new(sessions, name, options)?;
 

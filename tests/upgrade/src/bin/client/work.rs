@@ -1,6 +1,6 @@
 //! The commands for roles and jobs. Their work does nothing but wait for the command `finish`.
 
-use leasehold::{Job, LockOptions, Role, Schedule, Session, Term, Tick};
+use leasehold::{Job, LockOptions, Name, Role, Schedule, Session, Term, Tick};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
@@ -19,9 +19,10 @@ pub(crate) struct Work {
 }
 
 impl Work {
-    pub(crate) fn new(session: &Session, name: &str, options: &LockOptions) -> Result<Self> {
-        let role = Role::with_options(session, name, options.clone())?;
-        let job = Job::with_options(session, name, Schedule::every(24 * HOUR), options.clone())?;
+    pub(crate) fn new(session: &Session, name: &Name, options: &LockOptions) -> Result<Self> {
+        let role = Role::with_options(session, name.clone(), options.clone())?;
+        let job =
+            Job::with_options(session, name.clone(), Schedule::every(24 * HOUR), options.clone())?;
         let (begins, begun) = unbounded_channel();
         Ok(Self { role, job, begins, begun, running: None })
     }
