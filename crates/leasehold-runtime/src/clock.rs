@@ -23,9 +23,8 @@ pub(crate) fn now() -> Moment {
     static ANCHOR: OnceLock<Instant> = OnceLock::new();
     // The anchor is one second in the past, so that a moment shortly before the first one exists too.
     let after = |time| Moment(1_000_000_000).plus(time);
-    #[cfg(feature = "simulation")]
-    if let Some(started) = crate::simulation::started() {
-        return after(crate::simulation::time_suspended() + started.elapsed());
+    if let Some(time) = crate::simulation::time() {
+        return after(time);
     }
     after(suspend::missed() + ANCHOR.get_or_init(Instant::now).elapsed())
 }

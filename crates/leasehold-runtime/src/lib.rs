@@ -6,7 +6,6 @@ macro_rules! mark {
         mark!(if true, $situation)
     };
     (if $condition:expr, $situation:literal) => {
-        #[cfg(feature = "simulation")]
         if $condition {
             crate::simulation::mark($situation);
         }
@@ -35,6 +34,9 @@ mod shield;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub mod simulation;
+#[cfg(not(feature = "simulation"))]
+#[path = "simulation_off.rs"]
+mod simulation;
 mod state;
 mod telemetry;
 mod token;

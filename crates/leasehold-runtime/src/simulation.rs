@@ -1,5 +1,6 @@
 //! Lets a simulation replace the network, the session's thread and the start of the clock. On a thread where no
-//! simulation runs, nothing here has any effect.
+//! simulation runs, nothing here has any effect. Without the feature `simulation`, `simulation_off.rs` takes the place
+//! of this file, so no other module depends on the feature.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -45,19 +46,19 @@ pub fn start() {
     START.set(Some(Instant::now()));
 }
 
-/// When the simulation on this thread started.
-pub(crate) fn started() -> Option<Instant> {
-    START.get()
+/// Whether a simulation runs on this thread.
+pub(crate) fn is_running() -> bool {
+    START.get().is_some()
+}
+
+/// The clients' clock: the time since the simulation on this thread started, with all suspends.
+pub(crate) fn time() -> Option<Duration> {
+    Some(START.get()?.elapsed() + SUSPENDED.get())
 }
 
 /// The machine of all clients was suspended for `span`: their clock jumps, and their timers do not.
 pub fn suspend(span: Duration) {
     SUSPENDED.set(SUSPENDED.get() + span);
-}
-
-/// The sum of all suspends on this thread.
-pub(crate) fn time_suspended() -> Duration {
-    SUSPENDED.get()
 }
 
 /// Counts a rare situation, so that a long run can say what it never met.
@@ -101,7 +102,7 @@ pub(crate) fn here<F: Future>(future: F) -> impl Future<Output = F::Output> {
 }
 
 /// Runs a task in the process that is running now.
-pub(crate) fn spawn(task: impl Future<Output = ()> + Send + 'static) {
+fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     #[expect(clippy::disallowed_methods, reason = "a simulation has one runtime")]
     drop(tokio::spawn(here(task)));
 }

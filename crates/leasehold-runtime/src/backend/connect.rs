@@ -42,7 +42,6 @@ pub(super) async fn connect(
     // Each call has a time limit of its own, so the client library needs none for replies.
     let config = config.set_connection_timeout(Some(within)).set_response_timeout(None);
     let connecting = client.get_multiplexed_async_connection_with_config(&config);
-    #[cfg(feature = "simulation")]
     let connecting = crate::simulation::connect(&client, &config, within, connecting);
     connecting.await.map_err(|error| unreachable(server, error))
 }

@@ -105,9 +105,7 @@ impl Connections {
         table.opened.retain(|_, attempt| attempt.has_changed().is_ok());
         let attempt = table.opened.entry(runtime).or_insert_with(|| {
             let (outcome, attempt) = watch::channel(None);
-            let connecting = self.clone().connect(outcome);
-            #[cfg(feature = "simulation")]
-            let connecting = crate::simulation::here(connecting);
+            let connecting = crate::simulation::here(self.clone().connect(outcome));
             #[expect(
                 clippy::disallowed_methods,
                 reason = "a connection is driven by the runtime that calls"

@@ -76,9 +76,7 @@ impl Gathering {
         waiting.push((call, caller));
         drop(waiting);
         if is_first {
-            let sending = self.clone().send(connection.clone());
-            #[cfg(feature = "simulation")]
-            let sending = crate::simulation::here(sending);
+            let sending = crate::simulation::here(self.clone().send(connection.clone()));
             #[expect(
                 clippy::disallowed_methods,
                 reason = "the others still need their answers if the first caller gives up"

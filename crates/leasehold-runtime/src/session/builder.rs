@@ -234,8 +234,7 @@ fn no_worker(why: &dyn fmt::Display) -> ConnectError {
 
 /// Identifies this process to people who look at a holder. A `|` would end the host name too early.
 fn host_and_pid() -> (String, u32) {
-    #[cfg(feature = "simulation")]
-    if crate::simulation::started().is_some() {
+    if crate::simulation::is_running() {
         return ("simulation".to_owned(), 1);
     }
     let name =

@@ -13,7 +13,4 @@ mod run;
 pub(crate) use run::start;
 
 /// Tasks of the worker, which end with it. In a simulation they belong to the process that started them.
-#[cfg(feature = "simulation")]
 use crate::simulation::JoinSet;
-#[cfg(not(feature = "simulation"))]
-use tokio::task::JoinSet;

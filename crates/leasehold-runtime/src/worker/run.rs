@@ -18,9 +18,9 @@ pub(crate) fn start(
     tasks: mpsc::UnboundedReceiver<Task>,
     ready: oneshot::Sender<Result<(), ConnectError>>,
 ) -> std::io::Result<()> {
-    #[cfg(feature = "simulation")]
-    if crate::simulation::started().is_some() {
-        crate::simulation::spawn(run(core, tasks, ready));
+    if crate::simulation::is_running() {
+        #[expect(clippy::disallowed_methods, reason = "a simulation has one runtime")]
+        drop(tokio::spawn(crate::simulation::here(run(core, tasks, ready))));
         return Ok(());
     }
     let run = move || {
