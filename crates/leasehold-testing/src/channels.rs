@@ -3,12 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ConnectionId;
+use crate::snapshot::Bytes;
 
 /// The channels of one server.
 #[derive(Debug, Default)]
 pub(crate) struct Channels {
     subscribers: BTreeMap<Vec<u8>, BTreeSet<ConnectionId>>,
     published: Vec<Message>,
+    /// Channels and payloads for replicas and other nodes. `None` if the server has none.
+    for_peers: Option<Vec<(Bytes, Bytes)>>,
 }
 
 /// A message for one subscriber.
@@ -45,6 +48,14 @@ impl Channels {
 
     /// Returns how many subscribers will get the message.
     pub(crate) fn publish(&mut self, channel: &[u8], payload: &[u8]) -> usize {
+        if let Some(messages) = &mut self.for_peers {
+            messages.push((channel.into(), payload.into()));
+        }
+        self.deliver(channel, payload)
+    }
+
+    /// Like [`publish`](Self::publish), but only for the subscribers of this server.
+    pub(crate) fn deliver(&mut self, channel: &[u8], payload: &[u8]) -> usize {
         let Some(subscribers) = self.subscribers.get(channel) else { return 0 };
         self.published.extend(subscribers.iter().map(|&to| Message {
             to,
@@ -52,6 +63,10 @@ impl Channels {
             payload: payload.to_vec(),
         }));
         subscribers.len()
+    }
+
+    pub(crate) fn take_for_peers(&mut self) -> Vec<(Bytes, Bytes)> {
+        self.for_peers.replace(Vec::new()).unwrap_or_default()
     }
 
     pub(crate) fn take_published(&mut self) -> Vec<Message> {

@@ -23,6 +23,13 @@ impl<'a> Data<'a> {
         lasting.map(|(key, _)| &**key)
     }
 
+    /// Whether a key exists. For leasehold's simulation only.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn contains(&self, key: &[u8]) -> bool {
+        self.0.store.value(key).is_some()
+    }
+
     /// The fields of a hash and their values.
     pub fn fields(&self, key: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.hash(key).into_iter().flatten().map(|(field, value)| (&**field, &**value))

@@ -15,6 +15,8 @@ pub(crate) struct Database {
     pub(crate) shuffles_hashes: bool,
     /// A command that nobody has the right to run, in lower case.
     pub(crate) forbidden: Option<String>,
+    /// Whether this is a replica, which refuses writes.
+    pub(crate) is_read_only: bool,
 }
 
 impl Database {

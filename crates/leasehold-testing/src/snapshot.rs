@@ -67,3 +67,21 @@ fn value(value: &store::Value) -> Value {
         }
     }
 }
+
+/// The reverse of [`value`].
+pub(crate) fn stored(value: &Value) -> store::Value {
+    match value {
+        Value::String(text) => store::Value::Text(text.0.clone()),
+        Value::Hash(fields) => {
+            let fields = fields.iter().map(|(field, value)| (field.0.clone(), value.0.clone()));
+            store::Value::Hash(fields.collect())
+        }
+        Value::SortedSet(members) => {
+            let mut set = store::SortedSet::default();
+            for (member, score) in members {
+                set.insert(&member.0, *score);
+            }
+            store::Value::SortedSet(set)
+        }
+    }
+}

@@ -23,32 +23,33 @@ pub(crate) struct Command {
     /// How many arguments the command takes, at least and at most.
     takes: (usize, usize),
     run: fn(&mut Database, Arguments<'_>) -> Outcome,
+    writes: bool,
 }
 
 const ANY: usize = usize::MAX;
 
 /// Sorted by name.
 static COMMANDS: &[Command] = &[
-    command("DEL", (1, ANY), keys::del),
+    write("DEL", (1, ANY), keys::del),
     command("EXISTS", (1, ANY), keys::exists),
-    command("FLUSHALL", (0, 1), keys::flushall),
+    write("FLUSHALL", (0, 1), keys::flushall),
     command("GET", (1, 1), strings::get),
-    command("HDEL", (2, ANY), hashes::hdel),
+    write("HDEL", (2, ANY), hashes::hdel),
     command("HEXISTS", (2, 2), hashes::hexists),
     command("HGET", (2, 2), hashes::hget),
     command("HGETALL", (1, 1), hashes::hgetall),
     command("HLEN", (1, 1), hashes::hlen),
     command("HMGET", (2, ANY), hashes::hmget),
-    command("HSET", (3, ANY), hashes::hset),
-    command("PERSIST", (1, 1), keys::persist),
-    command("PEXPIRE", (2, 2), keys::pexpire),
-    command("PEXPIREAT", (2, 2), keys::pexpireat),
+    write("HSET", (3, ANY), hashes::hset),
+    write("PERSIST", (1, 1), keys::persist),
+    write("PEXPIRE", (2, 2), keys::pexpire),
+    write("PEXPIREAT", (2, 2), keys::pexpireat),
     command("PTTL", (1, 1), keys::pttl),
     command("PUBLISH", (2, 2), channels::publish),
     command("PUBSUB", (1, ANY), channels::pubsub),
-    command("SET", (2, ANY), strings::set),
+    write("SET", (2, ANY), strings::set),
     command("TIME", (0, 0), keys::time),
-    command("ZADD", (3, ANY), sorted_sets::zadd),
+    write("ZADD", (3, ANY), sorted_sets::zadd),
     command("ZCARD", (1, 1), sorted_sets::zcard),
     command("ZCOUNT", (3, 3), sorted_sets::zcount),
     command("ZMSCORE", (2, ANY), sorted_sets::zmscore),
@@ -56,8 +57,8 @@ static COMMANDS: &[Command] = &[
     command("ZRANGE", (3, ANY), sorted_sets::zrange),
     command("ZRANGEBYSCORE", (3, ANY), sorted_sets::zrangebyscore),
     command("ZRANK", (2, 2), sorted_sets::zrank),
-    command("ZREM", (2, ANY), sorted_sets::zrem),
-    command("ZREMRANGEBYRANK", (3, 3), sorted_sets::zremrangebyrank),
+    write("ZREM", (2, ANY), sorted_sets::zrem),
+    write("ZREMRANGEBYRANK", (3, 3), sorted_sets::zremrangebyrank),
     command("ZSCORE", (2, 2), sorted_sets::zscore),
 ];
 
@@ -66,7 +67,16 @@ const fn command(
     takes: (usize, usize),
     run: fn(&mut Database, Arguments<'_>) -> Outcome,
 ) -> Command {
-    Command { name, takes, run }
+    Command { name, takes, run, writes: false }
+}
+
+/// A command that a replica refuses, even if it would change nothing.
+const fn write(
+    name: &'static str,
+    takes: (usize, usize),
+    run: fn(&mut Database, Arguments<'_>) -> Outcome,
+) -> Command {
+    Command { name, takes, run, writes: true }
 }
 
 impl Command {
@@ -82,6 +92,9 @@ impl Command {
     }
 
     pub(crate) fn run(&self, database: &mut Database, arguments: Arguments<'_>) -> Reply {
+        if self.writes && database.is_read_only {
+            return Reply::Error("READONLY You can't write against a read only replica.".into());
+        }
         (self.run)(database, arguments).unwrap_or_else(|error| Reply::Error(error.to_string()))
     }
 }

@@ -1,6 +1,7 @@
 //! Connections: bytes in, bytes out.
 
 mod commands;
+mod peers;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -150,11 +151,19 @@ impl Server {
 
     /// Runs the next command of a connection. Returns `false` if none has arrived completely.
     pub fn run_next(&mut self, connection: ConnectionId) -> bool {
+        self.take_command(connection, |server, words| server.run(connection, words))
+    }
+
+    fn take_command(
+        &mut self,
+        connection: ConnectionId,
+        run: impl FnOnce(&mut Self, &[&[u8]]),
+    ) -> bool {
         let Some(open) = self.connections.get_mut(&connection) else { return false };
         let mut received = std::mem::take(&mut open.received);
         let used = match Request::read(&received) {
             Request::Complete(words, used) => {
-                self.run(connection, &words);
+                run(self, &words);
                 used
             }
             Request::Incomplete => 0,
@@ -234,13 +243,17 @@ impl Server {
     /// Sends messages before the reply to the command that has published them.
     fn run(&mut self, connection: ConnectionId, words: &[&[u8]]) {
         let reply = self.execute(connection, words);
+        self.send_messages();
+        if let Some(reply) = reply {
+            self.send(connection, &reply);
+        }
+    }
+
+    fn send_messages(&mut self) {
         let published = self.database.lock().channels.take_published();
         for message in published {
             let parts = [b"message".to_vec(), message.channel, message.payload];
             self.send(message.to, &Reply::Push(parts.map(Reply::Bulk).into()));
-        }
-        if let Some(reply) = reply {
-            self.send(connection, &reply);
         }
     }
 

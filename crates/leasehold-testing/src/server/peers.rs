@@ -1,0 +1,49 @@
+//! Hooks with which leasehold's simulation makes a server a replica, a sentinel or a node of a cluster. They are not
+//! part of the public API.
+
+use super::{Output, Server};
+use crate::ConnectionId;
+use crate::data::Data;
+use crate::snapshot::{self, Bytes, Item};
+
+#[doc(hidden)]
+impl Server {
+    /// Like [`run_next`](Self::run_next), but shows the command to `answer` first. If that returns the bytes of a
+    /// reply, the server sends them and does not run the command.
+    pub fn run_next_or(
+        &mut self,
+        connection: ConnectionId,
+        answer: impl FnOnce(&[&[u8]], &Data<'_>) -> Option<Vec<u8>>,
+    ) -> bool {
+        self.take_command(connection, |server, words| {
+            let answer = answer(words, &server.data());
+            match answer {
+                Some(bytes) => server.outputs.push_back(Output { connection, bytes }),
+                None => server.run(connection, words),
+            }
+        })
+    }
+
+    /// Makes every write fail with `READONLY`, also in a script.
+    pub fn set_read_only(&mut self, is_read_only: bool) {
+        self.database.lock().is_read_only = is_read_only;
+    }
+
+    /// Stores a key of another server's snapshot.
+    pub fn insert(&mut self, key: &Bytes, item: &Item) {
+        let value = snapshot::stored(&item.value);
+        self.database.lock().store.set(&key.0, value, item.expires_ms);
+    }
+
+    /// Returns the channel and the payload of each message that was published here since the last call. The server
+    /// begins to keep them with the first call.
+    pub fn take_messages(&mut self) -> Vec<(Bytes, Bytes)> {
+        self.database.lock().channels.take_for_peers()
+    }
+
+    /// Sends a message that was published at another server to the subscribers of this one.
+    pub fn deliver(&mut self, channel: &Bytes, payload: &Bytes) {
+        self.database.lock().channels.deliver(&channel.0, &payload.0);
+        self.send_messages();
+    }
+}
