@@ -4,6 +4,7 @@
 use leasehold_lua::scripts;
 
 use crate::primitive::Primitive::{self, FairLock, Latch, MultiLock, Mutex, RwLock, Semaphore};
+use crate::topology::Topology;
 
 /// A bug that the server makes by replacing a text in every script.
 #[derive(Debug)]
@@ -12,6 +13,8 @@ pub struct ScriptBug {
     pub name: &'static str,
     /// The primitive that the clients have to use.
     pub primitive: Primitive,
+    /// The servers that they have to use.
+    pub topology: Topology,
     pub(crate) from: &'static str,
     pub(crate) to: &'static str,
 }
@@ -22,7 +25,7 @@ const fn bug(
     from: &'static str,
     to: &'static str,
 ) -> ScriptBug {
-    ScriptBug { name, primitive, from, to }
+    ScriptBug { name, primitive, topology: Topology::simplest_for(primitive), from, to }
 }
 
 /// All bugs in scripts.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::marks::RARE;
 use crate::primitive::Primitive;
 use crate::run::{Report, run};
+use crate::topology::Topology;
 
 /// Asks the program to run one seed and print its report.
 const ARGUMENT: &str = "--report";
@@ -38,7 +39,8 @@ pub fn run_isolated(program: &Path, seed: u64) -> Report {
 pub fn report_if_asked(arguments: &[&str]) -> bool {
     let [ARGUMENT, seed] = arguments else { return false };
     let report = run(seed.parse().expect("a seed"), false);
-    println!("{:?}\n{}\n{}", report.primitive, report.simulated.as_millis(), report.commands);
+    println!("{:?}\n{:?}", report.primitive, report.topology);
+    println!("{}\n{}", report.simulated.as_millis(), report.commands);
     println!("{}", report.problem.unwrap_or_default());
     for (situation, count) in report.marks {
         println!("{count} {situation}");
@@ -49,6 +51,7 @@ pub fn report_if_asked(arguments: &[&str]) -> bool {
 fn read(text: &str) -> Option<Report> {
     let mut lines = text.lines();
     let primitive = Primitive::find(lines.next()?)?;
+    let topology = Topology::find(lines.next()?)?;
     let simulated = Duration::from_millis(lines.next()?.parse().ok()?);
     let commands = lines.next()?.parse().ok()?;
     let problem = Some(lines.next()?.to_owned()).filter(|problem| !problem.is_empty());
@@ -58,5 +61,5 @@ fn read(text: &str) -> Option<Report> {
         Some((situation, count.parse().ok()?))
     };
     let marks = lines.filter_map(mark).collect();
-    Some(Report { primitive, problem, log: Vec::new(), marks, simulated, commands })
+    Some(Report { primitive, topology, problem, log: Vec::new(), marks, simulated, commands })
 }

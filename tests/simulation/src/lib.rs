@@ -16,6 +16,7 @@ mod run;
 mod server;
 mod shared;
 mod simulate;
+mod topology;
 mod world;
 
 pub use bugs::{SCRIPT_BUGS, ScriptBug};
@@ -29,6 +30,7 @@ pub use process::Process;
 pub use run::{Report, run, run_with};
 pub use server::{Loss, Server};
 pub use simulate::simulate;
+pub use topology::Topology;
 
 /// With the allocator of the C library, a quarter of a run's time would go into allocation.
 #[global_allocator]

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use leasehold_lua::Share;
-use leasehold_testing::Data;
 
 use crate::primitive::Primitive;
+use crate::server::View;
 
 /// The name of the lock that all clients use.
 pub(crate) const LOCK: &str = LOCKS[0];
@@ -60,7 +60,7 @@ pub(crate) fn fit_together(parts: &[Part<'_>], limit: u32) -> bool {
 }
 
 impl LockState {
-    pub(crate) fn read(primitive: Primitive, data: &Data<'_>, time: Duration) -> Self {
+    pub(crate) fn read(primitive: Primitive, data: &View<'_>, time: Duration) -> Self {
         if !matches!(primitive, Primitive::MultiLock | Primitive::QuorumLock) {
             return Self::read_one(primitive, LOCK, data, time);
         }
@@ -75,7 +75,7 @@ impl LockState {
         all
     }
 
-    fn read_one(primitive: Primitive, name: &str, data: &Data<'_>, time: Duration) -> Self {
+    fn read_one(primitive: Primitive, name: &str, data: &View<'_>, time: Duration) -> Self {
         let reader = Reader { base: primitive.key(name), data, now_ms: time.as_millis() };
         let mut state = match primitive {
             Primitive::RwLock | Primitive::Semaphore => reader.shares(),
@@ -137,7 +137,7 @@ impl Entry {
 
 struct Reader<'a> {
     base: String,
-    data: &'a Data<'a>,
+    data: &'a View<'a>,
     now_ms: u128,
 }
 

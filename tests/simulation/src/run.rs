@@ -10,9 +10,12 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::bugs::ScriptBug;
 use crate::clients::Client;
 use crate::faults::Faults;
+use crate::log::log;
 use crate::primitive::Primitive;
 use crate::process::Process;
+use crate::server::Server;
 use crate::simulate::simulate;
+use crate::topology::Topology;
 use crate::world::World;
 
 /// Clients of the quorum lock use three servers, so each of them takes more time to simulate. There are fewer of them.
@@ -31,6 +34,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(200);
 pub struct Report {
     /// The primitive that the clients used.
     pub primitive: Primitive,
+    /// The servers that they used.
+    pub topology: Topology,
     /// The first broken promise.
     pub problem: Option<String>,
     /// The lines of the log. Empty if the caller wanted none.
@@ -39,7 +44,7 @@ pub struct Report {
     pub marks: BTreeMap<&'static str, u64>,
     /// The time that passed in the simulation.
     pub simulated: Duration,
-    /// The number of commands that the server ran.
+    /// The number of commands that the servers ran.
     pub commands: u64,
 }
 
@@ -49,14 +54,19 @@ pub fn run(seed: u64, with_log: bool) -> Report {
     run_one(None, None, seed, with_log)
 }
 
-/// Runs a seed like [`run`], but with a given primitive and optionally with a bug in the scripts.
+/// Runs a seed like [`run`], but with a given primitive and topology, and optionally with a bug in the scripts.
 #[must_use]
-pub fn run_with(primitive: Primitive, bug: Option<&'static ScriptBug>, seed: u64) -> Report {
-    run_one(Some(primitive), bug, seed, false)
+pub fn run_with(
+    primitive: Primitive,
+    topology: Topology,
+    bug: Option<&'static ScriptBug>,
+    seed: u64,
+) -> Report {
+    run_one(Some((primitive, topology)), bug, seed, false)
 }
 
 fn run_one(
-    primitive: Option<Primitive>,
+    given: Option<(Primitive, Topology)>,
     bug: Option<&'static ScriptBug>,
     seed: u64,
     with_log: bool,
@@ -65,11 +75,14 @@ fn run_one(
         let start = Instant::now();
         let mut seeds = fastrand::Rng::with_seed(seed);
         let drawn = Primitive::draw(&mut seeds);
-        let primitive = primitive.unwrap_or(drawn);
+        let (primitive, topology) = given.unwrap_or((drawn, Topology::draw(drawn, &mut seeds)));
         let clients = seeds.usize(2..=max_clients(primitive));
-        let world = World { is_busy: seeds.bool(), ..World::new(primitive, seed, with_log) };
+        let world =
+            World { is_busy: seeds.bool(), ..World::new(primitive, topology, seed, with_log) };
+        log!(world, "{clients} clients use the {primitive:?}, topology {topology:?}");
+        let servers = world.deployment.servers();
         if let Some(bug) = bug {
-            world.server.add_bug(bug);
+            servers.iter().for_each(|server| server.add_bug(bug));
         }
         let problem = tokio::select! {
             problem = world.checker.failed() => Some(problem),
@@ -77,13 +90,15 @@ fn run_one(
         };
         // The checks after the shutdown may also have found a problem.
         let problem = problem.or_else(|| world.checker.problem());
+        servers.iter().for_each(Server::retire);
         Report {
             primitive,
+            topology,
             problem,
             log: world.log.take(),
             marks: take_marks(),
             simulated: start.elapsed(),
-            commands: world.server.commands(),
+            commands: servers.iter().map(Server::commands).sum(),
         }
     })
 }
@@ -103,8 +118,8 @@ async fn run_clients(world: &World, count: usize, mut seeds: fastrand::Rng) {
     if timeout(TIME_LIMIT, clients.join_all()).await.is_err() {
         world.checker.fail(format_args!("a client does not end"));
     }
-    for server in world.servers.values() {
-        let world = World { server: server.clone(), ..world.clone() };
+    for server in world.lock_servers() {
+        let world = World { server, ..world.clone() };
         world.checker.all_shut_down(|span| world.lock_state_in(span));
     }
 }
@@ -131,6 +146,8 @@ async fn watch_lock(world: World) {
     loop {
         sleep(Duration::from_millis(100)).await;
         world.checker.check_idle(|| world.lock_state());
-        world.checker.check_cost(world.server.longest_command());
+        for server in world.lock_servers() {
+            world.checker.check_cost(server.longest_command());
+        }
     }
 }

@@ -22,3 +22,12 @@ impl<T> Clone for Shared<T> {
         Self(self.0.clone())
     }
 }
+
+/// Only clones are equal.
+impl<T> PartialEq for Shared<T> {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl<T> Eq for Shared<T> {}

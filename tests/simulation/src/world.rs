@@ -1,17 +1,17 @@
 //! The parts of a run that clients, faults and checker share.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::checker::Checker;
-use crate::lock_state::LockState;
+use crate::lock_state::{LOCKS, LockState};
 use crate::log::Log;
 use crate::network::Network;
 use crate::primitive::Primitive;
 use crate::process::Process;
-use crate::server::Server;
+use crate::server::{Server, View, slot_of};
 use crate::shared::Shared;
+use crate::topology::{Cluster, Deployment, Replicated, Topology};
 
 /// The servers, the processes, the log and the checker of a run.
 #[derive(Debug, Clone)]
@@ -21,8 +21,8 @@ pub(crate) struct World {
     /// faults outlast a lease.
     pub(crate) is_busy: bool,
     pub(crate) network: Network,
-    pub(crate) servers: Arc<BTreeMap<String, Server>>,
-    /// The server that the checker reads. For the faults, it is the server that the next fault affects.
+    pub(crate) deployment: Arc<Deployment>,
+    /// For the faults, the server that the next fault affects. Of independent servers, the checker reads this one.
     pub(crate) server: Server,
     /// All processes that were started, also those that have died.
     pub(crate) processes: Shared<Vec<Process>>,
@@ -33,33 +33,61 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(primitive: Primitive, seed: u64, with_log: bool) -> Self {
-        let network = Network::new(seed);
-        let count = if primitive == Primitive::QuorumLock { 3 } else { 1 };
-        let names = (1..=count).map(|number| format!("server-{number}"));
-        let servers = names.map(|name| (name.clone(), network.add_server(&name, seed)));
-        let servers: Arc<BTreeMap<_, _>> = Arc::new(servers.collect());
-        let server = servers["server-1"].clone();
-        let log = Log::new(with_log);
-        let checker = Checker::new(&log);
-        let observer = checker.clone();
-        server.after_each_change(move |data, time| {
-            observer.keys_expire(data);
-            observer.latch_changed(data);
-            observer.server_changed(LockState::read(primitive, data, time));
-        });
-        let (processes, detached) = (Shared::default(), Shared::default());
-        Self {
+    pub(crate) fn new(primitive: Primitive, topology: Topology, seed: u64, with_log: bool) -> Self {
+        let (network, log) = (Network::new(seed), Log::new(with_log));
+        let deployment = Arc::new(topology.deploy(&network, seed));
+        let world = Self {
             primitive,
             is_busy: false,
             network,
-            servers,
-            server,
-            processes,
-            detached,
+            server: deployment.servers()[0].clone(),
+            deployment,
+            processes: Shared::default(),
+            detached: Shared::default(),
+            checker: Checker::new(&log),
             log,
-            checker,
+        };
+        for server in world.deployment.servers() {
+            let (world, changed) = (world.clone(), server.clone());
+            server.after_each_change(move |time| world.check_change(&changed, time));
         }
+        world
+    }
+
+    pub(crate) fn cluster(&self) -> Option<&Cluster> {
+        if let Deployment::Cluster(cluster) = &*self.deployment { Some(cluster) } else { None }
+    }
+
+    pub(crate) fn replicated(&self) -> Option<&Replicated> {
+        if let Deployment::Replicated(group) = &*self.deployment { Some(group) } else { None }
+    }
+
+    /// The slots of the lock, or of the members of a multi-lock.
+    pub(crate) fn slots(&self) -> Vec<u16> {
+        let count = if self.primitive == Primitive::MultiLock { LOCKS.len() } else { 1 };
+        LOCKS[..count].iter().map(|name| slot_of(self.primitive.key(name).as_bytes())).collect()
+    }
+
+    /// The servers that have the lock or a part of it.
+    pub(crate) fn lock_servers(&self) -> Vec<Server> {
+        match &*self.deployment {
+            Deployment::Independent(servers) => servers.clone(),
+            Deployment::Replicated(group) => vec![group.primary()],
+            Deployment::Cluster(cluster) => {
+                let owners = self.slots().into_iter().map(|slot| cluster.owner(slot).clone());
+                owners.chain(cluster.target()).collect()
+            }
+        }
+    }
+
+    /// The servers that sessions use although they have no part of the lock: other shards, or sentinels.
+    pub(crate) fn other_servers(&self) -> Vec<Server> {
+        if let Some(group) = self.replicated() {
+            return group.sentinels.clone();
+        }
+        let (mut servers, with_lock) = (self.deployment.servers(), self.lock_servers());
+        servers.retain(|server| !with_lock.contains(server));
+        servers
     }
 
     pub(crate) fn start_process(&self) -> Process {
@@ -75,6 +103,40 @@ impl World {
 
     /// Returns the state that the lock will have after some time if nothing else happens.
     pub(crate) fn lock_state_in(&self, span: Duration) -> LockState {
-        self.server.read(|data, time| LockState::read(self.primitive, data, time + span))
+        self.read(|data, time| LockState::read(self.primitive, data, time + span))
+    }
+
+    /// Reads the data that decides who holds the lock, and the time of its servers.
+    pub(crate) fn read<R>(&self, read: impl FnOnce(&View<'_>, Duration) -> R) -> R {
+        let time = self.server.time();
+        View::read(&self.deciding_servers(), time, |data| read(data, time))
+    }
+
+    /// Shows the checker the holds at a former primary that still accepts writes.
+    pub(crate) fn check_deposed(&self) {
+        let Some(deposed) = self.replicated().and_then(Replicated::deposed) else { return };
+        let time = deposed.time();
+        let lock = View::read(&[deposed], time, |data| LockState::read(self.primitive, data, time));
+        self.checker.deposed_changed(lock);
+    }
+
+    fn check_change(&self, changed: &Server, time: Duration) {
+        let servers = self.deciding_servers();
+        if !servers.contains(changed) {
+            return self.check_deposed();
+        }
+        View::read(&servers, time, |data| {
+            self.checker.keys_expire(data);
+            self.checker.latch_changed(data);
+            self.checker.server_changed(LockState::read(self.primitive, data, time));
+        });
+    }
+
+    fn deciding_servers(&self) -> Vec<Server> {
+        match &*self.deployment {
+            Deployment::Independent(_) => vec![self.server.clone()],
+            Deployment::Cluster(cluster) => cluster.nodes.clone(),
+            Deployment::Replicated(group) => vec![group.primary()],
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use leasehold_simulation::{Primitive, SCRIPT_BUGS, ScriptBug, run_with};
+use leasehold_simulation::{Primitive, SCRIPT_BUGS, ScriptBug, Topology, run_with};
 
 /// The number of seeds to try for each bug. They take one to three minutes on two cores.
 const SEEDS: u64 = 2000;
@@ -16,29 +16,42 @@ fn main() -> ExitCode {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let missed = match *arguments {
         [] => SCRIPT_BUGS.iter().filter(|bug| !catch_script_bug(bug)).count(),
-        ["--patched", name, primitive] => {
-            let primitive = Primitive::find(primitive);
-            let primitive = primitive.unwrap_or_else(|| panic!("{name}: unknown primitive"));
-            usize::from(!catch(name, primitive, None))
+        ["--patched", name, setting] => {
+            let setting = read_setting(setting);
+            let setting =
+                setting.unwrap_or_else(|| panic!("{name}: unknown primitive or topology"));
+            usize::from(!catch(name, setting, None))
         }
         [name] => {
             let bug = SCRIPT_BUGS.iter().find(|bug| bug.name == name);
             let bug = bug.unwrap_or_else(|| panic!("unknown bug: {name}"));
             usize::from(!catch_script_bug(bug))
         }
-        _ => panic!("usage: bugs [NAME | --patched NAME PRIMITIVE]"),
+        _ => panic!("usage: bugs [NAME | --patched NAME PRIMITIVE[, TOPOLOGY]]"),
     };
     if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
+/// Reads `Mutex`, or `Mutex, Cluster`.
+fn read_setting(text: &str) -> Option<(Primitive, Topology)> {
+    match text.split_once(", ") {
+        Some((primitive, topology)) => Primitive::find(primitive).zip(Topology::find(topology)),
+        None => Primitive::find(text).map(|found| (found, Topology::simplest_for(found))),
+    }
+}
+
 fn catch_script_bug(bug: &'static ScriptBug) -> bool {
     assert!(bug.fits(), "{}: no script contains the text to replace", bug.name);
-    catch(bug.name, bug.primitive, Some(bug))
+    catch(bug.name, (bug.primitive, bug.topology), Some(bug))
 }
 
 /// Runs seeds until the checker finds a broken promise, and prints it. Without a [`ScriptBug`], the clients of this
 /// build contain the bug.
-fn catch(name: &str, primitive: Primitive, bug: Option<&'static ScriptBug>) -> bool {
+fn catch(
+    name: &str,
+    (primitive, topology): (Primitive, Topology),
+    bug: Option<&'static ScriptBug>,
+) -> bool {
     let start = Instant::now();
     let next = AtomicU64::new(1);
     let caught = Mutex::new(None);
@@ -48,7 +61,7 @@ fn catch(name: &str, primitive: Primitive, bug: Option<&'static ScriptBug>) -> b
             if seed > SEEDS {
                 return;
             }
-            if let Some(problem) = run_with(primitive, bug, seed).problem {
+            if let Some(problem) = run_with(primitive, topology, bug, seed).problem {
                 caught.lock().expect("nobody panics").get_or_insert((seed, problem));
             }
         }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-use leasehold_simulation::{Primitive, RARE, Report, report_if_asked, run, run_isolated};
+use leasehold_simulation::{Primitive, RARE, Report, Topology, report_if_asked, run, run_isolated};
 
 /// The number of log lines to print after a search that found a problem.
 const LAST_LINES: usize = 40;
@@ -60,6 +60,8 @@ struct Summary {
     problems: Vec<(Duration, u64, String)>,
     /// The number of seeds for each primitive.
     primitives: BTreeMap<Primitive, u64>,
+    /// The number of seeds for each topology.
+    topologies: BTreeMap<Topology, u64>,
 }
 
 /// Runs new seeds on every core. If some of them break a promise, prints the end of the shortest log.
@@ -94,6 +96,7 @@ impl Summary {
         self.simulated += report.simulated;
         self.commands += report.commands;
         *self.primitives.entry(report.primitive).or_default() += 1;
+        *self.topologies.entry(report.topology).or_default() += 1;
         for (situation, count) in report.marks {
             *self.marks.entry(situation).or_default() += count;
         }
@@ -108,6 +111,9 @@ impl Summary {
         );
         for (primitive, seeds) in &self.primitives {
             println!("{seeds:>8} seeds used the {primitive:?}");
+        }
+        for (topology, seeds) in &self.topologies {
+            println!("{seeds:>8} seeds used the topology {topology:?}");
         }
         for situation in RARE {
             match self.marks.get(situation) {

@@ -89,6 +89,7 @@ impl Checker {
         let may_restart =
             excuses.lost_token && (*share == Share::Read || !excuses.set_back.is_zero());
         let is_excused = may_restart || excuses.forgotten.contains(label);
+        let is_deposed = excuses.deposed.contains(label);
         let grows = |highest: &Grant| match share {
             Share::Exclusive | Share::Passing if highest.owner != *owner => {
                 Some(*token) > highest.token
@@ -106,7 +107,7 @@ impl Checker {
                     ));
                 }
             }
-            Some(_) | None if *share == Share::Exclusive => {
+            Some(_) | None if *share == Share::Exclusive && !is_deposed => {
                 state.holds.highest = Some(grant.clone())
             }
             Some(_) | None => {}

@@ -20,7 +20,8 @@ impl Checker {
             return;
         }
         let lock = lock();
-        let Some(waiter) = lock.stuck_waiter() else {
+        let Some(waiter) = lock.stuck_waiter().filter(|label| !state.stalling.contains(*label))
+        else {
             state.free_since = None;
             return;
         };

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_testing::Data;
 use tokio::time::Instant;
 
-use super::Checker;
 use super::idle::LONGEST;
+use super::{Checker, State};
 use crate::lock_state::LOCK;
 use crate::primitive::Primitive;
+use crate::server::View;
 
 /// The state of the latch at the server, and the clients that may have counted down.
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ impl Checker {
     }
 
     /// Checks the latch after a command has changed the data.
-    pub(crate) fn latch_changed(&self, data: &Data<'_>) {
+    pub(crate) fn latch_changed(&self, data: &View<'_>) {
         let now = Instant::now();
         let mut state = self.state.lock();
         let latch = &mut state.latch;
@@ -59,10 +59,7 @@ impl Checker {
             latch.generation = None;
             return;
         }
-        let field = |name: &str| {
-            let value = data.field(&key, name.as_bytes()).unwrap_or_default();
-            std::str::from_utf8(value).ok().and_then(|value| value.parse::<i64>().ok()).unwrap_or(0)
-        };
+        let field = |name| field(data, &key, name);
         let number = field("generation");
         let known = latch.generation.filter(|known| known.number == number);
         let mut generation = known.unwrap_or(Generation { number, armed: now, open_since: None });
@@ -88,13 +85,27 @@ impl Checker {
         }
     }
 
+    /// A failover has put the latch back into an earlier state. It may be closed again, or in a generation for which
+    /// any earlier call has counted.
+    pub(super) fn latch_rolled_back(&self, data: &View<'_>) {
+        let (now, key) = (Instant::now(), Primitive::Latch.key(LOCK).into_bytes());
+        let field = |name| field(data, &key, name);
+        let State { latch, started, .. } = &mut *self.state.lock();
+        if latch.generation.is_some_and(|known| known.open_since.is_some()) {
+            latch.closed = Some(now);
+        }
+        let open_since = (field("left") == 0 && field("over") == 0).then_some(now);
+        let generation = Generation { number: field("generation"), armed: *started, open_since };
+        latch.generation = data.fields(&key).next().map(|_| generation);
+    }
+
     /// Checks a client whose wait has ended because the latch is open.
     pub(crate) fn found_open(&self, label: &str, since: Instant) {
         let state = self.state.lock();
         let is_open = state.latch.generation.is_some_and(|latch| latch.open_since.is_some());
         let was_open = is_open || state.latch.closed.is_some_and(|closed| closed >= since);
         drop(state);
-        if !was_open {
+        if !was_open && !self.had_two_primaries_since(since) {
             self.fail(format_args!("{label} stopped waiting although the latch was closed"));
         }
     }
@@ -112,4 +123,9 @@ impl Checker {
             self.fail(format_args!("{label} timed out although the latch was open"));
         }
     }
+}
+
+fn field(data: &View<'_>, key: &[u8], name: &str) -> i64 {
+    let value = data.field(key, name.as_bytes()).unwrap_or_default();
+    std::str::from_utf8(value).ok().and_then(|value| value.parse().ok()).unwrap_or(0)
 }

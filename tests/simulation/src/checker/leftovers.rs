@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use leasehold_testing::Data;
 use tokio::time::Instant;
 
 use super::{Checker, Excuses, State};
 use crate::lock_state::LockState;
+use crate::server::View;
 
 /// How long a session may take to undo a request while nothing disturbs it.
 const CLEANUP: Duration = Duration::from_millis(200);
 
 impl Checker {
-    /// A request has failed, or its future was dropped.
+    /// A request has failed, or its future or its guard was dropped.
     pub(crate) fn gave_up(&self, label: &str) {
         self.state.lock().given_up.insert(label.to_owned(), Instant::now());
     }
@@ -47,7 +47,7 @@ impl Checker {
     }
 
     /// Checks after each command that every key expires, so that a process may die at any time.
-    pub(crate) fn keys_expire(&self, data: &Data<'_>) {
+    pub(crate) fn keys_expire(&self, data: &View<'_>) {
         for key in data.lasting_keys() {
             self.fail(format_args!("{} never expires", key.escape_ascii()));
         }

@@ -1,13 +1,16 @@
 //! Checks the promises that leasehold makes to its users, and records the exceptions that each fault excuses.
 
 mod cost;
+mod failover;
 mod hand_over;
+mod healthy;
 mod holds;
 mod idle;
 mod latch;
 mod leftovers;
 mod order;
 mod release;
+mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -35,6 +38,7 @@ pub(crate) struct Checker {
 
 #[derive(Debug)]
 struct State {
+    started: Instant,
     holds: Holds,
     /// The state of the lock at the server after the last change.
     lock: LockState,
@@ -47,6 +51,8 @@ struct State {
     given_up: BTreeMap<String, Instant>,
     /// Owners that were detached. Any process may adopt their holds at any time.
     detached: BTreeSet<String>,
+    /// The labels of requests whose tasks may stop being polled.
+    stalling: BTreeSet<String>,
     latch: Latch,
     excuses: Excuses,
     free_since: Option<Instant>,
@@ -70,11 +76,19 @@ struct Excuses {
     silence: (Instant, Instant),
     /// Until this time some waiters may be unreachable, so the lock may be free although clients wait for it.
     disturbed_until: Instant,
+    /// Until this time calls may fail, and holds may be lost.
+    unhealthy_until: Instant,
+    /// Whether the user lacks a right that the primitive needs.
+    lacks_right: bool,
+    /// Until this time a former primary answers calls.
+    two_primaries_until: Option<Instant>,
+    /// Acquisitions that have held the lock at a former primary. Their tokens are unknown to the new one.
+    deposed: BTreeSet<String>,
 }
 
 /// The time that the lock needs to recover from a fault. An unreachable waiter keeps its place for 10 s, and a grant
 /// that its waiter does not confirm lasts 2 s.
-const AFTERMATH: Duration = Duration::from_secs(12);
+pub(crate) const AFTERMATH: Duration = Duration::from_secs(12);
 
 /// The longest lease in a run. If a session cannot reach the server to end a hold, it gives up after this time, because
 /// the hold has expired by then.
@@ -90,8 +104,13 @@ impl Checker {
             dead: Vec::new(),
             silence: (Instant::now(), Instant::now()),
             disturbed_until: Instant::now(),
+            unhealthy_until: Instant::now(),
+            lacks_right: false,
+            two_primaries_until: None,
+            deposed: BTreeSet::new(),
         };
         let state = State {
+            started: Instant::now(),
             holds: Holds::default(),
             lock: LockState::default(),
             limits: BTreeMap::new(),
@@ -99,6 +118,7 @@ impl Checker {
             released: BTreeSet::new(),
             given_up: BTreeMap::new(),
             detached: BTreeSet::new(),
+            stalling: BTreeSet::new(),
             latch: Latch::default(),
             excuses,
             free_since: None,
@@ -166,6 +186,11 @@ impl Checker {
         self.state.lock().excuses.lost_marks = true;
     }
 
+    /// The user lacks a right that the primitive needs, so requests may be refused.
+    pub(crate) fn lacks_right(&self) {
+        self.state.lock().excuses.lacks_right = true;
+    }
+
     /// A process has died. It releases nothing, and the other clients have to wait until its holds expire.
     pub(crate) fn died(&self, process: &str) {
         self.disturbed_for(Duration::ZERO);
@@ -193,5 +218,17 @@ impl Checker {
     pub(crate) fn disturbed_until(&self, end: Instant) {
         let excuses = &mut self.state.lock().excuses;
         excuses.disturbed_until = excuses.disturbed_until.max(end + AFTERMATH);
+        excuses.unhealthy_until = excuses.unhealthy_until.max(end + AFTERMATH);
+    }
+
+    /// Some clients miss messages, but their calls still reach the server.
+    pub(crate) fn messages_lost(&self) {
+        let excuses = &mut self.state.lock().excuses;
+        excuses.disturbed_until = excuses.disturbed_until.max(Instant::now() + AFTERMATH);
+    }
+
+    /// The task of a request may stop being polled. This excuses only that the request itself overlooks a free lock.
+    pub(crate) fn may_stall(&self, label: &str) {
+        self.state.lock().stalling.insert(label.to_owned());
     }
 }

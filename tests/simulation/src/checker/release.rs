@@ -26,6 +26,12 @@ impl Checker {
 
     pub(crate) fn released(&self, before: &BeforeRelease, result: &Result<(), ReleaseError>) {
         let BeforeRelease { label, owner, is_held, at_server, since } = before;
+        if let Err(error) = result {
+            self.release_failed(label, *since, error);
+        }
+        if self.had_two_primaries_since(*since) {
+            return;
+        }
         {
             let State { released, detached, excuses, .. } = &mut *self.state.lock();
             if result.is_ok() {
@@ -53,6 +59,17 @@ impl Checker {
             }
             _ => {}
         }
+    }
+
+    /// An upgrade or a downgrade has ended this hold. It must not have come back meanwhile, and must not later.
+    pub(crate) fn exchanged(&self, label: &str, old: Option<Entry>) {
+        let Some(Entry { id, .. }) = old else { return };
+        let State { released, lock, excuses, .. } = &mut *self.state.lock();
+        let is_back = lock.holds.iter().any(|(_, hold)| hold.id == id);
+        if is_back && !excuses.lost_marks && excuses.set_back.is_zero() {
+            self.fail(format_args!("{label} still has the hold that it has exchanged"));
+        }
+        released.insert(id);
     }
 
     /// Checks a command that has changed the lock. A late copy of a call must not bring back a released hold (I9).

@@ -19,6 +19,8 @@ use crate::log::log;
 pub(super) struct Held<M: Mode> {
     label: String,
     guard: Arc<Guard<M>>,
+    /// See [`Request::lasts`].
+    lasts: Option<Instant>,
 }
 
 impl<M: Mode> Held<M> {
@@ -48,7 +50,7 @@ impl Client {
             token,
             guard: weak,
         });
-        Held { label, guard }
+        Held { label, guard, lasts: request.lasts }
     }
 
     /// Reports the guard of a multi-lock or quorum lock to the checker, and holds it for a while.
@@ -71,6 +73,9 @@ impl Client {
     /// Holds the lock for a while, and sometimes extends it.
     pub(super) async fn work<M: Mode>(&mut self, held: &Held<M>) {
         self.keep_lock().await;
+        if let Some(since) = held.lasts.filter(|_| !held.guard.is_held()) {
+            self.world.checker.hold_lost(&held.label, since);
+        }
         if self.one_in(10) {
             self.extend(held).await;
         }
@@ -99,6 +104,7 @@ impl Client {
             0 | 1 => {
                 log!(self.world, "{label}: drops its guard");
                 drop(held);
+                self.world.checker.gave_up(&label);
             }
             2 => self.detach(held),
             _ => self.release(label, held.into_guard()).await,
@@ -107,12 +113,9 @@ impl Client {
 
     async fn release<M: Mode>(&mut self, label: String, guard: Guard<M>) {
         let owner = guard.owner().as_str().to_owned();
-        let trace = guard.trace().to_string();
-        let is_ours = |(_, hold): &(String, Entry)| hold.trace == trace;
-        let at_server = self.world.lock_state().holds.into_iter().find(is_ours);
         let before = BeforeRelease {
             is_held: guard.is_held(),
-            at_server: at_server.map(|(_, hold)| hold),
+            at_server: self.at_server(&guard),
             owner,
             since: Instant::now(),
             label,
@@ -126,6 +129,13 @@ impl Client {
         if let Some(released) = released {
             self.world.checker.released(&before, &released);
         }
+    }
+
+    /// The hold of a guard at the server, if it still exists there.
+    pub(super) fn at_server<M: Mode>(&self, guard: &Guard<M>) -> Option<Entry> {
+        let trace = guard.trace().to_string();
+        let mut holds = self.world.lock_state().holds.into_iter().map(|(_, hold)| hold);
+        holds.find(|hold| hold.trace == trace)
     }
 
     fn detach<M: Mode>(&self, held: Held<M>) {

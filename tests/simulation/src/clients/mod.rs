@@ -4,6 +4,7 @@ mod exclusive;
 mod hold;
 mod latch;
 mod multi_lock;
+mod neighbour;
 mod passing;
 mod quorum_lock;
 mod request;
@@ -48,22 +49,32 @@ impl Client {
     /// Uses the lock until a given time and then shuts down.
     pub(crate) async fn run(world: World, process: Process, seed: u64, until: Instant) {
         let mut sessions = Vec::new();
-        for host in world.servers.keys() {
-            sessions.push(connect(&world, &process, host).await);
+        for number in 0..world.deployment.sessions() {
+            sessions.push(connect(&world, &process, number).await);
         }
         let random = fastrand::Rng::with_seed(seed);
         let name = process.name().to_owned();
         let mut client = Self { world, process, name, sessions, random, attempts: 0, until };
-        while Instant::now() < until {
-            if client.one_in(REQUESTS_PER_BURST) {
-                client.start_burst().await;
-            }
-            client.use_once().await;
-            if client.one_in(3) {
-                client.pause(3_000).await;
-            }
+        let has_peers = client.world.cluster().is_some() || client.world.replicated().is_some();
+        if has_peers && client.one_in(3) {
+            let neighbour = client.fork(format!("{} (other locks)", client.name));
+            tokio::join!(client.use_lock(), neighbour.use_other_locks());
+        } else {
+            client.use_lock().await;
         }
         client.shut_down().await;
+    }
+
+    async fn use_lock(&mut self) {
+        while Instant::now() < self.until {
+            if self.one_in(REQUESTS_PER_BURST) {
+                self.start_burst().await;
+            }
+            self.use_once().await;
+            if self.one_in(3) {
+                self.pause(3_000).await;
+            }
+        }
     }
 
     async fn use_once(&mut self) {
@@ -99,19 +110,24 @@ impl Client {
         log!(self.world, "{name}: starts {count} tasks at once");
         let mut tasks = JoinSet::new();
         for number in 1..=count {
-            let task = run(Self {
-                world: self.world.clone(),
-                process: self.process.clone(),
-                name: format!("{name}, task {number}"),
-                sessions: self.sessions.clone(),
-                random: self.random.fork(),
-                attempts: 0,
-                until: self.until,
-            });
+            let task = run(self.fork(format!("{name}, task {number}")));
             let process = self.process.clone();
             tasks.spawn(async move { process.run(task).await });
         }
         tasks.join_all().await;
+    }
+
+    /// Returns a client for another task of this process.
+    fn fork(&mut self, name: String) -> Self {
+        Self {
+            world: self.world.clone(),
+            process: self.process.clone(),
+            name,
+            sessions: self.sessions.clone(),
+            random: self.random.fork(),
+            attempts: 0,
+            until: self.until,
+        }
     }
 
     /// Returns the label of the next request.
@@ -178,10 +194,10 @@ pub async fn drop_after<F: Future>(mut polls: u32, future: F) -> Option<F::Outpu
     .await
 }
 
-async fn connect(world: &World, process: &Process, host: &str) -> Session {
+async fn connect(world: &World, process: &Process, number: usize) -> Session {
     loop {
         let (listener, name) = (world.clone(), process.name().to_owned());
-        let builder = Session::builder(format!("redis://{host}/")).expect("an address");
+        let builder = world.deployment.session(number);
         let builder =
             builder.on_event(move |event: &Event| log!(listener, "{name} reports: {event:?}"));
         if let Ok(session) = builder.connect().await {

@@ -17,6 +17,8 @@ use crate::log::log;
 impl Acquire for PassingMutex {
     type Guard = PassingMutexGuard;
 
+    const MAY_ASK_LATE: bool = true;
+
     async fn acquire(
         &self,
         wait: Option<Duration>,
@@ -37,23 +39,25 @@ impl Hold for PassingMutexGuard {
 impl Client {
     /// Starts some tasks that share a mutex. Each of them acquires it a few times and holds it briefly.
     pub(super) async fn pass_mutex(&mut self) {
-        let Request { label, options, .. } = self.draw_request();
+        let shared = self.draw_request();
+        let options = shared.options.clone();
         let lock = Mutex::with_options(&self.sessions[0], LOCK, options).expect("legal options");
         let (lock, count) = (lock.passing(), self.random.usize(2..20));
-        self.start_tasks(&label.clone(), count, |mut task| {
-            let (lock, label) = (lock.clone(), label.clone());
+        self.start_tasks(&shared.label, count, |mut task| {
+            let (lock, shared) = (lock.clone(), shared.clone());
             async move {
                 for _ in 0..task.random.u32(1..6) {
-                    task.hold_briefly(&lock, &label).await;
+                    task.hold_briefly(&lock, &shared).await;
                 }
             }
         })
         .await;
     }
 
-    /// `label` is that of the hold at the server, which stands for all tasks.
-    async fn hold_briefly(&mut self, lock: &PassingMutex, label: &str) {
-        let request = self.draw_request();
+    /// `shared` has the label and the options of the hold at the server, which stands for all tasks.
+    async fn hold_briefly(&mut self, lock: &PassingMutex, shared: &Request) {
+        let Request { is_fixed, waits_for_replicas, .. } = *shared;
+        let request = Request { is_fixed, waits_for_replicas, ..self.draw_request() };
         let guard = self.acquire(&request, "the lock with other tasks", lock).await;
         let Some(guard) = guard.map(Arc::new) else { return };
         let owner = request.label;
@@ -61,7 +65,7 @@ impl Client {
         let token = Some(guard.fencing_token().get());
         let weak = Arc::downgrade(&guard);
         let grant = Grant {
-            label: label.to_owned(),
+            label: shared.label.clone(),
             owner: owner.clone(),
             share: Share::Exclusive,
             token,

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use leasehold_runtime::Request as LockRequest;
 use leasehold_runtime::{AcquireError, Guard, LockOptions, Mode};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use super::Client;
+use super::{Client, drop_after};
 use crate::log::log;
+use crate::primitive::Primitive;
 
 /// With a wait of less than a millisecond, a client still asks the server once, and again if it gets no reply. That may
 /// last for two response timeouts.
@@ -16,19 +17,43 @@ const SHORTEST_WAIT: Duration = Duration::from_secs(4);
 /// After its time is over, a waiter takes up to 250 ms more to ask the server for the current holder.
 const HOLDER_QUERY: Duration = Duration::from_millis(252);
 
+/// How long a request waits for replicas.
+const REPLICAS_WITHIN: Duration = Duration::from_millis(100);
+
+/// Only after the grant does a request ask the replicas. Its `WAIT` may have to follow that of another task, and each
+/// takes a few milliseconds to travel.
+const CONFIRMATION: Duration = Duration::from_millis(2 * (100 + 10));
+
+/// If the server does not answer, a request asks again for a response timeout and the wait for the replicas. Its last
+/// attempt may again follow that of another task, and each of the two may last as long.
+const UNANSWERED_CONFIRMATION: Duration = Duration::from_millis(3 * (2_000 + 100) + 10);
+
+/// On average, the task of one of this many requests stops being polled for a while.
+const REQUESTS_PER_STALL: u32 = 50;
+
 /// The options of one acquisition.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Request {
     /// The label of the acquisition, in the log and at the server.
     pub(super) label: String,
     pub(super) options: LockOptions,
     /// `None`: the client acquires the lock only if it is free.
     pub(super) wait: Option<Duration>,
+    /// `Some(since)` if only a fault or another client may end the hold: it is renewed, and its task is always polled.
+    pub(super) lasts: Option<Instant>,
+    pub(super) is_fixed: bool,
+    pub(super) waits_for_replicas: bool,
+    /// Whether its task stops being polled for a while.
+    pub(super) stalls: bool,
 }
 
 /// A lock, or a part of one, such as the permits of a semaphore.
 pub(super) trait Acquire: Sync {
     type Guard: Send;
+
+    /// Whether it may first call the server when its wait is nearly over. It then reports the server as unreachable if
+    /// the reply comes after the end of the wait.
+    const MAY_ASK_LATE: bool = false;
 
     /// Without a wait, acquires the lock only if it is free.
     fn acquire(
@@ -53,14 +78,22 @@ impl Client {
         let label = self.next_label();
         let lease = self.one_of_or_busy(&[300, 1_000, 5_000, 30_000], 300);
         let mut options = LockOptions::default().label(&label).lease(lease);
-        if self.one_in(10) {
+        let is_fixed = self.one_in(10);
+        if is_fixed {
             options = options.fixed(lease);
         }
         if self.one_in(10) {
             options = options.hold_at_least(lease / 4);
         }
+        let waits_for_replicas = self.world.replicated().is_some() && self.one_in(5);
+        if waits_for_replicas {
+            options = options.wait_replicas(self.random.u32(1..=2), REPLICAS_WITHIN);
+        }
+        let stalls = self.one_in(REQUESTS_PER_STALL);
+        let lasts = (!is_fixed && !stalls).then(Instant::now);
         let wait = self.one_of_or_busy(&[0, 50, 500, 5_000, 20_000], 5_000);
-        Request { label, options, wait: (!self.one_in(10)).then_some(wait) }
+        let wait = (!self.one_in(10)).then_some(wait);
+        Request { label, options, wait, lasts, is_fixed, waits_for_replicas, stalls }
     }
 
     /// Acquires a lock, and checks that the call returns in time.
@@ -76,15 +109,26 @@ impl Client {
             None => log!(self.world, "{label}: tries to acquire {name}"),
         }
         let (since, frozen_before) = (Instant::now(), self.process.time_frozen());
-        let Some(acquired) = self.run_or_drop(lock.acquire(*wait)).await else {
+        let mut stalled = Duration::ZERO;
+        let acquired = if request.stalls {
+            let (polls, span) = (self.random.u32(1..6), self.one_of(&[10, 400, 3_000, 12_000]));
+            log!(self.world, "{label}: is not polled for {span:?} after {polls} polls");
+            self.world.checker.may_stall(label);
+            let acquired;
+            (acquired, stalled) = stall(polls, span, lock.acquire(*wait)).await;
+            Some(acquired)
+        } else {
+            self.run_or_drop(lock.acquire(*wait)).await
+        };
+        let Some(acquired) = acquired else {
             log!(self.world, "{label}: drops its request after {:?}", since.elapsed());
             self.world.checker.gave_up(label);
             return None;
         };
         let frozen = self.process.time_frozen() - frozen_before;
-        let took = since.elapsed().saturating_sub(frozen);
+        let took = since.elapsed().saturating_sub(frozen + stalled);
         if let Some(wait) = wait
-            && took > if wait.is_zero() { SHORTEST_WAIT } else { *wait } + HOLDER_QUERY
+            && took > self.longest_wait(request, *wait, since)
         {
             let checker = &self.world.checker;
             checker.fail(format_args!("{label} waited for {took:?} instead of {wait:?}"));
@@ -94,10 +138,57 @@ impl Client {
             Ok(None) => log!(self.world, "{label}: the lock is not free"),
             Err(error) => log!(self.world, "{label}: {error}"),
         }
+        if let Err(error) = &acquired
+            && stalled.is_zero()
+        {
+            self.check_failure::<A>(request, since, error);
+        }
         let guard = acquired.ok().flatten();
         if guard.is_none() {
             self.world.checker.gave_up(label);
         }
         guard
     }
+
+    fn check_failure<A: Acquire>(&self, request: &Request, since: Instant, error: &AcquireError) {
+        let (checker, label) = (&self.world.checker, &request.label);
+        let left = request.wait.map(|wait| wait.saturating_sub(since.elapsed()));
+        if !(A::MAY_ASK_LATE && left == Some(Duration::ZERO)) {
+            checker.acquire_failed(label, since, error);
+        }
+        // The calls that lengthen a fixed lease or ask the replicas have limits of their own, and so have those of a
+        // quorum lock.
+        let has_one_limit = !request.is_fixed
+            && !request.waits_for_replicas
+            && self.world.primitive != Primitive::QuorumLock;
+        if let Some(left) = left.filter(|_| has_one_limit) {
+            checker.wait_ended(label, left, error);
+        }
+    }
+
+    fn longest_wait(&self, request: &Request, wait: Duration, since: Instant) -> Duration {
+        let confirmation = match request.waits_for_replicas {
+            false => Duration::ZERO,
+            true if self.world.checker.is_healthy_since(since) => CONFIRMATION,
+            true => UNANSWERED_CONFIRMATION,
+        };
+        confirmation + HOLDER_QUERY + if wait.is_zero() { SHORTEST_WAIT } else { wait }
+    }
+}
+
+/// Polls a future `polls` times, leaves it alone for `span`, and then runs it to its end. Also returns how long it was
+/// left alone.
+pub(super) async fn stall<F: Future>(
+    polls: u32,
+    span: Duration,
+    future: F,
+) -> (F::Output, Duration) {
+    let mut future = Box::pin(future);
+    if let Some(output) = drop_after(polls, &mut future).await {
+        return (output, Duration::ZERO);
+    }
+    let since = Instant::now();
+    sleep(span).await;
+    let stalled = since.elapsed();
+    (future.await, stalled)
 }

@@ -37,9 +37,12 @@ impl Client {
             return self.end_hold(reading).await;
         }
         log!(self.world, "{}: tries to upgrade", request.label);
-        let upgraded = self.run_or_drop(lock.try_upgrade(reading.into_guard())).await;
+        let guard = reading.into_guard();
+        let before = self.at_server(&guard);
+        let upgraded = self.run_or_drop(lock.try_upgrade(guard)).await;
         match upgraded {
             Some(Ok(guard)) => {
+                self.world.checker.exchanged(&request.label, before);
                 let writing = self.report_exclusive(request, guard);
                 self.work(&writing).await;
                 self.end_hold(writing).await;
@@ -69,9 +72,12 @@ impl Client {
             return self.end_hold(writing).await;
         }
         log!(self.world, "{}: downgrades", request.label);
-        let downgraded = self.run_or_drop(lock.downgrade(writing.into_guard())).await;
+        let guard = writing.into_guard();
+        let before = self.at_server(&guard);
+        let downgraded = self.run_or_drop(lock.downgrade(guard)).await;
         match downgraded {
             Some(Ok(guard)) => {
+                self.world.checker.exchanged(&request.label, before);
                 let reading = self.report_read(request, lock, guard);
                 self.work(&reading).await;
                 self.end_hold(reading).await;

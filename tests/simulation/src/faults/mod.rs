@@ -1,24 +1,30 @@
 //! The faults of a run. Each fault tells the checker which exceptions it excuses.
 
+mod cluster;
+mod elsewhere;
+mod failover;
 mod network;
 mod server;
 
 use std::time::Duration;
 
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::log::log;
 use crate::process::Process;
 use crate::server::Server;
+use crate::topology::Deployment;
 use crate::world::World;
 
 /// Causes a fault that lasts for the given time.
 type Fault = fn(&mut Faults, Duration);
 
 /// Faults that only delay. They excuse a lock that stays free for a while although clients wait for it.
-const DELAYS: [(&str, Fault); 15] = [
+const DELAYS: [(&str, Fault); 18] = [
     ("broken connections", Faults::break_connection),
     ("all connections break", Faults::break_all_connections),
+    ("closed subscriptions", Faults::close_subscriptions),
     ("silent connections", Faults::silence_connection),
     ("silent clients", Faults::silence_client),
     ("connections that come back one by one", Faults::silence_unevenly),
@@ -30,6 +36,8 @@ const DELAYS: [(&str, Fault); 15] = [
     ("frozen clients", Faults::freeze),
     ("dying clients", Faults::kill),
     ("server restarts", Faults::restart),
+    ("frozen server", Faults::freeze_server),
+    ("no right to count subscribers", Faults::forbid_pubsub),
     ("server forgets its scripts", Faults::forget_scripts),
     ("server clock runs fast or slow", Faults::change_clock_rate),
 ];
@@ -42,22 +50,45 @@ const LOSSES: [(&str, Fault); 4] = [
     ("server clock is set back", Faults::set_clock_back),
 ];
 
+/// Faults of a cluster that spare the shard of the lock.
+const OTHER_SHARDS: [(&str, Fault); 3] = [
+    ("other shards freeze", Faults::freeze_others),
+    ("other shards die", Faults::kill_others),
+    ("slow bus", Faults::delay_bus),
+];
+
+/// Faults that spare a primary. Without sentinels, only the first one applies.
+const AROUND_PRIMARY: [(&str, Fault); 4] = [
+    ("replicas lag", Faults::lag),
+    ("sentinels freeze", Faults::freeze_others),
+    ("sentinels die", Faults::kill_others),
+    ("sentinels are out of date", Faults::outdate_sentinels),
+];
+
 /// Causes faults until a given time and then repairs everything.
 #[derive(Debug)]
 pub(crate) struct Faults {
     world: World,
     random: fastrand::Rng,
     until: Instant,
+    /// The last slot move or failover.
+    relocation: Option<JoinHandle<()>>,
+    /// Until this time some clients may not know where the lock has moved.
+    sought_until: Instant,
+    /// The end of all faults of servers that do not have the lock.
+    others_fail_until: Instant,
 }
 
 impl Faults {
     pub(crate) fn new(world: &World, seed: u64, until: Instant) -> Self {
-        Self { world: world.clone(), random: fastrand::Rng::with_seed(seed), until }
+        let (world, random, now) = (world.clone(), fastrand::Rng::with_seed(seed), Instant::now());
+        Self { world, random, until, relocation: None, sought_until: now, others_fail_until: now }
     }
 
     pub(crate) async fn run(mut self) {
         let kinds = self.draw_kinds();
-        let names: Vec<&str> = kinds.iter().map(|(name, _)| *name).collect();
+        let mut names: Vec<&str> = kinds.iter().map(|(name, _)| *name).collect();
+        names.dedup();
         log!(self.world, "faults of this run: {}", names.join(", "));
         let longest_pause_ms =
             *self.random.choice(&[300, 2_000, 8_000]).expect("the list is not empty");
@@ -68,17 +99,38 @@ impl Faults {
             }
             if let Some((_, inject)) = self.random.choice(&kinds) {
                 let span = self.draw_span();
-                let servers = self.world.servers.values();
-                self.world.server =
-                    self.random.choice(servers).expect("the list is not empty").clone();
+                let servers = self.world.lock_servers();
+                self.world.server = self.random.choice(servers).expect("the list is not empty");
                 inject(&mut self, span);
             }
         }
     }
 
-    /// Chooses the kinds of faults for this run. Many bugs show only when several delays coincide, so most runs have
-    /// several kinds. Losses excuse many broken promises and so hide bugs, so most runs have none.
+    /// Chooses the kinds of faults for this run. With a cluster or replicas, a third of the runs spare the server of the
+    /// lock, so that nearly nothing is excused. In the others, the lock moves often.
     fn draw_kinds(&mut self) -> Vec<(&'static str, Fault)> {
+        let (elsewhere, relocation): (&[_], (_, Fault)) = match &*self.world.deployment {
+            Deployment::Independent(_) => return self.draw_common_kinds(),
+            Deployment::Cluster(_) => (&OTHER_SHARDS, ("slots move", Faults::move_slot)),
+            Deployment::Replicated(group) => {
+                let count = if group.sentinels.is_empty() { 1 } else { AROUND_PRIMARY.len() };
+                (&AROUND_PRIMARY[..count], ("failovers", Faults::fail_over))
+            }
+        };
+        let count = self.random.usize(1..=elsewhere.len());
+        let mut kinds = self.random.choose_multiple(elsewhere.iter().copied(), count);
+        if self.random.u32(0..3) > 0 {
+            kinds.extend(self.draw_common_kinds());
+            kinds.extend(vec![relocation; kinds.len().div_ceil(3)]);
+        } else if self.random.bool() {
+            kinds.push(("closed subscriptions", Faults::close_subscriptions));
+        }
+        kinds
+    }
+
+    /// Chooses among the faults that every topology has. Many bugs show only when several delays coincide, so most
+    /// runs have several kinds. Losses excuse many broken promises and so hide bugs, so most runs have none.
+    fn draw_common_kinds(&mut self) -> Vec<(&'static str, Fault)> {
         let delays =
             *self.random.choice(&[0, 1, 2, 4, 8, DELAYS.len()]).expect("the list is not empty");
         let losses = *self.random.choice(&[0, 0, 0, 0, 1, 2]).expect("the list is not empty");
@@ -96,6 +148,10 @@ impl Faults {
 
     fn up_to(&mut self, longest_ms: u64) -> Duration {
         Duration::from_millis(self.random.u64(0..longest_ms))
+    }
+
+    fn part_of(&mut self, span: Duration) -> Duration {
+        span.mul_f64(self.random.f64())
     }
 
     fn draw_process(&mut self) -> Option<Process> {
@@ -132,15 +188,14 @@ impl Faults {
         );
         self.world.checker.died(name);
         process.kill();
-        for server in self.world.servers.values().filter(|_| !with_machine) {
+        for server in self.world.deployment.servers().iter().filter(|_| !with_machine) {
             server.cut_process(name);
         }
     }
 
     fn repair(&self) {
         log!(self.world, "all faults end");
-        self.world.checker.disturbed_for(Duration::ZERO);
         self.world.network.slow_down(0, Duration::ZERO);
-        self.world.servers.values().for_each(Server::heal);
+        self.world.deployment.servers().iter().for_each(Server::heal);
     }
 }

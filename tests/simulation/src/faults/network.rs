@@ -30,6 +30,15 @@ impl Faults {
         }
     }
 
+    /// Servers close subscriptions whose output buffer is full. This excuses no failed call and no lost hold.
+    pub(super) fn close_subscriptions(&mut self, _: Duration) {
+        let server = &self.world.server;
+        log!(self.world, "FAULT: {} closes all subscriptions", server.host());
+        self.world.checker.messages_lost();
+        let connections = server.connections().into_iter();
+        connections.filter(|id| server.is_subscribed(*id)).for_each(|id| server.cut(id));
+    }
+
     pub(super) fn silence_connection(&mut self, span: Duration) {
         let Some((connection, owner)) = self.draw_connection() else { return };
         log!(self.world, "FAULT: a connection of {owner} is silent for {span:?}");

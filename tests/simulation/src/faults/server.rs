@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::Faults;
 use crate::log::log;
+use crate::primitive::Primitive;
 
 impl Faults {
     /// Excuses overlaps with all current holds, because the server is about to forget them.
@@ -18,6 +19,23 @@ impl Faults {
         log!(self.world, "FAULT: the server restarts and is down for {down:?}");
         self.world.checker.disturbed_for(down);
         self.world.server.restart(down);
+    }
+
+    /// Excuses the same as a silent network.
+    pub(super) fn freeze_server(&mut self, span: Duration) {
+        log!(self.world, "FAULT: {} freezes for {span:?}", self.world.server.host());
+        self.world.checker.silent_for(span);
+        self.world.server.freeze(span);
+    }
+
+    /// Lasts until the end of the run. The scripts do without the right, so this excuses only refusals of the quorum
+    /// lock, which calls `PUBSUB` itself.
+    pub(super) fn forbid_pubsub(&mut self, _: Duration) {
+        log!(self.world, "FAULT: the user loses the right to PUBSUB");
+        if self.world.primitive == Primitive::QuorumLock {
+            self.world.checker.lacks_right();
+        }
+        self.world.deployment.servers().iter().for_each(|server| server.forbid(Some("PUBSUB")));
     }
 
     pub(super) fn restart_without_data(&mut self, span: Duration) {

@@ -51,9 +51,14 @@ impl Network {
 
     /// Starts a server at `redis://host/`.
     pub fn add_server(&self, host: &str, seed: u64) -> Server {
-        let server = Server::new(seed);
-        self.servers.lock().insert(host.to_owned(), server.clone());
+        let server = Server::new(host, seed);
+        self.point(host, &server);
         server
+    }
+
+    /// From now on, new connections to a host lead to this server.
+    pub(crate) fn point(&self, host: &str, server: &Server) {
+        self.servers.lock().insert(host.to_owned(), server.clone());
     }
 
     /// Makes some packets slow, on all connections.

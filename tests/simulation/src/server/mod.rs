@@ -1,18 +1,31 @@
 //! A simulated server: the in-memory Redis of `leasehold-testing` with connections, a clock and faults.
 
 mod clock;
+mod peers;
+mod relay;
+mod role;
+mod slots;
+mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_testing::{Bytes, ConnectionId, Data, Output, Snapshot};
+use leasehold_testing::{Bytes, ConnectionId, Output, Snapshot};
 use tokio::time::{Instant, sleep_until};
 
 use crate::bugs::ScriptBug;
 use crate::network::{Connection, Link};
 use crate::shared::Shared;
 use clock::Clock;
+use role::Membership;
+pub(crate) use role::Role;
+pub(crate) use slots::{Slots, slot_of};
+pub(crate) use view::View;
+
+/// The port that servers announce. The network looks only at the host.
+const PORT: u16 = 6379;
 
 /// How the server loses the reply to a script that it has run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,13 +37,14 @@ pub enum Loss {
 }
 
 /// A simulated Redis server.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Server(Shared<State>);
 
 #[derive(Debug)]
 struct State {
     redis: leasehold_testing::Server,
-    clock: Clock,
+    clock: Shared<Clock>,
+    membership: Membership,
     links: BTreeMap<ConnectionId, Link>,
     /// The server accepts no connections before this time.
     down_until: Instant,
@@ -51,13 +65,14 @@ struct State {
     observer: Option<Observer>,
 }
 
-/// A function that gets the data and the time of the server after each change.
-struct Observer(Box<Observe>);
+/// A function that gets the time of the server after each change.
+#[derive(Clone)]
+struct Observer(Arc<Observe>);
 
 /// A time that is longer than any simulation.
 const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
 
-type Observe = dyn Fn(&Data<'_>, Duration) + Send;
+type Observe = dyn Fn(Duration) + Send + Sync;
 
 impl std::fmt::Debug for Observer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -66,10 +81,11 @@ impl std::fmt::Debug for Observer {
 }
 
 impl Server {
-    pub(crate) fn new(seed: u64) -> Self {
+    pub(crate) fn new(host: &str, seed: u64) -> Self {
         Self(Shared::new(State {
             redis: leasehold_testing::Server::with_seed(seed),
-            clock: Clock::new(),
+            clock: Shared::new(Clock::new()),
+            membership: Membership::new(host),
             links: BTreeMap::new(),
             down_until: Instant::now(),
             silent: BTreeMap::new(),
@@ -86,10 +102,15 @@ impl Server {
         }))
     }
 
-    /// Calls a function with the data and the time whenever a command or a fault has changed the data. The function
-    /// must not use the server.
-    pub(crate) fn after_each_change(&self, observe: impl Fn(&Data<'_>, Duration) + Send + 'static) {
-        self.0.lock().observer = Some(Observer(Box::new(observe)));
+    /// Calls a function with the time whenever a command or a fault has changed the data.
+    pub(crate) fn after_each_change(&self, observe: impl Fn(Duration) + Send + Sync + 'static) {
+        self.0.lock().observer = Some(Observer(Arc::new(observe)));
+    }
+
+    /// Lets go of the observer and of other servers, so that all of them can be freed.
+    pub(crate) fn retire(&self) {
+        self.set_role(Role::Primary);
+        self.0.lock().observer = None;
     }
 
     /// Accepts a connection, unless the server is down.
@@ -110,23 +131,38 @@ impl Server {
 
     async fn serve(self, id: ConnectionId, mut connection: Connection) {
         while let Some(bytes) = connection.read().await {
-            let free = self.work(bytes.len());
-            if free > Instant::now() {
-                sleep_until(free).await;
+            self.work(bytes.len()).await;
+            self.catch_up();
+            self.0.lock().receive(id, &bytes);
+            while self.0.lock().run_next(id) {
+                self.show_changes();
             }
-            let mut state = self.0.lock();
-            state.receive(id, &bytes);
-            while state.run_next(id) {}
         }
         self.0.lock().disconnect(id);
     }
 
-    /// Adds work for this many bytes, and returns when it is done.
-    fn work(&self, bytes: usize) -> Instant {
+    /// Adds work for this many bytes, and waits until it is done.
+    async fn work(&self, bytes: usize) {
+        let free = {
+            let mut state = self.0.lock();
+            let work = state.work_per_byte * u32::try_from(bytes).unwrap_or(u32::MAX);
+            state.busy_until = state.busy_until.max(Instant::now()) + work;
+            state.busy_until
+        };
+        if free > Instant::now() {
+            sleep_until(free).await;
+        }
+    }
+
+    fn show_changes(&self) {
         let mut state = self.0.lock();
-        let work = state.work_per_byte * u32::try_from(bytes).unwrap_or(u32::MAX);
-        state.busy_until = state.busy_until.max(Instant::now()) + work;
-        state.busy_until
+        if let Some(Observer(observe)) = state.observer.clone()
+            && state.redis.has_changed()
+        {
+            let time = state.redis.time();
+            drop(state);
+            observe(time);
+        }
     }
 
     /// All data.
@@ -137,17 +173,10 @@ impl Server {
         state.redis.snapshot()
     }
 
-    /// Reads the data without a copy, and the time of the server.
-    pub(crate) fn read<R>(&self, read: impl FnOnce(&Data<'_>, Duration) -> R) -> R {
-        let state = &mut *self.0.lock();
-        state.show_time();
-        read(&state.redis.data(), state.clock.now())
-    }
-
     /// The time of the server's clock.
     #[must_use]
     pub fn time(&self) -> Duration {
-        self.0.lock().clock.now()
+        self.0.lock().clock.lock().now()
     }
 
     /// The number of commands that the server has run.
@@ -182,12 +211,12 @@ impl Server {
 impl Server {
     /// Sets the clock.
     pub fn set_time(&self, time: Duration) {
-        self.0.lock().clock.set(time);
+        self.0.lock().clock.lock().set(time);
     }
 
     /// Makes the clock run fast or slow by this number of millionths.
     pub fn set_clock_rate(&self, ppm: i32) {
-        self.0.lock().clock.set_rate(ppm);
+        self.0.lock().clock.lock().set_rate(ppm);
     }
 
     /// Stops the server for a while. Its data survives unless it is [cleared](Self::clear).
@@ -202,16 +231,14 @@ impl Server {
 
     /// Deletes all data.
     pub fn clear(&self) {
-        let mut state = self.0.lock();
-        state.redis.clear();
-        state.show_changes();
+        self.0.lock().redis.clear();
+        self.show_changes();
     }
 
     /// Deletes a key.
     pub fn remove(&self, key: &Bytes) {
-        let mut state = self.0.lock();
-        state.redis.remove(key);
-        state.show_changes();
+        self.0.lock().redis.remove(key);
+        self.show_changes();
     }
 
     /// Deletes all expired keys, as a server does from time to time.
@@ -219,7 +246,8 @@ impl Server {
         let mut state = self.0.lock();
         state.show_time();
         state.redis.remove_expired();
-        state.show_changes();
+        drop(state);
+        self.show_changes();
     }
 
     /// Forgets all scripts.
@@ -341,6 +369,8 @@ impl Server {
         state.redis.receive(operator, request.as_bytes());
         state.run_next(operator);
         state.redis.disconnect(operator);
+        drop(state);
+        self.show_changes();
     }
 
     /// Ends every outage, silence and loss.
@@ -360,17 +390,8 @@ impl State {
         self.links.keys().copied().collect()
     }
 
-    fn show_changes(&mut self) {
-        let time = self.redis.time();
-        if let Some(Observer(observe)) = &self.observer
-            && self.redis.has_changed()
-        {
-            observe(&self.redis.data(), time);
-        }
-    }
-
     fn show_time(&mut self) {
-        let time = self.clock.now();
+        let time = self.clock.lock().now();
         self.redis.set_time(time);
     }
 
@@ -387,26 +408,46 @@ impl State {
             self.cut(id);
             return false;
         }
-        let time = self.clock.tick();
+        let time = self.clock.lock().tick();
         self.redis.set_time(time);
-        if !self.redis.run_next(id) {
+        let (membership, link) = (&mut self.membership, self.links.get(&id));
+        let has_run = self.redis.run_next_or(id, |words, data| {
+            let (reply, time) = membership.answer(id, words, data)?;
+            link.inspect(|link| link.to_process.silence_until(time));
+            Some(reply.into_bytes())
+        });
+        if !has_run {
             return false;
         }
         self.commands += 1;
-        self.show_changes();
         if is_lost {
             self.cut(id);
         }
+        self.pass_on_messages();
+        self.send_outputs(Some(id));
+        true
+    }
+
+    fn pass_on_messages(&mut self) {
+        for message in self.redis.take_messages() {
+            self.membership.relays.values().for_each(|relay| relay.send(message.clone()));
+        }
+    }
+
+    /// Sends messages, and the reply to the connection that has called.
+    fn send_outputs(&mut self, caller: Option<ConnectionId>) {
         while let Some(output) = self.redis.next_output() {
             self.record(output.connection, '<', &output.bytes);
-            self.lose_reply(id, &output);
+            if let Some(id) = caller {
+                self.lose_reply(id, &output);
+            }
             if let Some(link) = self.links.get(&output.connection)
-                && (output.connection == id || !self.missing_message.remove(&link.process))
+                && (Some(output.connection) == caller
+                    || !self.missing_message.remove(&link.process))
             {
                 link.to_process.write(&output.bytes);
             }
         }
-        true
     }
 
     /// Loses an output if it is the reply to a script and the process must not get this reply. Only scripts reply with
@@ -437,7 +478,9 @@ impl State {
 
     fn record(&mut self, id: ConnectionId, direction: char, bytes: &[u8]) {
         if let Some(recording) = &mut self.recording {
-            recording.extend(format!("\n{:?} {id:?} {direction} ", self.clock.now()).into_bytes());
+            recording.extend(
+                format!("\n{:?} {id:?} {direction} ", self.clock.lock().now()).into_bytes(),
+            );
             recording.extend(bytes);
         }
     }

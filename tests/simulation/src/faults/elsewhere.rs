@@ -1,0 +1,74 @@
+//! Faults of servers that do not have the lock: other shards, and sentinels. They excuse nothing, unless the lock has just
+//! moved. Then clients need those servers to find it.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::Faults;
+use crate::checker::AFTERMATH;
+use crate::log::log;
+use crate::server::{Role, Server};
+
+impl Faults {
+    pub(super) fn freeze_others(&mut self, span: Duration) {
+        for server in self.draw_others(span) {
+            log!(self.world, "FAULT: {} freezes for {span:?}", server.host());
+            server.freeze(span);
+        }
+    }
+
+    pub(super) fn kill_others(&mut self, span: Duration) {
+        for server in self.draw_others(span) {
+            log!(self.world, "FAULT: {} is down for {span:?}", server.host());
+            server.restart(span);
+        }
+    }
+
+    /// Some sentinels name a replica, as they do if they have missed a failover.
+    pub(super) fn outdate_sentinels(&mut self, span: Duration) {
+        let replicas = self.world.replicated().map(|group| group.replicas()).unwrap_or_default();
+        let Some(replica) = self.random.choice(replicas) else { return };
+        for sentinel in self.draw_others(span) {
+            log!(self.world, "FAULT: {} names {} for {span:?}", sentinel.host(), replica.host());
+            sentinel.set_role(Role::Sentinel { primary: replica.host() });
+            let world = self.world.clone();
+            drop(tokio::spawn(async move {
+                sleep(span).await;
+                world.replicated().expect("it has sentinels").inform(&sentinel);
+            }));
+        }
+    }
+
+    /// Chooses one or all of the servers that do not have the lock, for a fault of this length.
+    fn draw_others(&mut self, span: Duration) -> Vec<Server> {
+        let others = self.world.other_servers();
+        let count = if self.random.bool() { 1 } else { others.len() };
+        self.others_fail_until = self.others_fail_until.max(Instant::now() + span);
+        if Instant::now() < self.sought_until {
+            self.seek_until(self.others_fail_until);
+        }
+        self.random.choose_multiple(others, count)
+    }
+
+    /// Whether no slot move or failover is under way.
+    pub(super) fn is_in_place(&self) -> bool {
+        self.relocation.as_ref().is_none_or(|task| task.is_finished())
+    }
+
+    /// Starts a slot move or a failover that ends within `span`.
+    pub(super) fn relocate(
+        &mut self,
+        span: Duration,
+        steps: impl Future<Output = ()> + Send + 'static,
+    ) {
+        self.seek_until(self.others_fail_until.max(Instant::now() + span));
+        self.relocation = Some(tokio::spawn(steps));
+    }
+
+    /// Clients may be unable to find the lock until this time.
+    fn seek_until(&mut self, end: Instant) {
+        self.sought_until = self.sought_until.max(end + AFTERMATH);
+        self.world.checker.silent_for(end - Instant::now());
+    }
+}

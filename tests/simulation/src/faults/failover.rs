@@ -1,0 +1,139 @@
+//! Replicas that lag, and failovers.
+
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::Faults;
+use crate::log::log;
+use crate::topology::Replicated;
+use crate::world::World;
+
+/// The steps of a failover, and the pauses between them.
+#[derive(Debug)]
+struct Failover {
+    /// How long the replicas get nothing before the primary fails.
+    lag: Duration,
+    failure: Failure,
+    /// How long the primary is down or frozen.
+    outage: Duration,
+    /// The time from the failure to the promotion.
+    detection: Duration,
+    /// The times from the promotion until the former primary, the address and each sentinel follow it.
+    demotion: Duration,
+    address: Duration,
+    sentinels: Vec<Duration>,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Failure {
+    /// An operator orders the failover.
+    None,
+    Dies,
+    Freezes,
+}
+
+impl Faults {
+    /// Excuses nothing by itself.
+    pub(super) fn lag(&mut self, span: Duration) {
+        let Some(group) = self.world.replicated() else { return };
+        for replica in group.replicas().iter().filter(|_| self.random.u32(0..3) > 0) {
+            log!(self.world, "FAULT: the replica {} lags for {span:?}", replica.host());
+            group.lag(replica, span);
+        }
+    }
+
+    /// Excuses the same as a server that is down. If the new primary lacks writes, or the former one goes on, it also
+    /// excuses what the guide lists under "What a failover can lose".
+    pub(super) fn fail_over(&mut self, span: Duration) {
+        let world = self.world.clone();
+        let Some(group) = world.replicated().filter(|_| self.is_in_place()) else { return };
+        let failure = [Failure::None, Failure::Dies, Failure::Freezes][self.random.usize(0..3)];
+        let lag = if self.random.u32(0..4) == 0 { self.part_of(span / 4) } else { Duration::ZERO };
+        let failover = Failover {
+            lag,
+            failure,
+            outage: self.part_of(span / 2),
+            detection: self.part_of(span / 4),
+            demotion: if self.random.u32(0..4) == 0 { span / 2 } else { Duration::ZERO },
+            address: self.part_of(span / 2),
+            sentinels: group.sentinels.iter().map(|_| self.part_of(span / 2)).collect(),
+        };
+        log!(world, "FAULT: a failover begins: {failover:?}");
+        world.checker.silent_for(span);
+        self.relocate(span, failover.run(world));
+    }
+}
+
+impl Failover {
+    async fn run(self, world: World) {
+        let (group, old) = (group(&world), group(&world).primary());
+        if !self.lag.is_zero() {
+            // The lag has to last beyond the promotion, which ends it.
+            let span = (self.lag + self.detection) * 2 + Duration::from_millis(10);
+            group.replicas().iter().for_each(|replica| group.lag(replica, span));
+            sleep(self.lag).await;
+        }
+        match self.failure {
+            Failure::None => {}
+            Failure::Dies => old.restart(self.outage),
+            Failure::Freezes => old.freeze(self.outage),
+        }
+        sleep(self.detection).await;
+        promote(&world);
+        let mut steps = JoinSet::new();
+        if self.demotion.is_zero() {
+            demote(&world);
+        } else {
+            world.checker.two_primaries_until(Instant::now() + self.demotion);
+            world.check_deposed();
+            steps.spawn(after(self.demotion, world.clone(), demote));
+        }
+        if self.sentinels.is_empty() {
+            steps.spawn(after(self.address, world.clone(), update_address));
+        }
+        for (number, pause) in self.sentinels.into_iter().enumerate() {
+            steps.spawn(after(pause, world.clone(), move |world| inform(world, number)));
+        }
+        steps.join_all().await;
+    }
+}
+
+fn group(world: &World) -> &Replicated {
+    world.replicated().expect("only a primary with replicas fails over")
+}
+
+async fn after(pause: Duration, world: World, step: impl FnOnce(&World)) {
+    sleep(pause).await;
+    step(&world);
+}
+
+fn promote(world: &World) {
+    let group = group(world);
+    let (before, data) = (world.lock_state(), group.primary().snapshot());
+    group.promote();
+    let has_all = group.primary().snapshot() == data;
+    let (host, writes) = (group.primary().host(), if has_all { "all" } else { "not all" });
+    log!(world, "{host} is promoted, and has {writes} writes");
+    if !has_all {
+        let now = world.lock_state();
+        world.read(|data, _| world.checker.rolled_back(&before, now, data));
+    }
+}
+
+fn demote(world: &World) {
+    log!(world, "the former primary becomes a replica");
+    group(world).demote();
+}
+
+fn update_address(world: &World) {
+    log!(world, "the address leads to the new primary");
+    group(world).update_address();
+}
+
+fn inform(world: &World, number: usize) {
+    let sentinel = &group(world).sentinels[number];
+    log!(world, "{} names the new primary", sentinel.host());
+    group(world).inform(sentinel);
+}

@@ -1,0 +1,109 @@
+//! What a server does with other servers: it passes on messages, replicates, and hands over keys.
+
+use std::time::Duration;
+
+use leasehold_testing::Bytes;
+use tokio::time::Instant;
+
+use super::relay::{Message, Relay};
+use super::{Role, Server, Slots};
+
+impl Server {
+    pub(crate) fn host(&self) -> String {
+        self.0.lock().membership.host.clone()
+    }
+
+    /// From now on, both servers have the same clock.
+    pub(crate) fn share_clock_of(&self, other: &Self) {
+        let clock = other.0.lock().clock.clone();
+        self.0.lock().clock = clock;
+    }
+
+    /// Changes the role. The server stops passing on messages.
+    pub(crate) fn set_role(&self, role: Role) {
+        let mut state = self.0.lock();
+        state.redis.set_read_only(matches!(role, Role::Replica { .. }));
+        state.membership.role = role;
+        state.membership.relays.clear();
+    }
+
+    /// From now on, the subscribers at `peer` also get the messages that are published here.
+    pub(crate) fn relay_to(&self, peer: &Self) {
+        let (host, relay) = (peer.host(), Relay::to(peer.clone()));
+        let mut state = self.0.lock();
+        state.pass_on_messages();
+        state.membership.relays.insert(host, relay);
+    }
+
+    /// Delays the messages to a peer that are published from now on.
+    pub(crate) fn hold_messages_to(&self, peer: &Self, until: Instant) {
+        let host = peer.host();
+        if let Some(relay) = self.0.lock().membership.relays.get_mut(&host) {
+            relay.held_until = relay.held_until.max(until);
+        }
+    }
+
+    /// Sends a peer's message to the subscribers of this server.
+    pub(super) async fn deliver(&self, (channel, payload): &Message) {
+        self.work(0).await;
+        let mut state = self.0.lock();
+        state.redis.deliver(channel, payload);
+        state.send_outputs(None);
+    }
+
+    /// Makes this server a replica. It loses its own data.
+    pub(crate) fn follow(&self, primary: &Self) {
+        self.set_role(Role::Replica { primary: primary.clone(), lags_until: Instant::now() });
+        primary.relay_to(self);
+    }
+
+    /// A replica gets nothing from its primary for a while.
+    pub(crate) fn lag(&self, span: Duration) {
+        self.catch_up();
+        let mut state = self.0.lock();
+        let Role::Replica { primary, lags_until } = &mut state.membership.role else { return };
+        *lags_until = (*lags_until).max(Instant::now() + span);
+        let (primary, until) = (primary.clone(), *lags_until);
+        drop(state);
+        primary.hold_messages_to(self, until);
+    }
+
+    /// Gives a replica the data of its primary, unless it lags. Copying after every write would be slow, so this happens
+    /// only when the replica's data is needed.
+    pub(crate) fn catch_up(&self) {
+        let mut state = self.0.lock();
+        let Role::Replica { primary, lags_until } = &state.membership.role else { return };
+        if *lags_until <= Instant::now() {
+            let data = primary.snapshot();
+            state.redis.clear();
+            data.iter().for_each(|(key, item)| state.redis.insert(key, item));
+        }
+    }
+
+    /// Changes what a node of a cluster knows about the slots.
+    pub(crate) fn change_slots(&self, change: impl FnOnce(&mut Slots)) {
+        if let Role::Shard(slots) = &mut self.0.lock().membership.role {
+            change(slots);
+        }
+    }
+
+    /// Moves a key to another server in one step, as `MIGRATE` does.
+    pub(crate) fn migrate(&self, key: &Bytes, target: &Self) {
+        if let Some(item) = self.snapshot().get(key) {
+            target.0.lock().redis.insert(key, item);
+            self.0.lock().redis.remove(key);
+        }
+    }
+
+    /// Stops the server's process for a while. Its machine still accepts connections and bytes.
+    pub(crate) fn freeze(&self, span: Duration) {
+        let mut state = self.0.lock();
+        state.busy_until = state.busy_until.max(Instant::now() + span);
+    }
+
+    /// Whether the server is neither down nor frozen.
+    pub(crate) fn is_up(&self) -> bool {
+        let state = self.0.lock();
+        state.down_until.max(state.busy_until) <= Instant::now()
+    }
+}

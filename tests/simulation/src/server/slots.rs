@@ -1,0 +1,100 @@
+//! What one node of a cluster knows about the slots, and how it redirects calls. This follows the cluster specification
+//! and Redis 7, and shares no code with leasehold's router.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use leasehold_testing::Data;
+
+use super::PORT;
+
+const SLOTS: u16 = 16_384;
+
+/// One node's view of the cluster.
+#[derive(Debug, Clone)]
+pub(crate) struct Slots {
+    /// The first slot of each range, and the host of its primary.
+    owners: BTreeMap<u16, String>,
+    /// A slot that leaves this node, and the host that it goes to.
+    pub(crate) migrating: Option<(u16, String)>,
+    /// A slot that is on its way to this node.
+    pub(crate) importing: Option<u16>,
+}
+
+impl Slots {
+    /// Gives each host a range of the same size.
+    pub(crate) fn divided_among(hosts: &[String]) -> Self {
+        let firsts = (0..SLOTS).step_by(usize::from(SLOTS).div_ceil(hosts.len()));
+        let owners = firsts.zip(hosts.iter().cloned()).collect();
+        Self { owners, migrating: None, importing: None }
+    }
+
+    pub(crate) fn owner(&self, slot: u16) -> &str {
+        self.owners.range(..=slot).next_back().expect("a range begins at slot 0").1
+    }
+
+    /// Gives a slot to a host, which also ends its move.
+    pub(crate) fn assign(&mut self, slot: u16, host: &str) {
+        if slot + 1 < SLOTS {
+            self.owners.insert(slot + 1, self.owner(slot + 1).to_owned());
+        }
+        self.owners.insert(slot, host.to_owned());
+        self.migrating.take_if(|(migrating, _)| *migrating == slot);
+        self.importing.take_if(|importing| *importing == slot);
+    }
+
+    /// The reply to `CLUSTER SLOTS`.
+    pub(super) fn describe(&self) -> String {
+        let mut ranges: Vec<_> = self.owners.iter().collect();
+        ranges.dedup_by_key(|(_, host)| *host);
+        let ends = ranges.iter().skip(1).map(|(first, _)| **first).chain([SLOTS]);
+        let mut reply = format!("*{}\r\n", ranges.len());
+        for ((first, host), end) in ranges.iter().zip(ends) {
+            let node = format!("*2\r\n${}\r\n{host}\r\n:{PORT}\r\n", host.len());
+            reply += &format!("*3\r\n:{first}\r\n:{}\r\n{node}", end - 1);
+        }
+        reply
+    }
+
+    /// Returns the error with which the node `host` refuses a call, or `None` if it runs the call. `is_asking`: the
+    /// previous command was `ASKING`.
+    pub(super) fn refusal(
+        &self,
+        host: &str,
+        keys: &[&[u8]],
+        is_asking: bool,
+        data: &Data<'_>,
+    ) -> Option<String> {
+        let slot = slot_of(keys.first()?);
+        if keys.iter().any(|key| slot_of(key) != slot) {
+            return Some("CROSSSLOT Keys in request don't hash to the same slot".to_owned());
+        }
+        let try_again = || "TRYAGAIN Multiple keys request during rehashing of slot".to_owned();
+        let has = |key: &&[u8]| data.contains(key);
+        if let Some((_, target)) = self.migrating.as_ref().filter(|(moving, _)| *moving == slot) {
+            return match keys.iter().filter(|key| has(key)).count() {
+                0 => Some(format!("ASK {slot} {target}:{PORT}")),
+                found => (found < keys.len()).then(try_again),
+            };
+        }
+        if is_asking && self.importing == Some(slot) {
+            let has_several = BTreeSet::from_iter(keys).len() > 1;
+            return (has_several && !keys.iter().all(has)).then(try_again);
+        }
+        let owner = self.owner(slot);
+        (owner != host).then(|| format!("MOVED {slot} {owner}:{PORT}"))
+    }
+}
+
+/// The slot of a key: the CRC-16 of its hash tag, or of the whole key if it has none.
+pub(crate) fn slot_of(key: &[u8]) -> u16 {
+    let after_brace = key.splitn(2, |byte| *byte == b'{').nth(1).unwrap_or_default();
+    let hashed = match after_brace.iter().position(|byte| *byte == b'}') {
+        Some(0) | None => key,
+        Some(length) => &after_brace[..length],
+    };
+    let mut sum = 0_u16;
+    for bit in hashed.iter().flat_map(|byte| (0..8).rev().map(move |place| byte >> place & 1)) {
+        sum = sum << 1 ^ if sum >> 15 == u16::from(bit) { 0 } else { 0x1021 };
+    }
+    sum % SLOTS
+}

@@ -1,0 +1,120 @@
+//! The servers of a run, and how clients find the one that has their lock.
+
+mod cluster;
+mod replicated;
+
+use leasehold_runtime::{Session, SessionBuilder};
+
+use crate::network::Network;
+use crate::primitive::Primitive;
+use crate::server::Server;
+pub(crate) use cluster::Cluster;
+pub(crate) use replicated::Replicated;
+
+/// The kind of deployment that a run uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Topology {
+    /// One server.
+    Single,
+    /// Three independent servers, for the quorum lock.
+    Quorum,
+    /// A cluster of three shards, and a fourth node that has no slots at first.
+    Cluster,
+    /// A primary, two replicas and three sentinels.
+    Sentinel,
+    /// A primary and two replicas behind one address, as managed services have them.
+    Managed,
+}
+
+impl Topology {
+    const ALL: [Self; 5] =
+        [Self::Single, Self::Quorum, Self::Cluster, Self::Sentinel, Self::Managed];
+
+    /// Finds a topology by the name of its variant.
+    #[must_use]
+    pub fn find(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|topology| format!("{topology:?}") == name)
+    }
+
+    /// The topology with the fewest servers that the primitive can use.
+    #[must_use]
+    pub const fn simplest_for(primitive: Primitive) -> Self {
+        if matches!(primitive, Primitive::QuorumLock) { Self::Quorum } else { Self::Single }
+    }
+
+    /// Together with those of the quorum lock, half of all runs have several servers.
+    pub(crate) fn draw(primitive: Primitive, random: &mut fastrand::Rng) -> Self {
+        match random.u32(0..16) {
+            _ if primitive == Primitive::QuorumLock => Self::Quorum,
+            0..3 => Self::Cluster,
+            3..5 => Self::Sentinel,
+            5..7 => Self::Managed,
+            _ => Self::Single,
+        }
+    }
+
+    /// Starts the servers.
+    pub(crate) fn deploy(self, network: &Network, seed: u64) -> Deployment {
+        let start = |kind: &str, count: u32| -> Vec<Server> {
+            let start = |number| network.add_server(&format!("{kind}-{number}"), seed);
+            (1..=count).map(start).collect()
+        };
+        let start_related = |count| {
+            let servers = start("server", count);
+            servers[1..].iter().for_each(|server| server.share_clock_of(&servers[0]));
+            servers
+        };
+        let replicated = |sentinels| {
+            let (servers, sentinels) = (start_related(3), start("sentinel", sentinels));
+            Deployment::Replicated(Replicated::new(network, servers, sentinels))
+        };
+        match self {
+            Self::Single => Deployment::Independent(start("server", 1)),
+            Self::Quorum => Deployment::Independent(start("server", 3)),
+            Self::Cluster => Deployment::Cluster(Cluster::new(start_related(4))),
+            Self::Sentinel => replicated(3),
+            Self::Managed => replicated(0),
+        }
+    }
+}
+
+/// The running servers.
+#[derive(Debug)]
+pub(crate) enum Deployment {
+    Independent(Vec<Server>),
+    Cluster(Cluster),
+    Replicated(Replicated),
+}
+
+impl Deployment {
+    /// All servers, with the sentinels.
+    pub(crate) fn servers(&self) -> Vec<Server> {
+        match self {
+            Self::Independent(servers) => servers.clone(),
+            Self::Cluster(cluster) => cluster.nodes.clone(),
+            Self::Replicated(group) => [&group.servers[..], &group.sentinels].concat(),
+        }
+    }
+
+    /// The number of sessions that a client needs.
+    pub(crate) fn sessions(&self) -> usize {
+        if let Self::Independent(servers) = self { servers.len() } else { 1 }
+    }
+
+    /// Prepares one of these sessions.
+    pub(crate) fn session(&self, number: usize) -> SessionBuilder {
+        let url = |server: &Server| format!("redis://{}/", server.host());
+        let builder = match self {
+            Self::Independent(servers) => Session::builder(url(&servers[number])),
+            // The session has to find the other nodes by itself.
+            Self::Cluster(cluster) => Session::cluster_builder(cluster.nodes[..2].iter().map(url)),
+            Self::Replicated(group) if group.sentinels.is_empty() => {
+                Session::builder(format!("redis://{}/", replicated::ADDRESS))
+            }
+            Self::Replicated(group) => {
+                Session::sentinel_builder(group.sentinels.iter().map(url), "primary")
+            }
+        };
+        builder.expect("legal addresses")
+    }
+}
