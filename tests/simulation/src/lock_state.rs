@@ -83,7 +83,9 @@ impl LockState {
             Primitive::Mutex
             | Primitive::FairLock
             | Primitive::MultiLock
-            | Primitive::QuorumLock => reader.exclusive(),
+            | Primitive::QuorumLock
+            | Primitive::Role
+            | Primitive::Job => reader.exclusive(),
         };
         state.now_ms = time.as_millis();
         state.waiters = reader.waiters();

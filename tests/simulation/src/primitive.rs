@@ -11,10 +11,12 @@ pub enum Primitive {
     Latch,
     MultiLock,
     QuorumLock,
+    Role,
+    Job,
 }
 
 impl Primitive {
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::Mutex,
         Self::FairLock,
         Self::RwLock,
@@ -22,6 +24,8 @@ impl Primitive {
         Self::Latch,
         Self::MultiLock,
         Self::QuorumLock,
+        Self::Role,
+        Self::Job,
     ];
 
     /// Finds a primitive by the name of its variant.
@@ -37,7 +41,7 @@ impl Primitive {
     /// Returns the main Redis key of an object with this name. All its other keys begin with the main key.
     pub(crate) fn key(self, name: &str) -> String {
         let kind = match self {
-            Self::Mutex | Self::MultiLock => "mutex",
+            Self::Mutex | Self::MultiLock | Self::Role | Self::Job => "mutex",
             Self::FairLock => "fair",
             Self::RwLock => "rwlock",
             Self::Semaphore => "semaphore",

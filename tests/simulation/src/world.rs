@@ -73,6 +73,10 @@ impl World {
         match &*self.deployment {
             Deployment::Independent(servers) => servers.clone(),
             Deployment::Replicated(group) => vec![group.primary()],
+            // The records of a job's ticks are in all slots.
+            Deployment::Cluster(cluster) if self.primitive == Primitive::Job => {
+                cluster.nodes.clone()
+            }
             Deployment::Cluster(cluster) => {
                 let owners = self.slots().into_iter().map(|slot| cluster.owner(slot).clone());
                 owners.chain(cluster.target()).collect()

@@ -6,6 +6,7 @@ mod hand_over;
 mod healthy;
 mod holds;
 mod idle;
+mod job;
 mod latch;
 mod leftovers;
 mod order;
@@ -24,6 +25,7 @@ use crate::log::Log;
 use crate::shared::Shared;
 use holds::Holds;
 pub(crate) use holds::{Grant, Hold};
+use job::Ticks;
 use latch::Latch;
 use order::Arrivals;
 pub(crate) use release::BeforeRelease;
@@ -54,6 +56,7 @@ struct State {
     /// The labels of requests whose tasks may stop being polled.
     stalling: BTreeSet<String>,
     latch: Latch,
+    ticks: Ticks,
     excuses: Excuses,
     free_since: Option<Instant>,
 }
@@ -63,6 +66,8 @@ struct State {
 struct Excuses {
     /// Acquisitions whose holds the server may have forgotten. Other clients may hold the lock at the same time.
     forgotten: BTreeSet<String>,
+    /// Whether the server may have lost any data, such as the record of a tick.
+    lost_data: bool,
     /// Whether the server has lost the last fencing token. If its clock was also set back, tokens may get smaller.
     lost_token: bool,
     /// The sum of all times by which the server's clock was set back. Leases may last that much longer.
@@ -98,6 +103,7 @@ impl Checker {
     pub(crate) fn new(log: &Log) -> Self {
         let excuses = Excuses {
             forgotten: BTreeSet::new(),
+            lost_data: false,
             lost_token: false,
             set_back: Duration::ZERO,
             lost_marks: false,
@@ -120,6 +126,7 @@ impl Checker {
             detached: BTreeSet::new(),
             stalling: BTreeSet::new(),
             latch: Latch::default(),
+            ticks: Ticks::default(),
             excuses,
             free_since: None,
         };
@@ -171,7 +178,9 @@ impl Checker {
 impl Checker {
     /// The server forgets these holds or ends them too early. Other clients may hold the lock at the same time.
     pub(crate) fn excuse_overlap(&self, holders: impl IntoIterator<Item = String>) {
-        self.state.lock().excuses.forgotten.extend(holders);
+        let excuses = &mut self.state.lock().excuses;
+        excuses.forgotten.extend(holders);
+        excuses.lost_data = true;
     }
 
     pub(crate) fn lost_token(&self) {

@@ -3,6 +3,7 @@
 mod exclusive;
 mod hold;
 mod latch;
+mod leader;
 mod multi_lock;
 mod neighbour;
 mod passing;
@@ -92,6 +93,8 @@ impl Client {
             Primitive::Latch => self.use_latch().await,
             Primitive::MultiLock => self.use_multi_lock().await,
             Primitive::QuorumLock => self.use_quorum_lock().await,
+            Primitive::Role => self.use_role().await,
+            Primitive::Job => self.use_job().await,
         }
     }
 

@@ -1,0 +1,49 @@
+//! A tick of a job has one first run, and no run follows one that was completed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime};
+
+use leasehold_leader::Tick;
+use tokio::time::Instant;
+
+use super::{Checker, State};
+
+/// How long a job may take to record a completed run while nothing disturbs it.
+const RECORDING: Duration = Duration::from_millis(50);
+
+/// The runs of a job, by the time of their tick.
+#[derive(Debug, Default)]
+pub(super) struct Ticks {
+    begun: BTreeSet<SystemTime>,
+    /// Who has completed each tick, and when.
+    completed: BTreeMap<SystemTime, (String, Instant)>,
+}
+
+impl Checker {
+    /// Checks a run that begins. A completed run may be repeated only if a fault has kept it from being recorded.
+    pub(crate) fn tick_begun(&self, label: &str, tick: &Tick) {
+        let State { ticks, excuses, .. } = &mut *self.state.lock();
+        let is_first = ticks.begun.insert(tick.time());
+        if excuses.lost_data {
+            return;
+        }
+        if !is_first && !tick.is_repeat() {
+            self.fail(format_args!("{label} repeats a tick, but calls it the first run"));
+        }
+        if let Some((other, completed)) = ticks.completed.get(&tick.time())
+            && excuses.unhealthy_until <= *completed
+        {
+            self.fail(format_args!("{label} repeats a tick that {other} has completed"));
+        }
+    }
+
+    pub(crate) fn tick_completed(&self, label: &str, tick: &Tick) {
+        self.state.lock().ticks.completed.insert(tick.time(), (label.to_owned(), Instant::now()));
+    }
+
+    /// The future of a job was dropped, perhaps before it had recorded its last run.
+    pub(crate) fn left_job(&self, label: &str) {
+        let completed = &mut self.state.lock().ticks.completed;
+        completed.retain(|_, (other, time)| other != label || time.elapsed() > RECORDING);
+    }
+}
