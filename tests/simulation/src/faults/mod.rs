@@ -195,6 +195,10 @@ impl Faults {
 
     fn repair(&self) {
         log!(self.world, "all faults end");
+        // Some faults last until now, which may be later than they expected.
+        if !self.world.checker.is_healthy_since(self.until) {
+            self.world.checker.disturbed_for(Duration::ZERO);
+        }
         self.world.network.slow_down(0, Duration::ZERO);
         self.world.deployment.servers().iter().for_each(Server::heal);
     }
