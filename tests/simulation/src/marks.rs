@@ -1,11 +1,14 @@
 //! Rare situations that the simulation has to reach. If one never occurs, the seeds do not test the code that handles
 //! it.
 
-/// All situations that `leasehold-runtime` or the checker reports.
-pub const RARE: [&str; 5] = [
+/// All situations that `leasehold-runtime`, the checker or a server reports.
+pub const RARE: [&str; 8] = [
     "a push arrived for nobody",
     "a cancel met a grant",
     "a grant ran out before its waiter heard of it",
     "a confirmation was for a later grant",
     "a hold was over when its guard was handed out",
+    "a call followed ASK",
+    "a promotion lost a grant or a renewal",
+    "a former primary had a hold",
 ];

@@ -1,6 +1,7 @@
 //! The exceptions that a failover excuses: those that the guide lists under "What a failover can lose". A failover that
 //! loses no write and leaves no second primary excuses none of them.
 
+use leasehold_runtime::simulation::mark;
 use tokio::time::Instant;
 
 use super::Checker;
@@ -15,6 +16,7 @@ impl Checker {
             now.holds.iter().any(|(_, kept)| kept.id == hold.id && kept.left >= hold.left)
         };
         let lost = before.holds.iter().filter(|(_, hold)| !is_kept(hold));
+        let lost = lost.inspect(|_| mark("a promotion lost a grant or a renewal"));
         self.excuse_overlap(lost.map(|(label, _)| label.clone()));
         self.lost_token();
         self.lost_marks();
@@ -32,6 +34,9 @@ impl Checker {
     /// Excuses overlaps with the holds at a former primary, because the new one hears nothing of their grants and
     /// renewals.
     pub(crate) fn deposed_changed(&self, lock: LockState) {
+        if !lock.holds.is_empty() {
+            mark("a former primary had a hold");
+        }
         let labels = lock.holds.into_iter().map(|(label, _)| label);
         self.excuse_overlap(labels.clone());
         self.state.lock().excuses.deposed.extend(labels);

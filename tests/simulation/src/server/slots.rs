@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use leasehold_runtime::simulation::mark;
 use leasehold_testing::Data;
 
 use super::PORT;
@@ -77,6 +78,7 @@ impl Slots {
             };
         }
         if is_asking && self.importing == Some(slot) {
+            mark("a call followed ASK");
             let has_several = BTreeSet::from_iter(keys).len() > 1;
             return (has_several && !keys.iter().all(has)).then(try_again);
         }
@@ -97,4 +99,53 @@ pub(crate) fn slot_of(key: &[u8]) -> u16 {
         sum = sum << 1 ^ if sum >> 15 == u16::from(bit) { 0 } else { 0x1021 };
     }
     sum % SLOTS
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_testing::{Bytes, Item, Server, Value};
+
+    use super::*;
+
+    const KEYS: [&[u8]; 2] = [b"{foo}1", b"{foo}2"];
+
+    /// The slot of `foo`, as `CLUSTER KEYSLOT` returns it.
+    const SLOT: u16 = 12_182;
+
+    fn two_nodes() -> Slots {
+        Slots::divided_among(&["a".to_owned(), "b".to_owned()])
+    }
+
+    /// The reply of a node that has the first `count` of the keys, to a call with both.
+    fn refusal(slots: &Slots, host: &str, count: usize, is_asking: bool) -> Option<String> {
+        let mut server = Server::new();
+        let item = Item { value: Value::String(Bytes(Vec::new())), expires_ms: None };
+        KEYS[..count].iter().for_each(|key| server.insert(&Bytes::from(*key), &item));
+        slots.refusal(host, &KEYS, is_asking, &server.data())
+    }
+
+    #[test]
+    fn source_runs_only_calls_whose_keys_it_has() {
+        let slots = Slots { migrating: Some((SLOT, "a".to_owned())), ..two_nodes() };
+        assert_eq!(refusal(&slots, "b", 2, false), None);
+        assert!(refusal(&slots, "b", 1, false).unwrap().starts_with("TRYAGAIN"));
+        assert_eq!(refusal(&slots, "b", 0, false).unwrap(), "ASK 12182 a:6379");
+    }
+
+    #[test]
+    fn target_needs_asking_and_all_keys() {
+        let slots = Slots { importing: Some(SLOT), ..two_nodes() };
+        assert_eq!(refusal(&slots, "a", 2, true), None);
+        assert!(refusal(&slots, "a", 1, true).unwrap().starts_with("TRYAGAIN"));
+        assert_eq!(refusal(&slots, "a", 2, false).unwrap(), "MOVED 12182 b:6379");
+    }
+
+    #[test]
+    fn moved_slot_leaves_its_neighbours_in_place() {
+        let mut slots = two_nodes();
+        slots.assign(SLOT, "a");
+        assert_eq!([SLOT - 1, SLOT, SLOT + 1].map(|slot| slots.owner(slot)), ["b", "a", "b"]);
+        slots.assign(SLOT, "b");
+        assert_eq!(slots.describe(), two_nodes().describe());
+    }
 }
