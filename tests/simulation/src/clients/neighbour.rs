@@ -3,33 +3,36 @@
 
 use leasehold_mutex::Mutex;
 use leasehold_runtime::{LockOptions, Name};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use super::Client;
 use super::request::stall;
 
-/// On average, one of this many rounds has more locks than a session cleans up at a time.
-const ROUNDS_PER_CROWD: u32 = 30;
+/// In a cluster, one of about this many rounds has more locks than a session cleans up at a time.
+const ROUNDS_PER_CROWD: u32 = 8;
 
 impl Client {
     pub(super) async fn use_other_locks(mut self) {
         while Instant::now() < self.until {
-            let count = if self.one_in(ROUNDS_PER_CROWD) { 300 } else { self.random.usize(1..4) };
+            let is_crowd = self.world.cluster().is_some() && self.one_in(ROUNDS_PER_CROWD);
+            let count = if is_crowd { 300 } else { self.random.usize(1..4) };
+            // A crowd stays for longer, so that its shard may fail before it leaves.
+            let end = Instant::now() + self.up_to(if is_crowd { 8_000 } else { 1_000 });
             let (name, group) = (self.next_label(), format!("group {}", self.random.u32(0..8)));
-            let use_lock = |task: Self| task.use_other_lock(group.clone());
+            let use_lock = |task: Self| task.use_other_lock(group.clone(), end);
             self.start_tasks(&name, count, use_lock).await;
             self.pause(1_000).await;
         }
     }
 
-    async fn use_other_lock(mut self, group: String) {
+    async fn use_other_lock(mut self, group: String, end: Instant) {
         let replicas = u32::from(self.world.replicated().is_some());
         let options = LockOptions::default().wait_replicas(replicas, None);
         let name = Name::in_group(group, self.name.clone());
         let lock = Mutex::with_options(&self.sessions[0], name, options).expect("legal options");
         let (polls, span) = (self.random.u32(1..10), self.up_to(2_000));
         let (guard, _) = stall(polls, span, lock.try_acquire()).await;
-        sleep(self.up_to(1_000)).await;
+        sleep_until(end).await;
         drop(guard);
     }
 }
