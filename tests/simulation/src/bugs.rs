@@ -115,6 +115,17 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
     ),
     bug(Latch, "count-down-closes-an-open-latch", "elseif left > 0 then", "else"),
     bug(MultiLock, "busy-member-is-taken-too", "if refusal then return refusal end", ""),
+    bug(RwLock, "exchange-leaves-no-mark", "mark(old)\n  remove({ old })", "remove({ old })"),
+    ScriptBug {
+        topology: Topology::Cluster,
+        ..bug(
+            Mutex,
+            "published-grant-is-taken-back",
+            "if is_notified then redis.pcall('PUBLISH',",
+            "local function announce(...) if redis.pcall(...) == 0 and not looks then end_now(head) end end\n\
+             if is_notified then announce('PUBLISH',",
+        )
+    },
 ];
 
 impl ScriptBug {
