@@ -187,8 +187,13 @@ impl Checker {
         self.state.lock().excuses.lost_token = true;
     }
 
+    /// Waiters that earlier faults have left behind keep their places for that much longer.
     pub(crate) fn clock_set_back(&self, by: Duration) {
-        self.state.lock().excuses.set_back += by;
+        let excuses = &mut self.state.lock().excuses;
+        excuses.set_back += by;
+        if Instant::now() < excuses.disturbed_until {
+            excuses.disturbed_until += by;
+        }
     }
 
     pub(crate) fn lost_marks(&self) {
