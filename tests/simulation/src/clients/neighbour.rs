@@ -1,5 +1,5 @@
-//! A task that uses other locks over the same session. In a cluster they are spread over all shards. The checker does not
-//! watch them: their trouble must not reach the lock that it watches.
+//! A task that uses other locks over the same session. In a cluster they are spread over all shards. The checker does
+//! not watch them: their trouble must not reach the lock that it watches.
 
 use leasehold_mutex::Mutex;
 use leasehold_runtime::{LockOptions, Name};

@@ -1,5 +1,5 @@
-//! Faults of servers that do not have the lock: other shards, and sentinels. They excuse nothing, unless the lock has just
-//! moved. Then clients need those servers to find it.
+//! Faults of servers that do not have the lock: other shards, and sentinels. They excuse nothing, unless the lock has
+//! just moved. Then clients need those servers to find it.
 
 use std::time::Duration;
 
