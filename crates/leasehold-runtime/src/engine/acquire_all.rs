@@ -12,7 +12,7 @@ use super::bundle::Bundle;
 use super::request::Request;
 use crate::clock::{Moment, Sample, now};
 use crate::config_error::ConfigError;
-use crate::error::{AcquireError, LostReason};
+use crate::error::{AcquireError, BackendErrorKind, LostReason};
 use crate::guard::{Any, LostFuture, Mode};
 use crate::handle::SessionHandle;
 use crate::ops::{Answer, Hold, InFlight, Reply, SHORTEST_WAIT, Wait, attending, replicated};
@@ -154,7 +154,8 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
         }
     }
     let mut holds: Vec<Hold> = Vec::with_capacity(members.len());
-    let mut wait = SharedWait { wait, until, overtime: None };
+    let has_asked = first_of_one_call(members).is_some();
+    let mut wait = SharedWait { wait, until, overtime: None, has_asked };
     for member in members {
         let name = member.spec().name();
         let acquiring = wait.acquire(member);
@@ -183,21 +184,31 @@ struct SharedWait {
     until: Moment,
     /// When the overtime ends, once it has begun.
     overtime: Option<Moment>,
+    /// Whether a call has been answered.
+    has_asked: bool,
 }
 
 impl SharedWait {
-    /// Acquires the next member; `None` if it is busy, or if the others have used up the time.
+    /// Acquires the next member; `None` if it is busy, or if earlier calls have used up the time.
     async fn acquire(&mut self, member: &Member) -> Result<Option<Hold>, AcquireError> {
-        let left = self.until.left();
-        if left >= SHORTEST_WAIT || self.wait < SHORTEST_WAIT {
-            return member.0.hold(Wait::up_to(left, &member.handle().core), None).await;
-        }
-        // The time is up, but only its server can say that a member is busy. A full attempt might take much longer.
-        let has_all_of_it = self.overtime.is_none();
-        let end = *self.overtime.get_or_insert(now().plus(OVERTIME));
-        match member.0.hold(Wait::once(end.left()), None).await {
-            // What was left may have been less than a round trip, so this says nothing about the server.
-            Err(error) if error.may_pass() && end.passed() && !has_all_of_it => Ok(None),
+        let mut left = self.until.left();
+        let wait = if left >= SHORTEST_WAIT || self.wait < SHORTEST_WAIT {
+            Wait::up_to(left, &member.handle().core)
+        } else {
+            // The time is up, but only its server can say that a member is busy. A full attempt might take much longer.
+            left = self.overtime.map_or(OVERTIME, Moment::left);
+            self.overtime.get_or_insert(now().plus(OVERTIME));
+            Wait::once(left)
+        };
+        // What earlier calls have left may be less than a round trip. Then silence says nothing about the server.
+        let has_asked = std::mem::replace(&mut self.has_asked, true);
+        let is_cut_short = has_asked && left < OVERTIME && self.wait >= SHORTEST_WAIT;
+        match member.0.hold(wait, None).await {
+            Err(AcquireError::Backend { source, .. })
+                if is_cut_short && source.kind() == BackendErrorKind::Unreachable =>
+            {
+                Ok(None)
+            }
             acquired => acquired,
         }
     }

@@ -16,8 +16,6 @@ use crate::log::log;
 impl Acquire for MultiLock {
     type Guard = MultiGuard;
 
-    const MAY_ASK_LATE: bool = true;
-
     async fn acquire(&self, wait: Option<Duration>) -> Result<Option<MultiGuard>, AcquireError> {
         match wait {
             Some(wait) => self.acquire_within(wait).await.map(Some),
