@@ -118,8 +118,8 @@ impl Gathering {
     }
 }
 
-/// I9: leaves out the calls whose callers are gone. The runtime may have stood still for so long that the server has
-/// forgotten their cancellation.
+/// I9: leaves out the calls whose callers are gone. If the runtime was blocked for more than a minute, the server
+/// has forgotten their cancellation.
 fn into_groups(waiting: Vec<Waiting>) -> Vec<Group> {
     let mut wanted = waiting.into_iter().filter(|(_, caller)| !caller.is_closed()).peekable();
     let mut groups = Vec::new();

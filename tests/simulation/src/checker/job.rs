@@ -15,7 +15,7 @@ const RECORDING: Duration = Duration::from_millis(50);
 #[derive(Debug, Default)]
 pub(super) struct Ticks {
     begun: BTreeSet<SystemTime>,
-    /// Who has completed each tick, and when.
+    /// The client that completed each tick, and the time.
     completed: BTreeMap<SystemTime, (String, Instant)>,
 }
 

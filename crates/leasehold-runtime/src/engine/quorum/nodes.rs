@@ -100,7 +100,7 @@ impl Nodes {
         self.0.nodes.iter().map(|node| &node.request.session.handle)
     }
 
-    /// Resolves when so many sessions are shut down that the others are no majority.
+    /// Resolves when a majority of the sessions is shut down. The lock cannot be acquired after that.
     pub(super) async fn closed(&self) {
         let each = self.sessions().map(|session| session.core.acquisitions.closed.cancelled());
         each.collect::<FuturesUnordered<_>>().take(self.majority()).count().await;
