@@ -15,6 +15,7 @@ macro_rules! mark {
 mod backend;
 mod clock;
 mod config_error;
+mod eager;
 pub mod engine;
 mod error;
 mod event;

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_lua::Call;
 use redis::{AsyncConnectionConfig, ConnectionInfo};
 use tokio::runtime;
 use tokio::sync::watch;
@@ -14,7 +15,7 @@ use tokio::sync::watch;
 use super::commands::{Commands, Connection, Pool, check_out};
 use super::connect::{Timeouts, connect};
 use super::failure::Failure;
-use super::gathering::Gathering;
+use super::gathering::{Gathering, Way};
 use crate::clock::{Moment, now};
 use crate::mutex::Mutex;
 
@@ -30,28 +31,31 @@ pub(super) struct Connections {
     /// The user's pool, asked for connections in place of the server.
     pool: Option<Pool>,
     timeouts: Timeouts,
-    gathers: bool,
+    /// One script may run several calls.
+    groups: bool,
     table: Mutex<Table>,
 }
 
 struct Table {
     /// The user's connection, which all runtimes use until it breaks.
-    given: Option<Open>,
+    given: Option<Line>,
     /// The connections, by runtime. One of the pool serves all runtimes, under `None`.
-    opened: HashMap<Option<runtime::Id>, Attempt>,
+    opened: HashMap<Option<runtime::Id>, Line>,
 }
 
-/// The outcome of connecting, once there is one. The channel closes when connecting has failed or its runtime has
-/// ended.
-type Attempt = watch::Receiver<Option<Result<Open, Failure>>>;
+/// A connection, from the moment when somebody asks for it. Clones share it.
+#[derive(Clone)]
+pub(super) struct Line {
+    /// The outcome of connecting, once there is one. The channel closes when connecting has failed or its runtime has
+    /// ended.
+    attempt: watch::Receiver<Option<Result<Open, Failure>>>,
+    gathering: Arc<Gathering>,
+}
 
 /// An open connection. Clones share it.
 #[derive(Clone)]
 pub(super) struct Open {
     pub(super) connection: Connection,
-    /// Where calls join others. `None` if other runtimes use the connection, too, or if the keys are at several
-    /// servers.
-    pub(super) gathering: Option<Arc<Gathering>>,
     silence: Arc<Mutex<Silence>>,
     longest_silence: Duration,
 }
@@ -67,43 +71,29 @@ impl Connections {
         server: ConnectionInfo,
         commands: Option<Commands>,
         timeouts: Timeouts,
-        gathers: bool,
+        groups: bool,
     ) -> Arc<Self> {
         let (given, pool) =
             commands.map_or((None, None), |commands| (commands.connection, commands.pool));
-        let given = given.map(|connection| Open::new(connection, None, Duration::ZERO));
+        let given = given.map(|connection| Line {
+            attempt: watch::channel(Some(Ok(Open::new(connection, Duration::ZERO)))).1,
+            gathering: Gathering::new(groups, timeouts.response),
+        });
         let table = Mutex::new(Table { given, opened: HashMap::new() });
-        Arc::new(Self { server, pool, timeouts, gathers, table })
+        Arc::new(Self { server, pool, timeouts, groups, table })
     }
 
-    /// Returns the connection of the calling runtime, and opens it if there is none.
+    /// Returns the connection of the calling runtime, and begins to open it if there is none.
     ///
     /// Connecting goes on if the caller gives up. So it succeeds even if it takes longer than any caller waits.
-    pub(super) async fn get(self: &Arc<Self>) -> Result<Open, Failure> {
-        let given = self.table.lock().given.clone();
-        if let Some(given) = given {
-            return Ok(given);
+    pub(super) fn line(self: &Arc<Self>) -> Line {
+        let mut table = self.table.lock();
+        if let Some(given) = &table.given {
+            return given.clone();
         }
-        let mut attempt = self.find_or_connect();
-        let outcome = attempt.wait_for(Option::is_some).await.ok().and_then(|done| done.clone());
-        outcome.unwrap_or_else(|| Err(Failure::connecting_timed_out()))
-    }
-
-    /// The next call opens a new connection. Calls that use this one may still get their replies.
-    pub(super) fn close(&self, useless: &Open) {
-        let is_useless = |open: &Open| Arc::ptr_eq(&open.silence, &useless.silence);
-        let mut table = self.table.lock();
-        table.given.take_if(|given| is_useless(given));
-        table
-            .opened
-            .retain(|_, attempt| !matches!(&*attempt.borrow(), Some(Ok(open)) if is_useless(open)));
-    }
-
-    fn find_or_connect(self: &Arc<Self>) -> Attempt {
         let runtime = self.pool.is_none().then(|| runtime::Handle::current().id());
-        let mut table = self.table.lock();
-        table.opened.retain(|_, attempt| attempt.has_changed().is_ok());
-        let attempt = table.opened.entry(runtime).or_insert_with(|| {
+        table.opened.retain(|_, line| line.attempt.has_changed().is_ok());
+        let line = table.opened.entry(runtime).or_insert_with(|| {
             let (outcome, attempt) = watch::channel(None);
             let connecting = crate::simulation::here(self.clone().connect(outcome));
             #[expect(
@@ -111,9 +101,17 @@ impl Connections {
                 reason = "a connection is driven by the runtime that calls"
             )]
             drop(tokio::spawn(connecting));
-            attempt
+            Line { attempt, gathering: Gathering::new(self.groups, self.timeouts.response) }
         });
-        attempt.clone()
+        line.clone()
+    }
+
+    /// The next call opens a new connection. Calls that use this one may still get their replies.
+    pub(super) fn close(&self, useless: &Line) {
+        let is_useless = |line: &Line| Arc::ptr_eq(&line.gathering, &useless.gathering);
+        let mut table = self.table.lock();
+        table.given.take_if(|given| is_useless(given));
+        table.opened.retain(|_, line| !is_useless(line));
     }
 
     /// Connects, and keeps the channel open for as long as the table has the connection. The end of the runtime ends
@@ -121,8 +119,6 @@ impl Connections {
     async fn connect(self: Arc<Self>, outcome: watch::Sender<Option<Result<Open, Failure>>>) {
         let start = now();
         let within = self.timeouts.connect;
-        let gathers = self.gathers && self.pool.is_none();
-        let gathering = gathers.then(|| Gathering::new(self.timeouts.response));
         let connection = match &self.pool {
             Some(pool) => check_out(pool, within).await,
             None => connect(&self.server, within, AsyncConnectionConfig::new())
@@ -130,8 +126,7 @@ impl Connections {
                 .map(Connection::Multiplexed),
         };
         drop(self);
-        let opened =
-            connection.map(|connection| Open::new(connection, gathering, now().since(start)));
+        let opened = connection.map(|connection| Open::new(connection, now().since(start)));
         let is_open = opened.is_ok();
         outcome.send_replace(Some(opened));
         if is_open {
@@ -140,15 +135,31 @@ impl Connections {
     }
 }
 
+impl Line {
+    /// Waits until the connection is open.
+    pub(super) async fn open(mut self) -> Result<Open, Failure> {
+        let outcome = self.attempt.wait_for(Option::is_some).await.ok();
+        outcome
+            .and_then(|done| done.clone())
+            .unwrap_or_else(|| Err(Failure::connecting_timed_out()))
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        matches!(*self.attempt.borrow(), Some(Ok(_)))
+    }
+
+    /// Gives a call its place among those on this connection.
+    pub(super) fn join(&self, call: &Call) -> Way {
+        let connection = |line: Self| async move { Some(line.open().await.ok()?.connection) };
+        self.gathering.join(call, || connection(self.clone()))
+    }
+}
+
 impl Open {
-    fn new(
-        connection: Connection,
-        gathering: Option<Arc<Gathering>>,
-        connecting_took: Duration,
-    ) -> Self {
+    fn new(connection: Connection, connecting_took: Duration) -> Self {
         let silence = Arc::new(Mutex::new(Silence { since: now(), is_asked: false }));
         let longest_silence = LONGEST_SILENCE.max(connecting_took * SILENCE_PER_CONNECT);
-        Self { connection, gathering, silence, longest_silence }
+        Self { connection, silence, longest_silence }
     }
 
     /// A call is sent.

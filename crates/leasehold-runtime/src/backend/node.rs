@@ -1,20 +1,22 @@
 //! Calls to one server.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use leasehold_lua::{Call, Reply};
+use leasehold_lua::{Call, Reply, Together};
 use redis::{Cmd, ConnectionInfo};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::commands::Commands;
 use super::connect::Timeouts;
-use super::connections::{Connections, Open};
+use super::connections::{Connections, Line, Open};
 use super::failure::Failure;
 use super::script;
 use crate::clock::{Moment, now};
+use crate::eager::eagerly;
 use crate::mutex::Mutex;
 
 /// How many renewals are under way to a server at a time, each with up to 128 holds. If more were, the replies of a slow
@@ -34,21 +36,21 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// `gathers`: calls may travel together, because all keys are at this server.
+    /// `groups`: one script may run several calls, because all keys are at this server.
     pub(super) fn new(
         server: ConnectionInfo,
         commands: Option<Commands>,
         timeouts: Timeouts,
-        gathers: bool,
+        groups: bool,
     ) -> Self {
-        let connections = Connections::new(server, commands, timeouts, gathers);
+        let connections = Connections::new(server, commands, timeouts, groups);
         let renewals = Arc::new(Semaphore::new(MOST_RENEWALS));
         Self { renewals, connections, timeouts, left_replica: Mutex::default() }
     }
 
     /// Connects, if there is no connection yet.
     pub(super) async fn connect(&self) -> Result<(), Failure> {
-        self.connections.get().await.map(drop)
+        self.connections.line().open().await.map(drop)
     }
 
     /// Sends a call once. Takes one round trip, or two if the server has forgotten the script.
@@ -60,14 +62,20 @@ impl Node {
         within: Duration,
         asking: bool,
     ) -> Result<Reply, Failure> {
-        let exchange = async |open: Open| match open.gathering {
-            Some(gathering) => gathering.call(open.connection, call).await,
-            None => {
-                let mut connection = open.connection;
-                script::run(&mut connection, call, asking).await.and_then(script::read)
-            }
-        };
-        self.exchange(within.min(self.timeouts.response), exchange).await
+        let (line, within) = (self.connections.line(), within.min(self.timeouts.response));
+        if asking || !Together::takes(call) {
+            let exchange = async |mut open: Open| {
+                script::run(&mut open.connection, call, asking).await.and_then(script::read)
+            };
+            return self.exchange(&line, within, exchange).await;
+        }
+        let way = line.join(call);
+        let exchange = async |open: Open| way.reply(open.connection, call).await;
+        match eagerly(pin!(self.exchange(&line, within, exchange))).await {
+            // The connection was opened just as the caller gave up, so the queued call may have been sent.
+            Err(failure) if failure.timed_out && line.is_open() => Err(Failure::timed_out()),
+            reply => reply,
+        }
     }
 
     /// Sends a command that is not a script. Takes one round trip.
@@ -79,7 +87,7 @@ impl Node {
         let exchange = async |mut open: Open| {
             script::read(script::send(&mut open.connection, command, false).await?)
         };
-        self.exchange(self.timeouts.response, exchange).await
+        self.exchange(&self.connections.line(), self.timeouts.response, exchange).await
     }
 
     /// Sends calls, and then waits until `replicas` replicas have their effects, or `wait_ms` are over. Returns the
@@ -109,21 +117,23 @@ impl Node {
                 Reply::Nil | Reply::Bytes(_) | Reply::List(_) => Ok((replies, 0)),
             }
         };
-        self.exchange(self.timeouts.response, exchange).await
+        self.exchange(&self.connections.line(), self.timeouts.response, exchange).await
     }
 
-    /// Connects if necessary, and runs `exchange` over the connection, all within a time limit. A connection that turns
+    /// Waits for the connection, and runs `exchange` over it, all within a time limit. A connection that turns
     /// out to be useless is replaced by the next call.
     async fn exchange<T>(
         &self,
+        line: &Line,
         within: Duration,
         exchange: impl AsyncFnOnce(Open) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let end = now().plus(within);
-        let connecting = timeout(within, self.connections.get()).await;
+        let connecting = timeout(within, line.clone().open()).await;
         let open = connecting.map_err(|_| Failure::connecting_timed_out())??;
         open.asked();
-        let _replace_if_silent = ReplaceIfSilent { connections: &self.connections, open: &open };
+        let _replace_if_silent =
+            ReplaceIfSilent { connections: &self.connections, line, open: &open };
         let reply = timeout(end.left(), exchange(open.clone())).await;
         let reply = reply.unwrap_or_else(|_| Err(Failure::timed_out()));
         let failure = reply.as_ref().err();
@@ -131,7 +141,7 @@ impl Node {
             open.replied();
         }
         if failure.is_some_and(|it| it.needs_new_connection() && self.may_reconnect_after(it)) {
-            self.connections.close(&open);
+            self.connections.close(line);
         }
         reply
     }
@@ -154,13 +164,14 @@ impl Node {
 /// Guards a call in flight, because its caller may give up at any moment.
 struct ReplaceIfSilent<'a> {
     connections: &'a Connections,
+    line: &'a Line,
     open: &'a Open,
 }
 
 impl Drop for ReplaceIfSilent<'_> {
     fn drop(&mut self) {
         if self.open.is_silent() {
-            self.connections.close(self.open);
+            self.connections.close(self.line);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Sends one script call over a connection.
+//! Sends script calls over a connection.
 
 use leasehold_lua::{Call, Reply};
 use redis::{Cmd, RedisResult, Value};
@@ -14,15 +14,39 @@ pub(super) async fn run(
     call: &Call,
     asking: bool,
 ) -> Result<Value, Failure> {
-    let hash = call.script.hash(|source| redis::Script::new(source).get_hash().to_owned());
-    match send(connection, command("EVALSHA", hash, call), asking).await.map_err(Failure::from) {
+    match send(connection, by_hash(call), asking).await.map_err(Failure::from) {
         // The script has not run, so it does not run twice.
         Err(failure) if failure.is_unknown_script() => {
-            let by_source = command("EVAL", call.script.source(), call);
-            Ok(send(connection, by_source, asking).await?)
+            Ok(send(connection, by_source(call), asking).await?)
         }
         reply => reply,
     }
+}
+
+/// Runs scripts in one pipeline, and returns the result of each.
+pub(super) async fn run_all(
+    connection: &mut Connection,
+    calls: &[Call],
+) -> Vec<Result<Value, Failure>> {
+    let mut results = send_all(connection, calls.iter().map(by_hash)).await;
+    let (forgotten, again): (Vec<_>, Vec<_>) = (results.iter_mut().zip(calls))
+        .filter(|(result, _)| result.as_ref().is_err_and(Failure::is_unknown_script))
+        .map(|(result, call)| (result, by_source(call)))
+        .unzip();
+    if !again.is_empty() {
+        let repeated = send_all(connection, again).await;
+        forgotten.into_iter().zip(repeated).for_each(|(result, repeated)| *result = repeated);
+    }
+    results
+}
+
+fn by_hash(call: &Call) -> Cmd {
+    let hash = call.script.hash(|source| redis::Script::new(source).get_hash().to_owned());
+    command("EVALSHA", hash, call)
+}
+
+fn by_source(call: &Call) -> Cmd {
+    command("EVAL", call.script.source(), call)
 }
 
 fn command(verb: &str, script: &str, call: &Call) -> Cmd {
@@ -48,10 +72,25 @@ pub(super) async fn send(
     commands.add_command(command);
     let client = connection.as_client();
     let replies = client.req_packed_commands(&commands, 0, commands.len()).await?;
-    match replies.into_iter().next_back() {
-        Some(Value::ServerError(error)) => Err(error.into()),
-        reply => Ok(reply.unwrap_or(Value::Nil)),
+    checked(replies.into_iter().next_back().unwrap_or(Value::Nil))
+}
+
+async fn send_all(
+    connection: &mut Connection,
+    commands: impl IntoIterator<Item = Cmd>,
+) -> Vec<Result<Value, Failure>> {
+    let mut pipeline = redis::pipe();
+    for command in commands {
+        pipeline.add_command(command);
     }
+    match connection.as_client().req_packed_commands(&pipeline, 0, pipeline.len()).await {
+        Ok(replies) => replies.into_iter().map(|reply| Ok(checked(reply)?)).collect(),
+        Err(error) => vec![Err(error.into()); pipeline.len()],
+    }
+}
+
+fn checked(reply: Value) -> RedisResult<Value> {
+    if let Value::ServerError(error) = reply { Err(error.into()) } else { Ok(reply) }
 }
 
 /// Converts a reply.

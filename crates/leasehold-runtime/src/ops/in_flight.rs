@@ -9,6 +9,7 @@
 //! Acquiring, adopting, exchanging and acquiring several locks at once all work with it. Wherever their futures are
 //! dropped, the one `Drop` below cleans up (I9).
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use leasehold_lua::Call;
@@ -18,6 +19,7 @@ use tokio::sync::oneshot;
 use super::hold::Hold;
 use super::send::{Answer, Caller, NoAnswer, send};
 use crate::clock::Moment;
+use crate::eager::eagerly;
 use crate::error::{AcquireError, BackendError, LostReason};
 use crate::handle::{Cleanup, SessionHandle};
 use crate::plan::Plan;
@@ -85,10 +87,17 @@ impl InFlight {
         others.iter_mut().for_each(|it| it.known = true);
         let sent = || all().for_each(|uuid| core.acquisitions.sent(uuid));
         sent();
-        let answer = tokio::select! {
-            biased;
-            Ok(outcome) = &mut self.outcome => return Ok(Reply::Decided(outcome)),
-            answer = send(core, caller, call, until, sent) => answer,
+        let decided = &mut self.outcome;
+        let first = pin!(async {
+            tokio::select! {
+                biased;
+                Ok(outcome) = decided => Err(outcome),
+                answer = send(core, caller, call, until, sent) => Ok(answer),
+            }
+        });
+        let answer = match eagerly(first).await {
+            Ok(answer) => answer,
+            Err(outcome) => return Ok(Reply::Decided(outcome)),
         };
         let surely_not_run = answer.as_ref().is_err_and(|failed| !failed.doubtful);
         if answer.is_ok() || surely_not_run {

@@ -1,0 +1,18 @@
+//! A first poll that tokio does not interrupt.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+
+use tokio::task::unconstrained;
+
+/// Runs a future, and lets its first poll go as far as it can.
+///
+/// When a task has used up its budget, tokio's channels and `select!` return `Pending` although they are ready. A call
+/// that is stopped like this before it is sent would be overtaken by later calls of the same task.
+pub(crate) fn eagerly<F: Future + Unpin>(mut future: F) -> impl Future<Output = F::Output> {
+    let mut is_first = true;
+    poll_fn(move |context| match std::mem::take(&mut is_first) {
+        true => Pin::new(&mut unconstrained(&mut future)).poll(context),
+        false => Pin::new(&mut future).poll(context),
+    })
+}
