@@ -7,7 +7,7 @@ use leasehold_lua::{fair, mutex};
 use leasehold_runtime::engine::{Inspect, Lockable, Member, Spec};
 use leasehold_runtime::{
     AcquireError, AdoptError, BackendError, ConfigError, Exclusive, Guard, Holder, LockOptions,
-    Mode, Name, Owner, Position, Queue, Request, Session, Waiter,
+    Mode, Name, Owner, Place, Position, Queue, Request, Session, Waiter,
 };
 
 /// The mode of a [`FairLockGuard`]: nobody else holds the lock.
@@ -148,6 +148,40 @@ impl FairLock {
         &self,
     ) -> impl Future<Output = Result<Option<FairLockGuard>, AcquireError>> + Send + use<> {
         self.request.try_acquire()
+    }
+
+    /// Takes a place in the queue now, and returns it. One round trip.
+    ///
+    /// Use it for jobs that are spawned: tasks start in any order, but places are served in the order in which they
+    /// were taken. Await [`Place::acquire`] soon, because a grant that nobody awaits is not renewed.
+    ///
+    /// # Errors
+    /// As [`acquire`](Self::acquire), except those about waiting.
+    ///
+    /// # Cancel safety
+    /// Dropping the future gives up the place.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// use leasehold_fair_lock::{AcquireError, FairLock};
+    ///
+    /// async fn submit(account: &FairLock, bookings: Vec<String>) -> Result<(), AcquireError> {
+    ///     for booking in bookings {
+    ///         let place = account.enqueue().await?;
+    ///         println!("{booking}: {} ahead", place.position().now().unwrap_or(0));
+    ///         tokio::spawn(async move {
+    ///             let _guard = place.acquire().await?;
+    ///             // … post the booking …
+    ///             Ok::<_, AcquireError>(())
+    ///         });
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    pub fn enqueue(
+        &self,
+    ) -> impl Future<Output = Result<Place<Held>, AcquireError>> + Send + use<> {
+        self.request.enqueue()
     }
 
     /// Returns a request that acquires the lock, and the [`Position`] of its call in the queue. It needs no further

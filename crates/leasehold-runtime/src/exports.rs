@@ -2,7 +2,7 @@
 
 pub use crate::backend::Commands;
 pub use crate::config_error::ConfigError;
-pub use crate::engine::Request;
+pub use crate::engine::{Place, Request};
 pub use crate::error::{
     AcquireError, AdoptError, BackendError, BackendErrorKind, ConnectError, ExtendError, Lost,
     LostReason, ReleaseError, ShutdownError,

@@ -58,10 +58,14 @@ impl Seat {
         });
     }
 
+    /// Only the first call counts, because the next wait of the request may have begun since.
     pub(crate) fn end(&self) {
-        self.position.send_modify(|shown| {
-            self.over.store(true, Ordering::Relaxed);
-            *shown = None;
+        self.position.send_if_modified(|shown| {
+            let ends_now = !self.over.swap(true, Ordering::Relaxed);
+            if ends_now {
+                *shown = None;
+            }
+            ends_now
         });
     }
 }

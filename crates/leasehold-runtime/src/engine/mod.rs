@@ -34,7 +34,7 @@ pub use exchange::{ExchangeError, exchange};
 pub use inspect::{EndCall, Inspect};
 pub use passing::{Passing, PassingGuard};
 pub use quorum::{Nodes, Quorum};
-pub use request::Request;
+pub use request::{Place, Request};
 pub use scan::{Found, Scan};
 pub use topic::{AskError, TopicLine};
 

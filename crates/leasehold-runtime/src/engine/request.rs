@@ -1,4 +1,4 @@
-//! Requests: how a lock is acquired.
+//! Requests: how a lock is acquired, at once or by way of a place in its queue.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -12,7 +12,7 @@ use uuid::Uuid;
 use crate::error::{AcquireError, AdoptError};
 use crate::guard::{Guard, Mode};
 use crate::handle::Core;
-use crate::ops::{self, Hold, Wait};
+use crate::ops::{self, Entered, Hold, Wait};
 use crate::owner::Owner;
 use crate::plan::{Acquisition, Plan, Spec};
 use crate::position::{Position, Seat};
@@ -99,6 +99,36 @@ impl<M: Mode> Request<M> {
         self.wait(self.spec.options.max_wait, Some("max_wait"))
     }
 
+    /// Takes a place in the queue now, and returns it. One round trip.
+    ///
+    /// Use it for jobs that are spawned: tasks start in any order, but places are served in the order in which they
+    /// were taken. See [`Place`].
+    ///
+    /// # Errors
+    /// As [`acquire_within`](Self::acquire_within), except those about waiting. While Redis is unreachable, this tries
+    /// for as long as [`max_wait`](crate::LockOptions::max_wait).
+    ///
+    /// # Cancel safety
+    /// Dropping the future gives up the place.
+    pub fn enqueue(&self) -> impl Future<Output = Result<Place<M>, AcquireError>> + Send + use<M> {
+        let mut request = self.clone();
+        async move {
+            let position = Position(request.position.get_or_insert_default().subscribe());
+            let (session, spec) = (&request.session.handle, &request.spec);
+            let limit = spec.options.max_wait.unwrap_or(Duration::MAX);
+            let wait = Wait { queues: true, ..Wait::up_to(limit, &session.core) };
+            let acquiring = Acquiring::begin(spec);
+            let entered = acquiring.run(Box::pin(ops::enter(session, request.plan(None), wait)));
+            match entered.await {
+                Ok(entered) => Ok(Place { request, acquiring, entered, position }),
+                Err(error) => {
+                    acquiring.ended(Err(&error));
+                    Err(error)
+                }
+            }
+        }
+    }
+
     /// `option` is the option that has set the limit.
     pub(super) fn wait(
         &self,
@@ -128,9 +158,18 @@ impl<M: Mode> Request<M> {
         wait: Wait,
         uuid: Option<Uuid>,
     ) -> Result<Option<Hold>, AcquireError> {
-        let acquiring = Acquiring::begin(&self.spec);
+        self.finish(Acquiring::begin(&self.spec), None, wait, uuid).await
+    }
+
+    async fn finish(
+        &self,
+        acquiring: Acquiring,
+        entered: Option<Entered>,
+        wait: Wait,
+        uuid: Option<Uuid>,
+    ) -> Result<Option<Hold>, AcquireError> {
         // Boxed, because it would make every caller's future large.
-        let call = Box::pin(ops::acquire(&self.session.handle, || self.plan(uuid), wait));
+        let call = Box::pin(ops::acquire(&self.session.handle, || self.plan(uuid), wait, entered));
         let acquired = acquiring.run(call).await;
         let token = |hold: &Option<Hold>| hold.as_ref().map(|hold| hold.state.token);
         acquiring.ended(acquired.as_ref().map(token));
@@ -184,6 +223,85 @@ impl<M: Mode> fmt::Debug for Request<M> {
         f.debug_struct("Request")
             .field("spec", &self.spec)
             .field("owner", &self.owner)
+            .finish_non_exhaustive()
+    }
+}
+
+/// A place in the queue of a lock, taken by [`enqueue`](Request::enqueue). It can move to another task. Dropping it
+/// leaves the queue, and releases the lock if it was granted.
+///
+/// The session keeps the place for as long as this value exists, but does not renew a grant that nobody awaits. So call
+/// [`acquire`](Self::acquire) soon. If the turn comes before that, others wait for a
+/// [`grant_lease`](crate::SessionBuilder::grant_lease), or for a whole [`lease`](crate::LockOptions::lease) if the lock
+/// was free. After that the turn is missed, and `acquire` joins the end of the queue.
+///
+/// # Examples
+/// ```no_run
+/// use leasehold_runtime::{AcquireError, Mode, Request};
+///
+/// async fn submit<M: Mode>(lock: &Request<M>, jobs: Vec<String>) -> Result<(), AcquireError> {
+///     for job in jobs {
+///         let place = lock.enqueue().await?;
+///         tokio::spawn(async move {
+///             let _guard = place.acquire().await?;
+///             println!("running {job}");
+///             Ok::<_, AcquireError>(())
+///         });
+///     }
+///     Ok(())
+/// }
+/// ```
+#[must_use = "dropping the place leaves the queue"]
+pub struct Place<M: Mode> {
+    entered: Option<Entered>,
+    request: Request<M>,
+    acquiring: Acquiring,
+    position: Position,
+}
+
+impl<M: Mode> Place<M> {
+    /// How many waiters are ahead. It is `None` once the turn has come. No round trip.
+    pub fn position(&self) -> Position {
+        self.position.clone()
+    }
+
+    /// Waits for the lock, up to [`max_wait`](crate::LockOptions::max_wait) from now: 5 seconds unless you set it.
+    ///
+    /// # Errors
+    /// As [`Request::acquire_within`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the place.
+    pub async fn acquire(self) -> Result<Guard<M>, AcquireError> {
+        let limit = self.request.spec.options.max_wait.unwrap_or(Duration::MAX);
+        self.wait(limit, Some("max_wait")).await
+    }
+
+    /// Waits for the lock, up to `wait` from now. Otherwise the same as [`acquire`](Self::acquire).
+    ///
+    /// # Errors
+    /// As [`Request::acquire_within`].
+    pub async fn acquire_within(self, wait: Duration) -> Result<Guard<M>, AcquireError> {
+        self.wait(wait, None).await
+    }
+
+    async fn wait(
+        self,
+        limit: Duration,
+        option: Option<&'static str>,
+    ) -> Result<Guard<M>, AcquireError> {
+        let Self { request, acquiring, entered, .. } = self;
+        let wait = Wait { queues: true, option, ..Wait::once(limit) };
+        let hold = request.finish(acquiring, entered, wait, None).await?;
+        hold.map(Guard::new).ok_or_else(|| AcquireError::busy(request.spec.name().clone(), limit))
+    }
+}
+
+impl<M: Mode> fmt::Debug for Place<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Place")
+            .field("name", self.request.spec.name())
+            .field("position", &self.position.now())
             .finish_non_exhaustive()
     }
 }

@@ -16,6 +16,7 @@ use crate::error::{AcquireError, BackendError, ExtendError};
 use crate::handle::{Core, SessionHandle};
 use crate::holder::Holder;
 use crate::plan::Plan;
+use crate::state::{HoldState, Outcome};
 
 /// How long an acquire may take.
 #[derive(Clone, Copy)]
@@ -57,32 +58,59 @@ const LEAVING: Duration = Duration::from_millis(250);
 /// While no messages arrive, the first check comes this soon.
 const UNHEARD: Duration = Duration::from_millis(100);
 
-/// Acquires a lock; `None` if it is busy and `wait` does not queue. `plan` makes the plan of one attempt. However it
-/// ends, nothing but a returned hold stays on the server.
+/// An acquisition that the server has queued or granted. A grant is not renewed before [`acquire`] takes it.
+pub(crate) struct Entered {
+    flight: InFlight,
+    /// The grant, if it came before the reply to the acquire, or with it.
+    grant: Option<Arc<HoldState>>,
+    position: u64,
+}
+
+/// Acquires a lock; `None` if it is busy and `wait` does not queue. `plan` makes the plan of one attempt. The first
+/// attempt may have been `entered` already. However it ends, nothing but a returned hold stays on the server.
 pub(crate) async fn acquire(
     session: &SessionHandle,
     plan: impl Fn() -> Arc<Plan>,
     wait: Wait,
+    mut entered: Option<Entered>,
 ) -> Result<Option<Hold>, AcquireError> {
-    let began = now();
+    let (began, mut earlier) = (now(), None);
     loop {
-        let Some(hold) = attempt(session, plan(), wait, began).await? else { return Ok(None) };
+        if entered.is_none() {
+            let is_cut_short = wait.until.left() < session.core.settings.timeouts.response;
+            entered = match (enter(session, plan(), wait).await, earlier) {
+                // The rest of a wait says nothing about the server: report why it was needed.
+                (Err(AcquireError::Backend { .. }), Some(earlier))
+                    if is_cut_short && wait.until.passed() =>
+                {
+                    return Err(earlier);
+                }
+                (result, _) => result?,
+            };
+        }
+        let Some(Entered { flight, grant, position }) = entered.take() else { return Ok(None) };
+        let hold = match grant {
+            Some(state) => flight.decide(Outcome::Granted(state))?,
+            None => queued(flight, wait, began, position).await?,
+        };
         match check_usable(&hold, wait).await {
             Ok(()) => return Ok(Some(hold)),
             // The grant was gone before anybody could use it, perhaps with its server.
             Err(error) if wait.queues && error.may_pass() && wait.until.left() >= SHORTEST_WAIT => {
+                earlier = Some(error);
             }
             Err(error) => return Err(error),
         }
     }
 }
 
-async fn attempt(
+/// Asks for a lock, and joins its queue if necessary. `None` if it is busy and `wait` does not queue.
+pub(crate) async fn enter(
     session: &SessionHandle,
     plan: Arc<Plan>,
     wait: Wait,
-    began: Moment,
-) -> Result<Option<Hold>, AcquireError> {
+) -> Result<Option<Entered>, AcquireError> {
+    let began = now();
     let (core, name) = (&session.core, plan.name().clone());
     if core.deadline(began, u64::MAX, plan.options().lease) <= began {
         // The clock margin is longer than the lease: no grant could be of use.
@@ -98,7 +126,7 @@ async fn attempt(
     let (answer, reply) = loop {
         let sent = flight.send_with(&mut [], wait.caller, &call, wait.until).await;
         let answer = match sent.map_err(|failed| flight.failed(failed.error))? {
-            Reply::Decided(outcome) => return flight.decide(outcome).map(Some),
+            Reply::Decided(outcome) => return decided(flight, outcome),
             Reply::Answer(answer) => answer,
         };
         let reply = AcquireReply::decode(&answer.reply);
@@ -117,10 +145,8 @@ async fn attempt(
             if deadline.passed() {
                 return Err(AcquireError::ValidityTooShort { name, remaining: Duration::ZERO });
             }
-            return match flight.into_hold(token, deadline) {
-                Ok(hold) => Ok(Some(hold)),
-                Err(flight) => flight.decided().await.map(Some),
-            };
+            let grant = flight.grant(token, deadline);
+            return Ok(Some(Entered { flight, grant, position: 0 }));
         }
         AcquireReply::Queued { position, check_ms, ticket, now_us, .. } => {
             read_clock(core, &plan, &answer, now_us);
@@ -129,7 +155,7 @@ async fn attempt(
             }
             let check_at = now().plus(first_check(core, &plan, check_ms));
             core.acquisitions.queued(plan.uuid(), ticket, check_at);
-            return queued(flight, wait, began, position).await.map(Some);
+            return Ok(Some(Entered { flight, grant: None, position }));
         }
         AcquireReply::Busy { .. } => None,
         AcquireReply::Saturated { retry_ms, .. } => {
@@ -140,13 +166,20 @@ async fn attempt(
         AcquireReply::Cancelled => {
             // If the worker has ended it, its reason explains the refusal.
             if let Some(outcome) = flight.try_decision() {
-                return flight.decide(outcome).map(Some);
+                return decided(flight, outcome);
             }
             Some(AcquireError::Cancelled { name })
         }
     };
     flight.nothing_left();
     error.map_or(Ok(None), Err)
+}
+
+fn decided(flight: InFlight, outcome: Outcome) -> Result<Option<Entered>, AcquireError> {
+    match outcome {
+        Outcome::Granted(state) => Ok(Some(Entered { flight, grant: Some(state), position: 0 })),
+        Outcome::Refused(error) => Err(error),
+    }
 }
 
 /// The script has reached its bound, and wants to be called again at once.

@@ -156,12 +156,17 @@ impl InFlight {
 
     /// A reply says that the lock is held. `Err` if the worker has decided meanwhile.
     pub(crate) fn into_hold(self, token: u64, deadline: Moment) -> Result<Hold, Self> {
-        let core = &self.session.core;
-        core.saw_token(token);
-        match core.acquisitions.grant(&self.plan, token, deadline, &core.events) {
-            Some((state, _)) => Ok(self.granted(state)),
+        match self.grant(token, deadline) {
+            Some(state) => Ok(self.granted(state)),
             None => Err(self),
         }
+    }
+
+    /// The same, but nobody renews the grant until it is [taken](Self::decide). `None` if the worker has decided.
+    pub(crate) fn grant(&self, token: u64, deadline: Moment) -> Option<Arc<HoldState>> {
+        let core = &self.session.core;
+        core.saw_token(token);
+        core.acquisitions.grant(&self.plan, token, deadline, &core.events).map(|(state, _)| state)
     }
 
     /// Takes what the worker has decided.
@@ -187,9 +192,7 @@ impl InFlight {
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        if let Some(seat) = &self.plan.acquisition.seat {
-            seat.end();
-        }
+        self.plan.end_wait();
         if self.finished {
             return;
         }

@@ -11,7 +11,7 @@ mod release;
 mod replicate;
 mod send;
 
-pub(crate) use acquire::{SHORTEST_WAIT, Wait, acquire};
+pub(crate) use acquire::{Entered, SHORTEST_WAIT, Wait, acquire, enter};
 pub(crate) use adopt::adopt;
 pub(crate) use exchange::{NotExchanged, exchange};
 pub(crate) use extend::{extend, read_renewal};

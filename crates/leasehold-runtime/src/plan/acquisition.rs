@@ -143,6 +143,13 @@ impl Plan {
         *self.acquisition.latest_end.lock() = end;
     }
 
+    /// Its [`Position`](crate::Position) shows that the wait is over.
+    pub(crate) fn end_wait(&self) {
+        if let Some(seat) = &self.acquisition.seat {
+            seat.end();
+        }
+    }
+
     pub(crate) fn acquire(&self, mode: Mode, terms: Terms) -> Call {
         let Spec { verbs, limit, .. } = *self.spec;
         verbs.acquire(self.spec.keys(), limit, self.acquisition.wire(), mode, terms)

@@ -199,7 +199,10 @@ impl Acquisitions {
         let mut table = self.table.lock();
         let tracked = table.tracked.get_mut(&uuid).filter(|it| right(&it.phase))?;
         let (before, late) = (std::mem::replace(&mut tracked.phase, next), tracked.in_flight > 0);
+        let plan = tracked.plan.clone();
         self.leave_group(&mut table, uuid);
+        drop(table);
+        plan.end_wait();
         Some((before, late))
     }
 
@@ -238,6 +241,7 @@ impl Acquisitions {
         self.closed.cancel();
         let notify = |(phase, plan, late, replaces): (Phase, Arc<Plan>, bool, bool)| match phase {
             Phase::Waiting(waiter) => {
+                plan.end_wait();
                 let closed = AcquireError::Closed { name: plan.name().clone() };
                 drop(waiter.send(Outcome::Refused(closed)));
                 Some((plan, late, replaces))
