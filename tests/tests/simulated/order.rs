@@ -297,7 +297,7 @@ fn waiter_that_missed_its_grant_queues_again() {
         hold.release().await;
         let (hold, _) = second.await.unwrap();
         sleeper.client().process().thaw();
-        queue_has(&lock, 2).await;
+        sleep(100 * MS).await; // Its check may put it back before it has read the message about the grant.
         assert_eq!(lock.waiters().await, [places[2].clone(), places[0].clone()]);
         hold.release().await;
         for waiting in [third, late] {

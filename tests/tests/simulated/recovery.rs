@@ -73,6 +73,7 @@ fn lock_works_again_after_losing_any_key() {
             Some(hold)
         } else {
             hold.release().await;
+            sleep(100 * MS).await; // The waiter has the lock for a moment.
             None
         };
         let Some(key) = server.snapshot().into_keys().nth(number) else { return false };
