@@ -146,7 +146,7 @@ impl Gathering {
         self.state.lock().known.contains(&script)
     }
 
-    /// Takes the next calls. Only the last one of a pipeline may have an unknown script.
+    /// Takes the next calls. One whose script is unknown ends the batch, unless it joins a group.
     fn batch(&self, first: Waiting, calls: &mut mpsc::UnboundedReceiver<Waiting>) -> Batch {
         let (may_group, mut batch) = (self.may_group.load(Ordering::Relaxed), Batch::default());
         let waiting = std::iter::once(first).chain(std::iter::from_fn(|| calls.try_recv().ok()));
@@ -154,7 +154,8 @@ impl Gathering {
         // has forgotten their cancellation.
         for (call, caller) in waiting.filter(|(_, caller)| !caller.is_closed()).take(LARGEST_BATCH)
         {
-            let is_last = !may_group && !self.knows(call.script.name());
+            let has_own_script = !may_group || batch.calls.is_empty();
+            let is_last = has_own_script && !self.knows(call.script.name());
             batch.calls.push(call);
             batch.callers.push(caller);
             if is_last {
