@@ -32,7 +32,9 @@ pub type FairLockGuard = Guard<Held>;
 /// # Guarantees
 /// * Only one guard at a time reports that it is held, or several of the [same owner](Self::by). This needs a single
 ///   Redis server that keeps its data and never evicts keys.
-/// * First come, first served. What counts is when the call reaches Redis, not when its future is created.
+/// * First come, first served, with the [exceptions](#exceptions-to-the-order) below. What counts is when the call
+///   reaches Redis. The calls of one task do so in the order in which their futures are first polled. For jobs that are
+///   spawned, use [`enqueue`](Self::enqueue).
 /// * If a process crashes, its lock is free when the lease ends, and its waiting calls are skipped. Frozen processes in
 ///   the queue delay the others by 13 seconds in total, with default options.
 /// * You learn when the lock is lost: from the guard, from its release and from an [event](crate::Event).
@@ -68,11 +70,22 @@ pub type FairLockGuard = Guard<Held>;
 ///
 /// # Exceptions to the order
 /// * An owner that holds the lock acquires it again at once, because it would wait for itself: see [`by`](Self::by).
-/// * Others pass a waiter whose process has been silent for
+/// * Others pass a waiter whose process has no connection, or has been silent for
 ///   [`waiter_deadline`](crate::SessionBuilder::waiter_deadline). If that process is alive after all, the waiter gets
-///   its old place back.
-/// * A waiter that was granted the lock, but does not react for a whole
-///   [`grant_lease`](crate::SessionBuilder::grant_lease), goes to the end of the queue.
+///   its old place back. With [`wait_for_absent`](Self::wait_for_absent), they wait for it.
+/// * A waiter misses its turn if it was granted the lock, but does not react for a whole
+///   [`grant_lease`](crate::SessionBuilder::grant_lease): its process is frozen or cut off, or its future is not
+///   polled. It goes to the end of the queue once it learns of that grant.
+/// * A grant that is of no use is released, and its caller joins the end of the queue: too few
+///   [replicas](LockOptions::wait_replicas) have confirmed it, or its lease was over before the reply arrived.
+/// * A call that has to be sent again takes its place when that copy arrives. That happens if a connection breaks, a
+///   server fails over or forgets its scripts, a slot moves, or the server refuses to run calls together. Awaiting
+///   [`enqueue`](Self::enqueue) before the next call avoids this.
+/// * If Redis loses the queue, its waiters return to their old places. The lock goes to the first call that finds it
+///   free, which may be that of a later waiter, unless you use [`wait_for_absent`](Self::wait_for_absent).
+/// * Places are times of the server's clock. If it is set back while Redis loses the queue or passes a waiter, those
+///   that return may get other places.
+/// * A multi-lock joins the queue only when it has the members before this one.
 #[derive(Debug, Clone)]
 pub struct FairLock {
     request: Request<Held>,
@@ -98,6 +111,36 @@ impl FairLock {
     ) -> Result<Self, ConfigError> {
         let spec = Spec::new(&fair::VERBS, session.prefix(), name.into(), options)?;
         Ok(Self { request: Request::new(session, Arc::new(spec)) })
+    }
+
+    /// Keeps the order through a reconnection or a restart of Redis that takes up to `absence`. By default, a waiter
+    /// whose process has no connection is passed at once. No round trip.
+    ///
+    /// When the turn of an absent waiter comes, the lock is kept for it. So a process that crashes delays the queue by
+    /// `absence`, plus up to 3 seconds with default settings. The time counts from the last sign of life of each
+    /// waiter, so waiters that disappear together share it. A turn that nobody awaits lasts that long too.
+    ///
+    /// The option protects the waiters of this value and its clones, so use it in all processes. Processes of a release
+    /// without it keep a turn only for their [`grant_lease`](crate::SessionBuilder::grant_lease).
+    ///
+    /// If Redis restarts without its data, the first waiter that returns closes the lock for the rest of the time, and
+    /// [`holders`](Self::holders) shows "waiters that Redis has lost". Only a new call that arrives before any waiter has
+    /// returned can overtake them.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if `absence` is longer than the [lease](LockOptions::lease).
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use leasehold_fair_lock::{ConfigError, FairLock, LockOptions, Session};
+    /// # fn jobs(session: &Session) -> Result<FairLock, ConfigError> {
+    /// let options = LockOptions::default().max_wait(Duration::from_secs(120));
+    /// FairLock::with_options(session, "jobs", options)?.wait_for_absent(Duration::from_secs(10))
+    /// # }
+    /// ```
+    pub fn wait_for_absent(self, absence: Duration) -> Result<Self, ConfigError> {
+        Ok(Self { request: self.request.of_fair_lock_waiting_for_absent(absence)? })
     }
 
     /// Acquires the lock, waiting up to [`LockOptions::max_wait`]: 5 seconds by default.

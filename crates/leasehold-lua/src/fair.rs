@@ -1,10 +1,13 @@
-//! The fair lock: the scripts of the mutex under keys of its own, and one to cancel waiters.
+//! The fair lock: the scripts of the mutex under keys of its own, and one to cancel waiters. It can wait for waiters
+//! that are absent.
 
-use crate::call::Call;
+use std::io::Write;
+
+use crate::call::{Call, ROOM, Word, Words};
 use crate::keys::Keys;
 use crate::mutex;
 use crate::script::Script;
-use crate::terms::Terms;
+use crate::terms::{Acquisition, Mode, Terms};
 use crate::verbs::Verbs;
 
 static CANCEL: Script = Script::new("fair/cancel", include_str!("../lua/fair/cancel.lua"));
@@ -21,4 +24,45 @@ pub static VERBS: Verbs = Verbs { kind: "fair", ..mutex::VERBS };
 /// waiter, only one of them reports it as removed. [`EndedReply`](crate::inspect::EndedReply) reads the reply.
 pub fn cancel(keys: &Keys, caller: &str, ids: &[&[u8]], terms: Terms) -> Call {
     VERBS.end(&CANCEL, keys, caller, ids, terms)
+}
+
+/// As [`Verbs::acquire`], for a waiter that is not passed for `absent_ms` after the call, even if it does not listen.
+pub fn acquire_patiently(
+    keys: &Keys,
+    acquisition: Acquisition<'_>,
+    mode: Mode,
+    terms: Terms,
+    absent_ms: u64,
+) -> Call {
+    let args = acquisition.args().with(mode).with(Patience { terms, absent_ms, rest_ms: 0 });
+    Call { script: VERBS.acquire, keys: (VERBS.keys)(keys), args }
+}
+
+/// As [`Verbs::check`], for such waiters. `rest_ms` is what is left of `absent_ms` since their previous call. If Redis
+/// has lost them, the lock waits for that long, so that the others can return too.
+pub fn check_patiently<'a>(
+    keys: &Keys,
+    waiting: impl IntoIterator<Item = (Acquisition<'a>, u64)>,
+    terms: Terms,
+    absent_ms: u64,
+    rest_ms: u64,
+) -> Call {
+    let usual = VERBS.check(keys, None, waiting, terms);
+    let args = Words::new().with(Patience { terms, absent_ms, rest_ms });
+    Call { args: args.with_all(usual.args.iter().skip(1)), ..usual }
+}
+
+/// The terms of such a call. See `lib/terms.lua`.
+struct Patience {
+    terms: Terms,
+    absent_ms: u64,
+    rest_ms: u64,
+}
+
+impl Word for Patience {
+    fn write_to(&self, buffer: &mut Vec<u8>) {
+        let Self { terms, absent_ms, rest_ms } = *self;
+        Terms { wait_ms: terms.wait_ms.max(absent_ms), ..terms }.write_to(buffer);
+        write!(buffer, " {absent_ms} {rest_ms}").expect(ROOM);
+    }
 }

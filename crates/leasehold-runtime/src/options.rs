@@ -36,6 +36,8 @@ pub struct LockOptions {
     pub(crate) label: String,
     pub(crate) class: &'static str,
     pub(crate) replicas: Option<Replicas>,
+    /// How long a fair lock waits for a waiter that is absent; zero if it does not.
+    pub(crate) absence: Duration,
 }
 
 /// How many replicas have to confirm a grant, and how soon.
@@ -57,6 +59,7 @@ impl Default for LockOptions {
             label: String::new(),
             class: "default",
             replicas: None,
+            absence: Duration::ZERO,
         }
     }
 }
@@ -174,6 +177,7 @@ impl LockOptions {
             ("lease", self.lease, none..=longest, "at most hold_at_most"),
             ("hold_at_most", self.hold_at_most, none..=DAY * 7, "at most 7 days"),
             ("hold_at_least", self.hold_at_least, none..=self.hold_at_most, "at most hold_at_most"),
+            ("wait_for_absent", self.absence, none..=self.lease, "at most the lease"),
             ("wait_replicas", within, MS..=MS.max(self.lease / 2), "1 ms to half the lease"),
         ])?;
         if self.label.len() > 128 {

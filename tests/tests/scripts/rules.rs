@@ -55,8 +55,8 @@ pub(crate) struct Waiter {
     pub(crate) client: Client,
     pub(crate) ticket: u64,
     pub(crate) alive_until_ms: u64,
-    /// Until then, it will find a grant by its next check, so it needs no message.
-    looks_until_ms: u64,
+    /// Until then, it is not passed even if it receives no messages.
+    expected_until_ms: u64,
 }
 
 /// Remembers how an acquisition has ended, for copies of calls that arrive late.
@@ -78,6 +78,10 @@ pub(crate) struct Lock {
     pub(crate) listening: [bool; 3],
     /// The highest fencing token that the caller has seen.
     pub(crate) floor: u64,
+    /// How long the lock waits for the waiters of the present call if they are absent.
+    pub(crate) absent_ms: u64,
+    /// Whether the process that makes the present call receives no messages.
+    polls: bool,
     /// How many holds an owner may have.
     pub(crate) most_entries: usize,
     /// All holds, the oldest first.
@@ -133,7 +137,8 @@ impl Lock {
     /// All times at which something expires.
     pub(crate) fn ends_ms(&self) -> Vec<u64> {
         let others = [self.queue_until_ms, self.token_until_ms, self.marks_until_ms];
-        let waiters = self.waiters.iter().flat_map(|one| [one.alive_until_ms, one.looks_until_ms]);
+        let waiters =
+            self.waiters.iter().flat_map(|one| [one.alive_until_ms, one.expected_until_ms]);
         let holds = self.holds.iter().map(|hold| hold.until_ms);
         holds.chain(waiters).chain(self.marks.values().copied()).chain(others).collect()
     }

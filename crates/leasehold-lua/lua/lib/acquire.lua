@@ -2,14 +2,15 @@
 -- Needs: terms, clock, token, queue, a kind, settle; locals id, owner, note, lease_ms, mode.
 local function taken() return { 1, token_of(id), left_of(id), now_text } end
 
--- Returns whether the queue is full, and 1 if the client should repeat the call. Dead waiters don't count, so it first
+-- Returns whether the queue is full, and 1 if the client should repeat the call. Absent waiters don't count, so it first
 -- removes those at the head of the queue, and those among 16 random others.
 local function full()
   local most = tonumber(mode)
   if not most or redis.call('ZCARD', queue) < most then return false, 0 end
   local again = settle({})
   for _, member in ipairs(redis.call('ZRANDMEMBER', queue, 16)) do
-    if waiter(member) <= now_ms then leave(member) end
+    local deadline, _, _, expected_ms = waiter(member)
+    if not is_present(member, deadline, expected_ms) then leave(member) end
   end
   local length = redis.call('ZCARD', queue)
   if length == 0 and fits(id) == 1 then return false, 0 end -- the caller doesn't have to wait
@@ -34,6 +35,7 @@ local function acquire()
 
   if mode ~= 'try' or known then
     local ticket = known
+    expect(id)
     if known then
       refresh(id, owner, note)
     else

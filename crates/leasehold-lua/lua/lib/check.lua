@@ -3,6 +3,16 @@
 -- its own to read, so a client sends at most 100 waiters in a call (I18).
 local tickets = {} -- id -> ticket, for the waiters in the queue
 
+-- A waiter is missing from the queue although it was still expected, so Redis has lost data. Earlier waiters may be
+-- about to return too. A stand-in for them goes to the head of the queue, and is expected for the rest of that time.
+local STAND_IN = 'lost|86400000|w|'
+local function add_stand_in()
+  if holds_id(STAND_IN) then return end
+  local ends = text(now_ms + rest_ms)
+  redis.call('ZADD', queue, '1', STAND_IN)
+  redis.call('HSET', timeouts, STAND_IN, ends .. '!' .. ends .. '|lost|0|0|0||waiters that Redis has lost')
+end
+
 -- Handles a waiter that may need more than a refresh: it may have been granted the lock, be able to join a hold of its
 -- owner, or be missing from the queue. `known` is its ticket in the queue, or nil; `ticket` is the one its client sent.
 -- Returns a reply only if the waiter is refused. The headers of the `check` scripts explain the codes.
@@ -24,6 +34,7 @@ local function attend(id, known, ticket, owner, note)
     tickets[id] = known
   else -- not in the queue, or it missed its turn and goes to the tail (ticket 0)
     tickets[id] = enter(id, owner, note, ticket)
+    if ticket ~= 0 and rest_ms > 0 then add_stand_in() end
   end
   return nil
 end
@@ -59,11 +70,7 @@ local function answer(id)
 end
 
 local function check(waiting, first)
-  -- If this session's inbox has no subscriber, a release would presume its waiters dead. So mark them, until their next
-  -- check, as waiters that poll for their grants.
-  local _, _, _, inbox = split_id(waiting[first])
-  local heard = listening(inbox)
-  if not heard then looking = '!' .. text(now_ms + check_ms) end
+  local heard = expect(waiting[first])
   read_hold()
   local all, refusals = attend_all(waiting, first)
   local callers = {}

@@ -1,6 +1,6 @@
 -- The queue of waiters. Needs: clock, and terms to refresh waiters; locals queue, timeouts, gone.
 -- `queue` is a zset: id -> ticket. `timeouts` is a hash: id -> deadline_ms|owner|note. It is
--- deadline_ms!until_ms|owner|note for a waiter that receives no messages, and looks for its grant itself until then.
+-- deadline_ms!until_ms|owner|note for a waiter that is expected until then, even if it receives no messages.
 -- `#` is the last ticket.
 -- Each waiter has a deadline of its own, and no other waiter changes its ticket or deadline (I12). A waiter without a
 -- deadline counts as dead. Both keys live as long as the latest deadline (I17).
@@ -11,23 +11,24 @@ local function split_id(id)
   return uuid, tonumber(lease or 0), share, inbox
 end
 
+-- Returns the deadline, owner and note of a waiter, and for how much longer it is expected.
 local function waiter(id)
   local value = redis.call('HGET', timeouts, id)
-  local deadline, looks, owner, note = string.match(value or '', '^(%d+)!?(%d*)|([^|]*)|(.*)$')
-  return tonumber(deadline or 0), owner, note, (tonumber(looks) or 0) > now_ms
+  local deadline, expected, owner, note = string.match(value or '', '^(%d+)!?(%d*)|([^|]*)|(.*)$')
+  return tonumber(deadline or 0), owner, note, (tonumber(expected) or 0) - now_ms
 end
 
 -- Whether this script has prolonged both keys. Once is enough: all its deadlines are the same, and the first waiter
 -- that it refreshes stays until the script settles, so neither key is deleted in between.
 local lives_on = false
 
--- The suffix that `refresh` adds to the deadline of a waiter that receives no messages: !until_ms.
-local looking = ''
+-- The suffix that `refresh` adds to the deadline of a waiter that is expected: !until_ms.
+local expecting = ''
 
 -- Moves the deadlines of waiters. Takes three values for each: id, owner, note.
 local function refresh(...)
   local deadline, written = now_ms + wait_ms, { ... }
-  local begin = text(deadline) .. looking .. '|'
+  local begin = text(deadline) .. expecting .. '|'
   local fields = {}
   for i = 1, #written, 3 do
     fields[#fields + 1], fields[#fields + 2] = written[i], begin .. written[i + 1] .. '|' .. written[i + 2]

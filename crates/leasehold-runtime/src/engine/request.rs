@@ -9,6 +9,7 @@ use leasehold_lua::{Call, Keys, Terms};
 use tokio::sync::watch;
 use uuid::Uuid;
 
+use crate::config_error::ConfigError;
 use crate::error::{AcquireError, AdoptError};
 use crate::guard::{Guard, Mode};
 use crate::handle::Core;
@@ -48,6 +49,15 @@ impl<M: Mode> Request<M> {
     pub fn with_position(&self) -> (Self, Position) {
         let (position, shown) = watch::channel(None);
         (Self { position: Some(position), ..self.clone() }, Position(shown))
+    }
+
+    /// See `FairLock::wait_for_absent`. The scripts of other kinds do not support it.
+    #[doc(hidden)]
+    pub fn of_fair_lock_waiting_for_absent(&self, absence: Duration) -> Result<Self, ConfigError> {
+        let mut spec = Spec::clone(&self.spec);
+        spec.options.absence = absence;
+        spec.options.validate()?;
+        Ok(self.with_spec(Arc::new(spec)))
     }
 
     /// Acquires the lock if it is free and nobody waits for it; `None` if not. One round trip.

@@ -16,7 +16,7 @@ use crate::error::{AcquireError, BackendError, ExtendError};
 use crate::handle::{Core, SessionHandle};
 use crate::holder::Holder;
 use crate::plan::Plan;
-use crate::state::{HoldState, Outcome};
+use crate::state::{HoldState, Outcome, Standing};
 
 /// How long an acquire may take.
 #[derive(Clone, Copy)]
@@ -154,7 +154,7 @@ pub(crate) async fn enter(
                 seat.publish(position);
             }
             let check_at = now().plus(first_check(core, &plan, check_ms));
-            core.acquisitions.queued(plan.uuid(), ticket, check_at);
+            core.acquisitions.queued(plan.uuid(), Standing { ticket, sent: answer.sent }, check_at);
             return Ok(Some(Entered { flight, grant: None, position }));
         }
         AcquireReply::Busy { .. } => None,

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use leasehold_lua::wire::{self, Note};
-use leasehold_lua::{Call, Mode, Terms};
+use leasehold_lua::{Call, Mode, Terms, fair};
 use uuid::Uuid;
 
 use super::spec::Spec;
@@ -152,7 +152,18 @@ impl Plan {
 
     pub(crate) fn acquire(&self, mode: Mode, terms: Terms) -> Call {
         let Spec { verbs, limit, .. } = *self.spec;
-        verbs.acquire(self.spec.keys(), limit, self.acquisition.wire(), mode, terms)
+        let (keys, acquisition) = (self.spec.keys(), self.acquisition.wire());
+        match self.absent_ms(terms) {
+            0 => verbs.acquire(keys, limit, acquisition, mode, terms),
+            absent_ms => fair::acquire_patiently(keys, acquisition, mode, terms, absent_ms),
+        }
+    }
+
+    /// How long after a call the lock waits for this waiter if it is absent; 0 if it does not. An absence may begin
+    /// just before the next check.
+    pub(crate) fn absent_ms(&self, terms: Terms) -> u64 {
+        let absence = self.options().absence;
+        if absence.is_zero() { 0 } else { whole_ms(absence) + terms.check_ms }
     }
 
     pub(crate) fn renew(&self, lease_ms: u64) -> Call {

@@ -92,7 +92,8 @@ impl SessionBuilder {
     }
 
     /// The first lease of a lock that is handed over to a waiter. Default: 2 s. The session renews it to the full lease
-    /// soon after. If the waiter has just crashed, the lock is free again after this time.
+    /// soon after. If the waiter has just crashed, the lock is free again after this time. A waiter that receives no
+    /// messages keeps its place for this long after each of its checks.
     pub fn grant_lease(mut self, lease: Duration) -> Self {
         self.settings.grant_lease = lease;
         self

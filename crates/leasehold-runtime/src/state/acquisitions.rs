@@ -45,10 +45,18 @@ struct Tracked {
     in_flight: u32,
     /// The acquisition takes the place of a hold, so `hold_at_least` applies if one of its calls has run.
     replaces: bool,
-    /// Its place in the server's queue; 0 is the tail.
-    ticket: u64,
+    standing: Standing,
     /// Its number among the waiters of its lock.
     number: Option<u64>,
+}
+
+/// What the server has last said about a waiter.
+#[derive(Clone, Copy)]
+pub(crate) struct Standing {
+    /// Its place in the queue; 0 is the tail.
+    pub(crate) ticket: u64,
+    /// When the call was sent that returned it.
+    pub(crate) sent: Moment,
 }
 
 /// The waiters of this session for one lock, in the order in which they came.
@@ -99,7 +107,7 @@ impl Acquisitions {
             phase: Phase::Waiting(waiter),
             in_flight: 0,
             replaces,
-            ticket: 0,
+            standing: Standing { ticket: 0, sent: Moment::NEVER },
             number: None,
         };
         if !table.closed {
@@ -123,7 +131,7 @@ impl Acquisitions {
     }
 
     /// The acquisition has joined the server's queue. Its first check is due at `check_at`.
-    pub(crate) fn queued(&self, uuid: Uuid, ticket: u64, check_at: Moment) {
+    pub(crate) fn queued(&self, uuid: Uuid, standing: Standing, check_at: Moment) {
         let mut table = self.table.lock();
         let Table { tracked, groups, .. } = &mut *table;
         let Some(tracked) = tracked.get_mut(&uuid) else { return };
@@ -133,7 +141,7 @@ impl Acquisitions {
         let key = tracked.plan.spec.key();
         let group = groups.entry(key.clone()).or_default();
         group.members.insert(group.next, uuid);
-        (tracked.ticket, tracked.number) = (ticket, Some(group.next));
+        (tracked.standing, tracked.number) = (standing, Some(group.next));
         group.next += 1;
         let pauses = || Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
         self.schedule.add(Job::Check(key.clone()), check_at, pauses);
@@ -256,15 +264,18 @@ impl Acquisitions {
         ended.into_iter().filter_map(notify).collect()
     }
 
-    /// The waiters for one lock, the one that has waited longest first.
+    /// The waiters for one lock, in the order of their tickets. If they were passed, they return in this order, and the
+    /// first may get the lock before the others are back.
     pub(crate) fn waiters(&self, key: &Arc<[u8]>) -> Vec<Arc<Plan>> {
         let table = self.table.lock();
         let members = table.groups.get(key).into_iter().flat_map(|group| group.members.values());
-        members.filter_map(|uuid| Some(table.tracked.get(uuid)?.plan.clone())).collect()
+        let mut waiters: Vec<_> = members.filter_map(|uuid| table.tracked.get(uuid)).collect();
+        waiters.sort_by_key(|it| (it.standing.ticket == 0, it.standing.ticket));
+        waiters.into_iter().map(|it| it.plan.clone()).collect()
     }
 
-    /// A check of these acquisitions is about to be sent. Returns those that still wait, with their tickets.
-    pub(crate) fn asking(&self, plans: &[Arc<Plan>]) -> Vec<(Arc<Plan>, u64)> {
+    /// A check of these acquisitions is about to be sent. Returns those that still wait.
+    pub(crate) fn asking(&self, plans: &[Arc<Plan>]) -> Vec<(Arc<Plan>, Standing)> {
         let mut table = self.table.lock();
         let mut waiting = Vec::with_capacity(plans.len());
         for plan in plans {
@@ -272,25 +283,26 @@ impl Acquisitions {
             let still_waits = |tracked: &&mut Tracked| matches!(tracked.phase, Phase::Waiting(_));
             if let Some(tracked) = tracked.filter(still_waits) {
                 tracked.in_flight += 1;
-                waiting.push((plan.clone(), tracked.ticket));
+                waiting.push((plan.clone(), tracked.standing));
             }
         }
         waiting
     }
 
-    /// A check that was sent with the ticket `asked` returned another one. It does not count if the acquisition has
-    /// lost its place since.
-    pub(crate) fn placed(&self, uuid: Uuid, asked: u64, ticket: u64) {
+    /// The result of a check that was sent with the ticket `asked`. It does not count if the acquisition has lost its
+    /// place since.
+    pub(crate) fn placed(&self, uuid: Uuid, asked: u64, standing: Standing) {
         let mut table = self.table.lock();
-        if let Some(tracked) = table.tracked.get_mut(&uuid).filter(|it| it.ticket == asked) {
-            tracked.ticket = ticket;
+        let tracked = table.tracked.get_mut(&uuid).filter(|it| it.standing.ticket == asked);
+        if let Some(tracked) = tracked {
+            tracked.standing = standing;
         }
     }
 
     /// The waiter missed its turn: the next check puts it at the tail of the queue, at once.
     pub(crate) fn to_tail(&self, uuid: Uuid) {
         if let Some(tracked) = self.table.lock().tracked.get_mut(&uuid) {
-            tracked.ticket = 0;
+            tracked.standing.ticket = 0;
         }
     }
 

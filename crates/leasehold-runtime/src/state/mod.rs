@@ -7,7 +7,7 @@ mod schedule;
 mod topics;
 mod turns;
 
-pub(crate) use acquisitions::{Acquisitions, Outcome};
+pub(crate) use acquisitions::{Acquisitions, Outcome, Standing};
 pub(crate) use hold_state::HoldState;
 pub(crate) use replication::{Confirmations, Confirmed, Replication, Request};
 pub(crate) use schedule::{Job, Run, Schedule};

@@ -6,13 +6,15 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use leasehold_lua::reply::{CheckAnswer, CheckReply};
+use leasehold_lua::{Call, Terms, fair};
 
 use super::grants::Grants;
 use crate::clock::{Moment, Sample, jittered, now};
 use crate::error::{AcquireError, BackendError, BackendErrorKind};
 use crate::handle::{Core, Task};
+use crate::options::whole_ms;
 use crate::plan::{Plan, Spec};
-use crate::state::Run;
+use crate::state::{Run, Standing};
 
 /// One call asks for at most this many waiters.
 const LARGEST_CHECK: usize = 100;
@@ -34,8 +36,9 @@ pub(super) async fn check(grants: Grants, key: Arc<[u8]>, run: Run) {
     }
     match next.filter(|_| core.hears_of(spec.key())) {
         Some(next) => run.next_at(next),
-        // Without messages, or after a failure, the next check comes after a short pause.
-        None => run.next_soon(Moment::NEVER),
+        // Without messages, or after a failure, the next check comes after a short pause. The server expects it
+        // within a grant lease, or it passes the waiters.
+        None => run.next_soon(now().plus(core.settings.check_every)),
     }
 }
 
@@ -49,9 +52,8 @@ async fn check_chunk(grants: &Grants, spec: &Spec, plans: &[Arc<Plan>]) -> (bool
     if asked.is_empty() {
         return (false, Some(Moment::NEVER));
     }
-    let waiting = asked.iter().map(|(plan, ticket)| (plan.acquisition.wire(), *ticket));
     core.counters.checks.fetch_add(1, Ordering::Relaxed);
-    let (sent, call) = (now(), spec.verbs.check(spec.keys(), spec.limit, waiting, core.terms()));
+    let (sent, call) = (now(), call_for(spec, &asked, core.terms()));
     let answer = core.background.call(&call, core.settings.timeouts.response).await;
     if !answer.as_ref().is_err_and(|failure| failure.may_have_run) {
         asked.iter().for_each(|(plan, _)| core.acquisitions.answered(plan.uuid()));
@@ -74,8 +76,8 @@ async fn check_chunk(grants: &Grants, spec: &Spec, plans: &[Arc<Plan>]) -> (bool
     match reply {
         Ok(reply) => {
             core.read_clock(spec.key(), Sample { sent, server_us: reply.now_us });
-            for ((plan, ticket), answer) in asked.iter().zip(&reply.answers) {
-                settle(grants, plan, *ticket, sent, answer);
+            for ((plan, standing), answer) in asked.iter().zip(&reply.answers) {
+                settle(grants, plan, standing.ticket, sent, answer);
             }
             if !reply.heard {
                 core.inbox_doubted.notify_waiters();
@@ -89,6 +91,18 @@ async fn check_chunk(grants: &Grants, spec: &Spec, plans: &[Arc<Plan>]) -> (bool
             (false, Some(Moment::NEVER))
         }
     }
+}
+
+/// The waiters of a session are absent together, so the longest time that one of them asks for applies to all.
+fn call_for(spec: &Spec, asked: &[(Arc<Plan>, Standing)], terms: Terms) -> Call {
+    let waiting = asked.iter().map(|(plan, standing)| (plan.acquisition.wire(), standing.ticket));
+    let absent_ms = asked.iter().map(|(plan, _)| plan.absent_ms(terms)).max().unwrap_or(0);
+    if absent_ms == 0 {
+        return spec.verbs.check(spec.keys(), spec.limit, waiting, terms);
+    }
+    let earliest = asked.iter().map(|(_, standing)| standing.sent).min().unwrap_or_else(now);
+    let rest_ms = absent_ms.saturating_sub(whole_ms(now().since(earliest)));
+    fair::check_patiently(spec.keys(), waiting, terms, absent_ms, rest_ms)
 }
 
 /// Regular pauses are jittered, so that sessions that started together do not stay in step. A shorter one ends exactly
@@ -106,7 +120,7 @@ fn settle(grants: &Grants, plan: &Arc<Plan>, asked: u64, sent: Moment, answer: &
     let (core, name) = (&grants.core, plan.name().clone());
     let error = match *answer {
         CheckAnswer::Queued { position, ticket } => {
-            core.acquisitions.placed(plan.uuid(), asked, ticket);
+            core.acquisitions.placed(plan.uuid(), asked, Standing { ticket, sent });
             if let Some(seat) = &plan.acquisition.seat {
                 seat.publish(position);
             }
@@ -134,7 +148,7 @@ fn settle(grants: &Grants, plan: &Arc<Plan>, asked: u64, sent: Moment, answer: &
     grants.refuse(plan, false, error);
 }
 
-fn refuse_all(grants: &Grants, asked: &[(Arc<Plan>, u64)], error: &BackendError) {
+fn refuse_all(grants: &Grants, asked: &[(Arc<Plan>, Standing)], error: &BackendError) {
     for (plan, _) in asked {
         let (name, source) = (plan.name().clone(), error.clone());
         grants.refuse(plan, true, AcquireError::Backend { name, source });

@@ -6,7 +6,7 @@ macro_rules! mistakes {
 
 pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     // lib/acquire.lua
-    "if waiter(member) <= now_ms then leave(member) end" => "";
+    "if not is_present(member, deadline, expected_ms) then leave(member) end" => "";
     "return length >= most, again" => "return length > most, again";
     "if holds_id(id) then return taken() end"
         => "if holds_id(id) then\n  add_entry(id .. '2', now_ms, note, now_ms + lease_ms)\n  return taken()\nend";
@@ -20,6 +20,7 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "  local again = settle({})\n  local room = fits(id)"
         => "  local again, room = 0, fits(id)\n  if room == 1 then\n    take(id, owner, note, lease_ms, token_for(id))\n    return taken()\n  end";
     "and redis.call('EXISTS', queue) == 0 then" => "then";
+    "if not is_present(member, deadline, expected_ms) then" => "if deadline <= now_ms then";
     // lib/adopt.lua
     "    mark(id)\n    mark('adopted" => "    mark('adopted";
     "    mark('adopted|' .. id)\n" => "";
@@ -65,7 +66,7 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "if hold.live >= MOST_ENTRIES then return false end" => "";
     "or may_reenter(id, owners[i]) end" => "end";
     // lib/queue.lua
-    "(tonumber(looks) or 0) > now_ms" => "looks ~= ''";
+    "(tonumber(expected) or 0) - now_ms" => "expected ~= '' and 1 or 0";
     "local lives_on = false" => "local lives_on = redis.call('EXISTS', queue) == 1";
     "if redis.call('PTTL', queue) < wait_ms then redis.call('PEXPIREAT', queue, text(deadline)) end" => "";
     "if redis.call('PTTL', queue) < wait_ms then" => "if redis.call('PTTL', queue) == -1 then";
@@ -132,16 +133,18 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "text(score('#u') + weight_of(id)), '#u')" => "text(score('#u')), '#u')";
     "(tonumber(weight) or 0) > limit" => "false";
     // lib/settle.lua
-    "callers[head] and lease or math.min(lease, grant_ms)" => "lease";
+    "callers[head] and lease or math.min(lease, math.max(grant_ms, expected_ms))" => "lease";
+    "math.max(grant_ms, expected_ms)" => "grant_ms";
     "not callers[head] and listening(inbox)" => "listening(inbox)";
-    "if not (callers[head] or is_notified or looks) then" => "if false then";
-    "(callers[head] or is_notified or looks)" => "(is_notified or looks)";
-    "(callers[head] or is_notified or looks)" => "(callers[head] or is_notified)";
+    "(expected_ms > 0 or listening(inbox))" => "true";
+    "(expected_ms > 0 or listening(inbox))" => "listening(inbox)";
+    "heard and 0 or grant_ms" => "heard and 0 or check_ms";
+    "math.max(absent_ms, heard and 0 or grant_ms)" => "heard and 0 or math.max(absent_ms, grant_ms)";
     "if unswept == 1 then return 1 end" => "";
     "redis.call('ZRANGE', queue, '0', '0')[1]" => "redis.call('ZRANGE', queue, -1, -1)[1]";
-    "if deadline <= now_ms then" => "if false then";
-    "elseif grant(head, owner, note, callers, looks) then\n      granted = granted + 1"
-        => "elseif grant(head, owner, note, callers, looks) then\n      return 0";
+    "return deadline > now_ms and (" => "return (";
+    "if not (callers[head] or is_present(" => "if not (callers[head] or (room == 0 and deadline > now_ms) or is_present(";
+    "      granted = granted + 1" => "      return 0";
     "    end\n  end\n  return 1\nend" => "    end\n  end\n  return 0\nend";
     // lib/shares.lua
     "return deadline > now_ms and deadline or nil" => "return deadline > 0 and deadline or nil";

@@ -19,43 +19,53 @@ impl Lock {
     }
 
     /// Extends the deadline of a waiter, because it has called.
-    pub(super) fn refresh(&mut self, client: &Client, looks_until_ms: u64) {
-        let alive_until_ms = self.now_ms() + WAIT_MS;
+    pub(super) fn refresh(&mut self, client: &Client) {
+        let alive_until_ms = self.now_ms() + WAIT_MS.max(self.absent_ms);
+        let polling_ms = if self.polls { GRANT_MS } else { 0 };
+        let expected_ms = polling_ms.max(self.absent_ms);
+        let expected_until_ms = if expected_ms > 0 { self.now_ms() + expected_ms } else { 0 };
         self.queue_until_ms = self.queue_until_ms.max(alive_until_ms);
         let waiter = self.waiters.iter_mut().find(|one| one.client.number == client.number);
         let waiter = waiter.expect("it waits");
-        (waiter.alive_until_ms, waiter.looks_until_ms) = (alive_until_ms, looks_until_ms);
+        (waiter.alive_until_ms, waiter.expected_until_ms) = (alive_until_ms, expected_until_ms);
     }
 
     /// Adds a waiter to the queue, at the place of its ticket. It goes to the end if it has no ticket, or one from the
     /// future.
-    pub(super) fn enter(&mut self, client: &Client, ticket: u64, looks_until_ms: u64) {
+    pub(super) fn enter(&mut self, client: &Client, ticket: u64) {
         self.leave(client);
         let is_old = ticket != 0 && ticket <= self.last_ticket.max(self.now_us);
         let ticket = if is_old { ticket } else { self.now_us.max(self.last_ticket + 1) };
         self.last_ticket = self.last_ticket.max(ticket);
-        self.waiters.push(Waiter { client: *client, ticket, alive_until_ms: 0, looks_until_ms });
+        let (alive_until_ms, expected_until_ms) = (0, 0);
+        self.waiters.push(Waiter { client: *client, ticket, alive_until_ms, expected_until_ms });
         self.waiters.sort_by_key(|waiter| waiter.ticket);
-        self.refresh(client, looks_until_ms);
+        self.refresh(client);
+    }
+
+    /// Whether a waiter is alive, and would learn of a grant.
+    pub(super) fn is_present(&self, waiter: &Waiter) -> bool {
+        let is_expected = waiter.expected_until_ms > self.now_ms();
+        waiter.alive_until_ms > self.now_ms()
+            && (is_expected || self.listening[waiter.client.inbox])
     }
 
     /// Grants the lock to waiters in the order of the queue, while it is free for them. Callers get their grants in the
-    /// reply, and the others by a message. Waiters that cannot receive messages are skipped.
+    /// reply, and the others by a message. Waiters that are not present are passed.
     pub(crate) fn settle(&mut self, callers: &[Client]) {
-        let now = self.now_ms();
-        while let Some(Waiter { client, alive_until_ms, looks_until_ms, .. }) =
-            self.waiters.first().copied()
-        {
-            let (is_alive, room) = (alive_until_ms > now, self.room(&client));
-            if is_alive && room == Room::Taken {
+        while let Some(waiter) = self.waiters.first().copied() {
+            let client = waiter.client;
+            let is_caller = callers.iter().any(|caller| caller.number == client.number);
+            let (is_present, room) = (is_caller || self.is_present(&waiter), self.room(&client));
+            if is_present && room == Room::Taken {
                 return;
             }
             self.waiters.remove(0);
-            let is_caller = callers.iter().any(|caller| caller.number == client.number);
-            match (is_alive, room) {
+            match (is_present, room) {
                 (true, Room::Free) if is_caller => self.take(&client, client.lease_ms),
-                (true, Room::Free) if self.listening[client.inbox] || looks_until_ms > now => {
-                    let lease_ms = client.lease_ms.min(GRANT_MS);
+                (true, Room::Free) => {
+                    let expected_ms = waiter.expected_until_ms.saturating_sub(self.now_ms());
+                    let lease_ms = client.lease_ms.min(GRANT_MS.max(expected_ms));
                     self.take(&client, lease_ms);
                     let token = self.holds.last().map_or(0, |hold| hold.token);
                     self.push(&client, &format!("1 {token} {lease_ms} {}", self.now_us));

@@ -42,6 +42,7 @@ impl Lock {
 
     fn take_or_wait(&mut self, client: &Client, request: Request) -> AcquireReply {
         self.clear_remains();
+        self.polls = !self.listening[client.inbox];
         if self.held(client).is_some() {
             return self.taken(client);
         }
@@ -58,7 +59,7 @@ impl Lock {
             return if has_joined { self.taken(client) } else { AcquireReply::TooManyEntries };
         }
         if waits {
-            self.refresh(client, 0);
+            self.refresh(client);
         } else if !request.waits {
             return self.try_once(client);
         } else if self.room(client) == Room::Never {
@@ -67,7 +68,7 @@ impl Lock {
             let (retry_ms, now_us) = (self.left_ms(), self.now_us);
             return AcquireReply::Saturated { retry_ms, again: false, now_us };
         } else {
-            self.enter(client, 0, 0);
+            self.enter(client, 0);
         }
         self.settle(&[*client]);
         self.outcome(client)
@@ -121,14 +122,13 @@ impl Lock {
         self.waiters.is_empty() && self.room(client) == Room::Free && !joins
     }
 
-    /// Whether the queue has `most` waiters, without the dead ones.
+    /// Whether the queue has `most` waiters, without those that are not present.
     fn is_full(&mut self, client: &Client, most: usize) -> bool {
         if self.waiters.len() < most {
             return false;
         }
         self.settle(&[]);
-        let now = self.now_ms();
-        self.waiters.retain(|waiter| waiter.alive_until_ms > now);
+        self.waiters = self.waiters.iter().filter(|it| self.is_present(it)).copied().collect();
         self.waiters.len() >= most && !self.is_free(client)
     }
 
@@ -136,9 +136,8 @@ impl Lock {
     pub(crate) fn check(&mut self, waiting: &[(Client, u64)]) -> CheckReply {
         self.clear_remains();
         let heard = self.listening[waiting[0].0.inbox];
-        let looks_until_ms = if heard { 0 } else { self.now_ms() + CHECK_MS };
-        let attend =
-            |(client, ticket): &(Client, u64)| self.attend(client, *ticket, looks_until_ms);
+        self.polls = !heard;
+        let attend = |(client, ticket): &(Client, u64)| self.attend(client, *ticket);
         let refusals: Vec<_> = waiting.iter().map(attend).collect();
         let callers = waiting.iter().zip(&refusals).filter(|(_, refusal)| refusal.is_none());
         self.settle(&callers.map(|((client, _), _)| *client).collect::<Vec<_>>());
@@ -150,7 +149,7 @@ impl Lock {
     }
 
     /// Updates a waiter. Returns the reason if it can no longer wait.
-    fn attend(&mut self, client: &Client, ticket: u64, looks_until_ms: u64) -> Option<CheckAnswer> {
+    fn attend(&mut self, client: &Client, ticket: u64) -> Option<CheckAnswer> {
         if self.held(client).is_some() {
             return None;
         }
@@ -167,9 +166,9 @@ impl Lock {
         }
         // A waiter without a ticket has missed its grant, and queues again.
         if ticket != 0 && self.position(client).is_some() {
-            self.refresh(client, looks_until_ms);
+            self.refresh(client);
         } else {
-            self.enter(client, ticket, looks_until_ms);
+            self.enter(client, ticket);
         }
         None
     }

@@ -3,7 +3,7 @@
 use leasehold_lua::inspect::{Inspection, QueueReply};
 use leasehold_lua::multi::{self, Element, MultiReply};
 use leasehold_lua::reply::{AcquireReply, CheckAnswer, CheckReply, ReleaseReply, RenewReply};
-use leasehold_lua::{Mode, Reply, Share};
+use leasehold_lua::{Mode, Reply, Share, fair};
 
 use super::{KINDS, LATCH, SEVERAL, Story, VERBS, keys, limit, same};
 use crate::client::{Client, INBOXES, Request, SHARED_OWNERS, Words};
@@ -112,13 +112,24 @@ impl Story<'_> {
         let (words, terms) = (client.words(), self.terms(&[at]));
         let Request { waits, max_waiters, .. } = request;
         let mode = if waits { Mode::Wait { max_waiters } } else { Mode::Try };
-        let call =
-            VERBS[at].acquire(&keys(at), limit(at, request), words.acquisition(), mode, terms);
+        let (keys, acquisition) = (keys(at), words.acquisition());
+        let call = match self.choose_absence(at, &client) {
+            0 => VERBS[at].acquire(&keys, limit(at, request), acquisition, mode, terms),
+            absent_ms => fair::acquire_patiently(&keys, acquisition, mode, terms, absent_ms),
+        };
         let decode = |reply: &Reply| {
             Ok((AcquireReply::decode(reply)?, AcquireReply::differing_limit(reply)))
         };
         self.ask(&call, decode, asks_again, |story| story.locks[at].acquire(&client, request))?;
         self.settle_all(at)
+    }
+
+    /// Decides how long a lock waits for the waiters of the next call if they are absent. Only the scripts that the
+    /// mutex shares with the fair lock can do that.
+    fn choose_absence(&mut self, at: usize, client: &Client) -> u64 {
+        let absent_ms = [0, 0, 0, 4_000, 15_000][client.number as usize % 5];
+        self.locks[at].absent_ms = if KINDS[at] == Kind::Exclusive { absent_ms } else { 0 };
+        self.locks[at].absent_ms
     }
 
     /// Grants the lock to all waiters that can have it. Some replies do not ask for another call, although there is
@@ -157,11 +168,15 @@ impl Story<'_> {
         request: Request,
     ) -> Outcome {
         let (terms, mut rounds) = (self.terms(&[at]), 1);
+        let absent_ms = self.choose_absence(at, &waiting[0].0);
         let words: Vec<_> = waiting.iter().map(|(client, _)| client.words()).collect();
         loop {
             let asked = words.iter().map(Words::acquisition);
             let asked = asked.zip(waiting.iter().map(|(_, ticket)| *ticket));
-            let call = VERBS[at].check(&keys(at), limit(at, request), asked, terms);
+            let call = match absent_ms {
+                0 => VERBS[at].check(&keys(at), limit(at, request), asked, terms),
+                _ => fair::check_patiently(&keys(at), asked, terms, absent_ms, 0),
+            };
             let found = self.once(&call, CheckReply::decode)?;
             if KINDS[at] == Kind::Semaphore {
                 self.locks[at].limit_or(request.limit);
