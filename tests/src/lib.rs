@@ -27,6 +27,7 @@ mod clock_shim;
 pub mod fake;
 pub mod history;
 pub mod lock;
+pub mod order;
 mod poll;
 pub mod proxy;
 pub mod refused;

@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use deadpool_redis::{Config, Pool, Runtime};
 use leasehold::{AcquireError, BackendErrorKind, Commands, ConnectError, LockOptions, Session};
 use leasehold_tests::lock::Lock;
+use leasehold_tests::order::burst_runs_in_order;
 use leasehold_tests::rig::{dropped_after, kill_connections, moment};
 use leasehold_tests::scenarios::Kind;
-use leasehold_tests::scene::{TIMEOUT, session};
+use leasehold_tests::scene::{TIMEOUT, run_command, session};
 use leasehold_tests::{ClosedPort, Server, eventually, rounds};
 use redis::AsyncCommands;
 use tokio::task::JoinSet;
@@ -58,6 +59,21 @@ async fn pool_lends_one_connection_for_all_calls() {
     waiting.join_all().await;
     // deadpool sends these commands each time that it hands out a connection.
     assert_eq!(server.command_calls().await.of(&["ping", "unwatch"]), 0);
+}
+
+/// The first burst finds a server without scripts.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn calls_keep_their_order_on_every_connection() {
+    let server = Server::start();
+    let given = server.client().get_multiplexed_async_connection().await.unwrap();
+    let own = session(&server.url()).await;
+    let over_given = session_over(&server, given).await.unwrap();
+    let over_pool = session_over(&server, pool_of(&server, 1)).await.unwrap();
+    for session in [own, over_given, over_pool] {
+        run_command(&server, &["SCRIPT", "FLUSH"]).await;
+        burst_runs_in_order(&session).await;
+        burst_runs_in_order(&session).await;
+    }
 }
 
 #[tokio::test]

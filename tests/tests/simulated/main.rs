@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "an error in a helper also fails the test")]
 
+mod absence;
 mod cancellation;
 mod client;
 mod cost;
@@ -28,4 +29,5 @@ mod semaphore;
 mod settings;
 mod several;
 mod stories;
+mod submission;
 mod suspends;

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use leasehold_tests::{FaultProxy, Pick};
+use leasehold::{FairLock, LockOptions, Session};
+use leasehold_tests::scene::inboxes;
+use leasehold_tests::{FaultProxy, Pick, eventually};
 
-use crate::fleet::{both_ways, rival};
+use crate::fleet::{PATIENCE, both_ways, rival};
 
 /// Every way to hold a lock. `permits` are all permits of a semaphore.
 const ALL: [&str; 8] = ["mutex", "passing", "fair", "read", "write", "permits", "multi", "quorum"];
@@ -102,6 +104,52 @@ async fn waiters_of_both_versions_keep_their_order() {
                 waiter.run("release").await;
             }
         }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn killed_writer_of_either_version_is_passed() {
+    both_ways(async |fleet| {
+        let (mut a, mut b) = (fleet.a("write").await, fleet.b("write").await);
+        let mut reader = fleet.current("write").await;
+        a.hold("acquire read").await;
+        b.send("acquire write");
+        a.sees_waiting("write", &[&b]).await;
+        reader.send("acquire read");
+        a.sees_waiting("write", &[&b, &reader]).await;
+        drop(b);
+        reader.granted().await;
+    })
+    .await;
+}
+
+/// The scripts of the last release take the waiter for one that polls.
+#[tokio::test]
+async fn both_versions_wait_for_an_absent_waiter() {
+    both_ways(async |fleet| {
+        let (mut a, mut b) = (fleet.a("fair").await, fleet.b("fair").await);
+        let proxy = FaultProxy::to(&fleet.server);
+        let session =
+            Session::builder(proxy.url()).unwrap().prefix("app:").connect().await.unwrap();
+        let lock =
+            FairLock::with_options(&session, "fair", LockOptions::default().lease(2 * PATIENCE));
+        let lock = lock.unwrap().wait_for_absent(PATIENCE).unwrap();
+        a.hold("acquire fair").await;
+        let place = lock.enqueue().await.unwrap();
+        b.send("acquire fair");
+        eventually(PATIENCE, "both wait", async || lock.queue().await.unwrap().length == 2).await;
+        let listeners = inboxes(&fleet.server).await;
+        proxy.black_hole(true);
+        proxy.cut();
+        eventually(PATIENCE, "it is absent", async || inboxes(&fleet.server).await < listeners)
+            .await;
+        a.run("release").await;
+        assert_eq!(a.ask("holders fair").await, std::process::id().to_string());
+        proxy.black_hole(false);
+        proxy.cut();
+        place.acquire_within(PATIENCE).await.unwrap().release().await.unwrap();
+        b.granted().await;
     })
     .await;
 }
