@@ -30,6 +30,13 @@ impl<'a> Data<'a> {
         self.0.store.value(key).is_some()
     }
 
+    /// Whether a script would learn that a channel has no subscriber. For leasehold's simulation only.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shows_no_subscriber(&self, channel: &[u8]) -> bool {
+        self.0.channels.count(channel) == 0 && !self.0.forbids(b"pubsub")
+    }
+
     /// The fields of a hash and their values.
     pub fn fields(&self, key: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.hash(key).into_iter().flatten().map(|(field, value)| (&**field, &**value))

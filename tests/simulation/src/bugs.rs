@@ -66,6 +66,18 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
     ),
     bug(Mutex, "tokens-repeat", "if number + step > fresh then", "if false then"),
     bug(Mutex, "tokens-never-expire", "'PX', fence_ms, 'GET'", "'GET'"),
+    bug(
+        RwLock,
+        "absent-waiter-blocks-if-it-does-not-fit",
+        "if not (callers[head] or is_present(",
+        "if not (callers[head] or (room == 0 and deadline > now_ms) or is_present(",
+    ),
+    bug(
+        FairLock,
+        "expected-waiter-is-passed",
+        "(expected_ms > 0 or listening(inbox))",
+        "listening(inbox)",
+    ),
     bug(Mutex, "check-grants-nobody", "local again = settle(callers)", "local again = 0"),
     bug(
         Mutex,
@@ -122,7 +134,7 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
             Mutex,
             "published-grant-is-taken-back",
             "if is_notified then redis.pcall('PUBLISH',",
-            "local function announce(...) if redis.pcall(...) == 0 and not looks then end_now(head) end end\n\
+            "local function announce(...) if redis.pcall(...) == 0 and expected_ms <= 0 then end_now(head) end end\n\
              if is_notified then announce('PUBLISH',",
         )
     },

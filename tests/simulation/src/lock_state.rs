@@ -13,6 +13,9 @@ pub(crate) const LOCK: &str = LOCKS[0];
 /// The names of the locks that a multi-lock can combine.
 pub(crate) const LOCKS: [&str; 3] = ["lock", "second lock", "third lock"];
 
+/// The id that stands in for waiters that the server has lost. It belongs to no client.
+const STAND_IN: &str = "lost|86400000|w|";
+
 /// All holds and waiters of a lock.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct LockState {
@@ -44,6 +47,10 @@ pub(crate) struct Entry {
     pub(crate) share: Share,
     /// The time until it expires.
     pub(crate) left: Duration,
+    /// Until this time of the server's clock, a waiter must not be passed.
+    expected_ms: u128,
+    /// Whether it is a waiter that neither listens nor is expected.
+    pub(crate) is_absent: bool,
 }
 
 /// An owner and its share of a lock.
@@ -116,6 +123,11 @@ impl LockState {
         (self.has_room_for(head) && !self.is_held_by(&head.owner)).then_some(label)
     }
 
+    /// Whether a waiter of an earlier state must not be passed yet.
+    pub(crate) fn still_expects(&self, waiter: &Entry) -> bool {
+        waiter.expected_ms > self.now_ms
+    }
+
     fn is_held_by(&self, owner: &str) -> bool {
         self.holds.iter().any(|(_, hold)| !hold.is_cooling() && hold.owner == owner)
     }
@@ -130,6 +142,10 @@ impl LockState {
 impl Entry {
     pub(crate) fn is_cooling(&self) -> bool {
         self.owner.is_empty()
+    }
+
+    pub(crate) fn is_stand_in(&self) -> bool {
+        self.id == STAND_IN
     }
 
     fn part(&self) -> Part<'_> {
@@ -155,7 +171,15 @@ impl Reader<'_> {
         let (id, owner, share) = (id.to_owned(), owner.to_owned(), share_of(id));
         // A note ends with `trace|session|pid|host|label`.
         let trace = note.rsplit('|').nth(4).unwrap_or_default().to_owned();
-        (left_ms > 0).then_some(Entry { id, trace, owner, share, left })
+        (left_ms > 0).then_some(Entry {
+            id,
+            trace,
+            owner,
+            share,
+            left,
+            expected_ms: 0,
+            is_absent: false,
+        })
     }
 
     /// Reads a lock that only one owner can hold. Its hash has the fields `id -> deadline|since|note`, `owner`, and
@@ -212,8 +236,13 @@ impl Reader<'_> {
         let waiter = |(id, _): (&[u8], f64)| {
             let value = text(self.data.field(&timeouts, id)?);
             let (deadline, rest) = value.split_once('|')?;
-            let deadline = deadline.split('!').next()?.parse().ok()?;
-            let entry = self.entry(text(id), rest.split('|').next()?, value, deadline)?;
+            let (deadline, expected) = deadline.split_once('!').unwrap_or((deadline, "0"));
+            let owner = rest.split('|').next()?;
+            let mut entry = self.entry(text(id), owner, value, deadline.parse().ok()?)?;
+            let inbox = text(id).splitn(4, '|').nth(3)?;
+            entry.expected_ms = expected.parse().ok()?;
+            entry.is_absent =
+                entry.expected_ms <= self.now_ms && self.data.shows_no_subscriber(inbox.as_bytes());
             Some((label(value).to_owned(), entry))
         };
         self.data.members(&queue).filter_map(waiter).collect()

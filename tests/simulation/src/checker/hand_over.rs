@@ -6,7 +6,7 @@ use super::Checker;
 use crate::lock_state::{Entry, LockState};
 
 /// A script removes at most this many dead waiters. If there are more, the client calls it again.
-const MAX_DEAD: usize = 32;
+pub(super) const MAX_DEAD: usize = 32;
 
 impl Checker {
     /// Checks a command that has changed the lock. If it ended a hold, no waiter may be left that could hold the lock.

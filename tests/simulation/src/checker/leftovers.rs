@@ -34,14 +34,13 @@ impl Checker {
     pub(crate) fn all_shut_down(&self, read: impl Fn(Duration) -> LockState) {
         let Excuses { set_back, lost_marks, dead, .. } = self.state.lock().excuses.clone();
         let lock = read(set_back);
-        let holds =
-            lock.holds.iter().filter(|(_, hold)| !hold.is_cooling()).map(|(label, _)| label);
-        let waiters = lock.waiters.iter().map(|(label, _)| label);
+        let holds = lock.holds.iter().filter(|(_, hold)| !hold.is_cooling());
+        let entries = holds.chain(&lock.waiters).filter(|(_, entry)| !entry.is_stand_in());
         // Each label begins with the name of its process.
         let is_excused = |label: &str| {
             lost_marks || dead.iter().any(|process| label.starts_with(&format!("{process} #")))
         };
-        for label in holds.chain(waiters).filter(|label| !is_excused(label)) {
+        for label in entries.map(|(label, _)| label).filter(|label| !is_excused(label)) {
             self.fail(format_args!("{label} is still at the server after the shutdown"));
         }
     }

@@ -1,5 +1,6 @@
 //! Checks the promises that leasehold makes to its users, and records the exceptions that each fault excuses.
 
+mod absence;
 mod cost;
 mod failover;
 mod hand_over;
@@ -23,6 +24,7 @@ use tokio::time::Instant;
 use crate::lock_state::LockState;
 use crate::log::Log;
 use crate::shared::Shared;
+use absence::Departures;
 use holds::Holds;
 pub(crate) use holds::{Grant, Hold};
 use job::Ticks;
@@ -47,6 +49,7 @@ struct State {
     /// For each owner, the limit of the semaphore when it got its permits.
     limits: BTreeMap<String, u32>,
     arrivals: Arrivals,
+    departures: Departures,
     /// The ids of all released holds.
     released: BTreeSet<String>,
     /// The labels of requests that failed or were dropped, and when that happened.
@@ -83,6 +86,8 @@ struct Excuses {
     disturbed_until: Instant,
     /// Until this time calls may fail, and holds may be lost.
     unhealthy_until: Instant,
+    /// Whether the server has forgotten its scripts, so that calls are sent again.
+    lost_scripts: bool,
     /// Whether the user lacks a right that the primitive needs.
     lacks_right: bool,
     /// Until this time a former primary answers calls.
@@ -111,6 +116,7 @@ impl Checker {
             silence: (Instant::now(), Instant::now()),
             disturbed_until: Instant::now(),
             unhealthy_until: Instant::now(),
+            lost_scripts: false,
             lacks_right: false,
             two_primaries_until: None,
             deposed: BTreeSet::new(),
@@ -121,6 +127,7 @@ impl Checker {
             lock: LockState::default(),
             limits: BTreeMap::new(),
             arrivals: Arrivals::default(),
+            departures: Departures::default(),
             released: BTreeSet::new(),
             given_up: BTreeMap::new(),
             detached: BTreeSet::new(),
@@ -139,6 +146,7 @@ impl Checker {
         let mut before = std::mem::take(&mut self.state.lock().lock);
         before.expire(&lock);
         self.check_order(&before, &lock);
+        self.check_absence(&before, &lock);
         self.check_hand_over(&before, &lock);
         self.check_released(&before, &lock);
         self.check_given_up(&lock);
@@ -194,6 +202,10 @@ impl Checker {
         if Instant::now() < excuses.disturbed_until {
             excuses.disturbed_until += by;
         }
+    }
+
+    pub(crate) fn lost_scripts(&self) {
+        self.state.lock().excuses.lost_scripts = true;
     }
 
     pub(crate) fn lost_marks(&self) {

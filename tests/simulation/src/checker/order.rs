@@ -14,9 +14,23 @@ pub(super) struct Arrivals {
     /// removed as dead, or that missed its turn, may come back to its old place or to the end, so it has no fixed
     /// place.
     places: BTreeMap<String, Option<usize>>,
+    /// The number under which each request first reached the server, by its label.
+    numbers: BTreeMap<String, usize>,
 }
 
 impl Checker {
+    /// Checks requests that one task has polled in this order. After a fault, calls may have been sent again.
+    pub(crate) fn submitted(&self, labels: &[String]) {
+        let state = self.state.lock();
+        let numbers: Vec<_> =
+            labels.iter().filter_map(|it| state.arrivals.numbers.get(it)).collect();
+        let is_excused =
+            state.excuses.lost_scripts || state.excuses.unhealthy_until > state.started;
+        if !is_excused && !numbers.is_sorted() {
+            self.fail(format_args!("{} and the requests after it arrive out of order", labels[0]));
+        }
+    }
+
     /// Checks a command that has changed the lock. It must not grant the lock to a client that came later than a
     /// waiter.
     pub(super) fn check_order(&self, before: &LockState, now: &LockState) {
@@ -27,10 +41,16 @@ impl Checker {
         let is_new = |label: &String, hold: &Entry| {
             let mut others = before.holds.iter();
             !hold.is_cooling()
+                && !hold.is_stand_in()
                 && others.all(|(known, other)| known != label && other.owner != hold.owner)
         };
         let mut state = self.state.lock();
-        let State { arrivals: Arrivals { places }, excuses, .. } = &mut *state;
+        let State { arrivals: Arrivals { places, numbers }, excuses, .. } = &mut *state;
+        for (label, _) in now.holds.iter().chain(&now.waiters) {
+            if !numbers.contains_key(label) {
+                numbers.insert(label.clone(), numbers.len());
+            }
+        }
         // Calls that travel together arrive at the same time.
         let newcomer = places.len();
         for (_, waiter) in &now.waiters {

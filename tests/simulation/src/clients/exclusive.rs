@@ -1,23 +1,30 @@
 //! Uses the locks that only one owner can hold: the mutex and the fair lock.
 
+use std::time::Duration;
+
+use futures_util::future::join_all;
 use leasehold_fair_lock::FairLock;
 use leasehold_lua::Share;
 use leasehold_mutex::Mutex;
 use leasehold_runtime::Request as LockRequest;
 use leasehold_runtime::{
-    AdoptError, BackendError, Exclusive, Guard, Holder, LockOptions, Owner, Session,
+    AcquireError, AdoptError, BackendError, Exclusive, Guard, Holder, LockOptions, Mode, Owner,
+    Session,
 };
+use tokio::time::Instant;
 
 use super::Client;
 use super::hold::Held;
-use super::request::Request;
+use super::request::{Acquire, Request};
 use crate::lock_state::LOCK;
+use crate::log::log;
 
 /// The methods that the mutex and the fair lock have in common.
 pub(super) trait ExclusiveLock: Sized {
     type Mode: Exclusive;
 
-    fn new(session: &Session, options: LockOptions) -> Self;
+    /// Only a fair lock waits for absent waiters.
+    fn new(session: &Session, options: LockOptions, absence: Duration) -> Self;
     fn by(&self, owner: &Owner) -> LockRequest<Self::Mode>;
     fn adopt(
         &self,
@@ -27,12 +34,13 @@ pub(super) trait ExclusiveLock: Sized {
 }
 
 macro_rules! exclusive_lock {
-    ($lock:ty, $mode:ty) => {
+    ($lock:ty, $mode:ty, $wait_for_absent:expr) => {
         impl ExclusiveLock for $lock {
             type Mode = $mode;
 
-            fn new(session: &Session, options: LockOptions) -> Self {
-                <$lock>::with_options(session, LOCK, options).expect("legal options")
+            fn new(session: &Session, options: LockOptions, absence: Duration) -> Self {
+                let lock = <$lock>::with_options(session, LOCK, options);
+                lock.and_then(|lock| $wait_for_absent(lock, absence)).expect("legal options")
             }
 
             fn by(&self, owner: &Owner) -> LockRequest<$mode> {
@@ -49,18 +57,43 @@ macro_rules! exclusive_lock {
         }
     };
 }
-exclusive_lock!(Mutex, leasehold_mutex::Held);
-exclusive_lock!(FairLock, leasehold_fair_lock::Held);
+exclusive_lock!(Mutex, leasehold_mutex::Held, |lock, _| Ok(lock));
+exclusive_lock!(FairLock, leasehold_fair_lock::Held, FairLock::wait_for_absent);
+
+/// Takes a place first, and awaits it then.
+struct Enqueuing<M: Mode>(LockRequest<M>);
+
+impl<M: Mode> Acquire for Enqueuing<M> {
+    type Guard = Guard<M>;
+
+    async fn acquire(&self, wait: Option<Duration>) -> Result<Option<Guard<M>>, AcquireError> {
+        let Some(wait) = wait else { return self.0.try_acquire().await };
+        let since = Instant::now();
+        let place = self.0.enqueue().await?;
+        place.acquire_within(wait.saturating_sub(since.elapsed())).await.map(Some)
+    }
+}
 
 impl Client {
     pub(super) async fn use_exclusively<L: ExclusiveLock>(&mut self) {
         let request = self.draw_request();
-        let lock = L::new(&self.sessions[0], request.options.clone());
+        let (options, absence) = match self.one_in(4) {
+            true if !request.is_fixed => {
+                let absence = self.one_of(&[300, 3_000]);
+                (request.options.clone().lease(absence), absence)
+            }
+            true | false => (request.options.clone(), Duration::ZERO),
+        };
+        let options = options.max_wait(request.wait.unwrap_or_default());
+        let lock = L::new(&self.sessions[0], options, absence);
         if self.one_in(50) {
             return self.force_release(&request, lock.force_release()).await;
         }
         let guard = match self.take_detached() {
             Some(owner) => self.adopt(&request, lock.adopt(&owner)).await,
+            None if self.one_in(4) => {
+                self.acquire(&request, "its place", &Enqueuing(lock.by(&Owner::new()))).await
+            }
             None => self.acquire(&request, "the lock", &lock.by(&Owner::new())).await,
         };
         let Some(guard) = guard else { return };
@@ -73,9 +106,23 @@ impl Client {
         self.end_hold(held).await;
     }
 
+    /// Polls many acquires in one task. It drops each guard at once.
+    pub(super) async fn submit_jobs(&mut self) {
+        let labels: Vec<_> = (0..self.random.usize(2..150)).map(|_| self.next_label()).collect();
+        log!(self.world, "{}: is the first of {} jobs of one task", labels[0], labels.len());
+        let job = async |label: &String| {
+            let options = LockOptions::default().label(label).lease(Duration::from_secs(1));
+            let lock = FairLock::with_options(&self.sessions[0], LOCK, options);
+            drop(lock.expect("legal options").acquire().await);
+            self.world.checker.gave_up(label);
+        };
+        join_all(labels.iter().map(job)).await;
+        self.world.checker.submitted(&labels);
+    }
+
     async fn acquire_again<L: ExclusiveLock>(&mut self, owner: &Owner) {
         let request = self.draw_request();
-        let view = L::new(&self.sessions[0], request.options.clone()).by(owner);
+        let view = L::new(&self.sessions[0], request.options.clone(), Duration::ZERO).by(owner);
         if let Some(guard) = self.acquire(&request, "the lock again", &view).await {
             let held = self.report_exclusive(&request, guard);
             self.work(&held).await;

@@ -67,6 +67,11 @@ impl Client {
     }
 
     async fn use_lock(&mut self) {
+        // With several servers, a call may be redirected at any time, and then loses its place in the order.
+        let is_alone = self.world.deployment.servers().len() == 1;
+        if self.world.primitive == Primitive::FairLock && is_alone && self.one_in(8) {
+            self.submit_jobs().await;
+        }
         while Instant::now() < self.until {
             if self.one_in(REQUESTS_PER_BURST) {
                 self.start_burst().await;

@@ -50,6 +50,7 @@ impl Faults {
     /// Excuses nothing.
     pub(super) fn forget_scripts(&mut self, _: Duration) {
         log!(self.world, "FAULT: the server forgets its scripts");
+        self.world.checker.lost_scripts();
         self.world.server.forget_scripts();
     }
 

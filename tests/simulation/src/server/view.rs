@@ -26,6 +26,10 @@ impl View<'_> {
         self.0.iter().flat_map(Data::lasting_keys)
     }
 
+    pub(crate) fn shows_no_subscriber(&self, channel: &[u8]) -> bool {
+        self.0.iter().all(|data| data.shows_no_subscriber(channel))
+    }
+
     pub(crate) fn fields(&self, key: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.0.iter().flat_map(move |data| data.fields(key))
     }

@@ -1,0 +1,50 @@
+//! A waiter that does not listen stops nobody, unless it is expected. Then it is not passed (I21).
+
+use std::collections::BTreeSet;
+
+use super::hand_over::MAX_DEAD;
+use super::{Checker, State};
+use crate::lock_state::{Entry, LockState};
+
+/// The ids of waiters that left the queue without a grant while they were expected. Their clients have ended them, so
+/// they never return.
+#[derive(Debug, Default)]
+pub(super) struct Departures(BTreeSet<String>);
+
+impl Checker {
+    /// Checks a command that has changed the lock.
+    pub(super) fn check_absence(&self, before: &LockState, now: &LockState) {
+        let mut state = self.state.lock();
+        let State { departures: Departures(left), excuses, .. } = &mut *state;
+        if now.has_parts || excuses.lost_data || excuses.lost_marks || !excuses.set_back.is_zero() {
+            return;
+        }
+        let is_in = |entries: &[(String, Entry)], one: &Entry| {
+            entries.iter().any(|(_, other)| other.id == one.id)
+        };
+        let joined: Vec<_> =
+            now.waiters.iter().filter(|(_, it)| !is_in(&before.waiters, it)).collect();
+        // A waiter that wants more permits than a new limit is removed, and may return if the limit rises again.
+        let has_left = |it: &&Entry| {
+            now.still_expects(it)
+                && now.limit == 0
+                && !it.is_stand_in()
+                && !is_in(&now.waiters, it)
+                && !is_in(&now.holds, it)
+        };
+        left.extend(
+            before.waiters.iter().map(|(_, it)| it).filter(has_left).map(|it| it.id.clone()),
+        );
+        let returned = joined.iter().find(|(_, waiter)| left.contains(&waiter.id));
+        drop(state);
+        if let Some((label, _)) = returned {
+            self.fail(format_args!("{label} was passed although it was expected"));
+        }
+        // The script that added a waiter has also looked at the first ones.
+        let has_settled = !joined.is_empty() && before.queue_length < MAX_DEAD;
+        if let Some((label, _)) = now.waiters.first().filter(|(_, it)| has_settled && it.is_absent)
+        {
+            self.fail(format_args!("{label} does not listen, but stays first in the queue"));
+        }
+    }
+}
