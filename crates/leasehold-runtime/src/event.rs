@@ -60,6 +60,14 @@ pub enum Event {
     InboxDown,
     /// The session receives messages again.
     InboxUp,
+    /// Redis is unreachable, so a tower layer with `fail_open` has let requests through without a permit. Reported for
+    /// the first such request, and then at most once in 10 seconds for each session.
+    Bypassed {
+        /// The semaphore of the latest request.
+        name: Name,
+        /// How many requests the session has let through since the last such event, for all semaphores together.
+        requests: u64,
+    },
 }
 
 impl Event {
@@ -71,6 +79,7 @@ impl Event {
             | Self::HeldLong { name, .. }
             | Self::Lost { name, .. }
             | Self::LimitDiffers { name, .. }
+            | Self::Bypassed { name, .. }
             | Self::ReleaseUnknown { name } => Some(name),
             Self::InboxDown | Self::InboxUp => None,
         }
@@ -108,5 +117,8 @@ fn trace(event: &Event) {
         }
         Event::InboxDown => tracing::warn!("receiving no messages"),
         Event::InboxUp => tracing::warn!("receiving messages again"),
+        Event::Bypassed { requests, .. } => {
+            tracing::warn!(lock, requests, "redis is unreachable, serving without a permit");
+        }
     }
 }

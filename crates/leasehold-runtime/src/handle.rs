@@ -16,7 +16,9 @@ use crate::event::{Event, Events};
 use crate::mutex::Mutex;
 use crate::options::{LockOptions, whole_ms};
 use crate::plan::{Identity, Plan};
-use crate::state::{Acquisitions, Registration, Replication, Schedule, Topics, Turn, Turns};
+use crate::state::{
+    Acquisitions, Outages, Registration, Replication, Schedule, Topics, Turn, Turns,
+};
 
 /// The options of a session, validated.
 #[derive(Debug, Clone)]
@@ -53,6 +55,7 @@ pub(crate) struct Core {
     pub(crate) acquisitions: Acquisitions,
     pub(crate) topics: Topics,
     pub(crate) replication: Replication,
+    pub(crate) outages: Outages,
     inboxes: Mutex<Inboxes>,
     /// Messages may not arrive any more, although no connection has ended.
     pub(crate) inbox_doubted: Notify,
@@ -98,6 +101,7 @@ impl Core {
             settings,
             topology,
             replication: Replication::default(),
+            outages: Outages::default(),
             inboxes: Mutex::default(),
             inbox_doubted: Notify::new(),
             events,

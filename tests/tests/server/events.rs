@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex as Lock, OnceLock};
 use std::thread;
 
 use leasehold::{Event, Guard, LockOptions, LostReason, Mutex, Semaphore, Session};
+use leasehold_runtime::engine::acquire_or_bypass;
 use leasehold_tests::rig::kill_connections;
 use leasehold_tests::scene::{EventLog, TIMEOUT, entries, hash_of, mutex};
 use leasehold_tests::{FaultProxy, Pick, Server, eventually};
@@ -74,6 +75,7 @@ fn log_of(event: &Event) -> (Level, &'static str) {
         Event::LimitDiffers { .. } => (Level::WARN, "another limit"),
         Event::InboxDown => (Level::WARN, "receiving no messages"),
         Event::InboxUp => (Level::WARN, "receiving messages again"),
+        Event::Bypassed { .. } => (Level::WARN, "serving without a permit"),
         other => panic!("a new event: {other:?}"),
     }
 }
@@ -161,6 +163,10 @@ async fn provoke_events(scene: &Scene) -> String {
     write!(texts, "{:?}", lock.acquire_within(50 * MS).await).expect("a string");
     write!(texts, "{:?}", guard.release().await).expect("a string");
     scene.reports("unknown", |event| matches!(event, Event::ReleaseUnknown { .. })).await;
+    let options = LockOptions::default().max_wait(50 * MS);
+    let bypassed = Semaphore::with_options(&scene.session, "bypassed", 1, options);
+    let bypassed = bypassed.and_then(|it| it.many(1)).expect("legal options");
+    assert!(acquire_or_bypass(&bypassed).await.expect("no error").is_none());
     scene.server.thaw();
     texts
 }
@@ -193,7 +199,7 @@ async fn every_event_is_reported_and_logged() {
         assert!(log.iter().any(logged), "{event:?} in {log:?}");
         kinds.insert(words);
     }
-    assert_eq!(kinds.len(), 8, "{kinds:?}");
+    assert_eq!(kinds.len(), 9, "{kinds:?}");
     write!(texts, "{events:?} {log:?}").unwrap();
     for secret in secrets {
         assert!(!texts.contains(secret), "{secret} in {texts}");

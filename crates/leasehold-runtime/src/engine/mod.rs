@@ -9,6 +9,7 @@
 
 mod acquire_all;
 mod bundle;
+mod bypass;
 mod exchange;
 mod inspect;
 mod passing;
@@ -30,6 +31,7 @@ pub use crate::plan::{
 };
 pub use acquire_all::{Lockable, Member, acquire_all, try_acquire_all};
 pub use bundle::Bundle;
+pub use bypass::acquire_or_bypass;
 pub use exchange::{ExchangeError, exchange};
 pub use inspect::{EndCall, Inspect};
 pub use passing::{Passing, PassingGuard};

@@ -2,6 +2,7 @@
 
 mod acquisitions;
 mod hold_state;
+mod outages;
 mod replication;
 mod schedule;
 mod topics;
@@ -9,6 +10,7 @@ mod turns;
 
 pub(crate) use acquisitions::{Acquisitions, Outcome, Standing};
 pub(crate) use hold_state::HoldState;
+pub(crate) use outages::Outages;
 pub(crate) use replication::{Confirmations, Confirmed, Replication, Request};
 pub(crate) use schedule::{Job, Run, Schedule};
 pub(crate) use topics::{Registration, Topics};

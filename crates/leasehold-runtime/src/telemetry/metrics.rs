@@ -23,6 +23,7 @@ const HOLD: &str = "leasehold_hold_seconds";
 const LOSSES: &str = "leasehold_losses_total";
 const RENEWAL_LAG: &str = "leasehold_renewal_lag_seconds";
 const RENEWAL_FAILURES: &str = "leasehold_renewal_failures_total";
+const BYPASSED: &str = "leasehold_bypassed_total";
 
 /// Gives the installed recorder the help text of every metric.
 pub(crate) fn describe() {
@@ -36,6 +37,10 @@ pub(crate) fn describe() {
     let lag = "How long after its due time a renewal was answered.";
     describe_histogram!(RENEWAL_LAG, Unit::Seconds, lag);
     describe_counter!(RENEWAL_FAILURES, "Renewals that got no answer or were refused.");
+    describe_counter!(
+        BYPASSED,
+        "Requests let through without a permit while Redis was unreachable."
+    );
 }
 
 /// The labels that every metric has.
@@ -126,4 +131,8 @@ pub(crate) fn renewed(spec: &Spec, lag: Duration) {
 
 pub(crate) fn renewal_failed(spec: &Spec) {
     counter!(RENEWAL_FAILURES, &labels_of(spec)).increment(1);
+}
+
+pub(crate) fn bypassed(spec: &Spec, requests: u64) {
+    counter!(BYPASSED, &labels_of(spec)).increment(requests);
 }

@@ -30,3 +30,5 @@ pub(crate) fn lost(_: &Spec, _: LostReason) {}
 pub(crate) fn renewed(_: &Spec, _: Duration) {}
 
 pub(crate) fn renewal_failed(_: &Spec) {}
+
+pub(crate) fn bypassed(_: &Spec, _: u64) {}

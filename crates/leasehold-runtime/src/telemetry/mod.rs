@@ -113,3 +113,14 @@ pub(crate) fn renewed(spec: &Spec, lag: Duration) {
 pub(crate) fn renewal_failed(spec: &Spec) {
     shielded(|| metrics::renewal_failed(spec));
 }
+
+/// A caller will go on without this lock if its server is unreachable.
+pub(crate) fn may_bypass(spec: &Spec) {
+    // An alert on the first bypass needs a counter that was zero before.
+    shielded(|| metrics::bypassed(spec, 0));
+}
+
+/// A caller goes on without this lock.
+pub(crate) fn bypassed(spec: &Spec) {
+    shielded(|| metrics::bypassed(spec, 1));
+}
