@@ -2,12 +2,14 @@
 
 use std::error::Error;
 use std::fmt;
+use std::future::poll_fn;
 use std::mem::replace;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use leasehold_runtime::engine::acquire_or_bypass;
 use leasehold_runtime::{ConfigError, Request};
-use leasehold_semaphore::Permits;
+use leasehold_semaphore::{Permit, Permits};
 use tower_layer::Layer;
 use tower_service::Service;
 
@@ -25,17 +27,18 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// limit, so keep them if you change limits with [`set_limit`](leasehold_semaphore::Semaphore::set_limit).
 ///
 /// # How long a permit is held
-/// From the call until the future of the response is ready, or dropped. So a streamed **body does not count**: if most
-/// of the work happens while the body is sent, acquire the permit in the handler and move it into the body.
+/// From the call until the future of the response is ready, or dropped. So a streamed **body does not count**, unless
+/// you turn on the feature `http` and add `.for_http().hold_until_body_ends()`.
 ///
 /// # Waiting
 /// A request waits for up to [`LockOptions::max_wait`](crate::LockOptions::max_wait), 5 seconds unless you set it, and
 /// then fails with [`LimitError::Overloaded`]. Under overload, waiting requests pile up: bound them with
 /// [`max_waiters`](crate::LockOptions::max_waiters). While Redis is unreachable, requests wait as long, and then fail
-/// with [`LimitError::Failed`].
+/// with [`LimitError::Failed`], unless you choose to [`fail_open`](Self::fail_open).
 ///
 /// Unlike tower's `ConcurrencyLimit`, the service acquires nothing in `poll_ready`. A connection that is open but idle
-/// would hold a permit.
+/// would hold a permit. But it does poll the inner service, so a request keeps what that has reserved for it while it
+/// waits, unless you set [`reserve_nothing`](Self::reserve_nothing).
 ///
 /// # Not guaranteed
 /// A permit can be lost while the request is served, for example if Redis is unreachable for a whole lease. The request
@@ -43,7 +46,7 @@ type BoxError = Box<dyn Error + Send + Sync>;
 ///
 /// # Errors
 /// A service with this layer returns boxed errors, as those of tower do: a [`LimitError`], or the error of the inner
-/// service. Use `downcast_ref` to tell them apart.
+/// service. Use `downcast_ref` to tell them apart. With the feature `http`, `for_http` answers with a response instead.
 ///
 /// # Examples
 /// ```no_run
@@ -62,6 +65,13 @@ type BoxError = Box<dyn Error + Send + Sync>;
 #[derive(Clone)]
 pub struct PermitLayer<F> {
     permits: F,
+    options: Options,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Options {
+    reserves_nothing: bool,
+    fails_open: bool,
 }
 
 impl<F> PermitLayer<F> {
@@ -73,7 +83,43 @@ impl<F> PermitLayer<F> {
     where
         F: Fn(&R) -> Result<Request<Permits>, ConfigError>,
     {
-        Self { permits }
+        Self { permits, options: Options::default() }
+    }
+
+    /// Reserves nothing in the inner service while a request waits for its permit, so that the queue of one tenant
+    /// cannot delay another.
+    ///
+    /// Layers such as tower's `ConcurrencyLimit` and `Buffer` reserve a slot in `poll_ready`, which by default comes
+    /// before the wait. With this option the service is always ready, and each request polls a clone of the inner
+    /// service once it has its permit. So callers feel no backpressure: bound the queue with
+    /// [`max_waiters`](crate::LockOptions::max_waiters). A request holds its permit while it waits for the inner
+    /// service, and `max_wait` does not limit that wait.
+    #[must_use]
+    pub fn reserve_nothing(mut self) -> Self {
+        self.options.reserves_nothing = true;
+        self
+    }
+
+    /// Lets requests through without a permit while Redis is unreachable. **No limit applies then**, and those requests
+    /// do not count when Redis is back. The session reports them as [`Event::Bypassed`](crate::Event::Bypassed), at most
+    /// once in 10 seconds, and counts them in the metric `leasehold_bypassed_total`.
+    ///
+    /// Unreachable means that there is no connection or no reply, or that the server is loading its data or reports its
+    /// cluster or master as down. A request still fails if the semaphore is busy, if Redis refuses the call for another
+    /// reason, such as a missing right or a full memory, or if the session is shut down.
+    ///
+    /// # Delay
+    /// Only the first requests of an outage wait, each for at most [`max_wait`](crate::LockOptions::max_wait). The session
+    /// recognises the outage after about 2 seconds if connections are refused, and after about 5 if the server is silent
+    /// (a second and two [response timeouts](crate::SessionBuilder::response_timeout)). From then on, requests pass at
+    /// once, including those that were queued. The session keeps asking in the background, and the limit applies again
+    /// with the first answer. In a cluster, this affects only the semaphores of the master that is down.
+    ///
+    /// A request also passes if Redis has not replied within its `max_wait`, so keep that well above a slow round trip.
+    #[must_use]
+    pub fn fail_open(mut self) -> Self {
+        self.options.fails_open = true;
+        self
     }
 }
 
@@ -81,7 +127,7 @@ impl<S, F: Clone> Layer<S> for PermitLayer<F> {
     type Service = PermitService<S, F>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        PermitService { inner, permits: self.permits.clone() }
+        PermitService { inner, permits: self.permits.clone(), options: self.options }
     }
 }
 
@@ -90,6 +136,7 @@ impl<S, F: Clone> Layer<S> for PermitLayer<F> {
 pub struct PermitService<S, F> {
     inner: S,
     permits: F,
+    options: Options,
 }
 
 impl<R, S, F> Service<R> for PermitService<S, F>
@@ -103,22 +150,82 @@ where
     type Future = Pin<Box<dyn Future<Output = Result<S::Response, BoxError>> + Send>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        self.inner.poll_ready(context).map_err(Into::into)
+        self.poll_inner(context).map_err(Into::into)
     }
 
     fn call(&mut self, request: R) -> Self::Future {
+        let call = self.begin(request);
+        Box::pin(async move {
+            match call.serve().await {
+                // The permit is released in the background: the response does not wait for it.
+                Ok((response, _permit)) => Ok(response),
+                Err(Failure::Limit(error)) => Err(error.into()),
+                Err(Failure::Inner(error)) => Err(error.into()),
+            }
+        })
+    }
+}
+
+impl<S, F> PermitService<S, F> {
+    pub(crate) fn poll_inner<R>(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>>
+    where
+        S: Service<R>,
+    {
+        if self.options.reserves_nothing {
+            return Poll::Ready(Ok(()));
+        }
+        self.inner.poll_ready(context)
+    }
+
+    pub(crate) fn begin<R>(&mut self, request: R) -> Call<S, R>
+    where
+        S: Clone,
+        F: Fn(&R) -> Result<Request<Permits>, ConfigError>,
+    {
         let permits = (self.permits)(&request);
         // The clone may not be ready: the call belongs to the service that was polled.
         let clone = self.inner.clone();
-        let mut inner = replace(&mut self.inner, clone);
-        Box::pin(async move {
-            let acquiring = permits.map_err(LimitError::from)?.acquire();
-            let permit = acquiring.await.map_err(LimitError::from)?;
-            let response = inner.call(request).await;
-            drop(permit); // Released in the background: the response does not wait for it.
-            response.map_err(Into::into)
-        })
+        let inner = replace(&mut self.inner, clone);
+        Call { inner, request, permits, options: self.options }
     }
+}
+
+/// A request, and all that is needed to serve it.
+pub(crate) struct Call<S, R> {
+    inner: S,
+    request: R,
+    permits: Result<Request<Permits>, ConfigError>,
+    options: Options,
+}
+
+/// The reason why a call has no response.
+pub(crate) enum Failure<E> {
+    Limit(LimitError),
+    Inner(E),
+}
+
+impl<S: Service<R>, R> Call<S, R> {
+    /// Returns the response with its permit. A request that was let through in an outage has none.
+    pub(crate) async fn serve(self) -> Result<(S::Response, Option<Permit>), Failure<S::Error>> {
+        let Self { mut inner, request, permits, options } = self;
+        let permit = acquire(permits, options).await.map_err(Failure::Limit)?;
+        if options.reserves_nothing {
+            poll_fn(|context| inner.poll_ready(context)).await.map_err(Failure::Inner)?;
+        }
+        let response = inner.call(request).await.map_err(Failure::Inner)?;
+        Ok((response, permit))
+    }
+}
+
+async fn acquire(
+    permits: Result<Request<Permits>, ConfigError>,
+    options: Options,
+) -> Result<Option<Permit>, LimitError> {
+    let permits = permits?;
+    if options.fails_open {
+        return Ok(acquire_or_bypass(&permits).await?);
+    }
+    Ok(Some(permits.acquire().await?))
 }
 
 impl<F> fmt::Debug for PermitLayer<F> {

@@ -33,5 +33,7 @@ pub use leasehold_mutex::{self as mutex, Mutex, MutexGuard, PassingMutex, Passin
 pub use leasehold_rwlock::{self as rwlock, ReadGuard, RwLock, WriteGuard};
 #[cfg(feature = "semaphore")]
 pub use leasehold_semaphore::{self as semaphore, Permit, Semaphore};
+#[cfg(feature = "http")]
+pub use leasehold_tower::HttpPermitLayer;
 #[cfg(feature = "tower")]
 pub use leasehold_tower::{self as tower, LimitError, PermitLayer};

@@ -7,23 +7,22 @@
 //! target/debug/tenant_limit 127.0.0.1:8082 &
 //! curl -Zsi -H 'X-Tenant: a' 'http://127.0.0.1:8081/?[1-20]' # some are refused with 503
 //! curl -i -H 'X-Tenant: b' http://127.0.0.1:8082/ # another tenant is served
+//! curl -N -H 'X-Tenant: c' http://127.0.0.1:8081/ticks # a stream counts until it ends
 //! ```
 
+use std::convert::Infallible;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use axum::Router;
 use axum::body::Body;
-use axum::error_handling::HandleErrorLayer;
-use axum::http::header::RETRY_AFTER;
-use axum::http::{Request, StatusCode};
-use axum::response::{IntoResponse, Response};
+use axum::extract::Request;
 use axum::routing::get;
-use axum::{BoxError, Router};
-use leasehold::{LimitError, LockOptions, PermitLayer, Semaphore, Session};
+use futures_util::{StreamExt, stream};
+use leasehold::{LockOptions, PermitLayer, Semaphore, Session};
 use leasehold_examples::Failure;
 use leasehold_examples::program::{exit, session_builder, until_interrupted, with_session};
 use tokio::net::TcpListener;
-use tower::ServiceBuilder;
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -45,13 +44,16 @@ fn service(session: &Session) -> Router {
         .max_wait(Duration::from_millis(200)) // then the request is refused
         .lease(Duration::from_secs(3)); // the permits of a killed process are free after this time
     let session = session.clone();
-    let limit = PermitLayer::new(move |request: &Request<Body>| {
+    let limit = PermitLayer::new(move |request: &Request| {
         let tenant = request.headers().get("x-tenant").map_or(&b"none"[..], |it| it.as_bytes());
         let name = [b"tenant:", tenant].concat();
         Semaphore::with_options(&session, name, 4, options.clone())?.many(1)
     });
-    let layers = ServiceBuilder::new().layer(HandleErrorLayer::new(refuse)).layer(limit);
-    Router::new().route("/", get(work)).layer(layers)
+    let limit = limit
+        .fail_open() // without Redis, serve all requests instead of none
+        .for_http() // refuse with 503 and Retry-After
+        .hold_until_body_ends(); // streams count too
+    Router::new().route("/", get(work)).route("/ticks", get(ticks)).layer(limit)
 }
 
 async fn work() -> &'static str {
@@ -59,15 +61,10 @@ async fn work() -> &'static str {
     "done\n"
 }
 
-/// The answer to a request that got no permit.
-async fn refuse(error: BoxError) -> Response {
-    let text = format!("{error}\n");
-    match error.downcast_ref() {
-        Some(LimitError::Overloaded { retry_after, .. }) => {
-            let seconds = retry_after.as_secs() + 1;
-            let headers = [(RETRY_AFTER, seconds.to_string())];
-            (StatusCode::SERVICE_UNAVAILABLE, headers, text).into_response()
-        }
-        _ => (StatusCode::INTERNAL_SERVER_ERROR, text).into_response(),
-    }
+/// Streams a line each second, for five minutes.
+async fn ticks() -> Body {
+    Body::from_stream(stream::iter(1..=300).then(async |tick| {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        Ok::<_, Infallible>(format!("{tick}\n"))
+    }))
 }

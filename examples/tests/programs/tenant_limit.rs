@@ -1,9 +1,11 @@
 //! Two processes of the web service under the load of `ab`, from Debian's package apache2-utils.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
-use leasehold_tests::Server;
+use leasehold_tests::scene::TIMEOUT;
+use leasehold_tests::{Server, eventually};
 
 const TENANT_LIMIT: &str = env!("CARGO_BIN_EXE_tenant_limit");
 
@@ -20,6 +22,17 @@ impl Service {
         BufReader::new(output).read_line(&mut line).expect("UTF-8");
         let address = line.trim().strip_prefix("listening on ").expect("an address");
         Self(child, address.to_owned())
+    }
+
+    /// Sends a request. Returns the head of the response in lower case, and the connection, which stays open.
+    fn get(&self, tenant: &str, path: &str) -> (String, TcpStream) {
+        let mut stream = TcpStream::connect(&self.1).expect("a connection");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+        let request = format!("GET {path} HTTP/1.1\r\nhost: test\r\nx-tenant: {tenant}\r\n\r\n");
+        stream.write_all(request.as_bytes()).expect("it is sent");
+        let lines = BufReader::new(&stream).lines().map(|line| line.expect("a line"));
+        let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+        (head.join("\n").to_lowercase(), stream)
     }
 
     /// Begins to send requests of a tenant, `at_a_time` until there were `count`.
@@ -80,4 +93,25 @@ fn two_processes_keep_the_limit_of_each_tenant() {
     let most = 40.0 * one.seconds.max(other.seconds) + 4.0;
     let served = one.served + other.served;
     assert!(served > 8 && (served as f64) <= most, "{served} of {most}: {one:?} {other:?}");
+}
+
+#[tokio::test]
+async fn streams_count_until_their_clients_leave() {
+    let redis = Server::start();
+    let service = Service::start(&redis);
+    let expect = |tenant: &str, path: &str, parts: &[&str]| {
+        let (head, stream) = service.get(tenant, path);
+        assert!(parts.iter().all(|part| head.contains(part)), "{parts:?} in {head}");
+        stream
+    };
+    let mut streams = Vec::from([(); 4].map(|()| expect("a", "/ticks", &["200 ok"])));
+    expect("a", "/ticks", &["503 service", "retry-after: "]);
+    expect("b", "/", &["200 ok", "content-length: 5"]);
+    expect(&"b".repeat(600), "/", &["400 bad request"]);
+    streams.pop();
+    let served = async || service.get("a", "/").0.contains("200 ok");
+    eventually(TIMEOUT, "the permit of the closed stream is free", served).await;
+
+    redis.kill();
+    streams.extend([(); 5].map(|()| expect("a", "/ticks", &["200 ok"])));
 }

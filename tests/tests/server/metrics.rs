@@ -9,8 +9,10 @@ use leasehold::{
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, session};
 use leasehold_tests::{Server, eventually};
+use leasehold_tower::PermitLayer;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::task::JoinHandle;
+use tower::{BoxError, Layer, ServiceExt, service_fn};
 
 use crate::{MS, SECOND};
 
@@ -69,6 +71,14 @@ async fn waiter(lock: &FairLock) -> JoinHandle<Result<(), AcquireError>> {
     let waits = async || lock.queue().await.expect("an answer").length == 1;
     eventually(TIMEOUT, "it waits", waits).await;
     waiter
+}
+
+/// Sends a request through a layer that fails open.
+async fn request(session: &Session, options: LockOptions) {
+    let semaphore = Semaphore::with_options(session, PRIVATE, 1, options).expect("legal options");
+    let layer = PermitLayer::new(move |(): &()| semaphore.many(1)).fail_open();
+    let service = layer.layer(service_fn(async |()| Ok::<_, BoxError>(())));
+    service.oneshot(()).await.expect("it is served");
 }
 
 /// B171
@@ -187,6 +197,22 @@ async fn changed_holds_are_counted_once() {
     assert_eq!(by_primitive(), [0.0; 4]);
 }
 
+#[tokio::test]
+async fn every_bypassed_request_is_counted() {
+    let (server, class) = (Server::start(), "bypass");
+    let session = recorded_session(&server).await;
+    request(&session, options(class)).await;
+    let zero = format!("leasehold_bypassed_total{{class=\"{class}\",primitive=\"semaphore\"}} 0");
+    assert!(rendered().contains(&zero), "an alert needs a zero before the first bypass");
+    server.kill();
+    for _ in 0..3 {
+        request(&session, options(class).wait_forever()).await;
+    }
+    assert_eq!(sum("leasehold_bypassed_total", &[("class", class)]), 3.0);
+    assert_eq!(acquires(class, "dropped"), 1.0, "only the first request of the outage has waited");
+    assert_eq!(waiting(class), 0.0);
+}
+
 /// No label contains a lock's name or owner, because each new value of a label permanently uses memory.
 #[tokio::test]
 async fn losses_are_counted_by_reason_and_without_names() {
@@ -194,6 +220,7 @@ async fn losses_are_counted_by_reason_and_without_names() {
     let session = recorded_session(&server).await;
     let losses =
         |reason: &str| sum("leasehold_losses_total", &[("class", class), ("reason", reason)]);
+    request(&session, options("every_metric")).await;
     let lock = mutex(&session, options(class));
     let guard = lock.acquire().await.unwrap();
     let zero = format!("class=\"{class}\",primitive=\"mutex\",reason=\"unreachable\"}} 0");
@@ -228,5 +255,5 @@ async fn losses_are_counted_by_reason_and_without_names() {
     let rendered = rendered();
     assert!(!rendered.contains(PRIVATE), "{rendered}");
     let help = rendered.lines().filter(|line| line.starts_with("# HELP leasehold_"));
-    assert_eq!(help.count(), 8, "every metric has a help text: {rendered}");
+    assert_eq!(help.count(), 9, "every metric has a help text: {rendered}");
 }

@@ -1,5 +1,9 @@
 //! The tower layer: requests hold permits while they are served.
 
+mod outage;
+mod readiness;
+mod responses;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

@@ -1,0 +1,136 @@
+//! The layer for HTTP, and its service.
+
+mod body;
+mod refusal;
+
+use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+pub use body::PermitBody;
+use http::Response;
+use http_body::Body;
+use leasehold_runtime::{ConfigError, Request};
+use leasehold_semaphore::Permits;
+use tower_layer::Layer;
+use tower_service::Service;
+
+use crate::layer::{Failure, PermitLayer, PermitService};
+
+impl<F> PermitLayer<F> {
+    /// Answers a request that gets no permit with an HTTP response instead of an error: under overload, 503 with
+    /// `Retry-After`. The result fits axum's `Router::layer` as it is. Needs the feature `http`.
+    ///
+    /// Set the other options first. [`HttpPermitLayer`] lists the responses.
+    #[must_use]
+    pub fn for_http(self) -> HttpPermitLayer<F> {
+        HttpPermitLayer { layer: self, holds_for_body: false }
+    }
+}
+
+/// A [`PermitLayer`] that refuses requests with HTTP responses. [`PermitLayer::for_http`] creates it.
+///
+/// It adds no errors of its own, and passes on those of the inner service with their type.
+///
+/// # Responses
+/// | Cause | Status | `Retry-After` |
+/// |---|---|---|
+/// | no permit was free in time, or the queue was full | 503 | when the first lease of a permit ends |
+/// | Redis is unreachable, full or failing over, or the session is shut down | 503 | 1 s |
+/// | the semaphore's name, which usually comes from the request, is empty or too long | 400 | |
+/// | an option, a weight or the limit is not valid, or the weight exceeds the limit | 500 | |
+/// | Redis needs another setup: a right is missing, say, or the password is wrong | 500 | |
+///
+/// The body is one line of text, without names, addresses or replies of Redis. The layer logs no refusals. The whole
+/// error is in the response's extensions, as an `Arc<`[`LimitError`](crate::LimitError)`>`, so an outer layer can log
+/// it or answer differently.
+///
+/// # Examples
+/// ```no_run
+/// # use http::Request;
+/// # use leasehold_tower::{PermitLayer, Semaphore};
+/// # fn layer(downloads: Semaphore) {
+/// let layer = PermitLayer::new(move |_: &Request<String>| downloads.many(1))
+///     .fail_open()
+///     .for_http()
+///     .hold_until_body_ends();
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct HttpPermitLayer<F> {
+    layer: PermitLayer<F>,
+    holds_for_body: bool,
+}
+
+impl<F> HttpPermitLayer<F> {
+    /// Holds each permit until the body of the response has ended, has failed or is dropped, so that streams count
+    /// towards the limit. By default, it is released when the head of the response is ready.
+    ///
+    /// A permit lasts for at most [`hold_at_most`](crate::LockOptions::hold_at_most), **10 minutes** unless you set it.
+    /// If a stream outlasts that, or loses its permit in another way, it goes on but no longer counts, and the session
+    /// reports [`Event::Lost`](crate::Event::Lost).
+    ///
+    /// A client that reads slowly keeps its permit, so give your server a timeout for writes. An upgraded connection,
+    /// such as a WebSocket, is not a body and does not count.
+    #[must_use]
+    pub fn hold_until_body_ends(self) -> Self {
+        Self { holds_for_body: true, ..self }
+    }
+}
+
+impl<S, F: Clone> Layer<S> for HttpPermitLayer<F> {
+    type Service = HttpPermitService<S, F>;
+
+    fn layer(&self, inner: S) -> Self::Service {
+        HttpPermitService { service: self.layer.layer(inner), holds_for_body: self.holds_for_body }
+    }
+}
+
+/// An HTTP service that holds a permit while a request is served. See [`HttpPermitLayer`].
+#[derive(Clone)]
+pub struct HttpPermitService<S, F> {
+    service: PermitService<S, F>,
+    holds_for_body: bool,
+}
+
+impl<R, S, F, B> Service<R> for HttpPermitService<S, F>
+where
+    R: Send + 'static,
+    S: Service<R, Response = Response<B>, Future: Send> + Clone + Send + 'static,
+    F: Fn(&R) -> Result<Request<Permits>, ConfigError>,
+    B: Body,
+{
+    type Response = Response<PermitBody<B>>;
+    type Error = S::Error;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, S::Error>> + Send>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.service.poll_inner(context)
+    }
+
+    fn call(&mut self, request: R) -> Self::Future {
+        let (call, holds_for_body) = (self.service.begin(request), self.holds_for_body);
+        Box::pin(async move {
+            match call.serve().await {
+                Ok((response, permit)) => {
+                    let permit = permit.filter(|_| holds_for_body);
+                    Ok(response.map(|body| PermitBody::served(body, permit)))
+                }
+                Err(Failure::Limit(error)) => Ok(refusal::response(error)),
+                Err(Failure::Inner(error)) => Err(error),
+            }
+        })
+    }
+}
+
+impl<F> fmt::Debug for HttpPermitLayer<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HttpPermitLayer").finish_non_exhaustive()
+    }
+}
+
+impl<S: fmt::Debug, F> fmt::Debug for HttpPermitService<S, F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HttpPermitService").field("service", &self.service).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,228 @@
+//! `fail_open`: requests pass while Redis is unreachable, and only then.
+
+use std::convert::Infallible;
+use std::future::ready;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use leasehold_tests::scenarios::{Client, Kind, Rig};
+use leasehold_tower::{AcquireError, Event, LimitError, LockOptions, PermitLayer, Semaphore};
+use tokio::time::{Instant, sleep};
+use tower::{BoxError, Layer, ServiceExt, service_fn};
+
+use super::limit_error;
+use crate::client::{HAND_OVER, HOUR, MINUTE, MS, SECOND, play, spawn};
+
+fn semaphore(client: &Client, options: LockOptions) -> Semaphore {
+    Semaphore::with_options(client.session(), "a", 1, options).unwrap()
+}
+
+/// Sends a request that takes no time, and returns how long it was delayed. Each request gets a new layer, so whatever
+/// is remembered belongs to the session.
+fn request(client: Client, options: LockOptions) -> BoxFuture<'static, Result<Duration, BoxError>> {
+    let (semaphore, start) = (semaphore(&client, options), Instant::now());
+    let layer = PermitLayer::new(move |(): &()| semaphore.many(1)).fail_open();
+    let served = layer.layer(service_fn(|()| ready(Ok::<_, Infallible>(())))).oneshot(()).boxed();
+    async move { client.run(served).await.map(|()| start.elapsed()) }.boxed()
+}
+
+async fn refusal(client: &Client, options: LockOptions) -> LimitError {
+    limit_error(request(client.clone(), options).await.map(drop))
+}
+
+fn brief() -> LockOptions {
+    LockOptions::default().max_wait(200 * MS)
+}
+
+fn reports(client: &Client) -> usize {
+    client.reported(|event| matches!(event, Event::Bypassed { .. }))
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Outage {
+    Stopped,
+    Silent,
+    Says(&'static str),
+}
+
+const OUTAGES: [Outage; 4] = [
+    Outage::Stopped,
+    Outage::Silent,
+    Outage::Says("-LOADING later"),
+    Outage::Says("-CLUSTERDOWN later"),
+];
+
+impl Outage {
+    /// Returns how long the session may take to recognise it.
+    fn begin(self, rig: &Rig, client: &Client) -> Duration {
+        match self {
+            Self::Stopped => rig.simulation().1.restart(HOUR),
+            Self::Silent => rig.silence(client, HOUR),
+            Self::Says(line) => rig.simulation().1.answer_scripts(Some(line)),
+        }
+        if matches!(self, Self::Silent) { 5300 * MS } else { 2300 * MS }
+    }
+}
+
+fn heal(rig: &Rig) {
+    rig.simulation().1.heal();
+    rig.simulation().1.answer_scripts(None);
+}
+
+async fn assert_limit_applies(client: &Client) {
+    let permit = client.run(semaphore(client, LockOptions::default()).acquire()).await.unwrap();
+    assert!(matches!(refusal(client, brief()).await, LimitError::Overloaded { .. }));
+    client.run(permit.release()).await.unwrap();
+}
+
+#[test]
+fn only_the_first_requests_of_an_outage_wait() {
+    play(Kind::AllPermits, async |rig| {
+        let waits = [brief(), LockOptions::default(), LockOptions::default().wait_forever()];
+        for outage in OUTAGES {
+            for (options, max_wait) in waits.iter().zip([200 * MS, 5 * SECOND, HOUR]) {
+                let client = rig.client().await;
+                let (recognised, start) = (outage.begin(rig, &client), Instant::now());
+                while start.elapsed() < MINUTE {
+                    let longest = recognised.saturating_sub(start.elapsed()).min(max_wait + 2 * MS);
+                    let delay = request(client.clone(), options.clone()).await.unwrap();
+                    assert!(delay <= longest, "{outage:?}: {delay:?} at {:?}", start.elapsed());
+                    sleep(100 * MS).await;
+                }
+                assert_eq!(client.session().statistics().tracked, 0, "nothing piles up");
+                heal(rig);
+                sleep(3 * SECOND).await;
+                if matches!(outage, Outage::Silent) {
+                    // The first acquires have arrived only now, and would hold the permit for one lease.
+                    rig.lose_data().await;
+                }
+                assert_limit_applies(&client).await;
+            }
+        }
+    });
+}
+
+/// The session notices the end of the outage although no request arrives.
+#[test]
+fn first_request_after_an_outage_is_limited() {
+    play(Kind::AllPermits, async |rig| {
+        let client = rig.client().await;
+        Outage::Stopped.begin(rig, &client);
+        request(client.clone(), brief()).await.unwrap();
+        sleep(MINUTE).await;
+        heal(rig);
+        sleep(250 * MS + HAND_OVER).await;
+        assert_limit_applies(&client).await;
+        sleep(MINUTE).await;
+        let commands = rig.simulation().1.commands();
+        sleep(MINUTE).await;
+        assert_eq!(rig.simulation().1.commands(), commands, "the probes have ended");
+    });
+}
+
+#[test]
+fn queued_requests_pass_when_an_outage_begins() {
+    play(Kind::AllPermits, async |rig| {
+        for outage in OUTAGES {
+            let client = rig.client().await;
+            let options = LockOptions::default().wait_forever();
+            let permit = client.run(semaphore(&client, options.clone()).acquire()).await.unwrap();
+            let queued = spawn(&client, request(client.clone(), options));
+            sleep(MINUTE).await;
+            assert!(!queued.is_finished(), "a busy semaphore is no outage");
+            let (recognised, start) = (outage.begin(rig, &client), Instant::now());
+            queued.await.unwrap().unwrap();
+            assert!(start.elapsed() <= recognised + SECOND, "{outage:?}: {:?}", start.elapsed());
+            heal(rig);
+            drop(permit);
+            sleep(MINUTE).await;
+        }
+    });
+}
+
+#[test]
+fn brief_faults_let_no_queued_request_pass() {
+    play(Kind::AllPermits, async |rig| {
+        let (client, server) = (rig.client().await, rig.simulation().1);
+        let options = LockOptions::default().wait_forever();
+        let permit = client.run(semaphore(&client, options.clone()).acquire()).await.unwrap();
+        let queued = spawn(&client, request(client.clone(), options));
+        for round in 0..30 {
+            match round % 3 {
+                0 => rig.cut(&client),
+                1 => server.restart(900 * MS),
+                _ => rig.connections(&client).into_iter().for_each(|id| server.silence(id, MINUTE)),
+            }
+            sleep(10_170 * MS).await;
+        }
+        assert!(!queued.is_finished());
+        client.run(permit.release()).await.unwrap();
+        queued.await.unwrap().unwrap();
+        assert_eq!(reports(&client), 0);
+        sleep(2 * MINUTE).await;
+    });
+}
+
+#[test]
+fn refusals_of_redis_let_no_request_pass() {
+    play(Kind::AllPermits, async |rig| {
+        let client = rig.client().await;
+        let lines = ["-NOPERM no", "-NOAUTH no", "-OOM no", "-BUSY no", "-READONLY no", "-ERR no"];
+        for line in lines {
+            // Also if the refusals follow an outage.
+            Outage::Says("-LOADING later").begin(rig, &client);
+            request(client.clone(), LockOptions::default()).await.unwrap();
+            Outage::Says(line).begin(rig, &client);
+            sleep(250 * MS + HAND_OVER).await;
+            let error = refusal(&client, LockOptions::default()).await;
+            assert!(matches!(error, LimitError::Failed(AcquireError::Backend { .. })), "{error}");
+        }
+        heal(rig);
+    });
+}
+
+#[test]
+fn closed_session_lets_no_request_pass() {
+    play(Kind::AllPermits, async |rig| {
+        let client = rig.client().await;
+        Outage::Stopped.begin(rig, &client);
+        request(client.clone(), LockOptions::default()).await.unwrap();
+        sleep(MINUTE).await;
+        assert_eq!(request(client.clone(), brief()).await.unwrap(), Duration::ZERO);
+        client.run(client.session().shutdown(SECOND)).await.unwrap();
+        let error = refusal(&client, brief()).await;
+        assert!(matches!(error, LimitError::Failed(AcquireError::Closed { .. })), "{error}");
+        heal(rig);
+    });
+}
+
+#[test]
+fn outage_is_reported_once_in_ten_seconds() {
+    play(Kind::AllPermits, async |rig| {
+        let client = rig.client().await;
+        Outage::Stopped.begin(rig, &client);
+        request(client.clone(), LockOptions::default()).await.unwrap();
+        for _ in 0..350 {
+            sleep(100 * MS).await;
+            request(client.clone(), brief()).await.unwrap();
+        }
+        let of =
+            |requests| client.reported(|it| *it == Event::Bypassed { name: "a".into(), requests });
+        assert_eq!((of(1), of(100), reports(&client)), (1, 3, 4));
+        heal(rig);
+    });
+}
+
+#[test]
+fn outage_fails_requests_by_default() {
+    play(Kind::AllPermits, async |rig| {
+        let client = rig.client().await;
+        Outage::Stopped.begin(rig, &client);
+        request(client.clone(), LockOptions::default()).await.unwrap();
+        let service = super::Load::default().service(&client, brief());
+        let error = limit_error(client.run(service.oneshot(super::Request("a", 1))).await);
+        assert!(matches!(error, LimitError::Failed(AcquireError::Backend { .. })), "{error}");
+        heal(rig);
+    });
+}
