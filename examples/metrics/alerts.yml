@@ -66,6 +66,17 @@ groups:
             For five minutes Redis has not answered or has refused commands. The errors in the service's log name the
             cause, such as a lost connection, a missing right or a full memory.
 
+      - alert: LeaseholdLimitBypassed
+        expr: >
+          sum by (job, class) (increase(leasehold_bypassed_total[10m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} served requests of class {{ $labels.class }} without a limit"
+          description: >
+            Redis was unreachable, and a layer with `fail_open` let requests through. Check Redis and the network, and
+            watch the load on whatever the limit protects.
+
       - alert: LeaseholdCallersGiveUp
         expr: >
           sum by (job, class) (rate(leasehold_acquires_total{outcome=~"timed_out|saturated"}[5m]))

@@ -11,6 +11,8 @@ tests:
         values: "0x9 1x10"
       - series: leasehold_losses_total{job="shop", class="export", primitive="mutex", reason="hold_limit"}
         values: "0x9 1x10"
+      - series: leasehold_bypassed_total{job="shop", class="tenants", primitive="semaphore"}
+        values: "0x9 40x10"
       - series: leasehold_renewal_failures_total{job="shop", class="checkout", primitive="mutex"}
         values: "0+5x19"
       - series: leasehold_renewal_lag_seconds_bucket{job="shop", class="checkout", primitive="mutex", le="5"}
@@ -47,6 +49,8 @@ tests:
             value: 1
           - labels: '{alertname="LeaseholdRedisErrors", class="checkout"}'
             value: 1
+          - labels: '{alertname="LeaseholdLimitBypassed", class="tenants"}'
+            value: 1
           - labels: '{alertname="LeaseholdCallersGiveUp", class="checkout"}'
             value: 1
           - labels: '{alertname="LeaseholdLongWaits", class="checkout"}'
@@ -61,6 +65,8 @@ tests:
         values: "0+1x19"
       - series: leasehold_losses_total{job="shop", class="checkout", primitive="mutex", reason="force_released"}
         values: "0+1x19"
+      - series: leasehold_bypassed_total{job="shop", class="tenants", primitive="semaphore"}
+        values: "40x19"
       # One renewal was lost and repeated.
       - series: leasehold_renewal_failures_total{job="shop", class="checkout", primitive="mutex"}
         values: "0x9 1x10"
