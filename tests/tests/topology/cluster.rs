@@ -248,3 +248,19 @@ async fn calls_of_one_task_keep_their_order() {
     let cluster = shared_cluster().await;
     leasehold_tests::order::burst_runs_in_order(&session(&cluster).await).await;
 }
+
+#[tokio::test]
+async fn only_locks_of_a_dead_master_are_bypassed() {
+    let cluster = Cluster::start(3, 0).await;
+    for node in cluster.nodes() {
+        run_command(node, &["CONFIG", "SET", "cluster-node-timeout", "600000"]).await;
+    }
+    let (names, session) = (cluster.name_for_each_master("a").await, session(&cluster).await);
+    cluster.nodes()[2].kill();
+    for (master, is_acquired) in [(2, false), (0, true), (2, false)] {
+        let options = LockOptions::default().wait_forever();
+        let lock = RwLock::with_options(&session, names[master].as_str(), options).unwrap();
+        let guard = leasehold_runtime::engine::acquire_or_bypass(lock.write()).await.unwrap();
+        assert_eq!(guard.is_some(), is_acquired, "master {master}");
+    }
+}
