@@ -43,7 +43,7 @@ pub(super) struct Gathering {
 struct State {
     /// A runtime has a queue until all of its calls are answered.
     queues: HashMap<runtime::Id, mpsc::UnboundedSender<Waiting>>,
-    /// The scripts that have been used on this connection. The server may not have the others, and then their calls are
+    /// The scripts that have run on this connection. The server may not have the others, and then their calls are
     /// sent again. So nothing follows such a call until it is answered.
     known: Vec<&'static str>,
 }
@@ -128,10 +128,9 @@ impl Gathering {
             }
             let batch = self.batch(first, &mut calls);
             let Some(script) = batch.calls.last().map(|call| call.script.name()) else { continue };
-            batches.push(eagerly(Box::pin(self.send(batch, connection.clone()))));
+            batches.push(eagerly(Box::pin(self.send(batch, script, connection.clone()))));
             if !self.knows(script) {
                 while batches.next().await.is_some() {}
-                self.state.lock().known.push(script);
             }
         }
     }
@@ -170,10 +169,15 @@ impl Gathering {
         batch
     }
 
-    async fn send(&self, batch: Batch, mut connection: Connection) {
+    /// `script` is that of the last call.
+    async fn send(&self, batch: Batch, script: &'static str, mut connection: Connection) {
         let running = script::run_all(&mut connection, &batch.calls);
         let replies = tokio::time::timeout(self.response_timeout, running).await;
         let mut replies = replies.unwrap_or_default();
+        let is_final = |reply: &Result<_, Failure>| !reply.as_ref().is_err_and(|it| it.transient);
+        if replies.last().is_some_and(is_final) && !self.knows(script) {
+            self.state.lock().known.push(script);
+        }
         if batch.is_group {
             replies = match replies.pop() {
                 Some(Ok(Value::Array(replies))) => replies.into_iter().map(Ok).collect(),
