@@ -76,11 +76,13 @@ pub type FairLockGuard = Guard<Held>;
 /// * A waiter misses its turn if it was granted the lock, but does not react for a whole
 ///   [`grant_lease`](crate::SessionBuilder::grant_lease): its process is frozen or cut off, or its future is not
 ///   polled. It goes to the end of the queue once it learns of that grant.
-/// * A grant that is of no use is released, and its caller joins the end of the queue: too few
-///   [replicas](LockOptions::wait_replicas) have confirmed it, or its lease was over before the reply arrived.
-/// * A call that has to be sent again takes its place when that copy arrives. That happens if a connection breaks, a
-///   server fails over or forgets its scripts, a slot moves, or the server refuses to run calls together. Awaiting
-///   [`enqueue`](Self::enqueue) before the next call avoids this.
+/// * A grant that has too little of its lease left is released, and its caller joins the end of the queue, or fails with
+///   [`ValidityTooShort`](AcquireError::ValidityTooShort). So does one that Redis fails to lengthen or to confirm.
+/// * Calls of one task can overtake each other on their way: if one is sent again, if a connection that seemed dead was
+///   replaced meanwhile, or if your own commands fill a [connection](crate::SessionBuilder::commands) that you share. A
+///   call is sent again if it gets no reply, if Redis is loading, busy or failing over, has forgotten its scripts or
+///   refuses to run calls together, and if a slot has moved. Awaiting [`enqueue`](Self::enqueue) before the next call
+///   avoids all of that.
 /// * If Redis loses the queue, its waiters return to their old places. The lock goes to the first call that finds it
 ///   free, which may be that of a later waiter, unless you use [`wait_for_absent`](Self::wait_for_absent).
 /// * Places are times of the server's clock. If it is set back while Redis loses the queue or passes a waiter, those
@@ -117,15 +119,17 @@ impl FairLock {
     /// whose process has no connection is passed at once. No round trip.
     ///
     /// When the turn of an absent waiter comes, the lock is kept for it. So a process that crashes delays the queue by
-    /// `absence`, plus up to 3 seconds with default settings. The time counts from the last sign of life of each
-    /// waiter, so waiters that disappear together share it. A turn that nobody awaits lasts that long too.
+    /// `absence`, plus up to 3 seconds with default settings. If Redis does not notice the crash, the delay can still be
+    /// that of a frozen process. The time counts from each waiter's last sign of life, so waiters that disappear
+    /// together share it.
     ///
-    /// The option protects the waiters of this value and its clones, so use it in all processes. Processes of a release
-    /// without it keep a turn only for their [`grant_lease`](crate::SessionBuilder::grant_lease).
-    ///
-    /// If Redis restarts without its data, the first waiter that returns closes the lock for the rest of the time, and
-    /// [`holders`](Self::holders) shows "waiters that Redis has lost". Only a new call that arrives before any waiter has
+    /// If Redis restarts and has lost data, the first waiter that returns closes the lock for the rest of the time, and
+    /// [`holders`](Self::holders) shows "kept for absent waiters". Only a new call that arrives before any waiter has
     /// returned can overtake them.
+    ///
+    /// The option protects the waiters of this value and its clones, so use it in all processes. A process of a release
+    /// without it keeps a turn only for its [`grant_lease`](crate::SessionBuilder::grant_lease). A waiter that returns
+    /// after that closes the lock as if Redis had lost data.
     ///
     /// # Errors
     /// [`ConfigError`] if `absence` is longer than the [lease](LockOptions::lease).

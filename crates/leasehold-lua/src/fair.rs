@@ -34,21 +34,21 @@ pub fn acquire_patiently(
     terms: Terms,
     absent_ms: u64,
 ) -> Call {
-    let args = acquisition.args().with(mode).with(Patience { terms, absent_ms, rest_ms: 0 });
+    let args = acquisition.args().with(mode).with(Patience { terms, absent_ms, promised_ms: 0 });
     Call { script: VERBS.acquire, keys: (VERBS.keys)(keys), args }
 }
 
-/// As [`Verbs::check`], for such waiters. `rest_ms` is what is left of `absent_ms` since their previous call. If Redis
-/// has lost them, the lock waits for that long, so that the others can return too.
+/// As [`Verbs::check`], for such waiters. `promised_ms` is the server's time until which their previous call made the
+/// lock wait, or 0. If Redis has forgotten that, the lock stays closed until then, so that others can return too.
 pub fn check_patiently<'a>(
     keys: &Keys,
     waiting: impl IntoIterator<Item = (Acquisition<'a>, u64)>,
     terms: Terms,
     absent_ms: u64,
-    rest_ms: u64,
+    promised_ms: u64,
 ) -> Call {
     let usual = VERBS.check(keys, None, waiting, terms);
-    let args = Words::new().with(Patience { terms, absent_ms, rest_ms });
+    let args = Words::new().with(Patience { terms, absent_ms, promised_ms });
     Call { args: args.with_all(usual.args.iter().skip(1)), ..usual }
 }
 
@@ -56,13 +56,13 @@ pub fn check_patiently<'a>(
 struct Patience {
     terms: Terms,
     absent_ms: u64,
-    rest_ms: u64,
+    promised_ms: u64,
 }
 
 impl Word for Patience {
     fn write_to(&self, buffer: &mut Vec<u8>) {
-        let Self { terms, absent_ms, rest_ms } = *self;
+        let Self { terms, absent_ms, promised_ms } = *self;
         Terms { wait_ms: terms.wait_ms.max(absent_ms), ..terms }.write_to(buffer);
-        write!(buffer, " {absent_ms} {rest_ms}").expect(ROOM);
+        write!(buffer, " {absent_ms} {promised_ms}").expect(ROOM);
     }
 }

@@ -14,7 +14,7 @@ pub(crate) const LOCK: &str = LOCKS[0];
 pub(crate) const LOCKS: [&str; 3] = ["lock", "second lock", "third lock"];
 
 /// The id that stands in for waiters that the server has lost. It belongs to no client.
-const STAND_IN: &str = "lost|86400000|w|";
+const STAND_IN: &str = "absent|86400000|w|";
 
 /// All holds and waiters of a lock.
 #[derive(Debug, Default, Clone)]

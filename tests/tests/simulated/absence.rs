@@ -7,6 +7,7 @@ use futures_util::future::try_join_all;
 use leasehold_fair_lock::{FairLock, LockOptions};
 use leasehold_rwlock::RwLock;
 use leasehold_semaphore::Semaphore;
+use leasehold_testing::Value;
 use leasehold_tests::scenarios::waiting::{line_up, queue_has, waiter};
 use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
 use tokio::task::JoinHandle;
@@ -218,13 +219,38 @@ fn order_survives_a_restart_with_the_option() {
             drop(hold);
             sleep(4500 * MS).await;
             if loses_data && absence > 0 {
-                assert_eq!(lock.holders().await[0].label, "waiters that Redis has lost");
+                assert_eq!(lock.holders().await[0].label, "kept for absent waiters");
             }
             slow.process().thaw();
             let order = jobs.order().await;
             assert_eq!(order.is_sorted(), absence > 0, "{absence}, {loses_data}: {order:?}");
             assert!(start.elapsed() < 7 * SECOND, "{:?}", start.elapsed());
         }
+    });
+}
+
+/// The server returns with a queue that is some seconds old, so what it has promised ends too early.
+#[test]
+fn order_survives_an_older_snapshot() {
+    simulated(FAIR, async |rig| {
+        let (lock, (_, server)) = (rig.lock().await, rig.simulation());
+        let hold = lock.acquire().await;
+        let jobs = Jobs::submit(rig, 10 * SECOND).await;
+        let (key, item) =
+            server.snapshot().into_iter().find(|it| it.0.0.ends_with(b":timeout")).unwrap();
+        let Value::Hash(deadlines) = item.value else { panic!("{item:?}") };
+        sleep(6 * SECOND).await;
+        let slow = jobs.clients[0].clone();
+        slow.process().freeze();
+        server.restart(2 * SECOND);
+        for (id, deadline) in &deadlines {
+            let [key, id, deadline] = [&key, id, deadline].map(|it| str::from_utf8(&it.0).unwrap());
+            server.run(&["HSET", key, id, deadline]);
+        }
+        drop(hold);
+        sleep(9 * SECOND).await;
+        slow.process().thaw();
+        assert_eq!(jobs.order().await, Vec::from_iter(0..12));
     });
 }
 

@@ -3,14 +3,21 @@
 -- its own to read, so a client sends at most 100 waiters in a call (I18).
 local tickets = {} -- id -> ticket, for the waiters in the queue
 
--- A waiter is missing from the queue although it was still expected, so Redis has lost data. Earlier waiters may be
--- about to return too. A stand-in for them goes to the head of the queue, and is expected for the rest of that time.
-local STAND_IN = 'lost|86400000|w|'
+-- Whether a waiter is not expected for as long as its previous call has promised. Then Redis has lost some of the queue.
+local function is_forgotten(id)
+  if promised <= now_ms or holds_id(id) or is_gone(id) or cools(id) then return false end
+  local _, _, _, expected_ms = waiter(id)
+  return now_ms + expected_ms < promised
+end
+
+-- Earlier waiters may be about to return too. A stand-in for them goes to the head of the queue, for the rest of that
+-- time. It comes after a refresh, which gives the keys their expiry (I17).
+local STAND_IN = 'absent|86400000|w|'
 local function add_stand_in()
-  if holds_id(STAND_IN) then return end
-  local ends = text(now_ms + rest_ms)
+  if holds_id(STAND_IN) or not next(tickets) then return end
+  local ends = text(math.min(promised, now_ms + absent_ms))
   redis.call('ZADD', queue, '1', STAND_IN)
-  redis.call('HSET', timeouts, STAND_IN, ends .. '!' .. ends .. '|lost|0|0|0||waiters that Redis has lost')
+  redis.call('HSET', timeouts, STAND_IN, ends .. '!' .. ends .. '|absent|0|0|0||kept for absent waiters')
 end
 
 -- Handles a waiter that may need more than a refresh: it may have been granted the lock, be able to join a hold of its
@@ -34,7 +41,6 @@ local function attend(id, known, ticket, owner, note)
     tickets[id] = known
   else -- not in the queue, or it missed its turn and goes to the tail (ticket 0)
     tickets[id] = enter(id, owner, note, ticket)
-    if ticket ~= 0 and rest_ms > 0 then add_stand_in() end
   end
   return nil
 end
@@ -72,7 +78,9 @@ end
 local function check(waiting, first)
   local heard = expect(waiting[first])
   read_hold()
+  local has_lost = is_forgotten(waiting[first])
   local all, refusals = attend_all(waiting, first)
+  if has_lost then add_stand_in() end
   local callers = {}
   for _, id in ipairs(all) do callers[id] = not refusals[id] end
   local again = settle(callers)

@@ -154,7 +154,8 @@ pub(crate) async fn enter(
                 seat.publish(position);
             }
             let check_at = now().plus(first_check(core, &plan, check_ms));
-            core.acquisitions.queued(plan.uuid(), Standing { ticket, sent: answer.sent }, check_at);
+            let standing = Standing::new(ticket, now_us, plan.absent_ms(core.terms()));
+            core.acquisitions.queued(plan.uuid(), standing, check_at);
             return Ok(Some(Entered { flight, grant: None, position }));
         }
         AcquireReply::Busy { .. } => None,

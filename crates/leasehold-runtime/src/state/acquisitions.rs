@@ -51,12 +51,19 @@ struct Tracked {
 }
 
 /// What the server has last said about a waiter.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Standing {
     /// Its place in the queue; 0 is the tail.
     pub(crate) ticket: u64,
-    /// When the call was sent that returned it.
-    pub(crate) sent: Moment,
+    /// The server's time until which a fair lock waits for it if it is absent; 0 if it does not.
+    pub(crate) promised_ms: u64,
+}
+
+impl Standing {
+    /// After a call that ran at `now_us`, and asked the lock to wait for `absent_ms`.
+    pub(crate) fn new(ticket: u64, now_us: u64, absent_ms: u64) -> Self {
+        Self { ticket, promised_ms: if absent_ms == 0 { 0 } else { now_us / 1000 + absent_ms } }
+    }
 }
 
 /// The waiters of this session for one lock, in the order in which they came.
@@ -107,7 +114,7 @@ impl Acquisitions {
             phase: Phase::Waiting(waiter),
             in_flight: 0,
             replaces,
-            standing: Standing { ticket: 0, sent: Moment::NEVER },
+            standing: Standing::default(),
             number: None,
         };
         if !table.closed {
@@ -302,7 +309,7 @@ impl Acquisitions {
     /// The waiter missed its turn: the next check puts it at the tail of the queue, at once.
     pub(crate) fn to_tail(&self, uuid: Uuid) {
         if let Some(tracked) = self.table.lock().tracked.get_mut(&uuid) {
-            tracked.standing.ticket = 0;
+            tracked.standing = Standing::default();
         }
     }
 

@@ -12,7 +12,6 @@ use super::grants::Grants;
 use crate::clock::{Moment, Sample, jittered, now};
 use crate::error::{AcquireError, BackendError, BackendErrorKind};
 use crate::handle::{Core, Task};
-use crate::options::whole_ms;
 use crate::plan::{Plan, Spec};
 use crate::state::{Run, Standing};
 
@@ -53,7 +52,10 @@ async fn check_chunk(grants: &Grants, spec: &Spec, plans: &[Arc<Plan>]) -> (bool
         return (false, Some(Moment::NEVER));
     }
     core.counters.checks.fetch_add(1, Ordering::Relaxed);
-    let (sent, call) = (now(), call_for(spec, &asked, core.terms()));
+    // The waiters of a session are absent together, so the longest time that one of them asks for applies to all.
+    let terms = core.terms();
+    let absent_ms = asked.iter().map(|(plan, _)| plan.absent_ms(terms)).max().unwrap_or(0);
+    let (sent, call) = (now(), call_for(spec, &asked, terms, absent_ms));
     let answer = core.background.call(&call, core.settings.timeouts.response).await;
     if !answer.as_ref().is_err_and(|failure| failure.may_have_run) {
         asked.iter().for_each(|(plan, _)| core.acquisitions.answered(plan.uuid()));
@@ -77,7 +79,11 @@ async fn check_chunk(grants: &Grants, spec: &Spec, plans: &[Arc<Plan>]) -> (bool
         Ok(reply) => {
             core.read_clock(spec.key(), Sample { sent, server_us: reply.now_us });
             for ((plan, standing), answer) in asked.iter().zip(&reply.answers) {
-                settle(grants, plan, standing.ticket, sent, answer);
+                if let CheckAnswer::Queued { ticket, .. } = *answer {
+                    let new = Standing::new(ticket, reply.now_us, absent_ms);
+                    core.acquisitions.placed(plan.uuid(), standing.ticket, new);
+                }
+                settle(grants, plan, sent, answer);
             }
             if !reply.heard {
                 core.inbox_doubted.notify_waiters();
@@ -93,16 +99,13 @@ async fn check_chunk(grants: &Grants, spec: &Spec, plans: &[Arc<Plan>]) -> (bool
     }
 }
 
-/// The waiters of a session are absent together, so the longest time that one of them asks for applies to all.
-fn call_for(spec: &Spec, asked: &[(Arc<Plan>, Standing)], terms: Terms) -> Call {
+fn call_for(spec: &Spec, asked: &[(Arc<Plan>, Standing)], terms: Terms, absent_ms: u64) -> Call {
     let waiting = asked.iter().map(|(plan, standing)| (plan.acquisition.wire(), standing.ticket));
-    let absent_ms = asked.iter().map(|(plan, _)| plan.absent_ms(terms)).max().unwrap_or(0);
     if absent_ms == 0 {
         return spec.verbs.check(spec.keys(), spec.limit, waiting, terms);
     }
-    let earliest = asked.iter().map(|(_, standing)| standing.sent).min().unwrap_or_else(now);
-    let rest_ms = absent_ms.saturating_sub(whole_ms(now().since(earliest)));
-    fair::check_patiently(spec.keys(), waiting, terms, absent_ms, rest_ms)
+    let promised_ms = asked.first().map_or(0, |(_, standing)| standing.promised_ms);
+    fair::check_patiently(spec.keys(), waiting, terms, absent_ms, promised_ms)
 }
 
 /// Regular pauses are jittered, so that sessions that started together do not stay in step. A shorter one ends exactly
@@ -116,11 +119,10 @@ pub(super) fn pause(core: &Core, check_ms: u64) -> Duration {
     }
 }
 
-fn settle(grants: &Grants, plan: &Arc<Plan>, asked: u64, sent: Moment, answer: &CheckAnswer) {
+fn settle(grants: &Grants, plan: &Arc<Plan>, sent: Moment, answer: &CheckAnswer) {
     let (core, name) = (&grants.core, plan.name().clone());
     let error = match *answer {
-        CheckAnswer::Queued { position, ticket } => {
-            core.acquisitions.placed(plan.uuid(), asked, Standing { ticket, sent });
+        CheckAnswer::Queued { position, .. } => {
             if let Some(seat) = &plan.acquisition.seat {
                 seat.publish(position);
             }
