@@ -197,7 +197,8 @@ impl FairLock {
         self.request.try_acquire()
     }
 
-    /// Takes a place in the queue now, and returns it. One round trip.
+    /// Takes a place in the queue now, and returns it. One round trip. [`Place::acquire`] waits for its turn up to
+    /// [`LockOptions::max_wait`]: 5 seconds by default, which is too short for most queues of jobs.
     ///
     /// Use it for jobs that are spawned: tasks start in any order, but places are served in the order in which they
     /// were taken. Await [`Place::acquire`] soon, because a grant that nobody awaits is not renewed.
@@ -217,9 +218,10 @@ impl FairLock {
     ///         let place = account.enqueue().await?;
     ///         println!("{booking}: {} ahead", place.position().now().unwrap_or(0));
     ///         tokio::spawn(async move {
-    ///             let _guard = place.acquire().await?;
-    ///             // … post the booking …
-    ///             Ok::<_, AcquireError>(())
+    ///             match place.acquire().await {
+    ///                 Ok(_guard) => println!("posting {booking}"),
+    ///                 Err(error) => eprintln!("{booking} was not posted: {error}"),
+    ///             }
     ///         });
     ///     }
     ///     Ok(())

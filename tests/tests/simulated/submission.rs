@@ -74,18 +74,18 @@ fn places_are_served_as_they_were_taken() {
     });
 }
 
-/// The lock is handed over with the grant lease, or was free and has a full lease.
+/// The lock is handed over, or was free.
 #[test]
 fn grant_that_nobody_awaits_is_not_renewed() {
     simulated(FAIR, async |rig| {
         let (lock, other) = (rig.lock().await, rig.lock().await);
-        for (is_busy, lease) in [(true, 2 * SECOND), (false, 30 * SECOND)] {
+        for is_busy in [true, false] {
             let hold = if is_busy { Some(lock.acquire().await) } else { None };
             let place = other.client().run(other.fair().enqueue()).await.unwrap();
             let (next, start) = (waiter(&lock), Instant::now());
             drop(hold);
             let (next, granted) = next.await.unwrap();
-            assert!((granted - start).abs_diff(lease) < 20 * MS, "{:?}", granted - start);
+            assert!((granted - start).abs_diff(2 * SECOND) < 20 * MS, "{:?}", granted - start);
             assert_eq!(place.position().now(), None);
 
             let (client, position) = (other.client().clone(), place.position());
@@ -99,12 +99,26 @@ fn grant_that_nobody_awaits_is_not_renewed() {
     });
 }
 
+/// The session's own checks grant most of them, with the full lease.
+#[test]
+fn each_unawaited_place_costs_a_grant_lease() {
+    simulated(FAIR, async |rig| {
+        let (lock, other) = (rig.lock().await, rig.lock().await);
+        let hold = lock.acquire().await;
+        let _places = other.client().run(join_all((0..5).map(|_| other.fair().enqueue()))).await;
+        let (next, start) = (waiter(&lock), Instant::now());
+        hold.release().await;
+        let (_next, granted) = next.await.unwrap();
+        assert!((granted - start).abs_diff(10 * SECOND) < 100 * MS, "{:?}", granted - start);
+    });
+}
+
 #[test]
 fn grant_that_is_awaited_in_time_is_renewed() {
     simulated(FAIR, async |rig| {
         let lock = rig.lock().await;
         let place = lock.client().run(lock.fair().enqueue()).await.unwrap();
-        sleep(25 * SECOND).await;
+        sleep(1500 * MS).await;
         let guard = lock.client().run(place.acquire_within(Duration::ZERO)).await.unwrap();
         sleep(100 * SECOND).await;
         lock.client().run(guard.release()).await.unwrap();

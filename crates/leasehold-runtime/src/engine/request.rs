@@ -13,7 +13,7 @@ use crate::config_error::ConfigError;
 use crate::error::{AcquireError, AdoptError};
 use crate::guard::{Guard, Mode};
 use crate::handle::Core;
-use crate::ops::{self, Entered, Hold, Wait};
+use crate::ops::{self, Entered, Hold, Unawaited, Wait};
 use crate::owner::Owner;
 use crate::plan::{Acquisition, Plan, Spec};
 use crate::position::{Position, Seat};
@@ -130,7 +130,10 @@ impl<M: Mode> Request<M> {
             let acquiring = Acquiring::begin(spec);
             let entered = acquiring.run(Box::pin(ops::enter(session, request.plan(None), wait)));
             match entered.await {
-                Ok(entered) => Ok(Place { request, acquiring, entered, position }),
+                Ok(entered) => {
+                    let entered = Unawaited::new(entered, &position);
+                    Ok(Place { request, acquiring, entered, position })
+                }
                 Err(error) => {
                     acquiring.ended(Err(&error));
                     Err(error)
@@ -241,9 +244,9 @@ impl<M: Mode> fmt::Debug for Request<M> {
 /// leaves the queue, and releases the lock if it was granted.
 ///
 /// The session keeps the place for as long as this value exists, but does not renew a grant that nobody awaits. So call
-/// [`acquire`](Self::acquire) soon. If the turn comes before that, others wait for a
-/// [`grant_lease`](crate::SessionBuilder::grant_lease), or for a whole [`lease`](crate::LockOptions::lease) if the lock
-/// was free. After that the turn is missed, and `acquire` joins the end of the queue.
+/// [`acquire`](Self::acquire) soon. If the turn comes before that, others wait for one
+/// [`grant_lease`](crate::SessionBuilder::grant_lease), 2 seconds by default. After that the turn is missed, and
+/// `acquire` joins the end of the queue.
 ///
 /// # Examples
 /// ```no_run
@@ -253,9 +256,10 @@ impl<M: Mode> fmt::Debug for Request<M> {
 ///     for job in jobs {
 ///         let place = lock.enqueue().await?;
 ///         tokio::spawn(async move {
-///             let _guard = place.acquire().await?;
-///             println!("running {job}");
-///             Ok::<_, AcquireError>(())
+///             match place.acquire().await {
+///                 Ok(_guard) => println!("running {job}"),
+///                 Err(error) => eprintln!("{job} did not run: {error}"),
+///             }
 ///         });
 ///     }
 ///     Ok(())
@@ -263,7 +267,7 @@ impl<M: Mode> fmt::Debug for Request<M> {
 /// ```
 #[must_use = "dropping the place leaves the queue"]
 pub struct Place<M: Mode> {
-    entered: Option<Entered>,
+    entered: Unawaited,
     request: Request<M>,
     acquiring: Acquiring,
     position: Position,
@@ -302,7 +306,7 @@ impl<M: Mode> Place<M> {
     ) -> Result<Guard<M>, AcquireError> {
         let Self { request, acquiring, entered, .. } = self;
         let wait = Wait { queues: true, option, ..Wait::once(limit) };
-        let hold = request.finish(acquiring, entered, wait, None).await?;
+        let hold = request.finish(acquiring, entered.take(), wait, None).await?;
         hold.map(Guard::new).ok_or_else(|| AcquireError::busy(request.spec.name().clone(), limit))
     }
 }

@@ -60,7 +60,7 @@ const UNHEARD: Duration = Duration::from_millis(100);
 
 /// An acquisition that the server has queued or granted. A grant is not renewed before [`acquire`] takes it.
 pub(crate) struct Entered {
-    flight: InFlight,
+    pub(super) flight: InFlight,
     /// The grant, if it came before the reply to the acquire, or with it.
     grant: Option<Arc<HoldState>>,
     position: u64,

@@ -10,6 +10,7 @@ mod in_flight;
 mod release;
 mod replicate;
 mod send;
+mod unawaited;
 
 pub(crate) use acquire::{Entered, SHORTEST_WAIT, Wait, acquire, enter};
 pub(crate) use adopt::adopt;
@@ -21,3 +22,4 @@ pub(crate) use release::{loss_in, release};
 pub(crate) use replicate::replicated;
 pub use send::Answer;
 pub(crate) use send::{Caller, NoAnswer, check_runtime, send};
+pub(crate) use unawaited::Unawaited;
