@@ -51,16 +51,24 @@ pub fn arm(keys: &LatchKeys, call: &str, count: u32, expires_ms: u64) -> Call {
 
 /// Counts down once in this generation.
 pub fn count_down(keys: &LatchKeys, generation: u64, counter: Counter<'_>) -> Call {
-    Call {
-        script: &COUNT_DOWN,
-        keys: keys.all(),
-        args: Words::new().with(generation).with(&*counter.id()),
-    }
+    arrive(keys, generation, counter, "")
+}
+
+/// Counts down once in this generation, and asks for the [outcomes](Outcome::decode_all). If this count opens the latch,
+/// the uuid `call` becomes its [opener](Outcome::opener).
+pub fn arrive(keys: &LatchKeys, generation: u64, counter: Counter<'_>, call: &str) -> Call {
+    let args = Words::new().with(generation).with(&*counter.id()).with(call);
+    Call { script: &COUNT_DOWN, keys: keys.all(), args }
 }
 
 /// Asks for the state.
 pub fn look(keys: &LatchKeys) -> Call {
-    Call { script: &LOOK, keys: keys.state(), args: Words::new() }
+    Call { script: &LOOK, keys: keys.state(), args: Words::new().with("0") }
+}
+
+/// Restarts the expiry of an armed or open latch.
+pub fn keep_alive(keys: &LatchKeys) -> Call {
+    Call { script: &LOOK, keys: keys.state(), args: Words::new().with("1") }
 }
 
 /// The entry of a session that is notified: `uuid|inbox`. The inbox comes last because a user's prefix may contain a
@@ -206,6 +214,62 @@ impl LookReply {
     }
 }
 
+/// The reply to a [`keep_alive`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeepAliveReply {
+    /// How long the latch lasts from now on; `None` if it is neither armed nor open.
+    pub lasts_ms: Option<u64>,
+}
+
+impl KeepAliveReply {
+    /// Reads the reply of the look script.
+    ///
+    /// # Errors
+    /// [`DecodeError`] on anything else.
+    pub fn decode(reply: &Reply) -> Result<Self, DecodeError> {
+        let mut fields = Fields::of(reply, "look")?;
+        let (_state, _generation, _left) = (fields.number()?, fields.number()?, fields.number()?);
+        Ok(Self { lasts_ms: Some(fields.number()?).filter(|ms| *ms > 0) })
+    }
+}
+
+/// How a generation has ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Outcome {
+    /// The generation.
+    pub generation: u64,
+    /// [`Open`](State::Open), even if it was reset afterwards, or [`Reset`](State::Reset) if it never opened.
+    pub state: State,
+    /// The call that opened it, if that was an [`arrive`].
+    pub opener: Option<String>,
+}
+
+impl Outcome {
+    /// Reads the outcomes that the latch remembers, the newest first, from the reply to [`arrive`], [`look`] or
+    /// [`wait`].
+    ///
+    /// # Errors
+    /// [`DecodeError`] on anything else.
+    pub fn decode_all(reply: &Reply) -> Result<Vec<Self>, DecodeError> {
+        let all = || {
+            let Reply::List(fields) = reply else { return None };
+            let Reply::Bytes(text) = fields.last()? else { return None };
+            std::str::from_utf8(text).ok()?.split_terminator(';').map(Self::parse).collect()
+        };
+        all().ok_or(DecodeError::new("latch", "no list of outcomes"))
+    }
+
+    fn parse(entry: &str) -> Option<Self> {
+        let (generation, rest) = entry.split_once('=')?;
+        let (code, opener) = rest.split_at_checked(1)?;
+        Some(Self {
+            generation: generation.parse().ok()?,
+            state: State::of(code.parse().ok()?)?,
+            opener: (!opener.is_empty()).then(|| opener.to_owned()),
+        })
+    }
+}
+
 /// The reply to a wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WaitReply {
@@ -282,6 +346,21 @@ mod tests {
             assert_eq!(State::of(state.code()), Some(state));
         }
         assert_eq!(State::of(4), None);
+    }
+
+    #[test]
+    fn outcomes_are_read_or_refused() {
+        let read = |text: &str| {
+            Outcome::decode_all(&Reply::List(vec![Reply::Int(3), Reply::Bytes(text.into())]))
+        };
+        let opened = Outcome { generation: 9, state: State::Open, opener: Some("ab".into()) };
+        let reset = Outcome { generation: 7, state: State::Reset, opener: None };
+        assert_eq!(read("9=1ab;7=2;").unwrap(), [opened, reset]);
+        assert_eq!(read("").unwrap(), []);
+        for bad in ["9", "9=;", "=1;", "9=7;", "9=é;", ";"] {
+            assert!(read(bad).is_err(), "{bad}");
+        }
+        assert!(Outcome::decode_all(&list(&[3])).is_err());
     }
 
     #[test]

@@ -5,7 +5,7 @@ reset or expires.
 KEYS[1]  latch     hash: the latch
 KEYS[2]  ids       zset: the call that armed it, and the ids that have counted
 ARGV[1]  call_id   text: names this call and its copies
-ARGV[2]  wanted    number: how many counts open it
+ARGV[2]  wanted    number: how many counts open it; with 0 it is open at once
 ARGV[3]  lasts_ms  number: how long it lasts after the last count
 
 returns {1, generation}   armed, by this call or an earlier copy of it
@@ -27,6 +27,7 @@ if armed_as or state() < RESET then
   return { 0, text(generation) }
 end
 
+record_outcome()
 -- Larger than every earlier generation and count, even if the clock went back.
 local last = redis.call('ZRANGE', ids, -1, -1, 'WITHSCORES')
 generation = math.max(now_us, (generation or 0) + 1, tonumber(last[2] or 0) + 1)

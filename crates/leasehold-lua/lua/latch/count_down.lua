@@ -7,27 +7,34 @@ KEYS[2]  ids      zset: the call that armed it, and the ids that have counted
 KEYS[3]  waiters  zset: uuid|inbox -> until when that session listens, ms
 ARGV[1]  meant    text: the generation that this call is meant for
 ARGV[2]  id       text: the id that counts
+ARGV[3]  arrival  text: names this call and its copies, if the caller asks who has opened the latch; else empty
 
 returns {1, left, again}   counted, by this call or an earlier copy of it; left: how many counts were missing after it
 returns {0, generation}    not counted: another generation is armed
 returns {2, generation}    not counted: it was reset
 returns {3}                not counted: it is not armed
+With an `arrival`, each reply ends with the outcomes of the last generations.
 ]]
 local latch, ids, waiters = KEYS[1], KEYS[2], KEYS[3]
-local meant, id = ARGV[1], ARGV[2]
+local meant, id, arrival = ARGV[1], ARGV[2], ARGV[3]
 
 --#include clock
 --#include latch
 --#include tell
+
+local function reply(fields)
+  if arrival ~= '' then fields[#fields + 1] = outcomes() end
+  return fields
+end
 
 -- A write that usually changes nothing. It makes a replica answer READONLY, and after it Redis refuses no write of this
 -- script for lack of memory. It also limits the size of the zset.
 redis.call('ZREMRANGEBYRANK', ids, 0, -1000001)
 read_latch()
 local now_is = state()
-if now_is == ABSENT then return { 3 } end
-if now_is == RESET then return { 2, text(generation) } end
-if text(generation) ~= meant then return { 0, text(generation) } end
+if now_is == ABSENT then return reply({ 3 }) end
+if now_is == RESET then return reply({ 2, text(generation) }) end
+if text(generation) ~= meant then return reply({ 0, text(generation) }) end
 
 local answer = 0
 local counted_as = tonumber(redis.call('ZSCORE', ids, id) or 0)
@@ -46,6 +53,7 @@ elseif left > 0 then
   end
   left = left - 1
   answer = left
+  if arrival ~= '' then record_outcome(arrival) end
   sweep()
 end
-return { 1, answer, left == 0 and tell('1') or 0 }
+return reply({ 1, answer, left == 0 and tell('1') or 0 })

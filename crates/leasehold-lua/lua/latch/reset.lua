@@ -30,4 +30,5 @@ if now_is ~= RESET then
   -- Until then it recognises late copies of calls. If this is refused, the keys keep their present expiry.
   end_in(KEPT_MS)
 end
-return { code, tell('2') }
+-- If it has opened, the call that opened it may not have notified all sessions yet.
+return { code, tell(left == 0 and '1' or '2') }

@@ -10,10 +10,10 @@ ARGV[1]  listener  text: uuid|inbox
 ARGV[2]  wait_ms   number: how long a silent session stays registered
 ARGV[3]  check_ms  number: longest pause until it looks again
 
-returns {0, generation, check_ms}   armed; the session gets a message when that changes
-returns {1, generation, 0}          open
-returns {2, generation, 0}          reset, and not armed again
-returns {3, 0, 0}                   not armed
+returns {0, generation, check_ms, outcomes}   armed; the session gets a message when that changes
+returns {1, generation, 0, outcomes}          open
+returns {2, generation, 0, outcomes}          reset, and not armed again
+returns {3, 0, 0, outcomes}                   not armed
 ]]
 local latch, ids, waiters = KEYS[1], KEYS[2], KEYS[3]
 local listener, wait_ms, check_ms = ARGV[1], tonumber(ARGV[2]), tonumber(ARGV[3])
@@ -27,9 +27,9 @@ read_latch()
 local now_is = state()
 if now_is ~= WAITS then
   redis.call('ZREM', waiters, listener)
-  if now_is == OPEN then return { 1, text(generation), 0 } end
-  if now_is == RESET then return { 2, text(generation), 0 } end
-  return { 3, 0, 0 }
+  if now_is == OPEN then return { 1, text(generation), 0, outcomes() } end
+  if now_is == RESET then return { 2, text(generation), 0, outcomes() } end
+  return { 3, 0, 0, outcomes() }
 end
 
 redis.call('ZADD', waiters, text(now_ms + wait_ms), listener)
@@ -50,4 +50,4 @@ if dead > 0 then redis.call('ZREMRANGEBYRANK', waiters, 0, dead - 1) end
 -- No message is sent when the latch expires, so the session has to ask again by then.
 local ends_ms = redis.call('PTTL', latch)
 if ends_ms >= 0 then check_ms = math.max(1, math.min(check_ms, ends_ms)) end
-return { 0, text(generation), check_ms }
+return { 0, text(generation), check_ms, outcomes() }

@@ -6,19 +6,23 @@
 --   left        how many of them are still missing
 --   expires_ms  how long the latch lasts after the last count
 --   over        1 after a reset, else 0. The hash expires a minute after the reset
+--   past        the outcomes of generations, as `outcomes` returns them. It is written only by a call to arm that
+--               replaces a generation, and by an arrival that opens one. Older scripts leave it alone, so it has gaps
+--               where they have armed the latch
 -- `ids` is a zset: id of a call or job -> score. The call that armed the latch has the score `generation`, and the n-th
 -- id that counted has `generation` + n. So a repeated call gets the same reply as the first (I6), and ids of earlier
 -- generations don't count in this one (I15).
 local KEPT_MS = 60000 -- all copies of a call arrive within this time
 local MOST_SWEPT = 8
+local MOST_OUTCOMES = 32
 local WAITS, OPEN, RESET, ABSENT = 0, 1, 2, 3
 
-local generation, count, left, expires_ms, over
+local generation, count, left, expires_ms, over, past
 
 local function read_latch()
-  local found = redis.call('HMGET', latch, 'generation', 'count', 'left', 'expires_ms', 'over')
+  local found = redis.call('HMGET', latch, 'generation', 'count', 'left', 'expires_ms', 'over', 'past')
   generation, count, left = tonumber(found[1]), tonumber(found[2]), tonumber(found[3])
-  expires_ms, over = tonumber(found[4]), found[5] == '1'
+  expires_ms, over, past = tonumber(found[4]), found[5] == '1', found[6] or ''
   if generation and count and left and expires_ms then return end
   if redis.call('EXISTS', latch) == 1 then error('WRONGTYPE the latch key holds something else') end
   generation = nil
@@ -31,6 +35,25 @@ local function state()
   if over then return RESET end
   if left == 0 then return OPEN end
   return redis.call('EXISTS', ids) == 1 and WAITS or ABSENT
+end
+
+-- How the last generations have ended, the newest first: `<generation>=1<opener>;` if it opened, even if it was reset
+-- afterwards, and `<generation>=2;` if it was reset before it opened. The opener is the call of the arrival that opened
+-- it, or empty.
+local function outcomes(opener)
+  if not generation or not (over or left == 0) then return past end
+  local head = text(generation) .. '='
+  if string.sub(past, 1, #head) == head then return past end
+  local all = head .. (left == 0 and '1' or '2') .. (opener or '') .. ';' .. past
+  return string.match(all, '^' .. string.rep('[^;]*;', MOST_OUTCOMES)) or all
+end
+
+-- Stores the outcome of the present generation. A very short expiry may just have deleted the hash, which must not come
+-- back without one (I17).
+local function record_outcome(opener)
+  local all = outcomes(opener)
+  if all ~= past and redis.call('EXISTS', latch) == 1 then redis.call('HSET', latch, 'past', all) end
+  past = all
 end
 
 -- Sets the expiry of both keys. If Redis refuses that, returns its error, so that the caller can undo what it has

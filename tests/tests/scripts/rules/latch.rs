@@ -2,12 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_lua::latch::{ArmReply, CountReply, LookReply, ResetReply, State, WaitReply};
+use leasehold_lua::latch::{
+    ArmReply, CountReply, KeepAliveReply, LookReply, Outcome, ResetReply, State, WaitReply,
+};
 
 use super::{CHECK_MS, WAIT_MS};
 
 /// How long calls are remembered, because copies of them may still arrive.
 pub(crate) const KEPT_MS: u64 = 60_000;
+
+/// Of how many generations the outcome is remembered.
+const MOST_OUTCOMES: usize = 32;
 
 #[derive(Clone, Copy, Debug)]
 struct Generation {
@@ -34,6 +39,8 @@ pub(crate) struct Latch {
     /// The IDs that have counted down in this generation, with the replies that they got.
     counted: BTreeMap<u32, u32>,
     has_lost_ids: bool,
+    /// How the generations have ended since the latch was created, the oldest first.
+    ended: Vec<Outcome>,
     pub(crate) listeners: BTreeMap<Listener, u64>,
     pub(crate) pushes: Vec<(usize, String)>,
 }
@@ -43,6 +50,9 @@ impl Latch {
         self.now_us = now_us;
         let now_ms = self.now_ms();
         self.generation = self.generation.filter(|generation| generation.until_ms > now_ms);
+        if self.generation.is_none() {
+            self.ended.clear();
+        }
     }
 
     pub(crate) fn now_ms(&self) -> u64 {
@@ -58,7 +68,10 @@ impl Latch {
     /// Loses one of the keys: the latch, the counted IDs or the waiters.
     pub(crate) fn lose(&mut self, key: usize) {
         match key {
-            0 => self.generation = None,
+            0 => {
+                self.generation = None;
+                self.ended.clear();
+            }
             1 => {
                 self.has_lost_ids = true;
                 self.highest = 0;
@@ -102,11 +115,14 @@ impl Latch {
         self.armed.insert(call, number);
         self.counted.clear();
         self.has_lost_ids = false;
+        if count == 0 {
+            self.end(State::Open, None);
+        }
         ArmReply { armed: true, generation: number }
     }
 
     /// Each ID counts once in a generation. If the call is repeated, it gets the same reply (I6).
-    pub(crate) fn count_down(&mut self, meant: u64, id: u32) -> CountReply {
+    pub(crate) fn count_down(&mut self, meant: u64, id: u32, arrival: Option<u32>) -> CountReply {
         let state = self.state();
         let Some(generation) = self.generation.as_mut().filter(|_| state != State::NotArmed) else {
             return CountReply::NotArmed;
@@ -125,6 +141,7 @@ impl Latch {
         }
         let left = self.counted.get(&id).copied().unwrap_or(0).into();
         if self.state() == State::Open {
+            self.end(State::Open, arrival);
             self.notify(State::Open);
         }
         CountReply::Counted { left, again: false }
@@ -141,11 +158,35 @@ impl Latch {
         if !generation.is_reset {
             (generation.is_reset, generation.until_ms) = (true, until_ms);
         }
-        self.notify(State::Reset);
+        let outcome = if generation.left == 0 { State::Open } else { State::Reset };
+        self.end(outcome, None);
+        self.notify(outcome);
         match state {
             State::Reset => ResetReply::Before { again: false },
             State::Waits | State::Open | State::NotArmed => ResetReply::Reset { again: false },
         }
+    }
+
+    /// Ends the present generation, unless it has ended before.
+    fn end(&mut self, state: State, opener: Option<u32>) {
+        let generation = self.number();
+        if self.ended.last().is_none_or(|last| last.generation != generation) {
+            self.ended.push(Outcome { generation, state, opener: opener.map(|it| it.to_string()) });
+        }
+    }
+
+    pub(crate) fn outcomes(&self) -> Vec<Outcome> {
+        self.ended.iter().rev().take(MOST_OUTCOMES).cloned().collect()
+    }
+
+    pub(crate) fn keep_alive(&mut self) -> KeepAliveReply {
+        let (is_armed, now_ms) =
+            (matches!(self.state(), State::Waits | State::Open), self.now_ms());
+        let lasts_ms = self.generation.as_mut().filter(|_| is_armed).map(|generation| {
+            generation.until_ms = now_ms + generation.lasts_ms;
+            generation.lasts_ms
+        });
+        KeepAliveReply { lasts_ms }
     }
 
     /// Sends a message to each waiting process, and forgets the waiters.

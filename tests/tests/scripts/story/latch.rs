@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use leasehold_lua::latch::{
-    self, ArmReply, CountReply, Counter, LookReply, ResetReply, State, WaitReply,
+    self, ArmReply, CountReply, Counter, KeepAliveReply, LookReply, ResetReply, State, WaitReply,
 };
-use leasehold_lua::{LatchKeys, ObjectName, Reply};
+use leasehold_lua::{Call, DecodeError, LatchKeys, ObjectName, Reply};
 
 use super::{Story, same};
 use crate::client::INBOXES;
@@ -22,25 +22,45 @@ pub(super) fn keys() -> [Arc<[u8]>; 3] {
     [latch, ids, waiters]
 }
 
+/// Makes a call with a named ID if `number` is even, and with the ID of a call otherwise. Both use the same texts, but
+/// must not be mixed up.
+fn with_counter(number: u32, call: impl FnOnce(Counter<'_>) -> Call) -> Call {
+    let text = (number / 2).to_string();
+    let is_named = number.is_multiple_of(2);
+    call(if is_named { Counter::Named(text.as_bytes()) } else { Counter::Call(&text) })
+}
+
+fn with_outcomes<R>(
+    reply: &Reply,
+    decode: fn(&Reply) -> Result<R, DecodeError>,
+) -> Result<(R, Vec<latch::Outcome>), DecodeError> {
+    Ok((decode(reply)?, latch::Outcome::decode_all(reply)?))
+}
+
 impl Story<'_> {
     pub(super) fn call_latch(&mut self) -> Outcome {
         let is_armed = matches!(self.latch.state(), State::Waits | State::Open);
-        match self.random.u8(0..20) {
+        match self.random.u8(0..22) {
             0..3 => self.call_arm(),
             _ if !is_armed && self.one_in(2) => self.call_arm(),
             3..10 => {
                 // Use only a few numbers, so that they occur again in later generations.
                 let (generation, number) = (self.generation(), self.random.u32(0..16));
-                self.count_down(generation, number)
+                if self.random.bool() {
+                    return self.count_down(generation, number);
+                }
+                let arrival = self.random.u32(0..1_000);
+                self.arrive(generation, number, arrival)
             }
             10..15 => {
                 let process = self.random.u32(10..16);
                 self.wait_for_latch(process)
             }
             15 => self.stop_waiting(),
-            16 => {
-                let found = self.once(&latch::look(&latch_keys()), LookReply::decode)?;
-                same(&found, &self.latch.look())
+            16 => self.look_at_latch(),
+            20.. => {
+                let found = self.once(&latch::keep_alive(&latch_keys()), KeepAliveReply::decode)?;
+                same(&found, &self.latch.keep_alive())
             }
             _ => {
                 let generation = self.generation();
@@ -65,7 +85,7 @@ impl Story<'_> {
         let recent: Vec<u32> = recent.map(|(call, _)| *call).collect();
         let copy = self.random.choice(recent).filter(|_| self.one_in(3));
         let call = copy.unwrap_or_else(|| self.random.u32(100..1_000_000_000));
-        let (count, lasts_ms) = (self.random.u32(1..5), self.choose(&[3_000, 20_000, 90_000]));
+        let (count, lasts_ms) = (self.random.u32(0..5), self.choose(&[3_000, 20_000, 90_000]));
         self.arm(call, count, lasts_ms)
     }
 
@@ -75,24 +95,66 @@ impl Story<'_> {
         same(&found, &self.latch.arm(call, count, lasts_ms))
     }
 
-    /// Counts down with a named ID if `number` is even, and with the ID of a call otherwise. Both use the same texts,
-    /// but must not be mixed up.
     pub(crate) fn count_down(&mut self, generation: u64, number: u32) -> Outcome {
-        let text = (number / 2).to_string();
-        let is_named = number.is_multiple_of(2);
-        let id = if is_named { Counter::Named(text.as_bytes()) } else { Counter::Call(&text) };
-        let call = latch::count_down(&latch_keys(), generation, id);
+        let call = with_counter(number, |id| latch::count_down(&latch_keys(), generation, id));
         let again = |reply: &CountReply| matches!(reply, CountReply::Counted { again: true, .. });
-        let rules = |story: &mut Self| story.latch.count_down(generation, number);
+        let rules = |story: &mut Self| story.latch.count_down(generation, number, None);
         self.ask(&call, CountReply::decode, again, rules)
+    }
+
+    fn arrive(&mut self, generation: u64, number: u32, arrival: u32) -> Outcome {
+        let uuid = arrival.to_string();
+        let call = with_counter(number, |id| latch::arrive(&latch_keys(), generation, id, &uuid));
+        let rules = |story: &mut Self| {
+            (story.latch.count_down(generation, number, Some(arrival)), story.latch.outcomes())
+        };
+        let again = |(reply, _): &(_, _)| matches!(reply, CountReply::Counted { again: true, .. });
+        self.ask(&call, |reply| with_outcomes(reply, CountReply::decode), again, rules)
+    }
+
+    fn look_at_latch(&mut self) -> Outcome {
+        let call = latch::look(&latch_keys());
+        let found = self.once(&call, |reply| with_outcomes(reply, LookReply::decode))?;
+        same(&found, &(self.latch.look(), self.latch.outcomes()))
+    }
+
+    /// Uses more generations than the latch remembers, and ends them in all ways.
+    pub(super) fn use_many_generations(&mut self) -> Outcome {
+        for call in 100..140 {
+            self.arm(call, 1, 90_000)?;
+            let generation = self.latch.number();
+            match call % 3 {
+                0 => self.arrive(generation, 0, call)?,
+                1 => self.count_down(generation, 0)?,
+                _ => {}
+            }
+            self.reset(generation)?;
+            self.look_at_latch()?;
+        }
+        Ok(())
+    }
+
+    /// Resets the latch between two calls that notify the waiters of its opening. All of them learn that it has opened.
+    pub(super) fn reset_while_notifying(&mut self) -> Outcome {
+        self.arm(100, 1, 90_000)?;
+        (10..16).try_for_each(|process| self.wait_for_latch(process))?;
+        let generation = self.latch.number();
+        let call = with_counter(0, |id| latch::count_down(&latch_keys(), generation, id));
+        same(
+            &self.once(&call, CountReply::decode)?,
+            &CountReply::Counted { left: 0, again: true },
+        )?;
+        self.latch.count_down(generation, 0, None);
+        self.reset(generation)?;
+        self.check_effects()
     }
 
     pub(crate) fn wait_for_latch(&mut self, process: u32) -> Outcome {
         let (uuid, inbox) = (format!("@{process}@"), process as usize % INBOXES.len());
         let channel = INBOXES[inbox].as_bytes();
         let call = latch::wait(&latch_keys(), &uuid, channel, WAIT_MS, CHECK_MS);
-        let found = self.once(&call, WaitReply::decode)?;
-        same(&found, &self.latch.wait((process, inbox)))
+        let found = self.once(&call, |reply| with_outcomes(reply, WaitReply::decode))?;
+        same(&found, &(self.latch.wait((process, inbox)), self.latch.outcomes()))
     }
 
     fn stop_waiting(&mut self) -> Outcome {
