@@ -64,12 +64,28 @@ impl TopicLine {
     /// # Cancel safety
     /// Dropping the future ends the wait.
     pub async fn wait(&self, within: Option<Duration>) -> Result<Ended, WaitError> {
+        self.wait_in(None, within).await
+    }
+
+    /// The same as [`wait`](Self::wait) for a round that has begun before, and may be over.
+    ///
+    /// # Errors
+    /// See [`WaitError`].
+    pub async fn wait_for(&self, round: u64, within: Option<Duration>) -> Result<Ended, WaitError> {
+        self.wait_in(Some(round), within).await
+    }
+
+    async fn wait_in(
+        &self,
+        round: Option<u64>,
+        within: Option<Duration>,
+    ) -> Result<Ended, WaitError> {
         check_runtime().map_err(WaitError::Backend)?;
         let began = now();
         let until = within.map_or(Moment::NEVER, |within| began.plus(within));
         let (topics, key) = (&self.session.handle.core.topics, self.topic.key());
         let (sender, mut outcome) = oneshot::channel();
-        let number = topics.enter(&self.topic, sender).ok_or(WaitError::Closed)?;
+        let number = topics.enter(&self.topic, round, sender).ok_or(WaitError::Closed)?;
         let _waiting = Waiting { line: self, number };
         tokio::select! {
             biased;

@@ -28,6 +28,15 @@ pub trait Topic: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// [`DecodeError`] if the reply is something else.
     fn read(&self, reply: &Reply) -> Result<Look, DecodeError>;
+
+    /// Reads from the reply to [`look`](Self::look) how recent rounds have ended. A task that has missed the end of
+    /// its round learns it from these. By default there are none.
+    ///
+    /// # Errors
+    /// [`DecodeError`] if the reply is something else.
+    fn outcomes(&self, _reply: &Reply) -> Result<Vec<News>, DecodeError> {
+        Ok(Vec::new())
+    }
 }
 
 /// The registration of a session at a topic.
@@ -72,7 +81,7 @@ pub struct Look {
 pub struct Ended {
     /// The round it waited for; `None` if the first look found no ongoing round.
     pub waited_for: Option<u64>,
-    /// The news that ended the wait: that round is over, or another one has taken its place.
+    /// The news that ended the wait: the outcome of that round, or the present state if the outcome is unknown.
     pub news: News,
 }
 

@@ -1,8 +1,8 @@
 //! Which tasks of this session wait for which topic.
 //!
 //! Tasks that wait for the same topic share one registration at the server, and the worker asks for all of them. Such a
-//! question is called a look. Each task waits for the round that the first look after its arrival found: an earlier
-//! look says nothing about it.
+//! question is called a look. Each task waits for the round that it names, or else for the one that the first look
+//! after its arrival found. An earlier look says nothing about it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -42,6 +42,8 @@ struct Waiter {
     since: u64,
     /// The round that the task waits for.
     round: Option<u64>,
+    /// Whether a look was answered that was sent after the task came.
+    has_looked: bool,
 }
 
 struct Entry {
@@ -93,7 +95,12 @@ impl Topics {
     }
 
     /// A task begins to wait, and a look is due. Returns the number of the task, or `None` after a shutdown.
-    pub(crate) fn enter(&self, topic: &Arc<dyn Topic>, sender: Sender) -> Option<u64> {
+    pub(crate) fn enter(
+        &self,
+        topic: &Arc<dyn Topic>,
+        round: Option<u64>,
+        sender: Sender,
+    ) -> Option<u64> {
         let mut table = self.table.lock();
         if table.closed {
             return None;
@@ -108,7 +115,7 @@ impl Topics {
             pushed: None,
             failure: None,
         });
-        entry.waiters.push(Waiter { number, sender, since: entry.looks, round: None });
+        entry.waiters.push(Waiter { number, sender, since: entry.looks, round, has_looked: false });
         let pauses = || Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
         self.schedule.add(Job::Look(topic.key().clone()), now(), pauses);
         Some(number)
@@ -123,7 +130,7 @@ impl Topics {
     ) -> Option<WaitError> {
         let table = self.table.lock();
         let entry = table.entries.get(key)?;
-        if entry.waiters.iter().find(|it| it.number == waiter)?.round.is_some() {
+        if entry.waiters.iter().find(|it| it.number == waiter)?.has_looked {
             return Some(WaitError::TimedOut { waited });
         }
         // No look was answered since the task came.
@@ -153,6 +160,7 @@ impl Topics {
         &self,
         due: &DueLook,
         look: Look,
+        outcomes: &[News],
         next: Option<Moment>,
     ) -> Option<Registration> {
         let registered = look.news.state == ONGOING;
@@ -162,7 +170,7 @@ impl Topics {
             return registered.then(|| due.registration.clone());
         };
         entry.failure = None;
-        let over = entry.judge(due.number, look.news);
+        let over = entry.judge(due.number, look.news, outcomes);
         let left = self.finish_look(&mut table, due, next).filter(|_| registered);
         drop(table);
         notify(over);
@@ -263,14 +271,15 @@ impl Entry {
     }
 
     /// Applies what a look found to the tasks that came before it was sent.
-    fn judge(&mut self, look: u64, news: News) -> Over {
+    fn judge(&mut self, look: u64, news: News, outcomes: &[News]) -> Over {
         let is_over = |round| news.state != ONGOING || round != news.round;
+        let outcome = |round| outcomes.iter().copied().find(|it| Some(it.round) == round);
         let mut over = self.take(
             |it| it.since < look && is_over(it.round.unwrap_or(news.round)),
-            |it| Ok(Ended { waited_for: it.round, news }),
+            |it| Ok(Ended { waited_for: it.round, news: outcome(it.round).unwrap_or(news) }),
         );
         for waiter in self.waiters.iter_mut().filter(|it| it.since < look) {
-            waiter.round = Some(news.round);
+            (waiter.round, waiter.has_looked) = (Some(news.round), true);
         }
         if let Some(pushed) = self.pushed {
             over.extend(self.end_round(pushed));

@@ -21,11 +21,11 @@ pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
     core.counters.looks.fetch_add(1, Ordering::Relaxed);
     let _turn = core.turn(&key).await;
     let left = match core.background.call(&call, core.settings.timeouts.response).await {
-        Ok(reply) => match topic.read(&reply) {
-            Ok(look) => {
+        Ok(reply) => match topic.read(&reply).and_then(|it| Ok((it, topic.outcomes(&reply)?))) {
+            Ok((look, outcomes)) => {
                 let heard = core.hears_of(&key);
                 let next = heard.then(|| now().plus(pause(core, look.check_ms)));
-                core.topics.looked(&due, look, next)
+                core.topics.looked(&due, look, &outcomes, next)
             }
             Err(error) => core.topics.look_failed(&due, &BackendError::from(error), true),
         },
