@@ -28,6 +28,15 @@ pub enum LatchError {
         /// The latch.
         name: Name,
     },
+    /// Whether the generation of an [`Arrival`](crate::Arrival) has opened is unknown, because the latch has expired
+    /// or [no longer remembers it](crate::Arrival#how-long-the-outcome-is-known).
+    #[error(
+        "the latch \"{name}\" has expired (expires_after) or was armed again, and has no record of whether it opened"
+    )]
+    Forgotten {
+        /// The latch.
+        name: Name,
+    },
     /// The latch did not open in time.
     #[error("the latch \"{name}\" did not open within {waited:?}")]
     TimedOut {

@@ -13,12 +13,13 @@ use leasehold_runtime::engine::{Answer, AskError, Ended, TopicLine, WaitError};
 use leasehold_runtime::{BackendError, ConfigError, Name, Session};
 use uuid::Uuid;
 
+use crate::attempts::Attempts;
 use crate::error::LatchError;
 use crate::options::LatchOptions;
 use crate::topic::LatchTopic;
 
 /// No server could reply in a shorter time, so a shorter wait only checks once whether the latch is open.
-const SHORTEST_WAIT: Duration = Duration::from_millis(1);
+pub(crate) const SHORTEST_WAIT: Duration = Duration::from_millis(1);
 
 /// A countdown latch on Redis: tasks in many processes wait until a number of jobs have finished. By default,
 /// [`wait`](Self::wait) gives up after 5 seconds, and a latch expires if nobody counts down for an hour. Both can be
@@ -27,6 +28,9 @@ const SHORTEST_WAIT: Duration = Duration::from_millis(1);
 /// [`arm`](Self::arm) sets the number, and each finished job [counts down](Self::count_down_as). At zero the latch
 /// opens, and it stays open for latecomers until it is [reset](Self::reset) or expires. Then it can be armed again.
 /// Nobody holds a latch, so there is no guard and no lease. Clones are cheap.
+///
+/// A worker that [arrives](Self::arrive) instead of counting down also learns whether it has opened the latch, and can
+/// wait for the others. A long job can [keep the latch alive](Self::keep_alive_during).
 ///
 /// # Guarantees
 /// * A wait succeeds only if all jobs have counted down since the latch was armed. If the latch expires, or Redis loses
@@ -72,9 +76,10 @@ const SHORTEST_WAIT: Duration = Duration::from_millis(1);
 /// ```
 #[derive(Clone)]
 pub struct Latch {
-    topic: Arc<LatchTopic>,
-    line: TopicLine,
-    options: LatchOptions,
+    pub(crate) topic: Arc<LatchTopic>,
+    pub(crate) line: TopicLine,
+    pub(crate) options: LatchOptions,
+    pub(crate) attempts: Arc<Attempts>,
     /// The generation to count down in, or 0 if it is not known. A new one begins each time the latch is armed.
     generation: Arc<AtomicU64>,
 }
@@ -100,14 +105,14 @@ impl Latch {
         options.validate()?;
         let topic = Arc::new(LatchTopic::new(session.prefix(), name.into())?);
         let line = TopicLine::new(session, topic.clone());
-        Ok(Self { topic, line, options, generation: Arc::default() })
+        Ok(Self { topic, line, options, attempts: Arc::default(), generation: Arc::default() })
     }
 
     /// Arms the latch, so that it opens after `count` jobs. Returns `false`, and changes nothing, if it is armed or
     /// open already. One round trip.
     ///
     /// # Errors
-    /// * [`Config`](LatchError::Config): `count` is not 1 to 100 000.
+    /// * [`Config`](LatchError::Config): `count` is not 1 to 100 000. With [`LatchOptions::allow_empty`], it may be 0.
     /// * [`Closed`](LatchError::Closed): the session was shut down.
     /// * [`Unknown`](LatchError::Unknown): no reply. The latch may be armed, and then a second call returns `false`.
     /// * [`Backend`](LatchError::Backend): Redis was unreachable, or refused the call.
@@ -115,8 +120,10 @@ impl Latch {
     /// # Cancel safety
     /// If the future is dropped, the latch may or may not be armed.
     pub async fn arm(&self, count: u32) -> Result<bool, LatchError> {
-        if count == 0 || count > scripts::LARGEST_COUNT {
-            return Err(ConfigError::new("count", "1 to 100 000", count).into());
+        if (count == 0 && !self.options.allows_empty) || count > scripts::LARGEST_COUNT {
+            return Err(
+                ConfigError::new("count", "1 to 100 000, or 0 with allow_empty", count).into()
+            );
         }
         let uuid = Uuid::new_v4().simple().to_string();
         let call = scripts::arm(&self.topic.keys, &uuid, count, self.options.expires_ms());
@@ -150,7 +157,8 @@ impl Latch {
     /// Counts down once for each `id`, and returns how many jobs are left. One round trip, or two on the first call.
     ///
     /// The `id` names the job, in 1 to 128 bytes. If several calls use the same `id`, in any process, only the first
-    /// one counts, and the others return the same number.
+    /// one counts, and the others return the same number. So several calls may return 0. To choose one worker for a
+    /// final step, use [`arrive`](Self::arrive).
     ///
     /// # Errors
     /// As [`count_down`](Self::count_down), and [`Config`](LatchError::Config) if the `id` is not 1 to 128 bytes long.
@@ -158,12 +166,7 @@ impl Latch {
     /// # Cancel safety
     /// If the future is dropped, the call may or may not count. You can repeat it.
     pub async fn count_down_as(&self, id: impl AsRef<[u8]>) -> Result<u64, LatchError> {
-        let id = id.as_ref();
-        if id.is_empty() || id.len() > scripts::LONGEST_ID {
-            let given = format!("{} bytes", id.len());
-            return Err(ConfigError::new("id", "1 to 128 bytes", given).into());
-        }
-        self.count_as(Counter::Named(id)).await
+        self.count_as(named(id.as_ref())?).await
     }
 
     /// Returns how many jobs are left; 0 if the latch is open. One round trip.
@@ -181,10 +184,13 @@ impl Latch {
     /// All tasks of the session that begin to wait at the same time share one round trip. After that, Redis sends a
     /// message when the latch opens.
     ///
+    /// It waits for the latch as it is armed now. A worker that has counted in a latch that others may reset should
+    /// wait with its [`Arrival`](crate::Arrival) instead.
+    ///
     /// # Errors
     /// * [`NotArmed`](LatchError::NotArmed): the latch is not armed.
     /// * [`Reset`](LatchError::Reset), [`Expired`](LatchError::Expired): the latch was reset or expired during the
-    ///   wait.
+    ///   wait, before it opened.
     /// * [`TimedOut`](LatchError::TimedOut): the latch did not open in time.
     /// * [`Closed`](LatchError::Closed): the session was shut down.
     /// * [`Backend`](LatchError::Backend): Redis was unreachable for the whole wait, or refused the call.
@@ -215,8 +221,8 @@ impl Latch {
     /// Resets the latch, armed or open, so that it can be armed again. Returns `false` if it was not armed, or if
     /// another call has already reset it. Two round trips.
     ///
-    /// Its waiters get the error [`Reset`](LatchError::Reset). If the latch is armed again during this call, it
-    /// stays armed.
+    /// Unless it has opened, its waiters get the error [`Reset`](LatchError::Reset). If the latch is armed again during
+    /// this call, it stays armed.
     ///
     /// # Errors
     /// * [`Closed`](LatchError::Closed): the session was shut down.
@@ -253,32 +259,40 @@ impl Latch {
         loop {
             let call = scripts::count_down(&self.topic.keys, generation, counter);
             let Answer { reply, doubtful, .. } = self.change(&call).await?;
-            let error = match self.read(CountReply::decode(&reply))? {
+            match self.read(CountReply::decode(&reply))? {
                 CountReply::Counted { left, .. } => {
                     self.generation.store(generation, Ordering::Relaxed);
-                    let more = |reply: &Reply| {
-                        matches!(
-                            CountReply::decode(reply),
-                            Ok(CountReply::Counted { again: true, .. })
-                        )
-                    };
-                    self.notify_others(&call, reply, more).await;
+                    self.notify_of_count(&call, reply).await;
                     return Ok(left);
                 }
-                // I6: an earlier copy may have counted in the old generation, so don't count again in the new one.
-                CountReply::Other { .. } | CountReply::Reset if doubtful => {
-                    LatchError::Reset { name: self.name() }
+                missed @ (CountReply::Other { .. } | CountReply::Reset | CountReply::NotArmed) => {
+                    self.generation.store(0, Ordering::Relaxed);
+                    generation = self.next_generation(missed, doubtful)?;
                 }
-                CountReply::NotArmed if doubtful => LatchError::Expired { name: self.name() },
-                CountReply::Other { generation: armed } => {
-                    generation = armed;
-                    continue;
-                }
-                CountReply::Reset | CountReply::NotArmed => self.not_armed(),
-            };
-            self.generation.store(0, Ordering::Relaxed);
-            return Err(error);
+            }
         }
+    }
+
+    /// The generation to count in after a count has `missed` its own.
+    pub(crate) fn next_generation(
+        &self,
+        missed: CountReply,
+        doubtful: bool,
+    ) -> Result<u64, LatchError> {
+        match (missed, doubtful) {
+            (CountReply::Other { generation }, false) => Ok(generation),
+            (_, false) => Err(self.not_armed()),
+            (CountReply::NotArmed, true) => Err(LatchError::Expired { name: self.name() }),
+            // I6: an earlier copy may have counted in the old generation, so don't count again in the new one.
+            (_, true) => Err(LatchError::Reset { name: self.name() }),
+        }
+    }
+
+    pub(crate) async fn notify_of_count(&self, call: &Call, reply: Reply) {
+        let more = |reply: &Reply| {
+            matches!(CountReply::decode(reply), Ok(CountReply::Counted { again: true, .. }))
+        };
+        self.notify_others(call, reply, more).await;
     }
 
     /// Repeats the call while there are `more` processes to notify, because each call notifies only a limited number.
@@ -291,18 +305,22 @@ impl Latch {
     }
 
     /// Reads the latch's state. Fails if it is neither armed nor open.
-    async fn look(&self) -> Result<LookReply, LatchError> {
-        let answer = self.line.ask(&scripts::look(&self.topic.keys)).await;
-        let answer = answer.map_err(|error| self.unchanged(error))?;
-        let found = self.read(LookReply::decode(&answer.reply))?;
+    pub(crate) async fn look(&self) -> Result<LookReply, LatchError> {
+        let reply = self.ask(&scripts::look(&self.topic.keys)).await?;
+        let found = self.read(LookReply::decode(&reply))?;
         match found.state {
             State::Waits | State::Open => Ok(found),
             State::Reset | State::NotArmed => Err(self.not_armed()),
         }
     }
 
+    /// Sends a call that changes neither the count nor the generation.
+    pub(crate) async fn ask(&self, call: &Call) -> Result<Reply, LatchError> {
+        self.line.ask(call).await.map(|answer| answer.reply).map_err(|error| self.unchanged(error))
+    }
+
     /// Sends a call that changes the latch. If it got no reply, but may have run, the error is `Unknown`.
-    async fn change(&self, call: &Call) -> Result<Answer, LatchError> {
+    pub(crate) async fn change(&self, call: &Call) -> Result<Answer, LatchError> {
         match self.line.ask(call).await {
             Err(AskError::Failed { error: source, doubtful: true }) => {
                 Err(LatchError::Unknown { name: self.name(), source })
@@ -312,13 +330,14 @@ impl Latch {
     }
 
     fn ended(&self, waited: Result<Ended, WaitError>) -> Result<(), LatchError> {
-        match waited {
-            Ok(ended) => self.topic.verdict(ended),
-            Err(WaitError::TimedOut { waited }) => {
-                Err(LatchError::TimedOut { name: self.name(), waited })
-            }
-            Err(WaitError::Backend(error)) => Err(self.failed(error)),
-            Err(WaitError::Closed) => Err(LatchError::Closed),
+        self.topic.verdict(waited.map_err(|error| self.wait_failed(error))?)
+    }
+
+    pub(crate) fn wait_failed(&self, error: WaitError) -> LatchError {
+        match error {
+            WaitError::TimedOut { waited } => LatchError::TimedOut { name: self.name(), waited },
+            WaitError::Backend(error) => self.failed(error),
+            WaitError::Closed => LatchError::Closed,
         }
     }
 
@@ -330,7 +349,7 @@ impl Latch {
         }
     }
 
-    fn read<T>(&self, decoded: Result<T, DecodeError>) -> Result<T, LatchError> {
+    pub(crate) fn read<T>(&self, decoded: Result<T, DecodeError>) -> Result<T, LatchError> {
         decoded.map_err(|error| self.failed(error.into()))
     }
 
@@ -338,13 +357,21 @@ impl Latch {
         LatchError::Backend { name: self.name(), source }
     }
 
-    fn not_armed(&self) -> LatchError {
+    pub(crate) fn not_armed(&self) -> LatchError {
         LatchError::NotArmed { name: self.name() }
     }
 
-    fn name(&self) -> Name {
+    pub(crate) fn name(&self) -> Name {
         self.topic.name.clone()
     }
+}
+
+/// The counter with an id that the user chose.
+pub(crate) fn named(id: &[u8]) -> Result<Counter<'_>, ConfigError> {
+    if id.is_empty() || id.len() > scripts::LONGEST_ID {
+        return Err(ConfigError::new("id", "1 to 128 bytes", format!("{} bytes", id.len())));
+    }
+    Ok(Counter::Named(id))
 }
 
 impl fmt::Debug for Latch {

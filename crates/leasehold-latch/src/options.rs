@@ -7,7 +7,7 @@ use leasehold_runtime::ConfigError;
 const MS: Duration = Duration::from_millis(1);
 const LONGEST: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-/// How long a latch lives, and how long [`wait`](crate::Latch::wait) waits for it.
+/// How long a latch lives, how long [`wait`](crate::Latch::wait) waits for it, and whether a batch may be empty.
 ///
 /// ```
 /// use leasehold_latch::LatchOptions;
@@ -22,17 +22,22 @@ const LONGEST: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 pub struct LatchOptions {
     expires_after: Duration,
     pub(crate) max_wait: Option<Duration>,
+    pub(crate) allows_empty: bool,
 }
 
 impl Default for LatchOptions {
     fn default() -> Self {
-        Self { expires_after: Duration::from_secs(3600), max_wait: Some(Duration::from_secs(5)) }
+        Self {
+            expires_after: Duration::from_secs(3600),
+            max_wait: Some(Duration::from_secs(5)),
+            allows_empty: false,
+        }
     }
 }
 
 impl LatchOptions {
-    /// How long the latch lives after the last count. Default: 1 h. Allowed: whole milliseconds from 1 ms to 7 days. It
-    /// has an effect in the process that [arms](crate::Latch::arm) the latch.
+    /// How long the latch lives after the last count or [`keep_alive`](crate::Latch::keep_alive). Default: 1 h. Allowed:
+    /// whole milliseconds from 1 ms to 7 days. It has an effect in the process that [arms](crate::Latch::arm) the latch.
     ///
     /// With a short time, waiters soon learn that the workers have died. With a long one, workers can take longer
     /// between two counts, and latecomers still find the latch open.
@@ -50,6 +55,13 @@ impl LatchOptions {
     /// Lets [`wait`](crate::Latch::wait) wait until the latch opens, is reset, or expires.
     pub fn wait_forever(mut self) -> Self {
         self.max_wait = None;
+        self
+    }
+
+    /// Lets [`arm`](crate::Latch::arm) accept a count of 0, for a batch that may have no jobs. The latch is then open at
+    /// once. By default, 0 is an error.
+    pub fn allow_empty(mut self) -> Self {
+        self.allows_empty = true;
         self
     }
 

@@ -1,5 +1,8 @@
 //! Latches: they open when their count reaches zero, and not before (I15).
 
+mod arrivals;
+mod batches;
+
 use std::ops::Deref;
 use std::time::Duration;
 
