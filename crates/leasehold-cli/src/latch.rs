@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use leasehold::{Latch as Handle, LatchOptions};
 
 use crate::connect::Connection;
-use crate::failure::Failure;
+use crate::failure::{Failure, USAGE};
 use crate::hold::name;
 use crate::job::{self, Ended};
 use crate::signals::Signals;
@@ -25,8 +25,11 @@ enum Verb {
         /// Name of the latch
         name: OsString,
         /// How many jobs to wait for
-        #[arg(value_parser = clap::value_parser!(u32).range(1..=100_000))]
+        #[arg(value_parser = clap::value_parser!(u32).range(..=100_000))]
         count: u32,
+        /// Accept a COUNT of 0, which opens the latch at once
+        #[arg(long)]
+        allow_empty: bool,
         /// The latch expires if no job is counted for this long
         #[arg(long, value_name = "TIME", default_value = "1h", value_parser = humantime::parse_duration)]
         expires: Duration,
@@ -38,6 +41,9 @@ enum Verb {
         /// Name of the job. A job that is repeated under the same name counts only once
         #[arg(long)]
         job: Option<String>,
+        /// Keep the latch from expiring while the command runs
+        #[arg(long, requires = "command")]
+        keep_alive: bool,
         /// The command and its arguments
         #[arg(last = true)]
         command: Vec<OsString>,
@@ -64,21 +70,26 @@ enum Verb {
 pub(crate) async fn run(connection: &Connection, latch: Latch) -> Result<u8, Failure> {
     let options = LatchOptions::default().wait_forever();
     match latch.verb {
-        Verb::Arm { name: given, count, expires } => {
+        Verb::Arm { name: given, count, allow_empty, expires } => {
             let name = name(&given)?;
-            let options = options.expires_after(expires);
+            if count == 0 && !allow_empty {
+                return Err(Failure::new(USAGE, "a COUNT of 0 needs --allow-empty"));
+            }
+            let options = options.expires_after(expires).allow_empty();
             let session = connection.open().await?;
             if !Handle::with_options(&session, name, options)?.arm(count).await? {
                 eprintln!("leasehold: the latch is already armed or open, and was not changed");
             }
             Ok(0)
         }
-        Verb::CountDown { name: given, job, command } => {
+        Verb::CountDown { name: given, job, keep_alive, command } => {
             let name = name(&given)?;
             let mut signals = Signals::receive()?;
             let session = connection.open().await?;
             let latch = Handle::new(&session, name)?;
-            let code = succeed(&command, &mut signals).await?;
+            let running = succeed(&command, &mut signals);
+            let code =
+                if keep_alive { latch.keep_alive_during(running).await? } else { running.await? };
             if code == 0 {
                 match job {
                     Some(job) => latch.count_down_as(job).await?,
