@@ -1,5 +1,7 @@
 //! A latch opens once, not before the last count, and then all its waiters continue.
 
+mod generations;
+
 use std::collections::BTreeMap;
 
 use tokio::time::Instant;
@@ -9,6 +11,7 @@ use super::{Checker, State};
 use crate::lock_state::LOCK;
 use crate::primitive::Primitive;
 use crate::server::View;
+use generations::Generations;
 
 /// The state of the latch at the server, and the clients that may have counted down.
 #[derive(Debug, Default)]
@@ -18,6 +21,7 @@ pub(super) struct Latch {
     counters: BTreeMap<String, Calls>,
     /// The last time when the latch was open.
     closed: Option<Instant>,
+    generations: Generations,
 }
 
 #[derive(Debug, Default)]
@@ -54,6 +58,7 @@ impl Checker {
         let latch = &mut state.latch;
         let was_open = latch.generation.and_then(|generation| generation.open_since);
         let key = Primitive::Latch.key(LOCK).into_bytes();
+        latch.generations.observe(data, &key);
         if data.fields(&key).next().is_none() {
             latch.closed = was_open.map(|_| now).or(latch.closed);
             latch.generation = None;
@@ -80,6 +85,9 @@ impl Checker {
             self.fail(format_args!("the latch closes without a reset"));
         }
         let count = usize::try_from(field("count")).unwrap_or_default();
+        if field("left") > field("count") {
+            self.fail(format_args!("the latch waits for more than its {count} counts"));
+        }
         if opens && counters < count {
             self.fail(format_args!("the latch opens after {counters} counts instead of {count}"));
         }
@@ -91,6 +99,7 @@ impl Checker {
         let (now, key) = (Instant::now(), Primitive::Latch.key(LOCK).into_bytes());
         let field = |name| field(data, &key, name);
         let State { latch, started, .. } = &mut *self.state.lock();
+        latch.generations.observe(data, &key);
         if latch.generation.is_some_and(|known| known.open_since.is_some()) {
             latch.closed = Some(now);
         }
