@@ -126,6 +126,28 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
         "if false then",
     ),
     bug(Latch, "count-down-closes-an-open-latch", "elseif left > 0 then", "else"),
+    bug(Latch, "reset-counts-as-opening", "head .. (left == 0 and '1' or '2')", "head .. '1'"),
+    bug(
+        Latch,
+        "reset-hides-an-opening",
+        "head .. (left == 0 and '1' or '2')",
+        "head .. (over and '2' or '1')",
+    ),
+    bug(Latch, "arming-forgets-the-outcome", "\nrecord_outcome()", ""),
+    bug(Latch, "opener-is-not-recorded", "record_outcome(arrival)", ""),
+    bug(
+        Latch,
+        "repeated-job-opens-again",
+        "if arrival ~= '' then fields[#fields + 1] = outcomes() end",
+        "if fields[2] == 0 then past = '' end\n  if arrival ~= '' then fields[#fields + 1] = outcomes(arrival) end",
+    ),
+    bug(Latch, "keep-alive-changes-nothing", "keeps == '1' and end_in(expires_ms)", "false"),
+    bug(
+        Latch,
+        "empty-latch-stays-closed",
+        "'left', wanted,",
+        "'left', wanted == '0' and '1' or wanted,",
+    ),
     bug(MultiLock, "busy-member-is-taken-too", "if refusal then return refusal end", ""),
     bug(RwLock, "exchange-leaves-no-mark", "mark(old)\n  remove({ old })", "remove({ old })"),
     ScriptBug {

@@ -64,6 +64,16 @@ fn latch_opens_after_its_jobs_have_succeeded() {
     assert_eq!(latch(&["wait", "a", "-w", "0s"]).0, 75);
 }
 
+#[test]
+fn latch_serves_empty_batches_and_long_jobs() {
+    let server = Server::start();
+    let latch = |arguments: &[&str]| ended(&server, &[&["latch"], arguments].concat()).0;
+    assert_eq!(latch(&["arm", "empty", "0", "--allow-empty"]), 0);
+    assert_eq!(latch(&["wait", "empty", "-w", "0s"]), 0);
+    assert_eq!(latch(&["arm", "long", "1", "--expires", "3s"]), 0);
+    assert_eq!(latch(&["count-down", "long", "--keep-alive", "--", "sleep", "3.2"]), 0);
+}
+
 #[tokio::test]
 async fn wrong_arguments_send_nothing() {
     let server = Server::start();

@@ -55,6 +55,13 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "refused = redis.pcall('PEXPIREAT', latch, text(now_ms + ms))" => "refused = 1";
     "math.min(generation, now_us - KEPT_MS * 1000)" => "generation";
     "if old > 0 then" => "if false then";
+    "local MOST_OUTCOMES = 32" => "local MOST_OUTCOMES = 31";
+    "local MOST_OUTCOMES = 32" => "local MOST_OUTCOMES = 33";
+    "not (over or left == 0) then return past end" => "not over then return past end";
+    "not (over or left == 0) then return past end" => "left > 0 then return past end";
+    "if string.sub(past, 1, #head) == head then return past end" => "";
+    "head .. (left == 0 and '1' or '2')" => "head .. (over and '2' or '1')";
+    "redis.call('HSET', latch, 'past', all)" => "";
     // lib/mutex.lua
     "    redis.call('PEXPIREAT', holds, text(deadline))\n  end\nend"
         => "    if hold.live == 1 then redis.call('PEXPIREAT', holds, text(deadline)) end\n  end\nend";
@@ -206,9 +213,10 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "generation = math.max(now_us, (generation or 0) + 1, tonumber(last[2] or 0) + 1)" => "generation = now_us";
     ", tonumber(last[2] or 0) + 1)" => ")";
     "redis.call('ZADD', ids, fresh, call_id)" => "";
+    "\nrecord_outcome()" => "";
     // latch/count_down.lua
-    "if now_is == RESET then return { 2, text(generation) } end" => "";
-    "if text(generation) ~= meant then return { 0, text(generation) } end" => "";
+    "if now_is == RESET then return reply({ 2, text(generation) }) end" => "";
+    "if text(generation) ~= meant then return reply({ 0, text(generation) }) end" => "";
     "if counted_as > generation then" => "if false then";
     "if counted_as > generation then" => "if counted_as > 0 then";
     "answer = count - (counted_as - generation)" => "answer = left";
@@ -216,20 +224,25 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "redis.call('ZADD', ids, text(generation + count - left + 1), id)" => "";
     "'left', text(left - 1))" => "'left', text(math.max(0, left - 2)))";
     "local refused = type(set) == 'table' and set or end_in(expires_ms)" => "local refused";
+    "if arrival ~= '' then record_outcome(arrival) end" => "";
+    "fields[#fields + 1] = outcomes()" => "fields[#fields + 1] = outcomes(arrival)";
     "left == 0 and tell('1') or 0" => "0";
     "left == 0 and tell('1')" => "left <= 1 and tell('1')";
     // latch/leave.lua
     "if redis.call('ZREM', waiters, listener) == 1" => "if redis.call('ZSCORE', waiters, listener)";
     // latch/look.lua
-    "if now_is == OPEN then return { 1, text(generation), 0 } end"
-        => "if now_is == OPEN then return { 1, text(generation), 1 } end";
+    "{ now_is, text(generation), left," => "{ now_is, text(generation), math.max(left, 1),";
+    "keeps == '1' and end_in(expires_ms)" => "false";
+    "keeps == '1' and end_in(expires_ms)" => "end_in(expires_ms)";
+    "keeps == '1' and end_in(expires_ms)" => "keeps == '1' and left > 0 and end_in(expires_ms)";
     // latch/reset.lua
     "or text(generation) ~= meant then return { 0, 0 }" => "then return { 0, 0 }";
     "local code = 2" => "local code = 1";
     "redis.call('HSET', latch, 'over', '1')" => "redis.call('DEL', latch)";
     "  end_in(KEPT_MS)" => "";
-    "return { code, tell('2') }" => "return { code, 0 }";
-    "return { code, tell('2') }" => "return { code, tell('1') }";
+    "tell(left == 0 and '1' or '2')" => "0";
+    "tell(left == 0 and '1' or '2')" => "tell('1')";
+    "tell(left == 0 and '1' or '2')" => "tell('2')";
     // latch/wait.lua
     "  redis.call('ZREM', waiters, listener)\n  if now_is == OPEN" => "  if now_is == OPEN";
     "redis.call('ZADD', waiters, text(now_ms + wait_ms), listener)" => "";
@@ -238,6 +251,7 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "if tonumber(first[i]) <= now_ms then" => "if tonumber(first[i]) <= now_ms + 3000 then";
     "if dead > 0 then" => "if false then";
     "check_ms = math.max(1, math.min(check_ms, ends_ms))" => "";
+    "check_ms, outcomes() }" => "check_ms, '' }";
     // multi/acquire.lua
     "  read_hold = read_hold, holds_id = holds_id, cools"
         => "  read_hold = read_hold, holds_id = function(_) return false end, cools";

@@ -125,6 +125,8 @@ pub(crate) const CASES: &[Case] = &[
         Do(late_copies),
     ]),
     ("a latch forgets old calls", LATCH, false, &[Do(old_arms)]),
+    ("a latch forgets old outcomes", LATCH, false, &[Do(|story| story.use_many_generations())]),
+    ("a reset does not hide an opening", LATCH, true, &[Do(|story| story.reset_while_notifying())]),
     ("a process that finds no latch stops waiting", LATCH, false, &[
         Do(|story| story.arm(100, 1, 90_000)), Do(|story| story.wait_for_latch(12)),
         Do(|story| story.lose(LATCH, 0)), Do(|story| story.wait_for_latch(12)),

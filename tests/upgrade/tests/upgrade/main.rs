@@ -1,5 +1,6 @@
 //! Processes of a release and of the working tree share one real server. `tests/upgrade/README.md` explains how.
 
+mod arrivals;
 mod first_release;
 mod fleet;
 mod latches;
