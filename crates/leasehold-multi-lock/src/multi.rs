@@ -22,7 +22,9 @@ const MOST: usize = 64;
 /// * While a guard reports that it is held, all members are held. If one of them is lost, the others are released at
 ///   once.
 /// * Multi-locks never deadlock, in whatever order you name their members. All of them acquire the members in the same
-///   order.
+///   [order](#order).
+/// * Each member keeps its options. `hold_at_least`, `hold_at_most` and a fixed lease count from when you get the
+///   guard, however long the wait for other members was. But a fixed lease that ends during that wait fails the call.
 /// * You can drop futures and guards at any time. All members are then released.
 ///
 /// # Not guaranteed
@@ -41,6 +43,32 @@ const MOST: usize = 64;
 ///     }
 ///     guard.release().await?;
 ///     Ok(())
+/// }
+/// ```
+///
+/// # Order
+/// Members are sorted by the [name](crate::SessionBuilder::named) of their session, and then by the bytes of their key
+/// in Redis, such as `lh1:mutex:{item%3A6}`. That is not the order of their names: the kind of lock comes first, and
+/// `item:60` comes before `item:6`. Every release of this crate uses the same order.
+///
+/// # More than 64 locks
+/// If you can, work in batches, and release each one before you acquire the next. Or use one lock for many items, such
+/// as `items:{id % 64}`.
+///
+/// To hold more at the same time, sort them by their keys, and acquire them in parts. Any other order, even that of the
+/// names, can deadlock with another multi-lock until one of them times out. Each part is lost by itself, so check all
+/// guards.
+/// ```no_run
+/// use leasehold_multi_lock::{AcquireError, Lockable, MultiGuard, MultiLock};
+///
+/// /// The locks belong to one session, and none is named twice.
+/// async fn lock_all(mut locks: Vec<impl Lockable>) -> Result<Vec<MultiGuard>, AcquireError> {
+///     locks.sort_by_cached_key(|lock| lock.member().key().to_vec());
+///     let mut guards = Vec::new();
+///     for part in locks.chunks(64) {
+///         guards.push(MultiLock::all(part).acquire().await?);
+///     }
+///     Ok(guards)
 /// }
 /// ```
 ///
@@ -66,7 +94,7 @@ impl MultiLock {
         self
     }
 
-    /// Returns a multi-lock with these members, 1 to 64.
+    /// Returns a multi-lock with these members, 1 to 64. See [what to do with more](#more-than-64-locks).
     pub fn all<T: Lockable>(members: impl IntoIterator<Item = T>) -> Self {
         let members = members.into_iter().map(|member| member.member()).collect();
         Self { members, max_wait: Duration::from_secs(5) }

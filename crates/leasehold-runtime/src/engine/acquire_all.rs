@@ -9,6 +9,7 @@ use leasehold_lua::multi::{self, Element, MultiReply};
 use leasehold_lua::{Call, Share};
 
 use super::bundle::Bundle;
+use super::fixed::restart_lease;
 use super::request::Request;
 use crate::clock::{Moment, Sample, now};
 use crate::config_error::ConfigError;
@@ -21,7 +22,7 @@ use crate::session::Session;
 use crate::telemetry::Acquiring;
 
 /// When a wait is over, the members that are left have this long together.
-const OVERTIME: Duration = Duration::from_millis(200);
+pub(super) const OVERTIME: Duration = Duration::from_millis(200);
 
 /// A lock that a multi-lock can acquire together with others.
 #[derive(Clone)]
@@ -67,7 +68,7 @@ impl Member {
         &self.0.spec
     }
 
-    /// The key that all multi-locks sort their members by.
+    /// The key that all multi-locks sort the members of one session by.
     pub fn key(&self) -> &[u8] {
         self.spec().key()
     }
@@ -132,6 +133,7 @@ pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, Acqui
         };
         holds.push(hold);
     }
+    restart_leases(&holds, Duration::MAX).await?;
     bundle(holds).map(Some)
 }
 
@@ -175,6 +177,7 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
         }
         holds.push(acquired?);
     }
+    wait.restart_leases(&holds).await?;
     bundle(holds)
 }
 
@@ -204,14 +207,30 @@ impl SharedWait {
         let has_asked = std::mem::replace(&mut self.has_asked, true);
         let is_cut_short = has_asked && left < OVERTIME && self.wait >= SHORTEST_WAIT;
         match member.0.hold(wait, None).await {
-            Err(AcquireError::Backend { source, .. })
-                if is_cut_short && source.kind() == BackendErrorKind::Unreachable =>
-            {
-                Ok(None)
-            }
+            Err(error) if is_cut_short && is_silence(&error) => Ok(None),
             acquired => acquired,
         }
     }
+
+    /// Restarts the fixed leases. If the members have used up the overtime, they may stay as they are.
+    async fn restart_leases(&self, holds: &[Hold]) -> Result<(), AcquireError> {
+        let left = self.overtime.map_or_else(|| self.until.left().max(OVERTIME), Moment::left);
+        match restart_leases(holds, left).await {
+            Err(error) if left < OVERTIME && is_silence(&error) => Ok(()),
+            restarted => restarted,
+        }
+    }
+}
+
+/// The fixed leases of the first members have run during the wait for the others.
+async fn restart_leases(holds: &[Hold], within: Duration) -> Result<(), AcquireError> {
+    let restarting = try_join_all(holds.iter().map(|hold| restart_lease(hold, within)));
+    attending(holds, restarting).await.map(drop)
+}
+
+pub(super) fn is_silence(error: &AcquireError) -> bool {
+    let AcquireError::Backend { source, .. } = error else { return false };
+    source.kind() == BackendErrorKind::Unreachable
 }
 
 fn lost_meanwhile(name: crate::Name, reason: LostReason) -> AcquireError {

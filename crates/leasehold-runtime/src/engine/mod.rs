@@ -11,6 +11,7 @@ mod acquire_all;
 mod bundle;
 mod bypass;
 mod exchange;
+mod fixed;
 mod inspect;
 mod passing;
 mod quorum;

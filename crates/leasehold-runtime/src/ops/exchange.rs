@@ -42,7 +42,7 @@ pub(crate) async fn exchange(
         return Err(NotExchanged::Lost(old.lost(LostReason::Shutdown)));
     };
     let (core, until) = (&session.core, old.state.deadline());
-    plan.inherits_end(old.state.plan.latest_end());
+    plan.continues(&old.state.plan);
     let ended = &old.state.plan.acquisition.id;
     let call = call(plan.spec.keys(), ended, plan.acquisition.wire(), core.terms());
     let lost = |old: Hold, reason| Err(NotExchanged::Lost(old.lost(reason)));
@@ -67,7 +67,7 @@ pub(crate) async fn exchange(
                 let Ok(hold) = new.into_hold(token, deadline.max(until)) else {
                     return lost(old, LostReason::Shutdown);
                 };
-                // `hold_at_most` counts from the first grant.
+                // `hold_at_most` counts from the first guard.
                 hold.state.limit_to(old.state.limit());
                 old.replaced();
                 return Ok(hold.continues());

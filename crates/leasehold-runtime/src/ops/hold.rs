@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::extend::extend;
 use crate::clock::{Backoff, Moment, now, sleep_until};
-use crate::error::{AcquireError, Lost, LostReason};
+use crate::error::{AcquireError, BackendError, ExtendError, Lost, LostReason};
 use crate::handle::{Cleanup, SessionHandle};
+use crate::options::whole_ms;
 use crate::owner::Owner;
 use crate::state::{HoldState, Job};
 
@@ -15,6 +17,8 @@ use crate::state::{HoldState, Job};
 pub(crate) struct Hold {
     pub(crate) session: SessionHandle,
     pub(crate) state: Arc<HoldState>,
+    /// When the server granted the hold, by the local clock. It errs on the early side.
+    granted: Moment,
     /// The hold is in a guard, so somebody relies on it.
     guarded: bool,
     finished: bool,
@@ -23,7 +27,8 @@ pub(crate) struct Hold {
 impl Hold {
     /// The first renewal is due after a third of the lease, or of what a short grant has left.
     pub(crate) fn new(session: SessionHandle, state: Arc<HoldState>) -> Self {
-        let hold = Self { session, state, guarded: false, finished: false };
+        let granted = time_of_grant(&session, &state);
+        let hold = Self { session, state, granted, guarded: false, finished: false };
         let left = hold.state.deadline().left();
         hold.renew_at(now().plus(hold.lease().min(left) / 3));
         hold
@@ -63,9 +68,40 @@ impl Hold {
         Ok(())
     }
 
-    /// The hold goes into a guard. From now on a loss is reported.
+    /// Whether the lease is fixed, and more than a tenth of it has passed, apart from the time `spent` on purpose.
+    pub(crate) fn is_short(&self, spent: Duration) -> bool {
+        !self.state.plan.options().renewed && self.state.remaining() + spent < self.lease() * 9 / 10
+    }
+
+    /// Gives the lease its full length, waiting up to `within` for the reply. A loss is no error here: check the
+    /// validity next.
+    pub(crate) async fn lengthen(&self, within: Duration) -> Result<(), AcquireError> {
+        let extending = extend(&self.session, &self.state, self.lease());
+        let extended = tokio::select! {
+            biased;
+            () = self.state.ended.cancelled() => return Ok(()),
+            extended = tokio::time::timeout(within, extending) => extended,
+        };
+        let source = match extended {
+            Ok(Ok(()) | Err(ExtendError::Lost(_))) => return Ok(()),
+            Ok(Err(ExtendError::Config(error))) => return Err(error.into()),
+            Ok(Err(ExtendError::Unknown { source, .. } | ExtendError::Backend { source, .. })) => {
+                source
+            }
+            Err(_) => BackendError::timed_out(),
+        };
+        Err(AcquireError::Backend { name: self.state.plan.name().clone(), source })
+    }
+
+    /// The hold goes into a guard. From now on a loss is reported, and `hold_at_least` and `hold_at_most` count. The
+    /// hold may have waited for this: for other members of a multi-lock, for replicas, or for its future to be polled.
     pub(crate) fn hand_out(mut self) -> Self {
         if !std::mem::replace(&mut self.guarded, true) {
+            let (plan, now) = (&self.state.plan, now());
+            plan.handed_out(now.since(self.granted));
+            if plan.options().renewed {
+                self.state.limit_to(now.plus(plan.options().hold_at_most));
+            }
             self.state.hand_out();
         }
         self
@@ -126,6 +162,18 @@ impl Hold {
             self.session.core.acquisitions.forget(self.state.plan.uuid());
         }
     }
+}
+
+/// The session may learn of a grant late, from a check if the message was lost. Then that much of its lease is missing.
+/// A grant has the short first lease, or the full one.
+fn time_of_grant(session: &SessionHandle, state: &HoldState) -> Moment {
+    let (core, options, deadline) = (&session.core, state.plan.options(), state.deadline());
+    let first = core.settings.first_lease(options);
+    let lease = if deadline.since(state.since) > first { options.lease } else { first };
+    let missing = core.deadline(state.since, whole_ms(lease), lease).since(deadline);
+    // Local deadlines count only a share of the server's time, to allow for drift.
+    let share_ppm = 1_000_000_u32.saturating_sub(core.settings.drift.rate_ppm).max(1);
+    state.since.minus(missing.saturating_mul(1_000_000) / share_ppm)
 }
 
 /// Runs a step of an acquire that has these holds already. They are renewed only as long as this is polled.

@@ -1,8 +1,8 @@
 //! One attempt to acquire something, and the calls that belong to it.
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use leasehold_lua::wire::{self, Note};
@@ -62,6 +62,8 @@ pub struct Acquisition {
     pub(crate) seat: Option<Seat>,
     /// The latest time at which the hold can end on the server, if that may be after its lease.
     latest_end: Mutex<Option<Moment>>,
+    /// How long after the server's grant the caller got the guard. Empty as long as nobody has held the lock.
+    guard_delay: OnceLock<Duration>,
 }
 
 impl Acquisition {
@@ -87,6 +89,7 @@ impl Acquisition {
             lease_ms,
             seat: None,
             latest_end: Mutex::default(),
+            guard_delay: OnceLock::new(),
         }
     }
 
@@ -138,9 +141,21 @@ impl Plan {
         *latest = latest.max(Some(end));
     }
 
-    /// The hold continues another one, and ends when that one would have.
+    /// The hold continues another one, and ends when that one would have. Somebody has had a guard for it already.
     pub(crate) fn inherits_end(&self, end: Option<Moment>) {
         *self.acquisition.latest_end.lock() = end;
+        self.handed_out(Duration::ZERO);
+    }
+
+    /// The hold continues one of this session, whose guard and end still count.
+    pub(crate) fn continues(&self, earlier: &Self) {
+        self.handed_out(earlier.acquisition.guard_delay.get().copied().unwrap_or_default());
+        self.inherits_end(earlier.latest_end());
+    }
+
+    /// The caller gets the guard, this long after the server's grant. Only the first guard counts.
+    pub(crate) fn handed_out(&self, delay: Duration) {
+        self.acquisition.guard_delay.get_or_init(|| delay);
     }
 
     /// Its [`Position`](crate::Position) shows that the wait is over.
@@ -176,7 +191,14 @@ impl Plan {
 
     /// Ends the hold. `late`: a copy of an earlier call may still arrive, and must find that it is too late.
     pub(crate) fn release(&self, late: bool, terms: Terms) -> Call {
-        self.end(late, self.options().hold_at_least, terms)
+        self.end(late, self.closed_for(), terms)
+    }
+
+    /// How long after its grant the server keeps the lock closed: `hold_at_least` counts from the guard.
+    fn closed_for(&self) -> Duration {
+        let at_least = self.options().hold_at_least;
+        let delay = self.acquisition.guard_delay.get().filter(|_| !at_least.is_zero());
+        delay.map_or(Duration::ZERO, |delay| at_least.saturating_add(*delay))
     }
 
     /// Ends an acquisition that nobody ever held: it leaves the queue, and `hold_at_least` does not apply.

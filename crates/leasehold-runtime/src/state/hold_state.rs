@@ -31,7 +31,7 @@ struct Inner {
     phase: Phase,
     /// I2: the hold counts as lost from this moment on, which is never later than the end of the lease on the server.
     deadline: Moment,
-    /// The end of `hold_at_most`.
+    /// The end of `hold_at_most`, which counts from when the guard is handed out.
     limit: Moment,
     /// The last lease was shortened so that it ends with `hold_at_most`.
     last_lease: bool,
@@ -58,8 +58,7 @@ enum Phase {
 
 impl HoldState {
     pub(crate) fn new(plan: Arc<Plan>, token: u64, deadline: Moment, events: Events) -> Self {
-        let (since, options) = (now(), plan.options());
-        let limit = if options.renewed { since.plus(options.hold_at_most) } else { Moment::NEVER };
+        let since = now();
         let weight = match plan.spec.share() {
             Share::Weight(weight) => weight,
             Share::Exclusive | Share::Passing | Share::Read => 1,
@@ -67,7 +66,7 @@ impl HoldState {
         let inner = Inner {
             phase: Phase::Held,
             deadline,
-            limit,
+            limit: Moment::NEVER,
             last_lease: false,
             failed_renewals: 0,
             reported_long: false,
@@ -106,7 +105,7 @@ impl HoldState {
         self.inner.lock().limit
     }
 
-    /// This hold continues an earlier one, whose `hold_at_most` still counts.
+    /// The hold ends then at the latest. If it continues an earlier one, the `hold_at_most` of that one still counts.
     pub(crate) fn limit_to(&self, limit: Moment) {
         let mut inner = self.inner.lock();
         inner.limit = inner.limit.min(limit);

@@ -24,7 +24,7 @@ pub(super) struct Majority {
     /// The largest token of the first holds.
     pub(super) token: FencingToken,
     members: Mutex<Members>,
-    /// The end of `hold_at_most`, which counts from the first grant.
+    /// The end of `hold_at_most`, which counts from when the caller got the lock.
     limit: Moment,
     end: Arc<End>,
 }

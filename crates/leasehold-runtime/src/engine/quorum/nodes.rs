@@ -12,8 +12,9 @@ use uuid::Uuid;
 
 use crate::clock::{Moment, now};
 use crate::config_error::ConfigError;
+use crate::engine::acquire_all::is_silence;
 use crate::engine::request::Request;
-use crate::error::{AcquireError, BackendError, BackendErrorKind};
+use crate::error::{AcquireError, BackendError};
 use crate::guard::Any;
 use crate::handle::SessionHandle;
 use crate::name::Name;
@@ -201,11 +202,6 @@ impl Nodes {
 fn same_server(first: usize, second: usize) -> ConfigError {
     let given = format!("sessions {first} and {second} at the same one");
     ConfigError::new("servers", "different for each session", given)
-}
-
-fn is_silence(error: &AcquireError) -> bool {
-    let AcquireError::Backend { source, .. } = error else { return false };
-    source.kind() == BackendErrorKind::Unreachable
 }
 
 /// The replies of the servers. Dropping them releases the holds.
