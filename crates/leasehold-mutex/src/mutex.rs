@@ -171,8 +171,12 @@ impl Mutex {
     ///
     /// If the lock is passed on, its release does not ask the server, and so may not notice that Redis has lost it.
     ///
-    /// Keep polling an `acquire` until it returns, or drop it. Otherwise the other tasks of the process wait behind it,
-    /// as with `tokio::sync::Mutex`.
+    /// The tasks get the lock in the order in which they came. If one is not polled for 100 ms when it is next, the
+    /// others pass it, and several such tasks cost 200 ms together. Once it is polled again, it returns to its place,
+    /// and from then on the others wait for it for up to a [`grant_lease`](crate::SessionBuilder::grant_lease).
+    ///
+    /// The session's thread asks the server for each turn. So if tasks seldom wait for each other, the plain mutex is
+    /// faster.
     /// ```no_run
     /// # async fn run(session: leasehold_mutex::Session) -> Result<(), Box<dyn std::error::Error>> {
     /// let counter = leasehold_mutex::Mutex::new(&session, "counter")?.passing();

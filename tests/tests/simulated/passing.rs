@@ -1,5 +1,7 @@
 //! Mutexes that pass from task to task within a process.
 
+mod unpolled;
+
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -247,5 +249,44 @@ fn loss_in_the_last_step_fails_the_work() {
         let guard = lock.acquire().await.unwrap();
         assert!(guard.while_held(async { block_for(SECOND) }).await.is_ok());
         assert!(guard.while_held(async { block_for(MINUTE) }).await.is_err());
+    });
+}
+
+/// The holder releases the lock at every moment shortly before the wait of the next task ends.
+#[test]
+fn end_of_a_wait_blames_no_healthy_server() {
+    play(Kind::Mutex, async |rig| {
+        let client = rig.client().await;
+        rig.simulation().0.slow_down(1000, 30 * MS);
+        for held in 0..100 {
+            let lock = passing(&client, LockOptions::default());
+            let guard = lock.acquire().await.unwrap();
+            let releasing = async {
+                sleep(held * MS).await;
+                drop(guard);
+            };
+            let (next, ()) = join!(lock.acquire_within(100 * MS), releasing);
+            let is_blamed = matches!(next, Err(AcquireError::Backend { .. }));
+            assert!(!is_blamed, "after {held} ms: {next:?}");
+            drop(next);
+            sleep(SECOND).await;
+        }
+    });
+}
+
+/// The next call of the process does not arrive before its release, when the queue has no room for it.
+#[test]
+fn own_release_saturates_no_queue() {
+    play(Kind::Mutex, async |rig| {
+        let client = rig.client().await;
+        let lock = passing(&client, LockOptions::default().max_waiters(0));
+        let task = async || {
+            for _ in 0..100 {
+                let guard = lock.acquire().await.unwrap();
+                sleep(6 * MS).await;
+                guard.release().await.unwrap();
+            }
+        };
+        join!(task(), task());
     });
 }

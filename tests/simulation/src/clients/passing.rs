@@ -6,18 +6,20 @@ use std::time::Duration;
 use leasehold_lua::Share;
 use leasehold_mutex::{Mutex, PassingMutex, PassingMutexGuard};
 use leasehold_runtime::AcquireError;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::Client;
 use super::request::{Acquire, Request};
 use crate::checker::{Grant, Hold};
 use crate::lock_state::LOCK;
 use crate::log::log;
+use crate::world::World;
+
+/// Tasks that are not polled may delay the others of their process for this long.
+const LONGEST_DELAY: Duration = Duration::from_millis(200);
 
 impl Acquire for PassingMutex {
     type Guard = PassingMutexGuard;
-
-    const MAY_ASK_LATE: bool = true;
 
     async fn acquire(
         &self,
@@ -58,7 +60,15 @@ impl Client {
     async fn hold_briefly(&mut self, lock: &PassingMutex, shared: &Request) {
         let Request { is_fixed, waits_for_replicas, .. } = *shared;
         let request = Request { is_fixed, waits_for_replicas, ..self.draw_request() };
-        let guard = self.acquire(&request, "the lock with other tasks", lock).await;
+        let world = self.world.clone();
+        let guard = tokio::select! {
+            biased;
+            guard = self.acquire(&request, "the lock with other tasks", lock) => guard,
+            () = waits_for_free_lock(&world), if !request.stalls => {
+                let label = &request.label;
+                return world.checker.fail(format_args!("{label} waits although the lock is free"));
+            }
+        };
         let Some(guard) = guard.map(Arc::new) else { return };
         let owner = request.label;
         log!(self.world, "{owner}: holds {guard:?}");
@@ -82,5 +92,19 @@ impl Client {
         }
         let released = self.run_or_drop(guard.release()).await;
         log!(self.world, "{owner}: has released the lock: {released:?}");
+    }
+}
+
+/// Returns when the lock has been free for a second. The server does not know the tasks that wait within a process, so
+/// the checker cannot see them there.
+async fn waits_for_free_lock(world: &World) {
+    let mut since = Instant::now();
+    while since.elapsed() < 5 * LONGEST_DELAY {
+        sleep(LONGEST_DELAY).await;
+        let lock = world.lock_state();
+        if !lock.holds.is_empty() || lock.queue_length > 0 || !world.checker.is_healthy_since(since)
+        {
+            since = Instant::now();
+        }
     }
 }

@@ -41,6 +41,8 @@ pub(super) struct Request {
     pub(super) wait: Option<Duration>,
     /// `Some(since)` if only a fault or another client may end the hold: it is renewed, and its task is always polled.
     pub(super) lasts: Option<Instant>,
+    pub(super) lease: Duration,
+    pub(super) at_least: Duration,
     pub(super) is_fixed: bool,
     pub(super) waits_for_replicas: bool,
     /// Whether its task stops being polled for a while.
@@ -50,10 +52,6 @@ pub(super) struct Request {
 /// A lock, or a part of one, such as the permits of a semaphore.
 pub(super) trait Acquire: Sync {
     type Guard: Send;
-
-    /// Whether it may first call the server when its wait is nearly over. It then reports the server as unreachable if
-    /// the reply comes after the end of the wait.
-    const MAY_ASK_LATE: bool = false;
 
     /// Without a wait, acquires the lock only if it is free.
     fn acquire(
@@ -82,9 +80,8 @@ impl Client {
         if is_fixed {
             options = options.fixed(lease);
         }
-        if self.one_in(10) {
-            options = options.hold_at_least(lease / 4);
-        }
+        let at_least = if self.one_in(10) { lease / 4 } else { Duration::ZERO };
+        options = options.hold_at_least(at_least);
         let waits_for_replicas = self.world.replicated().is_some() && self.one_in(5);
         if waits_for_replicas {
             options = options.wait_replicas(self.random.u32(1..=2), REPLICAS_WITHIN);
@@ -93,7 +90,17 @@ impl Client {
         let lasts = (!is_fixed && !stalls).then(Instant::now);
         let wait = self.one_of_or_busy(&[0, 50, 500, 5_000, 20_000], 5_000);
         let wait = (!self.one_in(10)).then_some(wait);
-        Request { label, options, wait, lasts, is_fixed, waits_for_replicas, stalls }
+        Request {
+            label,
+            options,
+            wait,
+            lasts,
+            lease,
+            at_least,
+            is_fixed,
+            waits_for_replicas,
+            stalls,
+        }
     }
 
     /// Acquires a lock, and checks that the call returns in time.
@@ -141,7 +148,7 @@ impl Client {
         if let Err(error) = &acquired
             && stalled.is_zero()
         {
-            self.check_failure::<A>(request, since, error);
+            self.check_failure(request, since, error);
         }
         let guard = acquired.ok().flatten();
         if guard.is_none() {
@@ -150,12 +157,10 @@ impl Client {
         guard
     }
 
-    fn check_failure<A: Acquire>(&self, request: &Request, since: Instant, error: &AcquireError) {
+    fn check_failure(&self, request: &Request, since: Instant, error: &AcquireError) {
         let (checker, label) = (&self.world.checker, &request.label);
         let left = request.wait.map(|wait| wait.saturating_sub(since.elapsed()));
-        if !(A::MAY_ASK_LATE && left == Some(Duration::ZERO)) {
-            checker.acquire_failed(label, since, error);
-        }
+        checker.acquire_failed(label, since, error);
         // The calls that lengthen a fixed lease or ask the replicas have limits of their own, and so have those of a
         // quorum lock.
         let has_one_limit = !request.is_fixed

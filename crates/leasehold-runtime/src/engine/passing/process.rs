@@ -1,0 +1,376 @@
+//! What the tasks of a process share: their line, and the lock.
+//!
+//! ```text
+//!  Elsewhere ──> Asked ──> Offered <──> Used ──> Releasing
+//!      ^───────────┴──────────┴──────────┴───────────┘
+//! ```
+//!
+//! The session's worker asks the server and watches the deadlines, so no task depends on another one being polled, or
+//! on its runtime. It has no part in a pass.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use leasehold_lua::Share;
+use tokio::sync::oneshot;
+use uuid::Uuid;
+
+use super::line::{Line, PATIENCE};
+use crate::clock::{Moment, now, sleep_until};
+use crate::engine::request::Request;
+use crate::error::AcquireError;
+use crate::guard::{Exclusive, Guard};
+use crate::handle::{Core, Task};
+use crate::mutex::Mutex;
+use crate::ops::{Caller, Hold, Wait};
+use crate::position::Position;
+
+/// How often the lock is passed on in one turn, at most. `lib/token.lua` reserves a token for each time.
+const MOST_PASSES: u64 = 63;
+
+/// After this time, no other task of the process gets the lock.
+const LONGEST_TURN: Duration = Duration::from_millis(10);
+
+pub(super) struct Process<M: Exclusive> {
+    pub(super) request: Request<M>,
+    /// Neither check nor drop a hold while this is locked: that may find a loss, whose callback locks it too.
+    state: Mutex<State<M>>,
+}
+
+struct State<M: Exclusive> {
+    line: Line,
+    lock: Lock<M>,
+    /// Another task was waiting at the last release.
+    was_contended: bool,
+    /// How often the worker has asked the server.
+    calls: u64,
+    /// When the worker looks at the deadlines next.
+    next_look: Moment,
+}
+
+enum Lock<M: Exclusive> {
+    /// The process neither has the lock nor asks for it.
+    Elsewhere,
+    Asked(Call),
+    /// The first task can take this until then.
+    Offered(Offer<M>, Moment),
+    /// A task has the hold with this id.
+    Used(Uuid),
+    /// A task releases the hold with this id. The next call waits for that, but only until then.
+    Releasing(Uuid, Moment),
+}
+
+/// The worker's wait for the lock. It outlasts tasks that give up, as long as others wait.
+struct Call {
+    number: u64,
+    began: Moment,
+    position: Position,
+    /// Dropping this ends the call.
+    _wanted: oneshot::Sender<()>,
+}
+
+/// What the first task gets.
+pub(super) enum Offer<M: Exclusive> {
+    Granted(Hold),
+    Passed(Turn<M>),
+    Failed(AcquireError),
+}
+
+/// A time in which the process has the lock.
+pub(super) struct Turn<M: Exclusive> {
+    pub(super) guard: Guard<M>,
+    end: Moment,
+    /// How often the lock can still be passed on. The last task gets the token of the hold itself.
+    pub(super) passes: u64,
+}
+
+impl<M: Exclusive> Turn<M> {
+    pub(super) fn begin(guard: Guard<M>) -> Self {
+        let has_tokens = guard.hold.state.plan.spec.share() == Share::Passing;
+        let passes = if has_tokens { MOST_PASSES } else { 0 };
+        Self { guard, end: now().plus(LONGEST_TURN), passes }
+    }
+}
+
+impl<M: Exclusive> Process<M> {
+    pub(super) fn new(request: Request<M>) -> Arc<Self> {
+        let state = State {
+            line: Line::default(),
+            lock: Lock::Elsewhere,
+            was_contended: false,
+            calls: 0,
+            next_look: Moment::NEVER,
+        };
+        Arc::new(Self { request, state: Mutex::new(state) })
+    }
+
+    pub(super) fn core(&self) -> &Core {
+        &self.request.session.handle.core
+    }
+
+    /// Whether a task has the lock or waits for it.
+    pub(super) fn is_busy(&self) -> bool {
+        let state = self.state.lock();
+        state.line.first().is_some() || !state.lock.is_unused()
+    }
+
+    /// A task has acquired the lock without the line. If the worker has asked for it meanwhile, that call waits on the
+    /// server instead.
+    pub(super) fn use_alone(self: &Arc<Self>, hold: &Hold) -> Use<M> {
+        let id = hold.state.plan.uuid();
+        self.change(|state| {
+            if state.lock.is_unused() {
+                state.lock = Lock::Used(id);
+            }
+        });
+        self.watch(hold);
+        Use { process: self.clone(), hold: Some(id) }
+    }
+
+    /// Lets the next task go on as soon as this hold is lost, even if its task keeps the guard.
+    pub(super) fn watch(self: &Arc<Self>, hold: &Hold) {
+        let (process, id) = (Arc::downgrade(self), hold.state.plan.uuid());
+        hold.state.on_loss(move || {
+            if let Some(process) = process.upgrade() {
+                process.ended(id);
+            }
+        });
+    }
+
+    fn ended(self: &Arc<Self>, hold: Uuid) {
+        self.change(|state| {
+            if matches!(state.lock, Lock::Used(id) | Lock::Releasing(id, _) if id == hold) {
+                state.lock = Lock::Elsewhere;
+            }
+        });
+    }
+
+    /// Changes the state, and then does whatever is due. Every change goes through here.
+    fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut State<M>) -> T) -> T {
+        let mut state = self.state.lock();
+        let (output, now) = (change(&mut state), now());
+        let others = state.line.pass_absent(now);
+        let given_up = state.give_up_unwanted(now);
+        let is_offered = matches!(state.lock, Lock::Offered(..));
+        let first = if is_offered { state.line.call_first(now) } else { None };
+        let tasks = [self.ask(&mut state, now), self.look_again(&mut state)];
+        drop(state);
+        drop(given_up);
+        tasks.into_iter().flatten().for_each(|task| self.request.session.handle.give(task));
+        first.into_iter().chain(others).for_each(Waker::wake);
+        output
+    }
+
+    /// Begins a call, if the first task needs one and is not about to be absent.
+    fn ask(self: &Arc<Self>, state: &mut State<M>, now: Moment) -> Option<Task> {
+        let is_wanted = state.line.first().is_some() && state.line.due() == Moment::NEVER;
+        if !(matches!(state.lock, Lock::Elsewhere) && is_wanted) {
+            return None;
+        }
+        let (mut request, position) = self.request.with_position();
+        if self.expects_to_pass(state) {
+            request.spec = Arc::new(request.spec.sharing(Share::Passing));
+        }
+        state.calls += 1;
+        let (number, (wanted, unwanted)) = (state.calls, oneshot::channel());
+        state.lock = Lock::Asked(Call { number, began: now, position, _wanted: wanted });
+        let wait = Wait { caller: Caller::Worker, ..Wait::up_to(Duration::MAX, self.core()) };
+        let process = Arc::downgrade(self);
+        Some(Task::Run(Box::pin(async move {
+            let acquired = tokio::select! {
+                biased;
+                _ = unwanted => return,
+                acquired = request.hold(wait, None) => acquired,
+            };
+            let busy = || AcquireError::busy(request.spec.name().clone(), Duration::ZERO);
+            let acquired = acquired.and_then(|hold| hold.ok_or_else(busy));
+            if let Some(process) = process.upgrade() {
+                process.answered(number, acquired.map_or_else(Offer::Failed, Offer::Granted));
+            }
+        })))
+    }
+
+    /// I5: only such a turn reserves tokens. A lone task could use them up faster than the server's clock advances.
+    fn expects_to_pass(&self, state: &State<M>) -> bool {
+        let options = &self.request.spec.options;
+        (state.line.len() > 1 || state.was_contended)
+            && options.renewed // Otherwise each task has a right to the full lease …
+            && options.hold_at_least.is_zero() // … and here to keep others out for a while.
+    }
+
+    /// A grant that no task takes keeps other processes waiting for as long as that of an ordinary waiter.
+    fn answered(self: &Arc<Self>, number: u64, offer: Offer<M>) {
+        let until = now().plus(self.core().settings.first_lease(&self.request.spec.options));
+        let unwanted = self.change(|state| {
+            if !matches!(&state.lock, Lock::Asked(call) if call.number == number) {
+                return Some(offer);
+            }
+            state.lock = Lock::Offered(offer, until);
+            None
+        });
+        drop(unwanted);
+    }
+
+    /// Has the worker look at the next deadline, unless it will look before that anyway.
+    fn look_again(self: &Arc<Self>, state: &mut State<M>) -> Option<Task> {
+        let at = state.lock.deadline().min(state.line.due());
+        if state.line.len() == 0 || at >= state.next_look {
+            return None;
+        }
+        state.next_look = at;
+        let process = Arc::downgrade(self);
+        Some(Task::Run(Box::pin(async move {
+            sleep_until(at).await;
+            let Some(process) = process.upgrade() else { return };
+            process.change(|state| {
+                if state.next_look == at {
+                    state.next_look = Moment::NEVER;
+                }
+            });
+        })))
+    }
+
+    /// How long the next call waits for the release of this hold. Sending both at once saves a round trip in each turn,
+    /// but the call may arrive first. Then it needs room in the queue and a message, and misses the end of a cool-down.
+    fn wait_for_release(&self, hold: &Hold) -> Duration {
+        let spec = &hold.state.plan.spec;
+        let may_overtake = spec.share() == Share::Passing
+            && spec.options.max_waiters.is_none()
+            && self.core().hears_of(spec.key());
+        if may_overtake { Duration::ZERO } else { PATIENCE }
+    }
+}
+
+impl<M: Exclusive> State<M> {
+    /// Gives up the lock, or the place in the server's queue, if its time is over or no task is left to use it.
+    fn give_up_unwanted(&mut self, now: Moment) -> Option<Lock<M>> {
+        let is_unwanted = match self.lock {
+            Lock::Asked(_) => self.line.first().is_none(),
+            Lock::Offered(..) => self.line.len() == 0,
+            Lock::Elsewhere | Lock::Used(_) | Lock::Releasing(..) => false,
+        };
+        let is_over = is_unwanted || self.lock.deadline() <= now;
+        is_over.then(|| std::mem::replace(&mut self.lock, Lock::Elsewhere))
+    }
+
+    /// Takes the offer, if there is one. Also returns the id of its hold, which is in use from now on.
+    fn take_offer(&mut self) -> Option<(Offer<M>, Option<Uuid>)> {
+        match std::mem::replace(&mut self.lock, Lock::Elsewhere) {
+            Lock::Offered(offer, _) => {
+                let id = offer.hold().map(|hold| hold.state.plan.uuid());
+                self.lock = id.map_or(Lock::Elsewhere, Lock::Used);
+                Some((offer, id))
+            }
+            other => {
+                self.lock = other;
+                None
+            }
+        }
+    }
+}
+
+impl<M: Exclusive> Lock<M> {
+    fn is_unused(&self) -> bool {
+        matches!(self, Self::Elsewhere | Self::Releasing(..))
+    }
+
+    fn deadline(&self) -> Moment {
+        match self {
+            Self::Offered(_, until) | Self::Releasing(_, until) => *until,
+            Self::Elsewhere | Self::Asked(_) | Self::Used(_) => Moment::NEVER,
+        }
+    }
+}
+
+impl<M: Exclusive> Offer<M> {
+    fn hold(&self) -> Option<&Hold> {
+        match self {
+            Self::Granted(hold) => Some(hold),
+            Self::Passed(turn) => Some(&turn.guard.hold),
+            Self::Failed(_) => None,
+        }
+    }
+}
+
+/// A task that waits. Dropping it leaves the line.
+pub(super) struct Waiting<'a, M: Exclusive> {
+    process: &'a Arc<Process<M>>,
+    number: u64,
+    /// A call that had begun by then has had the whole wait of this task.
+    joined: Moment,
+}
+
+impl<'a, M: Exclusive> Waiting<'a, M> {
+    pub(super) fn begin(process: &'a Arc<Process<M>>) -> Self {
+        let number = process.change(|state| state.line.join());
+        Self { process, number, joined: now() }
+    }
+
+    /// Ready when this task is the first, and there is an offer.
+    pub(super) fn poll_offer(&self, context: &Context<'_>) -> Poll<(Offer<M>, Use<M>)> {
+        let patience = self.process.core().settings.grant_lease.max(PATIENCE);
+        let taken = self.process.change(|state| {
+            state.line.polled(self.number, context.waker(), patience);
+            state.line.first().filter(|first| *first == self.number)?;
+            state.take_offer().inspect(|_| state.line.step_aside(self.number))
+        });
+        let Some((offer, hold)) = taken else { return Poll::Pending };
+        Poll::Ready((offer, Use { process: self.process.clone(), hold }))
+    }
+
+    /// Whether the server has left the present call unanswered for the whole wait of this task, or for a response
+    /// timeout. If other tasks have used up most of the wait, silence in the rest of it says nothing about the server.
+    pub(super) fn is_unanswered(&self) -> bool {
+        let Lock::Asked(call) = &self.process.state.lock().lock else { return false };
+        let overdue = call.began.plus(self.process.core().settings.timeouts.response);
+        // The position changes with the first reply, whether that queues the call or grants the lock.
+        let is_answered = call.position.0.has_changed().unwrap_or(true);
+        !is_answered && (call.began <= self.joined || overdue.passed())
+    }
+}
+
+impl<M: Exclusive> Drop for Waiting<'_, M> {
+    fn drop(&mut self) {
+        self.process.change(|state| state.line.leave(self.number));
+    }
+}
+
+/// The use of the lock by one task. Dropping it lets the next task go on.
+pub(super) struct Use<M: Exclusive> {
+    process: Arc<Process<M>>,
+    /// `None` after the lock was passed on.
+    hold: Option<Uuid>,
+}
+
+impl<M: Exclusive> Use<M> {
+    /// Passes the lock to the next task. If nobody waits or the turn is over, returns it to be released.
+    pub(super) fn pass(&mut self, turn: Turn<M>) -> Option<Guard<M>> {
+        let (hold, id) = (&turn.guard.hold, turn.guard.hold.state.plan.uuid());
+        let may_pass = turn.passes > 0 && !turn.end.passed() && hold.check_validity().is_ok();
+        let unpassed = self.process.change(|state| {
+            state.was_contended = state.line.first().is_some();
+            if !matches!(state.lock, Lock::Used(used) if used == id) {
+                return Some(turn.guard);
+            }
+            if may_pass && state.was_contended {
+                let (end, passes) = (turn.end, turn.passes - 1);
+                state.lock = Lock::Offered(Offer::Passed(Turn { passes, ..turn }), end);
+                return None;
+            }
+            let until = now().plus(self.process.wait_for_release(&turn.guard.hold));
+            state.lock = Lock::Releasing(id, until);
+            Some(turn.guard)
+        });
+        self.hold = self.hold.filter(|_| unpassed.is_some());
+        unpassed
+    }
+}
+
+impl<M: Exclusive> Drop for Use<M> {
+    fn drop(&mut self) {
+        if let Some(hold) = self.hold {
+            self.process.ended(hold);
+        }
+    }
+}
