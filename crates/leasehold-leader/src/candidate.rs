@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_mutex::{Mutex, MutexGuard};
-use leasehold_runtime::{AcquireError, ConfigError, LockOptions, Name, Session};
-use tokio::time::{sleep, timeout};
+use leasehold_runtime::{AcquireError, ConfigError, LockOptions, Name, Session, engine};
+use tokio::time::timeout;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -32,6 +32,7 @@ type Report = dyn Fn(&(dyn Error + 'static)) + Send + Sync;
 pub(crate) struct Candidate {
     pub(crate) mutex: Mutex,
     pub(crate) name: Name,
+    pub(crate) session: Session,
     on_error: Option<Arc<Report>>,
 }
 
@@ -43,7 +44,7 @@ impl Candidate {
     ) -> Result<Self, ConfigError> {
         let options = options.wait_forever().hold_at_most(LONGEST_HOLD);
         let mutex = Mutex::with_options(session, name.clone(), options)?;
-        Ok(Self { mutex, name, on_error: None })
+        Ok(Self { mutex, name, session: session.clone(), on_error: None })
     }
 
     pub(crate) fn on_error(
@@ -71,9 +72,14 @@ impl Candidate {
                 Err(AcquireError::Closed { name }) => return Err(Closed { name }),
                 Err(error) => self.report(&error),
             }
-            sleep(pause).await;
+            self.pause(pause).await?;
             pause = (pause * 2).min(LONGEST_PAUSE);
         }
+    }
+
+    /// Sleeps for `span`, unless the session is shut down.
+    pub(crate) async fn pause(&self, span: Duration) -> Result<(), Closed> {
+        engine::pause(&self.session, span).await.map_err(|_| Closed { name: self.name.clone() })
     }
 
     /// Returns when the mutex is lost. No hold may last longer than a week, so every day another one of the same owner

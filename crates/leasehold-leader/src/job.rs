@@ -65,7 +65,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub struct Job {
     candidate: Candidate,
     schedule: Schedule,
-    session: Session,
 }
 
 impl Job {
@@ -98,7 +97,7 @@ impl Job {
         schedule.validate()?;
         record_name(&name, u64::MAX).validate()?;
         let candidate = Candidate::new(session, name, options)?;
-        Ok(Self { candidate, schedule, session: session.clone() })
+        Ok(Self { candidate, schedule })
     }
 
     /// Calls `report` with every error after which [`run`](Self::run) tries again, for example because the Redis user
@@ -148,7 +147,7 @@ impl Job {
                 Ok(Ok(())) => next_tick.await,
                 Ok(Err(error)) => {
                     self.candidate.report(&error);
-                    sleep(PAUSE).await;
+                    self.candidate.pause(PAUSE).await?;
                 }
                 Err(_lost) => {} // The next process that holds the lock starts the tick again.
             }
@@ -159,7 +158,8 @@ impl Job {
     fn record(&self, tick_ms: u64, next_ms: u64) -> Result<Latch, ConfigError> {
         let lasts = Duration::from_millis(next_ms - tick_ms).saturating_add(MARGIN);
         let options = LatchOptions::default().expires_after(lasts.min(LONGEST_RECORD));
-        Latch::with_options(&self.session, record_name(&self.candidate.name, tick_ms), options)
+        let Candidate { session, name, .. } = &self.candidate;
+        Latch::with_options(session, record_name(name, tick_ms), options)
     }
 
     /// Records that a tick is done. Without this record it would run again, so only the loss of the lock ends the

@@ -4,9 +4,8 @@ use std::error::Error;
 use std::time::Duration;
 
 use leasehold_runtime::{
-    BackendError, ConfigError, FencingToken, Holder, LockOptions, Name, Session,
+    BackendError, ConfigError, FencingToken, Holder, LockOptions, Name, Session, engine,
 };
-use tokio::time::sleep;
 
 use crate::candidate::{Candidate, Closed};
 
@@ -141,7 +140,7 @@ impl Role {
     /// ```
     ///
     /// # Errors
-    /// [`BackendError`] if Redis refused the call or did not answer.
+    /// [`BackendError`] if Redis refused the call or did not answer, or if the session was shut down.
     ///
     /// # Cancel safety
     /// Dropping the future ends the wait.
@@ -155,7 +154,7 @@ impl Role {
             if leader.as_ref().map(process) != last.map(process) {
                 return Ok(leader);
             }
-            sleep(LOOK_EVERY).await;
+            engine::pause(&self.candidate.session, LOOK_EVERY).await?;
         }
     }
 }

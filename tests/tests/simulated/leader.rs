@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use leasehold_leader::{Closed, LockOptions, Role};
+use leasehold_leader::{BackendErrorKind, Closed, LockOptions, Role};
 use leasehold_tests::scenarios::{Client, Kind, Rig, eventually};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::{HAND_OVER, MINUTE, SECOND, assert_after, play, spawn};
 
@@ -236,5 +236,28 @@ fn everybody_can_see_who_leads() {
         let stopped = Instant::now();
         assert_eq!(watching.await.unwrap().unwrap().unwrap().label, "second");
         assert!(stopped.elapsed() <= SECOND + HAND_OVER);
+    });
+}
+
+/// The shutdown comes during a pause after an error, and between two looks at the leader.
+#[test]
+fn pauses_end_at_a_shutdown() {
+    play(Kind::Mutex, async |rig| {
+        for after in [SECOND / 2, 4 * SECOND + SECOND / 2, 10 * MINUTE + SECOND / 2] {
+            let client = rig.client().await;
+            let role = Role::new(client.session(), "role").unwrap();
+            let watcher = role.clone();
+            rig.simulation().1.forbid(Some("HSET"));
+            let leading = spawn(&client, async move { role.run(async |_| ()).await });
+            let watching = spawn(&client, async move { watcher.leader_other_than(None).await });
+            sleep(after).await;
+            rig.simulation().1.forbid(None);
+            let start = Instant::now();
+            client.session().shutdown(SECOND).await.unwrap();
+            assert_eq!(leading.await.unwrap(), Err(Closed { name: "role".into() }));
+            let watched = timeout(MINUTE, watching).await.expect("it ends").unwrap();
+            assert_eq!(watched.unwrap_err().kind(), BackendErrorKind::Closed);
+            assert!(start.elapsed() <= HAND_OVER, "{:?}", start.elapsed());
+        }
     });
 }

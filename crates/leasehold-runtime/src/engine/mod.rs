@@ -19,10 +19,12 @@ mod request;
 mod scan;
 mod topic;
 
+use std::time::Duration;
+
 use leasehold_lua::{Call, Reply, Terms};
 
-use crate::clock::now;
-use crate::error::BackendError;
+use crate::clock::{now, sleep_until};
+use crate::error::{BackendError, BackendErrorKind};
 use crate::ops::{Caller, send};
 use crate::session::Session;
 
@@ -53,6 +55,20 @@ pub async fn ask(
     let until = now().plus(core.settings.timeouts.response);
     let answer = send(core, Caller::User, &call(core.terms()), until, || ()).await;
     answer.map(|answer| answer.reply).map_err(|failed| failed.error)
+}
+
+/// Sleeps for `span`, unless the session is shut down. Use it between two attempts.
+///
+/// # Errors
+/// [`BackendErrorKind::Closed`] as soon as the session is shut down.
+pub async fn pause(session: &Session, span: Duration) -> Result<(), BackendError> {
+    tokio::select! {
+        biased;
+        () = session.handle.core.acquisitions.closed.cancelled() => {
+            Err(BackendError::new(BackendErrorKind::Closed, ""))
+        }
+        () = sleep_until(now().plus(span)) => Ok(()),
+    }
 }
 
 /// Waits until as many replicas have confirmed a hold as its options require. Every acquire does this already; an
