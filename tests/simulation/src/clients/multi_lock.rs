@@ -6,10 +6,11 @@ use std::time::Duration;
 use leasehold_multi_lock::{MultiGuard, MultiLock};
 use leasehold_mutex::Mutex;
 use leasehold_runtime::AcquireError;
+use tokio::time::Instant;
 
 use super::Client;
 use super::request::Acquire;
-use crate::checker::Hold;
+use crate::checker::{HandedOut, Hold};
 use crate::lock_state::LOCKS;
 use crate::log::log;
 
@@ -41,8 +42,14 @@ impl Client {
         let members = names.iter().map(|name| mutex(*name).expect("legal options"));
         let lock = MultiLock::all(members);
         let name = names.join(" and ");
+        let since = Instant::now();
         let Some(guard) = self.acquire(&request, &name, &lock).await else { return };
-        let label = &request.label;
+        let (label, checker) = (&request.label, self.world.checker.clone());
+        let handed_out = HandedOut::now(label, since, &self.world.lock_state());
+        // The wait for replicas, and a task that is not polled, may use up a lease that has just begun again.
+        if request.is_fixed && !request.waits_for_replicas && !request.stalls {
+            checker.check_fixed_lease(&handed_out, request.lease, guard.remaining());
+        }
         let guard = self.hold_all(label, guard).await;
         if self.one_in(10) {
             log!(self.world, "{label}: drops its guard");
@@ -50,5 +57,8 @@ impl Client {
         }
         let released = self.run_or_drop(guard.release()).await;
         log!(self.world, "{label}: has released its locks: {released:?}");
+        if let Some(Ok(())) = released {
+            checker.check_cool_down(&handed_out, request.at_least, &self.world.lock_state());
+        }
     }
 }
