@@ -256,17 +256,10 @@ impl<M: Exclusive> State<M> {
 
     /// Takes the offer, if there is one. Also returns the id of its hold, which is in use from now on.
     fn take_offer(&mut self) -> Option<(Offer<M>, Option<Uuid>)> {
-        match std::mem::replace(&mut self.lock, Lock::Elsewhere) {
-            Lock::Offered(offer, _) => {
-                let id = offer.hold().map(|hold| hold.state.plan.uuid());
-                self.lock = id.map_or(Lock::Elsewhere, Lock::Used);
-                Some((offer, id))
-            }
-            other => {
-                self.lock = other;
-                None
-            }
-        }
+        let Lock::Offered(offer, _) = &self.lock else { return None };
+        let id = offer.hold().map(|hold| hold.state.plan.uuid());
+        let before = std::mem::replace(&mut self.lock, id.map_or(Lock::Elsewhere, Lock::Used));
+        if let Lock::Offered(offer, _) = before { Some((offer, id)) } else { None }
     }
 }
 
