@@ -345,6 +345,8 @@ pub enum BackendErrorKind {
     NoRuntime,
     /// Any other error of the server.
     Server,
+    /// The session was shut down during the wait.
+    Closed,
 }
 
 impl fmt::Display for BackendErrorKind {
@@ -362,6 +364,7 @@ impl fmt::Display for BackendErrorKind {
             Self::Unsupported => "redis lacks a feature that is needed",
             Self::NoRuntime => "no tokio runtime: call this from a task of one",
             Self::Server => "redis replied with an error",
+            Self::Closed => "the session is shut down",
         })
     }
 }
