@@ -292,3 +292,46 @@ fn calls_without_a_runtime_are_refused() {
     let released = async || keys_left(&server).await.is_empty();
     current_thread().block_on(eventually(TIMEOUT, "both are released", released));
 }
+
+/// The first task begins to wait on a runtime that then stands still, or ends.
+#[test]
+fn passing_mutex_needs_no_other_runtime() {
+    let server = Server::start();
+    let (idle, running) = (current_thread(), current_thread());
+    let session = running.block_on(session(&server.url()));
+    let lock = Mutex::new(&session, "a").unwrap().passing();
+    let mut first = Box::pin(lock.acquire_within(TIMEOUT));
+    let polled = std::future::poll_fn(|context| first.as_mut().poll(context).is_pending().into());
+    assert!(idle.block_on(polled));
+    let use_lock = async || lock.acquire_within(TIMEOUT).await.unwrap().release().await.unwrap();
+    running.block_on(use_lock());
+    idle.block_on(async { first.await.unwrap().release().await.unwrap() });
+    drop(idle);
+    running.block_on(use_lock());
+}
+
+/// Tasks of three runtimes with two threads each pass one mutex to each other.
+#[test]
+fn passing_mutex_excludes_tasks_of_many_threads() {
+    let server = Server::start();
+    let session = current_thread().block_on(session(&server.url()));
+    let lock = Mutex::new(&session, "a").unwrap().passing();
+    let last = std::sync::Arc::new(std::sync::Mutex::new(None));
+    let runtimes = [(); 3].map(|()| multi_thread(2));
+    let tasks = runtimes.iter().cycle().take(12).map(|runtime| {
+        let (lock, last) = (lock.clone(), last.clone());
+        runtime.spawn(async move {
+            for _ in 0..500 {
+                let guard = lock.acquire_within(TIMEOUT).await.unwrap();
+                let token = Some(guard.fencing_token());
+                assert!(std::mem::replace(&mut *last.lock().unwrap(), token) < token);
+                tokio::task::yield_now().await;
+                assert_eq!(*last.lock().unwrap(), token, "another task has had the lock");
+                guard.release().await.unwrap();
+            }
+        })
+    });
+    for task in tasks.collect::<Vec<_>>() {
+        runtimes[0].block_on(task).expect("no panic inside");
+    }
+}
