@@ -78,13 +78,15 @@ impl LockOptions {
 
     /// A lease that is never renewed: the lock is free after this time, whatever happens. It replaces
     /// [`hold_at_most`](Self::hold_at_most). Use it for work of known length.
+    ///
+    /// It counts from when the caller gets the guard: if more than a tenth has passed by then, it begins again.
     pub fn fixed(mut self, lease: Duration) -> Self {
         self.lease = lease;
         self.renewed = false;
         self
     }
 
-    /// How long the lock can be held in all. Default: 10 minutes, at most 7 days.
+    /// How long the lock can be held in all, from when the caller gets the guard. Default: 10 minutes, at most 7 days.
     ///
     /// After that it is no longer renewed, and its guard reports
     /// [`LostReason::HoldLimit`](crate::LostReason::HoldLimit). So a job that hangs cannot keep the lock forever.
@@ -93,8 +95,8 @@ impl LockOptions {
         self
     }
 
-    /// How long the lock stays closed after a grant, even if it is released earlier. Default: 0, at most
-    /// [`hold_at_most`](Self::hold_at_most).
+    /// How long the lock stays closed after the caller gets the guard, even if it is released earlier. Default: 0, at
+    /// most [`hold_at_most`](Self::hold_at_most).
     ///
     /// This makes a short job run once although several machines start it at slightly different times. If the server's
     /// clock is set back meanwhile, the lock opens that much later.

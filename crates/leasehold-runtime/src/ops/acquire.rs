@@ -6,13 +6,12 @@ use std::time::Duration;
 use leasehold_lua::Mode;
 use leasehold_lua::reply::{AcquireReply, ReleaseReply};
 
-use super::extend::extend;
 use super::hold::Hold;
 use super::in_flight::{Granted, InFlight, Reply};
 use super::replicate::replicated;
 use super::send::{Answer, Caller};
 use crate::clock::{Moment, Sample, now, sleep_until};
-use crate::error::{AcquireError, BackendError, ExtendError};
+use crate::error::AcquireError;
 use crate::handle::{Core, SessionHandle};
 use crate::holder::Holder;
 use crate::plan::Plan;
@@ -260,18 +259,9 @@ async fn check_usable(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
 
 /// Nobody renews a fixed lease, so a grant that was handed over with the short grant lease gets its full length here.
 async fn lengthen(hold: &Hold, until: Moment) -> Result<(), AcquireError> {
-    let (state, options) = (&hold.state, hold.state.plan.options());
-    if options.renewed || state.remaining() >= options.lease * 9 / 10 {
-        return Ok(());
+    if hold.is_short(Duration::ZERO) {
+        hold.lengthen(until.left().max(LEAVING)).await
+    } else {
+        Ok(())
     }
-    let extending = extend(&hold.session, state, options.lease);
-    let source = match tokio::time::timeout(until.left().max(LEAVING), extending).await {
-        Ok(Ok(()) | Err(ExtendError::Lost(_))) => return Ok(()), // What is left is checked next.
-        Ok(Err(ExtendError::Config(error))) => return Err(error.into()),
-        Ok(Err(ExtendError::Unknown { source, .. } | ExtendError::Backend { source, .. })) => {
-            source
-        }
-        Err(_) => BackendError::timed_out(),
-    };
-    Err(AcquireError::Backend { name: state.plan.name().clone(), source })
 }
