@@ -3,6 +3,7 @@
 mod absence;
 mod cost;
 mod failover;
+mod hand_out;
 mod hand_over;
 mod healthy;
 mod holds;
@@ -25,6 +26,7 @@ use crate::lock_state::LockState;
 use crate::log::Log;
 use crate::shared::Shared;
 use absence::Departures;
+pub(crate) use hand_out::HandedOut;
 use holds::Holds;
 pub(crate) use holds::{Grant, Hold};
 use job::Ticks;
