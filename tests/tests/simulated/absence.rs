@@ -270,6 +270,24 @@ fn absent_waiters_share_the_stated_time() {
     });
 }
 
+/// Such a grant is neither the short one nor a full lease, so the session can only estimate when it was made.
+#[test]
+fn long_grant_keeps_the_cool_down_short() {
+    simulated(FAIR, async |rig| {
+        let (lock, client) = (rig.lock().await, rig.client().await);
+        let options = LockOptions::default().hold_at_least(3 * SECOND);
+        let patient = FairLock::with_options(client.session(), "lock", options).unwrap();
+        let hold = lock.acquire().await;
+        let waiting = spawn_in(&client, patient.wait_for_absent(5 * SECOND).unwrap().acquire());
+        sleep(500 * MS).await;
+        hold.release().await;
+        client.run(waiting.await.unwrap().unwrap().release()).await.unwrap();
+        let closed = lock.remaining().await.unwrap();
+        assert!((2990 * MS..4 * SECOND).contains(&closed), "{closed:?}");
+        sleep(closed).await;
+    });
+}
+
 #[test]
 fn absence_longer_than_the_lease_is_refused() {
     simulated(FAIR, async |rig| {

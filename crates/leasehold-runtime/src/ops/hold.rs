@@ -165,10 +165,11 @@ impl Hold {
 }
 
 /// The session may learn of a grant late, from a check if the message was lost. Then that much of its lease is missing.
-/// A grant has the short first lease, or the full one.
+/// A grant has the short first lease, one of at most the time that its waiter may be absent, or the full one.
 fn time_of_grant(session: &SessionHandle, state: &HoldState) -> Moment {
     let (core, options, deadline) = (&session.core, state.plan.options(), state.deadline());
-    let first = core.settings.first_lease(options);
+    let absent = Duration::from_millis(state.plan.absent_ms(core.terms()));
+    let first = core.settings.first_lease(options).max(absent.min(options.lease));
     let lease = if deadline.since(state.since) > first { options.lease } else { first };
     let missing = core.deadline(state.since, whole_ms(lease), lease).since(deadline);
     // Local deadlines count only a share of the server's time, to allow for drift.
