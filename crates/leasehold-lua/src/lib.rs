@@ -32,6 +32,7 @@ pub fn scripts() -> Vec<&'static Script> {
         &fair::scripts(),
         &rwlock::scripts(),
         &semaphore::scripts(),
+        &semaphore::limit_scripts(),
         &latch::scripts(),
         &multi::scripts(),
         &together::scripts(),

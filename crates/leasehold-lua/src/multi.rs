@@ -39,7 +39,7 @@ pub fn acquire(elements: &[Element<'_>], terms: Terms) -> Call {
         all_keys = all_keys.with_all([&**holds, queue, token, gone, notes]);
         args.push(verbs.kind);
         args.append(&acquisition.args());
-        args.push(limit.unwrap_or_default());
+        args.push(verbs.limit(limit.unwrap_or_default()));
     }
     Call { script: &ACQUIRE, keys: all_keys, args }
 }

@@ -33,6 +33,7 @@ pub static VERBS: Verbs = Verbs {
     force_release: &FORCE_RELEASE,
     keys: Keys::exclusive,
     renewal_keys: holds_and_gone,
+    seeks_lowest_limit: false,
 };
 
 /// The keys of a script that grants nothing.

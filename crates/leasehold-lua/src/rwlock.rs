@@ -35,6 +35,7 @@ pub static VERBS: Verbs = Verbs {
     force_release: &FORCE_RELEASE,
     keys: Keys::all,
     renewal_keys: |keys| Words::from([&*keys.holds, &keys.gone, &keys.notes]),
+    seeks_lowest_limit: false,
 };
 
 /// Exchanges the hold `old` for this acquisition of the other side, by the same owner.

@@ -13,6 +13,7 @@ const LIBRARY: &[(&str, &str)] = &[
     ("shares", include_str!("../lua/lib/shares.lua")),
     ("rwlock", include_str!("../lua/lib/rwlock.lua")),
     ("semaphore", include_str!("../lua/lib/semaphore.lua")),
+    ("limit", include_str!("../lua/lib/limit.lua")),
     ("settle", include_str!("../lua/lib/settle.lua")),
     ("acquire", include_str!("../lua/lib/acquire.lua")),
     ("check", include_str!("../lua/lib/check.lua")),

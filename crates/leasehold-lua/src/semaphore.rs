@@ -20,17 +20,24 @@ static INSPECT: Script =
     Script::new("semaphore/inspect", include_str!("../lua/semaphore/inspect.lua"));
 static SET_LIMIT: Script =
     Script::new("semaphore/set_limit", include_str!("../lua/semaphore/set_limit.lua"));
+static RESET_LIMIT: Script =
+    Script::new("semaphore/reset_limit", include_str!("../lua/semaphore/reset_limit.lua"));
 static ADOPT: Script = Script::new("semaphore/adopt", include_str!("../lua/semaphore/adopt.lua"));
 
 /// The largest limit and the largest number of permits. In the same key, larger numbers would look like deadlines.
 pub const LARGEST: u32 = 999_999_999;
 
-/// How long an unused semaphore keeps a limit that was set: 30 days.
+/// How long a semaphore lasts at least after its limit was set: 30 days.
 const KEEP_LIMIT_MS: u64 = 30 * 24 * 3_600_000;
 
-/// All its scripts.
+/// Its scripts, except that of [`reset_limit`]. [`crate::scripts`] has them all.
 pub fn scripts() -> [&'static Script; 8] {
     [&ACQUIRE, &CHECK, &RELEASE, &RENEW, &FORCE_RELEASE, &INSPECT, &SET_LIMIT, &ADOPT]
+}
+
+/// The scripts that [`scripts`] leaves out.
+pub(crate) fn limit_scripts() -> [&'static Script; 1] {
+    [&RESET_LIMIT]
 }
 
 /// The verbs that every kind has.
@@ -45,7 +52,12 @@ pub static VERBS: Verbs = Verbs {
     force_release: &FORCE_RELEASE,
     keys: Keys::permits,
     renewal_keys: part_keys,
+    seeks_lowest_limit: false,
 };
+
+/// The same verbs for the same keys, but the limit in a call is the number of its process. The lowest number of the live
+/// processes applies.
+pub static LOWEST: Verbs = Verbs { seeks_lowest_limit: true, ..VERBS };
 
 /// The keys of a script that grants nothing.
 fn part_keys(keys: &Keys) -> Words {
@@ -58,7 +70,12 @@ pub fn set_limit(keys: &Keys, limit: u32, terms: Terms) -> Call {
     Call { script: &SET_LIMIT, keys: keys.permits(), args }
 }
 
-/// Reads the reply of the set_limit script: whether to call again at once.
+/// Takes back a limit that was set, or whose origin is unknown. `limit` applies if the server knows no live process.
+pub fn reset_limit(keys: &Keys, limit: u32, terms: Terms) -> Call {
+    Call { script: &RESET_LIMIT, keys: keys.permits(), args: Words::new().with(limit).with(terms) }
+}
+
+/// Reads the reply to [`set_limit`] or [`reset_limit`]: whether to call again at once.
 ///
 /// # Errors
 /// [`DecodeError`] on anything else.

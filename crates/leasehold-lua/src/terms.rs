@@ -13,7 +13,7 @@ pub struct Terms {
     pub check_ms: u64,
     /// The lease of a grant that is announced by a message.
     pub grant_ms: u64,
-    /// How long an unused token key is kept.
+    /// How long the token key is kept after the last new token.
     pub fence_ms: u64,
     /// The highest fencing token this client has seen.
     pub floor: u64,

@@ -1,13 +1,13 @@
 //! The verbs of everything that can be held, and the calls that they make.
 
-use crate::call::{Call, Words};
+use crate::call::{Call, Word, Words};
 use crate::keys::Keys;
 use crate::script::Script;
 use crate::terms::{Acquisition, Mode, Share, Terms};
 
 /// The scripts of one kind, and the keys that they take.
 ///
-/// Only semaphores have a limit. The first use sets it.
+/// Only semaphores have a limit. The first use sets it, unless the verbs are [`LOWEST`](crate::semaphore::LOWEST).
 #[derive(Debug)]
 pub struct Verbs {
     /// Part of the keys, so objects of different kinds may have the same name.
@@ -21,6 +21,22 @@ pub struct Verbs {
     pub(crate) force_release: &'static Script,
     pub(crate) keys: fn(&Keys) -> Words,
     pub(crate) renewal_keys: fn(&Keys) -> Words,
+    pub(crate) seeks_lowest_limit: bool,
+}
+
+/// A limit as the scripts read it: negative if it is the number of one process, and the lowest of those applies.
+pub(crate) struct Limit {
+    number: u32,
+    seeks_lowest: bool,
+}
+
+impl Word for Limit {
+    fn write_to(&self, buffer: &mut Vec<u8>) {
+        if self.seeks_lowest {
+            buffer.push(b'-');
+        }
+        self.number.write_to(buffer);
+    }
 }
 
 impl Verbs {
@@ -35,6 +51,10 @@ impl Verbs {
         }
     }
 
+    pub(crate) fn limit(&self, number: u32) -> Limit {
+        Limit { number, seeks_lowest: self.seeks_lowest_limit }
+    }
+
     /// Acquires, or enters the queue.
     pub fn acquire(
         &self,
@@ -44,6 +64,7 @@ impl Verbs {
         mode: Mode,
         terms: Terms,
     ) -> Call {
+        let limit = limit.map(|number| self.limit(number));
         let args = acquisition.args().with(mode).with(terms).with_all(limit);
         Call { script: self.acquire, keys: (self.keys)(keys), args }
     }
@@ -56,6 +77,7 @@ impl Verbs {
         waiting: impl IntoIterator<Item = (Acquisition<'a>, u64)>,
         terms: Terms,
     ) -> Call {
+        let limit = limit.map(|number| self.limit(number));
         let mut args = Words::new().with(terms).with_all(limit);
         for (Acquisition { id, owner, note, .. }, ticket) in waiting {
             args = args.with(id).with(ticket).with(owner).with(note);

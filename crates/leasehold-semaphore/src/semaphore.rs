@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_lua::Share;
 use leasehold_lua::semaphore::{self as scripts, LARGEST};
+use leasehold_lua::{Call, Share, Terms};
 use leasehold_runtime::engine::{Inspect, Lockable, Member, Spec, ask};
 use leasehold_runtime::{
     AcquireError, AdoptError, BackendError, ConfigError, Guard, Holder, LockOptions, Mode, Name,
@@ -51,7 +51,7 @@ pub type Permit = Guard<Permits>;
 ///
 /// async fn convert(session: &Session, video: &str) -> Result<(), Box<dyn std::error::Error>> {
 ///     let options = LockOptions::default().label("converter").max_waiters(100);
-///     let conversions = Semaphore::with_options(session, "conversions", 8, options)?;
+///     let conversions = Semaphore::with_options(session, "conversions", 8, options)?.with_lowest_limit();
 ///
 ///     match conversions.many(3)?.acquire().await {
 ///         Ok(permits) => {
@@ -79,7 +79,8 @@ impl Semaphore {
     /// Returns the semaphore with this name, with default options. No round trip.
     ///
     /// The first process that uses it sets the limit for all. If another one is configured with a different limit, it
-    /// reports [`Event::LimitDiffers`](crate::Event::LimitDiffers). To change the limit, call
+    /// reports [`Event::LimitDiffers`](crate::Event::LimitDiffers). The limit stays until no permit has been granted or
+    /// renewed for a minute, so a deployment doesn't change it. Add [`with_lowest_limit`](Self::with_lowest_limit) for that, or call
     /// [`set_limit`](Self::set_limit).
     ///
     /// # Errors
@@ -100,9 +101,44 @@ impl Semaphore {
     ) -> Result<Self, ConfigError> {
         let limit = valid("limit", limit)?;
         let spec = Spec::new(&scripts::VERBS, session.prefix(), name.into(), options)?;
-        let spec = Arc::new(spec.limited(limit));
+        Ok(Self::of(session, spec.limited(limit), limit))
+    }
+
+    fn of(session: &Session, spec: Spec, limit: u32) -> Self {
         let one = Request::new(session, Arc::new(spec.sharing(Share::Weight(1))));
-        Ok(Self { session: session.clone(), spec, one, limit })
+        Self { session: session.clone(), spec: Arc::new(spec), one, limit }
+    }
+
+    /// Lets a deployment change the limit: the lowest number of the live processes with this option applies. No round
+    /// trip.
+    ///
+    /// A lower number applies from the first acquire of a new process. A higher one applies about a minute after the last
+    /// process with a lower one has ended. So the limit doesn't go back and forth during a rollout. As after
+    /// [`set_limit`](Self::set_limit), nobody loses a permit, and waiters that want more permits than the new limit fail
+    /// with [`NeverFits`](AcquireError::NeverFits).
+    ///
+    /// A process counts from its first acquire, and then for as long as its session is connected, even if it is idle. If
+    /// it goes on with another number, the earlier one counts for another minute. Redis keeps track of 32 processes, those
+    /// with the lowest numbers; any others count only while they acquire permits. It forgets them all when the semaphore
+    /// has been unused for an hour, or sooner if none of their numbers is the limit.
+    ///
+    /// Two kinds of limit stay until you call [`reset_limit`](Self::reset_limit):
+    /// * A limit from [`set_limit`](Self::set_limit) wins over all numbers.
+    /// * A limit of unknown origin can be lowered, but is never exceeded. This is one that a process without the option
+    ///   has stored by its first use, or that an earlier release of leasehold has stored in any way.
+    ///
+    /// Processes without the option obey the limit in force, but their own numbers don't count.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # fn open(session: &leasehold_semaphore::Session, configured: u32) -> Result<(), leasehold_semaphore::ConfigError> {
+    /// let calls = leasehold_semaphore::Semaphore::new(session, "vendor", configured)?.with_lowest_limit();
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_lowest_limit(self) -> Self {
+        Self::of(&self.session, self.spec.with_verbs(&scripts::LOWEST), self.limit)
     }
 
     /// Acquires a permit, waiting up to [`LockOptions::max_wait`]: 5 seconds by default.
@@ -180,7 +216,10 @@ impl Semaphore {
     /// Changes the limit for all processes. One round trip.
     ///
     /// After a higher limit, the waiters that now fit are admitted. A lower one takes no permit away, but nothing is
-    /// granted until the permits in use fit it. The limit is kept for 30 days after the last use.
+    /// granted until the permits in use fit it.
+    ///
+    /// The limit wins over the numbers that processes are configured with, until [`reset_limit`](Self::reset_limit) takes
+    /// it back. Redis keeps it for 30 days after this call, and then for as long as the semaphore stays in use.
     ///
     /// # Errors
     /// * [`Config`](LimitError::Config): the limit is not 1 to 999 999 999.
@@ -190,8 +229,26 @@ impl Semaphore {
     /// If the future is dropped, the limit may or may not be changed.
     pub async fn set_limit(&self, limit: u32) -> Result<(), LimitError> {
         let limit = valid("limit", limit)?;
-        let call = |terms| scripts::set_limit(self.spec.keys(), limit, terms);
-        while scripts::limit_set(&ask(&self.session, call).await?).map_err(BackendError::from)? {}
+        Ok(self.change_limit(|terms| scripts::set_limit(self.spec.keys(), limit, terms)).await?)
+    }
+
+    /// Takes back a limit from [`set_limit`](Self::set_limit), or one of unknown origin. One round trip.
+    ///
+    /// Afterwards, the lowest number of the live processes that use [`with_lowest_limit`](Self::with_lowest_limit)
+    /// applies. If there are none, the limit is the number that this semaphore was created with.
+    ///
+    /// # Errors
+    /// [`BackendError`] if Redis is unreachable, or refuses the call. The limit may have been changed.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the limit may or may not be changed.
+    pub async fn reset_limit(&self) -> Result<(), BackendError> {
+        self.change_limit(|terms| scripts::reset_limit(self.spec.keys(), self.limit, terms)).await
+    }
+
+    /// Repeats the call until all waiters that fit have their permits (I18).
+    async fn change_limit(&self, call: impl Fn(Terms) -> Call) -> Result<(), BackendError> {
+        while scripts::limit_set(&ask(&self.session, &call).await?)? {}
         Ok(())
     }
 
@@ -285,7 +342,7 @@ impl fmt::Debug for Semaphore {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Usage {
-    /// The limit. If nobody has used the semaphore lately, the limit that this process is configured with.
+    /// The limit in force. If nobody has used the semaphore lately, the limit that this process is configured with.
     pub limit: u32,
     /// How many permits are in use or [cool down](LockOptions::hold_at_least). After the limit was lowered, this can be
     /// more than the limit.

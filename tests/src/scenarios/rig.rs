@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_runtime::{Event, LockOptions, Session, SessionBuilder};
 use leasehold_simulation::{Network, Process, Server as SimulatedServer, simulate};
-use leasehold_testing::Bytes;
+use leasehold_testing::{Bytes, Value};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Kind, Lock};
@@ -209,14 +209,16 @@ impl Rig {
             .await;
     }
 
-    /// The keys of holds and queues. Fencing tokens, marks of cancelled acquires and limits may remain until they
-    /// expire.
+    /// The keys of holds and queues. Fencing tokens, marks of cancelled acquires, limits and their origins may remain
+    /// until they expire.
     async fn leftovers(&self) -> Vec<String> {
         let keys = match &self.server {
             AnyServer::Simulated(_, server) => {
-                let keys = server.snapshot().into_iter().map(|(Bytes(key), item)| {
+                let keys = server.snapshot().into_iter().filter_map(|(Bytes(key), item)| {
                     assert!(item.expires_ms.is_some(), "{} never expires", key.escape_ascii());
-                    key.escape_ascii().to_string()
+                    let is_origin = key.ends_with(b":notes")
+                        && matches!(&item.value, Value::Hash(fields) if fields.keys().all(|it| it.0.starts_with(b"#")));
+                    (!is_origin).then(|| key.escape_ascii().to_string())
                 });
                 keys.collect()
             }

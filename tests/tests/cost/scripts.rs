@@ -34,12 +34,13 @@ struct Crowd {
     lease_ms: u64,
 }
 
-const CROWDS: [Crowd; 5] = [
+const CROWDS: [Crowd; 6] = [
     crowd("waiting for a fair lock", &fair::VERBS, Share::Exclusive, 0),
     crowd("waiting to write", &rwlock::VERBS, Share::Exclusive, 0),
     crowd("reading", &rwlock::VERBS, Share::Read, 0),
     crowd("waiting for a permit", &semaphore::VERBS, Share::Weight(2), 2),
     crowd("holding permits", &semaphore::VERBS, Share::Weight(2), 100_000),
+    crowd("waiting under the lowest limit", &semaphore::LOWEST, Share::Weight(2), 2),
 ];
 
 const fn crowd(name: &'static str, verbs: &'static Verbs, share: Share, limit: u32) -> Crowd {
@@ -112,6 +113,7 @@ impl Crowd {
             "rwlock" => vec![("adopt", rwlock::adopt(&keys, adopts, TERMS))],
             _ => vec![
                 ("adopt", semaphore::adopt(&keys, adopts)),
+                ("reset the limit", semaphore::reset_limit(&keys, self.limit, TERMS)),
                 ("set the limit", semaphore::set_limit(&keys, self.limit, TERMS)),
             ],
         });

@@ -84,8 +84,11 @@ pub(crate) struct Request {
     pub(crate) max_waiters: Option<u32>,
     /// The limit that the client expects a semaphore to have.
     pub(crate) limit: u32,
+    /// Whether the lowest such number of the live processes applies.
+    pub(crate) seeks_lowest: bool,
 }
 
 impl Request {
-    pub(crate) const ANY: Self = Self { waits: true, max_waiters: None, limit: 3 };
+    pub(crate) const ANY: Self =
+        Self { waits: true, max_waiters: None, limit: 3, seeks_lowest: false };
 }

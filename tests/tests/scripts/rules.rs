@@ -6,6 +6,7 @@
 mod changes;
 mod holds;
 mod latch;
+mod limit;
 mod queue;
 mod several;
 mod verbs;
@@ -97,6 +98,9 @@ pub(crate) struct Lock {
     marks_until_ms: u64,
     limit: Option<u32>,
     limit_until_ms: u64,
+    origin: limit::Origin,
+    /// How many numbers of processes a semaphore remembers.
+    pub(crate) most_processes: usize,
     /// Acquisitions and owners that have expired or were lost, but may still be in the data for a while.
     remains: BTreeSet<u32>,
     /// Whether they may stay for long, because keys were lost or are cleaned up in small steps.
@@ -107,7 +111,7 @@ pub(crate) struct Lock {
 
 impl Lock {
     pub(crate) fn new(kind: Kind) -> Self {
-        Self { kind, most_entries: 64, ..Self::default() }
+        Self { kind, most_entries: 64, most_processes: 32, ..Self::default() }
     }
 
     pub(crate) fn set_time(&mut self, now_us: u64) {
@@ -140,6 +144,7 @@ impl Lock {
         let waiters =
             self.waiters.iter().flat_map(|one| [one.alive_until_ms, one.expected_until_ms]);
         let holds = self.holds.iter().map(|hold| hold.until_ms);
+        let others = others.into_iter().chain(self.origin.ends_ms());
         holds.chain(waiters).chain(self.marks.values().copied()).chain(others).collect()
     }
 

@@ -70,6 +70,7 @@ const SMALL_BOUNDS: &[(&str, &str)] = &[
         "MOST_EXPIRED, MOST_ENTRIES = '1000000000', 2, 3",
     ),
     ("local MOST_ENTRIES = 64", "local MOST_ENTRIES = 3"),
+    ("local MOST_PROCESSES = 32", "local MOST_PROCESSES = 2"),
     ("local MOST_TOLD = 100", "local MOST_TOLD = 2"),
     ("local MOST_SWEPT = 8", "local MOST_SWEPT = 2"),
 ];

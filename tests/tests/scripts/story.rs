@@ -45,6 +45,8 @@ pub(crate) struct Story<'a> {
     has_small_bounds: bool,
     /// Whether keys are lost. Otherwise, the clock may be set back. With both, the model could not predict the replies.
     loses_keys: bool,
+    /// Whether most calls for a semaphore let the lowest number of the live processes apply. Otherwise, none does.
+    seeks_lowest: bool,
     /// Whether keys contain foreign data. Then the replies are not compared with the model.
     is_damaged: bool,
     pub(crate) now_us: u64,
@@ -72,6 +74,7 @@ impl<'a> Story<'a> {
         let (count, loses_keys) = (random.usize(1..=2), random.bool());
         let mut story = Self {
             subjects: random.choose_multiple(0..=SEVERAL, count),
+            seeks_lowest: random.bool(),
             random,
             server,
             has_small_bounds: false,
@@ -100,7 +103,7 @@ impl<'a> Story<'a> {
     pub(crate) fn in_small_steps(mut self) -> Self {
         self.has_small_bounds = true;
         for lock in &mut self.locks {
-            (lock.most_entries, lock.keeps_remains) = (3, true);
+            (lock.most_entries, lock.most_processes, lock.keeps_remains) = (3, 2, true);
         }
         self
     }
@@ -381,6 +384,10 @@ fn terms_above(floor: u64) -> Terms {
 
 pub(crate) fn keys(at: usize) -> Keys {
     Keys::new(ObjectName { prefix: b"", kind: VERBS[at].kind, group: None, name: b"n" })
+}
+
+fn verbs(at: usize, request: Request) -> &'static Verbs {
+    if at == SEMAPHORE && request.seeks_lowest { &semaphore::LOWEST } else { VERBS[at] }
 }
 
 fn limit(at: usize, request: Request) -> Option<u32> {

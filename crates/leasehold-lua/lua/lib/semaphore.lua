@@ -1,7 +1,7 @@
 -- How a semaphore is held. Needs: clock, queue, shares.
 -- One key has everything that must agree (I14). #u is the number of permits in use, and changes only together with a
--- hold. #l is the limit. =id is the number of permits of a hold that adopted others; for any other hold it is part of
--- the id.
+-- hold. #l is the limit in force; lib/limit can change it. =id is the number of permits of a hold that adopted others;
+-- for any other hold it is part of the id.
 idle_ms = 60000
 function raised(_, _) end
 function ended(_) end

@@ -3,7 +3,7 @@ Acquires several objects at once: all of them, if each is free and nobody waits 
 
 KEYS[1…]   keys      five an element: holds, queue, token, gone, notes
 ARGV[1]    terms     text: settings of the session, see lib/terms
-ARGV[2…]   elements  six an element: kind, id, owner, note, lease_ms, limit (of a semaphore, else 0)
+ARGV[2…]   elements  six an element: kind, id, owner, note, lease_ms, limit (as in semaphore/acquire, else 0)
 
 returns {1, now_us, token, left_ms, limit, …}   all are held, now or since an earlier copy of this call; three an element
 returns {2, which, left_ms, again}              that element is held or waited for
@@ -62,8 +62,13 @@ do
     check = function() redis.call('HLEN', notes) end,
     crowded = function(_) return false end,
     unswept = function() return unswept end,
-    limit = function(first)
-      set_up(first)
+    limit = function(first, id)
+      if first < 0 then
+--#include limit
+        follow(-first, id)
+      else
+        set_up(first)
+      end
       return score('#l')
     end,
   }
@@ -86,7 +91,7 @@ local enters_again = {}
 local function refusal_of(which, kind, id, first)
   if is_gone(id) or kind.cools(id) then return { 4, which } end
   kind.check()
-  kind.limit(tonumber(elements[first + 5]))
+  kind.limit(tonumber(elements[first + 5]), id)
   local owner = elements[first + 2]
   if kind.may_reenter(id, owner) then
     enters_again[which] = true
@@ -131,6 +136,6 @@ each(function(which, kind, id, first)
     if held == 0 then kind.reenter(id, owner, note, lease_ms) end
   end
   reply[#reply + 1], reply[#reply + 2] = kind.token_of(id), kind.left_of(id)
-  reply[#reply + 1] = kind.limit(tonumber(elements[first + 5]))
+  reply[#reply + 1] = kind.limit(tonumber(elements[first + 5]), id)
 end)
 return reply

@@ -5,14 +5,14 @@ KEYS[1]  holds     zset: id -> deadline, ms; limit and used
 KEYS[2]  queue     zset: waiting id -> ticket
 KEYS[3]  timeouts  hash: waiting id -> deadline, owner, note
 KEYS[4]  gone      zset: what has ended -> how long that is remembered, ms
-KEYS[5]  notes     hash: id -> since, token, owner, note
+KEYS[5]  notes     hash: id -> since, token, owner, note; origin of the limit
 ARGV[1]  id        text: uuid|lease_ms|share|inbox
 ARGV[2]  owner     text: its owner
 ARGV[3]  note      text: description of the holder, for people
 ARGV[4]  lease_ms  number: length of the lease
 ARGV[5]  mode      text: wait, try, or the length of the longest queue to join
 ARGV[6]  terms     text: settings of the session, see lib/terms
-ARGV[7]  limit     number: the limit, if the server knows none
+ARGV[7]  limit     number: the limit, if the server knows none; negative: this process's number for lib/limit
 
 returns {1, token, left_ms, now_us}                       taken; token is 0
 returns {0, position, check_ms, ticket, again, now_us}    queued
@@ -27,6 +27,13 @@ local id, owner, note, lease_ms, mode, terms = ARGV[1], ARGV[2], ARGV[3], tonumb
 local limit = tonumber(ARGV[7])
 
 --#include clock
+
+local is_new_limit = false
+if limit < 0 then
+--#include limit
+  limit = -limit
+  is_new_limit = follow(limit, id)
+end
 
 -- The usual case: it fits, nobody waits, nothing was cancelled, nothing has expired, and the owner holds nothing else.
 local found = redis.call('ZMSCORE', holds, id, '-' .. id, '#u', '#l')
@@ -59,5 +66,7 @@ end
 set_up(limit)
 server = score('#l')
 local reply = acquire()
+-- I21: a new limit may have made room, and these replies can come without a look at the queue.
+if is_new_limit and (reply[1] == 1 or reply[1] >= 4) then settle({}) end
 if server ~= limit then reply[#reply + 1] = 'limit|' .. text(server) end
 return reply

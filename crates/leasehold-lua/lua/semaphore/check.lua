@@ -6,9 +6,9 @@ KEYS[1]  holds     zset: id -> deadline, ms; limit and used
 KEYS[2]  queue     zset: waiting id -> ticket
 KEYS[3]  timeouts  hash: waiting id -> deadline, owner, note
 KEYS[4]  gone      zset: what has ended -> how long that is remembered, ms
-KEYS[5]  notes     hash: id -> since, token, owner, note
+KEYS[5]  notes     hash: id -> since, token, owner, note; origin of the limit
 ARGV[1]  terms     text: settings of the session, see lib/terms
-ARGV[2]  limit     number: the limit, if the server knows none
+ARGV[2]  limit     number: the limit, if the server knows none; negative: this process's number for lib/limit
 ARGV[3…]  waiting   four for each waiter: id, ticket (0 = to the tail), owner, note
 
 returns {again, check_ms, now_us, heard, answer…}   heard = 1: messages reach this session;   answer = {1, token, left_ms} taken, {0, position, ticket} queued, {4} cancelled, {5} never fits, {6} too many entries
@@ -25,5 +25,10 @@ local FIRST = 3
 --#include settle
 --#include check
 
-set_up(limit)
+if limit < 0 then
+--#include limit
+  follow(-limit, waiting[FIRST])
+else
+  set_up(limit)
+end
 return check(waiting, FIRST)

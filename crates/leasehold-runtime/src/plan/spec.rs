@@ -62,6 +62,16 @@ impl Spec {
         Self { limit: Some(limit), ..self }
     }
 
+    /// The same lock, with other verbs of its kind.
+    ///
+    /// # Panics
+    /// If they are of another kind, which has other keys.
+    #[must_use]
+    pub fn with_verbs(&self, verbs: &'static Verbs) -> Self {
+        assert_eq!(verbs.kind, self.verbs.kind, "the verbs of another kind");
+        Self { verbs, ..self.clone() }
+    }
+
     /// The name, as the user gave it.
     pub fn name(&self) -> &Name {
         &self.name

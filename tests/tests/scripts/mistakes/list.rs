@@ -139,6 +139,27 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "text(score('#u') + weight_of(id)), '#u')" => "text(score('#u') + 1), '#u')";
     "text(score('#u') + weight_of(id)), '#u')" => "text(score('#u')), '#u')";
     "(tonumber(weight) or 0) > limit" => "false";
+    // lib/limit.lua
+    "bound = limit, review_ms = 0" => "bound = 0, review_ms = 0";
+    "if tonumber(left) ~= limit then" => "if not left then";
+    "if ends_ms > math.max(left_ends_ms + 1000, now_ms + LONGEST_HOLD_MS) then return origin end" => "";
+    "math.max(left_ends_ms + 1000, now_ms + LONGEST_HOLD_MS)" => "now_ms + LONGEST_HOLD_MS";
+    "math.max(left_ends_ms + 1000, now_ms + LONGEST_HOLD_MS)" => "left_ends_ms + 1000";
+    "if process.is_current and (redis" => "if (redis";
+    "if process.is_current and (redis" => "if false and (redis";
+    "process.seen_ms + ABSENT_MS > now_ms" => "true";
+    "process.seen_ms + ABSENT_MS > now_ms" => "process.seen_ms == now_ms";
+    "has_news = has_news or process.is_current ~= is_current" => "";
+    " and own.seen_ms + REVIEW_MS > now_ms" => "";
+    "process.number > least.number" => "process.number < least.number";
+    " or (own.number or number) < number" => "";
+    "math.min(lowest or process.number, process.number)" => "process.number";
+    "(origin.bound == 0 or lowest < origin.bound)" => "true";
+    "lowest < origin.bound" => "lowest <= origin.bound";
+    "is_lowest and UNUSED_MS or ABSENT_MS" => "ABSENT_MS";
+    "if origin.limit == 0 and redis.call('HLEN', notes) > 0 then redis.call('DEL', notes) end" => "";
+    " or origin.review_ms > now_ms + REVIEW_MS" => "";
+    "follow(-first, id)" => "set_up(-first)";
     // lib/settle.lua
     "callers[head] and lease or math.min(lease, math.max(grant_ms, expected_ms))" => "lease";
     "math.max(grant_ms, expected_ms)" => "grant_ms";
@@ -352,6 +373,9 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "if redis.call('PTTL', notes) < least_ms then redis.call('PEXPIREAT', notes, ends) end" => "";
     "if server ~= limit then return { 1," => "if false then return { 1,";
     "if server ~= limit then reply[#reply + 1] = 'limit|' .. text(server) end" => "";
+    "if is_new_limit and (reply[1] == 1 or reply[1] >= 4) then settle({}) end" => "";
+    // semaphore/check.lua
+    "follow(-limit, waiting[FIRST])" => "set_up(-limit)";
     // semaphore/adopt.lua
     "  remove(earlier)\n" => "";
     "moved[#moved + 1], moved[#moved + 2] = '0', '=' .. entry" => "";
@@ -370,10 +394,15 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "tonumber(found[2] or string.match(id, '^[^|]*|%d+|(%d+)|'))" => "tonumber(string.match(id, '^[^|]*|%d+|(%d+)|'))";
     "redis.call('ZREM', holds, id, '=' .. id)" => "redis.call('ZREM', holds, id)";
     "redis.call('ZADD', holds, text(tonumber(found[3]) - weight), '#u')" => "";
+    // semaphore/reset_limit.lua
+    "review(origin)\norigin.bound" => "origin.bound";
+    "origin.bound, origin.is_set = 0, false" => "origin.is_set = false";
+    "limit, tonumber(redis.call('ZRANGE', holds, -1, -1, 'WITHSCORES')[2] or 0))" => "limit, origin.ends_ms)";
+    "limit, tonumber(redis.call('ZRANGE', holds, -1, -1, 'WITHSCORES')[2] or 0))" => "limit, 0)";
     // semaphore/set_limit.lua
-    "redis.call('ZADD', holds, text(limit), '#l')\nif redis" => "if redis";
-    "if redis.call('PTTL', holds) < keep_ms then redis.call('PEXPIREAT', holds, text(now_ms + keep_ms)) end" => "";
-    "if redis.call('PTTL', holds) < keep_ms then redis.call('PEXPIREAT', holds, text(now_ms + keep_ms)) end"
-        => "redis.call('PEXPIREAT', holds, text(now_ms + 60000))";
+    "origin.bound, origin.is_set = limit, true" => "";
+    "origin.bound, origin.is_set = limit, true" => "origin.bound = limit";
+    "math.max(origin.ends_ms, now_ms + keep_ms)" => "origin.ends_ms";
+    "math.max(origin.ends_ms, now_ms + keep_ms)" => "now_ms + 60000";
     "return { settle({}), now_text }" => "return { 0, now_text }";
 };

@@ -7,9 +7,6 @@ use leasehold_lua::reply::{ExchangeReply, Why};
 use super::{Hold, Kind, Lock, Mark};
 use crate::client::Client;
 
-/// How long a limit is remembered after `set_limit`.
-const KEEP_LIMIT_MS: u64 = 30 * 24 * 3_600_000;
-
 impl Lock {
     /// Replaces all holds of an owner (of one side, in a read-write lock) with a single one. It keeps the longest lease
     /// and the largest token.
@@ -118,13 +115,6 @@ impl Lock {
         let ended = clients.iter().map(end).collect();
         self.settle(&[]);
         EndedReply { again: false, ended }
-    }
-
-    pub(crate) fn set_limit(&mut self, limit: u32) -> bool {
-        self.limit = Some(limit);
-        self.keep_limit(self.now_ms() + KEEP_LIMIT_MS);
-        self.settle(&[]);
-        false
     }
 }
 

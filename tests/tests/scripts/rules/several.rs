@@ -37,7 +37,7 @@ pub(crate) fn take_all(locks: &mut [Lock], parts: &[Part]) -> MultiReply {
         let lock = &mut locks[part.lock];
         let hold = lock.held(&part.client).expect("it holds");
         let is_limited = lock.kind == Kind::Semaphore;
-        let limit = if is_limited { lock.limit_or(part.request.limit) } else { 0 };
+        let limit = if is_limited { lock.limit_for(&part.client, part.request) } else { 0 };
         Taken { token: lock.token_of(&hold), left_ms: hold.until_ms - lock.now_ms(), limit }
     };
     let holds = parts.iter().map(taken).collect();
@@ -50,7 +50,7 @@ impl Lock {
             return Some(MultiReply::Cancelled { which });
         }
         if self.kind == Kind::Semaphore {
-            self.limit_or(request.limit);
+            self.limit_for(client, *request);
         }
         if self.may_join(client) {
             return self.is_crowded(client).then_some(MultiReply::TooManyEntries { which });

@@ -28,16 +28,12 @@ impl Lock {
         if self.kind != Kind::Semaphore {
             return (self.take_or_wait(client, request), None);
         }
-        let server = self.limit_or(request.limit);
-        (self.take_or_wait(client, request), (server != request.limit).then_some(server))
-    }
-
-    /// The limit of a semaphore. The first use sets it.
-    pub(crate) fn limit_or(&mut self, limit: u32) -> u32 {
-        if self.limit.is_none() {
-            self.keep_limit(self.now_ms() + LIMIT_MS);
+        let (before, server) = (self.limit, self.limit_for(client, request));
+        let reply = self.take_or_wait(client, request);
+        if request.seeks_lowest && before != Some(server) {
+            self.settle(&[]);
         }
-        *self.limit.get_or_insert(limit)
+        (reply, (server != request.limit).then_some(server))
     }
 
     fn take_or_wait(&mut self, client: &Client, request: Request) -> AcquireReply {

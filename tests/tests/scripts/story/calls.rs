@@ -5,7 +5,7 @@ use leasehold_lua::multi::{self, Element, MultiReply};
 use leasehold_lua::reply::{AcquireReply, CheckAnswer, CheckReply, ReleaseReply, RenewReply};
 use leasehold_lua::{Mode, Reply, Share, fair};
 
-use super::{KINDS, LATCH, SEVERAL, Story, VERBS, keys, limit, same};
+use super::{KINDS, LATCH, SEVERAL, Story, VERBS, keys, limit, same, verbs};
 use crate::client::{Client, INBOXES, Request, SHARED_OWNERS, Words};
 use crate::rules::{Kind, Part, take_all};
 use crate::server::Outcome;
@@ -92,11 +92,16 @@ impl Story<'_> {
     }
 
     fn random_request(&mut self) -> Request {
-        Request {
+        let request = Request {
             waits: !self.one_in(5),
             max_waiters: self.one_in(4).then(|| self.random.u32(0..4)),
             limit: self.choose(&[Request::ANY.limit, Request::ANY.limit, Request::ANY.limit, 4]),
+            seeks_lowest: false,
+        };
+        if !self.seeks_lowest || self.one_in(5) {
+            return request;
         }
+        Request { limit: self.choose(&[2, 3, 3, 4, 4, 5, 5]), seeks_lowest: true, ..request }
     }
 
     fn call_acquire(&mut self, at: usize) -> Outcome {
@@ -114,7 +119,7 @@ impl Story<'_> {
         let mode = if waits { Mode::Wait { max_waiters } } else { Mode::Try };
         let (keys, acquisition) = (keys(at), words.acquisition());
         let call = match self.choose_absence(at, &client) {
-            0 => VERBS[at].acquire(&keys, limit(at, request), acquisition, mode, terms),
+            0 => verbs(at, request).acquire(&keys, limit(at, request), acquisition, mode, terms),
             absent_ms => fair::acquire_patiently(&keys, acquisition, mode, terms, absent_ms),
         };
         let decode = |reply: &Reply| {
@@ -174,12 +179,12 @@ impl Story<'_> {
             let asked = words.iter().map(Words::acquisition);
             let asked = asked.zip(waiting.iter().map(|(_, ticket)| *ticket));
             let call = match absent_ms {
-                0 => VERBS[at].check(&keys(at), limit(at, request), asked, terms),
+                0 => verbs(at, request).check(&keys(at), limit(at, request), asked, terms),
                 _ => fair::check_patiently(&keys(at), asked, terms, absent_ms, 0),
             };
             let found = self.once(&call, CheckReply::decode)?;
             if KINDS[at] == Kind::Semaphore {
-                self.locks[at].limit_or(request.limit);
+                self.locks[at].limit_for(&waiting[0].0, request);
             }
             let expected = self.locks[at].check(&waiting);
             rounds = if found.again { 2 } else { rounds - 1 };
@@ -271,7 +276,7 @@ impl Story<'_> {
         let words: Vec<_> = parts.iter().map(|part| part.client.words()).collect();
         let keys: Vec<_> = at.iter().map(|at| keys(*at)).collect();
         let element = |which: usize| Element {
-            verbs: VERBS[at[which]],
+            verbs: verbs(at[which], parts[which].request),
             keys: &keys[which],
             acquisition: words[which].acquisition(),
             limit: limit(parts[which].lock, parts[which].request),

@@ -23,6 +23,13 @@ pub(crate) enum Step {
     Cancel(Client),
     Adopt(Client),
     SetLimit(u32),
+    ResetLimit(u32),
+    /// `set_limit` of an earlier release.
+    OverwriteLimit(u32),
+    /// The process with this inbox acquires and releases a permit, and lets the lowest number apply.
+    Follow(usize, u32),
+    /// Closes this inbox.
+    Disconnect(usize),
     /// Loses the key with the descriptions of the holds.
     LoseNotes,
     /// Moves the clock by milliseconds, forward or back.
@@ -32,8 +39,8 @@ pub(crate) enum Step {
     Do(fn(&mut Story<'_>) -> Outcome),
 }
 use Step::{
-    Acquire, AcquireBehindTwo, Adopt, Cancel, Check, Do, Inspect, LoseNotes, Pass, Release,
-    SetLimit,
+    Acquire, AcquireBehindTwo, Adopt, Cancel, Check, Disconnect, Do, Follow, Inspect, LoseNotes,
+    OverwriteLimit, Pass, Release, ResetLimit, SetLimit,
 };
 
 const fn client(number: u32, owner: u32, share: Share, lease_s: u64) -> Client {
@@ -97,6 +104,7 @@ pub(crate) const CASES: &[Case] = &[
         Acquire(permits(3, 10, 1, 30)), Acquire(permits(1, 11, 1, 30)), Adopt(permits(1, 11, 1, 30)), Inspect,
     ]),
     ("lost holds leave nothing behind", RWLOCK, false, &[Do(lost_holds)]),
+    ("lost permits leave nothing behind", SEMAPHORE, false, &[Do(lost_holds)]),
     ("expired entries stay expired after an adoption", MUTEX, false, &[
         Acquire(writer(10, 1, 1)), Acquire(writer(11, 1, 30)), Pass(2_000), Adopt(writer(12, 1, 30)), Pass(-1_500), Inspect,
     ]),
@@ -123,6 +131,35 @@ pub(crate) const CASES: &[Case] = &[
     ("copies of calls do not revive expired permits", SEMAPHORE, false, &[
         SetLimit(5), Acquire(permits(2, 10, 1, 30)), Acquire(permits(1, 12, 2, 1)), Adopt(permits(1, 13, 2, 1)),
         Do(late_copies),
+    ]),
+    ("an idle process counts until it has been gone for a minute", SEMAPHORE, false, &[
+        Follow(0, 2), Pass(600_000), Follow(1, 5), Disconnect(0), Pass(45_000), Follow(1, 5), Pass(16_000), Follow(1, 5),
+    ]),
+    ("a process without an inbox counts while it calls", SEMAPHORE, false, &[
+        Disconnect(0), Follow(0, 2), Pass(45_000), Follow(0, 2), Pass(45_000), Follow(1, 5),
+    ]),
+    ("the earlier number of a process ends", SEMAPHORE, false, &[
+        Follow(0, 5), Follow(0, 2), Follow(0, 5), Pass(61_000), Follow(0, 5),
+    ]),
+    ("processes are reviewed after the clock was set back", SEMAPHORE, false, &[
+        Follow(0, 2), Follow(1, 5), Pass(-100_000), Follow(1, 5), Disconnect(0), Pass(111_000), Follow(1, 5),
+    ]),
+    ("an earlier release sets the number that is in force", SEMAPHORE, false, &[
+        Follow(0, 2), OverwriteLimit(2), Follow(0, 5), Pass(61_000), Follow(0, 5),
+        SetLimit(7), Pass(2_000), Follow(0, 5), OverwriteLimit(7), Follow(0, 5),
+    ]),
+    ("a limit of unknown origin ends after a minute", SEMAPHORE, false, &[
+        Acquire(permits(1, 10, 1, 1)), Follow(0, 3), Pass(80_000), Follow(0, 5),
+    ]),
+    ("a higher limit admits waiters although the caller never fits", SEMAPHORE, false, &[
+        Follow(1, 3), Disconnect(1), Pass(55_000), Acquire(permits(3, 10, 1, 30)), Acquire(permits(1, 11, 2, 30)), Pass(6_000),
+        Do(|story| story.acquire(SEMAPHORE, permits(9, 12, 3, 30), Request { limit: 5, seeks_lowest: true, ..Request::ANY })),
+    ]),
+    ("a full list of processes keeps the lowest numbers", SEMAPHORE, true, &[
+        Follow(0, 4), Follow(1, 5), Follow(2, 2), Follow(1, 5), Disconnect(2), Pass(61_000), Follow(1, 5),
+    ]),
+    ("a limit that was taken back ends with the last hold", SEMAPHORE, false, &[
+        SetLimit(5), Acquire(permits(1, 10, 1, 200)), ResetLimit(2), Pass(190_000), Inspect, Pass(30_000), Inspect,
     ]),
     ("a latch forgets old calls", LATCH, false, &[Do(old_arms)]),
     ("a latch forgets old outcomes", LATCH, false, &[Do(|story| story.use_many_generations())]),
@@ -155,6 +192,17 @@ impl Story<'_> {
             Cancel(client) => self.release(at, client, true, 0),
             Adopt(heir) => self.adopt(at, heir),
             SetLimit(limit) => self.set_limit(limit),
+            ResetLimit(limit) => self.reset_limit(limit),
+            OverwriteLimit(limit) => self.overwrite_limit(limit),
+            Follow(inbox, limit) => {
+                let client = Client { inbox, ..permits(1, 99, 99, 30) };
+                self.acquire(at, client, Request { limit, seeks_lowest: true, ..Request::ANY })?;
+                self.release(at, client, false, 0)
+            }
+            Disconnect(inbox) => {
+                self.listen(inbox, false);
+                Ok(())
+            }
             LoseNotes => self.server.ask(cmd("DEL").arg(&*keys(at).notes)).map(drop),
             Pass(ms) => {
                 self.set_clock(self.now_us.saturating_add_signed(ms * 1_000));
@@ -186,7 +234,10 @@ fn lost_holds(story: &mut Story<'_>) -> Outcome {
         story.acquire(at, client(11, 11, share, 30), Request::ANY)?;
         same(&format!("{:?}", story.data).contains("@10@"), &false)?;
     }
-    Ok(())
+    story.lose(SEMAPHORE, 0)?;
+    story.run_step(SEMAPHORE, Follow(0, 3))?;
+    let notes = story.data.iter().find(|(key, _)| *key.0 == *keys(SEMAPHORE).notes);
+    same(&format!("{notes:?}").contains("@11@"), &false)
 }
 
 fn foreign_key(story: &mut Story<'_>) -> Outcome {

@@ -4,7 +4,8 @@ use leasehold_lua::inspect::EndedReply;
 use leasehold_lua::mutex;
 use leasehold_lua::reply::AdoptReply;
 use leasehold_lua::reply::ExchangeReply;
-use leasehold_lua::{Share, fair, rwlock, semaphore};
+use leasehold_lua::{Keys, Share, fair, rwlock, semaphore};
+use redis::cmd;
 
 use super::calls::Who::{Holds, Known, New, Waits};
 use super::{KINDS, Story, VERBS, keys, same};
@@ -30,7 +31,11 @@ impl Story<'_> {
             }
             (Kind::Semaphore, _) => {
                 let limit = self.random.u32(1..6);
-                self.set_limit(limit)
+                match self.random.u8(0..if self.seeks_lowest { 4 } else { 1 }) {
+                    0 => self.set_limit(limit),
+                    1 => self.overwrite_limit(limit),
+                    _ => self.reset_limit(limit),
+                }
             }
         }
     }
@@ -95,5 +100,26 @@ impl Story<'_> {
         let call = semaphore::set_limit(&keys(at), limit, self.terms(&[at]));
         let found = self.ask_once(at, &call, semaphore::limit_set, |again| again)?;
         same(&found, &self.locks[at].set_limit(limit))
+    }
+
+    pub(crate) fn reset_limit(&mut self, limit: u32) -> Outcome {
+        let at = super::SEMAPHORE;
+        let call = semaphore::reset_limit(&keys(at), limit, self.terms(&[at]));
+        let found = self.ask_once(at, &call, semaphore::limit_set, |again| again)?;
+        same(&found, &self.locks[at].reset_limit(limit))
+    }
+
+    /// Sets the limit without its origin, as earlier releases do. It also keeps the notes, so that the model needs only
+    /// one expiry.
+    pub(crate) fn overwrite_limit(&mut self, limit: u32) -> Outcome {
+        let at = super::SEMAPHORE;
+        let Some(until_ms) = self.locks[at].overwrite_limit(limit) else { return Ok(()) };
+        let Keys { holds, notes, .. } = keys(at);
+        self.log(|| format!("an earlier release sets the limit to {limit}"));
+        self.server.ask(cmd("ZADD").arg(&*holds).arg(limit).arg("#l"))?;
+        for key in [holds, notes] {
+            self.server.ask(cmd("PEXPIREAT").arg(&*key).arg(until_ms))?;
+        }
+        self.settle(at)
     }
 }

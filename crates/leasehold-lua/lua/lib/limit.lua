@@ -1,0 +1,98 @@
+-- Decides the limit of a semaphore, and remembers where it comes from (I22). Needs: clock; locals holds, notes.
+-- All other code, and that of earlier releases, obeys only #l in `holds`. The rest is in two fields of `notes`:
+--   #           limit|bound|is_set|ends_ms|review_ms
+--   #processes  number, inbox, seen_ms and is_current of each process, packed
+-- If is_set is 1, `set_limit` has stored `bound`, and that is the limit. Otherwise the limit is the lowest number of the
+-- processes, but at most `bound`: a limit of unknown origin, or 0 if there is none. `limit` and `ends_ms` are #l and the
+-- expiry of `holds` as this code left them, so it notices when other code has stored a limit.
+local ABSENT_MS, REVIEW_MS, UNUSED_MS = 60000, 10000, 3600000
+local MOST_PROCESSES = 32
+local LONGEST_HOLD_MS = 8 * 86400000
+
+local function read_origin()
+  local limit, ends_ms = tonumber(redis.call('ZSCORE', holds, '#l') or 0), now_ms + redis.call('PTTL', holds)
+  local found = redis.call('HMGET', notes, '#', '#processes')
+  local origin = { limit = limit, ends_ms = ends_ms, bound = limit, review_ms = 0, processes = {} }
+  if limit == 0 then return origin end
+  local fields = found[2] and cmsgpack.unpack(found[2]) or {}
+  for i = 1, #fields, 4 do
+    origin.processes[#origin.processes + 1] = {
+      number = tonumber(fields[i]), inbox = fields[i + 1], seen_ms = tonumber(fields[i + 2]), is_current = fields[i + 3] == '1',
+    }
+  end
+  local left, bound, is_set, left_ends_ms, review_ms = string.match(found[1] or '', '^(%d+)|(%d+)|(%d)|(%d+)|(%d+)$')
+  if tonumber(left) ~= limit then return origin end
+  -- An earlier release may have set the number that was in force anyway. Then only the expiry shows it, which no hold
+  -- moves that far. The second is for the difference between the clocks of TIME and PTTL.
+  if ends_ms > math.max(left_ends_ms + 1000, now_ms + LONGEST_HOLD_MS) then return origin end
+  origin.bound, origin.is_set, origin.review_ms = tonumber(bound), is_set == '1', tonumber(review_ms)
+  return origin
+end
+
+-- Forgets the numbers of processes that have neither called nor been connected for a minute. If the user may not ask
+-- for subscribers, only calls count.
+local function review(origin)
+  local live = {}
+  for _, process in ipairs(origin.processes) do
+    if process.is_current and (redis.pcall('PUBSUB', 'NUMSUB', process.inbox)[2] or 0) > 0 then process.seen_ms = now_ms end
+    if process.seen_ms + ABSENT_MS > now_ms then live[#live + 1] = process end
+  end
+  origin.processes, origin.review_ms = live, now_ms + REVIEW_MS
+end
+
+-- Notes that a process has called with this number. Another number that it used before ends like that of a process that
+-- is gone. Returns whether there is anything to store: a process that keeps calling causes one write in 10 s.
+local function count_in(processes, number, inbox)
+  local has_news, own, least = false, nil, nil
+  for _, process in ipairs(processes) do
+    if process.inbox == inbox then
+      local is_current = process.number == number
+      has_news = has_news or process.is_current ~= is_current
+      process.is_current, own = is_current, is_current and process or own
+    end
+    local is_older = least and process.number == least.number and process.seen_ms < least.seen_ms
+    if not least or process.number > least.number or is_older then least = process end
+  end
+  -- I18: in a full list, it can only replace the entry that matters least, so the lowest number is always in it.
+  if not own and #processes < MOST_PROCESSES then
+    own = {}
+    processes[#processes + 1] = own
+  end
+  own = own or least
+  local is_recent = own.number == number and own.seen_ms + REVIEW_MS > now_ms
+  if is_recent or (own.number or number) < number then return has_news end
+  own.number, own.inbox, own.seen_ms, own.is_current = number, inbox, now_ms, true
+  return true
+end
+
+-- Puts the limit in force, and stores its origin. `fallback` applies if nothing else does. Both keys then last at least
+-- until `least_ms` (I17).
+local function store(origin, fallback, least_ms)
+  local lowest, fields = nil, {}
+  for i, process in ipairs(origin.processes) do
+    lowest = math.min(lowest or process.number, process.number)
+    fields[4 * i - 3], fields[4 * i - 2] = text(process.number), process.inbox
+    fields[4 * i - 1], fields[4 * i] = text(process.seen_ms), process.is_current and '1' or '0'
+  end
+  -- Idle processes must not be forgotten in a short pause. But a limit of unknown origin ends when it would without them.
+  local is_lowest = lowest and not origin.is_set and (origin.bound == 0 or lowest < origin.bound)
+  local limit = (is_lowest and lowest) or (origin.bound > 0 and origin.bound) or fallback
+  local ends_ms = math.max(least_ms, now_ms + (is_lowest and UNUSED_MS or ABSENT_MS))
+  -- As in `set_up`: without a limit, the notes are those of permits that Redis has lost.
+  if origin.limit == 0 and redis.call('HLEN', notes) > 0 then redis.call('DEL', notes) end
+  local head = { text(limit), text(origin.bound), origin.is_set and '1' or '0', text(ends_ms), text(origin.review_ms) }
+  redis.call('HSET', notes, '#', table.concat(head, '|'), '#processes', cmsgpack.pack(fields))
+  redis.call('PEXPIREAT', notes, text(ends_ms))
+  redis.call('ZADD', holds, text(limit), '#l')
+  if ends_ms ~= origin.ends_ms then redis.call('PEXPIREAT', holds, text(ends_ms)) end
+  return limit
+end
+
+-- Counts the number of the process that an acquisition belongs to. Returns whether the limit has changed.
+local function follow(number, acquisition)
+  local origin = read_origin()
+  local is_due = origin.review_ms <= now_ms or origin.review_ms > now_ms + REVIEW_MS -- or the clock was set back
+  if is_due then review(origin) end
+  local has_news = count_in(origin.processes, number, string.match(acquisition, '^[^|]*|%d+|%w+|(.*)$'))
+  return (is_due or has_news) and store(origin, number, origin.ends_ms) ~= origin.limit
+end
