@@ -143,11 +143,31 @@ fn unused_semaphore_leaves_nothing() {
             release_all([pool.take(2).await, pool.take(1).await]).await;
             server.set_time(server.time() + span - SECOND);
             server.remove_expired();
-            assert_eq!(server.snapshot().len(), 1, "the limit");
+            assert_eq!(
+                server.snapshot().len(),
+                1 + usize::from(is_set),
+                "the limit and its origin"
+            );
             server.set_time(server.time() + 2 * MINUTE);
             server.remove_expired();
             assert!(server.snapshot().is_empty());
         }
+    });
+}
+
+/// The 30 days count from `set_limit`. After them, the limit lasts as long as any other.
+#[test]
+fn use_does_not_renew_the_thirty_days() {
+    play(Kind::AllPermits, async |rig| {
+        let ((_, server), pool) = (rig.simulation(), Pool::new(rig, 5).await);
+        pool.set_limit(6).await.unwrap();
+        server.set_time(server.time() + 30 * 24 * HOUR - MINUTE);
+        for _ in 0..10 {
+            pool.take(6).await.release().await.unwrap();
+            sleep(30 * SECOND).await;
+        }
+        sleep(MINUTE).await;
+        assert_eq!(pool.state().await.0, 5);
     });
 }
 
