@@ -14,6 +14,7 @@ mod preflight;
 mod processes;
 mod replicas;
 mod rights;
+mod rollout;
 mod runtimes;
 mod scenarios;
 mod tls;

@@ -4,6 +4,7 @@ mod arrivals;
 mod first_release;
 mod fleet;
 mod latches;
+mod limits;
 mod locks;
 mod releases;
 mod rights;
