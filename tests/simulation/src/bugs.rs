@@ -120,6 +120,12 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
     ),
     bug(Semaphore, "released-permits-count-as-one", "(tonumber(weights[i] or share) or 0)", "1"),
     bug(
+        Semaphore,
+        "last-number-is-the-limit",
+        "math.min(lowest or process.number, process.number)",
+        "process.number",
+    ),
+    bug(
         Latch,
         "resent-count-down-counts-twice",
         "if counted_as > generation then",

@@ -30,6 +30,8 @@ pub(crate) struct LockState {
     pub(crate) has_parts: bool,
     /// The number of permits of a semaphore.
     pub(crate) limit: u32,
+    /// Whether the limit comes from `set_limit`.
+    pub(crate) is_limit_set: bool,
     /// The ids of holds that an operator ended, or that another process adopted.
     pub(crate) taken_away: Vec<String>,
     /// The time of the server's clock.
@@ -207,11 +209,13 @@ impl Reader<'_> {
 
     /// Reads a lock that several owners can hold. Its sorted set has `id -> deadline`, or `-id` after a release before
     /// `hold_at_least` was over, `=id -> weight` for a changed weight, and `#l` for the limit. Its hash of notes has
-    /// `id -> since|token|owner|note`.
+    /// `id -> since|token|owner|note`, and `# -> limit|bound|is_set|…`.
     fn shares(&self) -> LockState {
         let (key, notes) = (self.key(""), self.key(":notes"));
         let limit = self.data.score(&key, b"#l").map_or(0, permits);
-        let mut state = LockState { limit, ..LockState::default() };
+        let origin = self.data.field(&notes, b"#").map_or("", text);
+        let is_limit_set = origin.split('|').nth(2) == Some("1");
+        let mut state = LockState { limit, is_limit_set, ..LockState::default() };
         for (id, score) in self.data.members(&key).map(|(id, score)| (text(id), score)) {
             if !id.contains('|') || id.starts_with('=') {
                 continue;

@@ -11,6 +11,7 @@ mod idle;
 mod job;
 mod latch;
 mod leftovers;
+mod limit;
 mod order;
 mod release;
 mod waits;
@@ -50,6 +51,7 @@ struct State {
     lock: LockState,
     /// For each owner, the limit of the semaphore when it got its permits.
     limits: BTreeMap<String, u32>,
+    numbers: limit::Numbers,
     arrivals: Arrivals,
     departures: Departures,
     /// The ids of all released holds.
@@ -128,6 +130,7 @@ impl Checker {
             holds: Holds::default(),
             lock: LockState::default(),
             limits: BTreeMap::new(),
+            numbers: limit::Numbers::default(),
             arrivals: Arrivals::default(),
             departures: Departures::default(),
             released: BTreeSet::new(),
@@ -152,6 +155,7 @@ impl Checker {
         self.check_hand_over(&before, &lock);
         self.check_released(&before, &lock);
         self.check_given_up(&lock);
+        self.check_limit(&lock);
         let State { lock: known, limits, excuses, .. } = &mut *self.state.lock();
         // A hold that was taken away may overlap with the next one, because its client learns of the end later.
         let taken = before.holds.iter().filter(|(_, hold)| lock.taken_away.contains(&hold.id));

@@ -11,7 +11,8 @@ use crate::log::log;
 impl Client {
     pub(super) async fn use_semaphore(&mut self) {
         let request = self.draw_request();
-        let semaphore = self.semaphore(&request);
+        let number = self.own_limit();
+        let semaphore = self.semaphore(&request, number);
         if self.one_in(20) {
             return self.change_limit(&semaphore).await;
         }
@@ -22,6 +23,9 @@ impl Client {
         let guard = match self.take_detached() {
             Some(owner) => self.adopt(&request, semaphore.adopt(&owner)).await,
             None => {
+                if let Some(number) = number {
+                    self.world.checker.seeks_limit(&request.label, number);
+                }
                 self.acquire(
                     &request,
                     &format!("{permits} permits"),
@@ -36,13 +40,25 @@ impl Client {
         self.end_hold(held).await;
     }
 
-    fn semaphore(&self, request: &Request) -> Semaphore {
-        let options = request.options.clone();
-        Semaphore::with_options(&self.sessions[0], LOCK, 3, options).expect("legal options")
+    /// The number of a client that lets the lowest one apply, as three of four do. It changes now and then.
+    fn own_limit(&self) -> Option<u32> {
+        let process: u32 = self.process.name().bytes().map(u32::from).sum();
+        (!process.is_multiple_of(4)).then_some(2 + (process + self.attempts / 15) % 4)
     }
 
-    /// Changes the limit. Clients keep the permits that they hold.
+    fn semaphore(&self, request: &Request, number: Option<u32>) -> Semaphore {
+        let (limit, options) = (number.unwrap_or(3), request.options.clone());
+        let semaphore = Semaphore::with_options(&self.sessions[0], LOCK, limit, options);
+        let semaphore = semaphore.expect("legal options");
+        if number.is_some() { semaphore.with_lowest_limit() } else { semaphore }
+    }
+
+    /// Sets the limit, or takes it back. Clients keep the permits that they hold.
     async fn change_limit(&mut self, semaphore: &Semaphore) {
+        if self.one_in(2) {
+            let reset = self.run_or_drop(semaphore.reset_limit()).await;
+            return log!(self.world, "{} resets the limit: {reset:?}", self.process.name());
+        }
         let limit = self.random.u32(1..=6);
         let set = self.run_or_drop(semaphore.set_limit(limit)).await;
         log!(self.world, "{} sets the limit to {limit}: {set:?}", self.process.name());

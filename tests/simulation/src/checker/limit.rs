@@ -1,0 +1,47 @@
+//! The limit of a semaphore is not above the number of a live process, unless it was set (I14, I22).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Checker;
+use crate::lock_state::LockState;
+
+/// How long a number counts at least after a call, whatever becomes of its process. It is a minute after the last call
+/// that the server has recorded, and it records one in 10 s.
+const COUNTS: Duration = Duration::from_secs(45);
+
+/// The numbers of the requests that let the lowest one apply.
+#[derive(Debug, Default)]
+pub(super) struct Numbers {
+    /// By their labels, those that the server has not shown yet.
+    expected: BTreeMap<String, u32>,
+    /// For each number, the last request that arrived with it, and when.
+    arrived: BTreeMap<u32, (String, Instant)>,
+}
+
+impl Checker {
+    /// This request is about to acquire permits, with this number as its limit.
+    pub(crate) fn seeks_limit(&self, label: &str, number: u32) {
+        self.state.lock().numbers.expected.insert(label.to_owned(), number);
+    }
+
+    /// Checks a command that has changed the lock. A server that loses data also forgets the numbers.
+    pub(super) fn check_limit(&self, lock: &LockState) {
+        let mut state = self.state.lock();
+        if state.excuses.lost_data {
+            return;
+        }
+        let Numbers { expected, arrived } = &mut state.numbers;
+        for (label, _) in lock.holds.iter().chain(&lock.waiters) {
+            if let Some(number) = expected.remove(label) {
+                arrived.insert(number, (label.clone(), Instant::now()));
+            }
+        }
+        let lower = arrived.range(..lock.limit).find(|(_, (_, at))| at.elapsed() < COUNTS);
+        if let Some((number, (label, _))) = lower.filter(|_| !lock.is_limit_set) {
+            self.fail(format_args!("the limit is {}, although {label} has {number}", lock.limit));
+        }
+    }
+}
