@@ -36,9 +36,12 @@ pub(crate) struct Lock {
 
 #[derive(Args)]
 pub(crate) struct Semaphore {
-    /// How many permits there are. The first use sets this, and later ones do not change it
+    /// How many permits there are. Without --lowest-limit, the first use sets this, and later ones do not change it
     #[arg(short = 'N', long, value_parser = clap::value_parser!(u32).range(1..=999_999_999))]
     limit: u32,
+    /// Let the lowest --limit of the live processes apply, so that a new number takes effect
+    #[arg(long)]
+    lowest_limit: bool,
     /// How many permits the command needs
     #[arg(long, default_value = "1", value_parser = clap::value_parser!(u32).range(1..=999_999_999))]
     permits: u32,
@@ -109,7 +112,7 @@ enum LockKind {
 #[derive(Clone, Copy)]
 enum Wanted {
     Lock(LockKind),
-    Permits { limit: u32, permits: u32 },
+    Permits { limit: u32, lowest_limit: bool, permits: u32 },
 }
 
 /// Runs a command under a lock, and returns the exit code.
@@ -119,11 +122,11 @@ pub(crate) async fn lock(connection: &Connection, lock: Lock) -> Result<u8, Fail
 
 /// Runs a command with permits of a semaphore, and returns the exit code.
 pub(crate) async fn semaphore(connection: &Connection, it: Semaphore) -> Result<u8, Failure> {
-    let Semaphore { limit, permits, common, wait } = it;
+    let Semaphore { limit, lowest_limit, permits, common, wait } = it;
     if permits > limit {
         return Err(Failure::new(CONFIG, "--permits is larger than --limit"));
     }
-    once(connection, &common, &wait, Wanted::Permits { limit, permits }).await
+    once(connection, &common, &wait, Wanted::Permits { limit, lowest_limit, permits }).await
 }
 
 /// Runs a command in each term as the leader, and returns its exit code as soon as it ends by itself.
@@ -263,8 +266,9 @@ async fn acquire(
         Wanted::Lock(LockKind::Write) => {
             hold(RwLock::with_options(session, name, options)?.write(), wait).await
         }
-        Wanted::Permits { limit, permits } => {
+        Wanted::Permits { limit, lowest_limit, permits } => {
             let semaphore = leasehold::Semaphore::with_options(session, name, limit, options)?;
+            let semaphore = if lowest_limit { semaphore.with_lowest_limit() } else { semaphore };
             hold(&semaphore.many(permits)?, wait).await
         }
     }

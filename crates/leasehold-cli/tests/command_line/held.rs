@@ -47,6 +47,15 @@ async fn semaphore_admits_as_many_as_its_limit() {
     assert!(code == 78 && said.contains("keeps its limit of 3"), "{said}");
 }
 
+#[tokio::test]
+async fn lowest_limit_applies_while_others_run() {
+    let server = Server::start();
+    let _one = holding(&server, &["semaphore", "a", "-N", "3"]).await;
+    let lower = ["semaphore", "a", "-N", "1", "-n", "--", "true"];
+    assert_eq!(ended(&server, &lower).0, 0);
+    assert_eq!(ended(&server, &[&lower[..4], &["--lowest-limit"], &lower[4..]].concat()).0, 75);
+}
+
 #[test]
 fn latch_opens_after_its_jobs_have_succeeded() {
     let server = Server::start();
