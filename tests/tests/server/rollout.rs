@@ -43,7 +43,7 @@ impl Fleet {
         self.workers[worker].send(&format!("submit {}", self.submitted));
         self.jobs.push_back((self.submitted, worker));
         eventually(TIMEOUT, "the job has reached Redis", async || {
-            let usage = self.observer.usage().await.unwrap();
+            let usage = self.observer.usage().await.expect("an answer");
             u64::from(usage.used) + usage.waiting == self.jobs.len() as u64
         })
         .await;
@@ -64,7 +64,7 @@ impl Fleet {
     /// Checks that the oldest jobs run, and that permits were granted up to the limit and no further.
     async fn check(&mut self) {
         self.running = self.running.max(self.limit.min(self.jobs.len()));
-        let usage = self.observer.usage().await.unwrap();
+        let usage = self.observer.usage().await.expect("an answer");
         assert_eq!((usage.limit as usize, usage.used as usize), (self.limit, self.running));
         for (place, (job, worker)) in self.jobs.iter().enumerate() {
             let (worker, expected) = (&mut self.workers[*worker], place < self.running);

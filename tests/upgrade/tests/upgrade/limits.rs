@@ -15,18 +15,18 @@ async fn start() -> Option<(Server, Client, Session)> {
     let server = Server::builder().clock_shim().start();
     acl::user_with(&server, "app", &acl::rule_in(&releases.operations).join(" ")).await;
     let old = Client::start(&releases.last, &acl::url(&server, "app"), "vendor").await;
-    let builder = Session::builder(acl::url(&server, "app")).unwrap().prefix("app:");
+    let builder = Session::builder(acl::url(&server, "app")).expect("a URL").prefix("app:");
     let builder = builder.connect_timeout(PATIENCE).response_timeout(PATIENCE);
-    Some((server, old, builder.connect().await.unwrap()))
+    Some((server, old, builder.connect().await.expect("a session")))
 }
 
 /// Uses the semaphore with this number, and returns the limit in force.
 async fn limit_with(session: &Session, number: u32) -> u32 {
-    let semaphore = Semaphore::new(session, "vendor", number).unwrap().with_lowest_limit();
-    if let Some(permit) = semaphore.try_acquire().await.unwrap() {
-        permit.release().await.unwrap();
+    let semaphore = Semaphore::new(session, "vendor", number).expect("legal").with_lowest_limit();
+    if let Some(permit) = semaphore.try_acquire().await.expect("an answer") {
+        permit.release().await.expect("still held");
     }
-    semaphore.usage().await.unwrap().limit
+    semaphore.usage().await.expect("an answer").limit
 }
 
 /// The same after the session's earlier number has ended.
