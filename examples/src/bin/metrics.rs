@@ -84,7 +84,8 @@ async fn buy_a_product(session: Session, round: u64) -> Result<(), Failure> {
 
 async fn write_a_report(session: Session, round: u64) -> Result<(), Failure> {
     let printers =
-        Semaphore::with_options(&session, "printers", 2, LockOptions::default().class("reports"))?;
+        Semaphore::with_options(&session, "printers", 2, LockOptions::default().class("reports"))?
+            .with_lowest_limit();
     let permit = printers.acquire().await?;
     work(round, 400 * MS).await;
     Ok(permit.release().await?)

@@ -60,7 +60,7 @@ async fn api_limit(permits: u32) -> Result<(), Failure> {
             api::WORK.as_millis()
         );
         let semaphore = semaphore(session, "operator")?;
-        // Redis stores the limit, so an earlier run may have left another one.
+        // A limit that is set wins over `LIMIT`, and over one that an earlier run has set.
         semaphore.set_limit(permits).await?;
         let report = crew::with_crew(async |crew| {
             let fleet = Fleet::start(crew, &api, &semaphore)?;
@@ -79,5 +79,5 @@ async fn api_limit(permits: u32) -> Result<(), Failure> {
 fn semaphore(session: &Session, label: &str) -> Result<Semaphore, ConfigError> {
     let options =
         LockOptions::default().lease(LEASE).max_wait(Duration::from_secs(30)).label(label);
-    Semaphore::with_options(session, "api-calls", LIMIT, options)
+    Ok(Semaphore::with_options(session, "api-calls", LIMIT, options)?.with_lowest_limit())
 }

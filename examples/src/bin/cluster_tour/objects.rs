@@ -84,7 +84,8 @@ impl Object {
                 }
             }
             Self::Semaphore => {
-                let permits = Semaphore::with_options(session, "api-calls", 2, options())?;
+                let permits = Semaphore::with_options(session, "api-calls", 2, options())?
+                    .with_lowest_limit();
                 let wanted = if role == Role::Holder { 2 } else { 1 };
                 Held::One(permits.many(wanted)?.acquire().await?.into_any(), None)
             }
