@@ -41,8 +41,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 ///
 /// # Keys
 /// A job is a [`Mutex`](leasehold_mutex::Mutex) of the same name, so do not use the name for a role or a lock. For each
-/// tick, a [`Latch`] named `<name>@<milliseconds since 1970>` records that it was begun and done. It lasts until the
-/// next tick.
+/// tick, a [`Latch`] named `<name>@<milliseconds since 1970>` records that it was begun and done. It lasts for the
+/// time between two ticks and another minute, but at most for a week.
 ///
 /// # Examples
 /// ```no_run

@@ -187,7 +187,7 @@ impl RwLock {
     /// Returns the fencing token of the last writer before this reader. What the reader sees is at least as new as what
     /// that writer has left. No round trip.
     ///
-    /// `None` if nobody has written for an hour ([`fence_memory`](crate::SessionBuilder::fence_memory)).
+    /// `None` if no writer has acquired the lock for an hour ([`fence_memory`](crate::SessionBuilder::fence_memory)).
     pub fn last_token(&self, guard: &ReadGuard) -> Option<FencingToken> {
         seen_token(guard)
     }

@@ -58,7 +58,7 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// let options = LockOptions::default().max_wait(Duration::from_millis(200)).max_waiters(50);
 /// let layer = PermitLayer::new(move |request: &Request<String>| {
 ///     let weight = if request.uri().path() == "/export" { 5 } else { 1 };
-///     Semaphore::with_options(&session, "reports", 20, options.clone())?.many(weight)
+///     Semaphore::with_options(&session, "reports", 20, options.clone())?.with_lowest_limit().many(weight)
 /// });
 /// # }
 /// ```

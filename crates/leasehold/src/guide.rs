@@ -48,6 +48,7 @@ macro_rules! pages {
         /// [command_line]: command_line
         /// [efficiency_or_correctness]: efficiency_or_correctness
         /// [leases]: leases
+        /// [limits]: limits
         /// [loss_and_fencing]: loss_and_fencing
         /// [metrics]: metrics
         /// [operations]: operations

@@ -99,7 +99,7 @@ impl SessionBuilder {
         self
     }
 
-    /// How long the last fencing token of an unused name is kept. Default: 1 h. Tokens grow even after that, unless the
+    /// How long the last fencing token of a name is kept after its grant. Default: 1 h. Tokens grow even after that, unless the
     /// server's clock is set back by more than the time since the last grant.
     pub fn fence_memory(mut self, memory: Duration) -> Self {
         self.settings.fence_memory = memory;
