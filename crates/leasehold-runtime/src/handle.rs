@@ -1,12 +1,12 @@
 //! The handle of a session: everything that callers and the worker share, and the worker's tasks.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use leasehold_lua::Terms;
+use leasehold_lua::{Terms, semaphore};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::backend::{Address, Commands, Failure, Router, Timeouts, Topology};
@@ -15,10 +15,16 @@ use crate::error::{BackendErrorKind, ShutdownError};
 use crate::event::{Event, Events};
 use crate::mutex::Mutex;
 use crate::options::{LockOptions, whole_ms};
-use crate::plan::{Identity, Plan};
+use crate::plan::{Identity, Plan, Spec};
 use crate::state::{
     Acquisitions, Outages, Registration, Replication, Schedule, Topics, Turn, Turns,
 };
+
+/// A session that has reported this many differing limits forgets them.
+const MOST_REPORTED_LIMITS: usize = 4096;
+
+/// The key of a semaphore, the limit of this process, and that of the server.
+type ReportedLimit = (Arc<[u8]>, u32, u32);
 
 /// The options of a session, validated.
 #[derive(Debug, Clone)]
@@ -69,6 +75,7 @@ pub(crate) struct Core {
     cleanups: Turns,
     clocks: Mutex<HashMap<Address, ServerClock>>,
     highest_token: AtomicU64,
+    reported_limits: Mutex<HashSet<ReportedLimit>>,
     /// What was left on the server when the worker died.
     abandoned: OnceLock<ShutdownError>,
 }
@@ -111,6 +118,7 @@ impl Core {
             cleanups: Turns::default(),
             clocks: Mutex::default(),
             highest_token: AtomicU64::new(0),
+            reported_limits: Mutex::default(),
             abandoned: OnceLock::new(),
         }
     }
@@ -149,6 +157,22 @@ impl Core {
             fence_ms: whole_ms(self.settings.fence_memory),
             floor: self.highest_token.load(Ordering::Relaxed),
         }
+    }
+
+    /// Reports that the server has another limit: once for each semaphore value. With the lowest limit, that is usual
+    /// during a rollout, and a web service may create a value for each request. So the session leaves out repeats.
+    pub(crate) fn report_limit(&self, spec: &Spec, server: u32) {
+        let Some(ours) = spec.limit.filter(|_| spec.is_first_limit_report()) else { return };
+        if std::ptr::eq(spec.verbs, &semaphore::LOWEST) {
+            let mut reported = self.reported_limits.lock();
+            if reported.len() >= MOST_REPORTED_LIMITS {
+                reported.clear();
+            }
+            if !reported.insert((spec.key().clone(), ours, server)) {
+                return;
+            }
+        }
+        self.events.emit(&Event::LimitDiffers { name: spec.name().clone(), ours, server });
     }
 
     /// I5: the next token that this session causes is larger than all it has seen.

@@ -24,7 +24,7 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// and how much it counts.
 ///
 /// Creating a `Semaphore` for each request is cheap. But every one of them emits an event if the server has another
-/// limit, so keep them if you change limits with [`set_limit`](leasehold_semaphore::Semaphore::set_limit).
+/// limit, unless you use [`with_lowest_limit`](leasehold_semaphore::Semaphore::with_lowest_limit).
 ///
 /// # How long a permit is held
 /// From the call until the future of the response is ready, or dropped. So a streamed **body does not count**, unless

@@ -340,7 +340,7 @@ async fn held(
         let plan = flight.plan.clone();
         core.read_clock(plan.spec.key(), Sample { sent: answer.sent, server_us: now_us });
         if taken.limit > 0 && plan.spec.limit != Some(taken.limit) {
-            plan.spec.report_limit(taken.limit, &core.events);
+            core.report_limit(&plan.spec, taken.limit);
         }
         let deadline = core.deadline(answer.sent, taken.left_ms, plan.options().lease);
         let closed = |_| AcquireError::Closed { name: plan.name().clone() };

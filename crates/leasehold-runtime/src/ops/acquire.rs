@@ -135,7 +135,7 @@ pub(crate) async fn enter(
         }
     };
     if let Some(server) = AcquireReply::differing_limit(&answer.reply) {
-        plan.spec.report_limit(server, &core.events);
+        core.report_limit(&plan.spec, server);
     }
     let error = match reply {
         AcquireReply::Taken { token, left_ms, now_us } => {

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use leasehold_lua::{Keys, ObjectName, Share, Verbs};
 
 use crate::config_error::ConfigError;
-use crate::event::{Event, Events};
 use crate::name::Name;
 use crate::options::LockOptions;
 
@@ -87,12 +86,9 @@ impl Spec {
         self.share
     }
 
-    /// Reports, once, that the server has another limit.
-    pub(crate) fn report_limit(&self, server: u32, events: &Events) {
-        let Some(ours) = self.limit else { return };
-        if !self.limit_reported.swap(true, Ordering::Relaxed) {
-            events.emit(&Event::LimitDiffers { name: self.name.clone(), ours, server });
-        }
+    /// Whether the server's limit is reported for the first time, if it differs.
+    pub(crate) fn is_first_limit_report(&self) -> bool {
+        !self.limit_reported.swap(true, Ordering::Relaxed)
     }
 
     /// The key that stands for the lock: it determines the cluster slot, and waiters with equal keys ask the server

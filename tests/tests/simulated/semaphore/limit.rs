@@ -190,3 +190,20 @@ fn permits_and_limits_are_checked() {
         all.release().await.unwrap();
     });
 }
+
+/// A web service creates a semaphore for each request.
+#[test]
+fn lower_limit_of_a_rollout_is_reported_once() {
+    play(Kind::OnePermit, async |rig| {
+        let (old, new) = (rig.client().await, rig.client().await);
+        for _ in 0..5 {
+            for (client, limit) in [(&old, 10), (&new, 2)] {
+                let semaphore = leasehold_semaphore::Semaphore::new(client.session(), "api", limit);
+                let permit = client.run(semaphore.unwrap().with_lowest_limit().acquire()).await;
+                client.run(permit.unwrap().release()).await.unwrap();
+            }
+        }
+        let differs = |event: &Event| matches!(event, Event::LimitDiffers { .. });
+        assert_eq!((old.reported(differs), new.reported(differs)), (1, 0));
+    });
+}
