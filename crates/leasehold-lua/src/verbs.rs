@@ -98,6 +98,20 @@ impl Verbs {
         Call { script: self.release, keys: (self.keys)(keys), args }
     }
 
+    /// The same, but the lock stays closed for `rest_ms` from the release, whenever it was granted.
+    pub fn release_and_close(
+        &self,
+        keys: &Keys,
+        id: &[u8],
+        late: bool,
+        rest_ms: u64,
+        terms: Terms,
+    ) -> Call {
+        let from_now = if rest_ms == 0 { "0".to_owned() } else { format!("-{rest_ms}") };
+        let args = Words::new().with(id).with(u32::from(late)).with(&*from_now).with(terms);
+        Call { script: self.release, keys: (self.keys)(keys), args }
+    }
+
     /// Renews one hold. [Join](Call::join) such calls to renew many.
     pub fn renew(&self, keys: &Keys, id: &[u8], lease_ms: u64) -> Call {
         let args = Words::new().with(id).with(lease_ms);

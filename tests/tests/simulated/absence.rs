@@ -270,7 +270,7 @@ fn absent_waiters_share_the_stated_time() {
     });
 }
 
-/// Such a grant is neither the short one nor a full lease, so the session can only estimate when it was made.
+/// Such a grant is neither the short one nor a full lease.
 #[test]
 fn long_grant_keeps_the_cool_down_short() {
     simulated(FAIR, async |rig| {
@@ -283,7 +283,7 @@ fn long_grant_keeps_the_cool_down_short() {
         hold.release().await;
         client.run(waiting.await.unwrap().unwrap().release()).await.unwrap();
         let closed = lock.remaining().await.unwrap();
-        assert!((2990 * MS..4 * SECOND).contains(&closed), "{closed:?}");
+        assert!(closed.abs_diff(3 * SECOND) < 10 * MS, "{closed:?}");
         sleep(closed).await;
     });
 }

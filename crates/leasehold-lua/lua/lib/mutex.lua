@@ -93,6 +93,7 @@ local function who_holds(_) return hold.last and describe(hold.last) end
 -- cool-down is never longer than `at_least_ms`.
 local function drop_entry(id, at_least_ms)
   local cool_until = math.min(hold.since[id], now_ms) + at_least_ms
+  if at_least_ms < 0 then cool_until = now_ms - at_least_ms end -- the client has worked out the rest
   if hold.live == 1 and cool_until > now_ms then
     hold.cooling, hold.live, hold.latest = id, 0, 0
     return add_entry(id, hold.since[id], hold.notes[id], cool_until, 'cooling', id)

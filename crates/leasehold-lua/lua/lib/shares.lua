@@ -103,6 +103,7 @@ end
 local function drop_entry(id, at_least_ms)
   local since, minted, owner, note = note_of(id)
   local cool_until = math.min(since, now_ms) + at_least_ms
+  if at_least_ms < 0 then cool_until = now_ms - at_least_ms end -- the client has worked out the rest
   if cool_until > now_ms and (cools_beside(id) or #entries_of(owner) <= 1) then
     cool_until = cool(id, cool_until)
     -- Add before removing: an empty key would lose its expiry.

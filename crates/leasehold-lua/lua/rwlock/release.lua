@@ -10,7 +10,7 @@ KEYS[5]  gone         zset: what has ended -> how long that is remembered, ms
 KEYS[6]  notes        hash: id -> since, token, owner, note
 ARGV[1]  id           text: uuid|lease_ms|share|inbox
 ARGV[2]  late         number: 1 if an acquire of this id may still arrive
-ARGV[3]  at_least_ms  number: after a shorter hold, the lock stays closed for the rest
+ARGV[3]  at_least_ms  number: after a shorter hold, the lock stays closed for the rest; negative: that rest
 ARGV[4]  terms        text: settings of the session, see lib/terms
 
 returns {1, again}                                  released

@@ -7,7 +7,6 @@ use super::extend::extend;
 use crate::clock::{Backoff, Moment, now, sleep_until};
 use crate::error::{AcquireError, BackendError, ExtendError, Lost, LostReason};
 use crate::handle::{Cleanup, SessionHandle};
-use crate::options::whole_ms;
 use crate::owner::Owner;
 use crate::state::{HoldState, Job};
 
@@ -17,8 +16,6 @@ use crate::state::{HoldState, Job};
 pub(crate) struct Hold {
     pub(crate) session: SessionHandle,
     pub(crate) state: Arc<HoldState>,
-    /// When the server granted the hold, by the local clock. It errs on the early side.
-    granted: Moment,
     /// The hold is in a guard, so somebody relies on it.
     guarded: bool,
     finished: bool,
@@ -27,8 +24,7 @@ pub(crate) struct Hold {
 impl Hold {
     /// The first renewal is due after a third of the lease, or of what a short grant has left.
     pub(crate) fn new(session: SessionHandle, state: Arc<HoldState>) -> Self {
-        let granted = time_of_grant(&session, &state);
-        let hold = Self { session, state, granted, guarded: false, finished: false };
+        let hold = Self { session, state, guarded: false, finished: false };
         let left = hold.state.deadline().left();
         hold.renew_at(now().plus(hold.lease().min(left) / 3));
         hold
@@ -98,7 +94,7 @@ impl Hold {
     pub(crate) fn hand_out(mut self) -> Self {
         if !std::mem::replace(&mut self.guarded, true) {
             let (plan, now) = (&self.state.plan, now());
-            plan.handed_out(now.since(self.granted));
+            plan.handed_out(now);
             if plan.options().renewed {
                 self.state.limit_to(now.plus(plan.options().hold_at_most));
             }
@@ -162,19 +158,6 @@ impl Hold {
             self.session.core.acquisitions.forget(self.state.plan.uuid());
         }
     }
-}
-
-/// The session may learn of a grant late, from a check if the message was lost. Then that much of its lease is missing.
-/// A grant has the short first lease, one of at most the time that its waiter may be absent, or the full one.
-fn time_of_grant(session: &SessionHandle, state: &HoldState) -> Moment {
-    let (core, options, deadline) = (&session.core, state.plan.options(), state.deadline());
-    let absent = Duration::from_millis(state.plan.absent_ms(core.terms()));
-    let first = core.settings.first_lease(options).max(absent.min(options.lease));
-    let lease = if deadline.since(state.since) > first { options.lease } else { first };
-    let missing = core.deadline(state.since, whole_ms(lease), lease).since(deadline);
-    // Local deadlines count only a share of the server's time, to allow for drift.
-    let share_ppm = 1_000_000_u32.saturating_sub(core.settings.drift.rate_ppm).max(1);
-    state.since.minus(missing.saturating_mul(1_000_000) / share_ppm)
 }
 
 /// Runs a step of an acquire that has these holds already. They are renewed only as long as this is polled.

@@ -62,8 +62,17 @@ pub struct Acquisition {
     pub(crate) seat: Option<Seat>,
     /// The latest time at which the hold can end on the server, if that may be after its lease.
     latest_end: Mutex<Option<Moment>>,
-    /// How long after the server's grant the caller got the guard. Empty as long as nobody has held the lock.
-    guard_delay: OnceLock<Duration>,
+    /// Empty as long as nobody has held the lock.
+    start: OnceLock<Start>,
+}
+
+/// The moment from which `hold_at_least` counts.
+#[derive(Clone, Copy)]
+enum Start {
+    /// The caller got the guard then.
+    Guard(Moment),
+    /// The hold was adopted, and only the server knows when it began.
+    Grant,
 }
 
 impl Acquisition {
@@ -89,7 +98,7 @@ impl Acquisition {
             lease_ms,
             seat: None,
             latest_end: Mutex::default(),
-            guard_delay: OnceLock::new(),
+            start: OnceLock::new(),
         }
     }
 
@@ -144,18 +153,19 @@ impl Plan {
     /// The hold continues another one, and ends when that one would have. Somebody has had a guard for it already.
     pub(crate) fn inherits_end(&self, end: Option<Moment>) {
         *self.acquisition.latest_end.lock() = end;
-        self.handed_out(Duration::ZERO);
+        self.acquisition.start.get_or_init(|| Start::Grant);
     }
 
     /// The hold continues one of this session, whose guard and end still count.
     pub(crate) fn continues(&self, earlier: &Self) {
-        self.handed_out(earlier.acquisition.guard_delay.get().copied().unwrap_or_default());
+        let start = earlier.acquisition.start.get().copied();
+        self.acquisition.start.get_or_init(|| start.unwrap_or(Start::Grant));
         self.inherits_end(earlier.latest_end());
     }
 
-    /// The caller gets the guard, this long after the server's grant. Only the first guard counts.
-    pub(crate) fn handed_out(&self, delay: Duration) {
-        self.acquisition.guard_delay.get_or_init(|| delay);
+    /// The caller gets the guard. Only the first guard counts.
+    pub(crate) fn handed_out(&self, at: Moment) {
+        self.acquisition.start.get_or_init(|| Start::Guard(at));
     }
 
     /// Its [`Position`](crate::Position) shows that the wait is over.
@@ -191,14 +201,21 @@ impl Plan {
 
     /// Ends the hold. `late`: a copy of an earlier call may still arrive, and must find that it is too late.
     pub(crate) fn release(&self, late: bool, terms: Terms) -> Call {
-        self.end(late, self.closed_for(), terms)
-    }
-
-    /// How long after its grant the server keeps the lock closed: `hold_at_least` counts from the guard.
-    fn closed_for(&self) -> Duration {
-        let at_least = self.options().hold_at_least;
-        let delay = self.acquisition.guard_delay.get().filter(|_| !at_least.is_zero());
-        delay.map_or(Duration::ZERO, |delay| at_least.saturating_add(*delay))
+        let (spec, at_least) = (&self.spec, self.options().hold_at_least);
+        match self.acquisition.start.get().filter(|_| !at_least.is_zero()) {
+            None => self.cancel(late, terms),
+            Some(Start::Grant) => self.end(late, at_least, terms),
+            Some(Start::Guard(at)) => {
+                let rest_ms = whole_ms(at.plus(at_least).left());
+                spec.verbs.release_and_close(
+                    spec.keys(),
+                    &self.acquisition.id,
+                    late,
+                    rest_ms,
+                    terms,
+                )
+            }
+        }
     }
 
     /// Ends an acquisition that nobody ever held: it leaves the queue, and `hold_at_least` does not apply.

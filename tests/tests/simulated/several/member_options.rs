@@ -151,6 +151,23 @@ fn cool_down_of_a_late_grant_is_whole() {
     });
 }
 
+/// The lease of a grant is chosen by the session that hands the lock over.
+#[test]
+fn cool_down_ignores_the_settings_of_others() {
+    simulated(Kind::EXCLUSIVE, async |rig: &Rig| {
+        let lock = rig.lock_with(LockOptions::default().hold_at_least(SECOND)).await;
+        let other = rig.client_with(|it| it.grant_lease(5 * SECOND)).await.lock();
+        let held = other.acquire().await;
+        let mut acquiring = pin!(lock.acquire_within(HOUR));
+        assert!(timeout(100 * MS, &mut acquiring).await.is_err());
+        held.release().await;
+        acquiring.await.unwrap().release().await;
+        let start = Instant::now();
+        other.acquire_within(HOUR).await.unwrap().release().await;
+        assert_took(start, SECOND);
+    });
+}
+
 /// Processes of earlier releases use this order too.
 #[test]
 fn members_are_sorted_by_their_keys() {
