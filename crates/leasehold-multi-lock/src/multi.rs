@@ -24,7 +24,8 @@ const MOST: usize = 64;
 /// * Multi-locks never deadlock, in whatever order you name their members. All of them acquire the members in the same
 ///   [order](#order).
 /// * Each member keeps its options. `hold_at_least`, `hold_at_most` and a fixed lease count from when you get the
-///   guard, however long the wait for other members was. But a fixed lease that ends during that wait fails the call.
+///   guard, however long the wait for other members was. But a fixed lease that ends during that wait fails the call,
+///   and one that can't be restarted before the wait is over keeps what is left of it.
 /// * You can drop futures and guards at any time. All members are then released.
 ///
 /// # Not guaranteed

@@ -123,6 +123,7 @@ pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, Acqui
     if let Some(first) = first_of_one_call(members) {
         let wait = Wait::trying(&first.handle().core);
         let Some(holds) = at_once(first, members, wait).await? else { return Ok(None) };
+        restart_leases(&holds, Duration::MAX).await?;
         return bundle(holds).map(Some);
     }
     let mut holds = Vec::with_capacity(members.len());
@@ -152,6 +153,7 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
     if let Some(first) = first_of_one_call(members) {
         let wait = Wait::up_to(wait, &first.handle().core);
         if let Some(holds) = at_once(first, members, wait).await? {
+            restart_leases(&holds, until.left().max(OVERTIME)).await?;
             return bundle(holds);
         }
     }
@@ -212,7 +214,7 @@ impl SharedWait {
         }
     }
 
-    /// Restarts the fixed leases. If the members have used up the overtime, they may stay as they are.
+    /// Restarts the fixed leases. In overtime, a lease whose restart gets no reply keeps its present length.
     async fn restart_leases(&self, holds: &[Hold]) -> Result<(), AcquireError> {
         let left = self.overtime.map_or_else(|| self.until.left().max(OVERTIME), Moment::left);
         match restart_leases(holds, left).await {
@@ -222,7 +224,7 @@ impl SharedWait {
     }
 }
 
-/// The fixed leases of the first members have run during the wait for the others.
+/// Fixed leases have run during the wait for other members, for replicas or for a reply.
 async fn restart_leases(holds: &[Hold], within: Duration) -> Result<(), AcquireError> {
     let restarting = try_join_all(holds.iter().map(|hold| restart_lease(hold, within)));
     attending(holds, restarting).await.map(drop)

@@ -168,6 +168,29 @@ fn cool_down_ignores_the_settings_of_others() {
     });
 }
 
+/// One call acquires both members, but its future is polled late.
+#[test]
+fn fixed_lease_of_free_members_is_whole() {
+    simulated(&[Kind::Mutex], async |rig: &Rig| {
+        let client = rig.client().await;
+        let options = LockOptions::default().fixed(10 * SECOND);
+        let member = |name| {
+            leasehold_mutex::Mutex::with_options(client.session(), name, options.clone()).unwrap()
+        };
+        let both = leasehold_multi_lock::MultiLock::all(["a", "b"].map(member));
+        let late = async {
+            both.acquire().await.unwrap().release().await.unwrap();
+            let mut acquiring = pin!(both.acquire());
+            assert!(futures_util::FutureExt::now_or_never(&mut acquiring).is_none());
+            sleep(1500 * MS).await;
+            let guard = acquiring.await.unwrap();
+            assert!(member("a").remaining().await.unwrap() > Some(9900 * MS));
+            guard.release().await.unwrap();
+        };
+        client.run(late).await;
+    });
+}
+
 /// Processes of earlier releases use this order too.
 #[test]
 fn members_are_sorted_by_their_keys() {
