@@ -129,7 +129,7 @@ impl Job {
             // I5: a token is the server's clock in microseconds, and never goes back.
             let now_ms = token.get() / 1000;
             let (tick_ms, next_ms) = self.schedule.around(now_ms);
-            let next_tick = sleep(Duration::from_millis(next_ms - now_ms));
+            let next_tick = began.elapsed() + Duration::from_millis(next_ms - now_ms);
             let age = Duration::from_millis(now_ms - tick_ms);
             let is_new = age < began.elapsed().min(LONGEST_RECORD);
 
@@ -144,7 +144,9 @@ impl Job {
             let done = guard.while_held(run_once).await;
             drop(guard.release().await); // If this fails, the lock is free when its lease ends.
             match done {
-                Ok(Ok(())) => next_tick.await,
+                Ok(Ok(())) => {
+                    self.candidate.pause(next_tick.saturating_sub(began.elapsed())).await?
+                }
                 Ok(Err(error)) => {
                     self.candidate.report(&error);
                     self.candidate.pause(PAUSE).await?;

@@ -222,3 +222,15 @@ fn tick_is_not_repeated_before_a_distant_next_one() {
         assert!(runs.len() >= 2 && done.windows(2).all(|pair| pair[0] < pair[1]), "{runs:?}");
     });
 }
+
+#[test]
+fn job_ends_at_a_shutdown_between_ticks() {
+    leasehold_tests::scenarios::simulated(&[Kind::Mutex], async |rig| {
+        let client = rig.client().await;
+        let job = Job::new(client.session(), "job", Schedule::every(24 * HOUR)).unwrap();
+        let running = spawn(&client, async move { job.run(|_| async {}).await });
+        sleep(MINUTE).await;
+        client.session().shutdown(SECOND).await.unwrap();
+        assert!(tokio::time::timeout(MS, running).await.expect("it has ended").unwrap().is_err());
+    });
+}
