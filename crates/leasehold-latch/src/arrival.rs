@@ -17,7 +17,9 @@ impl Latch {
     /// As [`count_down_as`](Self::count_down_as).
     ///
     /// # Cancel safety
-    /// If the future is dropped, the call may or may not count. You can repeat it: see [`Arrival::opened`].
+    /// If the future is dropped, the call may or may not count. You can repeat it until the latch is armed again: see
+    /// [`Arrival::opened`]. After that, a repeat counts in the new generation. So a member of a barrier must not repeat
+    /// a call that has failed, because the others may have completed the round.
     pub async fn arrive(&self, id: impl AsRef<[u8]>) -> Result<Arrival, LatchError> {
         let id = id.as_ref();
         let counter = named(id)?;

@@ -55,8 +55,9 @@ impl Latch {
     pub async fn keep_alive_during<F: Future>(&self, work: F) -> F::Output {
         tokio::select! {
             biased;
-            output = work => output,
+            // First, because work that is always ready would use up the budget that tokio gives a task.
             never = self.keep_alive_forever() => match never {},
+            output = work => output,
         }
     }
 
