@@ -173,7 +173,8 @@ impl Mutex {
     ///
     /// The tasks get the lock in the order in which they came. If one is not polled for 100 ms when it is next, the
     /// others pass it, and several such tasks cost 200 ms together. Once it is polled again, it returns to its place,
-    /// and from then on the others wait for it for up to a [`grant_lease`](crate::SessionBuilder::grant_lease).
+    /// and from then on the others wait for it for up to a [`grant_lease`](crate::SessionBuilder::grant_lease). With a
+    /// [fixed](LockOptions::fixed) lease, one that stops just as it takes the lock keeps it until that lease ends.
     ///
     /// The session's thread asks the server for each turn. So if tasks seldom wait for each other, the plain mutex is
     /// faster.

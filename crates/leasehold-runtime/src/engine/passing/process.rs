@@ -246,7 +246,8 @@ impl<M: Exclusive> State<M> {
     /// Gives up the lock, or the place in the server's queue, if its time is over or no task is left to use it.
     fn give_up_unwanted(&mut self, now: Moment) -> Option<Lock<M>> {
         let is_unwanted = match self.lock {
-            Lock::Asked(_) => self.line.first().is_none(),
+            // An error is no answer for a task that comes later.
+            Lock::Asked(_) | Lock::Offered(Offer::Failed(_), _) => self.line.first().is_none(),
             Lock::Offered(..) => self.line.len() == 0,
             Lock::Elsewhere | Lock::Used(_) | Lock::Releasing(..) => false,
         };
