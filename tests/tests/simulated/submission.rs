@@ -126,6 +126,17 @@ fn grant_that_is_awaited_in_time_is_renewed() {
 }
 
 #[test]
+fn missed_place_gets_one_full_attempt() {
+    simulated(FAIR, async |rig| {
+        let lock = rig.lock().await;
+        let place = lock.client().run(lock.fair().enqueue()).await.unwrap();
+        sleep(3 * SECOND).await;
+        assert!(!lock.is_locked().await);
+        assert!(lock.client().run(place.acquire_within(Duration::ZERO)).await.unwrap().is_held());
+    });
+}
+
+#[test]
 fn dropped_place_releases_its_grant() {
     simulated(FAIR, async |rig| {
         let lock = rig.lock().await;

@@ -305,8 +305,12 @@ impl<M: Mode> Place<M> {
         option: Option<&'static str>,
     ) -> Result<Guard<M>, AcquireError> {
         let Self { request, acquiring, entered, .. } = self;
-        let wait = Wait { queues: true, option, ..Wait::once(limit) };
-        let hold = request.finish(acquiring, entered.take(), wait, None).await?;
+        let entered = entered.take();
+        let wait = match entered {
+            Some(_) => Wait { queues: true, ..Wait::once(limit) },
+            None => Wait::up_to(limit, &request.session.handle.core), // It has missed its turn.
+        };
+        let hold = request.finish(acquiring, entered, Wait { option, ..wait }, None).await?;
         hold.map(Guard::new).ok_or_else(|| AcquireError::busy(request.spec.name().clone(), limit))
     }
 }
