@@ -3,7 +3,7 @@
 -- its own to read, so a client sends at most 100 waiters in a call (I18).
 local tickets = {} -- id -> ticket, for the waiters in the queue
 
--- Whether a waiter is not expected for as long as its previous call has promised. Then Redis has lost some of the queue.
+-- Whether Redis has forgotten how long this waiter is expected, which means that it has lost part of the queue.
 local function is_forgotten(id)
   if promised <= now_ms or holds_id(id) or is_gone(id) or cools(id) then return false end
   local _, _, _, expected_ms = waiter(id)
@@ -15,7 +15,7 @@ end
 local STAND_IN = 'absent|86400000|w|'
 local function add_stand_in()
   if holds_id(STAND_IN) or not next(tickets) then return end
-  local ends = text(math.min(promised, now_ms + absent_ms))
+  local ends = text(math.max(math.min(promised, now_ms + absent_ms), (waiter(STAND_IN))))
   redis.call('ZADD', queue, '1', STAND_IN)
   redis.call('HSET', timeouts, STAND_IN, ends .. '!' .. ends .. '|absent|0|0|0||kept for absent waiters')
 end
