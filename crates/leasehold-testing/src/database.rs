@@ -17,6 +17,10 @@ pub(crate) struct Database {
     pub(crate) forbidden: Option<String>,
     /// Whether this is a replica, which refuses writes.
     pub(crate) is_read_only: bool,
+    /// Whether it has reached its `maxmemory`, and refuses commands that may need more.
+    pub(crate) is_full: bool,
+    /// Whether the present command or script has written. A full server lets such a script finish.
+    pub(crate) has_written: bool,
 }
 
 impl Database {

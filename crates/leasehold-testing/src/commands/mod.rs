@@ -24,6 +24,7 @@ pub(crate) struct Command {
     takes: (usize, usize),
     run: fn(&mut Database, Arguments<'_>) -> Outcome,
     writes: bool,
+    needs_memory: bool,
 }
 
 const ANY: usize = usize::MAX;
@@ -40,16 +41,16 @@ static COMMANDS: &[Command] = &[
     command("HGETALL", (1, 1), hashes::hgetall),
     command("HLEN", (1, 1), hashes::hlen),
     command("HMGET", (2, ANY), hashes::hmget),
-    write("HSET", (3, ANY), hashes::hset),
+    add("HSET", (3, ANY), hashes::hset),
     write("PERSIST", (1, 1), keys::persist),
     write("PEXPIRE", (2, 2), keys::pexpire),
     write("PEXPIREAT", (2, 2), keys::pexpireat),
     command("PTTL", (1, 1), keys::pttl),
     command("PUBLISH", (2, 2), channels::publish),
     command("PUBSUB", (1, ANY), channels::pubsub),
-    write("SET", (2, ANY), strings::set),
+    add("SET", (2, ANY), strings::set),
     command("TIME", (0, 0), keys::time),
-    write("ZADD", (3, ANY), sorted_sets::zadd),
+    add("ZADD", (3, ANY), sorted_sets::zadd),
     command("ZCARD", (1, 1), sorted_sets::zcard),
     command("ZCOUNT", (3, 3), sorted_sets::zcount),
     command("ZMSCORE", (2, ANY), sorted_sets::zmscore),
@@ -67,7 +68,7 @@ const fn command(
     takes: (usize, usize),
     run: fn(&mut Database, Arguments<'_>) -> Outcome,
 ) -> Command {
-    Command { name, takes, run, writes: false }
+    Command { name, takes, run, writes: false, needs_memory: false }
 }
 
 /// A command that a replica refuses, even if it would change nothing.
@@ -76,7 +77,16 @@ const fn write(
     takes: (usize, usize),
     run: fn(&mut Database, Arguments<'_>) -> Outcome,
 ) -> Command {
-    Command { name, takes, run, writes: true }
+    Command { writes: true, ..command(name, takes, run) }
+}
+
+/// A write that a full server refuses too.
+const fn add(
+    name: &'static str,
+    takes: (usize, usize),
+    run: fn(&mut Database, Arguments<'_>) -> Outcome,
+) -> Command {
+    Command { needs_memory: true, ..write(name, takes, run) }
 }
 
 impl Command {
@@ -95,6 +105,10 @@ impl Command {
         if self.writes && database.is_read_only {
             return Reply::Error("READONLY You can't write against a read only replica.".into());
         }
+        if self.needs_memory && database.is_full && !database.has_written {
+            return Reply::Error("OOM command not allowed when used memory > 'maxmemory'.".into());
+        }
+        database.has_written |= self.writes;
         (self.run)(database, arguments).unwrap_or_else(|error| Reply::Error(error.to_string()))
     }
 }

@@ -242,6 +242,7 @@ impl Server {
 
     /// Sends messages before the reply to the command that has published them.
     fn run(&mut self, connection: ConnectionId, words: &[&[u8]]) {
+        self.database.lock().has_written = false;
         let reply = self.execute(connection, words);
         self.send_messages();
         if let Some(reply) = reply {

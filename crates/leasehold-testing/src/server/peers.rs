@@ -1,5 +1,5 @@
-//! Hooks with which leasehold's simulation makes a server a replica, a sentinel or a node of a cluster. They are not
-//! part of the public API.
+//! Hooks with which leasehold's simulation makes a server a replica, a sentinel or a node of a cluster, or fills its
+//! memory. They are not part of the public API.
 
 use super::{Output, Server};
 use crate::ConnectionId;
@@ -27,6 +27,11 @@ impl Server {
     /// Makes every write fail with `READONLY`, also in a script.
     pub fn set_read_only(&mut self, is_read_only: bool) {
         self.database.lock().is_read_only = is_read_only;
+    }
+
+    /// Makes commands that need memory fail with `OOM`. As in Redis, a script that has written already may go on.
+    pub fn set_full(&mut self, is_full: bool) {
+        self.database.lock().is_full = is_full;
     }
 
     /// Stores a key of another server's snapshot.
