@@ -156,6 +156,12 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
     ),
     bug(MultiLock, "busy-member-is-taken-too", "if refusal then return refusal end", ""),
     bug(RwLock, "exchange-leaves-no-mark", "mark(old)\n  remove({ old })", "remove({ old })"),
+    bug(
+        Mutex,
+        "group-ignores-a-full-server",
+        "if not (is_full and is_acquire) then",
+        "if true then",
+    ),
     ScriptBug {
         topology: Topology::Cluster,
         ..bug(

@@ -17,6 +17,7 @@ mod server;
 mod shared;
 mod simulate;
 mod topology;
+mod user_log;
 mod world;
 
 pub use bugs::{SCRIPT_BUGS, ScriptBug};

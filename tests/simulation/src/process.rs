@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use leasehold_runtime::simulation;
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::network::Network;
 use crate::shared::Shared;
@@ -26,8 +26,13 @@ struct Inner {
     death: Notify,
 }
 
+/// The user's runtime in a process. It can be blocked while the session's thread goes on.
+struct Runtime(Arc<Inner>);
+
 #[derive(Debug, Default)]
 struct Freezer {
+    /// Whether the user's runtime is blocked.
+    is_blocked: bool,
     frozen_since: Option<Instant>,
     /// The tasks that continue after a thaw.
     waiting: Vec<Waker>,
@@ -53,7 +58,25 @@ impl Process {
 
     /// Runs a future in this process.
     pub async fn run<F: Future>(&self, future: F) -> F::Output {
+        simulation::run(Arc::new(Runtime(self.0.clone())), future).await
+    }
+
+    /// Runs a future in this process, but in another thread than the user's runtime. A session has to be opened like
+    /// this, so that its worker goes on while the runtime is [blocked](Self::block_runtime).
+    pub(crate) async fn run_in_thread<F: Future>(&self, future: F) -> F::Output {
         simulation::run(self.0.clone(), future).await
+    }
+
+    /// Stops the tasks of the user's runtime for a while, as blocking code does.
+    pub(crate) fn block_runtime(&self, span: Duration) {
+        self.0.freezer.lock().is_blocked = true;
+        let process = self.0.clone();
+        drop(tokio::spawn(async move {
+            sleep(span).await;
+            let mut freezer = process.freezer.lock();
+            freezer.is_blocked = false;
+            freezer.waiting.drain(..).for_each(Waker::wake);
+        }));
     }
 
     /// Stops all tasks. The clock and the servers continue.
@@ -113,6 +136,21 @@ impl simulation::Process for Inner {
             freezer.waiting.push(waker.clone());
         }
         freezer.frozen_since.is_some()
+    }
+}
+
+impl simulation::Process for Runtime {
+    fn connect(&self, host: &str, port: u16) -> io::Result<Box<dyn simulation::Stream>> {
+        self.0.connect(host, port)
+    }
+
+    fn is_frozen(&self, waker: &Waker) -> bool {
+        let mut freezer = self.0.freezer.lock();
+        let is_stopped = freezer.is_blocked || freezer.frozen_since.is_some();
+        if is_stopped {
+            freezer.waiting.push(waker.clone());
+        }
+        is_stopped
     }
 }
 

@@ -29,6 +29,9 @@ const WORK: [u64; 4] = [5, 10, 15, 60];
 /// The longest time that the clients can need to finish after all faults.
 const TIME_LIMIT: Duration = Duration::from_secs(200);
 
+/// One of this many runs also has a client that is far away from the servers.
+const RUNS_PER_DISTANT_CLIENT: u32 = 10;
+
 /// The result of a run.
 #[derive(Debug)]
 pub struct Report {
@@ -80,6 +83,7 @@ fn run_one(
         let world =
             World { is_busy: seeds.bool(), ..World::new(primitive, topology, seed, with_log) };
         log!(world, "{clients} clients use the {primitive:?}, topology {topology:?}");
+        let _log = tracing::subscriber::set_default(world.user_log.clone());
         let servers = world.deployment.servers();
         if let Some(bug) = bug {
             servers.iter().for_each(|server| server.add_bug(bug));
@@ -115,12 +119,29 @@ async fn run_clients(world: &World, count: usize, mut seeds: fastrand::Rng) {
     let faults = Faults::new(world, seeds.u64(..), start + work * 3 / 4);
     drop(tokio::spawn(faults.run()));
     drop(tokio::spawn(watch_lock(world.clone())));
-    if timeout(TIME_LIMIT, clients.join_all()).await.is_err() {
-        world.checker.fail(format_args!("a client does not end"));
+    let mut distant = JoinSet::new();
+    if seeds.u32(0..RUNS_PER_DISTANT_CLIENT) == 0 {
+        distant.spawn(Client::run_distant(world.clone(), seeds.u64(..), start + work));
     }
+    join(world, clients).await;
     for server in world.lock_servers() {
         let world = World { server, ..world.clone() };
         world.checker.all_shut_down(|span| world.lock_state_in(span));
+    }
+    join(world, distant).await;
+}
+
+/// Waits until these clients have ended.
+async fn join(world: &World, mut clients: JoinSet<()>) {
+    let all_end = async {
+        while let Some(ended) = clients.join_next().await {
+            if ended.is_err() {
+                world.checker.fail(format_args!("a client panics"));
+            }
+        }
+    };
+    if timeout(TIME_LIMIT, all_end).await.is_err() {
+        world.checker.fail(format_args!("a client does not end"));
     }
 }
 

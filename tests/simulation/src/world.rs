@@ -3,15 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_runtime::simulation;
+
 use crate::checker::Checker;
 use crate::lock_state::{LOCKS, LockState};
-use crate::log::Log;
+use crate::log::{Log, log};
 use crate::network::Network;
 use crate::primitive::Primitive;
 use crate::process::Process;
 use crate::server::{Server, View, slot_of};
 use crate::shared::Shared;
 use crate::topology::{Cluster, Deployment, Replicated, Topology};
+use crate::user_log::UserLog;
 
 /// The servers, the processes, the log and the checker of a run.
 #[derive(Debug, Clone)]
@@ -28,6 +31,9 @@ pub(crate) struct World {
     pub(crate) processes: Shared<Vec<Process>>,
     /// The owners of detached holds that no client has adopted yet.
     pub(crate) detached: Shared<Vec<leasehold_runtime::Owner>>,
+    /// The length of a suspend that begins when the next client is in the last step of its work.
+    pub(crate) next_suspend: Shared<Option<Duration>>,
+    pub(crate) user_log: UserLog,
     pub(crate) log: Log,
     pub(crate) checker: Checker,
 }
@@ -44,6 +50,8 @@ impl World {
             deployment,
             processes: Shared::default(),
             detached: Shared::default(),
+            next_suspend: Shared::default(),
+            user_log: UserLog::default(),
             checker: Checker::new(&log),
             log,
         };
@@ -99,6 +107,17 @@ impl World {
         let process = Process::new(&format!("client {}", processes.len() + 1), &self.network);
         processes.push(process.clone());
         process
+    }
+
+    /// Suspends the machine of all clients. To their timers this takes no time, so all other clocks jump instead.
+    pub(crate) fn suspend(&self, span: Duration) {
+        log!(self, "FAULT: the machine of the clients is suspended for {span:?}");
+        self.checker.suspended_for(span);
+        simulation::suspend(span);
+        let servers = self.deployment.servers();
+        // Some servers share a clock.
+        let times: Vec<_> = servers.iter().map(Server::time).collect();
+        servers.iter().zip(times).for_each(|(server, time)| server.set_time(time + span));
     }
 
     pub(crate) fn lock_state(&self) -> LockState {

@@ -21,6 +21,7 @@ impl Checker {
         self.lost_token();
         self.lost_marks();
         self.latch_rolled_back(data);
+        self.holds_vanished(before, &now);
         self.state.lock().lock = now;
     }
 

@@ -32,6 +32,7 @@ impl Checker {
         }
         if let Some((other, completed)) = ticks.completed.get(&tick.time())
             && excuses.unhealthy_until <= *completed
+            && excuses.full.is_none_or(|(_, end)| end < *completed)
         {
             self.fail(format_args!("{label} repeats a tick that {other} has completed"));
         }

@@ -4,6 +4,7 @@ mod absence;
 mod cost;
 mod failover;
 mod hand_out;
+mod full;
 mod hand_over;
 mod healthy;
 mod holds;
@@ -14,6 +15,8 @@ mod leftovers;
 mod limit;
 mod order;
 mod release;
+mod session;
+mod suspend;
 mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +31,8 @@ use crate::log::Log;
 use crate::shared::Shared;
 use absence::Departures;
 pub(crate) use hand_out::HandedOut;
+use healthy::Outages;
+pub(crate) use healthy::Reach;
 use holds::Holds;
 pub(crate) use holds::{Grant, Hold};
 use job::Ticks;
@@ -56,6 +61,8 @@ struct State {
     departures: Departures,
     /// The ids of all released holds.
     released: BTreeSet<String>,
+    /// The ids and labels of the holds that the server has lost, unless a late call has brought them back.
+    vanished: BTreeMap<String, String>,
     /// The labels of requests that failed or were dropped, and when that happened.
     given_up: BTreeMap<String, Instant>,
     /// Owners that were detached. Any process may adopt their holds at any time.
@@ -88,10 +95,16 @@ struct Excuses {
     silence: (Instant, Instant),
     /// Until this time some waiters may be unreachable, so the lock may be free although clients wait for it.
     disturbed_until: Instant,
-    /// Until this time calls may fail, and holds may be lost.
+    /// Until this time some calls may fail, and some holds may be lost.
     unhealthy_until: Instant,
     /// Whether the server has forgotten its scripts, so that calls are sent again.
     lost_scripts: bool,
+    /// Which calls and holds these are.
+    outages: Outages,
+    /// The start and the end of the last period in which the servers were full.
+    full: Option<(Instant, Instant)>,
+    /// The time and the length of each suspend.
+    suspends: Vec<(Instant, Duration)>,
     /// Whether the user lacks a right that the primitive needs.
     lacks_right: bool,
     /// Until this time a former primary answers calls.
@@ -121,6 +134,9 @@ impl Checker {
             disturbed_until: Instant::now(),
             unhealthy_until: Instant::now(),
             lost_scripts: false,
+            outages: Outages::new(),
+            full: None,
+            suspends: Vec::new(),
             lacks_right: false,
             two_primaries_until: None,
             deposed: BTreeSet::new(),
@@ -134,6 +150,7 @@ impl Checker {
             arrivals: Arrivals::default(),
             departures: Departures::default(),
             released: BTreeSet::new(),
+            vanished: BTreeMap::new(),
             given_up: BTreeMap::new(),
             detached: BTreeSet::new(),
             stalling: BTreeSet::new(),
@@ -154,6 +171,7 @@ impl Checker {
         self.check_absence(&before, &lock);
         self.check_hand_over(&before, &lock);
         self.check_released(&before, &lock);
+        self.holds_exist(&lock);
         self.check_given_up(&lock);
         self.check_limit(&lock);
         let State { lock: known, limits, excuses, .. } = &mut *self.state.lock();
@@ -225,32 +243,45 @@ impl Checker {
 
     /// A process has died. It releases nothing, and the other clients have to wait until its holds expire.
     pub(crate) fn died(&self, process: &str) {
-        self.disturbed_for(Duration::ZERO);
+        self.disturbed(Reach::Client(process), Instant::now());
         self.state.lock().excuses.dead.push(process.to_owned());
     }
 
     /// A connection is silent for a while. Calls that are sent over it arrive late, perhaps after the server has
     /// forgotten that they were cancelled.
-    pub(crate) fn silent_for(&self, span: Duration) {
-        self.disturbed_for(span);
+    pub(crate) fn silent_for(&self, reach: Reach<'_>, span: Duration) {
         let now = Instant::now();
-        let Excuses { silence: (start, end), lost_marks, .. } = &mut self.state.lock().excuses;
-        if *end < now {
-            *start = now;
-        }
-        *end = (*end).max(now + span);
-        *lost_marks |= *end - *start + Duration::from_secs(1) > LONGEST_LEASE;
+        self.disturbed(reach, now + span);
+        let excuses = &mut self.state.lock().excuses;
+        let (start, end) = excuses.silence;
+        let (start, end) = (if end < now { now } else { start }, end.max(now + span));
+        excuses.silence = (start, end);
+        let length = end - start + excuses.suspended_since(start);
+        excuses.lost_marks |= length + Duration::from_secs(1) > LONGEST_LEASE;
     }
 
-    /// Some clients are unreachable for a while.
+    /// Any client may be unreachable for a while.
     pub(crate) fn disturbed_for(&self, span: Duration) {
-        self.disturbed_until(Instant::now() + span);
+        self.disturbed(Reach::Everybody, Instant::now() + span);
     }
 
-    pub(crate) fn disturbed_until(&self, end: Instant) {
+    /// Some clients are unreachable until this time.
+    pub(crate) fn disturbed(&self, reach: Reach<'_>, end: Instant) {
         let excuses = &mut self.state.lock().excuses;
         excuses.disturbed_until = excuses.disturbed_until.max(end + AFTERMATH);
         excuses.unhealthy_until = excuses.unhealthy_until.max(end + AFTERMATH);
+        excuses.outages.extend(reach, end + AFTERMATH);
+    }
+
+    /// All faults end. Some were meant to end at `planned`, and have lasted until now.
+    pub(crate) fn repaired(&self, planned: Instant) {
+        let (excuses, end) = (&mut self.state.lock().excuses, Instant::now() + AFTERMATH);
+        let ends = [&mut excuses.disturbed_until, &mut excuses.unhealthy_until];
+        for known in ends.into_iter().chain(excuses.outages.ends()) {
+            if *known >= planned + AFTERMATH {
+                *known = end.max(*known);
+            }
+        }
     }
 
     /// Some clients miss messages, but their calls still reach the server.

@@ -33,8 +33,13 @@ impl Checker {
             return;
         }
         {
-            let State { released, detached, excuses, .. } = &mut *self.state.lock();
+            let State { released, vanished, detached, excuses, .. } = &mut *self.state.lock();
             if result.is_ok() {
+                if vanished.values().any(|lost| lost == label) {
+                    self.fail(format_args!(
+                        "the release of {label} succeeds, but the server had lost its hold"
+                    ));
+                }
                 released.extend(at_server.as_ref().map(|hold| hold.id.clone()));
             }
             let is_excused = excuses.forgotten.contains(label) || !excuses.set_back.is_zero();
@@ -43,7 +48,8 @@ impl Checker {
             }
         }
         // If the server's clock runs fast, a lease may end up to one percent earlier.
-        let outlasts = |hold: &Entry| since.elapsed() < hold.left * 98 / 100;
+        let took = since.elapsed() + self.suspended_since(*since);
+        let outlasts = |hold: &Entry| took < hold.left * 98 / 100;
         match (result, at_server) {
             (Ok(()), None) => {
                 self.fail(format_args!(
@@ -59,6 +65,21 @@ impl Checker {
             }
             _ => {}
         }
+    }
+
+    /// The server has lost data. The release of a hold that is gone must not succeed, although the hold may overlap
+    /// with others.
+    pub(crate) fn holds_vanished(&self, before: &LockState, now: &LockState) {
+        let holds = before.holds.iter().map(|(label, hold)| (hold.id.clone(), label.clone()));
+        self.state.lock().vanished.extend(holds);
+        self.holds_exist(now);
+    }
+
+    /// A late call may bring back a hold that the server has lost. Then its release cannot notice the loss.
+    pub(super) fn holds_exist(&self, lock: &LockState) {
+        self.state.lock().vanished.retain(|id, label| {
+            lock.holds.iter().all(|(other, hold)| other != label && hold.id != *id)
+        });
     }
 
     /// An upgrade or a downgrade has ended this hold. It must not have come back meanwhile, and must not later.

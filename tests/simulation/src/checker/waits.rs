@@ -2,18 +2,29 @@
 
 use std::time::Duration;
 
-use leasehold_runtime::AcquireError;
+use leasehold_runtime::{AcquireError, BackendErrorKind};
+use tokio::time::Instant;
 
 use super::Checker;
 
 /// Timers count whole milliseconds.
 const PRECISION: Duration = Duration::from_millis(1);
 
+/// The longest wait of a request.
+const LONGEST_WAIT: Duration = Duration::from_secs(20);
+
 impl Checker {
     /// Checks a request that has failed with `left` of its wait unused.
     pub(crate) fn wait_ended(&self, label: &str, left: Duration, error: &AcquireError) {
-        let gave_up = matches!(error, AcquireError::Backend { .. } | AcquireError::TimedOut { .. });
-        if gave_up && left > PRECISION {
+        let gave_up = if let AcquireError::Backend { source, .. } = error {
+            // A full server needs an operator, so its refusal is final.
+            source.kind() != BackendErrorKind::OutOfMemory
+        } else {
+            matches!(error, AcquireError::TimedOut { .. })
+        };
+        // A suspend counts towards the wait.
+        let suspended = self.suspended_since(Instant::now() + left - LONGEST_WAIT);
+        if gave_up && left > suspended + PRECISION {
             self.fail(format_args!("{label} gives up {left:?} too early: {error}"));
         }
     }

@@ -72,7 +72,11 @@ impl Client {
 
     /// Holds the lock for a while, and sometimes extends it.
     pub(super) async fn work<M: Mode>(&mut self, held: &Held<M>) {
-        self.keep_lock().await;
+        if self.one_in(4) {
+            self.work_while_held(held).await;
+        } else {
+            self.keep_lock().await;
+        }
         if let Some(since) = held.lasts.filter(|_| !held.guard.is_held()) {
             self.world.checker.hold_lost(&held.label, since);
         }
@@ -81,12 +85,36 @@ impl Client {
         }
     }
 
+    /// The machine may be suspended in the last step of the work, where `while_held` cannot drop it any more.
+    async fn work_while_held<M: Mode>(&mut self, held: &Held<M>) {
+        let Held { label, guard, .. } = held;
+        let work = async {
+            self.keep_lock().await;
+            let suspend = self.world.next_suspend.lock().take();
+            suspend.inspect(|span| self.world.suspend(*span));
+        };
+        let worked = guard.while_held(work).await;
+        log!(self.world, "{label}: while_held returns {worked:?}");
+        match (worked, guard.is_held()) {
+            (Ok(()), true) | (Err(_), false) => {}
+            (Ok(()), false) => self
+                .world
+                .checker
+                .fail(format_args!("while_held of {label} succeeds, but it has lost the lock")),
+            (Err(_), true) => self
+                .world
+                .checker
+                .fail(format_args!("while_held of {label} reports a loss, but it holds the lock")),
+        }
+    }
+
     async fn extend<M: Mode>(&mut self, held: &Held<M>) {
         let (label, by, since) = (&held.label, self.one_of(&[100, 2_000, 10_000]), Instant::now());
         let extended = self.run_or_drop(held.guard.extend(by)).await;
         log!(self.world, "{label}: extends its hold by {by:?}: {extended:?}");
         // Guards end one percent and some milliseconds early, in case the clocks differ.
-        let least = (by * 98 / 100).saturating_sub(since.elapsed() + Duration::from_millis(5));
+        let took = since.elapsed() + self.world.checker.suspended_since(since);
+        let least = (by * 98 / 100).saturating_sub(took + Duration::from_millis(5));
         if let Some(Ok(())) = extended
             && held.guard.remaining() < least
         {

@@ -5,26 +5,31 @@ use std::time::Duration;
 
 use leasehold_leader::{FencingToken, Job, Role, Schedule, Term, Tick};
 use leasehold_lua::Share;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Client;
-use crate::checker::{Grant, Hold};
+use crate::checker::{Checker, Grant, Hold};
 use crate::lock_state::LOCK;
 use crate::log::log;
 use crate::process::Process;
 use crate::world::World;
+
+/// After a suspend, a session notices within a second that a lease has ended.
+const WAKING: Duration = Duration::from_millis(1_002);
 
 /// Work of a leader or a job. It exists until it ends or is dropped.
 #[derive(Debug)]
 struct Work {
     process: Process,
     frozen_before: Duration,
+    checker: Checker,
 }
 
-/// Roles and jobs do not promise to stop the work of a frozen process in time.
+/// Roles and jobs do not promise to stop the work of a frozen or suspended process in time.
 impl Hold for Work {
     fn is_held(&self) -> bool {
-        !self.process.is_frozen() && self.process.time_frozen() == self.frozen_before
+        let is_waking = !self.checker.suspended_since(Instant::now() - WAKING).is_zero();
+        !is_waking && !self.process.is_frozen() && self.process.time_frozen() == self.frozen_before
     }
 }
 
@@ -72,7 +77,8 @@ impl Client {
 async fn work(world: &World, process: &Process, label: &str, token: FencingToken, span: Duration) {
     let token = token.get();
     log!(world, "{label}: works for {span:?} with token {token}");
-    let work = Arc::new(Work { process: process.clone(), frozen_before: process.time_frozen() });
+    let (frozen_before, checker) = (process.time_frozen(), world.checker.clone());
+    let work = Arc::new(Work { process: process.clone(), frozen_before, checker });
     let guard = Arc::downgrade(&work);
     let (label, owner) = (label.to_owned(), format!("{label} with {token}"));
     let grant = Grant { label, owner, share: Share::Exclusive, token: Some(token), guard };

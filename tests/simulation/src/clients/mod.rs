@@ -1,11 +1,14 @@
 //! Simulated users of each primitive.
 
+mod blocking;
+mod distant;
 mod exclusive;
 mod hold;
 mod latch;
 mod leader;
 mod multi_lock;
 mod neighbour;
+mod new_locks;
 mod passing;
 mod quorum_lock;
 mod request;
@@ -32,6 +35,12 @@ const REQUESTS_PER_BURST: u32 = 1_000;
 /// On average, one of this many requests for a mutex lets several tasks pass it on.
 const REQUESTS_PER_PASSING: u32 = 20;
 
+/// On average, a client blocks its runtime after one of this many requests.
+const REQUESTS_PER_BLOCK: u32 = 1_000;
+
+/// One of this many clients also has a task that keeps acquiring new locks.
+const CLIENTS_PER_NEW_LOCKS: u32 = 8;
+
 /// A user of locks. Each client is a separate process.
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -51,19 +60,28 @@ impl Client {
     pub(crate) async fn run(world: World, process: Process, seed: u64, until: Instant) {
         let mut sessions = Vec::new();
         for number in 0..world.deployment.sessions() {
-            sessions.push(connect(&world, &process, number).await);
+            sessions.push(process.run_in_thread(connect(&world, &process, number)).await);
         }
-        let random = fastrand::Rng::with_seed(seed);
-        let name = process.name().to_owned();
-        let mut client = Self { world, process, name, sessions, random, attempts: 0, until };
+        let mut client = Self { sessions, ..Self::new(world, process, seed, until) };
         let has_peers = client.world.cluster().is_some() || client.world.replicated().is_some();
+        let mut others = JoinSet::new();
         if has_peers && client.one_in(3) {
             let neighbour = client.fork(format!("{} (other locks)", client.name));
-            tokio::join!(client.use_lock(), neighbour.use_other_locks());
-        } else {
-            client.use_lock().await;
+            client.spawn(&mut others, neighbour.use_other_locks());
         }
+        if client.one_in(CLIENTS_PER_NEW_LOCKS) {
+            let neighbour = client.fork(format!("{} (new locks)", client.name));
+            client.spawn(&mut others, neighbour.use_new_locks());
+        }
+        client.use_lock().await;
+        others.join_all().await;
         client.shut_down().await;
+    }
+
+    /// Returns a client that has no session yet.
+    fn new(world: World, process: Process, seed: u64, until: Instant) -> Self {
+        let (name, random) = (process.name().to_owned(), fastrand::Rng::with_seed(seed));
+        Self { world, process, name, sessions: Vec::new(), random, attempts: 0, until }
     }
 
     async fn use_lock(&mut self) {
@@ -76,7 +94,13 @@ impl Client {
             if self.one_in(REQUESTS_PER_BURST) {
                 self.start_burst().await;
             }
+            if self.world.primitive == Primitive::MultiLock && self.one_in(20) {
+                self.use_new_multi_lock().await;
+            }
             self.use_once().await;
+            if self.one_in(REQUESTS_PER_BLOCK) {
+                self.drop_request_and_block().await;
+            }
             if self.one_in(3) {
                 self.pause(3_000).await;
             }
@@ -119,10 +143,14 @@ impl Client {
         let mut tasks = JoinSet::new();
         for number in 1..=count {
             let task = run(self.fork(format!("{name}, task {number}")));
-            let process = self.process.clone();
-            tasks.spawn(async move { process.run(task).await });
+            self.spawn(&mut tasks, task);
         }
         tasks.join_all().await;
+    }
+
+    fn spawn(&self, tasks: &mut JoinSet<()>, task: impl Future<Output = ()> + Send + 'static) {
+        let process = self.process.clone();
+        tasks.spawn(async move { process.run(task).await });
     }
 
     /// Returns a client for another task of this process.
@@ -162,6 +190,10 @@ impl Client {
 
     fn up_to(&mut self, longest_ms: u64) -> Duration {
         Duration::from_millis(self.random.u64(0..longest_ms))
+    }
+
+    fn part_of(&mut self, span: Duration) -> Duration {
+        span.mul_f64(self.random.f64())
     }
 
     /// Picks one of these numbers of milliseconds.
@@ -206,8 +238,10 @@ async fn connect(world: &World, process: &Process, number: usize) -> Session {
     loop {
         let (listener, name) = (world.clone(), process.name().to_owned());
         let builder = world.deployment.session(number);
-        let builder =
-            builder.on_event(move |event: &Event| log!(listener, "{name} reports: {event:?}"));
+        let builder = builder.on_event(move |event: &Event| {
+            log!(listener, "{name} reports: {event:?}");
+            listener.user_log.write();
+        });
         if let Ok(session) = builder.connect().await {
             return session;
         }

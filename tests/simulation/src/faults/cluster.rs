@@ -5,12 +5,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Faults;
+use crate::checker::Reach;
 use crate::log::log;
+use crate::primitive::Primitive;
 use crate::server::Server;
 
 impl Faults {
-    /// Excuses the same as a server that is down, because the nodes refuse calls whose keys are not all in one place. No
-    /// key is lost, so it excuses no overlap.
+    /// Excuses failed calls, because the nodes refuse those whose keys are not all in one place. A renewal names only
+    /// the keys of its hold, so a hold may be lost only if it has two. No key is lost, so it excuses no overlap.
     pub(super) fn move_slot(&mut self, span: Duration) {
         let world = self.world.clone();
         let Some(cluster) = world.cluster().filter(|_| self.is_in_place()) else { return };
@@ -22,7 +24,9 @@ impl Faults {
         let (from, to) = (source.host(), target.host());
         log!(world, "FAULT: slot {slot} moves from {from} to {to} within {span:?}");
         let pauses = [(); 4].map(|()| self.part_of(span / 4));
-        self.relocate(span, async move {
+        let has_two_keys = matches!(world.primitive, Primitive::RwLock | Primitive::Semaphore);
+        let reach = if has_two_keys { Reach::Everybody } else { Reach::Calls };
+        self.relocate(reach, span, async move {
             world.cluster().expect("it is a cluster").move_slot(slot, &target, pauses).await;
             log!(world, "all nodes know that {to} has slot {slot}");
         });

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::Faults;
-use crate::checker::AFTERMATH;
+use crate::checker::{AFTERMATH, Reach};
 use crate::log::log;
 use crate::server::{Role, Server};
 
@@ -46,7 +46,7 @@ impl Faults {
         let count = if self.random.bool() { 1 } else { others.len() };
         self.others_fail_until = self.others_fail_until.max(Instant::now() + span);
         if Instant::now() < self.sought_until {
-            self.seek_until(self.others_fail_until);
+            self.seek_until(Reach::Everybody, self.others_fail_until);
         }
         self.random.choose_multiple(others, count)
     }
@@ -59,16 +59,18 @@ impl Faults {
     /// Starts a slot move or a failover that ends within `span`.
     pub(super) fn relocate(
         &mut self,
+        reach: Reach<'_>,
         span: Duration,
         steps: impl Future<Output = ()> + Send + 'static,
     ) {
-        self.seek_until(self.others_fail_until.max(Instant::now() + span));
+        let reach = if Instant::now() < self.others_fail_until { Reach::Everybody } else { reach };
+        self.seek_until(reach, self.others_fail_until.max(Instant::now() + span));
         self.relocation = Some(tokio::spawn(steps));
     }
 
     /// Clients may be unable to find the lock until this time.
-    fn seek_until(&mut self, end: Instant) {
+    fn seek_until(&mut self, reach: Reach<'_>, end: Instant) {
         self.sought_until = self.sought_until.max(end + AFTERMATH);
-        self.world.checker.silent_for(end - Instant::now());
+        self.world.checker.silent_for(reach, end - Instant::now());
     }
 }

@@ -6,6 +6,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::Faults;
+use crate::checker::Reach;
 use crate::log::log;
 use crate::topology::Replicated;
 use crate::world::World;
@@ -61,8 +62,7 @@ impl Faults {
             sentinels: group.sentinels.iter().map(|_| self.part_of(span / 2)).collect(),
         };
         log!(world, "FAULT: a failover begins: {failover:?}");
-        world.checker.silent_for(span);
-        self.relocate(span, failover.run(world));
+        self.relocate(Reach::Everybody, span, failover.run(world));
     }
 }
 

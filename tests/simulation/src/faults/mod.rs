@@ -1,5 +1,6 @@
 //! The faults of a run. Each fault tells the checker which exceptions it excuses.
 
+mod client;
 mod cluster;
 mod elsewhere;
 mod failover;
@@ -21,7 +22,7 @@ use crate::world::World;
 type Fault = fn(&mut Faults, Duration);
 
 /// Faults that only delay. They excuse a lock that stays free for a while although clients wait for it.
-const DELAYS: [(&str, Fault); 18] = [
+const DELAYS: [(&str, Fault); 21] = [
     ("broken connections", Faults::break_connection),
     ("all connections break", Faults::break_all_connections),
     ("closed subscriptions", Faults::close_subscriptions),
@@ -35,6 +36,9 @@ const DELAYS: [(&str, Fault); 18] = [
     ("slow connections", Faults::delay_connection),
     ("frozen clients", Faults::freeze),
     ("dying clients", Faults::kill),
+    ("suspended clients", Faults::suspend),
+    ("panicking logs", Faults::break_log),
+    ("full server", Faults::fill),
     ("server restarts", Faults::restart),
     ("frozen server", Faults::freeze_server),
     ("no right to count subscribers", Faults::forbid_pubsub),
@@ -43,9 +47,10 @@ const DELAYS: [(&str, Fault); 18] = [
 ];
 
 /// Faults that make the server forget holds. They also excuse holds that overlap.
-const LOSSES: [(&str, Fault); 4] = [
+const LOSSES: [(&str, Fault); 5] = [
     ("server loses its data", Faults::restart_without_data),
     ("server loses a key", Faults::lose_key),
+    ("server evicts a hold while calls are late", Faults::evict_next_hold),
     ("server clock is set forward", Faults::set_clock_forward),
     ("server clock is set back", Faults::set_clock_back),
 ];
@@ -160,45 +165,10 @@ impl Faults {
         self.random.choice(processes)
     }
 
-    /// Excuses a lock that stays free although clients wait for it, because the next waiter may be frozen.
-    fn freeze(&mut self, span: Duration) {
-        let Some(process) = self.draw_process().filter(|process| !process.is_frozen()) else {
-            return;
-        };
-        log!(self.world, "FAULT: {} freezes for {span:?}", process.name());
-        self.world.checker.disturbed_for(span);
-        process.freeze();
-        let world = self.world.clone();
-        drop(tokio::spawn(async move {
-            sleep(span).await;
-            log!(world, "{} continues", process.name());
-            process.thaw();
-        }));
-    }
-
-    /// Excuses a lock that stays free although clients wait for it, and the holds and waiters that the process leaves
-    /// at the server. Its connections are closed, unless its whole machine dies.
-    fn kill(&mut self, _: Duration) {
-        let Some(process) = self.draw_process() else { return };
-        let (name, with_machine) = (process.name(), self.random.bool());
-        log!(
-            self.world,
-            "FAULT: {name} dies{}",
-            if with_machine { ", and so does its machine" } else { "" }
-        );
-        self.world.checker.died(name);
-        process.kill();
-        for server in self.world.deployment.servers().iter().filter(|_| !with_machine) {
-            server.cut_process(name);
-        }
-    }
-
     fn repair(&self) {
         log!(self.world, "all faults end");
-        // Some faults last until now, which may be later than they expected.
-        if !self.world.checker.is_healthy_since(self.until) {
-            self.world.checker.disturbed_for(Duration::ZERO);
-        }
+        self.world.checker.repaired(self.until);
+        *self.world.next_suspend.lock() = None;
         self.world.network.slow_down(0, Duration::ZERO);
         self.world.deployment.servers().iter().for_each(Server::heal);
     }

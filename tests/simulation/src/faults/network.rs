@@ -1,11 +1,14 @@
 //! Faults of the network. They excuse a lock that stays free although clients wait for it, because the next waiter may
-//! be unreachable. A very long silence also excuses the effects of calls that arrive late.
+//! be unreachable. A very long silence also excuses the effects of calls that arrive late. Failed calls and lost
+//! holds are excused only for the clients whose connections are affected.
 
 use std::time::Duration;
 
 use leasehold_testing::ConnectionId;
+use tokio::time::Instant;
 
 use super::Faults;
+use crate::checker::Reach;
 use crate::log::log;
 
 impl Faults {
@@ -18,7 +21,7 @@ impl Faults {
     pub(super) fn break_connection(&mut self, _: Duration) {
         let Some((connection, owner)) = self.draw_connection() else { return };
         log!(self.world, "FAULT: a connection of {owner} breaks");
-        self.world.checker.disturbed_for(Duration::ZERO);
+        self.world.checker.disturbed(Reach::Client(&owner), Instant::now());
         self.world.server.cut(connection);
     }
 
@@ -42,20 +45,20 @@ impl Faults {
     pub(super) fn silence_connection(&mut self, span: Duration) {
         let Some((connection, owner)) = self.draw_connection() else { return };
         log!(self.world, "FAULT: a connection of {owner} is silent for {span:?}");
-        self.world.checker.silent_for(span);
+        self.world.checker.silent_for(Reach::Client(&owner), span);
         self.world.server.silence(connection, span);
     }
 
     pub(super) fn silence_client(&mut self, span: Duration) {
         let Some(process) = self.draw_process() else { return };
         log!(self.world, "FAULT: {} has no network for {span:?}", process.name());
-        self.world.checker.silent_for(span);
+        self.world.checker.silent_for(Reach::Client(process.name()), span);
         self.world.server.silence_process(process.name(), span);
     }
 
     pub(super) fn silence_unevenly(&mut self, span: Duration) {
         let Some(process) = self.draw_process() else { return };
-        self.world.checker.silent_for(span);
+        self.world.checker.silent_for(Reach::Client(process.name()), span);
         for connection in self.world.server.connections() {
             if self.world.server.process_of(connection).as_deref() == Some(process.name()) {
                 let span = span.mul_f64(self.random.f64());
@@ -71,7 +74,7 @@ impl Faults {
 
     pub(super) fn silence_server(&mut self, span: Duration) {
         log!(self.world, "FAULT: the server has no network for {span:?}");
-        self.world.checker.silent_for(span);
+        self.world.checker.silent_for(Reach::Everybody, span);
         for process in &*self.world.processes.lock() {
             self.world.server.silence_process(process.name(), span);
         }
@@ -83,7 +86,7 @@ impl Faults {
             self.world,
             "FAULT: the server closes a connection of {owner}, which notices it after {span:?}"
         );
-        self.world.checker.disturbed_for(span);
+        self.world.checker.disturbed(Reach::Client(&owner), Instant::now() + span);
         self.world.server.half_close(connection, span);
     }
 
@@ -91,7 +94,7 @@ impl Faults {
     pub(super) fn lose_commands(&mut self, _: Duration) {
         let per_mille = self.random.u32(0..60);
         log!(self.world, "FAULT: {per_mille} of 1000 commands or their replies are lost");
-        self.world.checker.disturbed_until(self.until);
+        self.world.checker.disturbed(Reach::Everybody, self.until);
         self.world.server.lose_commands(per_mille);
     }
 
@@ -100,7 +103,7 @@ impl Faults {
         let Some((connection, owner)) = self.draw_connection() else { return };
         let lag = span.min(Duration::from_secs(5));
         log!(self.world, "FAULT: a connection of {owner} delays all packets by {lag:?}");
-        self.world.checker.disturbed_until(self.until);
+        self.world.checker.disturbed(Reach::Client(&owner), self.until);
         self.world.server.delay(connection, lag);
     }
 
@@ -108,7 +111,7 @@ impl Faults {
     pub(super) fn slow_down(&mut self, _: Duration) {
         let (per_mille, slowest) = (self.random.u32(0..300), self.up_to(1_500));
         log!(self.world, "FAULT: {per_mille} of 1000 packets take up to {slowest:?}");
-        self.world.checker.disturbed_until(self.until);
+        self.world.checker.disturbed(Reach::Everybody, self.until);
         self.world.network.slow_down(per_mille, slowest);
     }
 }

@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
+use leasehold_testing::Bytes;
+use tokio::time::{Instant, sleep};
+
 use super::Faults;
+use crate::checker::Reach;
+use crate::lock_state::LOCK;
 use crate::log::log;
 use crate::primitive::Primitive;
+use crate::server::Server;
+use crate::world::World;
 
 impl Faults {
-    /// Excuses overlaps with all current holds, because the server is about to forget them.
-    fn excuse_holders(&self) {
-        let holds = self.world.lock_state().holds;
-        self.world.checker.excuse_overlap(holds.into_iter().map(|(label, _)| label));
-    }
-
     /// Excuses a lock that stays free for a while although clients wait for it.
     pub(super) fn restart(&mut self, span: Duration) {
         let down = span.min(Duration::from_secs(5));
@@ -24,7 +25,7 @@ impl Faults {
     /// Excuses the same as a silent network.
     pub(super) fn freeze_server(&mut self, span: Duration) {
         log!(self.world, "FAULT: {} freezes for {span:?}", self.world.server.host());
-        self.world.checker.silent_for(span);
+        self.world.checker.silent_for(Reach::Everybody, span);
         self.world.server.freeze(span);
     }
 
@@ -38,13 +39,20 @@ impl Faults {
         self.world.deployment.servers().iter().for_each(|server| server.forbid(Some("PUBSUB")));
     }
 
+    /// Excuses only that requests are refused for lack of memory.
+    pub(super) fn fill(&mut self, span: Duration) {
+        log!(self.world, "FAULT: the servers are full for {span:?}");
+        let end = Instant::now() + span;
+        self.world.checker.full_until(end);
+        self.world.deployment.servers().iter().for_each(|server| server.fill_until(end));
+    }
+
     pub(super) fn restart_without_data(&mut self, span: Duration) {
-        self.excuse_holders();
         self.world.checker.lost_token();
         self.world.checker.lost_marks();
         self.restart(span);
         log!(self.world, "FAULT: it has lost its data");
-        self.world.server.clear();
+        lose_data(&self.world, Server::clear);
     }
 
     /// Excuses nothing.
@@ -57,16 +65,32 @@ impl Faults {
     pub(super) fn lose_key(&mut self, _: Duration) {
         let keys = self.world.server.snapshot().into_keys();
         let Some(key) = self.random.choice(keys.collect::<Vec<_>>()) else { return };
-        log!(self.world, "FAULT: the server loses the key {key:?}");
-        self.excuse_holders();
-        if key.0.ends_with(b":token") {
-            self.world.checker.lost_token();
+        lose_key(&self.world, &key);
+    }
+
+    /// Holds back the calls of the next waiter, but not its messages. If it gets the lock meanwhile, the server loses
+    /// that hold, and then the calls arrive. Independent faults would hardly ever coincide like this.
+    pub(super) fn evict_next_hold(&mut self, span: Duration) {
+        let (world, span) = (self.world.clone(), span.min(Duration::from_secs(2)));
+        let Some((label, _)) = world.lock_state().waiters.into_iter().next() else { return };
+        for connection in world.server.connections() {
+            let Some(process) = world.server.process_of(connection) else { continue };
+            if label.starts_with(&format!("{process} #")) && !world.server.is_subscribed(connection)
+            {
+                log!(world, "FAULT: a connection of {process} is silent for {span:?}");
+                world.checker.silent_for(Reach::Client(&process), span);
+                world.server.silence(connection, span);
+            }
         }
-        if key.0.ends_with(b":gone") {
-            self.world.checker.lost_marks();
-        }
-        self.world.checker.disturbed_for(Duration::ZERO);
-        self.world.server.remove(&key);
+        let end = Instant::now() + span;
+        drop(tokio::spawn(async move {
+            while Instant::now() < end {
+                if world.lock_state().holds.iter().any(|(holder, _)| *holder == label) {
+                    return lose_key(&world, &Bytes(world.primitive.key(LOCK).into_bytes()));
+                }
+                sleep(Duration::from_millis(10)).await;
+            }
+        }));
     }
 
     /// Excuses nothing, because clients allow for clocks that differ by one percent.
@@ -99,4 +123,24 @@ impl Faults {
         self.world.checker.disturbed_for(span);
         self.world.server.set_time(self.world.server.time() - span);
     }
+}
+
+fn lose_key(world: &World, key: &Bytes) {
+    log!(world, "FAULT: the server loses the key {key:?}");
+    if key.0.ends_with(b":token") {
+        world.checker.lost_token();
+    }
+    if key.0.ends_with(b":gone") {
+        world.checker.lost_marks();
+    }
+    world.checker.disturbed_for(Duration::ZERO);
+    lose_data(world, |server| server.remove(key));
+}
+
+/// Excuses overlaps with all current holds, and then lets the server lose some of its data.
+fn lose_data(world: &World, lose: impl FnOnce(&Server)) {
+    let before = world.lock_state();
+    world.checker.excuse_overlap(before.holds.iter().map(|(label, _)| label.clone()));
+    lose(&world.server);
+    world.checker.holds_vanished(&before, &world.lock_state());
 }

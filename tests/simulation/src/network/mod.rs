@@ -19,6 +19,8 @@ use pipe::Pipe;
 pub struct Network {
     servers: Shared<BTreeMap<String, Server>>,
     delays: Shared<Delays>,
+    /// Processes that are far away from all servers, and the time that each of their packets takes.
+    distances: Shared<BTreeMap<String, Duration>>,
 }
 
 /// The delays of packets.
@@ -46,7 +48,11 @@ impl Network {
     pub fn new(seed: u64) -> Self {
         let random = fastrand::Rng::with_seed(seed);
         let delays = Delays { random, slow_per_mille: 0, slowest: Duration::ZERO };
-        Self { servers: Shared::default(), delays: Shared::new(delays) }
+        Self {
+            servers: Shared::default(),
+            delays: Shared::new(delays),
+            distances: Shared::default(),
+        }
     }
 
     /// Starts a server at `redis://host/`.
@@ -67,10 +73,16 @@ impl Network {
         (delays.slow_per_mille, delays.slowest) = (per_mille, slowest);
     }
 
+    /// Each packet on a new connection of this process takes this much longer. That is no fault, so it never heals.
+    pub(crate) fn set_distance(&self, process: &str, distance: Duration) {
+        self.distances.lock().insert(process.to_owned(), distance);
+    }
+
     pub(crate) fn connect(&self, process: &str, host: &str) -> io::Result<Connection> {
         let server = self.servers.lock().get(host).cloned();
         let server = server.ok_or(io::ErrorKind::HostUnreachable)?;
-        let (to_server, to_process) = (Pipe::new(&self.delays), Pipe::new(&self.delays));
+        let distance = self.distances.lock().get(process).copied().unwrap_or_default();
+        let [to_server, to_process] = [(); 2].map(|()| Pipe::new(&self.delays, distance));
         let link = Link {
             process: process.to_owned(),
             to_server: to_server.clone(),

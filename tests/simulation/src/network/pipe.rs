@@ -14,6 +14,8 @@ use crate::shared::Shared;
 pub(crate) struct Pipe {
     state: Shared<State>,
     delays: Shared<Delays>,
+    /// The time that a packet takes without any fault.
+    distance: Duration,
 }
 
 #[derive(Debug)]
@@ -44,7 +46,7 @@ pub(crate) enum Read {
 }
 
 impl Pipe {
-    pub(super) fn new(delays: &Shared<Delays>) -> Self {
+    pub(super) fn new(delays: &Shared<Delays>, distance: Duration) -> Self {
         let state = State {
             packets: VecDeque::new(),
             not_before: Instant::now(),
@@ -52,7 +54,7 @@ impl Pipe {
             closes: None,
             reader: None,
         };
-        Self { state: Shared::new(state), delays: delays.clone() }
+        Self { state: Shared::new(state), delays: delays.clone(), distance }
     }
 
     /// Sends bytes. Those that are written to a closed pipe are lost without an error: a client notices a broken
@@ -60,7 +62,7 @@ impl Pipe {
     pub(crate) fn write(&self, bytes: &[u8]) {
         let delay = self.delays.lock().draw();
         let mut state = self.state.lock();
-        let arrives = Instant::now() + delay + state.lag;
+        let arrives = Instant::now() + self.distance + delay + state.lag;
         if state.closes.is_none() {
             state.not_before = state.not_before.max(arrives);
             let packet = Packet { arrives: state.not_before, bytes: bytes.to_vec() };

@@ -1,0 +1,32 @@
+//! A full server refuses new locks, so that it does not grow. It still renews and releases holds.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Checker;
+
+/// How long a refusal may take to reach a task. It may have been meant for the call of another task of a passing mutex.
+const DELIVERY: Duration = Duration::from_millis(5);
+
+impl Checker {
+    /// The servers are full until this time. This excuses only refusals for lack of memory.
+    pub(crate) fn full_until(&self, end: Instant) {
+        let (full, now) = (&mut self.state.lock().excuses.full, Instant::now());
+        let (start, known) = full.filter(|(_, known)| *known > now).unwrap_or((now, end));
+        *full = Some((start, known.max(end)));
+    }
+
+    /// Whether the servers were full at any moment after this time.
+    pub(super) fn was_full_after(&self, time: Instant) -> bool {
+        self.state.lock().excuses.full.is_some_and(|(_, end)| time <= end + DELIVERY)
+    }
+
+    /// Checks a request that began at `since`, and has acquired a lock that was never used before.
+    pub(crate) fn new_lock_acquired(&self, label: &str, since: Instant) {
+        let full = self.state.lock().excuses.full;
+        if full.is_some_and(|(start, end)| start < since && Instant::now() < end) {
+            self.fail(format_args!("{label} acquires a new lock on a full server"));
+        }
+    }
+}
