@@ -49,7 +49,7 @@ impl Client {
 
     /// In a cluster, it is in the slot of the lock that has the name of its group.
     fn new_lock(&self, group: &str, label: &str) -> Mutex {
-        let name = Name::in_group(group.to_owned(), label.to_owned());
+        let name = Name::in_group(group, label);
         Mutex::new(&self.sessions[0], name).expect("legal options")
     }
 }

@@ -112,7 +112,7 @@ impl Faults {
     }
 
     /// Chooses the kinds of faults for this run. With a cluster or replicas, a third of the runs spare the server of the
-    /// lock, so that nearly nothing is excused. In the others, the lock moves often.
+    /// lock, so that nearly nothing is excused. In the others, the lock moves often, and in some nothing else happens.
     fn draw_kinds(&mut self) -> Vec<(&'static str, Fault)> {
         let (elsewhere, relocation): (&[_], (_, Fault)) = match &*self.world.deployment {
             Deployment::Independent(_) => return self.draw_common_kinds(),
@@ -124,11 +124,16 @@ impl Faults {
         };
         let count = self.random.usize(1..=elsewhere.len());
         let mut kinds = self.random.choose_multiple(elsewhere.iter().copied(), count);
-        if self.random.u32(0..3) > 0 {
-            kinds.extend(self.draw_common_kinds());
-            kinds.extend(vec![relocation; kinds.len().div_ceil(3)]);
-        } else if self.random.bool() {
-            kinds.push(("closed subscriptions", Faults::close_subscriptions));
+        match self.random.u32(0..6) {
+            0 | 1 if self.random.bool() => {
+                kinds.push(("closed subscriptions", Faults::close_subscriptions));
+            }
+            0 | 1 => {}
+            2 => kinds = vec![relocation],
+            _ => {
+                kinds.extend(self.draw_common_kinds());
+                kinds.extend(vec![relocation; kinds.len().div_ceil(3)]);
+            }
         }
         kinds
     }
