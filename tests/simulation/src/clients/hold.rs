@@ -77,11 +77,15 @@ impl Client {
         } else {
             self.keep_lock().await;
         }
-        if let Some(since) = held.lasts.filter(|_| !held.guard.is_held()) {
-            self.world.checker.hold_lost(&held.label, since);
-        }
         if self.one_in(10) {
             self.extend(held).await;
+        }
+        self.check_lasts(held);
+    }
+
+    fn check_lasts<M: Mode>(&self, held: &Held<M>) {
+        if let Some(since) = held.lasts.filter(|_| !held.guard.is_held()) {
+            self.world.checker.hold_lost(&held.label, since);
         }
     }
 
@@ -127,6 +131,7 @@ impl Client {
 
     /// Releases, drops or detaches the guard.
     pub(super) async fn end_hold<M: Mode>(&mut self, held: Held<M>) {
+        self.check_lasts(&held);
         let label = held.label.clone();
         match self.random.u32(0..20) {
             0 | 1 => {
