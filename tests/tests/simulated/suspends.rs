@@ -51,3 +51,20 @@ fn hold_outlasts_a_short_suspend() {
         hold.release().await;
     });
 }
+
+/// The renewal gets no reply, and its timer would run for another ten seconds.
+#[test]
+fn loss_is_reported_although_a_renewal_is_under_way() {
+    simulated(Kind::ALL, async |rig| {
+        let client = rig.client_with(|it| it.response_timeout(10 * SECOND)).await;
+        let hold = client.lock().acquire().await;
+        rig.simulation().1.silence_process(client.process().name(), 20 * SECOND);
+        let (_, resumed) = join!(hold.lost(), async {
+            sleep(10_500 * MS).await;
+            suspend(rig, HOUR);
+            Instant::now()
+        });
+        assert!(resumed.elapsed() <= SECOND, "{:?}", resumed.elapsed());
+        sleep(20 * SECOND).await;
+    });
+}

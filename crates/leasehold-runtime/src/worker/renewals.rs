@@ -12,7 +12,7 @@ use leasehold_lua::reply::RenewReply;
 use uuid::Uuid;
 
 use crate::backend::Failure;
-use crate::clock::{Moment, now};
+use crate::clock::{Moment, now, sleep_towards};
 use crate::error::LostReason;
 use crate::event::Event;
 use crate::handle::Core;
@@ -113,7 +113,11 @@ async fn send(
     let Some(mut call) = calls.next() else { return Ok(()) };
     calls.for_each(|other| call.join(&other));
     core.counters.renewals.fetch_add(1, Ordering::Relaxed);
-    let reply = core.background.call(&call, patience(batch, sent)).await;
+    let reply = tokio::select! {
+        biased;
+        reply = core.background.call(&call, patience(batch, sent)) => reply,
+        () = first_expiry(batch) => Err(Failure::timed_out()),
+    };
     match RenewReply::decode(&reply.inspect_err(|failure| core.note_failure(failure))?) {
         Ok((_, answers)) if answers.len() == batch.len() => {
             for ((renewal, lease_ms), answer) in batch.iter().zip(leases).zip(answers) {
@@ -123,6 +127,14 @@ async fn send(
         Ok(_) | Err(_) => batch.iter().for_each(|renewal| failed(core, renewal)),
     }
     Ok(())
+}
+
+/// Resolves when a hold has expired. That comes before the end of its renewal only if the machine was suspended.
+async fn first_expiry(batch: &[Renewal]) {
+    let first = batch.iter().map(|renewal| renewal.state.deadline()).min().unwrap_or(Moment::NEVER);
+    while !first.passed() {
+        sleep_towards(first).await;
+    }
 }
 
 /// Half of what the most urgent hold has left, so that a second and a third attempt are possible. No call waits

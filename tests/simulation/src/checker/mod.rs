@@ -3,8 +3,8 @@
 mod absence;
 mod cost;
 mod failover;
-mod hand_out;
 mod full;
+mod hand_out;
 mod hand_over;
 mod healthy;
 mod holds;
