@@ -31,7 +31,7 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "and not marks[n]" => "";
     "if #usual > 0 then refresh(unpack(usual)) end" => "";
     "refresh(unpack(usual))" => "refresh(usual[1], usual[2], usual[3])";
-    "if not heard then" => "if false then";
+    "local heard = expect(waiting[first])" => "local heard = listening(select(4, split_id(waiting[first])))";
     // lib/force.lua
     "if finish(named[i]) then mark(by_caller) end" => "finish(named[i])";
     "redis.call('ZSCORE', gone, by_caller) and 1 or 0" => "finish(named[i]) and 1 or 0";
