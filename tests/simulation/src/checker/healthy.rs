@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_runtime::{AcquireError, BackendErrorKind, ConnectError, ReleaseError};
+use leasehold_runtime::{AcquireError, BackendErrorKind, ReleaseError};
 use tokio::time::Instant;
 
 use super::Checker;
@@ -74,13 +74,6 @@ impl Checker {
             || (source.kind() == BackendErrorKind::OutOfMemory && self.was_full_after(since));
         if !is_excused && self.is_spared(label, since) {
             self.fail(format_args!("{label} fails on a healthy server: {error}"));
-        }
-    }
-
-    /// Checks a session that began to open at `since` and has failed.
-    pub(crate) fn connect_failed(&self, label: &str, since: Instant, error: &ConnectError) {
-        if self.is_spared(label, since) {
-            self.fail(format_args!("{label} opens no session beside a healthy server: {error}"));
         }
     }
 
