@@ -99,7 +99,7 @@ impl LockOptions {
     /// most [`hold_at_most`](Self::hold_at_most).
     ///
     /// This makes a short job run once although several machines start it at slightly different times. If the server's
-    /// clock is set back meanwhile, the lock opens that much later.
+    /// clock is set back meanwhile, the lock opens that much later. So it does if the release is slow to arrive.
     pub fn hold_at_least(mut self, least: Duration) -> Self {
         self.hold_at_least = least;
         self

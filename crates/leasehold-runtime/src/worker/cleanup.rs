@@ -54,13 +54,25 @@ async fn ask(
     cleanup: Cleanup,
     until: Moment,
 ) -> (Option<ReleaseReply>, bool) {
-    let call = match cleanup {
-        Cleanup::Cancel => plan.cancel(late, core.terms()),
-        Cleanup::Release | Cleanup::ReleaseAndReport { .. } => plan.release(late, core.terms()),
-    };
     let (mut verdict, mut doubtful) = (None, false);
     // Only the first reply says what happened. A script that wants another call just has more waiters to grant to.
-    while let Ok(answer) = send(core, Caller::Worker, &call, until, || ()).await {
+    loop {
+        let call = match cleanup {
+            Cleanup::Cancel => plan.cancel(late, core.terms()),
+            Cleanup::Release | Cleanup::ReleaseAndReport { .. } => plan.release(late, core.terms()),
+        };
+        // A release says how much of a cool-down is left, so an outage must not make it old.
+        let is_dated = cleanup != Cleanup::Cancel && !plan.options().hold_at_least.is_zero();
+        let fresh_for = core.settings.timeouts.response;
+        let stale = if is_dated { until.min(now().plus(fresh_for)) } else { until };
+        let answer = match send(core, Caller::Worker, &call, stale, || ()).await {
+            Ok(answer) => answer,
+            Err(failed) if stale.passed() && !until.passed() => {
+                doubtful |= verdict.is_none() && failed.doubtful;
+                continue;
+            }
+            Err(_) => break,
+        };
         let Ok(reply) = ReleaseReply::decode(&answer.reply) else { break };
         let again = reply.again() && !until.passed();
         doubtful |= verdict.is_none() && answer.doubtful;

@@ -225,3 +225,16 @@ fn parts_in_key_order_never_deadlock() {
         }
     });
 }
+
+#[test]
+fn outage_does_not_add_to_a_cool_down() {
+    simulated(&[Kind::Mutex], async |rig: &Rig| {
+        let lock = rig.lock_with(LockOptions::default().hold_at_least(20 * SECOND)).await;
+        let (hold, start) = (lock.acquire().await, Instant::now());
+        rig.simulation().1.restart(15 * SECOND);
+        drop(hold);
+        drop(lock.acquire_within(HOUR).await.unwrap());
+        assert!((20 * SECOND..23 * SECOND).contains(&start.elapsed()), "{:?}", start.elapsed());
+        sleep(HOUR).await;
+    });
+}
