@@ -81,6 +81,12 @@ async fn is_clean(server: &Server) -> bool {
         let used = if key.starts_with(b"lh1:semaphore:") && key.ends_with(b"}") {
             let mut query = leasehold::redis::cmd("ZSCORE");
             query.arg(&key).arg("#u").query_async(&mut connection).await.expect("a number")
+        } else if key.starts_with(b"lh1:semaphore:") && key.ends_with(b":notes") {
+            // The fields that begin with `#` say where the limit comes from.
+            let mut query = leasehold::redis::cmd("HKEYS");
+            let fields: Vec<String> =
+                query.arg(&key).query_async(&mut connection).await.expect("fields");
+            u64::from(fields.iter().any(|field| !field.starts_with('#')))
         } else {
             u64::from(!may_remain(&key))
         };

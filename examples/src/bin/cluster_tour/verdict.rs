@@ -70,7 +70,7 @@ fn may_remain(key: &str) -> bool {
     let is_kind = |kind: &str| key.starts_with(&format!("lh1:{kind}:"));
     is(":token")
         || is(":gone")
-        || (is_kind("semaphore") && is("}"))
+        || (is_kind("semaphore") && (is("}") || is(":notes")))
         || (is_kind("latch") && !is(":waiters"))
 }
 
