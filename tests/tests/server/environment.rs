@@ -180,6 +180,7 @@ async fn scripts_touch_only_the_keys_they_declare() {
     assert_eq!(Everything::acquire(&session).await.use_all().await, Refusals::new());
     let grouping = quick_session(&server.url()).connect().await.unwrap();
     assert_eq!(Everything::acquire(&grouping).await.use_all().await, Refusals::new());
+    leasehold::Semaphore::new(&session, "reset", 1).unwrap().reset_limit().await.unwrap();
     let mut declared: Vec<String> = Vec::new();
     for line in monitor.commands(&server).await {
         let (from, command) = line.split_once("] ").unwrap_or_default();

@@ -246,7 +246,7 @@ async fn session_opens_while_a_master_is_down() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn calls_of_one_task_keep_their_order() {
     let cluster = shared_cluster().await;
-    leasehold_tests::order::burst_runs_in_order(&session(&cluster).await).await;
+    leasehold_tests::order::burst_runs_in_order(&session(cluster).await).await;
 }
 
 #[tokio::test]

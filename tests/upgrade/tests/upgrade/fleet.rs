@@ -125,7 +125,7 @@ impl Fleet {
         }
     }
 
-    fn name(&self, kind: &str) -> String {
+    pub(crate) fn name(&self, kind: &str) -> String {
         format!("{} {kind}", self.name)
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::{FairLock, LockOptions, Session};
+use leasehold::{FairLock, LockOptions, Name, Session};
 use leasehold_tests::scene::inboxes;
 use leasehold_tests::{FaultProxy, Pick, eventually};
 
@@ -129,11 +129,15 @@ async fn killed_writer_of_either_version_is_passed() {
 async fn both_versions_wait_for_an_absent_waiter() {
     both_ways(async |fleet| {
         let (mut a, mut b) = (fleet.a("fair").await, fleet.b("fair").await);
+        let name = fleet.name("fair");
+        let name = name
+            .split_once('/')
+            .map_or(name.as_str().into(), |(it, name)| Name::in_group(it, name));
         let proxy = FaultProxy::to(&fleet.server);
         let session =
             Session::builder(proxy.url()).unwrap().prefix("app:").connect().await.unwrap();
         let lock =
-            FairLock::with_options(&session, "fair", LockOptions::default().lease(2 * PATIENCE));
+            FairLock::with_options(&session, name, LockOptions::default().lease(2 * PATIENCE));
         let lock = lock.unwrap().wait_for_absent(PATIENCE).unwrap();
         a.hold("acquire fair").await;
         let place = lock.enqueue().await.unwrap();
