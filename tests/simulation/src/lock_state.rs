@@ -35,7 +35,7 @@ pub(crate) struct LockState {
     /// The ids of holds that an operator ended, or that another process adopted.
     pub(crate) taken_away: Vec<String>,
     /// The time of the server's clock.
-    now_ms: u128,
+    pub(crate) now_ms: u128,
 }
 
 /// A hold, or a place in the queue.

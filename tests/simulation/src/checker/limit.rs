@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use super::Checker;
 use crate::lock_state::LockState;
 
@@ -17,8 +15,8 @@ const COUNTS: Duration = Duration::from_secs(45);
 pub(super) struct Numbers {
     /// By their labels, those that the server has not shown yet.
     expected: BTreeMap<String, u32>,
-    /// For each number, the last request that arrived with it, and when.
-    arrived: BTreeMap<u32, (String, Instant)>,
+    /// For each number, the last request that arrived with it, and the time of the server, which a suspend advances too.
+    arrived: BTreeMap<u32, (String, u128)>,
 }
 
 impl Checker {
@@ -36,10 +34,11 @@ impl Checker {
         let Numbers { expected, arrived } = &mut state.numbers;
         for (label, _) in lock.holds.iter().chain(&lock.waiters) {
             if let Some(number) = expected.remove(label) {
-                arrived.insert(number, (label.clone(), Instant::now()));
+                arrived.insert(number, (label.clone(), lock.now_ms));
             }
         }
-        let lower = arrived.range(..lock.limit).find(|(_, (_, at))| at.elapsed() < COUNTS);
+        let lower =
+            arrived.range(..lock.limit).find(|(_, (_, at))| lock.now_ms < at + COUNTS.as_millis());
         if let Some((number, (label, _))) = lower.filter(|_| !lock.is_limit_set) {
             self.fail(format_args!("the limit is {}, although {label} has {number}", lock.limit));
         }
