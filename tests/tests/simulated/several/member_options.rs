@@ -187,7 +187,7 @@ fn fixed_lease_of_free_members_is_whole() {
             assert!(member("a").remaining().await.unwrap() > Some(9900 * MS));
             guard.release().await.unwrap();
         };
-        client.run(late).await;
+        client.run(Box::pin(late)).await;
     });
 }
 
