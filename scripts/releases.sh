@@ -50,3 +50,16 @@ debug = false
 END
   cargo_with_progress build --manifest-path "$project/Cargo.toml" --target-dir "$releases"
 }
+
+# build_peers_against COMMIT OPTIONS…: builds the benchmark with that commit's crates, as the program release-peers. The
+# options are for `cargo build`. It starts from the benchmark's lock file, so the two programs differ only in leasehold.
+build_peers_against() {
+  local sources project=$releases/peers-$1
+  sources=$(sources_of "$1") || exit
+  mkdir -p "$project"
+  cp tests/peers/Cargo.lock "$project"
+  ln -sfn "$PWD/tests/peers/src" "$project/src"
+  sed -e 's/^name = "leasehold-peers"/name = "release-peers"/' -e "s|\"\.\./\.\./crates/|\"$sources/crates/|" \
+    tests/peers/Cargo.toml >"$project/Cargo.toml"
+  cargo build --manifest-path "$project/Cargo.toml" "${@:2}"
+}

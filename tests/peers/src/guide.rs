@@ -4,20 +4,40 @@ use std::fs;
 use std::path::Path;
 
 use crate::table::Table;
-use crate::{Result, plots};
+use crate::{COMPARE, COUNT, PEERS, Result, plots};
 
-/// The tables are between these lines.
-const BEGIN: &str = "<!-- Written by scripts/bench --update -->\n";
+/// The tables of a part end before this line.
 const END: &str = "<!-- End of the measurements -->\n";
 
-pub fn update(table: &Table) -> Result<()> {
+/// Writes the last complete results of each part. A part that has none keeps its tables.
+pub fn update() -> Result<()> {
     let guide = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/leasehold/src/guide");
-    let page = guide.join("measurements.md");
-    let text = fs::read_to_string(&page)?;
-    let (before, rest) = text.split_once(BEGIN).ok_or("the guide has no place for tables")?;
-    let (_, after) = rest.split_once(END).ok_or("the place for tables has no end")?;
-    fs::write(page, format!("{before}{BEGIN}\n{table}\n{END}{after}"))?;
+    let mut updated = false;
+    for part in [PEERS, COMPARE, COUNT] {
+        let Ok(json) = fs::read(format!("{part}.json")) else {
+            eprintln!("There is no {part}.json, so these tables stay as they are.");
+            continue;
+        };
+        let table = serde_json::from_slice(&json)
+            .map_err(|error| format!("{part}.json: {error}; measure again"))?;
+        write_tables(&guide.join("measurements.md"), part, &table)?;
+        if part == PEERS {
+            write_plots(&guide, &table)?;
+        }
+        updated = true;
+    }
+    if updated { Ok(()) } else { Err("there are no results; run scripts/bench first".into()) }
+}
 
+fn write_tables(page: &Path, part: &str, table: &Table) -> Result<()> {
+    let begin = format!("<!-- Written by scripts/bench --update from {part}.json -->\n");
+    let text = fs::read_to_string(page)?;
+    let (before, rest) = text.split_once(&begin).ok_or("the guide has no place for tables")?;
+    let (_, after) = rest.split_once(END).ok_or("the place for tables has no end")?;
+    Ok(fs::write(page, format!("{before}{begin}\n{table}\n{END}{after}"))?)
+}
+
+fn write_plots(guide: &Path, table: &Table) -> Result<()> {
     let mut embedded = String::new();
     for (name, svg) in plots::draw(table) {
         embedded += &format!("[{name}]: <data:image/svg+xml,{}>\n", encode(&svg));

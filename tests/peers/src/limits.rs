@@ -1,14 +1,17 @@
 //! How fast leasehold has to be.
 //!
-//! Each limit is a ratio of two figures that were measured in turns, so a slow machine affects both alike. The limits
-//! are wide, because the ratios still differ between machines. They catch big mistakes. Other programs can
-//! spoil a round, so a limit is missed only if every round misses it.
+//! A limit on time is a ratio of two figures that were measured in turns, so a slow machine affects both alike. A load
+//! under which leasehold fails counts as a missed limit.
 
 use std::fmt;
 
-use crate::locks::{BARE, MUTEX};
-use crate::plan::{FEW, FREE, GROWTH, HAND_OVER, MANY, PRIMITIVES, SERVER_TIME};
-use crate::table::Table;
+use crate::build::{RELEASE, TREE};
+use crate::locks::{BARE, FORGETFUL, MUTEX, OTHERS, RSLOCK, UNSUBSCRIBED};
+use crate::plan::{
+    BYTES_LEFT, FEW, FREE, GROWTH, HAND_OVER, KEYS_LEFT, LEFT, MANY, PRIMITIVES, SERVER_TIME,
+};
+use crate::table::{Table, quantile, readable};
+use crate::{compare, count};
 use Bound::{AtLeast, AtMost};
 
 #[derive(Debug, Clone, Copy)]
@@ -17,7 +20,8 @@ enum Bound {
     AtMost(f64),
 }
 
-/// The section, a word for it, the row, and the bound for `Mutex` / bare commands.
+/// The section, a word for it, the row, and the bound for `Mutex` / bare commands. These limits are wide, because the
+/// ratios differ between machines. They catch big mistakes.
 const COMPARED_WITH_BARE: [(&str, &str, &str, Bound); 6] = [
     (FREE, "free locks per second", "1 task", AtLeast(0.8 / 6.0)),
     (FREE, "free locks per second", "64 tasks", AtLeast(0.1)),
@@ -34,47 +38,123 @@ const COMPARED_WITH_BARE: [(&str, &str, &str, Bound); 6] = [
 /// take about ten times as long.
 const IN_A_LARGER_CROWD: Bound = AtMost(4.0);
 
-/// The ratios of all rounds, and their limit.
+/// The bound for a hand-over without messages / that of each crate that polls.
+const WITHOUT_MESSAGES: Bound = AtMost(1.0);
+
+/// The least speed as a share of rslock's.
+const SHARE_OF_RSLOCK: [(&str, f64); 2] =
+    [(compare::MUTEXES, 0.9), (compare::NO_FENCE_MEMORY, 1.0)];
+
+/// The least speed as a multiple of that of the release [`GAINS_OVER`].
+const GAINS: [(&str, f64); 7] = [
+    (compare::ONE_TASK, NO_SLOWER),
+    (compare::EIGHT_TASKS, NO_SLOWER),
+    (compare::MUTEXES, 1.45),
+    (compare::CLUSTER, NO_SLOWER),
+    (compare::PERMITS, 1.4),
+    (compare::SEMAPHORE, 1.5),
+    (compare::BUSY, 1.4),
+];
+
+/// Later releases contain these gains, so beside them the limit is [`NO_SLOWER`].
+const GAINS_OVER: &str = "9957db0";
+const NO_SLOWER: f64 = 0.95;
+const LAST_RELEASE: &str = include_str!("../../upgrade/last_release");
+
+/// Limits on single figures: the section, a word for it, the row, the column and the largest value. The instructions
+/// are those of x86-64, with Redis 7.0.
+const LARGEST: [(&str, &str, &str, &str, f64); 5] = [
+    (count::REDIS, "instructions of Redis", count::GROUPS, TREE, 80_000.0),
+    (count::CLIENT, "instructions of the client", count::GROUPS, TREE, 35_000.0),
+    (count::REDIS, "instructions of Redis", count::HAND_OVER, TREE, 400_000.0),
+    (LEFT, "released names", KEYS_LEFT, FORGETFUL, 0.0),
+    // Redis keeps some scripts and statistics, however many names there were.
+    (LEFT, "released names", BYTES_LEFT, FORGETFUL, 1.0),
+];
+
 #[derive(Debug)]
 pub struct Verdict {
-    what: String,
-    ratios: Vec<f64>,
-    bound: Bound,
+    pub is_met: bool,
+    text: String,
 }
 
-/// Checks every limit for which both figures were measured.
+/// Checks every limit whose figures were measured.
 pub fn check(table: &Table) -> Vec<Verdict> {
-    let verdict = |section, title, row, [above, below]: [&str; 2], bound| {
-        let rounds =
-            table.values(section, row, above)?.iter().zip(table.values(section, row, below)?);
-        let ratios = rounds.map(|(above, below)| above / below).collect();
-        Some(Verdict { what: format!("{title}, {row} ({above} / {below})"), ratios, bound })
+    let failures = table.failures.iter().filter(|failure| failure.is_ours);
+    let failures = failures.map(|failure| Verdict { is_met: false, text: failure.to_string() });
+    let verdicts = [in_any_round(table), in_the_median(table), largest(table)];
+    verdicts.into_iter().flatten().chain(failures).collect()
+}
+
+/// Limits on ratios that have only a few rounds. Other programs can spoil a round, so one good round is enough.
+fn in_any_round(table: &Table) -> Vec<Verdict> {
+    let verdict = |section, title, row, [above, below]: [&str; 2], bound: Bound| {
+        let ratios = table.ratios(section, row, above, below)?;
+        let all: Vec<_> = ratios.iter().map(|ratio| format!("{ratio:.2}")).collect();
+        let all = if all.is_empty() { "no figure".into() } else { all.join(", ") };
+        Some(Verdict {
+            is_met: ratios.iter().any(|ratio| bound.allows(*ratio)),
+            text: format!("{title}, {row} ({above} / {below}): {all}; {bound}"),
+        })
     };
     let bare = COMPARED_WITH_BARE
         .map(|(section, title, row, bound)| verdict(section, title, row, [MUTEX, BARE], bound));
     let rows = table.rows(GROWTH).into_iter();
     let growth = rows.map(|row| verdict(GROWTH, "growth", row, [MANY, FEW], IN_A_LARGER_CROWD));
-    bare.into_iter().chain(growth).flatten().collect()
+    let polling = ["median", "median, 1 ms away"].into_iter().flat_map(|row| {
+        OTHERS.iter().map(move |other| {
+            verdict(HAND_OVER, "time of a hand-over", row, [UNSUBSCRIBED, other], WITHOUT_MESSAGES)
+        })
+    });
+    bare.into_iter().chain(growth).chain(polling).flatten().collect()
 }
 
-impl Verdict {
-    /// A load without samples has no ratio (NaN), and misses its limit.
-    pub fn is_met(&self) -> bool {
-        self.ratios.iter().any(|&ratio| match self.bound {
-            AtLeast(limit) => ratio >= limit,
-            AtMost(limit) => ratio <= limit,
-        })
+/// Limits on ratios that have many rounds.
+fn in_the_median(table: &Table) -> Vec<Verdict> {
+    let verdict = |row, below, bound: Bound| {
+        let ratios =
+            table.ratios(compare::SECTION, row, TREE, below).filter(|all| !all.is_empty())?;
+        let [low, median, high] = [0.25, 0.5, 0.75].map(|share| quantile(&ratios, share));
+        let figures = format!("{median:.2} (half of the rounds: {low:.2} to {high:.2})");
+        let text = format!("{row} ({TREE} / {below}): {figures}; {bound}");
+        Some(Verdict { is_met: bound.allows(median), text })
+    };
+    let least = |gain| if LAST_RELEASE.starts_with(GAINS_OVER) { gain } else { NO_SLOWER };
+    let gains = GAINS.map(|(row, gain)| verdict(row, RELEASE, AtLeast(least(gain))));
+    let shares = SHARE_OF_RSLOCK.map(|(row, share)| verdict(row, RSLOCK, AtLeast(share)));
+    gains.into_iter().chain(shares).flatten().collect()
+}
+
+fn largest(table: &Table) -> Vec<Verdict> {
+    let verdict = |(section, title, row, column, most)| {
+        let (value, bound) = (table.value(section, row, column)?, AtMost(most));
+        let text = format!("{title}, {row} ({column}): {}; {bound}", readable(value));
+        Some(Verdict { is_met: bound.allows(value), text })
+    };
+    LARGEST.into_iter().filter_map(verdict).collect()
+}
+
+impl Bound {
+    /// A load without samples has no figure (NaN), and misses its limit.
+    fn allows(self, value: f64) -> bool {
+        match self {
+            AtLeast(limit) => value >= limit,
+            AtMost(limit) => value <= limit,
+        }
+    }
+}
+
+impl fmt::Display for Bound {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            AtLeast(limit) => write!(f, "has to be at least {}", readable(limit)),
+            AtMost(limit) => write!(f, "has to be at most {}", readable(limit)),
+        }
     }
 }
 
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let result = if self.is_met() { "met" } else { "MISSED" };
-        let ratios: Vec<_> = self.ratios.iter().map(|ratio| format!("{ratio:.2}")).collect();
-        write!(f, "{result}: {}: {}; ", self.what, ratios.join(", "))?;
-        match self.bound {
-            AtLeast(limit) => write!(f, "has to be at least {limit:.2}"),
-            AtMost(limit) => write!(f, "has to be at most {limit:.2}"),
-        }
+        write!(f, "{}: {}", if self.is_met { "met" } else { "MISSED" }, self.text)
     }
 }

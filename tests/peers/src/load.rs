@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use cpu_time::ProcessTime;
+use futures_util::future::{FutureExt, LocalBoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -31,6 +32,8 @@ pub struct Load {
     pub window: Duration,
     /// Whether everybody releases at the end. Otherwise the process just ends.
     pub release: bool,
+    /// If this is not zero, the tasks use this many names, each of them once. Then the load ends.
+    pub new_names: usize,
 }
 
 /// What a task does with its lock.
@@ -47,6 +50,7 @@ pub enum Work {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Sample {
     pub window: Duration,
     /// How often each task has acquired its lock.
@@ -54,6 +58,8 @@ pub struct Sample {
     /// From the call of `release` until another task had the lock.
     pub hand_overs: Vec<Duration>,
     pub longest_wait: Duration,
+    /// How long all tasks together have held their locks, with [`Work::For`].
+    pub held: Duration,
     pub lost: usize,
     /// The processor time of this process during the window.
     pub cpu: Duration,
@@ -69,6 +75,7 @@ struct Record {
     acquired: u32,
     waiting_since: Option<Instant>,
     longest_wait: Duration,
+    held: Duration,
     hand_overs: Vec<Duration>,
 }
 
@@ -90,8 +97,15 @@ struct Task<L> {
 }
 
 impl Load {
-    /// Puts this load on locks of one kind.
-    pub async fn run<L: Lock>(&self) -> Sample {
+    /// Puts this load on locks of one kind. Boxed futures shorten the build.
+    pub fn run<L: Lock>(&self) -> LocalBoxFuture<'_, Sample> {
+        match self.new_names {
+            0 => Box::pin(self.use_same_names::<L>()),
+            _ => Box::pin(self.use_new_names::<L>()),
+        }
+    }
+
+    async fn use_same_names<L: Lock>(&self) -> Sample {
         let mut meter = Meter::connect(&self.servers, L::COMMANDS).await;
         let mut clients = Vec::new();
         for _ in 0..self.clients.max(1) {
@@ -124,6 +138,24 @@ impl Load {
         }
         sample.end = meter.end_phase().await;
         sample
+    }
+
+    async fn use_new_names<L: Lock>(&self) -> Sample {
+        let mut meter = Meter::connect(&self.servers, L::COMMANDS).await;
+        let client = L::connect(&self.url).await;
+        meter.end_phase().await;
+        let task = async |first| {
+            let mut acquired = 0;
+            for number in (first..self.new_names).step_by(self.tasks) {
+                L::new(&client, &format!("order:{number}")).hold(async {}).await;
+                acquired += 1;
+            }
+            acquired
+        };
+        let acquired = join_all((0..self.tasks).map(|first| task(first).boxed_local())).await;
+        // Redis removes expired keys in the background.
+        tokio::time::sleep(self.window).await;
+        Sample { acquired, during: meter.end_phase().await, ..Sample::default() }
     }
 
     /// Waits until a task has its lock, unless it has to queue. If 100,000 tasks began at once, the first locks would
@@ -205,7 +237,12 @@ impl<L: Lock> Task<L> {
             record.lock().expect("no panic").acquire(last.released);
             match work {
                 Work::Nothing => {}
-                Work::For(time) | Work::InTurn(time) => tokio::time::sleep(time).await,
+                Work::For(time) => {
+                    let since = Instant::now();
+                    tokio::time::sleep(time).await;
+                    record.lock().expect("no panic").held += since.elapsed();
+                }
+                Work::InTurn(time) => tokio::time::sleep(time).await,
                 Work::UntilTheEnd => drop(ended.wait_for(|ended| *ended).await.expect("a sender")),
             }
             holder.send_replace(Holder { task, released: Some(Instant::now()) });
@@ -233,6 +270,7 @@ impl Record {
 
     fn add_to(&mut self, sample: &mut Sample) {
         sample.acquired.push(self.acquired);
+        sample.held += self.held;
         sample.hand_overs.append(&mut self.hand_overs);
         sample.longest_wait = sample.longest_wait.max(self.longest_wait());
     }
@@ -244,7 +282,7 @@ impl Sample {
         let (acquired, hand_overs) =
             (std::mem::take(&mut self.acquired), std::mem::take(&mut self.hand_overs));
         let longest_wait = self.longest_wait.max(other.longest_wait);
-        *self = Self { longest_wait, ..other };
+        *self = Self { longest_wait, held: self.held + other.held, ..other };
         self.acquired.extend(acquired);
         self.hand_overs.extend(hand_overs);
     }

@@ -11,8 +11,9 @@ use distributed_lock_core::traits::{DistributedLock, LockHandle, LockProvider};
 use distributed_lock_redis::RedisLockProvider;
 use fred::prelude::{ClientLike, RedisClient, RedisConfig};
 use fred::types::{ConnectionConfig, TcpConfig};
+use futures_util::future::LocalBoxFuture;
 use leasehold::mutex::PassingMutex;
-use leasehold::{Event, FairLock, LockOptions, RwLock, Semaphore, Session};
+use leasehold::{Event, FairLock, LockOptions, RwLock, Semaphore, Session, SessionBuilder};
 use redis::aio::MultiplexedConnection;
 use redis::io::tcp::TcpSettings;
 use redis::{AsyncConnectionConfig, Client, IntoConnectionInfo, PushInfo, PushKind, Script};
@@ -27,38 +28,49 @@ pub const BARE: &str = "bare commands";
 pub const MUTEX: &str = "Mutex";
 /// A mutex that passes from task to task within a process.
 pub const PASSING: &str = "Mutex, passing";
+/// A mutex whose tokens Redis does not remember.
+pub const FORGETFUL: &str = "Mutex, fence_memory zero";
+/// A mutex on a server without `SUBSCRIBE`.
+pub const UNSUBSCRIBED: &str = "leasehold without messages";
 pub const FAIR_LOCK: &str = "FairLock";
 pub const READ: &str = "RwLock, reading";
 const WRITE: &str = "RwLock";
-const PERMIT: &str = "Semaphore";
+pub const PERMIT: &str = "Semaphore";
+/// A semaphore with [`POOL_LIMIT`] permits.
+pub const POOL: &str = "Semaphore (32)";
+pub const POOL_LIMIT: u32 = 32;
 /// A semaphore with a permit for everybody, so nobody waits.
 pub const PERMITS: &str = "Semaphore (1,000,000)";
 /// The primitives of leasehold, so that only one task has the lock at a time.
 pub const OURS: &[&str] = &[MUTEX, FAIR_LOCK, WRITE, PERMIT];
 
-const RSLOCK: &str = "rslock";
+pub const RSLOCK: &str = "rslock";
 const REDLOCK: &str = "redlock";
 const REDIS_LOCK: &str = "redis-lock";
 const DISTRIBUTED_LOCK: &str = "distributed-lock-redis";
 /// The crates that Rust users would pick instead.
 pub const OTHERS: &[&str] = &[RSLOCK, REDLOCK, REDIS_LOCK, DISTRIBUTED_LOCK];
+/// A library whose waiters don't poll either. See `python.rs`.
+pub const PYTHON: &str = "python-redis-lock";
 
 /// Puts this load on the lock with this name.
-pub async fn run(lock: &str, load: Load) -> Sample {
+pub fn run<'a>(lock: &str, load: &'a Load) -> LocalBoxFuture<'a, Sample> {
     match lock {
-        BARE if matches!(load.work, Work::InTurn(_)) => load.run::<Publish>().await,
-        BARE => load.run::<Bare>().await,
-        MUTEX => load.run::<OurMutex>().await,
-        PASSING => load.run::<OurPassingMutex>().await,
-        FAIR_LOCK => load.run::<OurFairLock>().await,
-        READ => load.run::<OurReadLock>().await,
-        WRITE => load.run::<OurWriteLock>().await,
-        PERMIT => load.run::<OurPermit>().await,
-        PERMITS => load.run::<OurPermits>().await,
-        RSLOCK => load.run::<Rslock>().await,
-        REDLOCK => load.run::<Redlock>().await,
-        REDIS_LOCK => load.run::<RedisLock>().await,
-        DISTRIBUTED_LOCK => load.run::<DistributedLockRedis>().await,
+        BARE if matches!(load.work, Work::InTurn(_)) => load.run::<Publish>(),
+        BARE => load.run::<Bare>(),
+        MUTEX | UNSUBSCRIBED => load.run::<OurMutex>(),
+        FORGETFUL => load.run::<OurForgetfulMutex>(),
+        PASSING => load.run::<OurPassingMutex>(),
+        FAIR_LOCK => load.run::<OurFairLock>(),
+        READ => load.run::<OurReadLock>(),
+        WRITE => load.run::<OurWriteLock>(),
+        PERMIT => load.run::<OurPermit>(),
+        POOL => load.run::<OurPool>(),
+        PERMITS => load.run::<OurPermits>(),
+        RSLOCK => load.run::<Rslock>(),
+        REDLOCK => load.run::<Redlock>(),
+        REDIS_LOCK => load.run::<RedisLock>(),
+        DISTRIBUTED_LOCK => load.run::<DistributedLockRedis>(),
         _ => panic!("there is no lock {lock}"),
     }
 }
@@ -174,7 +186,7 @@ impl Lock for Publish {
 
 // ---- leasehold ----
 
-async fn session(url: &str) -> Session {
+async fn session(url: &str, settings: fn(SessionBuilder) -> SessionBuilder) -> Session {
     let lost = |event: &Event| {
         if matches!(event, Event::Lost { .. }) {
             LOST.fetch_add(1, Ordering::Relaxed);
@@ -184,7 +196,8 @@ async fn session(url: &str) -> Session {
         true => Session::cluster_builder(url.split(',')),
         false => Session::builder(url),
     };
-    builder.expect("a URL").on_event(lost).connect().await.expect("a server")
+    let session = settings(builder.expect("a URL")).on_event(lost).connect().await;
+    session.unwrap_or_else(|error| panic!("{error}"))
 }
 
 macro_rules! leasehold {
@@ -197,7 +210,7 @@ macro_rules! leasehold {
             const COMMANDS: &[&str] = &["evalsha"];
 
             async fn connect(url: &str) -> Session {
-                session(url).await
+                session(url, |defaults| defaults).await
             }
 
             fn new(session: &Session, name: &str) -> Self {
@@ -220,7 +233,31 @@ leasehold! {
     OurReadLock(RwLock), RwLock::with_options, RwLock::read;
     OurWriteLock(RwLock), RwLock::with_options, RwLock::write;
     OurPermit(Semaphore), |session, name, options| Semaphore::with_options(session, name, 1, options), |lock| lock;
+    OurPool(Semaphore), |session, name, options| Semaphore::with_options(session, name, POOL_LIMIT, options), |lock| lock;
     OurPermits(Semaphore), |session, name, options| Semaphore::with_options(session, name, 1_000_000, options), |lock| lock;
+}
+
+pub struct OurForgetfulMutex(OurMutex);
+
+impl Lock for OurForgetfulMutex {
+    type Client = Session;
+
+    const COMMANDS: &[&str] = OurMutex::COMMANDS;
+
+    async fn connect(url: &str) -> Session {
+        session(url, |builder| builder.fence_memory(Duration::ZERO)).await
+    }
+
+    fn new(session: &Session, name: &str) -> Self {
+        Self(OurMutex::new(session, name))
+    }
+
+    fn hold(
+        &self,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) -> impl Future<Output = ()> + Send {
+        self.0.hold(work)
+    }
 }
 
 /// All tasks of a process that want the same lock share it.
@@ -232,7 +269,7 @@ impl Lock for OurPassingMutex {
     const COMMANDS: &[&str] = OurMutex::COMMANDS;
 
     async fn connect(url: &str) -> Self::Client {
-        (session(url).await, Mutex::default())
+        (OurMutex::connect(url).await, Mutex::default())
     }
 
     fn new((session, locks): &Self::Client, name: &str) -> Self {

@@ -1,14 +1,20 @@
-//! What is measured.
+//! What is timed beside bare commands and other libraries.
 
 use std::time::Duration;
 
+use crate::build::Build;
 use crate::load::{Load, Sample, Work};
-use crate::locks::{BARE, MUTEX, OTHERS, OURS, PASSING, PERMITS, READ};
+use crate::locks::{
+    BARE, FORGETFUL, MUTEX, OTHERS, OURS, PASSING, PERMITS, PYTHON, READ, UNSUBSCRIBED,
+};
+use crate::table::{Table, quantile};
+use crate::{Result, rounds};
 
 /// A load on one kind of lock, and the cells of the table that it fills.
 #[derive(Debug, Clone, Default)]
 pub struct Run {
     pub lock: &'static str,
+    pub build: Build,
     pub load: Load,
     pub network: Network,
     /// How many processes have this load at the same time.
@@ -39,11 +45,14 @@ pub const HAND_OVER: &str =
 const BUSY: &str = "One busy lock, released as soon as it is acquired";
 pub const COMMANDS: &str = "Commands that are sent to Redis";
 pub const PRIMITIVES: &str = "The primitives of leasehold";
+pub const LEFT: &str = "What released names leave in Redis";
 const LEASES: &str = "100,000 locks, held by one process for 30 s";
 pub const GROWTH: &str = "How cost grows: time of the scripts for each lock, in µs";
 const CLUSTER: &str = "One server or a cluster: free locks of 64 tasks";
 
 pub const SERVER_TIME: &str = "processor time of Redis for each of them, in µs";
+pub const KEYS_LEFT: &str = "keys left";
+pub const BYTES_LEFT: &str = "bytes left for each name";
 
 pub const FEW: &str = "1,000";
 pub const MANY: &str = "10,000";
@@ -51,13 +60,25 @@ pub const MANY: &str = "10,000";
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
+/// Times the tables and locks whose names contain the text.
+pub async fn measure(text: &str, rounds: usize) -> Result<Table> {
+    let mut plan = plan();
+    plan.retain(|run| run.section.contains(text) || run.lock.contains(text));
+    let mut table = rounds::measure(plan, rounds).await?;
+    table.add_ratio(FREE, MUTEX, BARE);
+    table.add_ratio(HAND_OVER, MUTEX, BARE);
+    table.add_ratio(GROWTH, MANY, FEW);
+    Ok(table)
+}
+
 /// All runs of a round, in the order in which they take turns.
-pub fn plan() -> Vec<Run> {
+fn plan() -> Vec<Run> {
     let networks = [(Network::Loopback, ""), (Network::Distant, ", 1 ms away")];
     let compared = networks.map(|(network, place)| {
         [free_locks(network, place), hand_over(network, place), busy_lock(network, place)].concat()
     });
-    [compared.concat(), commands(), primitives(), leases(), growth(), cluster()].concat()
+    [compared.concat(), commands(), primitives(), released_names(), leases(), growth(), cluster()]
+        .concat()
 }
 
 /// Each task uses a lock of its own.
@@ -89,7 +110,7 @@ fn hand_over(network: Network, place: &str) -> Vec<Run> {
         .at(network)
         .row(format!("median{place}"), median_hand_over)
         .row(format!("99th percentile{place}"), |sample| hand_over_within(sample, 0.99))
-        .with(&[&[BARE, MUTEX], OTHERS])
+        .with(&[&[BARE, MUTEX, UNSUBSCRIBED], OTHERS, &[PYTHON]])
 }
 
 fn busy_lock(network: Network, place: &str) -> Vec<Run> {
@@ -143,6 +164,19 @@ fn primitives() -> Vec<Run> {
     .concat()
 }
 
+fn released_names() -> Vec<Run> {
+    let run = |lock, new_names| {
+        Run::new(LEFT, Load { new_names, window: 2 * SECOND, ..free(64) })
+            .once()
+            .row("names acquired and released", acquired)
+            .row(KEYS_LEFT, |sample| sample.during.keys)
+            .row("bytes left", |sample| sample.during.memory.max(0.0))
+            .row(BYTES_LEFT, |sample| sample.during.memory.max(0.0) / acquired(sample))
+            .with(&[&[lock]])
+    };
+    [run(MUTEX, 100_000), run(FORGETFUL, 1_000_000)].concat()
+}
+
 fn leases() -> Vec<Run> {
     let load = Load { work: Work::UntilTheEnd, window: 30 * SECOND, ..free(100_000) };
     Run::new(LEASES, load)
@@ -194,11 +228,11 @@ fn cluster() -> Vec<Run> {
 }
 
 impl Run {
-    fn new(section: &'static str, load: Load) -> Self {
+    pub fn new(section: &'static str, load: Load) -> Self {
         Self { section, load, processes: 1, ..Self::default() }
     }
 
-    fn at(self, network: Network) -> Self {
+    pub fn at(self, network: Network) -> Self {
         Self { network, ..self }
     }
 
@@ -206,7 +240,7 @@ impl Run {
         Self { once: true, ..self }
     }
 
-    fn row(mut self, name: impl Into<String>, figure: Figure) -> Self {
+    pub fn row(mut self, name: impl Into<String>, figure: Figure) -> Self {
         self.rows.push((name.into(), figure));
         self
     }
@@ -237,7 +271,7 @@ fn server_us(sample: &Sample) -> f64 {
     sample.during.cpu.as_secs_f64() * 1e6 / acquired(sample)
 }
 
-fn per_second(sample: &Sample) -> f64 {
+pub fn per_second(sample: &Sample) -> f64 {
     acquired(sample) / sample.window.as_secs_f64()
 }
 
@@ -248,10 +282,7 @@ fn fairness(sample: &Sample, tasks: usize) -> f64 {
 }
 
 fn hand_over_within(sample: &Sample, share: f64) -> f64 {
-    let mut sorted = sample.hand_overs.clone();
-    sorted.sort();
-    let last = sorted.len().saturating_sub(1);
-    sorted.get((last as f64 * share).round() as usize).map_or(f64::NAN, |time| ms(*time))
+    quantile(&sample.hand_overs.iter().copied().map(ms).collect::<Vec<_>>(), share)
 }
 
 fn median_hand_over(sample: &Sample) -> f64 {

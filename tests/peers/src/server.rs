@@ -29,12 +29,23 @@ fn binary() -> String {
     std::env::var("REDIS_SERVER_BIN").unwrap_or_else(|_| "redis-server".into())
 }
 
-/// For example "Redis server v=7.0.15 on 2 cores, load average 0.31 before the start".
+/// For example "Redis server v=7.0.15 sha=00000000:0 malloc=jemalloc-5.3.0 bits=64 build=c89c70d1d28059e4".
+pub fn version() -> std::io::Result<String> {
+    let output = Command::new(binary()).arg("--version").output()?;
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// For example "Redis server v=7.0.15 on 2 cores (AMD EPYC 7B13)".
 pub fn machine() -> std::io::Result<String> {
-    let output = Command::new(binary()).arg("--version").output()?.stdout;
-    let version = String::from_utf8_lossy(&output);
+    let (version, cores) = (version()?, thread::available_parallelism()?);
     let version: Vec<_> = version.split_whitespace().take(3).collect();
-    let machine = format!("{} on {} cores", version.join(" "), thread::available_parallelism()?);
+    let processor = processor().unwrap_or_else(|| std::env::consts::ARCH.into());
+    Ok(format!("{} on {cores} cores ({})", version.join(" "), processor.trim()))
+}
+
+/// The same, with ", load average 0.31 before the start".
+pub fn busy_machine() -> std::io::Result<String> {
+    let machine = machine()?;
     // Only Linux has this file.
     Ok(match std::fs::read_to_string("/proc/loadavg") {
         Ok(load) => format!("{machine}, load average {} before the start", &load[..4]),
@@ -42,22 +53,39 @@ pub fn machine() -> std::io::Result<String> {
     })
 }
 
+/// The name of the processor, on Linux or macOS.
+fn processor() -> Option<String> {
+    if let Ok(info) = std::fs::read_to_string("/proc/cpuinfo") {
+        let line = info.lines().find(|line| line.starts_with("model name"))?;
+        return Some(line.split_once(':')?.1.into());
+    }
+    let output = Command::new("sysctl").args(["-n", "machdep.cpu.brand_string"]).output().ok()?;
+    String::from_utf8(output.stdout).ok().filter(|name| !name.is_empty())
+}
+
 impl Server {
     pub async fn start(options: &[&str]) -> Self {
+        Self::start_under(&[], options).await
+    }
+
+    /// Lets another program start the server, such as valgrind.
+    pub async fn start_under(program: &[String], options: &[&str]) -> Self {
         let binary = binary();
         // A cluster also uses the port that is 10,000 higher.
         let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
         let first = 10_000 + (std::process::id() % 10_000) as u16;
         let port = (first..).find(is_free).expect("a free port");
         let shell = Command::new("sh")
-            .args(["-c", RUN, "sh", &binary, "--port", &port.to_string(), "--bind", "127.0.0.1"])
+            .args(["-c", RUN, "sh"])
+            .args(program)
+            .args([&binary, "--port", &port.to_string(), "--bind", "127.0.0.1"])
             .args(["--save", "", "--appendonly", "no", "--maxclients", "5000"])
             .args(options)
             .stdin(Stdio::piped())
             .spawn()
             .expect("a shell");
         let server = Self { shell, port };
-        for _ in 0..500 {
+        for _ in 0..3000 {
             if TcpStream::connect(("127.0.0.1", port)).is_ok() {
                 return server;
             }
@@ -160,6 +188,8 @@ pub struct Usage {
     pub cpu: Duration,
     /// In bytes, without the buffers of connections.
     pub memory: f64,
+    /// How many keys they have at the end.
+    pub keys: f64,
 }
 
 /// Reads the [`Usage`] in phases.
@@ -207,6 +237,7 @@ impl Meter {
             let cpu = Duration::from_secs_f64(number("used_cpu_user") + number("used_cpu_sys"));
             usage.cpu += cpu / self.connections.len() as u32;
             usage.memory += number("used_memory") - number("mem_clients_normal");
+            usage.keys += field(&info, "db0", "keys").unwrap_or_default();
             for command in self.commands {
                 usage.commands +=
                     field(&info, &format!("cmdstat_{command}"), "calls").unwrap_or_default();
@@ -224,7 +255,7 @@ fn field(info: &InfoDict, line: &str, name: &str) -> Option<f64> {
     fields.find(|(key, _)| *key == name)?.1.parse().ok()
 }
 
-async fn connect(url: &str) -> MultiplexedConnection {
+pub async fn connect(url: &str) -> MultiplexedConnection {
     let config = redis::AsyncConnectionConfig::new().set_response_timeout(None);
     let client = Client::open(url).expect("a URL");
     client.get_multiplexed_async_connection_with_config(&config).await.expect("a server")

@@ -9,6 +9,17 @@ pub struct Table {
     /// Where it was measured.
     pub machine: String,
     pub cells: Vec<Cell>,
+    pub failures: Vec<Failure>,
+}
+
+/// A load that has no figures.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Failure {
+    pub section: String,
+    pub what: String,
+    pub why: String,
+    /// Whether leasehold has failed, and not another library.
+    pub is_ours: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -16,19 +27,25 @@ pub struct Cell {
     pub section: String,
     pub row: String,
     pub column: String,
-    /// One for each round.
+    /// One for each round that has measured it.
     pub values: Vec<f64>,
 }
 
 impl Table {
+    pub fn new(machine: String) -> Self {
+        Self { machine, ..Self::default() }
+    }
+
+    /// Adds the figure of a round. Without a figure (NaN), the cell only gets its place.
     pub fn add(&mut self, [section, row, column]: [&str; 3], value: f64) {
+        let value = Some(value).filter(|value| value.is_finite());
         match self.cells.iter_mut().find(|cell| cell.is(section, row, column)) {
-            Some(cell) => cell.values.push(value),
+            Some(cell) => cell.values.extend(value),
             None => self.cells.push(Cell {
                 section: section.into(),
                 row: row.into(),
                 column: column.into(),
-                values: vec![value],
+                values: value.into_iter().collect(),
             }),
         }
     }
@@ -43,6 +60,22 @@ impl Table {
         }
     }
 
+    /// Adds a column that divides the values of two others within each round.
+    pub fn add_median_ratio(&mut self, section: &str, above: &str, below: &str) {
+        for row in self.rows(section).into_iter().map(String::from).collect::<Vec<_>>() {
+            for ratio in self.ratios(section, &row, above, below).unwrap_or_default() {
+                self.add([section, &row, &format!("{above} / {below}")], ratio);
+            }
+        }
+    }
+
+    /// The ratio of two columns in each round. `None` if the second has no figures, or the first was not tried.
+    pub fn ratios(&self, section: &str, row: &str, above: &str, below: &str) -> Option<Vec<f64>> {
+        let below = self.values(section, row, below).filter(|values| !values.is_empty())?;
+        let rounds = self.values(section, row, above)?.iter().zip(below);
+        Some(rounds.map(|(above, below)| above / below).collect())
+    }
+
     /// The rows of a section.
     pub fn rows(&self, section: &str) -> Vec<&str> {
         distinct(self.cells.iter().filter(|cell| cell.section == section).map(|cell| &*cell.row))
@@ -55,9 +88,8 @@ impl Table {
 
     /// The median of all rounds.
     pub fn value(&self, section: &str, row: &str, column: &str) -> Option<f64> {
-        let mut sorted = self.values(section, row, column)?.to_vec();
-        sorted.sort_by(f64::total_cmp);
-        sorted.get(sorted.len() / 2).copied()
+        let values = self.values(section, row, column).filter(|values| !values.is_empty())?;
+        Some(quantile(values, 0.5))
     }
 }
 
@@ -82,15 +114,31 @@ impl fmt::Display for Table {
             for row in rows {
                 write!(f, "| {row:width$} |")?;
                 for column in &columns {
-                    let value = self.value(section, row, column).filter(|value| !value.is_nan());
-                    let value = value.map(readable).unwrap_or_default();
+                    let value = self.value(section, row, column).map(readable).unwrap_or_default();
                     write!(f, " {value:>0$} |", column.len())?;
                 }
                 writeln!(f)?;
             }
+            for failure in self.failures.iter().filter(|failure| failure.section == section) {
+                writeln!(f, "\n{failure}")?;
+            }
         }
         Ok(())
     }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} could not be measured: {}", self.what, self.why)
+    }
+}
+
+/// The value that this share of all values is below, or NaN if there are none.
+pub fn quantile(values: &[f64], share: f64) -> f64 {
+    let mut sorted = values.to_vec();
+    sorted.sort_by(f64::total_cmp);
+    let last = sorted.len().saturating_sub(1);
+    sorted.get((last as f64 * share).round() as usize).copied().unwrap_or(f64::NAN)
 }
 
 fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {

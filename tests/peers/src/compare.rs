@@ -1,0 +1,68 @@
+//! The loads that are timed beside the last release.
+//!
+//! The speed of a machine changes from second to second. So the runs of a row are short and follow each other, and
+//! there are many rounds. A ratio is the median of the ratios within each round.
+
+use std::time::Duration;
+
+use crate::build::{Build, RELEASE, TREE};
+use crate::load::{Load, Sample, Work};
+use crate::locks::{FORGETFUL, MUTEX, PERMIT, POOL, POOL_LIMIT, RSLOCK};
+use crate::plan::{Network, Run, per_second};
+use crate::table::Table;
+use crate::{Result, rounds};
+
+pub const SECTION: &str = "Beside the last release: acquired and released per second";
+
+pub const ONE_TASK: &str = "free mutexes, 1 task";
+pub const EIGHT_TASKS: &str = "free mutexes, 8 tasks";
+pub const MUTEXES: &str = "free mutexes, 64 tasks";
+pub const NO_FENCE_MEMORY: &str = "free mutexes, 64 tasks, fence_memory zero";
+pub const CLUSTER: &str = "free mutexes, 64 tasks, cluster";
+pub const PERMITS: &str = "free permits, 64 tasks";
+pub const SEMAPHORE: &str = "one semaphore, 256 tasks";
+const IN_USE: &str = "one semaphore, permits in use in %";
+pub const BUSY: &str = "32 busy mutexes, 64 tasks";
+
+const ROUNDS: usize = 17;
+
+/// Times the loads whose names contain the text.
+pub async fn measure(text: &str) -> Result<Table> {
+    let mut plan = plan();
+    plan.retain(|run| run.rows.iter().any(|(row, _)| row.contains(text)));
+    let mut table = rounds::measure(plan, ROUNDS).await?;
+    table.add_median_ratio(SECTION, TREE, RELEASE);
+    table.add_median_ratio(SECTION, TREE, RSLOCK);
+    Ok(table)
+}
+
+fn plan() -> Vec<Run> {
+    let run = |row: &str, lock, tasks, names, work| {
+        let load =
+            Load { tasks, names, work, window: Duration::from_millis(200), ..Load::default() };
+        Run { lock, column: TREE.into(), ..Run::new(SECTION, load) }.row(row, per_second)
+    };
+    let free = |row, lock, tasks| run(row, lock, tasks, tasks, Work::Nothing);
+    let rslock = |row, tasks| Run { column: RSLOCK.into(), ..free(row, RSLOCK, tasks) };
+    let release = |run: &Run| Run { build: Build::Release, column: RELEASE.into(), ..run.clone() };
+    let both = |run: Run| vec![run.clone(), release(&run)];
+    let held = Work::For(Duration::from_millis(1));
+    [
+        both(free(ONE_TASK, MUTEX, 1)),
+        vec![rslock(ONE_TASK, 1)],
+        both(free(EIGHT_TASKS, MUTEX, 8)),
+        vec![rslock(EIGHT_TASKS, 8)],
+        both(free(MUTEXES, MUTEX, 64)),
+        vec![rslock(MUTEXES, 64).row(NO_FENCE_MEMORY, per_second)],
+        vec![free(NO_FENCE_MEMORY, FORGETFUL, 64)],
+        both(free(CLUSTER, MUTEX, 64).at(Network::Cluster)),
+        both(free(PERMITS, PERMIT, 64)),
+        both(run(SEMAPHORE, POOL, 256, 1, held).row(IN_USE, permits_in_use)),
+        both(run(BUSY, MUTEX, 64, 32, Work::Nothing)),
+    ]
+    .concat()
+}
+
+fn permits_in_use(sample: &Sample) -> f64 {
+    100.0 * sample.held.div_duration_f64(sample.window * POOL_LIMIT)
+}

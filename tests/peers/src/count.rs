@@ -1,0 +1,169 @@
+//! Counts the instructions of Redis and of the client with callgrind. Unlike times, they hardly depend on what else the
+//! machine does.
+//!
+//! Each load is counted in several slices, which leaves out the start. The median slice is the result, and its profile
+//! is kept.
+
+mod steps;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::SystemTime;
+
+use serde::{Deserialize, Serialize};
+use tokio::process::Command;
+
+use crate::Result;
+use crate::build::{Build, RELEASE, TREE};
+use crate::server::{self, Server};
+use crate::table::Table;
+use steps::{Kind, SLICES, Step};
+
+pub const REDIS: &str = "Instructions of Redis for each acquired and released lock";
+pub const CLIENT: &str = "Instructions of the client for the same";
+
+pub const GROUPS: &str = "free mutexes, groups of 16";
+pub const HAND_OVER: &str = "hand-over of a mutex, 1 waiter";
+
+const LOADS: [(&str, Kind, Step); 12] = [
+    (GROUPS, Kind::Mutex, Step::Group),
+    ("free permits, groups of 16", Kind::Permit, Step::Group),
+    ("free read locks, groups of 16", Kind::Read, Step::Group),
+    ("free write locks, groups of 16", Kind::Write, Step::Group),
+    ("free mutex, alone", Kind::Mutex, Step::Alone),
+    ("free permit, alone", Kind::Permit, Step::Alone),
+    ("free read lock, alone", Kind::Read, Step::Alone),
+    ("free write lock, alone", Kind::Write, Step::Alone),
+    (HAND_OVER, Kind::Mutex, Step::HandOver(1)),
+    ("hand-over of a mutex, 7 waiters", Kind::Mutex, Step::HandOver(7)),
+    ("hand-over of a permit, 1 waiter", Kind::Permit, Step::HandOver(1)),
+    ("hand-over of a permit, 7 waiters", Kind::Permit, Step::HandOver(7)),
+];
+
+/// In the working directory.
+const PROFILES: &str = "callgrind";
+
+/// The work for one lock.
+#[derive(Debug, Serialize, Deserialize)]
+struct Counts {
+    redis: f64,
+    client: f64,
+    scripts: f64,
+}
+
+/// What counts depend on: the server, and when the client was built.
+type Origin = (String, SystemTime);
+
+pub fn has_valgrind() -> bool {
+    std::process::Command::new("valgrind").arg("--version").output().is_ok()
+}
+
+/// Counts the loads whose names contain the text.
+pub async fn measure(text: &str) -> Result<Table> {
+    if !has_valgrind() {
+        return Err("valgrind is missing: install it with the system's package manager".into());
+    }
+    let mut table = Table::new(format!("{}.", server::machine()?));
+    for (row, _, step) in LOADS.into_iter().filter(|(row, ..)| row.contains(text)) {
+        eprint!("\r\x1b[Kcounting: {row}");
+        let ours = count(row, step, Build::Tree).await?;
+        for (column, counts) in [(TREE, &ours), (RELEASE, &count_release(row, step).await?)] {
+            table.add([REDIS, row, column], counts.redis);
+            table.add([CLIENT, row, column], counts.client);
+        }
+        table.add([CLIENT, row, "scripts sent"], ours.scripts);
+    }
+    eprint!("\r\x1b[K");
+    if table.cells.is_empty() {
+        return Err(format!("no load has {text} in its name").into());
+    }
+    table.add_ratio(REDIS, TREE, RELEASE);
+    table.add_ratio(CLIENT, TREE, RELEASE);
+    eprintln!(
+        "The profiles for callgrind_annotate are in {}.",
+        fs::canonicalize(PROFILES)?.display()
+    );
+    Ok(table)
+}
+
+/// Runs a load in this process, which callgrind watches.
+pub async fn put_load(row: &str, url: &str) -> Result<()> {
+    let (_, kind, step) = LOADS.into_iter().find(|load| load.0 == row).ok_or("no such load")?;
+    println!("{}", steps::run(kind, step, url).await);
+    std::process::exit(0)
+}
+
+/// The release does not change, so its counts are reused.
+async fn count_release(row: &str, step: Step) -> Result<Counts> {
+    let path = file(row, Build::Release, "json");
+    let origin = (server::version()?, fs::metadata(Build::Release.program()?)?.modified()?);
+    let saved = fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
+    if let Some((_, counts)) = saved.filter(|saved: &(Origin, Counts)| saved.0 == origin) {
+        return Ok(counts);
+    }
+    let counts = count(row, step, Build::Release).await?;
+    fs::write(path, serde_json::to_vec(&(origin, &counts))?)?;
+    Ok(counts)
+}
+
+async fn count(row: &str, step: Step, build: Build) -> Result<Counts> {
+    let slices = std::path::absolute(file(row, build, "slices"))?;
+    fs::remove_dir_all(&slices).ok(); // An interrupted run leaves them.
+    fs::create_dir_all(&slices)?;
+    let (redis, client) = (slices.join("redis"), slices.join("client"));
+
+    let server = Server::start_under(&callgrind("echoCommand", &redis), &["--hz", "1"]).await;
+    let [valgrind, options @ ..] = callgrind("end_of_slice", &client);
+    let mut command = Command::new(valgrind);
+    command.args(options).arg(build.program()?).args(["count", row, &server.url()]);
+    let output = command.stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
+    let output = output.wait_with_output().await?;
+    drop(server);
+    if !output.status.success() {
+        return Err(format!("{row} failed ({}): {}", build.name(), output.status).into());
+    }
+
+    let counts = Counts {
+        redis: keep_median(&redis, &file(row, build, "redis"))? / step.locks() as f64,
+        client: keep_median(&client, &file(row, build, "client"))? / step.locks() as f64,
+        scripts: String::from_utf8(output.stdout)?.trim().parse()?,
+    };
+    fs::remove_dir_all(slices)?;
+    Ok(counts)
+}
+
+/// A command that writes the profiles `path.1`, `path.2` and so on, one before each call of the function.
+fn callgrind(function: &str, path: &Path) -> [String; 5] {
+    [
+        "valgrind".into(),
+        "--quiet".into(),
+        "--tool=callgrind".into(),
+        format!("--dump-before={function}"),
+        format!("--callgrind-out-file={}", path.display()),
+    ]
+}
+
+/// Moves the profile of the median slice, and returns its instructions. The first profile contains the start.
+fn keep_median(profiles: &Path, to: &Path) -> Result<f64> {
+    let mut slices = Vec::new();
+    for number in 2..SLICES + 2 {
+        let path = profiles.with_extension(number.to_string());
+        let profile = fs::read_to_string(&path).map_err(|error| {
+            format!("{}: {error}; does the program lack its symbols?", path.display())
+        })?;
+        let total = profile.lines().find_map(|line| line.strip_prefix("totals: "));
+        slices.push((total.ok_or("a profile has no total")?.parse::<u64>()?, path));
+    }
+    slices.sort();
+    let (instructions, path) = &slices[SLICES / 2];
+    fs::rename(path, to)?;
+    Ok(*instructions as f64)
+}
+
+/// For example `callgrind/free-mutex-alone.release.redis`.
+fn file(row: &str, build: Build, extension: &str) -> PathBuf {
+    let build = if build == Build::Release { ".release" } else { "" };
+    Path::new(PROFILES)
+        .join(format!("{}{build}.{extension}", row.replace(',', "").replace(' ', "-")))
+}

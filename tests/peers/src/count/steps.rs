@@ -1,0 +1,171 @@
+//! The loads whose instructions are counted. One task on one thread makes all calls, and waits for their replies before
+//! it makes the next ones. So the calls and their groups are the same in every run, however busy the machine is.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
+use std::time::Duration;
+
+use futures_util::future::{LocalBoxFuture, join_all};
+use leasehold::{AcquireError, Guard, LockOptions, Mutex, RwLock, Semaphore, Session};
+use leasehold_runtime::Mode;
+use tokio::sync::Notify;
+
+use crate::server::{Meter, connect};
+
+/// How often a load is counted, after it has run once to warm up.
+pub const SLICES: usize = 5;
+
+const GROUP: usize = 16;
+
+#[derive(Debug, Clone, Copy)]
+pub enum Kind {
+    Mutex,
+    /// Of a semaphore with one permit.
+    Permit,
+    Read,
+    Write,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum Step {
+    /// Acquires a free lock and releases it.
+    Alone,
+    /// Acquires 16 free locks at once, and releases them at once.
+    Group,
+    /// Releases a lock to the first of this many waiters. Then a new one joins the queue.
+    HandOver(usize),
+}
+
+impl Step {
+    /// How many locks are acquired in a slice. Each slice has a multiple of 50 scripts, because Redis collects the
+    /// garbage of Lua after that many.
+    pub fn locks(self) -> usize {
+        match self {
+            Self::Alone => 100,
+            Self::Group => 25 * GROUP,
+            Self::HandOver(_) => 50,
+        }
+    }
+}
+
+/// Runs all slices. Returns how many scripts were sent for each lock.
+pub async fn run(kind: Kind, step: Step, url: &str) -> f64 {
+    // Valgrind is slow. A late reply would repeat a call, and an old grant would be renewed.
+    let patience = Duration::from_secs(30);
+    let builder = Session::builder(url).expect("a URL").connect_timeout(patience);
+    let builder = builder.response_timeout(patience).grant_lease(patience / 4);
+    let session = builder.connect().await.expect("a server");
+    let options = || LockOptions::default().wait_forever();
+    let name = |number| format!("order:{number}");
+    let mutex = |number| Mutex::with_options(&session, name(number), options());
+    let semaphore = |number| Semaphore::with_options(&session, name(number), 1, options());
+    let rwlock = |number| RwLock::with_options(&session, name(number), options());
+    // Boxed futures shorten the build.
+    let slices: LocalBoxFuture<'_, f64> = match kind {
+        Kind::Mutex => Box::pin(slices(step, url, create(mutex), |lock| lock.acquire())),
+        Kind::Permit => Box::pin(slices(step, url, create(semaphore), |lock| lock.acquire())),
+        Kind::Read => Box::pin(slices(step, url, create(rwlock), |lock| lock.read().acquire())),
+        Kind::Write => Box::pin(slices(step, url, create(rwlock), |lock| lock.write().acquire())),
+    };
+    slices.await
+}
+
+/// The locks of a group, and a spare one.
+fn create<L>(new: impl Fn(usize) -> Result<L, leasehold::ConfigError>) -> Vec<L> {
+    (0..=GROUP).map(|number| new(number).expect("a valid lock")).collect()
+}
+
+async fn slices<L, M: Mode, F>(
+    step: Step,
+    url: &str,
+    locks: Vec<L>,
+    acquire: impl Fn(&L) -> F,
+) -> f64
+where
+    F: Future<Output = Result<Guard<M>, AcquireError>>,
+{
+    let (spare, locks) = locks.split_last().expect("locks");
+    let (mut meter, mut marks) =
+        (Meter::connect(&[url.into()], &["evalsha"]).await, connect(url).await);
+    // The first use loads the scripts.
+    release(acquire(spare).await).await;
+
+    let (mut holder, mut waiters) = (None, VecDeque::new());
+    match step {
+        Step::Alone => {}
+        // A call that finds no other one on its way does not wait for a group. This one stays on its way.
+        Step::Group => waiters.push_back(send(acquire(spare)).await),
+        Step::HandOver(count) => {
+            holder = Some(acquire(spare).await);
+            for _ in 0..count {
+                waiters.push_back(join_queue(acquire(spare)).await);
+            }
+        }
+    }
+    for slice in 0..=SLICES {
+        let mut left = step.locks();
+        while left > 0 {
+            match step {
+                Step::Alone => release(acquire(spare).await).await,
+                Step::Group => {
+                    let guards = join_all(locks.iter().map(&acquire)).await;
+                    join_all(guards.into_iter().map(release)).await;
+                }
+                Step::HandOver(_) => {
+                    release(holder.take().expect("a holder")).await;
+                    holder = Some(waiters.pop_front().expect("a waiter").await);
+                    waiters.push_back(join_queue(acquire(spare)).await);
+                }
+            }
+            left -= if matches!(step, Step::Group) { GROUP } else { 1 };
+        }
+        if slice == 0 {
+            meter.end_phase().await;
+        }
+        redis::cmd("ECHO").arg("").exec_async(&mut marks).await.expect("a reply");
+        end_of_slice();
+    }
+    meter.commands().await / (SLICES * step.locks()) as f64
+}
+
+/// Callgrind writes what it has counted whenever this is called. In Redis, it does so for each `ECHO`.
+#[unsafe(no_mangle)]
+#[inline(never)]
+fn end_of_slice() {
+    std::hint::black_box("the end of a slice");
+}
+
+async fn release<M: Mode>(guard: Result<Guard<M>, AcquireError>) {
+    guard.expect("a lock").release().await.expect("it is still held");
+}
+
+/// Starts an acquire, and returns when the reply has arrived. The acquire has not read it yet.
+async fn send<F: Future>(acquire: F) -> Pin<Box<F>> {
+    let (mut acquire, woken) = (Box::pin(acquire), Arc::new(Woken::default()));
+    poll_once(&mut acquire, &woken.clone().into());
+    woken.0.notified().await;
+    acquire
+}
+
+/// Starts an acquire of a busy lock, and returns when it waits in the queue.
+async fn join_queue<F: Future>(acquire: F) -> Pin<Box<F>> {
+    let mut acquire = send(acquire).await;
+    poll_once(&mut acquire, Waker::noop());
+    acquire
+}
+
+fn poll_once<F: Future>(future: &mut Pin<Box<F>>, waker: &Waker) {
+    let poll = future.as_mut().poll(&mut Context::from_waker(waker));
+    assert!(poll.is_pending(), "an acquire has ended too early");
+}
+
+#[derive(Default)]
+struct Woken(Notify);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
+}

@@ -1,0 +1,151 @@
+//! Runs a plan in rounds: starts the servers, and a process for each load.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::io::AsyncWriteExt;
+use tokio::process::Command;
+
+use crate::load::{Load, Sample};
+use crate::locks::{self, OTHERS, PYTHON, UNSUBSCRIBED};
+use crate::plan::{self, Network, Run};
+use crate::server::{self, Server};
+use crate::table::{Failure, Table};
+use crate::{Result, python};
+
+/// A load that takes longer is stuck.
+const LONGEST_LOAD: Duration = Duration::from_secs(300);
+
+/// What the process of a load prints: its sample, or why it has none.
+type Outcome = std::result::Result<Sample, String>;
+
+/// Lets all runs take turns. Every other round goes backwards, so that no run profits from its place.
+pub async fn measure(mut plan: Vec<Run>, rounds: usize) -> Result<Table> {
+    if plan.is_empty() {
+        return Err("no table, lock or load has this text in its name".into());
+    }
+    if plan.iter().any(|run| run.lock == PYTHON)
+        && let Err(error) = python::install()
+    {
+        eprintln!("{PYTHON} is skipped: {error}");
+        plan.retain(|run| run.lock != PYTHON);
+    }
+    let (machine, medians) = (server::busy_machine()?, plan::count(rounds, "round"));
+    let mut table = Table::new(format!("{machine}. Medians of {medians}."));
+    let servers = Servers::start().await;
+    let mut runs: Vec<_> = plan.iter().collect();
+    for round in 0..rounds {
+        let mut again = Vec::new();
+        for (number, run) in runs.iter().enumerate() {
+            let (row, progress) = (&run.rows[0].0, 100 * number / runs.len());
+            eprint!("\r\x1b[Kround {} of {rounds}, {progress} %: {}, {row}", round + 1, run.lock);
+            let (url, servers) = servers.prepare(run).await;
+            let load = Load { id: round * plan.len() + number, url, servers, ..run.load.clone() };
+            let outcome = tokio::time::timeout(LONGEST_LOAD, start(run, &load)).await;
+            let outcome = outcome.unwrap_or_else(|_| Err("it did not end".into()));
+            if outcome.is_ok() && !run.once {
+                again.push(*run);
+            }
+            record(&mut table, run, outcome);
+        }
+        runs = again.into_iter().rev().collect();
+    }
+    eprint!("\r\x1b[K");
+    Ok(table)
+}
+
+/// Runs a load in this process. Locks may still be held or waited for when the process ends.
+pub async fn put_load(lock: &str) -> Result<()> {
+    fn end(outcome: &Outcome) -> ! {
+        // No other thread may add its outcome.
+        let _output = std::io::stdout().lock();
+        println!("{}", serde_json::to_string(outcome).expect("only numbers and texts"));
+        std::process::exit(0)
+    }
+    let load = serde_json::from_reader(std::io::stdin())?;
+    std::panic::set_hook(Box::new(|panic| {
+        let message = panic.payload().downcast_ref::<String>().cloned();
+        end(&Err(message.unwrap_or_else(|| panic.to_string())))
+    }));
+    end(&Ok(locks::run(lock, &load).await))
+}
+
+fn record(table: &mut Table, run: &Run, outcome: Result<Sample>) {
+    for (row, figure) in &run.rows {
+        table.add([run.section, row, &run.column], outcome.as_ref().map_or(f64::NAN, figure));
+    }
+    if let Err(error) = outcome {
+        table.failures.push(Failure {
+            section: run.section.into(),
+            what: format!("{} ({})", run.column, run.rows[0].0),
+            why: error.to_string(),
+            is_ours: !OTHERS.contains(&run.lock) && run.lock != PYTHON,
+        });
+    }
+}
+
+struct Servers {
+    single: Reachable,
+    /// It does not know the command `SUBSCRIBE`.
+    without_messages: Reachable,
+    cluster: Vec<Server>,
+}
+
+struct Reachable {
+    server: [Server; 1],
+    /// Leads to the same server.
+    distant: String,
+}
+
+impl Servers {
+    async fn start() -> Self {
+        let start = async |options| {
+            let server = Server::start(options).await;
+            Reachable { distant: server.behind(Duration::from_millis(1)), server: [server] }
+        };
+        Self {
+            single: start(&[]).await,
+            without_messages: start(&["--rename-command", "SUBSCRIBE", ""]).await,
+            cluster: Server::cluster(3).await,
+        }
+    }
+
+    /// Deletes all data of this run's servers. Returns where locks connect to, and the servers' own addresses.
+    async fn prepare(&self, run: &Run) -> (String, Vec<String>) {
+        let one = if run.lock == UNSUBSCRIBED { &self.without_messages } else { &self.single };
+        let servers = if run.network == Network::Cluster { &self.cluster[..] } else { &one.server };
+        for server in servers {
+            server.clear().await;
+        }
+        let urls: Vec<_> = servers.iter().map(Server::url).collect();
+        let url =
+            if run.network == Network::Distant { one.distant.clone() } else { urls.join(",") };
+        (url, urls)
+    }
+}
+
+/// Puts the load on the lock, in as many processes as the run asks for.
+async fn start(run: &Run, load: &Load) -> Result<Sample> {
+    let mut command = Command::new(run.build.program()?);
+    command.args(["load", run.lock]);
+    if run.lock == PYTHON {
+        command = python::command().into();
+    }
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+    let mut processes = Vec::new();
+    for _ in 0..run.processes {
+        let mut process = command.spawn()?;
+        let mut input = process.stdin.take().expect("a pipe");
+        input.write_all(&serde_json::to_vec(load)?).await?;
+        processes.push(process);
+    }
+    let mut all = Sample::default();
+    for process in processes {
+        let output = process.wait_with_output().await?;
+        if !output.status.success() {
+            return Err(format!("its process ended with {}", output.status).into());
+        }
+        all.add(serde_json::from_slice::<Outcome>(&output.stdout)??);
+    }
+    Ok(all)
+}
