@@ -113,7 +113,11 @@ async fn count(row: &str, step: Step, build: Build) -> Result<Counts> {
     fs::create_dir_all(&slices)?;
     let (redis, client) = (slices.join("redis"), slices.join("client"));
 
-    let server = Server::start_under(&callgrind("echoCommand", &redis), &["--hz", "1"]).await;
+    // What Redis does on a timer, and for slow commands, would count more on a busy machine.
+    let without_timer = ["--toggle-collect=serverCron".into(), "--collect-atstart=yes".into()];
+    let watched = [&callgrind("echoCommand", &redis)[..], &without_timer].concat();
+    let server =
+        Server::start_under(&watched, &["--hz", "1", "--slowlog-log-slower-than", "-1"]).await;
     let [valgrind, options @ ..] = callgrind("end_of_slice", &client);
     let mut command = Command::new(valgrind);
     command.args(options).arg(build.program()?).args(["count", row, &server.url()]);
@@ -144,7 +148,7 @@ fn callgrind(function: &str, path: &Path) -> [String; 5] {
     ]
 }
 
-/// Moves the profile of the median slice, and returns its instructions. The first profile contains the start.
+/// Keeps the profile of the median slice, and returns its instructions. The first profile contains the start.
 fn keep_median(profiles: &Path, to: &Path) -> Result<f64> {
     let mut slices = Vec::new();
     for number in 2..SLICES + 2 {
@@ -153,11 +157,12 @@ fn keep_median(profiles: &Path, to: &Path) -> Result<f64> {
             format!("{}: {error}; does the program lack its symbols?", path.display())
         })?;
         let total = profile.lines().find_map(|line| line.strip_prefix("totals: "));
-        slices.push((total.ok_or("a profile has no total")?.parse::<u64>()?, path));
+        slices.push((total.ok_or("a profile has no total")?.parse::<u64>()?, profile));
     }
     slices.sort();
-    let (instructions, path) = &slices[SLICES / 2];
-    fs::rename(path, to)?;
+    let (instructions, profile) = &slices[SLICES / 2];
+    // Calls that began before the slice have the count 0. callgrind_annotate would charge their cost to the caller.
+    fs::write(to, profile.replace("\ncalls=0 ", "\ncalls=1 "))?;
     Ok(*instructions as f64)
 }
 

@@ -73,7 +73,8 @@ impl Server {
         let binary = binary();
         // A cluster also uses the port that is 10,000 higher.
         let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
-        let first = 10_000 + (std::process::id() % 10_000) as u16;
+        // Runs that start at the same time have similar process ids, and must not pick the same ports.
+        let first = 10_000 + (std::process::id() % 1000 * 10) as u16;
         let port = (first..).find(is_free).expect("a free port");
         let shell = Command::new("sh")
             .args(["-c", RUN, "sh"])
