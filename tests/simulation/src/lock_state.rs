@@ -36,6 +36,8 @@ pub(crate) struct LockState {
     pub(crate) taken_away: Vec<String>,
     /// The time of the server's clock.
     pub(crate) now_ms: u128,
+    /// The latest time that the clock has shown since then, if it was set back.
+    pub(crate) reached_ms: u128,
 }
 
 /// A hold, or a place in the queue.

@@ -25,7 +25,9 @@ impl Checker {
         }
         let Some(waiter) = now.head_could_hold() else { return };
         let has_ended = |hold: &Entry| now.holds.iter().all(|(_, other)| other.id != hold.id);
-        let mut ended = before.holds.iter().filter(|(_, hold)| has_ended(hold));
+        // No script hands on a hold that has expired, even if the clock was set back afterwards.
+        let has_expired = |hold: &Entry| before.now_ms + hold.left.as_millis() <= before.reached_ms;
+        let mut ended = before.holds.iter().filter(|(_, it)| has_ended(it) && !has_expired(it));
         let excuses = &self.state.lock().excuses;
         let ended = ended.find(|(label, _)| !excuses.forgotten.contains(label));
         if let Some((label, _)) = ended {

@@ -220,8 +220,9 @@ impl Checker {
     }
 
     /// Waiters that earlier faults have left behind keep their places for that much longer.
-    pub(crate) fn clock_set_back(&self, by: Duration) {
-        let excuses = &mut self.state.lock().excuses;
+    pub(crate) fn clock_set_back(&self, from: Duration, by: Duration) {
+        let State { excuses, lock, .. } = &mut *self.state.lock();
+        lock.reached_ms = lock.reached_ms.max(from.as_millis());
         excuses.set_back += by;
         if Instant::now() < excuses.disturbed_until {
             excuses.disturbed_until += by;

@@ -119,7 +119,7 @@ impl Faults {
         if self.random.bool() {
             self.world.server.remove_expired();
         }
-        self.world.checker.clock_set_back(span);
+        self.world.checker.clock_set_back(self.world.server.time(), span);
         self.world.checker.disturbed_for(span);
         self.world.server.set_time(self.world.server.time() - span);
     }
