@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use leasehold_lua::Reply;
 use tokio::sync::{mpsc, oneshot};
 
@@ -168,9 +169,7 @@ impl SessionBuilder {
         worker::start(core.clone(), taken, ready).map_err(|error| no_worker(&error))?;
         opened.await.map_err(|_| no_worker(&"it has stopped"))??;
         let connect = |failure: Failure| ConnectError::Connect(failure.error);
-        for master in core.heard_masters() {
-            core.commands.connect(&master).await.map_err(connect)?;
-        }
+        connect_to_masters(&core).await.map_err(connect)?;
         if given && !leads_to_same_database(&core).await.map_err(connect)? {
             return Err(ConnectError::OtherServer);
         }
@@ -216,6 +215,15 @@ impl SessionBuilder {
             None => Ok(()),
         }
     }
+}
+
+/// Connects to the masters that deliver messages. One that has failed since then is left out, as long as another is up.
+async fn connect_to_masters(core: &Core) -> Result<(), Failure> {
+    let masters = core.heard_masters();
+    let results = join_all(masters.iter().map(|master| core.commands.connect(master))).await;
+    let is_any_up = results.iter().any(Result::is_ok);
+    let mut failures = results.into_iter().filter_map(Result::err);
+    failures.find(|failure| !(is_any_up && failure.transient)).map_or(Ok(()), Err)
 }
 
 /// Whether one connection finds what the other has written: a mark that expires within seconds.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_runtime::{AcquireError, BackendErrorKind, ReleaseError};
+use leasehold_runtime::{AcquireError, BackendErrorKind, ConnectError, ReleaseError};
 use tokio::time::Instant;
 
 use super::Checker;
@@ -24,11 +24,14 @@ pub(super) struct Outages {
     everybody: Instant,
     clients: BTreeMap<String, Instant>,
     calls: Instant,
+    /// A session does not open if its first subscription is closed before it was tested.
+    subscriptions: Instant,
 }
 
 impl Outages {
     pub(super) fn new() -> Self {
-        Self { everybody: Instant::now(), clients: BTreeMap::new(), calls: Instant::now() }
+        let now = Instant::now();
+        Self { everybody: now, clients: BTreeMap::new(), calls: now, subscriptions: now }
     }
 
     pub(super) fn extend(&mut self, reach: Reach<'_>, end: Instant) {
@@ -74,6 +77,19 @@ impl Checker {
             || (source.kind() == BackendErrorKind::OutOfMemory && self.was_full_after(since));
         if !is_excused && self.is_spared(label, since) {
             self.fail(format_args!("{label} fails on a healthy server: {error}"));
+        }
+    }
+
+    /// The server of the lock has closed all subscriptions.
+    pub(crate) fn subscriptions_closed(&self) {
+        self.state.lock().excuses.outages.subscriptions = Instant::now();
+    }
+
+    /// Checks a session that began to open at `since` and has failed.
+    pub(crate) fn connect_failed(&self, label: &str, since: Instant, error: &ConnectError) {
+        let was_closed = self.state.lock().excuses.outages.subscriptions > since;
+        if !was_closed && self.is_spared(label, since) {
+            self.fail(format_args!("{label} opens no session beside a healthy server: {error}"));
         }
     }
 

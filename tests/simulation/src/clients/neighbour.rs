@@ -21,7 +21,23 @@ impl Client {
             let (name, group) = (self.next_label(), format!("group {}", self.random.u32(0..8)));
             let use_lock = |task: Self| task.use_other_lock(group.clone(), end);
             self.start_tasks(&name, count, use_lock).await;
+            if self.one_in(3) {
+                self.open_another_session().await;
+            }
             self.pause(1_000).await;
+        }
+    }
+
+    /// A session knows the first two nodes of a cluster. If one of them has the lock, it needs no other node to open.
+    async fn open_another_session(&mut self) {
+        let Some(cluster) = self.world.cluster() else { return };
+        let others = self.world.other_servers();
+        if cluster.nodes[..2].iter().all(|node| others.contains(node)) {
+            return;
+        }
+        let (label, since) = (self.next_label(), Instant::now());
+        if let Err(error) = self.world.deployment.session(0).connect().await {
+            self.world.checker.connect_failed(&label, since, &error);
         }
     }
 

@@ -38,6 +38,7 @@ impl Faults {
         let server = &self.world.server;
         log!(self.world, "FAULT: {} closes all subscriptions", server.host());
         self.world.checker.messages_lost();
+        self.world.checker.subscriptions_closed();
         let connections = server.connections().into_iter();
         connections.filter(|id| server.is_subscribed(*id)).for_each(|id| server.cut(id));
     }
