@@ -7,7 +7,7 @@ use clap::ValueEnum;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use leasehold::latch::LatchError;
 use leasehold::{Latch, LockOptions, Name, Session};
-use leasehold_lua::{Verbs, fair, multi, mutex, rwlock, semaphore};
+use leasehold_lua::Verbs;
 use leasehold_runtime::engine::{Found, Inspect, Scan, Spec};
 use serde::Serialize;
 
@@ -74,14 +74,8 @@ pub(crate) fn holds(
     kind: Kind,
     name: &Name,
 ) -> Result<Option<Inspect>, Failure> {
-    let verbs: &'static Verbs = match kind {
-        Kind::Mutex => &mutex::VERBS,
-        Kind::Fair => &fair::VERBS,
-        Kind::Rwlock => &rwlock::VERBS,
-        Kind::Semaphore => &semaphore::VERBS,
-        Kind::Quorum => &multi::QUORUM,
-        Kind::Latch => return Ok(None),
-    };
+    let is_named = |verbs: &&Verbs| Kind::from_str(verbs.kind, false) == Ok(kind);
+    let Some(verbs) = leasehold_lua::kinds().find(is_named) else { return Ok(None) };
     let spec = Spec::new(verbs, session.prefix(), name.clone(), LockOptions::default())?;
     Ok(Some(Inspect::new(session, Arc::new(spec))))
 }

@@ -1,5 +1,6 @@
 --[[
 Runs several calls, one after another, as if each had been sent by itself. An error ends only its own call.
+This serves the deprecated `Together`. Sessions send groups instead: see lib/group.
 
 KEYS[1…]  keys   those of all calls
 ARGV[1]   plan   text: three characters for each call: its script, and how many keys and arguments it has
@@ -9,27 +10,25 @@ returns {reply…}   the reply or the error of each call
 ]]
 local keys, plan, words = KEYS, ARGV[1], ARGV
 
---#include clock
-
--- The scripts, in the order of `together.rs`. All read the same clock.
+-- The scripts, in the order of `together.rs`.
 local scripts = {
   function(KEYS, ARGV)
---#include mutex/acquire
+    --#include mutex/acquire
   end,
   function(KEYS, ARGV)
---#include mutex/release
+    --#include mutex/release
   end,
   function(KEYS, ARGV)
---#include rwlock/acquire
+    --#include rwlock/acquire
   end,
   function(KEYS, ARGV)
---#include rwlock/release
+    --#include rwlock/release
   end,
   function(KEYS, ARGV)
---#include semaphore/acquire
+    --#include semaphore/acquire
   end,
   function(KEYS, ARGV)
---#include semaphore/release
+    --#include semaphore/release
   end,
 }
 

@@ -1,7 +1,6 @@
 //! A script call and its reply, as values.
 
 use std::fmt;
-use std::io::Write;
 
 use crate::script::Script;
 
@@ -30,14 +29,27 @@ impl Call {
 /// Strings of bytes, one after another in a single buffer.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Words {
+    /// Each word follows its length.
     bytes: Vec<u8>,
-    ends: Vec<usize>,
+    count: usize,
 }
+
+const LENGTH: usize = size_of::<usize>();
 
 impl Words {
     /// None, with room for those of a usual call.
     pub fn new() -> Self {
-        Self { bytes: Vec::with_capacity(512), ends: Vec::with_capacity(8) }
+        Self::with_room(8)
+    }
+
+    /// None, with room for this many of a usual length.
+    pub(crate) fn with_room(words: usize) -> Self {
+        Self { bytes: Vec::with_capacity(64 * words), count: 0 }
+    }
+
+    /// The word at this place.
+    pub(crate) fn get(&self, at: usize) -> &[u8] {
+        self.iter().nth(at).unwrap_or_default()
     }
 
     /// Adds a word.
@@ -55,31 +67,47 @@ impl Words {
 
     /// Adds a word.
     pub fn push(&mut self, word: impl Word) {
+        self.bytes.extend_from_slice(&[0; LENGTH]);
+        let start = self.bytes.len();
         word.write_to(&mut self.bytes);
-        self.ends.push(self.bytes.len());
+        let length = self.bytes.len() - start;
+        self.bytes[start - LENGTH..start].copy_from_slice(&length.to_ne_bytes());
+        self.count += 1;
+    }
+
+    /// The same for a word whose length is known, which takes less time.
+    #[inline]
+    pub(crate) fn push_bytes(&mut self, word: &[u8]) {
+        self.bytes.extend_from_slice(&word.len().to_ne_bytes());
+        self.bytes.extend_from_slice(word);
+        self.count += 1;
     }
 
     /// Adds the words of another list.
     pub fn append(&mut self, other: &Self) {
-        let start = self.bytes.len();
         self.bytes.extend_from_slice(&other.bytes);
-        self.ends.extend(other.ends.iter().map(|end| start + end));
+        self.count += other.count;
     }
 
     /// How many there are.
     pub fn len(&self) -> usize {
-        self.ends.len()
+        self.count
     }
 
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
-        self.ends.is_empty()
+        self.count == 0
     }
 
     /// All words.
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
-        let starts = std::iter::once(0).chain(self.ends.iter().copied());
-        starts.zip(&self.ends).map(|(start, end)| &self.bytes[start..*end])
+        let mut rest = &self.bytes[..];
+        std::iter::from_fn(move || {
+            let (length, tail) = rest.split_first_chunk()?;
+            let (word, tail) = tail.split_at(usize::from_ne_bytes(*length));
+            rest = tail;
+            Some(word)
+        })
     }
 }
 
@@ -102,9 +130,6 @@ impl fmt::Debug for Words {
     }
 }
 
-/// Why writing to a buffer cannot fail.
-pub(crate) const ROOM: &str = "a buffer in memory grows";
-
 /// What can become a word: bytes, text or a number.
 pub trait Word {
     /// Appends it to the buffer.
@@ -112,6 +137,7 @@ pub trait Word {
 }
 
 impl Word for [u8] {
+    #[inline]
     fn write_to(&self, buffer: &mut Vec<u8>) {
         buffer.extend_from_slice(self);
     }
@@ -123,9 +149,29 @@ impl Word for str {
     }
 }
 
+/// The numbers from 00 to 99.
+const DIGIT_PAIRS: [[u8; 2]; 100] = {
+    let (mut pairs, mut number) = ([[0; 2]; 100], 0);
+    while number < 100 {
+        pairs[number as usize] = [b'0' + number / 10, b'0' + number % 10];
+        number += 1;
+    }
+    pairs
+};
+
 impl Word for u64 {
     fn write_to(&self, buffer: &mut Vec<u8>) {
-        write!(buffer, "{self}").expect(ROOM);
+        if let Ok(digit @ 0..10) = u8::try_from(*self) {
+            return buffer.push(b'0' + digit);
+        }
+        // `write!` takes several times as long, and an acquire with its release contains 15 numbers.
+        let (mut pairs, mut first, mut rest) = ([[0; 2]; 10], 10, *self);
+        while rest > 0 {
+            first -= 1;
+            (pairs[first], rest) = (DIGIT_PAIRS[(rest % 100) as usize], rest / 100);
+        }
+        let digits = pairs[first..].as_flattened();
+        buffer.extend_from_slice(digits.strip_prefix(b"0").unwrap_or(digits));
     }
 }
 

@@ -1,9 +1,7 @@
 //! The fair lock: the scripts of the mutex under keys of its own, and one to cancel waiters. It can wait for waiters
 //! that are absent.
 
-use std::io::Write;
-
-use crate::call::{Call, ROOM, Word, Words};
+use crate::call::{Call, Word, Words};
 use crate::keys::Keys;
 use crate::mutex;
 use crate::script::Script;
@@ -18,7 +16,7 @@ pub fn scripts() -> [&'static Script; 1] {
 }
 
 /// The verbs that every kind has. [`mutex::adopt`] works for it, too.
-pub static VERBS: Verbs = Verbs { kind: "fair", ..mutex::VERBS };
+pub static VERBS: Verbs = Verbs { kind: "fair", trial: None, ..mutex::VERBS };
 
 /// Removes these waiters from the queue. `caller` is the id of this call and its copies: if several calls name the same
 /// waiter, only one of them reports it as removed. [`EndedReply`](crate::inspect::EndedReply) reads the reply.
@@ -34,7 +32,7 @@ pub fn acquire_patiently(
     terms: Terms,
     absent_ms: u64,
 ) -> Call {
-    let args = acquisition.args().with(mode).with(Patience { terms, absent_ms, promised_ms: 0 });
+    let args = acquisition.acquire_args(Patience { terms, absent_ms, promised_ms: 0 }, mode, None);
     Call { script: VERBS.acquire, keys: (VERBS.keys)(keys), args }
 }
 
@@ -63,6 +61,6 @@ impl Word for Patience {
     fn write_to(&self, buffer: &mut Vec<u8>) {
         let Self { terms, absent_ms, promised_ms } = *self;
         Terms { wait_ms: terms.wait_ms.max(absent_ms), ..terms }.write_to(buffer);
-        write!(buffer, " {absent_ms} {promised_ms}").expect(ROOM);
+        buffer.extend(format!(" {absent_ms} {promised_ms}").bytes());
     }
 }

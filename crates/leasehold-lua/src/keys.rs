@@ -106,7 +106,7 @@ impl Keys {
 
     /// The keys of a mutex or fair lock, in the order of the scripts' headers.
     pub(crate) fn exclusive(&self) -> Words {
-        Words::from([&*self.holds, &self.queue, &self.timeouts, &self.token, &self.gone])
+        words([&self.holds, &self.queue, &self.gone, &self.token, &self.timeouts])
     }
 
     /// All of them, in the order of the scripts' headers.
@@ -116,8 +116,14 @@ impl Keys {
 
     /// The keys of a semaphore, which has no token, in the order of the scripts' headers.
     pub(crate) fn permits(&self) -> Words {
-        Words::from([&*self.holds, &self.queue, &self.timeouts, &self.gone, &self.notes])
+        words([&self.holds, &self.queue, &self.gone, &self.timeouts, &self.notes])
     }
+}
+
+fn words(keys: [&[u8]; 5]) -> Words {
+    let mut words = Words::new();
+    keys.into_iter().for_each(|key| words.push_bytes(key));
+    words
 }
 
 /// The keys of one latch.

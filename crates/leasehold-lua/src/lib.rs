@@ -2,8 +2,10 @@
 
 pub mod call;
 pub mod fair;
+pub mod group;
 pub mod inspect;
 pub mod keys;
+mod kinds;
 pub mod latch;
 pub mod multi;
 pub mod mutex;
@@ -19,9 +21,11 @@ pub mod wire;
 
 pub use call::{Call, Reply, Words};
 pub use keys::{FoundName, Keys, LatchKeys, ObjectName};
+pub use kinds::kinds;
 pub use reply::DecodeError;
 pub use script::Script;
 pub use terms::{Acquisition, Mode, Share, Terms};
+#[expect(deprecated, reason = "it stays for programs that use it")]
 pub use together::Together;
 pub use verbs::Verbs;
 

@@ -16,7 +16,7 @@ pub fn scripts() -> [&'static Script; 1] {
 }
 
 /// A quorum lock at one of its servers: the scripts of the mutex under keys of its own.
-pub static QUORUM: Verbs = Verbs { kind: "quorum", ..mutex::VERBS };
+pub static QUORUM: Verbs = Verbs { kind: "quorum", trial: None, ..mutex::VERBS };
 
 /// One of the objects to acquire.
 #[derive(Debug, Clone, Copy)]
@@ -35,8 +35,7 @@ pub struct Element<'a> {
 pub fn acquire(elements: &[Element<'_>], terms: Terms) -> Call {
     let (mut all_keys, mut args) = (Words::new(), Words::new().with(terms));
     for Element { verbs, keys, acquisition, limit } in elements {
-        let Keys { holds, queue, token, gone, notes, .. } = keys;
-        all_keys = all_keys.with_all([&**holds, queue, token, gone, notes]);
+        all_keys.append(&(verbs.keys)(keys));
         args.push(verbs.kind);
         args.append(&acquisition.args());
         args.push(verbs.limit(limit.unwrap_or_default()));

@@ -3,8 +3,8 @@
 use crate::call::{Call, Words};
 use crate::keys::Keys;
 use crate::script::Script;
-use crate::terms::Acquisition;
-use crate::verbs::Verbs;
+use crate::terms::{Acquisition, Share};
+use crate::verbs::{TrialPlan, Verbs};
 
 static ACQUIRE: Script = Script::new("mutex/acquire", include_str!("../lua/mutex/acquire.lua"));
 static CHECK: Script = Script::new("mutex/check", include_str!("../lua/mutex/check.lua"));
@@ -34,6 +34,7 @@ pub static VERBS: Verbs = Verbs {
     keys: Keys::exclusive,
     renewal_keys: holds_and_gone,
     seeks_lowest_limit: false,
+    trial: Some(TrialPlan { whose: "", shares: [Share::Exclusive; 2], limit: None }),
 };
 
 /// The keys of a script that grants nothing.

@@ -1,7 +1,6 @@
 //! Decodes the replies of the scripts. All kinds use the same codes.
 
 use std::fmt;
-use std::str::SplitAsciiWhitespace;
 
 use crate::call::Reply;
 use crate::inspect::Listed;
@@ -81,9 +80,10 @@ pub enum AcquireReply {
 impl AcquireReply {
     /// The server's limit, if it differs from the one that was sent with the acquire.
     pub fn differing_limit(reply: &Reply) -> Option<u32> {
-        let Reply::List(values) = reply else { return None };
-        let Reply::Bytes(last) = values.last()? else { return None };
-        std::str::from_utf8(last).ok()?.strip_prefix("limit|")?.parse().ok()
+        let last = if let Reply::List(values) = reply { values.last()? } else { reply };
+        let Reply::Bytes(text) = last else { return None };
+        let word = text.rsplit(|byte| *byte == b' ').next()?;
+        str::from_utf8(word.strip_prefix(b"limit|")?).ok()?.parse().ok()
     }
 
     /// Reads the reply of an acquire script.
@@ -414,24 +414,22 @@ impl CheckReply {
 /// to 2^53.
 pub(crate) struct Fields<'a> {
     rest: &'a [Reply],
-    text: SplitAsciiWhitespace<'a>,
+    text: &'a [u8],
     what: &'static str,
 }
 
 impl<'a> Fields<'a> {
     pub(crate) fn of(reply: &'a Reply, what: &'static str) -> Result<Self, DecodeError> {
         let (rest, text) = match reply {
-            Reply::List(rest) => (&**rest, ""),
-            Reply::Bytes(text) => {
-                (&[][..], str::from_utf8(text).map_err(|_| DecodeError::new(what, "not text"))?)
-            }
+            Reply::List(rest) => (&**rest, &[][..]),
+            Reply::Bytes(text) => (&[][..], &**text),
             Reply::Nil | Reply::Int(_) => return Err(DecodeError::new(what, "not an array")),
         };
-        Ok(Self { rest, text: text.split_ascii_whitespace(), what })
+        Ok(Self { rest, text, what })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.rest.is_empty() && self.text.clone().next().is_none()
+        self.rest.is_empty() && self.text.is_empty()
     }
 
     fn next(&mut self) -> Result<&'a Reply, DecodeError> {
@@ -447,13 +445,18 @@ impl<'a> Fields<'a> {
     }
 
     pub(crate) fn number(&mut self) -> Result<u64, DecodeError> {
-        let number = match self.text.next() {
-            Some(word) => word.parse().ok(),
-            None => match self.next()? {
+        let number = match self.text {
+            [] => match self.next()? {
                 Reply::Int(value) => u64::try_from(*value).ok(),
-                Reply::Bytes(text) => str::from_utf8(text).ok().and_then(|text| text.parse().ok()),
+                Reply::Bytes(text) => {
+                    first_number(text).filter(|it| it.1.is_empty()).map(|it| it.0)
+                }
                 Reply::Nil | Reply::List(_) => None,
             },
+            text => first_number(text).map(|(number, rest)| {
+                self.text = rest;
+                number
+            }),
         };
         number.ok_or(DecodeError::new(self.what, "not a number"))
     }
@@ -487,5 +490,19 @@ impl<'a> Fields<'a> {
 
     pub(crate) fn unknown_code(&self) -> DecodeError {
         DecodeError::new(self.what, "unknown code")
+    }
+}
+
+/// The number at the start of a text, and what follows it after a space.
+fn first_number(text: &[u8]) -> Option<(u64, &[u8])> {
+    // No script replies with more than 19 digits, and those can't overflow.
+    let (mut number, mut digits) = (0_u64, 0);
+    for byte in text.iter().take(19).take_while(|byte| byte.is_ascii_digit()) {
+        (number, digits) = (number * 10 + u64::from(byte - b'0'), digits + 1);
+    }
+    match &text[digits..] {
+        _ if digits == 0 => None,
+        rest @ [] | [b' ', rest @ ..] => Some((number, rest)),
+        _ => None,
     }
 }

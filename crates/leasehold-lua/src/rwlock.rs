@@ -4,8 +4,8 @@ use crate::call::{Call, Words};
 use crate::keys::Keys;
 use crate::mutex;
 use crate::script::Script;
-use crate::terms::{Acquisition, Terms};
-use crate::verbs::Verbs;
+use crate::terms::{Acquisition, Share, Terms};
+use crate::verbs::{TrialPlan, Verbs};
 
 static ACQUIRE: Script = Script::new("rwlock/acquire", include_str!("../lua/rwlock/acquire.lua"));
 static CHECK: Script = Script::new("rwlock/check", include_str!("../lua/rwlock/check.lua"));
@@ -36,6 +36,11 @@ pub static VERBS: Verbs = Verbs {
     keys: Keys::all,
     renewal_keys: |keys| Words::from([&*keys.holds, &keys.gone, &keys.notes]),
     seeks_lowest_limit: false,
+    trial: Some(TrialPlan {
+        whose: "a read-write lock's ",
+        shares: [Share::Read, Share::Exclusive],
+        limit: None,
+    }),
 };
 
 /// Exchanges the hold `old` for this acquisition of the other side, by the same owner.

@@ -5,25 +5,35 @@ use std::sync::OnceLock;
 
 /// What scripts include: the shared pieces of `lua/lib`, and the calls that `together` runs.
 const LIBRARY: &[(&str, &str)] = &[
-    ("terms", include_str!("../lua/lib/terms.lua")),
-    ("clock", include_str!("../lua/lib/clock.lua")),
-    ("token", include_str!("../lua/lib/token.lua")),
-    ("queue", include_str!("../lua/lib/queue.lua")),
-    ("mutex", include_str!("../lua/lib/mutex.lua")),
-    ("shares", include_str!("../lua/lib/shares.lua")),
-    ("rwlock", include_str!("../lua/lib/rwlock.lua")),
-    ("semaphore", include_str!("../lua/lib/semaphore.lua")),
-    ("limit", include_str!("../lua/lib/limit.lua")),
-    ("settle", include_str!("../lua/lib/settle.lua")),
     ("acquire", include_str!("../lua/lib/acquire.lua")),
+    ("adopt", include_str!("../lua/lib/adopt.lua")),
     ("check", include_str!("../lua/lib/check.lua")),
+    ("clock", include_str!("../lua/lib/clock.lua")),
+    ("codes", include_str!("../lua/lib/codes.lua")),
+    ("each_call", include_str!("../lua/lib/each_call.lua")),
+    ("each_usual", include_str!("../lua/lib/each_usual.lua")),
+    ("failure", include_str!("../lua/lib/failure.lua")),
+    ("force", include_str!("../lua/lib/force.lua")),
+    ("group", include_str!("../lua/lib/group.lua")),
+    ("hand_over", include_str!("../lua/lib/hand_over.lua")),
+    ("ids", include_str!("../lua/lib/ids.lua")),
+    ("inspect", include_str!("../lua/lib/inspect.lua")),
+    ("join", include_str!("../lua/lib/join.lua")),
+    ("latch", include_str!("../lua/lib/latch.lua")),
+    ("limit", include_str!("../lua/lib/limit.lua")),
+    ("marks", include_str!("../lua/lib/marks.lua")),
+    ("mutex", include_str!("../lua/lib/mutex.lua")),
+    ("queue", include_str!("../lua/lib/queue.lua")),
     ("release", include_str!("../lua/lib/release.lua")),
     ("renew", include_str!("../lua/lib/renew.lua")),
-    ("inspect", include_str!("../lua/lib/inspect.lua")),
-    ("adopt", include_str!("../lua/lib/adopt.lua")),
-    ("force", include_str!("../lua/lib/force.lua")),
-    ("latch", include_str!("../lua/lib/latch.lua")),
+    ("rwlock", include_str!("../lua/lib/rwlock.lua")),
+    ("semaphore", include_str!("../lua/lib/semaphore.lua")),
+    ("settle", include_str!("../lua/lib/settle.lua")),
+    ("shares", include_str!("../lua/lib/shares.lua")),
     ("tell", include_str!("../lua/lib/tell.lua")),
+    ("terms", include_str!("../lua/lib/terms.lua")),
+    ("token", include_str!("../lua/lib/token.lua")),
+    ("waiters", include_str!("../lua/lib/waiters.lua")),
     ("mutex/acquire", include_str!("../lua/mutex/acquire.lua")),
     ("mutex/release", include_str!("../lua/mutex/release.lua")),
     ("rwlock/acquire", include_str!("../lua/rwlock/acquire.lua")),
@@ -57,7 +67,7 @@ impl Script {
 
     /// The whole text, for `EVAL`.
     pub fn source(&self) -> &str {
-        self.source.get_or_init(|| expand(self.body, &[]))
+        self.source.get_or_init(|| expand(self.body, &mut Vec::new()))
     }
 
     /// The digest for `EVALSHA`. This crate has no dependencies, so the caller provides the digest function, which is
@@ -78,19 +88,22 @@ impl fmt::Debug for Script {
     }
 }
 
-/// Replaces the lines that include a piece. If the text is a piece itself, it can use what the text around it has
-/// included before.
-fn expand(body: &str, around: &[&str]) -> String {
-    let mut included = around.to_vec();
+/// Replaces the lines that include a piece, unless `known` shows that it is in scope already. An indented line is inside
+/// a block, so what it includes is not in scope afterwards. `scripts/lint-lua` does the same.
+fn expand<'a>(body: &'a str, known: &mut Vec<&'a str>) -> String {
     let mut source = String::with_capacity(body.len() * 4);
     for line in body.lines() {
-        let name = line.strip_prefix(INCLUDE).unwrap_or_default().trim();
-        if around.contains(&name) {
+        let name = line.trim_start().strip_prefix(INCLUDE).unwrap_or_default();
+        if known.contains(&name) {
             continue;
         }
         if let Some(text) = piece(name) {
-            source.push_str(&expand(text, &included));
-            included.push(name);
+            let outside = known.len();
+            known.push(name);
+            source.push_str(&expand(text, known));
+            if line.starts_with(' ') {
+                known.truncate(outside);
+            }
         } else {
             source.push_str(line);
         }
@@ -109,7 +122,7 @@ mod tests {
 
     #[test]
     fn shared_piece_replaces_its_line() {
-        let source = expand("local a = 1\n--#include clock\nreturn a", &[]);
+        let source = expand("local a = 1\n--#include clock\nreturn a", &mut Vec::new());
         let (before, after) = source.split_once("redis.call('TIME')").unwrap();
         assert!(before.starts_with("local a = 1"));
         assert!(after.trim_end().ends_with("return a"));
@@ -117,13 +130,19 @@ mod tests {
 
     #[test]
     fn included_text_uses_the_pieces_around_it() {
-        let source = expand("--#include clock\n--#include mutex/acquire", &[]);
+        let source = expand("--#include clock\n--#include mutex/acquire", &mut Vec::new());
         assert_eq!(source.matches("redis.call('TIME')").count(), 1);
         assert_eq!(source.matches("local function mint(").count(), 1);
     }
 
     #[test]
+    fn piece_in_a_block_is_included_again_after_it() {
+        let source = expand("do\n  --#include clock\nend\n--#include token", &mut Vec::new());
+        assert_eq!(source.matches("redis.call('TIME')").count(), 2);
+    }
+
+    #[test]
     fn unknown_piece_stays_a_comment() {
-        assert_eq!(expand("--#include nothing", &[]), "--#include nothing\n");
+        assert_eq!(expand("--#include nothing", &mut Vec::new()), "--#include nothing\n");
     }
 }

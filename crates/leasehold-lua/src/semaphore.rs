@@ -5,8 +5,8 @@ use crate::keys::Keys;
 use crate::mutex;
 use crate::reply::{DecodeError, Fields};
 use crate::script::Script;
-use crate::terms::{Acquisition, Terms};
-use crate::verbs::Verbs;
+use crate::terms::{Acquisition, Share, Terms};
+use crate::verbs::{TrialPlan, Verbs};
 
 static ACQUIRE: Script =
     Script::new("semaphore/acquire", include_str!("../lua/semaphore/acquire.lua"));
@@ -53,6 +53,11 @@ pub static VERBS: Verbs = Verbs {
     keys: Keys::permits,
     renewal_keys: part_keys,
     seeks_lowest_limit: false,
+    trial: Some(TrialPlan {
+        whose: "a semaphore's ",
+        shares: [Share::Weight(1); 2],
+        limit: Some(1),
+    }),
 };
 
 /// The same verbs for the same keys, but the limit in a call is the number of its process. The lowest number of the live

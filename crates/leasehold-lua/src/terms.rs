@@ -1,8 +1,6 @@
 //! The arguments that the calls of all primitives share.
 
-use std::io::Write;
-
-use crate::call::{ROOM, Word, Words};
+use crate::call::{Word, Words};
 
 /// The settings of the caller's session that scripts need.
 #[derive(Debug, Clone, Copy)]
@@ -13,7 +11,7 @@ pub struct Terms {
     pub check_ms: u64,
     /// The lease of a grant that is announced by a message.
     pub grant_ms: u64,
-    /// How long the token key is kept after the last new token.
+    /// How long the token key is kept after the last new token. With 0, only as long as the next token needs it.
     pub fence_ms: u64,
     /// The highest fencing token this client has seen.
     pub floor: u64,
@@ -22,7 +20,11 @@ pub struct Terms {
 impl Word for Terms {
     fn write_to(&self, buffer: &mut Vec<u8>) {
         let Self { wait_ms, check_ms, grant_ms, fence_ms, floor } = self;
-        write!(buffer, "{fence_ms} {floor} {wait_ms} {check_ms} {grant_ms}").expect(ROOM);
+        floor.write_to(buffer);
+        for number in [fence_ms, wait_ms, check_ms, grant_ms] {
+            buffer.push(b' ');
+            number.write_to(buffer);
+        }
     }
 }
 
@@ -40,9 +42,35 @@ pub struct Acquisition<'a> {
 }
 
 impl Acquisition<'_> {
-    /// The arguments with which it begins or is adopted.
+    /// The arguments of its acquire.
+    pub(crate) fn acquire_args(self, terms: impl Word, mode: Mode, limit: Option<Limit>) -> Words {
+        let shared = alone(terms).with(self.lease_ms).with(mode).with_all(limit);
+        shared.with(self.id).with(self.owner).with(self.note)
+    }
+
+    /// The arguments with which it is adopted, or begins as part of a multi-lock.
     pub(crate) fn args(self) -> Words {
         Words::new().with(self.id).with(self.owner).with(self.note).with(self.lease_ms)
+    }
+}
+
+/// The first arguments of an acquire or a release, which is a [group](crate::group) of one lock with one call.
+pub(crate) fn alone(terms: impl Word) -> Words {
+    Words::new().with(terms).with("1")
+}
+
+/// A limit as the scripts read it: negative if it is the number of one process, and the lowest of those applies.
+pub(crate) struct Limit {
+    pub(crate) number: u32,
+    pub(crate) seeks_lowest: bool,
+}
+
+impl Word for Limit {
+    fn write_to(&self, buffer: &mut Vec<u8>) {
+        if self.seeks_lowest {
+            buffer.push(b'-');
+        }
+        self.number.write_to(buffer);
     }
 }
 

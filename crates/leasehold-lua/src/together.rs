@@ -1,4 +1,5 @@
-//! Calls that travel together: one script runs them all.
+//! Calls of any kind that travel together: one script runs them all. A [group](crate::group) takes less time.
+#![expect(deprecated, reason = "this module implements it")]
 
 use crate::call::{Call, Words};
 use crate::script::Script;
@@ -22,6 +23,7 @@ fn place(script: &Script) -> Option<usize> {
 }
 
 /// Several calls of users, to be sent as one.
+#[deprecated(note = "use `group::Group`, which shares the work of its calls")]
 #[derive(Debug, Default)]
 pub struct Together {
     /// For each call, its script, and how many keys and arguments it has.

@@ -2,10 +2,10 @@
 
 use crate::call::Call;
 use crate::keys::Keys;
+use crate::kinds::kinds;
 use crate::terms::{Acquisition, Mode, Share, Terms};
-use crate::verbs::Verbs;
+use crate::verbs::{TrialPlan, Verbs};
 use crate::wire::acquisition_id;
-use crate::{mutex, rwlock, semaphore};
 
 const LEASE_MS: u64 = 1_000;
 
@@ -35,21 +35,16 @@ pub struct Attempt {
 
 /// All trials, the essential one first.
 pub fn trials() -> [Trial; 3] {
-    let trial = |whose, verbs: &'static Verbs, shares, limit| Trial {
+    let planned = kinds().filter_map(|verbs| Some((verbs, verbs.trial?))).enumerate();
+    let trials = planned.map(|(place, (verbs, TrialPlan { whose, shares, limit }))| Trial {
         kind: verbs.kind,
-        is_essential: false,
+        is_essential: place == 0,
         whose,
         verbs,
         shares,
         limit,
-    };
-    let (read, write, permit) = (Share::Read, Share::Exclusive, Share::Weight(1));
-    let mutex = trial("", &mutex::VERBS, [write; 2], None);
-    [
-        Trial { is_essential: true, ..mutex },
-        trial("a read-write lock's ", &rwlock::VERBS, [read, write], None),
-        trial("a semaphore's ", &semaphore::VERBS, [permit; 2], Some(1)),
-    ]
+    });
+    trials.collect::<Vec<_>>().try_into().expect("three kinds have scripts of their own")
 }
 
 impl Trial {

@@ -1,9 +1,9 @@
 //! The verbs of everything that can be held, and the calls that they make.
 
-use crate::call::{Call, Word, Words};
+use crate::call::{Call, Words};
 use crate::keys::Keys;
 use crate::script::Script;
-use crate::terms::{Acquisition, Mode, Share, Terms};
+use crate::terms::{Acquisition, Limit, Mode, Share, Terms, alone};
 
 /// The scripts of one kind, and the keys that they take.
 ///
@@ -22,21 +22,18 @@ pub struct Verbs {
     pub(crate) keys: fn(&Keys) -> Words,
     pub(crate) renewal_keys: fn(&Keys) -> Words,
     pub(crate) seeks_lowest_limit: bool,
+    /// How the preflight tries its scripts. `None` if they are those of another kind.
+    pub(crate) trial: Option<TrialPlan>,
 }
 
-/// A limit as the scripts read it: negative if it is the number of one process, and the lowest of those applies.
-pub(crate) struct Limit {
-    number: u32,
-    seeks_lowest: bool,
-}
-
-impl Word for Limit {
-    fn write_to(&self, buffer: &mut Vec<u8>) {
-        if self.seeks_lowest {
-            buffer.push(b'-');
-        }
-        self.number.write_to(buffer);
-    }
+/// One acquisition holds, and another one waits for it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TrialPlan {
+    /// Stands before the name of a verb, as in "a semaphore's release".
+    pub(crate) whose: &'static str,
+    /// Of the holder and of the waiter.
+    pub(crate) shares: [Share; 2],
+    pub(crate) limit: Option<u32>,
 }
 
 impl Verbs {
@@ -65,7 +62,7 @@ impl Verbs {
         terms: Terms,
     ) -> Call {
         let limit = limit.map(|number| self.limit(number));
-        let args = acquisition.args().with(mode).with(terms).with_all(limit);
+        let args = acquisition.acquire_args(terms, mode, limit);
         Call { script: self.acquire, keys: (self.keys)(keys), args }
     }
 
@@ -94,7 +91,7 @@ impl Verbs {
         at_least_ms: u64,
         terms: Terms,
     ) -> Call {
-        let args = Words::new().with(id).with(u32::from(late)).with(at_least_ms).with(terms);
+        let args = alone(terms).with(u32::from(late)).with(at_least_ms).with(id);
         Call { script: self.release, keys: (self.keys)(keys), args }
     }
 
@@ -108,7 +105,7 @@ impl Verbs {
         terms: Terms,
     ) -> Call {
         let from_now = if rest_ms == 0 { "0".to_owned() } else { format!("-{rest_ms}") };
-        let args = Words::new().with(id).with(u32::from(late)).with(&*from_now).with(terms);
+        let args = alone(terms).with(u32::from(late)).with(&*from_now).with(id);
         Call { script: self.release, keys: (self.keys)(keys), args }
     }
 

@@ -2,19 +2,27 @@
 
 use std::fmt;
 
+use crate::call::Word;
 use crate::reply::DecodeError;
 use crate::terms::Share;
 
 /// The id of an acquisition in Redis: `uuid|lease_ms|share|inbox`. It contains all that a grant needs, never changes,
 /// and is never used again. The inbox comes last because a user's prefix may contain a `|`.
 pub fn acquisition_id(uuid: &str, lease_ms: u64, share: Share, inbox: &[u8]) -> Vec<u8> {
-    let head = match share {
-        Share::Exclusive => format!("{uuid}|{lease_ms}|w|"),
-        Share::Passing => format!("{uuid}|{lease_ms}|p|"),
-        Share::Read => format!("{uuid}|{lease_ms}|r|"),
-        Share::Weight(weight) => format!("{uuid}|{lease_ms}|{weight}|"),
-    };
-    [head.as_bytes(), inbox].concat()
+    let mut id = Vec::with_capacity(uuid.len() + inbox.len() + 24);
+    uuid.write_to(&mut id);
+    id.push(b'|');
+    lease_ms.write_to(&mut id);
+    id.push(b'|');
+    match share {
+        Share::Exclusive => id.push(b'w'),
+        Share::Passing => id.push(b'p'),
+        Share::Read => id.push(b'r'),
+        Share::Weight(weight) => weight.write_to(&mut id),
+    }
+    id.push(b'|');
+    inbox.write_to(&mut id);
+    id
 }
 
 /// Describes a holder or waiter to people. The scripts only copy it.
@@ -38,7 +46,7 @@ impl Note {
     /// The text for the scripts.
     pub fn encode(&self) -> Vec<u8> {
         let Self { trace, session, pid, host, label } = self;
-        format!("{trace:016x}|{session:016x}|{pid}|{host}|{label}").into_bytes()
+        note([*trace, *session], *pid, host, label)
     }
 
     /// Reads what [`encode`](Self::encode) wrote. A note of another version is an error, never a panic.
@@ -62,6 +70,25 @@ impl Note {
             label: next()?.to_owned(),
         })
     }
+}
+
+/// The same as [`Note::encode`], for parts that are borrowed. `traces` are those of the acquisition and its session.
+#[doc(hidden)]
+pub fn note(traces: [u64; 2], pid: u32, host: &str, label: &str) -> Vec<u8> {
+    // `format!` would take a twentieth of all the time that a client needs for a free lock.
+    let mut text = Vec::with_capacity(48 + host.len() + label.len());
+    for number in traces {
+        text.extend(
+            (0..16).rev().map(|at| b"0123456789abcdef"[(number >> (4 * at) & 15) as usize]),
+        );
+        text.push(b'|');
+    }
+    pid.write_to(&mut text);
+    for part in [host, label] {
+        text.push(b'|');
+        part.write_to(&mut text);
+    }
+    text
 }
 
 /// A message to a session.

@@ -12,8 +12,11 @@ fn code(source: &str) -> impl Iterator<Item = &str> {
     code.lines().map(|line| line.split("--").next().unwrap_or_default().trim())
 }
 
+/// `ended` is a list of keys that the release of a mutex collects.
 fn is_given(key: &str) -> bool {
-    KEYS.contains(&key) || key.starts_with("keys[") || key.starts_with("KEYS[")
+    let parts = ["keys[", "KEYS[", "unpack(keys", "unpack(ended"];
+    KEYS.contains(&key.strip_prefix("lock.").unwrap_or(key))
+        || parts.iter().any(|part| key.starts_with(part))
 }
 
 /// The keys that the commands of a line touch.
@@ -24,7 +27,7 @@ fn touched(line: &str) -> Vec<&str> {
         let words = call.split([',', ')']).map(str::trim);
         let count = match call.split('\'').nth(1) {
             Some("TIME" | "PUBLISH" | "PUBSUB") => 0,
-            Some("EXISTS" | "DEL") => {
+            Some("EXISTS" | "DEL") if !call.contains("', unpack(") => {
                 call.split(')').next().unwrap_or_default().matches(',').count()
             }
             Some(_) | None => 1,
@@ -39,7 +42,9 @@ fn renames(line: &str) -> bool {
     let Some((names, values)) = line.trim_start_matches("local ").split_once(" = ") else {
         return false;
     };
-    names.split(", ").any(|name| KEYS.contains(&name)) && !values.split(", ").all(is_given)
+    let mut pairs = names.split(", ").zip(values.split(", ").chain(std::iter::repeat(values)));
+    let is_key = |name: &str| KEYS.contains(&name.strip_prefix("lock.").unwrap_or(name));
+    !values.starts_with("keys_of(") && pairs.any(|(name, value)| is_key(name) && !is_given(value))
 }
 
 /// A cluster refuses a key that was not declared, and so do some other servers.
@@ -59,6 +64,7 @@ fn undeclared_keys_are_noticed() {
         assert!(!touched(line).into_iter().all(is_given), "{line}");
     }
     assert!(renames("local token = holds .. ':token'"));
+    assert!(renames("lock.token, id = words[1], keys[1]"));
 }
 
 /// A name, and the place of `KEYS` or `ARGV` that it stands for.
@@ -105,5 +111,35 @@ fn every_shared_piece_is_included() {
             "{} names an unknown piece",
             script.name()
         );
+    }
+}
+
+/// `scripts/lint-lua` cannot tell, because no script uses all that its pieces define.
+#[test]
+fn every_definition_in_a_piece_is_used() {
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/lua/lib");
+    let words = |line: &str| -> Vec<String> {
+        let words = line.split(|it: char| !it.is_alphanumeric() && it != '_');
+        words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
+    };
+    let used: Vec<Vec<String>> =
+        scripts().iter().map(|script| code(script.source()).flat_map(words).collect()).collect();
+    for piece in std::fs::read_dir(folder).expect("the pieces") {
+        let text = std::fs::read_to_string(piece.expect("a piece").path()).expect("its text");
+        let definitions = text.lines().filter_map(|line| line.strip_prefix("local "));
+        for name in definitions.filter_map(|line| line.split(['(', '=']).next()).flat_map(words) {
+            let is_used = |words: &Vec<String>| words.iter().filter(|it| **it == name).count() > 1;
+            assert!(used.iter().any(is_used), "no script uses {name}");
+        }
+    }
+}
+
+/// A kind that the script lacks would fail only when a multi-lock is acquired.
+#[test]
+fn multi_lock_knows_every_kind() {
+    let [script] = leasehold_lua::multi::scripts();
+    let table = code(script.body()).find(|line| line.starts_with("local KINDS")).expect("a table");
+    for verbs in leasehold_lua::kinds() {
+        assert!(table.contains(&format!(" {} = ", verbs.kind)), "{}", verbs.kind);
     }
 }

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use leasehold_lua::{Terms, semaphore};
+use rustc_hash::FxHashMap;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::backend::{Address, Commands, Failure, Router, Timeouts, Topology};
@@ -73,7 +74,9 @@ pub(crate) struct Core {
     calls: Turns,
     /// For cleanups, which keep their turns during the pauses between their calls.
     cleanups: Turns,
-    clocks: Mutex<HashMap<Address, ServerClock>>,
+    clocks: Mutex<FxHashMap<Address, ServerClock>>,
+    /// All but the floor, which is `highest_token`.
+    terms: Terms,
     highest_token: AtomicU64,
     reported_limits: Mutex<HashSet<ReportedLimit>>,
     /// What was left on the server when the worker died.
@@ -104,6 +107,13 @@ impl Core {
             acquisitions: Acquisitions::new(schedule.clone()),
             topics: Topics::new(schedule.clone()),
             schedule,
+            terms: Terms {
+                wait_ms: whole_ms(settings.waiter_deadline),
+                check_ms: whole_ms(settings.check_every),
+                grant_ms: whole_ms(settings.grant_lease),
+                fence_ms: whole_ms(settings.fence_memory),
+                floor: 0,
+            },
             identity,
             settings,
             topology,
@@ -150,13 +160,7 @@ impl Core {
 
     /// The settings of this session that every script needs.
     pub(crate) fn terms(&self) -> Terms {
-        Terms {
-            wait_ms: whole_ms(self.settings.waiter_deadline),
-            check_ms: whole_ms(self.settings.check_every),
-            grant_ms: whole_ms(self.settings.grant_lease),
-            fence_ms: whole_ms(self.settings.fence_memory),
-            floor: self.highest_token.load(Ordering::Relaxed),
-        }
+        Terms { floor: self.highest_token.load(Ordering::Relaxed), ..self.terms }
     }
 
     /// Reports that the server has another limit: once for each semaphore value. With the lowest limit, that is usual

@@ -1,17 +1,20 @@
 //! Tests of the Lua scripts.
 //!
 //! Random sequences of calls run on a server in memory, and each reply is compared with a simple model (`rules`). The
-//! same sequences run on a real server, to show that the one in memory behaves like Redis (`agreement`). `mistakes`
-//! breaks the scripts on purpose, to show that the tests notice it.
+//! same sequences run on a real server, to show that the one in memory behaves like Redis (`agreement`). `groups`
+//! compares groups and short paths with the general path. `mistakes` breaks the scripts on purpose, to show that the tests
+//! notice it.
 
 mod agreement;
 mod client;
 mod commands;
+mod groups;
 mod mistakes;
 mod real;
 mod rules;
 mod server;
 mod story;
+mod tokens;
 
 use std::cell::RefCell;
 

@@ -12,7 +12,8 @@ use leasehold_tests::is_quick;
 use crate::server::Servers;
 use crate::story::cases::{self, CASES};
 use crate::story::{LATCH, MUTEX, RWLOCK, SEMAPHORE, SEVERAL};
-use list::MISTAKES;
+use crate::{groups, tokens};
+use list::{IN_PIECES, IN_SCRIPTS};
 
 /// A part of a script, and the wrong code that replaces it.
 type Mistake = (&'static str, &'static str);
@@ -32,8 +33,9 @@ const OTHERS: u64 = 1_000;
 fn every_mistake_in_a_script_is_noticed() {
     let step = if is_quick() { 10 } else { 1 };
     let (next, missed) = (AtomicUsize::new(0), Mutex::new(vec![]));
+    let mistakes = [IN_PIECES, IN_SCRIPTS].concat();
     let search = || {
-        while let Some(mistake) = MISTAKES.get(next.fetch_add(step, Ordering::Relaxed)) {
+        while let Some(mistake) = mistakes.get(next.fetch_add(step, Ordering::Relaxed)) {
             if !is_noticed(*mistake) {
                 missed.lock().expect("nobody panics").push(*mistake);
             }
@@ -76,12 +78,16 @@ fn is_noticed(mistake: Mistake) -> bool {
     if cases.any(|case| cases::play(&mut servers, case).is_err()) {
         return true;
     }
+    let mut twins = groups::Twins::start(&[mistake]);
     for seed in BEST.into_iter().chain(0..OTHERS) {
         let steps = steps(seed);
         let mut play = |subject: &[usize]| {
             servers.story(seed, seed % 2 == 1).about(subject).play(&steps, None)
         };
-        if subjects.iter().any(|subject| play(subject).is_err()) {
+        if subjects.iter().any(|subject| play(subject).is_err())
+            || twins.play(seed, &steps).is_err()
+            || tokens::play(&mut twins.quick, seed, &steps).is_err()
+        {
             if !BEST.contains(&seed) {
                 println!("{seed} notices {mistake:?}");
             }

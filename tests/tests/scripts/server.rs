@@ -65,10 +65,7 @@ pub(crate) struct Servers([InMemory; 2]);
 
 const SMALL_BOUNDS: &[(&str, &str)] = &[
     ("MOST_DEAD, MOST_GRANTS = 32, 128", "MOST_DEAD, MOST_GRANTS = 2, 2"),
-    (
-        "MOST_EXPIRED, MOST_ENTRIES = '1000000000', 256, 64",
-        "MOST_EXPIRED, MOST_ENTRIES = '1000000000', 2, 3",
-    ),
+    ("MOST_EXPIRED = '1000000000', 256", "MOST_EXPIRED = '1000000000', 2"),
     ("local MOST_ENTRIES = 64", "local MOST_ENTRIES = 3"),
     ("local MOST_PROCESSES = 32", "local MOST_PROCESSES = 2"),
     ("local MOST_TOLD = 100", "local MOST_TOLD = 2"),
@@ -110,6 +107,18 @@ impl InMemory {
         assert!(self.server.run_next(self.connection), "the command is complete");
         let outputs = std::iter::from_fn(|| self.server.next_output());
         outputs.map(|output| redis::parse_redis_value(&output.bytes).expect("RESP")).collect()
+    }
+}
+
+impl InMemory {
+    /// Runs a script, and loads it first if necessary.
+    pub(crate) fn call(&mut self, call: &Call) -> Result<Seen, String> {
+        let seen = self.ask(&evaluate(call))?;
+        if !matches!(&seen.reply, Value::ServerError(error) if error.code() == "NOSCRIPT") {
+            return Ok(seen);
+        }
+        self.run(cmd("SCRIPT").arg("LOAD").arg(call.script.source()));
+        self.ask(&evaluate(call))
     }
 }
 

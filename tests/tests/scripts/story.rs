@@ -13,9 +13,7 @@ use std::fmt::{Debug, Write};
 
 use fastrand::Rng;
 use leasehold_lua::reply::{DecodeError, ReleaseReply};
-use leasehold_lua::{
-    Call, Keys, ObjectName, Reply, Terms, Together, Verbs, fair, mutex, rwlock, semaphore,
-};
+use leasehold_lua::{Call, Keys, ObjectName, Reply, Terms, Verbs, fair, mutex, rwlock, semaphore};
 use leasehold_testing::Snapshot;
 use redis::{Value, cmd};
 
@@ -274,7 +272,9 @@ impl Story<'_> {
 
     /// Sometimes a call travels together with another one, which changes nothing. Returns the call to send, and the
     /// place of the reply if there are two.
+    #[expect(deprecated, reason = "programs may still use it")]
     fn accompany(&mut self, call: &Call) -> (Call, Option<usize>) {
+        use leasehold_lua::Together;
         if !Together::takes(call) || !self.one_in(3) {
             return (call.clone(), None);
         }
@@ -378,7 +378,7 @@ impl Story<'_> {
     }
 }
 
-fn terms_above(floor: u64) -> Terms {
+pub(crate) fn terms_above(floor: u64) -> Terms {
     Terms { wait_ms: WAIT_MS, check_ms: CHECK_MS, grant_ms: GRANT_MS, fence_ms: FENCE_MS, floor }
 }
 

@@ -49,6 +49,22 @@ fn acquire_does_not_overtake_a_release() {
     });
 }
 
+/// The first call leaves alone, and the others are sorted into groups.
+#[test]
+fn groups_keep_the_order_of_acquires_and_releases() {
+    simulated(Kind::EXCLUSIVE, async |rig| {
+        let lock = rig.lock().await;
+        for _ in 0..3 {
+            let hold = lock.acquire().await;
+            let try_it = || lock.try_acquire();
+            let (first, before, (), after) =
+                tokio::join!(biased; try_it(), try_it(), hold.release(), try_it());
+            assert!(first.unwrap().is_none() && before.unwrap().is_none());
+            after.unwrap().expect("it is free").release().await;
+        }
+    });
+}
+
 /// The places are awaited in the reverse order.
 #[test]
 fn places_are_served_as_they_were_taken() {

@@ -1,59 +1,65 @@
--- Checks the waiters of one session for one lock. Needs: terms, clock, token, queue, a kind, settle.
+-- Checks the waiters of one session for one lock.
 -- Most of them simply keep waiting, and a single command refreshes all of those. But each position takes a command of
 -- its own to read, so a client sends at most 100 waiters in a call (I18).
-local tickets = {} -- id -> ticket, for the waiters in the queue
+--#include codes
+--#include clock
+--#include ids
+--#include marks
+--#include queue
+--#include settle
 
 -- Whether Redis has forgotten how long this waiter is expected, which means that it has lost part of the queue.
-local function is_forgotten(id)
-  if promised <= now_ms or holds_id(id) or is_gone(id) or cools(id) then return false end
-  local _, _, _, expected_ms = waiter(id)
+local function is_forgotten(lock, id)
+  local promised = lock.terms.promised
+  if promised <= now_ms or lock:holds_id(id) or is_gone(lock, id) or lock:cools(id) then return false end
+  local _, expected_ms = waiter(lock, id)
   return now_ms + expected_ms < promised
 end
 
 -- Earlier waiters may be about to return too. A stand-in for them goes to the head of the queue, for the rest of that
 -- time. It comes after a refresh, which gives the keys their expiry (I17).
 local STAND_IN = 'absent|86400000|w|'
-local function add_stand_in()
-  if holds_id(STAND_IN) or not next(tickets) then return end
-  local ends = text(math.max(math.min(promised, now_ms + absent_ms), (waiter(STAND_IN))))
-  redis.call('ZADD', queue, '1', STAND_IN)
-  redis.call('HSET', timeouts, STAND_IN, ends .. '!' .. ends .. '|absent|0|0|0||kept for absent waiters')
+local function add_stand_in(lock)
+  if lock:holds_id(STAND_IN) then return end
+  local ends = text(math.max(math.min(lock.terms.promised, now_ms + lock.terms.absent_ms), (waiter(lock, STAND_IN))))
+  redis.call('ZADD', lock.queue, '1', STAND_IN)
+  redis.call('HSET', lock.timeouts, STAND_IN, ends .. '!' .. ends .. '|absent|0|0|0||kept for absent waiters')
 end
 
 -- Handles a waiter that may need more than a refresh: it may have been granted the lock, be able to join a hold of its
 -- owner, or be missing from the queue. `known` is its ticket in the queue, or nil; `ticket` is the one its client sent.
--- Returns a reply only if the waiter is refused. The headers of the `check` scripts explain the codes.
-local function attend(id, known, ticket, owner, note)
-  if holds_id(id) then return nil end
-  if is_gone(id) or cools(id) then return { 4 } end
-  if may_reenter(id, owner) then
+-- Returns its ticket if it still waits, and then a reply if it is refused.
+local function attend(lock, id, known, ticket, owner, note)
+  if lock:holds_id(id) then return nil end
+  if is_gone(lock, id) or lock:cools(id) then return nil, { CANCELLED } end
+  if lock:may_reenter(id, owner) then
     local _, lease_ms = split_id(id)
-    if not reenter(id, owner, note, lease_ms) then
-      leave(id)
-      return { 6 }
+    if not lock:reenter(id, owner, note, lease_ms) then
+      leave(lock, id)
+      return nil, { TOO_MANY_ENTRIES }
     end
-    if known then leave(id) end
-  elseif fits(id) < 0 then
-    leave(id) -- now, without waiting for its turn
-    return { 5 }
+    if known then leave(lock, id) end
+    return nil
+  elseif lock:fits(id) < 0 then
+    leave(lock, id) -- now, without waiting for its turn
+    return nil, { NEVER_FITS }
   elseif known and ticket ~= 0 then
-    refresh(id, owner, note)
-    tickets[id] = known
-  else -- not in the queue, or it missed its turn and goes to the tail (ticket 0)
-    tickets[id] = enter(id, owner, note, ticket)
+    refresh(lock, id, owner, note)
+    return known
   end
-  return nil
+  -- It is not in the queue, or it missed its turn and goes to the tail (ticket 0).
+  return enter(lock, id, owner, note, ticket)
 end
 
--- From index `first` on, `waiting` has four values for each waiter: id, ticket, owner, note. Returns all ids, and the
--- replies to those that are refused.
-local function attend_all(waiting, first)
-  local all, owners, refusals = {}, {}, {}
+-- From index `first` on, `waiting` has four values for each waiter: id, ticket, owner, note. Returns all ids, the
+-- tickets of those that still wait, and the replies to those that are refused.
+local function attend_all(lock, waiting, first)
+  local all, owners, tickets, refusals = {}, {}, {}, {}
   for i = first, #waiting, 4 do
     all[#all + 1], owners[#owners + 1] = waiting[i], waiting[i + 2]
   end
-  local places, marks = redis.call('ZMSCORE', queue, unpack(all)), redis.call('ZMSCORE', gone, unpack(all))
-  local others, usual = unusual(all, owners), {}
+  local places, marks = redis.call('ZMSCORE', lock.queue, unpack(all)), redis.call('ZMSCORE', lock.gone, unpack(all))
+  local others, usual = lock:unusual(all, owners), {}
   for n, id in ipairs(all) do
     local i = first + (n - 1) * 4
     local known, ticket = tonumber(places[n] or nil), tonumber(waiting[i + 1])
@@ -61,30 +67,30 @@ local function attend_all(waiting, first)
       usual[#usual + 1], usual[#usual + 2], usual[#usual + 3] = id, owners[n], waiting[i + 3]
       tickets[id] = known
     else
-      refusals[id] = attend(id, known, ticket, owners[n], waiting[i + 3])
+      tickets[id], refusals[id] = attend(lock, id, known, ticket, owners[n], waiting[i + 3])
     end
   end
-  if #usual > 0 then refresh(unpack(usual)) end
-  return all, refusals
+  if #usual > 0 then refresh(lock, unpack(usual)) end
+  return all, tickets, refusals
 end
 
-local function answer(id)
-  local position = tickets[id] and redis.call('ZRANK', queue, id)
-  if position then return { 0, position, text(tickets[id]) } end
-  if refused[id] then return { 5 } end
-  return { 1, token_of(id), left_of(id) }
+local function answer(lock, id, ticket, is_refused)
+  local position = ticket and redis.call('ZRANK', lock.queue, id)
+  if position then return { QUEUED, position, text(ticket) } end
+  if is_refused then return { NEVER_FITS } end
+  return { TAKEN, lock:token_of(id), lock:left_of(id) }
 end
 
-local function check(waiting, first)
-  local heard = expect(waiting[first])
-  read_hold()
-  local has_lost = is_forgotten(waiting[first])
-  local all, refusals = attend_all(waiting, first)
-  if has_lost then add_stand_in() end
+local function check(lock, waiting, first)
+  local heard = expect(lock, waiting[first])
+  lock:read_hold()
+  local has_lost = is_forgotten(lock, waiting[first])
+  local all, tickets, refusals = attend_all(lock, waiting, first)
+  if has_lost and next(tickets) then add_stand_in(lock) end
   local callers = {}
   for _, id in ipairs(all) do callers[id] = not refusals[id] end
-  local again = settle(callers)
-  local reply = { again, math.max(1, math.min(check_ms, hold_left())), now_text, heard and 1 or 0 }
-  for _, id in ipairs(all) do reply[#reply + 1] = refusals[id] or answer(id) end
+  local again = settle(lock, callers)
+  local reply = { again, math.max(1, math.min(lock.terms.check_ms, lock:hold_left())), now_text, heard and 1 or 0 }
+  for _, id in ipairs(all) do reply[#reply + 1] = refusals[id] or answer(lock, id, tickets[id], not callers[id]) end
   return reply
 end

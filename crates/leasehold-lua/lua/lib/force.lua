@@ -1,25 +1,29 @@
--- Ends acquisitions for an operator. Needs: clock, queue, a kind, settle; local caller.
+-- Ends acquisitions for an operator.
+--#include codes
+--#include marks
+--#include settle
+
 -- They are named by their ids, so neither a repeated call nor an outdated list ends a later acquisition. If several
 -- calls name the same id, only the one that ended it returns 1 for it, and so does every copy of that call (I6).
 -- `finish` ends an acquisition, and returns false if it had ended before.
-local function force(named, first, finish)
-  redis.call('ZREMRANGEBYRANK', gone, 0, -10001)
-  read_hold()
+local function force(lock, caller, named, first, finish)
+  begin_writing(lock)
+  lock:read_hold()
   local reply = { 0 }
   for i = first, #named do
     local by_caller = caller .. '|' .. named[i]
-    if finish(named[i]) then mark(by_caller) end
-    reply[#reply + 1] = redis.call('ZSCORE', gone, by_caller) and 1 or 0
+    if finish(lock, named[i]) then mark(lock, by_caller) end
+    reply[#reply + 1] = redis.call('ZSCORE', lock.gone, by_caller) and 1 or 0
   end
-  reply[1] = settle({})
+  reply[1] = settle(lock, {})
   return reply
 end
 
 -- Tells the holder's next renewal or release why the hold is gone.
-local function force_out(id)
-  if not (holds_id(id) or cools(id)) then return false end
-  mark('forced|' .. id)
-  end_now(id)
-  tell(id, '2')
+local function force_out(lock, id)
+  if not (lock:holds_id(id) or lock:cools(id)) then return false end
+  mark(lock, 'forced|' .. id)
+  lock:end_now(id)
+  tell(id, WAS_FORCED)
   return true
 end

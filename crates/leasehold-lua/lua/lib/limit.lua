@@ -1,23 +1,27 @@
--- Decides the limit of a semaphore, and remembers where it comes from (I22). Needs: clock; locals holds, notes.
--- All other code, and that of earlier releases, obeys only #l in `holds`. The rest is in two fields of `notes`:
+-- Decides the limit of a semaphore, and remembers where it comes from (I22).
+-- All other code, and that of earlier releases, obeys only #l in `lock.holds`. The rest is in two fields of `lock.notes`:
 --   #           limit|bound|is_set|ends_ms|review_ms
 --   #processes  number, inbox, seen_ms and is_current of each process, packed
 -- If is_set is 1, `set_limit` has stored `bound`, and that is the limit. Otherwise the limit is the lowest number of the
 -- processes, but at most `bound`: a limit of unknown origin, or 0 if there is none. `limit` and `ends_ms` are #l and the
 -- expiry of `holds` as this code left them, so it notices when other code has stored a limit.
+--#include clock
+--#include ids
 local ABSENT_MS, REVIEW_MS, UNUSED_MS = 60000, 10000, 3600000
 local MOST_PROCESSES = 32
 local LONGEST_HOLD_MS = 8 * 86400000
 
-local function read_origin()
-  local limit, ends_ms = tonumber(redis.call('ZSCORE', holds, '#l') or 0), now_ms + redis.call('PTTL', holds)
-  local found = redis.call('HMGET', notes, '#', '#processes')
+local function read_origin(lock)
+  local limit = tonumber(redis.call('ZSCORE', lock.holds, '#l') or 0)
+  local ends_ms = now_ms + redis.call('PTTL', lock.holds)
+  local found = redis.call('HMGET', lock.notes, '#', '#processes')
   local origin = { limit = limit, ends_ms = ends_ms, bound = limit, review_ms = 0, processes = {} }
   if limit == 0 then return origin end
   local fields = found[2] and cmsgpack.unpack(found[2]) or {}
   for i = 1, #fields, 4 do
     origin.processes[#origin.processes + 1] = {
-      number = tonumber(fields[i]), inbox = fields[i + 1], seen_ms = tonumber(fields[i + 2]), is_current = fields[i + 3] == '1',
+      number = tonumber(fields[i]), inbox = fields[i + 1], seen_ms = tonumber(fields[i + 2]),
+      is_current = fields[i + 3] == '1',
     }
   end
   local left, bound, is_set, left_ends_ms, review_ms = string.match(found[1] or '', '^(%d+)|(%d+)|(%d)|(%d+)|(%d+)$')
@@ -34,7 +38,12 @@ end
 local function review(origin)
   local live = {}
   for _, process in ipairs(origin.processes) do
-    if process.is_current and (redis.pcall('PUBSUB', 'NUMSUB', process.inbox)[2] or 0) > 0 then process.seen_ms = now_ms end
+    if process.is_current and (redis.pcall('PUBSUB', 'NUMSUB', process.inbox)[2] or 0) > 0 then
+      process.seen_ms = now_ms
+    elseif process.is_current and process.seen_ms >= origin.review_ms - REVIEW_MS then
+      -- It was there at the last review. That may be long ago, and it may have lost its connection only a moment ago.
+      process.seen_ms = math.max(process.seen_ms, now_ms - REVIEW_MS)
+    end
     if process.seen_ms + ABSENT_MS > now_ms then live[#live + 1] = process end
   end
   origin.processes, origin.review_ms = live, now_ms + REVIEW_MS
@@ -67,32 +76,34 @@ end
 
 -- Puts the limit in force, and stores its origin. `fallback` applies if nothing else does. Both keys then last at least
 -- until `least_ms` (I17).
-local function store(origin, fallback, least_ms)
+local function store(lock, origin, fallback, least_ms)
   local lowest, fields = nil, {}
   for i, process in ipairs(origin.processes) do
     lowest = math.min(lowest or process.number, process.number)
     fields[4 * i - 3], fields[4 * i - 2] = text(process.number), process.inbox
     fields[4 * i - 1], fields[4 * i] = text(process.seen_ms), process.is_current and '1' or '0'
   end
-  -- Idle processes must not be forgotten in a short pause. But a limit of unknown origin ends when it would without them.
-  local is_lowest = lowest and not origin.is_set and (origin.bound == 0 or lowest < origin.bound)
+  -- Idle processes must not be forgotten in a short pause. But a lower limit of unknown origin ends when it would
+  -- without them.
+  local is_lowest = lowest and not origin.is_set and (origin.bound == 0 or lowest <= origin.bound)
   local limit = (is_lowest and lowest) or (origin.bound > 0 and origin.bound) or fallback
   local ends_ms = math.max(least_ms, now_ms + (is_lowest and UNUSED_MS or ABSENT_MS))
   -- As in `set_up`: without a limit, the notes are those of permits that Redis has lost.
-  if origin.limit == 0 and redis.call('HLEN', notes) > 0 then redis.call('DEL', notes) end
+  if origin.limit == 0 and redis.call('HLEN', lock.notes) > 0 then redis.call('DEL', lock.notes) end
   local head = { text(limit), text(origin.bound), origin.is_set and '1' or '0', text(ends_ms), text(origin.review_ms) }
-  redis.call('HSET', notes, '#', table.concat(head, '|'), '#processes', cmsgpack.pack(fields))
-  redis.call('PEXPIREAT', notes, text(ends_ms))
-  redis.call('ZADD', holds, text(limit), '#l')
-  if ends_ms ~= origin.ends_ms then redis.call('PEXPIREAT', holds, text(ends_ms)) end
+  redis.call('HSET', lock.notes, '#', table.concat(head, '|'), '#processes', cmsgpack.pack(fields))
+  redis.call('PEXPIREAT', lock.notes, text(ends_ms))
+  redis.call('ZADD', lock.holds, text(limit), '#l')
+  if ends_ms ~= origin.ends_ms then redis.call('PEXPIREAT', lock.holds, text(ends_ms)) end
+  lock.limit = nil -- what the kind has read is out of date
   return limit
 end
 
 -- Counts the number of the process that an acquisition belongs to. Returns whether the limit has changed.
-local function follow(number, acquisition)
-  local origin = read_origin()
+local function follow(lock, number, acquisition)
+  local origin = read_origin(lock)
   local is_due = origin.review_ms <= now_ms or origin.review_ms > now_ms + REVIEW_MS -- or the clock was set back
   if is_due then review(origin) end
-  local has_news = count_in(origin.processes, number, string.match(acquisition, '^[^|]*|%d+|%w+|(.*)$'))
-  return (is_due or has_news) and store(origin, number, origin.ends_ms) ~= origin.limit
+  local has_news = count_in(origin.processes, number, inbox_of(acquisition))
+  return (is_due or has_news) and store(lock, origin, number, origin.ends_ms) ~= origin.limit
 end

@@ -1,15 +1,34 @@
--- Renews holds of locks that several can hold. Needs: clock, queue, shares and its kind; locals holds, notes, gone,
--- which change with each element.
-local function why(id)
-  local marks = redis.pcall('ZMSCORE', gone, 'forced|' .. id, 'adopted|' .. id)
-  return (marks[1] and 2) or (marks[2] and 1) or 0 -- an error table has neither mark
+-- Renews holds of locks that several can hold.
+--#include codes
+--#include clock
+--#include shares
+
+local function why(lock, id)
+  local marks = redis.pcall('ZMSCORE', lock.gone, 'forced|' .. id, 'adopted|' .. id)
+  return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or ABSENT -- an error table has neither mark
 end
 
-local function renew(id, lease_ms)
-  local deadline = redis.pcall('ZSCORE', holds, id)
-  if type(deadline) == 'table' then return 3, deadline.err end
-  if not deadline or tonumber(deadline) <= now_ms then return 0, why(id) end
-  extend(id, now_ms + lease_ms)
-  local _, _, minted = pcall(note_of, id) -- a wrong type must not fail the other elements
-  return 1, left_of(id), minted or '0'
+local function renew(lock, id, lease_ms)
+  local deadline = redis.pcall('ZSCORE', lock.holds, id)
+  if type(deadline) == 'table' then return FAILED, deadline.err end
+  if not deadline or tonumber(deadline) <= now_ms then return NOT_HELD, why(lock, id) end
+  extend(lock, id, now_ms + lease_ms)
+  local _, _, minted = pcall(note_of, lock, id) -- a wrong type must not fail the other elements
+  return RENEWED, lock:left_of(id), minted or '0'
+end
+
+-- `keys` has three for each element: holds, gone, notes. `elements` has two: id, lease_ms.
+local function renew_all(kind, keys, elements)
+  -- As `begin_writing` in lib/marks, but a key of a wrong type fails only its own element.
+  local opening = redis.pcall('ZREMRANGEBYRANK', keys[2], 0, -10001)
+  if type(opening) == 'table' and not string.find(opening.err, 'WRONGTYPE') then return opening end
+
+  local reply = { now_text }
+  for i = 1, #elements, 2 do
+    local at = (i - 1) / 2 * 3
+    local lock = setmetatable({ holds = keys[at + 1], gone = keys[at + 2], notes = keys[at + 3] }, kind)
+    local code, value, minted = renew(lock, elements[i], tonumber(elements[i + 1]))
+    reply[#reply + 1], reply[#reply + 2], reply[#reply + 3] = code, value, minted
+  end
+  return reply
 end

@@ -1,71 +1,102 @@
--- How a semaphore is held. Needs: clock, queue, shares.
+-- The kind of a semaphore.
 -- One key has everything that must agree (I14). #u is the number of permits in use, and changes only together with a
 -- hold. #l is the limit in force; lib/limit can change it. =id is the number of permits of a hold that adopted others;
 -- for any other hold it is part of the id.
-idle_ms = 60000
-function raised(_, _) end
-function ended(_) end
-function cools_beside(_) return false end
+--#include clock
+--#include ids
+--#include shares
+local Semaphore = setmetatable({ key_count = 5, idle_ms = 60000 }, Shares)
+Semaphore.__index = Semaphore
 
-function weight_of(id)
-  local changed = redis.call('ZSCORE', holds, '=' .. id)
-  local _, _, share = split_id(id)
-  return tonumber(changed or share) or 0
+function Semaphore.open(terms, holds, queue, gone, timeouts, notes)
+  local lock = { terms = terms, holds = holds, queue = queue, gone = gone, timeouts = timeouts, notes = notes }
+  return setmetatable(lock, Semaphore)
 end
 
-function forget(ids)
+function Semaphore.raised() end
+function Semaphore.ended() end
+function Semaphore.cools_beside() return false end
+
+-- Returns #l and #u. A call reads them only once.
+local function permits(lock)
+  if not lock.limit then
+    local found = redis.call('ZMSCORE', lock.holds, '#l', '#u')
+    lock.limit, lock.used = tonumber(found[1] or 0), tonumber(found[2] or 0)
+  end
+  return lock.limit, lock.used
+end
+
+-- Adds to the permits in use, and returns the score and member to store.
+local function use(lock, weight)
+  local _, used = permits(lock)
+  lock.used = used + weight
+  return text(lock.used), '#u'
+end
+
+function Semaphore.weight_of(lock, id) return tonumber(redis.call('ZSCORE', lock.holds, '=' .. id) or share_of(id)) or 0 end
+
+function Semaphore.forget(lock, ids)
   local changed, freed = {}, 0
   for i, id in ipairs(ids) do changed[i] = '=' .. id end
-  local weights = redis.call('ZMSCORE', holds, unpack(changed))
-  for i, id in ipairs(ids) do
-    local _, _, share = split_id(id)
-    freed = freed + (tonumber(weights[i] or share) or 0)
-  end
-  redis.call('ZREM', holds, unpack(changed))
-  redis.call('ZADD', holds, text(score('#u') - freed), '#u')
+  local weights = redis.call('ZMSCORE', lock.holds, unpack(changed))
+  for i, id in ipairs(ids) do freed = freed + (tonumber(weights[i] or share_of(id)) or 0) end
+  redis.call('ZREM', lock.holds, unpack(changed))
+  redis.call('ZADD', lock.holds, use(lock, -freed))
 end
 
-function cool(id, cool_until)
-  redis.call('ZADD', holds, text(weight_of(id)), '=-' .. id)
-  redis.call('ZREM', holds, '=' .. id)
+function Semaphore.cool(lock, id, cool_until)
+  redis.call('ZADD', lock.holds, text(lock:weight_of(id)), '=-' .. id)
+  redis.call('ZREM', lock.holds, '=' .. id)
   return cool_until
 end
 
 -- The first use sets the limit. If Redis has lost the limit, it has also lost the permits, so their notes are removed.
 -- DEL runs only if there are some: even a DEL that finds nothing is a write, and after a write Redis no longer refuses
 -- this script for lack of memory.
-local function set_up(limit)
-  if redis.call('ZSCORE', holds, '#l') then return end
-  local stale = redis.pcall('HLEN', notes)
-  if type(stale) == 'number' and stale > 0 then redis.call('DEL', notes) end
-  redis.call('ZADD', holds, text(limit), '#l')
-  lasts(now_ms + idle_ms)
+local function set_up(lock, limit)
+  if permits(lock) > 0 then return end
+  local stale = redis.pcall('HLEN', lock.notes)
+  if type(stale) == 'number' and stale > 0 then redis.call('DEL', lock.notes) end
+  redis.call('ZADD', lock.holds, text(limit), '#l')
+  lock.limit = limit
+  lasts(lock, now_ms + lock.idle_ms)
 end
 
-local function fits(id)
-  local limit, weight = score('#l'), weight_of(id)
+local function wanted_by(id) return tonumber(share_of(id) or 0) or 0 end
+
+function Semaphore.fits(lock, id)
+  local weight, limit, used = wanted_by(id), permits(lock)
   if limit == 0 then return 0 end -- lost with its key: the next acquire or check sets it again
   if weight > limit then return -1 end
-  return score('#u') + weight <= limit and 1 or 0
+  return used + weight <= limit and 1 or 0
 end
 
-local function token_for(_) return '0' end
-local function token_of(_) return '0' end
+function Semaphore.token_for() return '0' end
+function Semaphore.token_of() return '0' end
 
-local function take(id, owner, note, ms, minted)
-  add(id, now_ms, minted, owner, note, now_ms + ms, text(score('#u') + weight_of(id)), '#u')
+function Semaphore.take(lock, id, owner, note, ms, minted)
+  add(lock, id, now_ms, minted, owner, note, now_ms + ms, use(lock, wanted_by(id)))
 end
 
 -- There is no re-entry: an owner that acquires twice has two permits.
-local function may_reenter(_, _) return false end
-local function reenter(_, _, _, _) return false end
+function Semaphore.may_reenter() return false end
 
--- The ids that a check has to look at one by one: those that hold, cool down, or want more permits than the limit.
-local function unusual(ids, _)
-  local found, limit = held(ids), score('#l')
-  for _, id in ipairs(ids) do
-    local _, _, weight = split_id(id)
-    found[id] = found[id] or (tonumber(weight) or 0) > limit
-  end
+-- Those that hold or cool down, or want more permits than the limit.
+function Semaphore.unusual(lock, ids)
+  local found, limit = held(lock, ids), permits(lock)
+  for _, id in ipairs(ids) do found[id] = found[id] or wanted_by(id) > limit end
   return found
+end
+
+-- Applies the limit of a call. It is negative if it is the number of the caller's process, for lib/limit.
+local function apply_limit(lock, limit, id)
+  if limit >= 0 then return set_up(lock, limit) end
+  --#include limit
+  follow(lock, -limit, id)
+end
+
+function Semaphore.prepare(lock, limit, id)
+  redis.call('HLEN', lock.notes)
+  apply_limit(lock, limit, id)
+  return (permits(lock))
 end

@@ -1,168 +1,170 @@
--- What read-write locks and semaphores have in common: several can hold them. Needs: clock, queue; locals holds, notes,
--- gone.
--- `holds` is a zset: id -> deadline_ms, so each hold has a deadline of its own (I13). In a cool-down the member is
+-- What read-write locks and semaphores have in common: several can hold them. PROTOCOL.md lists the methods of a kind.
+-- `lock.holds` is a zset: id -> deadline_ms, so each hold has a deadline of its own (I13). In a cool-down the member is
 -- `-id`: it takes room, but nobody holds it. Members without a | are values of the kind. Scores below LOWEST are not
 -- deadlines.
--- `notes` is a hash: id -> since_ms|token|owner|note, and =owner -> the ids of that owner, packed. A hold that has lost
--- its note is still held.
+-- `lock.notes` is a hash: id -> since_ms|token|owner|note, and =owner -> the ids of that owner, packed. A hold that has
+-- lost its note is still held.
 -- The kind defines the rest: `idle_ms` (how long the keys stay at least), `weight_of` (the permits of a hold), `forget`
 -- (called when holds are removed), `raised` (called when a deadline was moved), `cools_beside` (whether a hold cools
 -- down even if its owner has others), `cool` (called when a hold becomes a cool-down; returns until when) and `ended`
 -- (called when a hold has ended).
-local LOWEST, MOST_EXPIRED, MOST_ENTRIES = '1000000000', 256, 64
-local unswept = 0
-local idle_ms, weight_of, forget, raised, cools_beside, cool, ended
+--#include codes
+--#include clock
+--#include ids
+local LOWEST, MOST_EXPIRED = '1000000000', 256
+local Shares = { unswept = 0, lasts_ms = 0 }
+Shares.__index = Shares
 
-local function score(member) return tonumber(redis.call('ZSCORE', holds, member) or 0) end
+local function score(lock, member) return tonumber(redis.call('ZSCORE', lock.holds, member) or 0) end
 
--- Its deadline, if it has not passed.
-local function holds_id(id)
-  local deadline = score(id)
+-- Returns its deadline, if that has not passed.
+function Shares.holds_id(lock, id)
+  local deadline = score(lock, id)
   return deadline > now_ms and deadline or nil
 end
-local function cools(id) return holds_id('-' .. id) end
-local function left_of(id) return score(id) - now_ms end
+function Shares.cools(lock, id) return lock:holds_id('-' .. id) end
+function Shares.left_of(lock, id) return score(lock, id) - now_ms end
 
-local function note_of(id)
-  local value = redis.call('HGET', notes, id)
+-- Returns since_ms, token, owner and note. The owner is nil if the note is lost.
+local function note_of(lock, id)
+  local value = redis.call('HGET', lock.notes, id)
   local since, minted, owner, note = string.match(value or '', '^(%d+)|(%d+)|([^|]*)|(.*)$')
   return tonumber(since or 0), minted or '0', owner, note or ''
 end
-local function since_of(id)
-  local since = note_of(id)
-  return since
-end
 
 -- The holds of an owner that have not expired.
-local function entries_of(owner)
-  local packed = owner and redis.call('HGET', notes, '=' .. owner)
+local function entries_of(lock, owner)
+  local packed = owner and redis.call('HGET', lock.notes, '=' .. owner)
   local live = {}
   for _, id in ipairs(packed and cmsgpack.unpack(packed) or {}) do
-    if holds_id(id) then live[#live + 1] = id end
+    if lock:holds_id(id) then live[#live + 1] = id end
   end
   return live
 end
-local function keep_entries(owner, ids)
-  if #ids == 0 then return redis.call('HDEL', notes, '=' .. owner) end
-  redis.call('HSET', notes, '=' .. owner, cmsgpack.pack(ids))
+
+-- Removes the holds that have ended from the list of their owner.
+local function update_entries(lock, owner)
+  if not owner then return end
+  local mates = entries_of(lock, owner)
+  if #mates == 0 then return redis.call('HDEL', lock.notes, '=' .. owner) end
+  redis.call('HSET', lock.notes, '=' .. owner, cmsgpack.pack(mates))
 end
 
 -- I17: keeps both keys at least until then.
-local function lasts(deadline)
-  if redis.call('PTTL', holds) < deadline - now_ms then redis.call('PEXPIREAT', holds, text(deadline)) end
-  if redis.call('PTTL', notes) < deadline - now_ms then redis.call('PEXPIREAT', notes, text(deadline)) end
+local function lasts(lock, deadline)
+  if redis.call('PTTL', lock.holds) < deadline - now_ms then redis.call('PEXPIREAT', lock.holds, text(deadline)) end
+  if redis.call('PTTL', lock.notes) < deadline - now_ms then redis.call('PEXPIREAT', lock.notes, text(deadline)) end
 end
 
 -- Adds a hold. Writes the note first, so that an error because of a wrong type comes before anything is held. `…`:
 -- members that change together with the hold.
-local function add(id, since, minted, owner, note, deadline, ...)
-  local mates = entries_of(owner)
+local function add(lock, id, since, minted, owner, note, deadline, ...)
+  local mates = entries_of(lock, owner)
   mates[#mates + 1] = id
-  redis.call('HSET', notes, id, text(since) .. '|' .. minted .. '|' .. owner .. '|' .. note)
-  keep_entries(owner, mates)
-  redis.call('ZADD', holds, text(deadline), id, ...)
-  lasts(math.max(deadline, now_ms + idle_ms))
-  raised(id, deadline)
+  local about = text(since) .. '|' .. minted .. '|' .. owner .. '|' .. note
+  redis.call('HSET', lock.notes, id, about, '=' .. owner, cmsgpack.pack(mates))
+  redis.call('ZADD', lock.holds, text(deadline), id, ...)
+  -- No call removes a hold that it has added, so the keys keep what an earlier grant of this call gave them.
+  local until_ms = math.max(deadline, now_ms + lock.idle_ms)
+  if until_ms > lock.lasts_ms then lasts(lock, until_ms) end
+  lock.lasts_ms = math.max(until_ms, lock.lasts_ms)
+  lock:raised(id, deadline)
 end
 
 -- Moves a deadline. Never shortens a hold (I4).
-local function extend(id, deadline)
-  if deadline <= score(id) then return end
-  redis.call('ZADD', holds, text(deadline), id)
-  lasts(math.max(deadline, now_ms + idle_ms))
-  raised(id, deadline)
+local function extend(lock, id, deadline)
+  if deadline <= score(lock, id) then return end
+  redis.call('ZADD', lock.holds, text(deadline), id)
+  lasts(lock, math.max(deadline, now_ms + lock.idle_ms))
+  lock:raised(id, deadline)
 end
 
 -- Removes holds with their notes, and from the lists of their owners. Reads the notes first: an error after `forget`
 -- would make the next call give the same permits back again.
-local function remove(ids)
-  local values = redis.call('HMGET', notes, unpack(ids))
-  redis.call('ZREM', holds, unpack(ids))
-  forget(ids)
-  redis.call('HDEL', notes, unpack(ids))
+local function remove(lock, ids)
+  local values = redis.call('HMGET', lock.notes, unpack(ids))
+  redis.call('ZREM', lock.holds, unpack(ids))
+  lock:forget(ids)
+  redis.call('HDEL', lock.notes, unpack(ids))
   local seen = {}
   for i = 1, #ids do
     local owner = string.match(values[i] or '', '^%d+|%d+|([^|]*)|')
     if owner and not seen[owner] then
       seen[owner] = true
-      keep_entries(owner, entries_of(owner))
+      update_entries(lock, owner)
     end
   end
 end
 
 -- Removes expired holds before anything is granted, a limited number in each call. Otherwise they would come back to
 -- life beside later ones if the clock is set back.
-local function read_hold()
-  local ended = redis.call('ZRANGEBYSCORE', holds, LOWEST, text(now_ms), 'LIMIT', '0', MOST_EXPIRED)
-  if #ended > 0 then remove(ended) end
-  unswept = #ended == MOST_EXPIRED and 1 or 0
+function Shares.read_hold(lock)
+  local ended = redis.call('ZRANGEBYSCORE', lock.holds, LOWEST, text(now_ms), 'LIMIT', '0', text(MOST_EXPIRED))
+  if #ended > 0 then remove(lock, ended) end
+  lock.unswept = #ended == MOST_EXPIRED and 1 or 0
 end
 
--- Ends a hold. If it is the last one of its owner and less than `at_least_ms` old, it cools down until then. If the
--- clock was set back to before the grant, the time counts from now, so a cool-down is never longer than `at_least_ms`.
-local function drop_entry(id, at_least_ms)
-  local since, minted, owner, note = note_of(id)
+-- If the hold is the last one of its owner and less than `at_least_ms` old, it cools down until then. If the clock was
+-- set back to before the grant, the time counts from now, so a cool-down is never longer than `at_least_ms`.
+function Shares.drop_entry(lock, id, at_least_ms)
+  local since, minted, owner, note = note_of(lock, id)
   local cool_until = math.min(since, now_ms) + at_least_ms
   if at_least_ms < 0 then cool_until = now_ms - at_least_ms end -- the client has worked out the rest
-  if cool_until > now_ms and (cools_beside(id) or #entries_of(owner) <= 1) then
-    cool_until = cool(id, cool_until)
+  if cool_until > now_ms and (lock:cools_beside(id) or #entries_of(lock, owner) <= 1) then
+    cool_until = lock:cool(id, cool_until)
     -- Add before removing: an empty key would lose its expiry.
-    redis.call('ZADD', holds, text(cool_until), '-' .. id)
-    redis.call('ZREM', holds, id)
-    redis.call('HSET', notes, '-' .. id, text(since) .. '|' .. minted .. '||' .. note)
-    redis.call('HDEL', notes, id)
-    keep_entries(owner, entries_of(owner))
-    lasts(cool_until)
+    redis.call('ZADD', lock.holds, text(cool_until), '-' .. id)
+    redis.call('ZREM', lock.holds, id)
+    redis.call('HSET', lock.notes, '-' .. id, text(since) .. '|' .. minted .. '||' .. note)
+    redis.call('HDEL', lock.notes, id)
+    update_entries(lock, owner)
+    lasts(lock, cool_until)
   else
-    remove({ id })
+    remove(lock, { id })
   end
-  ended(id)
+  lock:ended(id)
 end
 
--- Ends a hold or its cool-down at once.
-local function end_now(id) drop_entry(cools(id) and '-' .. id or id, 0) end
+function Shares.end_now(lock, id) lock:drop_entry(lock:cools(id) and '-' .. id or id, 0) end
 
 -- The members that end first, each followed by its deadline.
-local function first_to_end(most)
-  return redis.call('ZRANGEBYSCORE', holds, '(' .. text(now_ms), '+inf', 'WITHSCORES', 'LIMIT', '0', most)
+local function first_to_end(lock, most)
+  return redis.call('ZRANGEBYSCORE', lock.holds, '(' .. text(now_ms), '+inf', 'WITHSCORES', 'LIMIT', '0', most)
 end
 
--- Milliseconds until the first hold ends; 0 if nobody holds.
-local function hold_left() return math.max(tonumber(first_to_end(1)[2] or 0) - now_ms, 0) end
+function Shares.hold_left(lock) return math.max(tonumber(first_to_end(lock, 1)[2] or 0) - now_ms, 0) end
 
--- Describes a hold to people: id, whether it cools down, permits, deadline_ms, since_ms, note.
-local function describe(member, deadline)
+function Shares.describe(lock, member, deadline)
   local cooling, id = string.match(member, '^(%-?)(.*)$')
-  local since, _, _, note = note_of(member)
-  return { id, #cooling, weight_of(member), text(tonumber(deadline)), text(since), note }
+  local since, _, _, note = note_of(lock, member)
+  return { id, #cooling, lock:weight_of(member), text(tonumber(deadline)), text(since), note }
 end
 
--- Describes one of the holders to a waiter that gives up. If the waiter's own session (the inbox in the id) has a hold,
--- it is that one, so that the caller learns that it has waited for itself.
+-- If the waiter's own session (the inbox in the id) has a hold, it is that one, so that the caller learns that it has
+-- waited for itself.
 local MOST_ASKED = 64
-local function who_holds(waiting)
-  local _, _, _, inbox = split_id(waiting)
-  local found, which = first_to_end(MOST_ASKED), nil
+function Shares.who_holds(lock, waiting)
+  local inbox = inbox_of(waiting)
+  local found, which = first_to_end(lock, MOST_ASKED), nil
   for i = 1, #found, 2 do
-    local _, _, _, other = split_id(found[i]) -- nil for a value of the kind
+    local other = inbox_of(found[i]) -- nil for a value of the kind
     if other and (other == inbox or not which) then which = i end
   end
-  return which and describe(found[which], found[which + 1])
+  return which and lock:describe(found[which], found[which + 1])
 end
 
 -- The ids that hold or cool down.
-local function held(ids)
+local function held(lock, ids)
   local members, found = {}, {}
   for i, id in ipairs(ids) do
     members[2 * i - 1], members[2 * i] = id, '-' .. id
   end
-  local scores = redis.call('ZMSCORE', holds, unpack(members))
+  local scores = redis.call('ZMSCORE', lock.holds, unpack(members))
   for i, id in ipairs(ids) do found[id] = scores[2 * i - 1] or scores[2 * i] end
   return found
 end
 
--- The reason why an id is not held: 0 absent, 1 adopted, 2 ended by force.
-local function why_not_held(id)
-  local marks = redis.call('ZMSCORE', gone, 'forced|' .. id, 'adopted|' .. id)
-  return (marks[1] and 2) or (marks[2] and 1) or 0
+function Shares.why_not_held(lock, id)
+  local marks = redis.call('ZMSCORE', lock.gone, 'forced|' .. id, 'adopted|' .. id)
+  return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or ABSENT
 end

@@ -1,50 +1,93 @@
 --[[
-Acquires the lock or joins its queue. A repeated call returns the present state of its id.
+Acquires locks or joins their queues. A repeated call returns the present state of its id.
 
-KEYS[1]  holds     hash: the hold
-KEYS[2]  queue     zset: waiting id -> ticket
-KEYS[3]  timeouts  hash: waiting id -> deadline, owner, note
-KEYS[4]  token     string: the last fencing token
-KEYS[5]  gone      zset: what has ended -> how long that is remembered, ms
-ARGV[1]  id        text: uuid|lease_ms|share|inbox
-ARGV[2]  owner     text: the owner, who can hold it several times
-ARGV[3]  note      text: description of the holder, for people
-ARGV[4]  lease_ms  number: length of the lease
-ARGV[5]  mode      text: wait, try, or the length of the longest queue to join
-ARGV[6]  terms     text: settings of the session, see lib/terms
+KEYS[1…]  keys   for each lock: holds, queue, gone, token, timeouts
+ARGV[1]   terms  text: settings of the session, see lib/terms
+ARGV[2]   sizes  text: how many calls each lock has, see lib/group
+ARGV[3]   lease  number: length of the lease, ms
+ARGV[4]   mode   text: wait, try, or the length of the longest queue to join
+ARGV[5…]  words  for each call: id, owner, note
 
-returns {1, token, left_ms, now_us}                       taken
-returns {0, position, check_ms, ticket, again, now_us}    queued
-returns {2, left_ms, again, now_us}                       busy (mode try)
-returns {3, left_ms, again, now_us}                       the queue is full
-returns {4, now_us}                                       cancelled before it arrived
-returns {6, now_us}                                       the owner has too many entries
+For each call, it
+returns {TAKEN, token, left_ms, now_us}                       it holds
+returns {QUEUED, position, check_ms, ticket, again, now_us}   it waits
+returns {BUSY, left_ms, again, now_us}                        in mode try
+returns {QUEUE_FULL, left_ms, again, now_us}                  it may not wait
+returns {CANCELLED, now_us}                                   it has ended before this call arrived
+returns {TOO_MANY_ENTRIES, now_us}                            the owner holds it too often
+A short path returns the same values as one text, with spaces between them.
 ]]
-local holds, queue, timeouts, token, gone = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
-local id, owner, note, lease_ms, mode, terms = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4]), ARGV[5], ARGV[6]
+local keys, words = KEYS, ARGV
+local terms, sizes, lease, mode = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 
+--#include codes
 --#include clock
 --#include token
+--#include failure
 
--- The usual case: the lock is free, nobody waits, and nothing was cancelled.
-if redis.call('EXISTS', holds, queue, gone) == 0 then
-  local minted = mint(id)
-  local deadline = text(now_ms + lease_ms)
-  local since = string.sub(now_text, 1, -4) -- the same moment in milliseconds
-  redis.call('HSET', holds, 'owner', owner, 'token', minted, id, deadline .. '|' .. since .. '|' .. note)
-  -- I17: without an expiry the hold would never end, so a user who may not set one gets no hold.
-  local ends = redis.pcall('PEXPIREAT', holds, deadline)
-  if type(ends) == 'table' then
-    redis.call('DEL', holds)
-    return ends
+local lease_ms, locks, calls, replies = lease + 0, #sizes, (#words - 4) / 3, {}
+local floor, fence_ms = string.match(terms, '^(%d+) (%d+)')
+floor = floor + 0
+
+-- The usual case: the lock is free, nobody waits, and nothing was cancelled. One command asks that for all locks. This
+-- takes the first call of each. lib/group explains where its keys and arguments are.
+local unstored = fence_ms == '0' and floor < unstored_us and text(unstored_us)
+local are_free = redis.call('EXISTS', unpack(keys, 1, (unstored and 4 or 3) * locks)) == 0
+if are_free or locks > 1 or unstored then
+  local ends = text(now_ms + lease_ms)
+  local times, call, usual, taken = ends .. '|' .. since_text .. '|', 1, unstored or now_text, 0
+  local usual_reply = TAKEN_TEXT .. usual .. ' ' .. lease .. ' ' .. now_text
+  for at = 1, locks do
+    local holds, token, id = keys[at], keys[3 * locks + at], words[4 + call]
+    if are_free or redis.call('EXISTS', holds, keys[locks + at], keys[2 * locks + at]) == 0 then
+      local is_minted, minted = true, unstored
+      if not unstored or string.find(id, '|p|', 1, true) or not (are_free or redis.call('EXISTS', token) == 0) then
+        is_minted, minted = pcall(mint, token, id, floor, fence_ms)
+      end
+      if is_minted then
+        local owner, note = words[4 + calls + call], words[4 + 2 * calls + call]
+        redis.call('HSET', holds, 'owner', owner, 'token', minted, id, times .. note)
+        -- I17: without an expiry the hold would never end, so a user who may not set one gets no hold.
+        local refused = redis.pcall('PEXPIREAT', holds, ends)
+        if refused ~= 1 then
+          redis.call('DEL', holds)
+          return refused
+        end
+      end
+      if minted == usual then
+        replies[call], taken = usual_reply, taken + 1
+      else
+        replies[call] = is_minted and TAKEN_TEXT .. minted .. ' ' .. lease .. ' ' .. now_text or failure(minted)
+      end
+    end
+    call = call + (calls == locks and 1 or string.byte(sizes, at) - 48)
   end
-  return '1 ' .. minted .. ' ' .. ARGV[4] .. ' ' .. now_text
+  if taken == calls then return usual_reply end
 end
 
 --#include terms
---#include mutex
---#include queue
---#include settle
---#include acquire
+--#include group
+--#include join
 
-return acquire()
+local group = read_group(keys, words, sizes, 4, 3, replies)
+terms = read_terms(terms)
+
+-- The next most usual case: another owner holds it.
+if mode == 'wait' and terms.absent_ms == 0 then
+  local reply = each_lock(group, function(at, first, last)
+    local holds, queue, gone, _, timeouts = keys_of(group, at)
+    local holder, left_ms = redis.call('HGET', holds, 'owner'), redis.call('PTTL', holds)
+    if not holder or left_ms <= 0 then return end
+    local lock = { terms = terms, queue = queue, gone = gone, timeouts = timeouts }
+    join(group, lock, first, last, left_ms, function() return true end, function(_, owner) return owner ~= holder end)
+  end)
+  if reply then return reply end
+end
+
+--#include mutex
+--#include acquire
+--#include each_call
+
+return each_acquire(group, function(at, call)
+  return acquire(Mutex.open(terms, keys_of(group, at)), lease_ms, mode, words_of(group, call))
+end)

@@ -10,33 +10,38 @@ ARGV[2]  owner     text: whose hold is adopted
 ARGV[3]  note      text: description of the new holder
 ARGV[4]  lease_ms  number: length of the lease
 
-returns {1, token, left_ms, now_us}   adopted
-returns {0, why, now_us}              not held by that owner: 0 absent, 1 another holder
-returns {4, now_us}                   cancelled before it arrived, or its id is in the queue
+returns {TAKEN, token, left_ms, now_us}   adopted
+returns {NOT_HELD, why, now_us}           not held by that owner
+returns {CANCELLED, now_us}               cancelled before it arrived, or its id is in the queue
 ]]
 local holds, gone, queue = KEYS[1], KEYS[2], KEYS[3]
 local id, owner, note, lease_ms = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
 
+--#include codes
 --#include clock
---#include queue
+--#include marks
 --#include mutex
 --#include adopt
 
-redis.call('ZREMRANGEBYRANK', gone, 0, -10001)
-read_hold()
-if not holds_id(id) then
-  if not is_new(id) then return { 4, now_text } end
-  if not may_reenter(id, owner) then return { 0, (hold.exists and not hold.cooling) and 1 or 0, now_text } end
+local lock = Mutex.open(nil, holds, queue, gone)
+begin_writing(lock)
+lock:read_hold()
+local hold = lock.hold
+if not lock:holds_id(id) then
+  if not is_new(lock, id) then return { CANCELLED, now_text } end
+  if not lock:may_reenter(id, owner) then
+    return { NOT_HELD, (hold.exists and not hold.cooling) and OTHER_HOLDER or ABSENT, now_text }
+  end
   local earlier, latest, first = {}, hold.latest, now_ms
   for entry, _ in pairs(hold.entries) do
     earlier[#earlier + 1] = entry
     first = math.min(first, hold.since[entry])
   end
   redis.call('HDEL', holds, unpack(earlier))
-  drop_expired()
+  drop_expired(lock)
   hold.entries, hold.live, hold.latest = {}, 0, 0
   -- A hold is never shortened: the new entry keeps the latest deadline of those it replaces.
-  add_entry(id, first, note, math.max(latest, now_ms + lease_ms))
-  replaced(earlier)
+  add_entry(lock, id, first, note, math.max(latest, now_ms + lease_ms))
+  replaced(lock, earlier)
 end
-return { 1, hold.token, left_of(id), now_text }
+return { TAKEN, hold.token, lock:left_of(id), now_text }

@@ -3,25 +3,21 @@ Ends the named holds and notifies their holders. Then grants the lock to the wai
 
 KEYS[1]  holds     hash: the hold
 KEYS[2]  queue     zset: waiting id -> ticket
-KEYS[3]  timeouts  hash: waiting id -> deadline, owner, note
+KEYS[3]  gone      zset: what has ended -> how long that is remembered, ms
 KEYS[4]  token     string: the last fencing token
-KEYS[5]  gone      zset: what has ended -> how long that is remembered, ms
+KEYS[5]  timeouts  hash: waiting id -> deadline, owner, note
 ARGV[1]  caller    text: names this call and its copies
 ARGV[2]  terms     text: settings of the session, see lib/terms
 ARGV[3…]  named    ids of holds or cool-downs
 
 returns {again, ended…}   for each id, 1 if this call or an earlier copy of it ended the hold
 ]]
-local holds, queue, timeouts, token, gone = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
+local holds, queue, gone, token, timeouts = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
 local caller, terms, named = ARGV[1], ARGV[2], ARGV
 local FIRST = 3
 
 --#include terms
---#include clock
---#include token
---#include queue
 --#include mutex
---#include settle
 --#include force
 
-return force(named, FIRST, force_out)
+return force(Mutex.open(read_terms(terms), holds, queue, gone, token, timeouts), caller, named, FIRST, force_out)

@@ -1,40 +1,75 @@
 --[[
-Ends an acquisition: a hold is released, a waiter leaves the queue. Then grants the lock to the next waiter. To release
-and to cancel is the same call, because a client may not know yet that it was granted the lock.
+Ends acquisitions: a hold is released, a waiter leaves the queue. Then grants the lock to the waiters that now fit. To
+release and to cancel is the same call, because a client may not know yet that it was granted the lock.
 
-KEYS[1]  holds        hash: the hold
-KEYS[2]  queue        zset: waiting id -> ticket
-KEYS[3]  timeouts     hash: waiting id -> deadline, owner, note
-KEYS[4]  token        string: the last fencing token
-KEYS[5]  gone         zset: what has ended -> how long that is remembered, ms
-ARGV[1]  id           text: uuid|lease_ms|share|inbox
-ARGV[2]  late         number: 1 if an acquire of this id may still arrive
-ARGV[3]  at_least_ms  number: after a shorter hold, the lock stays closed for the rest; negative: that rest
-ARGV[4]  terms        text: settings of the session, see lib/terms
+KEYS[1…]  keys      for each lock: holds, queue, gone, token, timeouts
+ARGV[1]   terms     text: settings of the session, see lib/terms
+ARGV[2]   sizes     text: how many calls each lock has, see lib/group
+ARGV[3]   late      number: 1 if an acquire of such an id may still arrive
+ARGV[4]   at_least  number: after a shorter hold, the lock stays closed for the rest, ms; negative: that rest
+ARGV[5…]  words     for each call: id
 
-returns {1, again}                                  released
-returns {4, again, position, left_ms, now_us, hold}  left the queue;   hold = {id, cools, permits, deadline_ms, since_ms, note} of one that holds, if any
-returns {0, again, why}                             not held: 0 absent, 1 another holder, 2 forced away
+For each call, it
+returns {RELEASED, again}                                it held
+returns {LEFT, again, position, left_ms, now_us, hold}   it waited; the hold is one of a holder, as in `inspect`
+returns {NOT_HELD, again, why}                           it did neither
+A short path returns the same values as one text, with spaces between them.
 ]]
-local holds, queue, timeouts, token, gone = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
-local id, late, at_least_ms, terms = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
+local keys, words = KEYS, ARGV
+local terms, sizes, late, at_least = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 
--- The usual case: it is the only entry (beside owner and token), nobody waits, and no acquire may still arrive. Redis
--- refuses DEL on a replica, as it should, but not for lack of memory.
-if late == '0' and at_least_ms == '0' and redis.call('EXISTS', queue) == 0
-  and redis.call('HLEN', holds) == 3 and redis.call('HEXISTS', holds, id) == 1 then
-  redis.call('DEL', holds)
-  return '1 0'
+--#include codes
+
+local locks, calls, replies = #sizes, #words - 4, {}
+local is_plain = late == '0' and at_least == '0'
+
+-- The usual case: it is the only entry (beside owner and token), nobody waits, and no acquire may still arrive. This
+-- takes the first call of each lock. lib/group explains where its keys and arguments are.
+local queues = is_plain and redis.call('EXISTS', unpack(keys, locks + 1, 2 * locks)) or locks
+if queues < locks then
+  local unstored, ended, call = nil, {}, 1
+  if string.find(terms, '^%d+ 0 ') then
+    --#include token
+    unstored = text(unstored_us)
+  end
+  for at = 1, locks do
+    local holds, id = keys[at], words[4 + call]
+    if (queues == 0 or redis.call('EXISTS', keys[locks + at]) == 0) and redis.pcall('HLEN', holds) == 3 then
+      local is_usual
+      if unstored then
+        local found = redis.call('HMGET', holds, id, 'token')
+        is_usual = found[1] and found[2] ~= unstored
+      else
+        is_usual = redis.call('HEXISTS', holds, id) == 1
+      end
+      if is_usual then ended[#ended + 1], replies[call] = holds, RELEASED_TEXT end
+    end
+    call = call + (calls == locks and 1 or string.byte(sizes, at) - 48)
+  end
+  -- Redis refuses DEL on a replica, as it should, but not for lack of memory.
+  if ended[1] then redis.call('DEL', unpack(ended)) end
+  if #ended == calls then return RELEASED_TEXT end
 end
 
-at_least_ms = tonumber(at_least_ms)
-
 --#include terms
---#include clock
---#include token
---#include mutex
---#include queue
---#include settle
---#include release
+--#include group
+--#include hand_over
 
-return release()
+local group = read_group(keys, words, sizes, 4, 1, replies)
+terms = read_terms(terms)
+
+-- The next most usual case: the first waiter listens.
+if is_plain then
+  local reply = each_lock(group, function(at, call)
+    if hand_over(terms, (words_of(group, call)), keys_of(group, at)) then replies[call] = RELEASED_TEXT end
+  end)
+  if reply then return reply end
+end
+
+--#include mutex
+--#include release
+--#include each_call
+
+return each_call(group, function(at, call)
+  return release(Mutex.open(terms, keys_of(group, at)), late, tonumber(at_least), (words_of(group, call)))
+end)

@@ -1,72 +1,128 @@
 --[[
-Acquires permits or joins the queue. A repeated call returns the present state of its id.
+Acquires permits or joins the queues. A repeated call returns the present state of its id.
 
-KEYS[1]  holds     zset: id -> deadline, ms; limit and used
-KEYS[2]  queue     zset: waiting id -> ticket
-KEYS[3]  timeouts  hash: waiting id -> deadline, owner, note
-KEYS[4]  gone      zset: what has ended -> how long that is remembered, ms
-KEYS[5]  notes     hash: id -> since, token, owner, note; origin of the limit
-ARGV[1]  id        text: uuid|lease_ms|share|inbox
-ARGV[2]  owner     text: its owner
-ARGV[3]  note      text: description of the holder, for people
-ARGV[4]  lease_ms  number: length of the lease
-ARGV[5]  mode      text: wait, try, or the length of the longest queue to join
-ARGV[6]  terms     text: settings of the session, see lib/terms
-ARGV[7]  limit     number: the limit, if the server knows none; negative: this process's number for lib/limit
+KEYS[1…]  keys   for each lock: holds, queue, gone, timeouts, notes
+ARGV[1]   terms  text: settings of the session, see lib/terms
+ARGV[2]   sizes  text: how many calls each lock has, see lib/group
+ARGV[3]   lease  number: length of the lease, ms
+ARGV[4]   mode   text: wait, try, or the length of the longest queue to join
+ARGV[5]   limit  number: the limit, if the server knows none; negative: this process's number for lib/limit
+ARGV[6…]  words  for each call: id, owner, note
 
-returns {1, token, left_ms, now_us}                       taken; token is 0
-returns {0, position, check_ms, ticket, again, now_us}    queued
-returns {2, left_ms, again, now_us}                       busy (mode try)
-returns {3, left_ms, again, now_us}                       the queue is full
-returns {4, now_us}                                       cancelled before it arrived
-returns {5, now_us}                                       its weight is over the limit
-If the server has another limit, that limit follows as text.
+For each call, it
+returns {TAKEN, token, left_ms, now_us}                       it holds; the token is 0
+returns {QUEUED, position, check_ms, ticket, again, now_us}   it waits
+returns {BUSY, left_ms, again, now_us}                        in mode try
+returns {QUEUE_FULL, left_ms, again, now_us}                  it may not wait
+returns {CANCELLED, now_us}                                   it has ended before this call arrived
+returns {NEVER_FITS, now_us}                                  it wants more permits than the limit
+A short path returns the same values as one text, with spaces between them.
+If the server has another limit, `limit|` and that limit follow.
 ]]
-local holds, queue, timeouts, gone, notes = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
-local id, owner, note, lease_ms, mode, terms = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4]), ARGV[5], ARGV[6]
-local limit = tonumber(ARGV[7])
+local keys, words = KEYS, ARGV
+local terms, sizes, lease, mode, limit = ARGV[1], ARGV[2], ARGV[3], ARGV[4], tonumber(ARGV[5])
 
+--#include codes
 --#include clock
 
-local is_new_limit = false
-if limit < 0 then
---#include limit
-  limit = -limit
-  is_new_limit = follow(limit, id)
+local lease_ms, follows = lease + 0, limit < 0
+limit = math.abs(limit)
+
+local function with_limit(reply, in_force)
+  if in_force == limit then return reply end
+  if type(reply) == 'string' then return reply .. ' limit|' .. text(in_force) end
+  reply[#reply + 1] = 'limit|' .. text(in_force)
+  return reply
 end
 
 -- The usual case: it fits, nobody waits, nothing was cancelled, nothing has expired, and the owner holds nothing else.
-local found = redis.call('ZMSCORE', holds, id, '-' .. id, '#u', '#l')
-local server = tonumber(found[4] or 0)
-local sum = tonumber(found[3] or 0) + tonumber(string.match(id, '^[^|]*|%d+|(%d+)|'))
-if not found[1] and not found[2] and sum <= server
-  and redis.call('EXISTS', queue, gone) == 0
-  and redis.call('ZCOUNT', holds, '1000000000', text(now_ms)) == 0
-  and redis.call('HEXISTS', notes, '=' .. owner) == 0 then
-  local since = string.sub(now_text, 1, -4) -- the same moment in milliseconds
-  redis.call('HSET', notes, id, since .. '|0|' .. owner .. '|' .. note, '=' .. owner, cmsgpack.pack({ id }))
+-- In any other case this changes nothing.
+local are_calm = redis.call('EXISTS', unpack(keys, #sizes + 1, 3 * #sizes)) == 0
+local ends, granted = text(now_ms + lease_ms), TAKEN_TEXT .. '0 ' .. lease .. ' ' .. now_text
+local function take_quickly(id, owner, note, holds, queue, gone, _, notes)
+  if not (are_calm or (#sizes > 1 and redis.call('EXISTS', queue, gone) == 0)) then return nil end
+  local found = redis.call('ZMSCORE', holds, '#u', '#l')
+  local used, in_force, field = (found[1] or 0) + 0, (found[2] or 0) + 0, '=' .. owner
+  local sum = used + string.match(id, '^[^|]*|%d+|(%d+)|')
+  if sum > in_force then return nil end
+  -- Without permits in use, there are no holds at all.
+  if used > 0 then
+    local known = redis.call('ZMSCORE', holds, id, '-' .. id)
+    if known[1] or known[2] or redis.call('ZCOUNT', holds, '1000000000', since_text) > 0 then return nil end
+    if redis.call('HEXISTS', notes, field) == 1 then return nil end
+  end
+  redis.call('HSET', notes, id, since_text .. '|0|' .. owner .. '|' .. note, field, cmsgpack.pack({ id }))
   -- I17: both keys last as long as the hold and at least a minute, with some slack so that this seldom runs. It comes
   -- before the hold, so that a user who may not set an expiry gets no permit.
-  local least_ms = math.max(lease_ms, 60000)
-  local ends = text(now_ms + least_ms + 15000)
-  if redis.call('PTTL', holds) < least_ms then redis.call('PEXPIREAT', holds, ends) end
-  if redis.call('PTTL', notes) < least_ms then redis.call('PEXPIREAT', notes, ends) end
-  redis.call('ZADD', holds, text(now_ms + lease_ms), id, text(sum), '#u')
-  if server ~= limit then return { 1, '0', lease_ms, now_text, 'limit|' .. text(server) } end
-  return '1 0 ' .. ARGV[4] .. ' ' .. now_text
+  local least_ms, left_ms = lease_ms > 60000 and lease_ms or 60000, redis.call('PTTL', holds)
+  if left_ms < least_ms then
+    left_ms = least_ms + 15000
+    redis.call('PEXPIREAT', holds, text(now_ms + left_ms))
+  end
+  redis.call('PEXPIREAT', notes, text(now_ms + left_ms))
+  redis.call('ZADD', holds, ends, id, text(sum), '#u')
+  return with_limit(granted, in_force)
 end
 
+local is_simple = #words == 8 and not follows
+local quick = is_simple and take_quickly(words[6], words[7], words[8], unpack(keys))
+if quick then return quick end
+
+--#include group
+--#include each_usual
+
+-- The calls of a group come from one process. `new_limits` has the locks whose limit its number has changed.
+local group, new_limits = read_group(keys, words, sizes, 5, 3), {}
+if follows then
+  --#include limit
+  each_lock(group, function(at, call)
+    local holds, _, _, _, notes = keys_of(group, at)
+    new_limits[at] = follow({ holds = holds, notes = notes }, limit, (words_of(group, call)))
+  end)
+end
+
+quick = not is_simple and each_usual(group, take_quickly)
+if quick then return quick end
+
+--#include ids
 --#include terms
---#include queue
---#include shares
+--#include join
+
+terms = read_terms(terms)
+
+-- The next most usual case: the first waiter does not fit, and no hold has expired.
+if mode == 'wait' then
+  local reply = each_lock(group, function(at, first, last)
+    local holds, queue, gone, timeouts = keys_of(group, at)
+    local found = redis.call('ZMSCORE', holds, '#u', '#l')
+    local used, in_force = tonumber(found[1] or 0), tonumber(found[2] or 0)
+    local first_end = redis.call('ZRANGEBYSCORE', holds, '1000000000', '+inf', 'WITHSCORES', 'LIMIT', '0', '1')[2]
+    local left_ms = tonumber(first_end or 0) - now_ms
+    if left_ms <= 0 or in_force ~= limit then return end
+    local function has_to_wait(id)
+      local weight = tonumber(share_of(id) or 0) or 0
+      return weight <= in_force and used + weight > in_force
+    end
+    local function is_newcomer(id)
+      local known = redis.call('ZMSCORE', holds, id, '-' .. id)
+      return not (known[1] or known[2]) and tonumber(share_of(id)) <= in_force
+    end
+    local lock = { terms = terms, queue = queue, gone = gone, timeouts = timeouts }
+    join(group, lock, first, last, left_ms, has_to_wait, is_newcomer)
+  end)
+  if reply then return reply end
+end
+
 --#include semaphore
 --#include settle
 --#include acquire
+--#include each_call
 
-set_up(limit)
-server = score('#l')
-local reply = acquire()
--- I21: a new limit may have made room, and these replies can come without a look at the queue.
-if is_new_limit and (reply[1] == 1 or reply[1] >= 4) then settle({}) end
-if server ~= limit then reply[#reply + 1] = 'limit|' .. text(server) end
-return reply
+return each_acquire(group, function(at, call)
+  local lock = Semaphore.open(terms, keys_of(group, at))
+  set_up(lock, limit)
+  local reply = acquire(lock, lease_ms, mode, words_of(group, call))
+  -- I21: a new limit may have made room, and these replies can come without a look at the queue.
+  if new_limits[at] and (reply[1] == TAKEN or reply[1] >= CANCELLED) then settle(lock, {}) end
+  return with_limit(reply, (permits(lock)))
+end)

@@ -4,31 +4,24 @@ removed as dead, and grants the lock if it has become free. So no waiter depends
 
 KEYS[1]  holds     zset: id -> deadline, ms; limit and used
 KEYS[2]  queue     zset: waiting id -> ticket
-KEYS[3]  timeouts  hash: waiting id -> deadline, owner, note
-KEYS[4]  gone      zset: what has ended -> how long that is remembered, ms
+KEYS[3]  gone      zset: what has ended -> how long that is remembered, ms
+KEYS[4]  timeouts  hash: waiting id -> deadline, owner, note
 KEYS[5]  notes     hash: id -> since, token, owner, note; origin of the limit
 ARGV[1]  terms     text: settings of the session, see lib/terms
 ARGV[2]  limit     number: the limit, if the server knows none; negative: this process's number for lib/limit
 ARGV[3…]  waiting   four for each waiter: id, ticket (0 = to the tail), owner, note
 
-returns {again, check_ms, now_us, heard, answer…}   heard = 1: messages reach this session;   answer = {1, token, left_ms} taken, {0, position, ticket} queued, {4} cancelled, {5} never fits, {6} too many entries
+returns {again, check_ms, now_us, heard, answer…}   heard = 1: messages reach this session
+An answer is {TAKEN, token, left_ms}, {QUEUED, position, ticket}, {CANCELLED}, {NEVER_FITS} or {TOO_MANY_ENTRIES}.
 ]]
-local holds, queue, timeouts, gone, notes = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
+local holds, queue, gone, timeouts, notes = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
 local terms, limit, waiting = ARGV[1], tonumber(ARGV[2]), ARGV
 local FIRST = 3
 
 --#include terms
---#include clock
---#include queue
---#include shares
 --#include semaphore
---#include settle
 --#include check
 
-if limit < 0 then
---#include limit
-  follow(-limit, waiting[FIRST])
-else
-  set_up(limit)
-end
-return check(waiting, FIRST)
+local lock = Semaphore.open(read_terms(terms), holds, queue, gone, timeouts, notes)
+apply_limit(lock, limit, waiting[FIRST])
+return check(lock, waiting, FIRST)

@@ -3,22 +3,23 @@ Shows who holds and how long the queue is. Clears away what has ended, so that t
 
 KEYS[1]  holds     zset: id -> deadline, ms; limit and used
 KEYS[2]  queue     zset: waiting id -> ticket
-KEYS[3]  timeouts  hash: waiting id -> deadline, owner, note
-KEYS[4]  gone      zset: what has ended -> how long that is remembered, ms
+KEYS[3]  gone      zset: what has ended -> how long that is remembered, ms
+KEYS[4]  timeouts  hash: waiting id -> deadline, owner, note
 KEYS[5]  notes     hash: id -> since, token, owner, note
 ARGV[1]  most      number: how many holds to list
 
-returns {again, now_us, used, limit, waiters, ends_ms, hold…}   a lock is one permit; ends_ms: when the last hold ends, 0 if nobody holds;   hold = {id, cools, permits, deadline_ms, since_ms, note}
+returns {again, now_us, used, limit, waiters, ends_ms, hold…}
+A lock is one permit. ends_ms is when the last hold ends, or 0. A hold is {id, cools, permits, deadline_ms, since_ms, note}.
 ]]
-local holds, queue, timeouts, gone, notes = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
+local holds, queue, gone, timeouts, notes = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
 local most = tonumber(ARGV[1])
 
---#include clock
---#include queue
---#include shares
+--#include marks
 --#include semaphore
 --#include inspect
 
-redis.call('ZREMRANGEBYRANK', gone, 0, -10001)
-read_hold()
-return inspect(score('#u'), score('#l'))
+local lock = Semaphore.open(nil, holds, queue, gone, timeouts, notes)
+begin_writing(lock)
+lock:read_hold()
+local limit, used = permits(lock)
+return inspect(lock, most, used, limit)

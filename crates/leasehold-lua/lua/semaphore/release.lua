@@ -1,48 +1,88 @@
 --[[
-Ends an acquisition: a hold is released, a waiter leaves the queue. Then grants the lock to the waiters that now fit. To
+Ends acquisitions: a hold is released, a waiter leaves the queue. Then grants the lock to the waiters that now fit. To
 release and to cancel is the same call, because a client may not know yet that it was granted the lock.
 
-KEYS[1]  holds        zset: id -> deadline, ms; limit and used
-KEYS[2]  queue        zset: waiting id -> ticket
-KEYS[3]  timeouts     hash: waiting id -> deadline, owner, note
-KEYS[4]  gone         zset: what has ended -> how long that is remembered, ms
-KEYS[5]  notes        hash: id -> since, token, owner, note
-ARGV[1]  id           text: uuid|lease_ms|share|inbox
-ARGV[2]  late         number: 1 if an acquire of this id may still arrive
-ARGV[3]  at_least_ms  number: after a shorter hold, the lock stays closed for the rest; negative: that rest
-ARGV[4]  terms        text: settings of the session, see lib/terms
+KEYS[1…]  keys      for each lock: holds, queue, gone, timeouts, notes
+ARGV[1]   terms     text: settings of the session, see lib/terms
+ARGV[2]   sizes     text: how many calls each lock has, see lib/group
+ARGV[3]   late      number: 1 if an acquire of such an id may still arrive
+ARGV[4]   at_least  number: after a shorter hold, the lock stays closed for the rest, ms; negative: that rest
+ARGV[5…]  words     for each call: id
 
-returns {1, again}                                  released
-returns {4, again, position, left_ms, now_us, hold}  left the queue;   hold = {id, cools, permits, deadline_ms, since_ms, note} of one that holds, if any
-returns {0, again, why}                             not held: 0 absent, 1 adopted by another, 2 forced away
+For each call, it
+returns {RELEASED, again}                                it held
+returns {LEFT, again, position, left_ms, now_us, hold}   it waited; the hold is one of a holder, as in `inspect`
+returns {NOT_HELD, again, why}                           it did neither
+A short path returns the same values as one text, with spaces between them.
 ]]
-local holds, queue, timeouts, gone, notes = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
-local id, late, at_least_ms, terms = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
+local keys, words = KEYS, ARGV
+local terms, sizes, late, at_least = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 
+--#include codes
 --#include clock
 
--- The usual case: it is held, its owner has no other hold, nobody waits, and no acquire may still arrive. ZREM comes
--- first: Redis refuses it on a replica, as it should, but not for lack of memory, and then it allows the ZADD too.
-if late == '0' and at_least_ms == '0' and redis.call('EXISTS', queue) == 0 then
+local is_plain = late == '0' and at_least == '0'
+
+-- If the id is held and its owner has no other hold, this returns the owner's field in the notes, its permits, and all
+-- permits in use. Usually the owner is the first part of the id, so one command reads both notes.
+local function only_hold(id, holds, notes)
   local found = redis.call('ZMSCORE', holds, id, '=' .. id, '#u')
-  local about = found[1] and tonumber(found[1]) > now_ms and redis.call('HGET', notes, id)
-  local owner = about and string.match(about, '^%d+|%d+|([^|]*)|')
-  if owner and redis.call('HGET', notes, '=' .. owner) == cmsgpack.pack({ id }) then
-    local weight = tonumber(found[2] or string.match(id, '^[^|]*|%d+|(%d+)|'))
-    redis.call('ZREM', holds, id, '=' .. id)
-    redis.call('ZADD', holds, text(tonumber(found[3]) - weight), '#u')
-    redis.call('HDEL', notes, id, '=' .. owner)
-    return '1 0'
+  if (found[1] or 0) + 0 <= now_ms or found[2] then return nil end
+  local uuid, share = string.match(id, '^([^|]*)|%d+|(%d+)|')
+  local field = '=' .. uuid
+  local noted = redis.call('HMGET', notes, id, field)
+  local owner, list = string.match(noted[1] or '', '^%d+|%d+|([^|]*)|'), noted[2]
+  if owner and owner ~= uuid then
+    field = '=' .. owner
+    list = redis.call('HGET', notes, field)
   end
+  if not owner or string.byte(list or '') ~= 0x91 then return nil end -- msgpack for a list of one
+  return field, share + 0, found[3] + 0
 end
 
-at_least_ms = tonumber(at_least_ms)
+-- ZREM comes first: Redis refuses it on a replica, as it should, but not for lack of memory, and then it allows the ZADD.
+local function end_hold(id, holds, notes, field, used)
+  redis.call('ZREM', holds, id)
+  redis.call('ZADD', holds, text(used), '#u')
+  redis.call('HDEL', notes, id, field)
+  return RELEASED_TEXT
+end
+
+-- The usual case: such a hold is released, nobody waits, and no acquire may still arrive.
+local are_calm = is_plain and redis.call('EXISTS', unpack(keys, #sizes + 1, 2 * #sizes)) == 0
+local is_alone = #words == 5
+if are_calm and is_alone then
+  local field, weight, used = only_hold(words[5], keys[1], keys[5])
+  if field then return end_hold(words[5], keys[1], keys[5], field, used - weight) end
+end
+
+--#include group
+
+-- The same for a group. If somebody waits, the last such hold is left to the general path, which grants the permits of all.
+local group = read_group(keys, words, sizes, 4, 1)
+local quick = is_plain and not is_alone and each_lock(group, function(at, first, last)
+  local holds, queue, _, _, notes = keys_of(group, at)
+  local is_calm, id = are_calm or redis.call('EXISTS', queue) == 0, words_of(group, first)
+  if first == last and not is_calm then return end
+  local field, weight, used = only_hold(id, holds, notes)
+  for call = first, last do
+    local next_id = call < last and words_of(group, call + 1)
+    local next_field, next_weight
+    if field and next_id and next_id ~= id then next_field, next_weight = only_hold(next_id, holds, notes) end
+    if not (field and (next_field or is_calm)) then return end
+    used = used - weight
+    group.replies[call] = end_hold(id, holds, notes, field, used)
+    id, field, weight = next_id, next_field, next_weight
+  end
+end)
+if quick then return quick end
 
 --#include terms
---#include queue
---#include shares
 --#include semaphore
---#include settle
 --#include release
+--#include each_call
 
-return release()
+terms = read_terms(terms)
+return each_call(group, function(at, call)
+  return release(Semaphore.open(terms, keys_of(group, at)), late, tonumber(at_least), (words_of(group, call)))
+end)

@@ -3,12 +3,12 @@
 //! A connection is driven by the runtime that opened it: it stalls while that runtime is blocked, and ends with it.
 //! With one connection each, runtimes do not depend on each other, and a session outlives all of them.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_lua::Call;
 use redis::{AsyncConnectionConfig, ConnectionInfo};
+use rustc_hash::FxHashMap;
 use tokio::runtime;
 use tokio::sync::watch;
 
@@ -40,7 +40,7 @@ struct Table {
     /// The user's connection, which all runtimes use until it breaks.
     given: Option<Line>,
     /// The connections, by runtime. One of the pool serves all runtimes, under `None`.
-    opened: HashMap<Option<runtime::Id>, Line>,
+    opened: FxHashMap<Option<runtime::Id>, Line>,
 }
 
 /// A connection, from the moment when somebody asks for it. Clones share it.
@@ -79,7 +79,7 @@ impl Connections {
             attempt: watch::channel(Some(Ok(Open::new(connection, Duration::ZERO)))).1,
             gathering: Gathering::new(groups, timeouts.response),
         });
-        let table = Mutex::new(Table { given, opened: HashMap::new() });
+        let table = Mutex::new(Table { given, opened: FxHashMap::default() });
         Arc::new(Self { server, pool, timeouts, groups, table })
     }
 
@@ -144,12 +144,13 @@ impl Line {
             .unwrap_or_else(|| Err(Failure::connecting_timed_out()))
     }
 
-    pub(super) fn is_open(&self) -> bool {
-        matches!(*self.attempt.borrow(), Some(Ok(_)))
+    /// The connection, if it is open already.
+    pub(super) fn opened(&self) -> Option<Open> {
+        self.attempt.borrow().as_ref()?.as_ref().ok().cloned()
     }
 
     /// Gives a call its place among those on this connection.
-    pub(super) fn join(&self, call: &Call) -> Way {
+    pub(super) fn join(&self, call: &Arc<Call>) -> Way {
         let connection = |line: Self| async move { Some(line.open().await.ok()?.connection) };
         self.gathering.join(call, || connection(self.clone()))
     }
@@ -163,10 +164,10 @@ impl Open {
     }
 
     /// A call is sent.
-    pub(super) fn asked(&self) {
+    pub(super) fn asked(&self, at: Moment) {
         let mut silence = self.silence.lock();
         if !silence.is_asked {
-            *silence = Silence { since: now(), is_asked: true };
+            *silence = Silence { since: at, is_asked: true };
         }
     }
 

@@ -1,21 +1,21 @@
-//! Acquires and releases on one connection: they leave in the order in which they were made, and travel together.
+//! Acquires and releases on one connection: they keep their order, and travel together.
 //!
 //! A call that finds no other one on its way is sent by itself, at once. Any other joins the queue of its runtime, and
 //! a task sends all calls that are made until it runs as one batch. So nobody waits for a timer or for another caller,
 //! and both client and server have less to do.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use leasehold_lua::{Call, Reply, Together};
-use redis::Value;
-use tokio::runtime;
+use leasehold_lua::{Call, Reply};
+use rustc_hash::FxHashMap;
 use tokio::sync::{mpsc, oneshot};
+use tokio::{runtime, task};
 
+use super::batch::{Answer, Batch, Waiting};
 use super::commands::Connection;
 use super::failure::Failure;
 use super::script;
@@ -34,7 +34,7 @@ pub(super) struct Gathering {
     state: Mutex<State>,
     /// A call that was sent by itself has a clone.
     alone: Arc<()>,
-    /// A batch may run as one script. Otherwise it is a pipeline.
+    /// One script may run the calls of several locks.
     may_group: AtomicBool,
     response_timeout: Duration,
 }
@@ -42,17 +42,11 @@ pub(super) struct Gathering {
 #[derive(Default)]
 struct State {
     /// A runtime has a queue until all of its calls are answered.
-    queues: HashMap<runtime::Id, mpsc::UnboundedSender<Waiting>>,
+    queues: FxHashMap<runtime::Id, mpsc::UnboundedSender<Waiting>>,
     /// The scripts that have run on this connection. The server may not have the others, and then their calls are
     /// sent again. So nothing follows such a call until it is answered.
     known: Vec<&'static str>,
 }
-
-/// A call, and where its answer goes.
-type Waiting = (Call, oneshot::Sender<Answer>);
-
-/// The reply to one call of a batch; `None` if the server refused to run it in a group.
-type Answer = Option<Result<Reply, Failure>>;
 
 /// How a call gets to the server.
 pub(super) enum Way {
@@ -61,24 +55,15 @@ pub(super) enum Way {
     Queued(oneshot::Receiver<Answer>),
 }
 
-/// Calls that are sent in one piece.
-#[derive(Default)]
-struct Batch {
-    calls: Vec<Call>,
-    callers: Vec<oneshot::Sender<Answer>>,
-    /// `calls` has one call, which runs those of all callers.
-    is_group: bool,
-}
-
 impl Gathering {
-    /// `may_group`: one script can run several calls, because all keys are at this server.
+    /// `may_group`: one script can run the calls of several locks, because all keys are at this server.
     pub(super) fn new(may_group: bool, response_timeout: Duration) -> Arc<Self> {
         let (state, alone) = Default::default();
         Arc::new(Self { state, alone, may_group: may_group.into(), response_timeout })
     }
 
     /// Gives a call its place in the order. `connection` waits for the connection, which may not be open yet.
-    pub(super) fn join<F>(self: &Arc<Self>, call: &Call, connection: impl FnOnce() -> F) -> Way
+    pub(super) fn join<F>(self: &Arc<Self>, call: &Arc<Call>, connection: impl FnOnce() -> F) -> Way
     where
         F: Future<Output = Option<Connection>> + Send + 'static,
     {
@@ -89,13 +74,14 @@ impl Gathering {
             return Way::Alone(self.alone.clone());
         }
         let (caller, answer) = oneshot::channel();
+        let waiting = Waiting { call: call.clone(), task: task::try_id(), caller };
         // If the task of a queue has ended, connecting has failed, and the caller learns that too.
         if let Some(queue) = queue {
-            drop(queue.send((call.clone(), caller)));
+            drop(queue.send(waiting));
             return Way::Queued(answer);
         }
         let (queue, calls) = mpsc::unbounded_channel();
-        drop(queue.send((call.clone(), caller)));
+        drop(queue.send(waiting));
         state.queues.retain(|_, queue| !queue.is_closed());
         state.queues.insert(runtime, queue);
         drop(state);
@@ -126,8 +112,8 @@ impl Gathering {
             if calls.len() < LARGEST_BATCH {
                 tokio::task::yield_now().await; // Tasks that are ready may add their calls.
             }
-            let batch = self.batch(first, &mut calls);
-            let Some(script) = batch.calls.last().map(|call| call.script.name()) else { continue };
+            let batch = self.next_calls(first, &mut calls);
+            let Some(script) = batch.last().map(|last| last.call.script.name()) else { continue };
             batches.push(eagerly(Box::pin(self.send(batch, script, connection.clone()))));
             if !self.knows(script) {
                 while batches.next().await.is_some() {}
@@ -145,56 +131,38 @@ impl Gathering {
         self.state.lock().known.contains(&script)
     }
 
-    /// Takes the next calls. One whose script is unknown ends the batch, unless it joins a group.
-    fn batch(&self, first: Waiting, calls: &mut mpsc::UnboundedReceiver<Waiting>) -> Batch {
-        let (may_group, mut batch) = (self.may_group.load(Ordering::Relaxed), Batch::default());
+    /// Takes the next calls. One whose script is unknown is the last.
+    fn next_calls(
+        &self,
+        first: Waiting,
+        calls: &mut mpsc::UnboundedReceiver<Waiting>,
+    ) -> Vec<Waiting> {
+        let mut next = Vec::with_capacity(LARGEST_BATCH.min(1 + calls.len()));
         let waiting = std::iter::once(first).chain(std::iter::from_fn(|| calls.try_recv().ok()));
+        let mut known = None;
         // I9: leave out the calls whose callers are gone. If the runtime was blocked for more than a minute, the server
         // has forgotten their cancellation.
-        for (call, caller) in waiting.filter(|(_, caller)| !caller.is_closed()).take(LARGEST_BATCH)
-        {
-            let has_own_script = !may_group || batch.calls.is_empty();
-            let is_last = has_own_script && !self.knows(call.script.name());
-            batch.calls.push(call);
-            batch.callers.push(caller);
-            if is_last {
+        for waiting in waiting.filter(|it| !it.caller.is_closed()).take(LARGEST_BATCH) {
+            let script = waiting.call.script.name();
+            next.push(waiting);
+            if known.replace(script) != Some(script) && !self.knows(script) {
                 break;
             }
         }
-        if may_group && batch.calls.len() > 1 {
-            let mut group = Together::default();
-            batch.calls.iter().for_each(|call| group.add(call));
-            (batch.calls, batch.is_group) = (vec![group.into_call()], true);
-        }
-        batch
+        next
     }
 
     /// `script` is that of the last call.
-    async fn send(&self, batch: Batch, script: &'static str, mut connection: Connection) {
-        let running = script::run_all(&mut connection, &batch.calls);
+    async fn send(&self, calls: Vec<Waiting>, script: &'static str, mut connection: Connection) {
+        let batch = Batch::new(calls, self.may_group.load(Ordering::Relaxed));
+        let running = script::run_all(&mut connection, batch.commands());
         let replies = tokio::time::timeout(self.response_timeout, running).await;
-        let mut replies = replies.unwrap_or_default();
+        let replies = replies.unwrap_or_default();
         let is_final = |reply: &Result<_, Failure>| !reply.as_ref().is_err_and(|it| it.transient);
-        if replies.last().is_some_and(is_final) && !self.knows(script) {
+        if !self.knows(script) && replies.last().is_some_and(is_final) {
             self.state.lock().known.push(script);
         }
-        if batch.is_group {
-            replies = match replies.pop() {
-                Some(Ok(Value::Array(replies))) => replies.into_iter().map(Ok).collect(),
-                // One of the callers may not use its key, or the keys are in different slots. Each has to ask alone.
-                Some(Err(failure)) if !failure.may_have_run && !failure.transient => {
-                    self.may_group.store(false, Ordering::Relaxed);
-                    return batch.callers.into_iter().for_each(|caller| drop(caller.send(None)));
-                }
-                Some(Err(failure)) => vec![Err(failure); batch.callers.len()],
-                Some(Ok(_)) | None => Vec::new(),
-            };
-        }
-        let mut replies = replies.into_iter();
-        for caller in batch.callers {
-            let reply = replies.next().unwrap_or_else(|| Err(Failure::timed_out()));
-            drop(caller.send(Some(reply.and_then(script::read))));
-        }
+        batch.answer(replies, || self.may_group.store(false, Ordering::Relaxed));
     }
 }
 
@@ -202,7 +170,7 @@ impl Way {
     /// Waits for the reply to the call, and sends it if nobody else does.
     pub(super) async fn reply(
         self,
-        mut connection: Connection,
+        connection: &Connection,
         call: &Call,
     ) -> Result<Reply, Failure> {
         let _alone = match self {
@@ -213,6 +181,6 @@ impl Way {
                 None => None,
             },
         };
-        script::run(&mut connection, call, false).await.and_then(script::read)
+        Box::pin(script::run(&mut connection.clone(), call, false)).await.and_then(script::read)
     }
 }

@@ -11,6 +11,7 @@
 //!   server is.
 
 mod address;
+mod batch;
 mod commands;
 mod connect;
 mod connections;

@@ -1,11 +1,12 @@
 //! Calls to one server.
 
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use leasehold_lua::{Call, Reply, Together};
+use leasehold_lua::{Call, Reply, group};
 use redis::{Cmd, ConnectionInfo};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -36,7 +37,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// `groups`: one script may run several calls, because all keys are at this server.
+    /// `groups`: one script may run the calls of several locks, because all keys are at this server.
     pub(super) fn new(
         server: ConnectionInfo,
         commands: Option<Commands>,
@@ -58,22 +59,25 @@ impl Node {
     /// `asking`: the call's slot is on its way to this server, which answers only callers that say so.
     pub(super) async fn call(
         &self,
-        call: &Call,
-        within: Duration,
+        call: &Arc<Call>,
+        time: Range<Moment>,
         asking: bool,
     ) -> Result<Reply, Failure> {
-        let (line, within) = (self.connections.line(), within.min(self.timeouts.response));
-        if asking || !Together::takes(call) {
-            let exchange = async |mut open: Open| {
-                script::run(&mut open.connection, call, asking).await.and_then(script::read)
+        let line = self.connections.line();
+        if asking || !group::takes(call) {
+            let exchange = async |open: &Open| {
+                script::run(&mut open.connection.clone(), call, asking).await.and_then(script::read)
             };
-            return self.exchange(&line, within, exchange).await;
+            // What few calls need is boxed, so that the futures of all others are small.
+            return Box::pin(self.exchange(&line, time, exchange)).await;
         }
         let way = line.join(call);
-        let exchange = async |open: Open| way.reply(open.connection, call).await;
-        match eagerly(pin!(self.exchange(&line, within, exchange))).await {
+        let exchange = async |open: &Open| way.reply(&open.connection, call).await;
+        match eagerly(pin!(self.exchange(&line, time, exchange))).await {
             // The connection was opened just as the caller gave up, so the queued call may have been sent.
-            Err(failure) if failure.timed_out && line.is_open() => Err(Failure::timed_out()),
+            Err(failure) if failure.timed_out && line.opened().is_some() => {
+                Err(Failure::timed_out())
+            }
             reply => reply,
         }
     }
@@ -84,10 +88,10 @@ impl Node {
         for word in words {
             command.arg(*word);
         }
-        let exchange = async |mut open: Open| {
-            script::read(script::send(&mut open.connection, command, false).await?)
+        let exchange = async |open: &Open| {
+            script::read(script::send(&mut open.connection.clone(), command, false).await?)
         };
-        self.exchange(&self.connections.line(), self.timeouts.response, exchange).await
+        self.exchange(&self.connections.line(), self.full_time(), exchange).await
     }
 
     /// Sends calls, and then waits until `replicas` replicas have their effects, or `wait_ms` are over. Returns the
@@ -100,7 +104,7 @@ impl Node {
         replicas: u32,
         wait_ms: u64,
     ) -> Result<(Vec<Result<Reply, Failure>>, u64), Failure> {
-        let exchange = async |mut open: Open| {
+        let exchange = async |open: &Open| {
             let run = async |call| {
                 let reply = script::run(&mut open.connection.clone(), call, false).await;
                 reply.and_then(script::read)
@@ -112,33 +116,42 @@ impl Node {
             }
             let mut wait = redis::cmd("WAIT");
             wait.arg(replicas).arg(wait_ms);
-            match script::read(script::send(&mut open.connection, wait, false).await?)? {
+            match script::read(script::send(&mut open.connection.clone(), wait, false).await?)? {
                 Reply::Int(have) => Ok((replies, have.unsigned_abs())),
                 Reply::Nil | Reply::Bytes(_) | Reply::List(_) => Ok((replies, 0)),
             }
         };
-        self.exchange(&self.connections.line(), self.timeouts.response, exchange).await
+        self.exchange(&self.connections.line(), self.full_time(), exchange).await
     }
 
-    /// Waits for the connection, and runs `exchange` over it, all within a time limit. A connection that turns
+    fn full_time(&self) -> Range<Moment> {
+        let now = now();
+        now..now.plus(self.timeouts.response)
+    }
+
+    /// Waits for the connection, and runs `exchange` over it, all within `time`, which begins now. A connection that turns
     /// out to be useless is replaced by the next call.
     async fn exchange<T>(
         &self,
         line: &Line,
-        within: Duration,
-        exchange: impl AsyncFnOnce(Open) -> Result<T, Failure>,
+        time: Range<Moment>,
+        exchange: impl AsyncFnOnce(&Open) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let end = now().plus(within);
-        let connecting = timeout(within, line.clone().open()).await;
-        let open = connecting.map_err(|_| Failure::connecting_timed_out())??;
-        open.asked();
-        let _replace_if_silent =
-            ReplaceIfSilent { connections: &self.connections, line, open: &open };
-        let reply = timeout(end.left(), exchange(open.clone())).await;
+        let (open, asked) = match line.opened() {
+            Some(open) => (open, time.start),
+            None => {
+                let connecting = Box::pin(timeout(time.end.left(), line.clone().open())).await;
+                (connecting.map_err(|_| Failure::connecting_timed_out())??, now())
+            }
+        };
+        open.asked(asked);
+        let unanswered = ReplaceIfSilent { connections: &self.connections, line, open: &open };
+        let reply = timeout(time.end.since(asked), exchange(&open)).await;
         let reply = reply.unwrap_or_else(|_| Err(Failure::timed_out()));
         let failure = reply.as_ref().err();
         if !failure.is_some_and(|failure| failure.timed_out) {
             open.replied();
+            std::mem::forget(unanswered);
         }
         if failure.is_some_and(|it| it.needs_new_connection() && self.may_reconnect_after(it)) {
             self.connections.close(line);

@@ -5,12 +5,12 @@
 //! retries, it does not follow slots that move. The one for sentinels cannot use the certificates of a client that the
 //! user has built.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use leasehold_lua::{Call, Reply};
+use rustc_hash::FxHashMap;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
@@ -22,7 +22,7 @@ use super::node::Node;
 use super::slots::Slots;
 use super::subscription::{Subscription, SubscriptionEvent};
 use super::topology::Topology;
-use crate::clock::now;
+use crate::clock::{Moment, now};
 use crate::mutex::Mutex;
 
 /// A call that is redirected more often than this is going in circles.
@@ -32,7 +32,7 @@ const MOST_REDIRECTS: usize = 4;
 pub(crate) struct Router {
     topology: Arc<Topology>,
     timeouts: Timeouts,
-    nodes: Mutex<HashMap<Address, Arc<Node>>>,
+    nodes: Mutex<FxHashMap<Address, Arc<Node>>>,
 }
 
 impl Router {
@@ -60,24 +60,31 @@ impl Router {
     /// script or no longer has the key.
     ///
     /// The future is boxed, because otherwise those of all callers become large and slow to compile.
-    pub(crate) fn call<'a>(
-        &'a self,
-        call: &'a Call,
+    pub(crate) fn call(
+        &self,
+        call: &Call,
         within: Duration,
-    ) -> BoxFuture<'a, Result<Reply, Failure>> {
-        Box::pin(self.route(call, within))
+    ) -> BoxFuture<'_, Result<Reply, Failure>> {
+        let (call, at) = (Arc::new(call.clone()), now());
+        Box::pin(async move { self.call_until(&call, at, at.plus(within)).await })
     }
 
-    async fn route(&self, call: &Call, within: Duration) -> Result<Reply, Failure> {
-        let end = now().plus(within.min(self.timeouts.response));
+    /// The same without a box and a copy, for the calls of users. `at` is the present time.
+    pub(crate) async fn call_until(
+        &self,
+        call: &Arc<Call>,
+        mut at: Moment,
+        until: Moment,
+    ) -> Result<Reply, Failure> {
+        let end = until.min(at.plus(self.timeouts.response));
         let key = key_of(call);
         let (mut server, mut asking) = (self.topology.master_of(key), false);
         // A master that is only in doubt gets the call, while the worker looks up the masters. Otherwise sentinels that
         // do not answer would use up the time of calls to a healthy master.
         if server == Address::default() {
-            let lookup = timeout(end.left(), self.look_up_masters(false)).await;
+            let lookup = Box::pin(timeout(end.left(), self.look_up_masters(false))).await;
             let lookup = lookup.map_err(|_| Failure::connecting_timed_out())?;
-            server = self.topology.master_of(key);
+            (server, at) = (self.topology.master_of(key), now());
             if server == Address::default() {
                 lookup?;
                 self.topology.doubt();
@@ -85,7 +92,7 @@ impl Router {
         }
         let mut redirects = 0;
         loop {
-            let failure = match self.node(&server)?.call(call, end.left(), asking).await {
+            let failure = match self.node(&server)?.call(call, at..end, asking).await {
                 Ok(reply) => return Ok(reply),
                 Err(failure) => failure,
             };
@@ -95,7 +102,7 @@ impl Router {
                 Some(redirect) if redirects < MOST_REDIRECTS => redirect,
                 _ => return Err(failure),
             };
-            redirects += 1;
+            (redirects, at) = (redirects + 1, now());
         }
     }
 

@@ -50,7 +50,8 @@ fn by_source(call: &Call) -> Cmd {
 }
 
 fn command(verb: &str, script: &str, call: &Call) -> Cmd {
-    let mut command = Cmd::with_capacity(3 + call.keys.len() + call.args.len(), 1024);
+    let words = 3 + call.keys.len() + call.args.len();
+    let mut command = Cmd::with_capacity(words, 48 * words);
     command.arg(verb).arg(script).arg(call.keys.len());
     for word in call.keys.iter().chain(call.args.iter()) {
         command.arg(word);

@@ -317,7 +317,7 @@ async fn ask(
     wait: Wait,
 ) -> Result<Option<(Answer, MultiReply)>, AcquireError> {
     let Some((first, others)) = flights.split_first_mut() else { return Ok(None) };
-    let sent = first.send_with(others, wait.caller, call, wait.until).await;
+    let sent = first.send_with(others, wait.caller, &call.clone().into(), wait.until).await;
     match sent.map_err(|failed| first.failed(failed.error))? {
         // These acquisitions do not queue, so the worker cannot have granted them: this is a shutdown.
         Reply::Decided(_) => Err(AcquireError::Closed { name: first.plan.name().clone() }),

@@ -153,7 +153,7 @@ impl<M: Mode> Request<M> {
             let wait =
                 |core: &Core| Wait { option, ..Wait::up_to(limit.unwrap_or(Duration::MAX), core) };
             let acquired = request.run(wait).await?;
-            acquired.ok_or(AcquireError::busy(name, limit.unwrap_or_default()))
+            acquired.ok_or_else(|| AcquireError::busy(name, limit.unwrap_or_default()))
         }
     }
 

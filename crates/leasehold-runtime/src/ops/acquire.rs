@@ -22,6 +22,7 @@ use crate::state::{HoldState, Outcome, Standing};
 pub(crate) struct Wait {
     /// It joins the queue if the lock is busy.
     pub(crate) queues: bool,
+    pub(crate) began: Moment,
     pub(crate) until: Moment,
     /// The option that set this limit.
     pub(crate) option: Option<&'static str>,
@@ -34,7 +35,14 @@ pub(crate) const SHORTEST_WAIT: Duration = Duration::from_millis(1);
 impl Wait {
     /// Asks once, for at most `timeout`.
     pub(crate) fn once(timeout: Duration) -> Self {
-        Self { queues: false, until: now().plus(timeout), option: None, caller: Caller::User }
+        let began = now();
+        Self {
+            queues: false,
+            began,
+            until: began.plus(timeout),
+            option: None,
+            caller: Caller::User,
+        }
     }
 
     /// Asks once, and once more if the reply is lost.
@@ -73,10 +81,11 @@ pub(crate) async fn acquire(
     wait: Wait,
     mut entered: Option<Entered>,
 ) -> Result<Option<Hold>, AcquireError> {
-    let (began, mut earlier) = (now(), None);
+    let mut earlier = None;
     loop {
         if entered.is_none() {
-            let is_cut_short = wait.until.left() < session.core.settings.timeouts.response;
+            let is_cut_short =
+                earlier.is_some() && wait.until.left() < session.core.settings.timeouts.response;
             entered = match (enter(session, plan(), wait).await, earlier) {
                 // The rest of a wait says nothing about the server: report why it was needed.
                 (Err(AcquireError::Backend { .. }), Some(earlier))
@@ -90,7 +99,7 @@ pub(crate) async fn acquire(
         let Some(Entered { flight, grant, position }) = entered.take() else { return Ok(None) };
         let hold = match grant {
             Some(state) => flight.decide(Outcome::Granted(state))?,
-            None => queued(flight, wait, began, position).await?,
+            None => Box::pin(queued(flight, wait, position)).await?,
         };
         match check_usable(&hold, wait).await {
             Ok(()) => return Ok(Some(hold)),
@@ -109,9 +118,8 @@ pub(crate) async fn enter(
     plan: Arc<Plan>,
     wait: Wait,
 ) -> Result<Option<Entered>, AcquireError> {
-    let began = now();
     let (core, name) = (&session.core, plan.name().clone());
-    if core.deadline(began, u64::MAX, plan.options().lease) <= began {
+    if core.deadline(wait.began, u64::MAX, plan.options().lease) <= wait.began {
         // The clock margin is longer than the lease: no grant could be of use.
         return Err(AcquireError::ValidityTooShort { name, remaining: Duration::ZERO });
     }
@@ -119,7 +127,7 @@ pub(crate) async fn enter(
         true => Mode::Wait { max_waiters: plan.options().max_waiters },
         false => Mode::Try,
     };
-    let call = plan.acquire(mode, core.terms());
+    let call = Arc::new(plan.acquire(mode, core.terms()));
     let begun = InFlight::begin(session, plan.clone(), false);
     let mut flight = begun.ok_or_else(|| AcquireError::Closed { name: name.clone() })?;
     let (answer, reply) = loop {
@@ -134,7 +142,8 @@ pub(crate) async fn enter(
             break (answer, reply);
         }
     };
-    if let Some(server) = AcquireReply::differing_limit(&answer.reply) {
+    if let Some(server) = plan.spec.limit.and_then(|_| AcquireReply::differing_limit(&answer.reply))
+    {
         core.report_limit(&plan.spec, server);
     }
     let error = match reply {
@@ -205,12 +214,7 @@ fn first_check(core: &Core, plan: &Plan, check_ms: u64) -> Duration {
 }
 
 /// Waits in the queue until the worker reports a grant, or the time is up.
-async fn queued(
-    mut flight: InFlight,
-    wait: Wait,
-    began: Moment,
-    position: u64,
-) -> Result<Hold, AcquireError> {
+async fn queued(mut flight: InFlight, wait: Wait, position: u64) -> Result<Hold, AcquireError> {
     tokio::select! {
         biased;
         outcome = flight.decision() => return flight.decide(outcome),
@@ -218,7 +222,7 @@ async fn queued(
     }
     let asking = LEAVING.min(flight.session.core.settings.timeouts.response);
     match flight.withdraw(now().plus(asking)).await {
-        Ok(reply) => Err(timed_out(&flight, wait, began, position, reply)),
+        Ok(reply) => Err(timed_out(&flight, wait, position, reply)),
         Err(Granted) => flight.decided().await,
     }
 }
@@ -226,7 +230,6 @@ async fn queued(
 fn timed_out(
     flight: &InFlight,
     wait: Wait,
-    began: Moment,
     position: u64,
     left: Option<ReleaseReply>,
 ) -> AcquireError {
@@ -239,7 +242,7 @@ fn timed_out(
     let session = flight.session.core.identity.trace;
     AcquireError::TimedOut {
         name: flight.plan.name().clone(),
-        waited: now().since(began),
+        waited: now().since(wait.began),
         option: wait.option,
         position,
         held_by_this_session: found.as_ref().is_some_and(|it| it.session == session),
@@ -250,18 +253,14 @@ fn timed_out(
 
 /// Checks that a grant is of use: enough of its lease is left, and enough replicas have it.
 async fn check_usable(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
-    lengthen(hold, wait.until).await?;
-    // Boxed, because few locks wait for replicas and every caller's future would contain it.
-    Box::pin(replicated(hold)).await?;
+    // These steps are boxed, because few locks need them and every caller's future would contain them.
+    if hold.is_short(Duration::ZERO) {
+        // Nobody renews a fixed lease, so a grant with the short grant lease gets its full length here.
+        Box::pin(hold.lengthen(wait.until.left().max(LEAVING))).await?;
+    }
+    if hold.state.plan.options().replicas.is_some() {
+        Box::pin(replicated(hold)).await?;
+    }
     // The grant may have waited for this future to be polled.
     hold.check_validity()
-}
-
-/// Nobody renews a fixed lease, so a grant that was handed over with the short grant lease gets its full length here.
-async fn lengthen(hold: &Hold, until: Moment) -> Result<(), AcquireError> {
-    if hold.is_short(Duration::ZERO) {
-        hold.lengthen(until.left().max(LEAVING)).await
-    } else {
-        Ok(())
-    }
 }

@@ -26,7 +26,7 @@ pub(crate) async fn extend(
     let call = state.plan.renew(whole_ms(lease).max(1));
     let until = state.deadline().min(now().plus(core.settings.timeouts.response));
     state.plan.may_end_at(until.plus(lease));
-    let answer = send(core, Caller::User, &call, until, || ()).await;
+    let answer = send(core, Caller::User, &call.into(), until, || ()).await;
     let answer = answer.map_err(|failed| not_extended(state, failed.error, failed.unanswered))?;
     let renewal = read_renewal(&answer.reply);
     match renewal.map_err(|error| not_extended(state, error, answer.doubtful))? {

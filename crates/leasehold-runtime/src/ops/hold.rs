@@ -25,8 +25,8 @@ impl Hold {
     /// The first renewal is due after a third of the lease, or of what a short grant has left.
     pub(crate) fn new(session: SessionHandle, state: Arc<HoldState>) -> Self {
         let hold = Self { session, state, guarded: false, finished: false };
-        let left = hold.state.deadline().left();
-        hold.renew_at(now().plus(hold.lease().min(left) / 3));
+        let now = now();
+        hold.renew_at(now.plus(hold.lease().min(hold.state.deadline().since(now)) / 3));
         hold
     }
 

@@ -69,7 +69,7 @@ impl InFlight {
     /// Sends a call until it is answered, unless the worker decides first: by a message that grants the lock, or a
     /// shutdown.
     pub(crate) async fn send(&mut self, call: &Call, until: Moment) -> Result<Reply, NoAnswer> {
-        self.send_with(&mut [], Caller::User, call, until).await
+        self.send_with(&mut [], Caller::User, &Arc::new(call.clone()), until).await
     }
 
     /// Sends one call for this and `others`.
@@ -77,7 +77,7 @@ impl InFlight {
         &mut self,
         others: &mut [Self],
         caller: Caller,
-        call: &Call,
+        call: &Arc<Call>,
         until: Moment,
     ) -> Result<Reply, NoAnswer> {
         let (core, own) = (&self.session.core, self.plan.uuid());
@@ -139,7 +139,7 @@ impl InFlight {
         let (_, late) = core.acquisitions.refuse(uuid).ok_or(Granted)?;
         self.withdrawn = Some(late);
         let call = self.plan.cancel(late, core.terms());
-        let answer = send(core, Caller::User, &call, until, || ()).await;
+        let answer = send(core, Caller::User, &call.into(), until, || ()).await;
         let reply = answer.ok().and_then(|answer| ReleaseReply::decode(&answer.reply).ok());
         mark!(if matches!(reply, Some(ReleaseReply::Released { .. })), "a cancel met a grant");
         if reply.as_ref().is_some_and(|reply| !reply.again()) {

@@ -46,17 +46,19 @@ impl Releasing {
         let call = plan.release(self.late, core.terms());
         let until = now().plus(core.settings.timeouts.response * 2);
         self.cleanup = Some(Cleanup::ReleaseAndReport { doubtful: true });
-        let answer = send(&core, Caller::User, &call, until, || ()).await;
+        let answer = send(&core, Caller::User, &call.into(), until, || ()).await;
         // The caller learns the result, so the worker need not report anything.
         self.cleanup = Some(Cleanup::Release);
-        let name = plan.name().clone();
+        let name = || plan.name().clone();
         let answer = match answer {
             Ok(answer) => answer,
             Err(failed) if failed.unanswered => return Err(self.unknown(failed.error)),
-            Err(failed) => return Err(ReleaseError::Backend { name, source: failed.error }),
+            Err(failed) => {
+                return Err(ReleaseError::Backend { name: name(), source: failed.error });
+            }
         };
         let reply = ReleaseReply::decode(&answer.reply)
-            .map_err(|error| ReleaseError::Unknown { name, source: error.into() })?;
+            .map_err(|error| ReleaseError::Unknown { name: name(), source: error.into() })?;
         if !reply.again() {
             self.cleanup = None;
             core.acquisitions.forget(plan.uuid());

@@ -1,8 +1,10 @@
 //! Sending one call until it is answered.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_lua::{Call, Reply};
+use tokio::time::timeout;
 
 use crate::backend::{Failure, key_of};
 use crate::clock::{Backoff, Moment, now, sleep_until};
@@ -54,7 +56,7 @@ pub(crate) struct NoAnswer {
 pub(crate) async fn send(
     core: &Core,
     mut caller: Caller,
-    call: &Call,
+    call: &Arc<Call>,
     mut until: Moment,
     mut copy_lost: impl FnMut(),
 ) -> Result<Answer, NoAnswer> {
@@ -90,29 +92,27 @@ pub(crate) async fn send(
         }
         let resume = now().max(sent).plus(pauses.pause());
         if resume.plus(SHORTEST_TRY) >= until {
-            sleep_until(until).await;
+            Box::pin(sleep_until(until)).await;
             return Err(NoAnswer { error, doubtful, unanswered });
         }
         earlier = Some(error);
-        tokio::select! {
-            () = sleep_until(resume) => {}
-            () = core.came_back.notified() => {}
-        }
+        // Boxed, because few calls get here and every caller's future would contain it.
+        Box::pin(timeout(resume.left(), core.came_back.notified())).await.unwrap_or_default();
     }
 }
 
 async fn send_once(
     core: &Core,
     caller: Caller,
-    call: &Call,
+    call: &Arc<Call>,
     until: Moment,
 ) -> (Moment, Result<Reply, Failure>) {
     let (router, _turn) = match caller {
         Caller::User | Caller::Trying => (&core.commands, None),
-        Caller::Worker => (&core.background, core.turn(key_of(call)).await),
+        Caller::Worker => (&core.background, Box::pin(core.turn(key_of(call))).await),
     };
     let sent = now();
-    (sent, router.call(call, until.since(sent)).await)
+    (sent, router.call_until(call, sent, until).await)
 }
 
 /// The client library panics outside a tokio runtime, so this is an error of ours.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use leasehold_lua::wire::{self, Note};
+use leasehold_lua::wire;
 use leasehold_lua::{Call, Mode, Terms, fair};
 use uuid::Uuid;
 
@@ -80,13 +80,8 @@ impl Acquisition {
     pub(crate) fn new(uuid: Uuid, identity: &Identity, spec: &Spec, owner: Option<&Owner>) -> Self {
         let trace = identity.next_trace.fetch_add(1, Ordering::Relaxed);
         let lease_ms = whole_ms(spec.options.lease);
-        let note = Note {
-            trace,
-            session: identity.trace,
-            pid: identity.pid,
-            host: identity.host.clone(),
-            label: spec.options.label.clone(),
-        };
+        let label = &spec.options.label;
+        let note = wire::note([trace, identity.trace], identity.pid, &identity.host, label);
         let name = &mut Uuid::encode_buffer();
         let name = uuid.simple().encode_lower(name);
         Self {
@@ -94,7 +89,7 @@ impl Acquisition {
             id: wire::acquisition_id(name, lease_ms, spec.share(), &identity.inbox),
             owner: owner.cloned().unwrap_or_else(|| Owner::of(name)),
             trace: Trace(trace),
-            note: note.encode(),
+            note,
             lease_ms,
             seat: None,
             latest_end: Mutex::default(),

@@ -47,5 +47,5 @@ fn listener<'a>(core: &'a Core, registration: &'a Registration) -> Listener<'a> 
 pub(super) async fn leave(core: Arc<Core>, registration: Registration) {
     let call = registration.topic.leave(listener(&core, &registration));
     let until = now().plus(core.settings.waiter_deadline);
-    drop(send(&core, Caller::Worker, &call, until, || ()).await);
+    drop(send(&core, Caller::Worker, &call.into(), until, || ()).await);
 }

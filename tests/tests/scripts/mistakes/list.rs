@@ -4,48 +4,77 @@ macro_rules! mistakes {
     ($($from:literal => $to:literal;)*) => { &[$(($from, $to)),*] };
 }
 
-pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
+/// In the pieces that scripts share.
+pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     // lib/acquire.lua
-    "if not is_present(member, deadline, expected_ms) then leave(member) end" => "";
+    "if not is_present(member, waiter(lock, member)) then leave(lock, member) end" => "";
     "return length >= most, again" => "return length > most, again";
-    "if holds_id(id) then return taken() end"
-        => "if holds_id(id) then\n  add_entry(id .. '2', now_ms, note, now_ms + lease_ms)\n  return taken()\nend";
-    "if holds_id(id) then return taken() end"
-        => "if holds_id(id) then\n  add_entry(id, now_ms, note, now_ms + lease_ms)\n  return taken()\nend";
-    " or cools(id) then return" => " then return";
-    "    if known then\n      leave(id)\n      settle({})\n    end"
-        => "    if known and joined then\n      leave(id)\n      settle({})\n    end";
-    "      leave(id)\n      settle({})\n    end\n    return joined" => "      leave(id)\n    end\n    return joined";
-    "      leave(id)\n      settle({})\n    end\n    return joined" => "    end\n    return joined";
-    "  local again = settle({})\n  local room = fits(id)"
-        => "  local again, room = 0, fits(id)\n  if room == 1 then\n    take(id, owner, note, lease_ms, token_for(id))\n    return taken()\n  end";
-    "and redis.call('EXISTS', queue) == 0 then" => "then";
-    "if not is_present(member, deadline, expected_ms) then" => "if deadline <= now_ms then";
+    "if lock:holds_id(id) then return taken(lock, id) end"
+        => "if lock:holds_id(id) then\n  lock:reenter(id .. '2', owner, note, lease_ms)\n  return taken(lock, id)\nend";
+    "if lock:holds_id(id) then return taken(lock, id) end"
+        => "if lock:holds_id(id) then\n  lock:take(id, owner, note, lease_ms, lock:token_of(id))\n  return taken(lock, id)\nend";
+    " or lock:cools(id) then return" => " then return";
+    "    if known then\n      leave(lock, id)\n      settle(lock, {})\n    end"
+        => "    if known and joined then\n      leave(lock, id)\n      settle(lock, {})\n    end";
+    "      leave(lock, id)\n      settle(lock, {})\n    end\n    return joined"
+        => "      leave(lock, id)\n    end\n    return joined";
+    "      leave(lock, id)\n      settle(lock, {})\n    end\n    return joined" => "    end\n    return joined";
+    "  local again = settle(lock, {})\n  local room = lock:fits(id)"
+        => "  local again, room = 0, lock:fits(id)\n  if room == 1 then\n    lock:take(id, owner, note, lease_ms, lock:token_for(id))\n    return taken()\n  end";
+    "and redis.call('EXISTS', lock.queue) == 0 then" => "then";
+    "if not is_present(member, waiter(lock, member)) then" => "if waiter(lock, member) <= now_ms then";
     // lib/adopt.lua
-    "    mark(id)\n    mark('adopted" => "    mark('adopted";
-    "    mark('adopted|' .. id)\n" => "";
-    "tell(id, '3')" => "";
+    "    mark(lock, id)\n    mark(lock, 'adopted" => "    mark(lock, 'adopted";
+    "    mark(lock, 'adopted|' .. id)\n" => "";
+    "tell(id, WAS_ADOPTED)" => "";
     // lib/check.lua
-    "elseif fits(id) < 0 then" => "elseif false then";
+    "elseif lock:fits(id) < 0 then" => "elseif false then";
     "if known and ticket ~= 0 and not" => "if known and not";
     "and not marks[n]" => "";
-    "if #usual > 0 then refresh(unpack(usual)) end" => "";
-    "refresh(unpack(usual))" => "refresh(usual[1], usual[2], usual[3])";
-    "local heard = expect(waiting[first])" => "local heard = listening(select(4, split_id(waiting[first])))";
+    "if #usual > 0 then refresh(lock, unpack(usual)) end" => "";
+    "refresh(lock, unpack(usual))" => "refresh(lock, usual[1], usual[2], usual[3])";
+    "local heard = expect(lock, waiting[first])" => "local heard = listening(select(4, split_id(waiting[first])))";
+    // lib/each_usual.lua
+    "if not group.replies[call] then return end\n    end" => "end";
     // lib/force.lua
-    "if finish(named[i]) then mark(by_caller) end" => "finish(named[i])";
-    "redis.call('ZSCORE', gone, by_caller) and 1 or 0" => "finish(named[i]) and 1 or 0";
+    "if finish(lock, named[i]) then mark(lock, by_caller) end" => "finish(lock, named[i])";
+    "redis.call('ZSCORE', lock.gone, by_caller) and 1 or 0" => "finish(lock, named[i]) and 1 or 0";
     "local by_caller = caller .. '|' .. named[i]" => "local by_caller = 'anybody|' .. named[i]";
     "local by_caller = caller .. '|' .. named[i]" => "local by_caller = caller";
-    "reply[1] = settle({})" => "";
-    "not (holds_id(id) or cools(id))" => "not holds_id(id)";
-    "  mark('forced|' .. id)\n" => "";
-    "  end_now(id)\n  tell(id, '2')" => "  tell(id, '2')";
-    "tell(id, '2')" => "";
+    "reply[1] = settle(lock, {})" => "";
+    "not (lock:holds_id(id) or lock:cools(id))" => "not lock:holds_id(id)";
+    "  mark(lock, 'forced|' .. id)\n" => "";
+    "  lock:end_now(id)\n  tell(id, WAS_FORCED)" => "  tell(id, WAS_FORCED)";
+    "tell(id, WAS_FORCED)" => "";
+    // lib/group.lua
+    "if replies[call] ~= replies[1] then return replies end" => "";
+    "is_one_each and first or last + string.byte(group.sizes, at) - 48"
+        => "is_one_each and first or math.min(group.calls, last + 2)";
+    // lib/hand_over.lua
+    "if not head or redis.call('HLEN', holds) ~= 3 then" => "if not head then";
+    "if tonumber(string.match(redis.call('HGET', holds, id) or '', '^%d+') or 0) <= now_ms then return false end" => "";
+    "if deadline <= now_ms or expected_ms > 0" => "if expected_ms > 0";
+    "or expected_ms > 0 or not listening(inbox)" => "or not listening(inbox)";
+    " or not listening(inbox) then return false" => " then return false";
+    "if second and not is_present(second, read_waiter(found[2])) then return false end" => "";
+    "math.min(lease, terms.grant_ms)" => "lease";
+    "redis.call('DEL', queue, timeouts)" => "redis.call('DEL', queue)";
+    "      redis.call('HDEL', timeouts, head)\n" => "";
     // lib/inspect.lua
     "text(ends_ms > now_ms and ends_ms or 0)" => "text(ends_ms)";
     "if string.find(found[i], '|', 1, true) then" => "if true then";
     "if string.find(found[i], '|', 1, true) then" => "if string.sub(found[i], 1, 1) ~= '-' then";
+    // lib/join.lua
+    "if not has_to_wait(head or words_of(group, first)) then return end" => "";
+    "if head and not is_present(head, read_waiter(found[2])) then return end" => "";
+    "math.max(tonumber(found[1] or 0), now_us - 1)" => "now_us - 1";
+    "is_newcomer(id, owner) and listening(inbox_of(id))" => "is_newcomer(id, owner)";
+    "is_newcomer(id, owner) and listening" => "listening";
+    " or redis.call('ZSCORE', lock.gone, id) then" => " then";
+    "lock.queue, 'NX', place, id) == 0" => "lock.queue, place, id) == 7";
+    "if call == first and (head or found[1]) then\n      keep_queue(lock, deadline)" => "if head or found[1] then";
+    "      redis.call('PEXPIREAT', lock.timeouts, deadline)\n" => "";
+    "or call - first" => "or 0";
     // lib/latch.lua
     "if not generation then return ABSENT end" => "if not generation then return OPEN end";
     "if over then return RESET end" => "";
@@ -62,83 +91,6 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "if string.sub(past, 1, #head) == head then return past end" => "";
     "head .. (left == 0 and '1' or '2')" => "head .. (over and '2' or '1')";
     "redis.call('HSET', latch, 'past', all)" => "";
-    // lib/mutex.lua
-    "    redis.call('PEXPIREAT', holds, text(deadline))\n  end\nend"
-        => "    if hold.live == 1 then redis.call('PEXPIREAT', holds, text(deadline)) end\n  end\nend";
-    "math.min(hold.since[id], now_ms) + at_least_ms" => "hold.since[id] + at_least_ms";
-    "if hold.live == 1 and cool_until > now_ms then" => "if false then";
-    "redis.call('PEXPIREAT', holds, text(hold.latest))" => "";
-    "hold.owner == owner and not hold.cooling" => "not hold.cooling";
-    "and not hold.cooling and hold.live > 0" => "and hold.live > 0";
-    "if hold.live >= MOST_ENTRIES then return false end" => "";
-    "or may_reenter(id, owners[i]) end" => "end";
-    // lib/queue.lua
-    "(tonumber(expected) or 0) - now_ms" => "expected ~= '' and 1 or 0";
-    "local lives_on = false" => "local lives_on = redis.call('EXISTS', queue) == 1";
-    "if redis.call('PTTL', queue) < wait_ms then redis.call('PEXPIREAT', queue, text(deadline)) end" => "";
-    "if redis.call('PTTL', queue) < wait_ms then" => "if redis.call('PTTL', queue) == -1 then";
-    "if ticket == 0 or ticket > math.max(last, now_us) then" => "if true then";
-    "if ticket == 0 or ticket > math.max(last, now_us) then" => "if ticket == 0 then";
-    "ticket = math.max(last + 1, now_us)" => "ticket = now_us";
-    "redis.call('HDEL', timeouts, id)" => "";
-    "return until_ms and tonumber(until_ms) > now_ms" => "return false";
-    "return until_ms and tonumber(until_ms) > now_ms" => "return until_ms";
-    "redis.call('PEXPIRE', gone, 60000)" => "";
-    " and not redis.call('ZSCORE', queue, id) end" => " end";
-    // lib/release.lua
-    "if late == '1' then" => "if false then";
-    "reply[2] = settle({})" => "reply[2] = 0";
-    "reply[2] = settle({})" => "reply[2] = reply[1] == 4 and 0 or settle({})";
-    // lib/renew.lua
-    "return (marks[1] and 2) or (marks[2] and 1) or 0 --" => "return marks[2] and 1 or 0 --";
-    "return (marks[1] and 2) or (marks[2] and 1) or 0 --" => "return marks[1] and 2 or 0 --";
-    "if not deadline or tonumber(deadline) <= now_ms then" => "if not deadline then";
-    "if not deadline or tonumber(deadline) <= now_ms then return 0, why(id) end" => "";
-    // lib/rwlock.lua
-    "if writes(id) and score('~w') < deadline then" => "if false then";
-    "score('~w') < deadline then" => "score('~w') == 0 then";
-    "if writes(found[i]) then" => "if writes(found[i]) and string.sub(found[i], 1, 1) ~= '-' then";
-    "ipairs(writes(id) and writers() or {})" => "ipairs({})";
-    "cool_until = math.max(cool_until, deadline)" => "";
-    "local last = writers()[1]" => "local all = writers()\n  local last = all[#all]";
-    "if last then\n    redis.call('ZADD', holds, text(last[2]), '~w')\n  else" => "do";
-    "if not writes(id) then return score('~w') <= now_ms and 1 or 0 end" => "if not writes(id) then return 1 end";
-    "if not writes(id) then return score('~w') <= now_ms and 1 or 0 end"
-        => "if not writes(id) then return live() == 0 and 1 or 0 end";
-    "  local others = live()\n" => "  local others = score('~w') > now_ms and 1 or 0\n";
-    "if others > 0 and owner then" => "if false then";
-    "others = mates < MOST_ENTRIES and others - mates or others" => "others = others - mates";
-    "return writes(id) and mint(id) or last_token()" => "return mint(id)";
-    "return writes(id) and mint(id) or last_token()" => "return last_token()";
-    "if type(stale) == 'number' and stale > 0 then redis.call('DEL', notes) end" => "";
-    "redis.call('DEL', notes)" => "";
-    "if #mates == 0 or unswept == 1 then" => "if #mates == 0 then";
-    "if #mates == 0 or unswept == 1 then return false end" => "do return false end";
-    "or score('~w') > now_ms or live() == #mates" => "or token_of_writer(mates) ~= nil or live() == #mates";
-    "or live() == #mates" => "or true";
-    "or live() == #mates" => "";
-    "if #mates >= MOST_ENTRIES then return false end" => "";
-    "token_of_writer(mates) or token_for(id))" => "token_for(id))";
-    "found[id] or known[i]" => "found[id]";
-    // lib/semaphore.lua
-    "freed = freed + (tonumber(weights[i] or share) or 0)" => "freed = freed + 1";
-    "(tonumber(weights[i] or share) or 0)" => "(tonumber(share) or 0)";
-    "redis.call('ZREM', holds, unpack(changed))" => "";
-    "text(score('#u') - freed)" => "text(score('#u'))";
-    "redis.call('ZADD', holds, text(weight_of(id)), '=-' .. id)" => "redis.call('ZADD', holds, '0', '=-' .. id)";
-    "redis.call('ZADD', holds, text(weight_of(id)), '=-' .. id)" => "";
-    "  redis.call('ZREM', holds, '=' .. id)\n  return cool_until" => "  return cool_until";
-    "if redis.call('ZSCORE', holds, '#l') then return end" => "";
-    "  redis.call('ZADD', holds, text(limit), '#l')\n  lasts(now_ms + idle_ms)"
-        => "  redis.call('ZADD', holds, text(limit), '#l')";
-    "if limit == 0 then return 0 end" => "if limit == 0 then return 1 end";
-    "if weight > limit then return -1 end" => "";
-    "score('#u') + weight <= limit and 1" => "score('#u') + weight <= limit + 1 and 1";
-    "score('#u') + weight <= limit and 1" => "score('#u') + weight < limit and 1";
-    "score('#u') + weight <= limit and 1" => "score('#u') + 1 <= limit and 1";
-    "text(score('#u') + weight_of(id)), '#u')" => "text(score('#u') + 1), '#u')";
-    "text(score('#u') + weight_of(id)), '#u')" => "text(score('#u')), '#u')";
-    "(tonumber(weight) or 0) > limit" => "false";
     // lib/limit.lua
     "bound = limit, review_ms = 0" => "bound = 0, review_ms = 0";
     "if tonumber(left) ~= limit then" => "if not left then";
@@ -154,60 +106,141 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "process.number > least.number" => "process.number < least.number";
     " or (own.number or number) < number" => "";
     "math.min(lowest or process.number, process.number)" => "process.number";
-    "(origin.bound == 0 or lowest < origin.bound)" => "true";
-    "lowest < origin.bound" => "lowest <= origin.bound";
+    "(origin.bound == 0 or lowest <= origin.bound)" => "true";
+    "lowest <= origin.bound" => "lowest < origin.bound";
     "is_lowest and UNUSED_MS or ABSENT_MS" => "ABSENT_MS";
-    "if origin.limit == 0 and redis.call('HLEN', notes) > 0 then redis.call('DEL', notes) end" => "";
+    "if origin.limit == 0 and redis.call('HLEN', lock.notes) > 0 then redis.call('DEL', lock.notes) end" => "";
     " or origin.review_ms > now_ms + REVIEW_MS" => "";
-    "follow(-first, id)" => "set_up(-first)";
+    "elseif process.is_current and process.seen_ms >= origin.review_ms - REVIEW_MS then" => "elseif false then";
+    // lib/marks.lua
+    "return until_ms and tonumber(until_ms) > now_ms" => "return false";
+    "return until_ms and tonumber(until_ms) > now_ms" => "return until_ms";
+    "redis.call('PEXPIRE', lock.gone, 60000)" => "";
+    " and not redis.call('ZSCORE', lock.queue, id) end" => " end";
+    // lib/mutex.lua
+    "    redis.call('PEXPIREAT', lock.holds, text(deadline))\n  end\nend"
+        => "    if hold.live == 1 then redis.call('PEXPIREAT', lock.holds, text(deadline)) end\n  end\nend";
+    "math.min(hold.since[id], now_ms) + at_least_ms" => "hold.since[id] + at_least_ms";
+    "if hold.live == 1 and cool_until > now_ms then" => "if false then";
+    "redis.call('PEXPIREAT', lock.holds, text(hold.latest))" => "";
+    "hold.owner == owner and not hold.cooling" => "not hold.cooling";
+    "and not hold.cooling and hold.live > 0" => "and hold.live > 0";
+    "if lock:is_crowded() then return false end" => "";
+    "or lock:may_reenter(id, owners[i]) end" => "end";
+    "if is_unstored then" => "if false then";
+    // lib/queue.lua
+    "if not lock.lives_on then" => "if redis.call('ZCARD', lock.queue) == 1 then";
+    "if ticket == 0 or ticket > math.max(last, now_us) then" => "if true then";
+    "if ticket == 0 or ticket > math.max(last, now_us) then" => "if ticket == 0 then";
+    "ticket = math.max(last + 1, now_us)" => "ticket = now_us";
+    "redis.call('HDEL', lock.timeouts, id)" => "";
+    "heard and 0 or lock.terms.grant_ms" => "heard and 0 or lock.terms.check_ms";
+    "math.max(lock.terms.absent_ms, heard and 0 or lock.terms.grant_ms)"
+        => "heard and 0 or math.max(lock.terms.absent_ms, lock.terms.grant_ms)";
+    // lib/release.lua
+    "if late == '1' then" => "if false then";
+    "local has_settled, again = pcall(settle, lock, {})" => "local has_settled, again = true, 0";
+    "local has_settled, again = pcall(settle, lock, {})"
+        => "if reply[1] == LEFT then return reply end\nlocal has_settled, again = pcall(settle, lock, {})";
+    // lib/renew.lua
+    "return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or ABSENT --" => "return marks[2] and 1 or 0 --";
+    "return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or ABSENT --" => "return marks[1] and 2 or 0 --";
+    "if not deadline or tonumber(deadline) <= now_ms then" => "if not deadline then";
+    "if not deadline or tonumber(deadline) <= now_ms then return NOT_HELD, why(lock, id) end" => "";
+    // lib/rwlock.lua
+    "if writes(id) and score(lock, '~w') < deadline then" => "if false then";
+    "score(lock, '~w') < deadline then" => "score(lock, '~w') == 0 then";
+    "if writes(found[i]) then" => "if writes(found[i]) and string.sub(found[i], 1, 1) ~= '-' then";
+    "ipairs(writes(id) and writers(lock) or {})" => "ipairs({})";
+    "cool_until = math.max(cool_until, deadline)" => "";
+    "local last = writers(lock)[1]" => "local all = writers(lock)\n  local last = all[#all]";
+    "if last then\n    redis.call('ZADD', lock.holds, text(last[2]), '~w')\n  else" => "do";
+    "if not writes(id) then return score(lock, '~w') <= now_ms and 1 or 0 end" => "if not writes(id) then return 1 end";
+    "if not writes(id) then return score(lock, '~w') <= now_ms and 1 or 0 end"
+        => "if not writes(id) then return count_live(lock) == 0 and 1 or 0 end";
+    "  local others = count_live(lock)\n" => "  local others = score(lock, '~w') > now_ms and 1 or 0\n";
+    "if others > 0 and owner then" => "if false then";
+    "others = mates < MOST_ENTRIES and others - mates or others" => "others = others - mates";
+    "return writes(id) and new_token(lock, id) or last_token(lock)" => "return new_token(lock, id)";
+    "return writes(id) and new_token(lock, id) or last_token(lock)" => "return last_token(lock)";
+    "if type(stale) == 'number' and stale > 0 then redis.call('DEL', lock.notes) end" => "";
+    "redis.call('DEL', lock.notes)" => "";
+    "if #mates == 0 or lock.unswept == 1 then" => "if #mates == 0 then";
+    "if #mates == 0 or lock.unswept == 1 then return false end" => "do return false end";
+    "or score(lock, '~w') > now_ms or count_live(lock) == #mates"
+        => "or token_of_writer(lock, mates) ~= nil or count_live(lock) == #mates";
+    "or count_live(lock) == #mates" => "or true";
+    "or count_live(lock) == #mates" => "";
+    "if lock:is_crowded(owner) then return false end" => "";
+    "token_of_writer(lock, entries_of(lock, owner)) or " => "";
+    "found[id] or known[i]" => "found[id]";
+    // lib/semaphore.lua
+    "freed = freed + (tonumber(weights[i] or share_of(id)) or 0)" => "freed = freed + 1";
+    "weights[i] or share_of(id)" => "share_of(id)";
+    "redis.call('ZREM', lock.holds, unpack(changed))" => "";
+    "use(lock, -freed)" => "use(lock, 0)";
+    "redis.call('ZADD', lock.holds, text(lock:weight_of(id)), '=-' .. id)"
+        => "redis.call('ZADD', lock.holds, '0', '=-' .. id)";
+    "redis.call('ZADD', lock.holds, text(lock:weight_of(id)), '=-' .. id)" => "";
+    "  redis.call('ZREM', lock.holds, '=' .. id)\n  return cool_until" => "  return cool_until";
+    "if permits(lock) > 0 then return end" => "permits(lock)";
+    "  lock.limit = limit\n  lasts(lock, now_ms + lock.idle_ms)" => "  lock.limit = limit";
+    "if limit == 0 then return 0 end" => "if limit == 0 then return 1 end";
+    "if weight > limit then return -1 end" => "";
+    "used + weight <= limit and 1" => "used + weight <= limit + 1 and 1";
+    "used + weight <= limit and 1" => "used + weight < limit and 1";
+    "used + weight <= limit and 1" => "used + 1 <= limit and 1";
+    "use(lock, wanted_by(id))" => "use(lock, 1)";
+    "use(lock, wanted_by(id))" => "use(lock, 0)";
+    "wanted_by(id) > limit" => "false";
+    "  follow(lock, -limit, id)" => "  set_up(lock, -limit)";
     // lib/settle.lua
-    "callers[head] and lease or math.min(lease, math.max(grant_ms, expected_ms))" => "lease";
-    "math.max(grant_ms, expected_ms)" => "grant_ms";
+    "callers[head] and lease or math.min(lease, math.max(lock.terms.grant_ms, expected_ms))" => "lease";
+    "math.max(lock.terms.grant_ms, expected_ms)" => "lock.terms.grant_ms";
     "not callers[head] and listening(inbox)" => "listening(inbox)";
-    "(expected_ms > 0 or listening(inbox))" => "true";
-    "(expected_ms > 0 or listening(inbox))" => "listening(inbox)";
-    "heard and 0 or grant_ms" => "heard and 0 or check_ms";
-    "math.max(absent_ms, heard and 0 or grant_ms)" => "heard and 0 or math.max(absent_ms, grant_ms)";
-    "if unswept == 1 then return 1 end" => "";
-    "redis.call('ZRANGE', queue, '0', '0')[1]" => "redis.call('ZRANGE', queue, -1, -1)[1]";
-    "return deadline > now_ms and (" => "return (";
+    "if lock.unswept == 1 then return 1 end" => "";
+    "redis.call('ZRANGE', lock.queue, '0', '0')[1]" => "redis.call('ZRANGE', lock.queue, -1, -1)[1]";
     "if not (callers[head] or is_present(" => "if not (callers[head] or (room == 0 and deadline > now_ms) or is_present(";
     "      granted = granted + 1" => "      return 0";
     "    end\n  end\n  return 1\nend" => "    end\n  end\n  return 0\nend";
     // lib/shares.lua
     "return deadline > now_ms and deadline or nil" => "return deadline > 0 and deadline or nil";
-    "if holds_id(id) then live[#live + 1] = id end" => "live[#live + 1] = id";
-    "if #ids == 0 then return redis.call('HDEL', notes, '=' .. owner) end" => "";
-    "if redis.call('PTTL', holds) < deadline - now_ms then" => "if true then";
-    "if redis.call('PTTL', holds) < deadline - now_ms then redis.call('PEXPIREAT', holds, text(deadline)) end" => "";
-    "if redis.call('PTTL', notes) < deadline - now_ms then" => "if redis.call('PTTL', notes) < 0 then";
-    "if redis.call('PTTL', notes) < deadline - now_ms then redis.call('PEXPIREAT', notes, text(deadline)) end" => "";
+    "if lock:holds_id(id) then live[#live + 1] = id end" => "live[#live + 1] = id";
+    "if #mates == 0 then return redis.call('HDEL', lock.notes, '=' .. owner) end" => "";
+    "if redis.call('PTTL', lock.holds) < deadline - now_ms then" => "if true then";
+    "if redis.call('PTTL', lock.holds) < deadline - now_ms then redis.call('PEXPIREAT', lock.holds, text(deadline)) end"
+        => "";
+    "if redis.call('PTTL', lock.notes) < deadline - now_ms then" => "if redis.call('PTTL', lock.notes) < 0 then";
+    "if redis.call('PTTL', lock.notes) < deadline - now_ms then redis.call('PEXPIREAT', lock.notes, text(deadline)) end"
+        => "";
     "mates[#mates + 1] = id" => "mates = { id }";
-    "if deadline <= score(id) then return end" => "";
-    "redis.call('ZADD', holds, text(deadline), id)\n  lasts(math.max(deadline, now_ms + idle_ms))\n  raised(id, deadline)"
-        => "redis.call('ZADD', holds, text(deadline), id)\n  raised(id, deadline)";
-    "redis.call('ZADD', holds, text(deadline), id)\n  lasts(math.max(deadline, now_ms + idle_ms))\n  raised(id, deadline)"
-        => "redis.call('ZADD', holds, text(deadline), id)\n  lasts(math.max(deadline, now_ms + idle_ms))";
-    "redis.call('HDEL', notes, unpack(ids))" => "";
-    "keep_entries(owner, entries_of(owner))" => "";
-    "keep_entries(owner, entries_of(owner))" => "keep_entries(owner, { ids[i] })";
-    "if #ended > 0 then remove(ended) end" => "";
-    "if #ended > 0 then remove(ended) end"
-        => "if #ended > 0 then\n    remove(ended)\n    if score('~w') <= now_ms then redis.call('ZREM', holds, '~w') end\n  end";
-    "unswept = #ended == MOST_EXPIRED and 1 or 0" => "unswept = 0";
+    "if deadline <= score(lock, id) then return end" => "";
+    "redis.call('ZADD', lock.holds, text(deadline), id)\n  lasts(lock, math.max(deadline, now_ms + lock.idle_ms))\n  lock:raised(id, deadline)"
+        => "redis.call('ZADD', lock.holds, text(deadline), id)\n  lock:raised(id, deadline)";
+    "redis.call('ZADD', lock.holds, text(deadline), id)\n  lasts(lock, math.max(deadline, now_ms + lock.idle_ms))\n  lock:raised(id, deadline)"
+        => "redis.call('ZADD', lock.holds, text(deadline), id)\n  lasts(lock, math.max(deadline, now_ms + lock.idle_ms))";
+    "redis.call('HDEL', lock.notes, unpack(ids))" => "";
+    "      update_entries(lock, owner)" => "";
+    "if #mates == 0 then return redis" => "if true then return redis";
+    "if #ended > 0 then remove(lock, ended) end" => "";
+    "if #ended > 0 then remove(lock, ended) end"
+        => "if #ended > 0 then\n    remove(lock, ended)\n    if score(lock, '~w') <= now_ms then redis.call('ZREM', lock.holds, '~w') end\n  end";
+    "lock.unswept = #ended == MOST_EXPIRED and 1 or 0" => "lock.unswept = 0";
     "math.min(since, now_ms) + at_least_ms" => "since + at_least_ms";
     "if cool_until > now_ms and (" => "if false and (";
-    "(cools_beside(id) or #entries_of(owner) <= 1)" => "true";
-    "(cools_beside(id) or #entries_of(owner) <= 1)" => "#entries_of(owner) <= 1";
-    "(cools_beside(id) or #entries_of(owner) <= 1)" => "false";
-    "    redis.call('ZREM', holds, id)\n    redis.call('HSET'" => "    redis.call('HSET'";
-    "    keep_entries(owner, entries_of(owner))\n    lasts(cool_until)" => "    lasts(cool_until)";
-    "lasts(cool_until)" => "";
-    "    remove({ id })\n  end\n  ended(id)\n" => "    remove({ id })\n  end\n";
-    "first_to_end(1)[2]" => "first_to_end(2)[4]";
+    "(lock:cools_beside(id) or #entries_of(lock, owner) <= 1)" => "true";
+    "(lock:cools_beside(id) or #entries_of(lock, owner) <= 1)" => "#entries_of(lock, owner) <= 1";
+    "(lock:cools_beside(id) or #entries_of(lock, owner) <= 1)" => "false";
+    "    redis.call('ZREM', lock.holds, id)\n    redis.call('HSET'" => "    redis.call('HSET'";
+    "    update_entries(lock, owner)\n    lasts(lock, cool_until)" => "    lasts(lock, cool_until)";
+    "lasts(lock, cool_until)" => "";
+    "    remove(lock, { id })\n  end\n  lock:ended(id)\n" => "    remove(lock, { id })\n  end\n";
+    "first_to_end(lock, 1)[2]" => "first_to_end(lock, 2)[4]";
     "if other and (other == inbox or not which) then" => "if other and not which then";
-    "return (marks[1] and 2) or (marks[2] and 1) or 0\nend" => "return marks[2] and 1 or 0\nend";
-    "return (marks[1] and 2) or (marks[2] and 1) or 0\nend" => "return marks[1] and 2 or 0\nend";
+    "return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or ABSENT\nend" => "return marks[2] and 1 or 0\nend";
+    "return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or ABSENT\nend" => "return marks[1] and 2 or 0\nend";
+    "  if not owner then return end\n  local mates" => "  local mates";
+    "if until_ms > lock.lasts_ms then" => "if lock.lasts_ms == 0 then";
     // lib/tell.lua
     "'^([^|]*)|(.*)$'" => "'^(.*)|(.*)$'";
     "if inbox and tonumber(found[i + 1]) > now_ms then" => "if inbox then";
@@ -216,16 +249,29 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "return redis.pcall('EXISTS', waiters) == 1 and 1 or 0" => "return 0";
     // lib/token.lua
     "'^[^|]*|%d+|p|'" => "'|p|'";
-    "and 64 or 1" => "and 63 or 1";
-    "and 64 or 1" => "and 64 or 64";
-    "if floor + step > fresh and floor <= now_us + 86400000000 then" => "if false then";
+    "and PASSED or 1" => "and PASSED - 1 or 1";
+    "and PASSED or 1" => "and PASSED or PASSED";
+    "if floor > last and floor <= now_us + 86400000000 then" => "if false then";
     "and floor <= now_us + 86400000000" => "";
-    "if not last then return minted end" => "if true then return minted end";
-    "if number + step > fresh then" => "if false then";
+    "tonumber(stored or 0)" => "0";
+    "if last + PASSED <= now_us then" => "if last < now_us then";
+    "unstored_us = now_us - PASSED" => "unstored_us = now_us";
+    "text((least - now_us) / 1000 + BRIEF_MS)" => "BRIEF_MS";
+    // lib/waiters.lua
+    "(tonumber(expected) or 0) - now_ms" => "expected ~= '' and 1 or 0";
+    "if redis.call('PTTL', lock.queue) < wait_ms then redis.call('PEXPIREAT', lock.queue, deadline) end" => "";
+    "if redis.call('PTTL', lock.queue) < wait_ms then" => "if redis.call('PTTL', lock.queue) == -1 then";
+    "return deadline > now_ms and (" => "return (";
+    "(expected_ms > 0 or listening(inbox_of(id)))" => "true";
+    "(expected_ms > 0 or listening(inbox_of(id)))" => "listening(inbox_of(id))";
+};
+
+/// In the scripts themselves.
+pub(crate) const IN_SCRIPTS: &[(&str, &str)] = mistakes! {
     // fair/cancel.lua
-    "if leave(id) == 0 then return false end" => "leave(id)";
-    "  mark(id)\n  tell(id, '6')" => "  tell(id, '6')";
-    "tell(id, '6')" => "";
+    "if leave(lock, id) == 0 then return false end" => "leave(lock, id)";
+    "  mark(lock, id)\n  tell(id, WAS_REMOVED)" => "  tell(id, WAS_REMOVED)";
+    "tell(id, WAS_REMOVED)" => "";
     // latch/arm.lua
     "if armed_as or state() < RESET then" => "if armed_as and tonumber(armed_as) == generation or state() < RESET then";
     "state() < RESET then" => "state() < OPEN then";
@@ -274,40 +320,53 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "check_ms = math.max(1, math.min(check_ms, ends_ms))" => "";
     "check_ms, outcomes() }" => "check_ms, '' }";
     // multi/acquire.lua
-    "  read_hold = read_hold, holds_id = holds_id, cools"
-        => "  read_hold = read_hold, holds_id = function(_) return false end, cools";
-    "kinds.fair = kinds.mutex" => "kinds.fair = kinds.rwlock";
-    "which * KEYED" => "0";
-    "if is_gone(id) or kind.cools(id) then return { 4, which } end" => "";
-    "  kind.check()\n" => "";
-    "  if kind.may_reenter(id, owner) then\n" => "  if false then\n";
-    "if room < 0 then return { 5, which } end" => "";
+    "if part.lock:holds_id(part.id) then" => "if false then";
+    "fair = Mutex" => "fair = Semaphore";
+    "next_key = next_key + kind.key_count" => "";
+    "if is_gone(lock, id) or lock:cools(id) then return { CANCELLED, which } end" => "";
+    "  lock:prepare(part.limit, id)\n" => "";
+    "if lock:may_reenter(id, part.owner) then" => "if false then";
+    "if room < 0 then return { NEVER_FITS, which } end" => "";
     "if room == 0 or" => "if";
-    "or redis.call('EXISTS', queue) == 1 then" => "then";
-    "  kind.read_hold()\n  if kind.holds_id" => "  if kind.holds_id";
-    "missing = missing or which" => "missing = which";
+    "or redis.call('EXISTS', lock.queue) == 1 then" => "then";
+    "part.lock:read_hold()" => "if part.lock.key_count == 5 and not part.lock.notes then part.lock:read_hold() end";
+    "missing = missing or part.which" => "missing = part.which";
     "refusal = refusal or refusal_of" => "refusal = refusal_of";
-    "if held > 0 and missing then return { 3, missing } end" => "";
+    "if has_some and missing then return { TORN, missing } end" => "";
     "if refusal then return refusal end" => "";
-    "if held == 0 then\n  each" => "if true then\n  each";
-    "if not enters_again[which] then" => "if true then";
-    "    kind.read_hold()\n    if held" => "    if held";
-    "if held == 0 then kind.reenter" => "if false then kind.reenter";
+    "not (has_some or part.enters_again)" => "not part.enters_again";
+    "not (has_some or part.enters_again)" => "not has_some";
+    "reply[#reply + 1] = lock:prepare(part.limit, id)" => "reply[#reply + 1] = part.limit";
+    "elseif part.enters_again then" => "elseif false then";
     // mutex/acquire.lua
-    "redis.call('EXISTS', holds, queue, gone) == 0" => "redis.call('EXISTS', holds, gone) == 0";
+    "(unstored and 4 or 3) * locks)) == 0" => "locks)) == 0";
+    "holds, keys[locks + at], keys[2 * locks + at])" => "holds, keys[2 * locks + at])";
+    "holds, keys[locks + at], keys[2 * locks + at])" => "holds, keys[locks + at])";
+    "(unstored and 4 or 3) * locks))" => "(unstored and 4 or 2) * locks))";
+    " or string.find(id, '|p|', 1, true)" => "";
+    " and floor < unstored_us" => "";
+    "(are_free or redis.call('EXISTS', token) == 0)" => "true";
+    "unstored and 4 or 3" => "3";
+    "if minted == usual then" => "if is_minted then";
+    "calls == locks and 1 or string.byte(sizes, at) - 48" => "1";
+    " and terms.absent_ms == 0 then" => " then";
     // mutex/adopt.lua
-    "if not may_reenter(id, owner) then" => "if hold.live == 0 then";
+    "if not lock:may_reenter(id, owner) then" => "if hold.live == 0 then";
     "redis.call('HDEL', holds, unpack(earlier))" => "";
-    "  drop_expired()\n  hold.entries" => "  hold.entries";
+    "  drop_expired(lock)\n  hold.entries" => "  hold.entries";
     "math.max(latest, now_ms + lease_ms)" => "now_ms + lease_ms";
     // mutex/queue.lua
     "most > 0 and redis.call('ZRANGE', queue, 0, most - 1, 'WITHSCORES') or {}"
         => "redis.call('ZRANGE', queue, 0, most - 1, 'WITHSCORES')";
     // mutex/release.lua
-    "and redis.call('EXISTS', queue) == 0\n" => "\n";
-    "if late == '0' and at_least_ms == '0' and redis" => "if at_least_ms == '0' and redis";
-    "if late == '0' and at_least_ms == '0' and redis" => "if late == '0' and redis";
-    "redis.call('HLEN', holds) == 3" => "redis.call('HLEN', holds) >= 3";
+    "local queues = is_plain and redis.call('EXISTS', unpack(keys, locks + 1, 2 * locks)) or locks"
+        => "local queues = is_plain and 0 or locks";
+    "late == '0' and at_least == '0'" => "at_least == '0'";
+    "late == '0' and at_least == '0'" => "late == '0'";
+    "redis.pcall('HLEN', holds) == 3" => "redis.pcall('HLEN', holds) >= 3";
+    " and found[2] ~= unstored" => "";
+    "is_usual = redis.call('HEXISTS', holds, id) == 1" => "is_usual = true";
+    "queues == 0 or redis.call('EXISTS', keys[locks + at]) == 0" => "true";
     // mutex/renew.lua
     "if not deadline or deadline <= now_ms or found[2] then"
         => "if not deadline then deadline, rest = 0, '|0|' end\n  if found[2] then";
@@ -323,77 +382,79 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "if against[1] or against[2] then return false end" => "if against[1] then return false end";
     "return not (known[1] or known[2])" => "return not known[1]";
     "holds, notes, queue, queue, queue, gone, gone, gone)" => "holds, notes, gone, gone, gone)";
-    "redis.call('ZADD', holds, deadline, id, deadline, '~w')" => "redis.call('ZADD', holds, deadline, id)";
-    "elseif redis.call('ZADD', holds, 'NX', deadline, id) == 0 then"
-        => "elseif redis.call('ZADD', holds, deadline, id) == 7 then";
+    "redis.call('ZADD', holds, ends, id, ends, '~w')" => "redis.call('ZADD', holds, ends, id)";
+    "elseif redis.call('ZADD', holds, 'NX', ends, id) == 0 then"
+        => "elseif redis.call('ZADD', holds, ends, id) == 7 then";
     "if there == 0 or redis.call('PTTL', holds) < lease_ms then" => "if there == 0 then";
     "if there == 0 or redis.call('PTTL', notes) < lease_ms then" => "if there == 0 then";
     "redis.call('HDEL', notes, id, '=' .. owner)\n    return" => "return";
     // rwlock/adopt.lua
-    "read_hold()\nif not holds_id(id) then\n  if not is_new(id) then return { 4, now_text } end"
-        => "if not holds_id(id) then\n  if not is_new(id) then return { 4, now_text } end";
+    "lock:read_hold()\nif not lock:holds_id(id) then\n  if not is_new(lock, id) then return { CANCELLED, now_text } end"
+        => "if not lock:holds_id(id) then\n  if not is_new(lock, id) then return { CANCELLED, now_text } end";
     "if writes(entry) == writes(id) then" => "if true then";
-    "latest = math.max(latest, holds_id(entry))" => "";
-    "first = math.min(first, since_of(entry))" => "";
-    "minted = tonumber(token_of(entry)) > tonumber(minted) and token_of(entry) or minted" => "minted = mint(id)";
-    "if #earlier == 0 then return { 0, 0, now_text } end" => "";
-    "  remove(earlier)\n" => "";
+    "latest = math.max(latest, lock:holds_id(entry))" => "";
+    "first = math.min(first, (note_of(lock, entry)))" => "";
+    "minted = tonumber(lock:token_of(entry)) > tonumber(minted) and lock:token_of(entry) or minted"
+        => "minted = new_token(lock, id)";
+    "if #earlier == 0 then return { NOT_HELD, ABSENT, now_text } end" => "";
+    "  remove(lock, earlier)\n" => "";
     // rwlock/exchange.lua
-    "or (unswept == 0 and live() == 1)" => "";
-    "minted = token_of(old)" => "minted = last_token()";
-    "  elseif not minted then\n    minted = mint(id)\n" => "  elseif not minted then\n    minted = last_token()\n";
-    "  elseif not minted then\n    minted = mint(id)\n" => "  else\n    minted = mint(id)\n";
-    "  mark(old)\n" => "";
-    "  remove({ old })\n" => "";
-    "  ended(old)\n" => "";
+    "or (lock.unswept == 0 and count_live(lock) == 1)" => "";
+    "minted = lock:token_of(old)" => "minted = last_token(lock)";
+    "  elseif not minted then\n    minted = new_token(lock, id)\n"
+        => "  elseif not minted then\n    minted = last_token(lock)\n";
+    "  elseif not minted then\n    minted = new_token(lock, id)\n" => "  else\n    minted = new_token(lock, id)\n";
+    "  mark(lock, old)\n" => "";
+    "  remove(lock, { old })\n" => "";
+    "  lock:ended(old)\n" => "";
     "since > 0 and since or now_ms, minted" => "now_ms, minted";
     "minted, owner, note, deadline)\nend" => "minted, owner, note, now_ms + 30000)\nend";
-    "if not is_new(id) then return { 4 } end\n  if not holds_id(old)" => "if not holds_id(old)";
-    "if not holds_id(old) then return { 0, settle({}), why_not_held(old) } end"
-        => "if not holds_id(old) then add(old, now_ms, '0', owner, note, now_ms + 1000) end";
-    "if writes(id) and not may_write() then return { 2, unswept } end" => "";
-    "return { 2, unswept }" => "return { 2, 0 }";
-    "return { 1, settle({}), token_of(id)" => "return { 1, 0, token_of(id)";
+    "if not is_new(lock, id) then return { CANCELLED } end\n  if not lock:holds_id(old)" => "if not lock:holds_id(old)";
+    "if not lock:holds_id(old) then return { NOT_HELD, settle(lock, {}), lock:why_not_held(old) } end"
+        => "if not lock:holds_id(old) then add(lock, old, now_ms, '0', owner, note, now_ms + 1000) end";
+    "if writes(id) and not may_write() then return { BUSY, lock.unswept } end" => "";
+    "return { BUSY, lock.unswept }" => "return { BUSY, 0 }";
+    "return { TAKEN, settle(lock, {}), lock:token_of(id)" => "return { TAKEN, 0, lock:token_of(id)";
     // rwlock/release.lua
-    "if not deadline or tonumber(deadline) <= now_ms or" => "if not deadline or";
-    "or redis.call('EXISTS', queue) == 1 then return nil end" => "then return nil end";
+    "if not deadline or tonumber(deadline) <= now_ms then return nil end" => "if not deadline then return nil end";
+    "(are_calm or redis.call('EXISTS', queue) == 0) and " => "";
     "if redis.call('ZCARD', holds) == alone and redis.call('HLEN', notes) == 2\n    and (share == 'r' or redis.call('ZSCORE', holds, '~w')) then"
         => "if true then";
-    "late == '0' and at_least_ms == '0' and quickly()" => "at_least_ms == '0' and quickly()";
-    "late == '0' and at_least_ms == '0' and quickly()" => "late == '0' and quickly()";
     // semaphore/acquire.lua
-    "if not found[1] and not found[2]" => "if not found[2]";
-    "if not found[1] and not found[2]" => "if not found[1]";
-    "and sum <= server" => "and sum <= server + 1";
-    "redis.call('EXISTS', queue, gone) == 0" => "redis.call('EXISTS', gone) == 0";
-    "redis.call('EXISTS', queue, gone) == 0" => "redis.call('EXISTS', queue) == 0";
-    "and redis.call('ZCOUNT', holds, '1000000000', text(now_ms)) == 0" => "";
-    "and redis.call('HEXISTS', notes, '=' .. owner) == 0 then" => "then";
-    "if redis.call('PTTL', holds) < least_ms then redis.call('PEXPIREAT', holds, ends) end" => "";
-    "if redis.call('PTTL', notes) < least_ms then redis.call('PEXPIREAT', notes, ends) end" => "";
-    "if server ~= limit then return { 1," => "if false then return { 1,";
-    "if server ~= limit then reply[#reply + 1] = 'limit|' .. text(server) end" => "";
-    "if is_new_limit and (reply[1] == 1 or reply[1] >= 4) then settle({}) end" => "";
-    // semaphore/check.lua
-    "follow(-limit, waiting[FIRST])" => "set_up(-limit)";
+    "if known[1] or known[2] or redis.call('ZCOUNT'" => "if known[2] or redis.call('ZCOUNT'";
+    "if known[1] or known[2] or redis.call('ZCOUNT'" => "if known[1] or redis.call('ZCOUNT'";
+    "if sum > in_force then" => "if sum > in_force + 1 then";
+    "unpack(keys, #sizes + 1, 3 * #sizes)" => "unpack(keys, 2 * #sizes + 1, 3 * #sizes)";
+    "#sizes + 1, 3 * #sizes)" => "#sizes + 1, 2 * #sizes)";
+    " or redis.call('ZCOUNT', holds, '1000000000', since_text) > 0" => "";
+    "if redis.call('HEXISTS', notes, field) == 1 then return nil end" => "";
+    "if left_ms < least_ms then" => "if false then";
+    "redis.call('PEXPIREAT', notes, text(now_ms + left_ms))" => "";
+    "with_limit(granted, in_force)" => "granted";
+    "return with_limit(reply, (permits(lock)))" => "return reply";
+    "if new_limits[at] and (reply[1] == TAKEN or reply[1] >= CANCELLED) then settle(lock, {}) end" => "";
+    "if left_ms <= 0 or in_force ~= limit then" => "if left_ms <= 0 then";
+    "if left_ms <= 0 or in_force ~= limit then" => "if in_force ~= limit then";
+    "not (known[1] or known[2]) and " => "";
+    " and tonumber(share_of(id)) <= in_force" => "";
     // semaphore/adopt.lua
-    "  remove(earlier)\n" => "";
+    "  remove(lock, earlier)\n" => "";
     "moved[#moved + 1], moved[#moved + 2] = '0', '=' .. entry" => "";
-    "if not holds_id(id) then\n  -- An expired" => "if true then\n  -- An expired";
-    "if not is_new(id) or cools(id) or redis.call('ZSCORE', holds, id) then return { 4, now_text } end\n  local earlier"
+    "if not lock:holds_id(id) then\n  -- An expired" => "if true then\n  -- An expired";
+    "if not is_new(lock, id) or lock:cools(id) or redis.call('ZSCORE', holds, id) then return { CANCELLED, now_text } end\n  local earlier"
         => "local earlier";
-    "or redis.call('ZSCORE', holds, id) then return { 4, now_text } end\n  local earlier"
-        => "then return { 4, now_text } end\n  local earlier";
-    "math.max(latest, score(entry))" => "latest";
+    "or redis.call('ZSCORE', holds, id) then return { CANCELLED, now_text } end\n  local earlier"
+        => "then return { CANCELLED, now_text } end\n  local earlier";
+    "math.max(latest, score(lock, entry))" => "latest";
     "first = math.min(first, since)" => "first = now_ms";
     "latest, text(weight), '=' .. id, unpack(moved))" => "latest)";
     // semaphore/release.lua
-    "at_least_ms == '0' and redis.call('EXISTS', queue) == 0 then" => "at_least_ms == '0' then";
-    "found[1] and tonumber(found[1]) > now_ms and redis" => "found[1] and redis";
-    "if owner and redis.call('HGET', notes, '=' .. owner) == cmsgpack.pack({ id }) then" => "if owner then";
-    "tonumber(found[2] or string.match(id, '^[^|]*|%d+|(%d+)|'))" => "tonumber(string.match(id, '^[^|]*|%d+|(%d+)|'))";
-    "redis.call('ZREM', holds, id, '=' .. id)" => "redis.call('ZREM', holds, id)";
-    "redis.call('ZADD', holds, text(tonumber(found[3]) - weight), '#u')" => "";
+    "if not (field and (next_field or is_calm)) then return end" => "if not field then return end";
+    "if (found[1] or 0) + 0 <= now_ms or" => "if not found[1] or";
+    " or string.byte(list or '') ~= 0x91" => "";
+    "<= now_ms or found[2] then return nil" => "<= now_ms then return nil";
+    "redis.call('ZADD', holds, text(used), '#u')" => "";
+    " and next_id ~= id then" => " then";
     // semaphore/reset_limit.lua
     "review(origin)\norigin.bound" => "origin.bound";
     "origin.bound, origin.is_set = 0, false" => "origin.is_set = false";
@@ -404,5 +465,5 @@ pub(crate) const MISTAKES: &[(&str, &str)] = mistakes! {
     "origin.bound, origin.is_set = limit, true" => "origin.bound = limit";
     "math.max(origin.ends_ms, now_ms + keep_ms)" => "origin.ends_ms";
     "math.max(origin.ends_ms, now_ms + keep_ms)" => "now_ms + 60000";
-    "return { settle({}), now_text }" => "return { 0, now_text }";
+    "return { settle(lock, {}), now_text }" => "return { NOT_HELD, now_text }";
 };

@@ -113,8 +113,13 @@ impl Lock {
     fn review(&mut self) {
         let (now, listening) = (self.now_ms(), self.listening);
         let processes = &mut self.origin.processes;
-        for process in processes.iter_mut().filter(|one| one.is_current && listening[one.inbox]) {
-            process.seen_ms = now;
+        for process in processes.iter_mut().filter(|one| one.is_current) {
+            let was_there = process.seen_ms + REVIEW_MS >= self.origin.review_ms;
+            if listening[process.inbox] {
+                process.seen_ms = now;
+            } else if was_there {
+                process.seen_ms = process.seen_ms.max(now - REVIEW_MS);
+            }
         }
         processes.retain(|process| process.seen_ms + ABSENT_MS > now);
         self.origin.review_ms = now + REVIEW_MS;
@@ -147,7 +152,7 @@ impl Lock {
         let lowest = self.origin.processes.iter().map(|process| process.number).min();
         let (limit, keep_ms) = match (self.origin.rule, lowest) {
             (Rule::Lowest, Some(lowest)) => (lowest, UNUSED_MS),
-            (Rule::AtMost(bound), Some(lowest)) if lowest < bound => (lowest, UNUSED_MS),
+            (Rule::AtMost(bound), Some(lowest)) if lowest <= bound => (lowest, UNUSED_MS),
             (Rule::Lowest, None) => (fallback, LIMIT_MS),
             (Rule::AtMost(limit) | Rule::Set(limit), _) => (limit, LIMIT_MS),
         };

@@ -1,6 +1,7 @@
 //! Fixed sequences for situations that rarely occur in random ones.
 
 use leasehold_lua::Share::{self, Exclusive, Read, Weight};
+use leasehold_lua::inspect::Inspection;
 use leasehold_lua::reply::AdoptReply;
 use leasehold_lua::reply::{AcquireReply, ReleaseReply};
 use leasehold_lua::{Mode, rwlock, semaphore};
@@ -148,9 +149,17 @@ pub(crate) const CASES: &[Case] = &[
         Follow(0, 2), OverwriteLimit(2), Follow(0, 5), Pass(61_000), Follow(0, 5),
         SetLimit(7), Pass(2_000), Follow(0, 5), OverwriteLimit(7), Follow(0, 5),
     ]),
-    ("a limit of unknown origin ends after a minute", SEMAPHORE, false, &[
-        Acquire(permits(1, 10, 1, 1)), Follow(0, 3), Pass(80_000), Follow(0, 5),
+    ("a lower limit of unknown origin ends after a minute", SEMAPHORE, false, &[
+        Acquire(permits(1, 10, 1, 1)), Follow(0, 4), Pass(80_000), Follow(0, 5),
     ]),
+    ("an idle process counts if its number equals a limit of unknown origin", SEMAPHORE, false, &[
+        Acquire(permits(1, 10, 1, 1)), Follow(0, 3), Pass(80_000), Follow(1, 5), Do(|story| limit_is(story, 3)),
+    ]),
+    ("a process that loses its connection after a pause still counts", SEMAPHORE, false, &[
+        Follow(0, 2), Pass(90_000), Disconnect(0), Follow(1, 5), Do(|story| limit_is(story, 2)),
+        Pass(51_000), Follow(1, 5), Do(|story| limit_is(story, 5)),
+    ]),
+    ("a hold without its note cools down", RWLOCK, false, &[Do(cools_without_note)]),
     ("a higher limit admits waiters although the caller never fits", SEMAPHORE, false, &[
         Follow(1, 3), Disconnect(1), Pass(55_000), Acquire(permits(3, 10, 1, 30)), Acquire(permits(1, 11, 2, 30)), Pass(6_000),
         Do(|story| story.acquire(SEMAPHORE, permits(9, 12, 3, 30), Request { limit: 5, seeks_lowest: true, ..Request::ANY })),
@@ -212,6 +221,30 @@ impl Story<'_> {
             Do(act) => act(self),
         }
     }
+}
+
+fn limit_is(story: &mut Story<'_>, limit: u32) -> Outcome {
+    let call = semaphore::VERBS.inspect(&keys(SEMAPHORE), 0);
+    same(&story.once(&call, Inspection::decode)?.limit, &limit)
+}
+
+/// The client says how much of the cool-down is left, so the lost note does not matter.
+fn cools_without_note(story: &mut Story<'_>) -> Outcome {
+    for (at, share) in [(RWLOCK, Read), (SEMAPHORE, Weight(3))] {
+        let (holder, verbs) = (client(10, 1, share, 30), super::VERBS[at]);
+        story.acquire(at, holder, Request::ANY)?;
+        story.run_step(at, LoseNotes)?;
+        let release = verbs.release_and_close(&keys(at), &holder.id(), false, 500, terms_above(0));
+        let released = story.once(&release, ReleaseReply::decode)?;
+        same(&released, &ReleaseReply::Released { again: false })?;
+        let holds = story.once(&verbs.inspect(&keys(at), 5), Inspection::decode)?.holds;
+        same(
+            &holds.iter().map(|hold| hold.deadline_ms).collect(),
+            &vec![story.now_us / 1_000 + 500],
+        )?;
+        story.check_effects()?;
+    }
+    Ok(())
 }
 
 /// One call removes some of the expired writers. Then the clock goes back to a time when they had not expired.

@@ -1,0 +1,35 @@
+-- A short path: new waiters join the queue of a lock that is busy. It leaves the same data as lib/acquire, without the
+-- cost of defining that. It stops at the first call that is unusual in any way.
+--#include codes
+--#include clock
+--#include ids
+--#include group
+--#include waiters
+
+-- `left_ms`: until the first hold ends. `has_to_wait(id)`: whether a waiter does not fit now, but will some day.
+-- `is_newcomer(id, owner)`: whether the holds give no reason to treat this call differently.
+local function join(group, lock, first, last, left_ms, has_to_wait, is_newcomer)
+  local head = redis.call('ZRANGE', lock.queue, '0', '0')[1]
+  local found = redis.call('HMGET', lock.timeouts, '#', head or '#')
+  if not has_to_wait(head or words_of(group, first)) then return end
+  if head and not is_present(head, read_waiter(found[2])) then return end -- I21
+
+  local ticket, deadline = math.max(tonumber(found[1] or 0), now_us - 1), text(now_ms + lock.terms.wait_ms)
+  local check_ms = math.min(lock.terms.check_ms, left_ms)
+  for call = first, last do
+    local id, owner, note = words_of(group, call)
+    if not (is_newcomer(id, owner) and listening(inbox_of(id))) or redis.call('ZSCORE', lock.gone, id) then return end
+    ticket = ticket + 1
+    local place = ticket == now_us and now_text or text(ticket)
+    if redis.call('ZADD', lock.queue, 'NX', place, id) == 0 then return end
+    redis.call('HSET', lock.timeouts, '#', place, id, deadline .. '|' .. owner .. '|' .. note)
+    if call == first and (head or found[1]) then
+      keep_queue(lock, deadline)
+    elseif call == first then -- both keys are new
+      redis.call('PEXPIREAT', lock.queue, deadline)
+      redis.call('PEXPIREAT', lock.timeouts, deadline)
+    end
+    local position = head and redis.call('ZRANK', lock.queue, id) or call - first
+    group.replies[call] = QUEUED_TEXT .. string.format('%d %d ', position, check_ms) .. place .. ' 0 ' .. now_text
+  end
+end

@@ -1,0 +1,135 @@
+//! Acquires and releases that travel together: one run of a script serves all calls that have the same options.
+//!
+//! `lib/group.lua` describes the order of keys and arguments.
+
+use std::ptr;
+
+use crate::call::{Call, Words};
+use crate::kinds::kinds;
+
+/// The places of the arguments that every such script begins with. The options follow.
+const TERMS: usize = 0;
+const OPTIONS: usize = 2;
+
+/// One character counts the calls of a lock, and Lua can pass only some thousand keys to a command.
+const LARGEST: usize = 64;
+const USUAL: usize = 32;
+
+/// Calls of the same script with the same options, to be sent as one. Each of them has a `T`.
+#[derive(Debug)]
+pub struct Group<'a, T> {
+    /// The calls of a lock follow each other, in the order in which they were added.
+    members: Vec<(&'a Call, T)>,
+    /// The first key of each lock, and how many calls it has.
+    locks: Vec<(&'a [u8], u8)>,
+    /// How many arguments they share.
+    shared: usize,
+    /// The call with the highest floor for tokens, whose terms apply to all.
+    newest: &'a Call,
+}
+
+/// Whether a call can join a [`Group`]. Those that serve many acquisitions travel alone.
+pub fn takes(call: &Call) -> bool {
+    own_words(call).is_some()
+}
+
+/// How many of a call's last arguments are its own.
+fn own_words(call: &Call) -> Option<usize> {
+    kinds().find_map(|verbs| {
+        let (acquires, releases) =
+            (ptr::eq(verbs.acquire, call.script), ptr::eq(verbs.release, call.script));
+        acquires.then_some(3).or(releases.then_some(1))
+    })
+}
+
+fn lock_of(call: &Call) -> &[u8] {
+    call.keys.get(0)
+}
+
+/// The floor of a call's terms, in a form that sorts like its number, and the other terms.
+fn terms_of(call: &Call) -> ((usize, &[u8]), &[u8]) {
+    let terms = call.args.get(TERMS);
+    let digits = terms.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    ((digits, &terms[..digits]), &terms[digits..])
+}
+
+/// Adds the first word of each row, then the second one, and so on.
+fn push_columns<'a>(words: &mut Words, mut rows: Vec<impl Iterator<Item = &'a [u8]>>) {
+    while rows.iter_mut().all(|row| row.next().map(|word| words.push_bytes(word)).is_some()) {}
+}
+
+impl<'a, T> Group<'a, T> {
+    /// A group of one call.
+    ///
+    /// # Panics
+    /// If the call has to travel alone: see [`takes`].
+    pub fn new(call: &'a Call, tag: T) -> Self {
+        let own = own_words(call).expect("only calls that `takes` accepts");
+        let (mut members, mut locks) = (Vec::with_capacity(USUAL), Vec::with_capacity(USUAL));
+        members.push((call, tag));
+        locks.push((lock_of(call), 1));
+        Self { members, locks, shared: call.args.len() - own, newest: call }
+    }
+
+    /// Whether there is room, and this call has the script and the options of the others.
+    pub fn accepts(&self, call: &Call) -> bool {
+        self.members.len() < LARGEST
+            && ptr::eq(call.script, self.newest.script)
+            && call.args.len() == self.newest.args.len()
+            && self.options_of(call).eq(self.options_of(self.newest))
+            && (self.has_terms_of(call) || terms_of(call).1 == terms_of(self.newest).1)
+    }
+
+    fn options_of<'b>(&self, call: &'b Call) -> impl Iterator<Item = &'b [u8]> {
+        call.args.iter().take(self.shared).skip(OPTIONS)
+    }
+
+    fn has_terms_of(&self, call: &Call) -> bool {
+        call.args.get(TERMS) == self.newest.args.get(TERMS)
+    }
+
+    /// Adds a call that the group [accepts](Self::accepts). It runs after the others for its lock.
+    pub fn add(&mut self, call: &'a Call, tag: T) {
+        debug_assert!(self.accepts(call));
+        if !self.has_terms_of(call) && terms_of(call).0 > terms_of(self.newest).0 {
+            self.newest = call;
+        }
+        let lock = lock_of(call);
+        // The names of locks often begin alike.
+        let is_same = |other: &[u8]| other.last_chunk::<8>() == lock.last_chunk() && other == lock;
+        let Some(at) = self.locks.iter().position(|(other, _)| is_same(other)) else {
+            self.locks.push((lock, 1));
+            return self.members.push((call, tag));
+        };
+        let end = self.locks[..=at].iter().map(|(_, calls)| usize::from(*calls)).sum();
+        self.locks[at].1 += 1;
+        self.members.insert(end, (call, tag));
+    }
+
+    /// The calls, in the order of their replies.
+    pub fn members(&self) -> &[(&'a Call, T)] {
+        &self.members
+    }
+
+    /// One call for all of them. If there are several, its reply is an array with the reply or the error of each, or a
+    /// text that is the reply to all.
+    pub fn call(&self) -> Call {
+        let Call { script, keys, args } = self.newest;
+        let sizes: Vec<u8> = self.locks.iter().map(|(_, calls)| b'0' + calls).collect();
+        let mut next = 0;
+        let firsts = self.locks.iter().map(|(_, calls)| {
+            let (first, _) = self.members[next];
+            next += usize::from(*calls);
+            first.keys.iter()
+        });
+        let mut all_keys = Words::with_room(keys.len() * self.locks.len());
+        push_columns(&mut all_keys, firsts.collect());
+        let mut words = Words::with_room(args.len() + 3 * self.members.len())
+            .with(args.get(TERMS))
+            .with(&*sizes)
+            .with_all(self.options_of(self.newest));
+        let own = self.members.iter().map(|(call, _)| call.args.iter().skip(self.shared));
+        push_columns(&mut words, own.collect());
+        Call { script, keys: all_keys, args: words }
+    }
+}

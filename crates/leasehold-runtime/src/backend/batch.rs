@@ -1,0 +1,114 @@
+//! Calls that are sent in one piece: sorts them into groups, and hands out the replies.
+//!
+//! A call joins an earlier group if it can. That changes no order that a caller can rely on: it overtakes no call for the
+//! same lock that its own task has made, and no acquire overtakes another one.
+
+use std::ptr;
+use std::sync::Arc;
+
+use leasehold_lua::group::Group;
+use leasehold_lua::{Call, Reply};
+use redis::Value;
+use tokio::sync::oneshot;
+use tokio::task;
+
+use super::failure::Failure;
+use super::script;
+
+/// A call, and where its answer goes.
+pub(super) struct Waiting {
+    pub(super) call: Arc<Call>,
+    /// `None` in `block_on`.
+    pub(super) task: Option<task::Id>,
+    pub(super) caller: oneshot::Sender<Answer>,
+}
+
+/// The reply to one call of a batch; `None` if the server refused to run it in a group.
+pub(super) type Answer = Option<Result<Reply, Failure>>;
+
+pub(super) struct Batch {
+    commands: Vec<Call>,
+    /// For each command, its calls.
+    members: Vec<Members>,
+    callers: Vec<Option<oneshot::Sender<Answer>>>,
+}
+
+struct Members {
+    /// The places of their callers, in the order of the replies.
+    places: Vec<usize>,
+    has_several_locks: bool,
+}
+
+fn is_same_lock(one: &Call, other: &Call) -> bool {
+    one.keys.iter().next() == other.keys.iter().next()
+}
+
+/// Sorts calls into groups, in which each has its place in `calls`.
+fn groups(calls: &[Waiting], may_mix_locks: bool) -> Vec<Group<'_, usize>> {
+    let mut groups: Vec<Group<'_, usize>> = Vec::new();
+    'calls: for (place, Waiting { call, task, .. }) in calls.iter().enumerate() {
+        let comes_first = |(earlier, at): &(&Call, usize)| {
+            (ptr::eq(earlier.script, call.script) || calls[*at].task == *task)
+                && is_same_lock(earlier, call)
+        };
+        for group in groups.iter_mut().rev() {
+            if (may_mix_locks || is_same_lock(group.members()[0].0, call)) && group.accepts(call) {
+                group.add(call, place);
+                continue 'calls;
+            }
+            if group.members().iter().any(comes_first) {
+                break;
+            }
+        }
+        groups.push(Group::new(call, place));
+    }
+    groups
+}
+
+impl Batch {
+    /// `may_mix_locks`: one script may run the calls of several locks.
+    pub(super) fn new(calls: Vec<Waiting>, may_mix_locks: bool) -> Self {
+        let describe = |group: Group<'_, usize>| {
+            let all = group.members();
+            let places = all.iter().map(|(_, place)| *place).collect();
+            let has_several_locks = !is_same_lock(all[0].0, all[all.len() - 1].0);
+            (group.call(), Members { places, has_several_locks })
+        };
+        let (commands, members) = groups(&calls, may_mix_locks).into_iter().map(describe).unzip();
+        Self { commands, members, callers: calls.into_iter().map(|it| Some(it.caller)).collect() }
+    }
+
+    pub(super) fn commands(&self) -> &[Call] {
+        &self.commands
+    }
+
+    /// Gives each caller its part of the replies to the commands. Missing ones have timed out. `refused` is called first
+    /// if the server does not take the keys of several locks in one script.
+    pub(super) fn answer(mut self, replies: Vec<Result<Value, Failure>>, refused: impl Fn()) {
+        let mut replies = replies.into_iter();
+        let lost = || Err(Failure::timed_out());
+        for Members { places, has_several_locks } in self.members {
+            let is_group = places.len() > 1;
+            let callers = places.into_iter().filter_map(|place| self.callers[place].take());
+            match replies.next().unwrap_or_else(lost) {
+                Ok(Value::Array(each)) if is_group => {
+                    let each = each.into_iter().map(Ok).chain(std::iter::repeat_with(lost));
+                    for (caller, reply) in callers.zip(each) {
+                        drop(caller.send(Some(reply.and_then(script::read))));
+                    }
+                }
+                // One of the callers may not use its key, or the keys are in different slots. Each has to ask alone.
+                Err(failure)
+                    if has_several_locks && !failure.may_have_run && !failure.transient =>
+                {
+                    refused();
+                    callers.for_each(|caller| drop(caller.send(None)));
+                }
+                same => {
+                    let same = same.and_then(script::read);
+                    callers.for_each(|caller| drop(caller.send(Some(same.clone()))));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! Groups and short paths only save time. One server gets groups of calls. Another one gets the same calls one by one,
+//! and has only the general path. Both give the same replies, send the same messages and keep the same data.
+
+use fastrand::Rng;
+use leasehold_lua::group::Group;
+use leasehold_lua::reply::{AcquireReply, ReleaseReply};
+use leasehold_lua::{Call, Keys, Mode, ObjectName, Share, Verbs, fair, mutex, rwlock, semaphore};
+use leasehold_testing::Snapshot;
+use redis::{Value, cmd};
+
+use crate::client::{Client, INBOXES};
+use crate::server::{InMemory, Outcome, Redis, reply};
+use crate::story::{START_US, same, terms_above};
+
+/// Each short path, and what switches it off. The lone release of a shared hold for which nobody waits stays, because it
+/// leaves the expired holds of others to the next call. The model covers it.
+const WITHOUT_SHORT_PATHS: &[(&str, &str)] = &[
+    ("if are_free or locks > 1 or unstored then", "if false then"),
+    ("if mode == 'wait' ", "if false "),
+    ("local function take_quickly(", "local function take_quickly() end\nlocal function unused("),
+    (
+        "replies = #sizes, #words - 4, {}\nlocal is_plain = ",
+        "replies = #sizes, #words - 4, {}\nlocal is_plain = false and ",
+    ),
+];
+
+/// No run lasts longer, so that it doesn't matter when an idle semaphore expires.
+const LONGEST_US: u64 = 55_000_000;
+
+#[test]
+fn groups_and_short_paths_leave_the_same_data_as_the_general_path() {
+    for (text, _) in WITHOUT_SHORT_PATHS {
+        assert!(leasehold_lua::scripts().iter().any(|it| it.source().contains(text)), "{text}");
+    }
+    let mut twins = Twins::start(&[]);
+    crate::play(3_000, |seed, steps, _| twins.play(seed, steps));
+}
+
+pub(crate) struct Twins {
+    pub(crate) quick: InMemory,
+    general: InMemory,
+}
+
+impl Twins {
+    /// Starts both servers, with these changes in the scripts.
+    pub(crate) fn start(changes: &[(&str, &str)]) -> Self {
+        let general = InMemory::start(&[changes, WITHOUT_SHORT_PATHS].concat());
+        Self { quick: InMemory::start(changes), general }
+    }
+
+    fn both(&mut self) -> [&mut InMemory; 2] {
+        [&mut self.quick, &mut self.general]
+    }
+
+    pub(crate) fn play(&mut self, seed: u64, steps: &[u64]) -> Outcome {
+        let mut crowd = Crowd::new(seed);
+        let mut now_us = START_US;
+        for server in self.both() {
+            server.ask(&cmd("FLUSHALL"))?;
+            INBOXES.iter().for_each(|inbox| server.listen(inbox, true));
+        }
+        for step in steps {
+            crowd.random.seed(*step);
+            let passes_us = [0, 30, 2_000, 200_000, 3_000_000][crowd.random.usize(0..5)];
+            now_us = (now_us + crowd.random.u64(0..=passes_us)).min(START_US + LONGEST_US);
+            self.both().into_iter().for_each(|server| server.set_time(now_us));
+            match crowd.random.u8(0..16) {
+                0 => {
+                    let (inbox, is_on) = (INBOXES[crowd.random.usize(0..3)], crowd.random.bool());
+                    self.both().into_iter().for_each(|server| server.listen(inbox, is_on));
+                }
+                1..=8 => self.compare(&crowd.acquires())?,
+                _ => self.compare(&crowd.releases())?,
+            }
+        }
+        Ok(())
+    }
+
+    fn compare(&mut self, calls: &[Call]) -> Outcome {
+        let mut group = Group::new(&calls[0], ());
+        calls[1..].iter().for_each(|call| group.add(call, ()));
+        let found = self.quick.call(&group.call())?;
+        let (mut messages, mut data) = (vec![], Snapshot::new());
+        for (place, (call, ())) in group.members().iter().enumerate() {
+            let expected = self.general.call(call)?;
+            let own = match &found.reply {
+                Value::Array(replies) if calls.len() > 1 => replies.get(place).ok_or("too few")?,
+                one => one,
+            };
+            same(&decoded(call, own)?, &decoded(call, &expected.reply)?)?;
+            messages.extend(expected.messages);
+            data = expected.data;
+        }
+        // Only the messages of one lock have an order.
+        let sorted = |messages: &[Value]| {
+            let mut texts: Vec<_> = messages.iter().map(|it| format!("{it:?}")).collect();
+            texts.sort();
+            texts
+        };
+        same(&sorted(&found.messages), &sorted(&messages))?;
+        same(&comparable(found.data), &comparable(data))
+    }
+}
+
+/// A short path replies with a text where the general path has an array.
+fn decoded(call: &Call, value: &Value) -> Result<String, String> {
+    let reply = reply(value)?;
+    Ok(if call.script.name().ends_with("acquire") {
+        format!("{:?}", (AcquireReply::decode(&reply), AcquireReply::differing_limit(&reply)))
+    } else {
+        format!("{:?}", ReleaseReply::decode(&reply))
+    })
+}
+
+/// The keys of a semaphore last for at least a minute, and its short path adds some slack on purpose.
+fn comparable(mut data: Snapshot) -> Snapshot {
+    for (key, item) in &mut data {
+        if key.0.starts_with(b"lh1:semaphore")
+            && (key.0.ends_with(b":notes") || key.0.ends_with(b"}"))
+        {
+            item.expires_ms =
+                item.expires_ms.map(|ms| ms.min((START_US + LONGEST_US).cast_signed() / 1_000));
+        }
+    }
+    data
+}
+
+/// The clients of up to three locks of one kind.
+struct Crowd {
+    random: Rng,
+    verbs: &'static Verbs,
+    locks: usize,
+    /// Those that have called and were not released, each with its lock. The oldest ones probably hold it.
+    active: Vec<(usize, Client)>,
+    ended: Vec<(usize, Client)>,
+}
+
+impl Crowd {
+    fn new(seed: u64) -> Self {
+        let mut random = Rng::with_seed(seed);
+        let kinds =
+            [&mutex::VERBS, &fair::VERBS, &rwlock::VERBS, &semaphore::VERBS, &semaphore::VERBS];
+        let (verbs, locks) = (kinds[random.usize(0..kinds.len())], random.usize(1..=3));
+        Self { random, verbs, locks, active: vec![], ended: vec![] }
+    }
+
+    fn keys(&self, lock: usize) -> Keys {
+        let name = ["a", "b", "c"][lock].as_bytes();
+        Keys::new(ObjectName { prefix: b"", kind: self.verbs.kind, group: None, name })
+    }
+
+    fn one_in(&mut self, count: u32) -> bool {
+        self.random.u32(0..count) == 0
+    }
+
+    fn size(&mut self) -> usize {
+        [1, 1, 2, 3, 6][self.random.usize(0..5)]
+    }
+
+    fn newcomer(&mut self, lease_ms: u64) -> (usize, Client) {
+        let number = self.random.u32(100..1_000_000_000);
+        let share = match (self.verbs.kind, self.random.u8(0..8)) {
+            ("semaphore", 0) => Share::Weight(self.random.u32(2..6)),
+            ("semaphore", _) => Share::Weight(1),
+            ("rwlock", 0..5) => Share::Read,
+            ("mutex", 0) => Share::Passing,
+            _ => Share::Exclusive,
+        };
+        let owner = if self.one_in(6) { self.random.u32(0..2) } else { number };
+        let client = Client { number, owner, lease_ms, inbox: self.random.usize(0..3), share };
+        let newcomer = (self.random.usize(0..self.locks), client);
+        self.active.push(newcomer);
+        newcomer
+    }
+
+    fn acquires(&mut self) -> Vec<Call> {
+        let lease_ms = [1_000, 30_000, 30_000][self.random.usize(0..3)];
+        let mode = match self.random.u8(0..8) {
+            0 => Mode::Try,
+            // With more waiters, the script would look at random ones.
+            1 if self.active.len() < 10 => Mode::Wait { max_waiters: Some(2) },
+            _ => Mode::Wait { max_waiters: None },
+        };
+        let limit = (self.verbs.kind == "semaphore").then(|| if self.one_in(8) { 4 } else { 3 });
+        let is_patient = self.verbs.kind == "fair" && self.one_in(3);
+        let size = self.size();
+        let acquire = |_| {
+            let known =
+                self.active.iter().chain(&self.ended).filter(|it| it.1.lease_ms == lease_ms);
+            let copy = self.random.choice(known.copied().collect::<Vec<_>>());
+            let copy = copy.filter(|_| self.one_in(5));
+            let (lock, client) = copy.unwrap_or_else(|| self.newcomer(lease_ms));
+            let (keys, words, terms) = (self.keys(lock), client.words(), terms_above(0));
+            if is_patient {
+                return fair::acquire_patiently(&keys, words.acquisition(), mode, terms, 4_000);
+            }
+            self.verbs.acquire(&keys, limit, words.acquisition(), mode, terms)
+        };
+        (0..size).map(acquire).collect()
+    }
+
+    fn releases(&mut self) -> Vec<Call> {
+        let (late, at_least_ms) = (self.one_in(8), if self.one_in(8) { 900 } else { 0 });
+        let size = self.size();
+        let release = |_| {
+            if self.active.is_empty() {
+                self.newcomer(30_000);
+            }
+            if self.ended.is_empty() || !self.one_in(8) {
+                let at = if self.one_in(4) { self.random.usize(0..self.active.len()) } else { 0 };
+                self.ended.push(self.active.remove(at));
+            }
+            let (lock, client) = self.ended[self.ended.len() - 1];
+            self.verbs.release(&self.keys(lock), &client.id(), late, at_least_ms, terms_above(0))
+        };
+        (0..size).map(release).collect()
+    }
+}
