@@ -15,19 +15,32 @@ const NOISE: Duration = Duration::from_millis(1);
 pub(super) fn missed() -> Duration {
     static FIRST: OnceLock<(Duration, Instant)> = OnceLock::new();
     static MISSED: Missed = Missed(AtomicU64::new(0));
+    /// The period of about a millisecond in which the clocks were last compared.
+    static COMPARED_IN: AtomicU64 = AtomicU64::new(u64::MAX);
     let Some(uptime) = uptime() else { return Duration::ZERO };
+    // Reading the other clock takes time, and a suspend can hide only in a pause that is at least as long.
+    let period = uptime.as_secs() << 10 | u64::from(uptime.subsec_nanos() >> 20);
+    if COMPARED_IN.load(Ordering::Acquire) == period {
+        return MISSED.known();
+    }
     let (first_uptime, first) = FIRST.get_or_init(|| (uptime, Instant::now()));
-    MISSED.update(uptime.saturating_sub(*first_uptime), first.elapsed())
+    let missed = MISSED.update(uptime.saturating_sub(*first_uptime), first.elapsed());
+    COMPARED_IN.store(period, Ordering::Release);
+    missed
 }
 
 /// The missed time that is known so far, in microseconds.
 struct Missed(AtomicU64);
 
 impl Missed {
+    fn known(&self) -> Duration {
+        Duration::from_micros(self.0.load(Ordering::Relaxed))
+    }
+
     /// Compares the time that has `passed` with the part of it in which the machine was `awake`. That one is read
     /// second, so a thread that is interrupted in between finds too little, and never a suspend that did not happen.
     fn update(&self, passed: Duration, awake: Duration) -> Duration {
-        let known = Duration::from_micros(self.0.load(Ordering::Relaxed));
+        let known = self.known();
         let found = passed.saturating_sub(awake);
         if found < known + NOISE {
             return known;

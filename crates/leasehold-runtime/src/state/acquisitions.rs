@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustc_hash::FxHashMap;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -76,7 +77,7 @@ struct Group {
 #[derive(Default)]
 struct Table {
     closed: bool,
-    tracked: HashMap<Uuid, Tracked>,
+    tracked: FxHashMap<Uuid, Tracked>,
     groups: HashMap<Arc<[u8]>, Group>,
 }
 

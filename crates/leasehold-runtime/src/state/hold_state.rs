@@ -251,7 +251,14 @@ impl HoldState {
 
     /// How long the hold lasts without another renewal.
     pub(crate) fn remaining(&self) -> Duration {
-        if self.is_held() { self.deadline().left() } else { Duration::ZERO }
+        let inner = self.inner.lock();
+        let left =
+            if inner.phase == Phase::Held { inner.deadline().left() } else { Duration::ZERO };
+        drop(inner);
+        if left.is_zero() {
+            self.lost(); // This records an expiry.
+        }
+        left
     }
 
     /// The hold is released or given away. Returns the loss if there was one before.

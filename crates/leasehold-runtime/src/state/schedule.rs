@@ -1,8 +1,11 @@
 //! The jobs of the worker, and when each is due.
 
-use std::collections::{BTreeSet, HashMap};
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::collections::hash_map::Entry::Vacant;
+use std::hash::{BuildHasher, Hash, Hasher, RandomState};
+use std::sync::{Arc, LazyLock};
 
+use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
@@ -10,7 +13,7 @@ use crate::clock::{Backoff, Moment, now, sleep_towards};
 use crate::mutex::{Mutex, MutexGuard};
 
 /// A job that the worker repeats until it is removed.
-#[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Job {
     /// Renew this hold, or notice that it has ended.
     Renew(Uuid),
@@ -18,6 +21,17 @@ pub(crate) enum Job {
     Check(Arc<[u8]>),
     /// Ask the server for the state of this topic, which is called a look.
     Look(Arc<[u8]>),
+}
+
+/// A uuid is random, so the table needs no costly hash for it. Users choose the keys, and those do get one.
+impl Hash for Job {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        static SECRET: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+        hasher.write_u64(match self {
+            Self::Renew(uuid) => uuid.as_u64_pair().1,
+            Self::Check(key) | Self::Look(key) => SECRET.hash_one(key),
+        });
+    }
 }
 
 /// One run of a job. It schedules the next one. If it is dropped before that, it counts as failed.
@@ -62,7 +76,7 @@ pub(crate) struct Schedule {
 
 #[derive(Default)]
 struct Table {
-    entries: HashMap<Job, Entry>,
+    entries: FxHashMap<Job, Entry>,
     due: BTreeSet<(Moment, Job)>,
     /// Until when the worker sleeps.
     sleeps_until: Moment,
@@ -82,9 +96,12 @@ struct Entry {
 impl Schedule {
     /// Adds a job, or brings it forward. `pauses` are those after failed runs.
     pub(crate) fn add(&self, job: Job, at: Moment, pauses: impl FnOnce() -> Backoff) {
-        let (never, running) = (Moment::NEVER, None);
-        let entry = || Entry { at: never, running, again_by: never, pauses: pauses() };
-        self.table.lock().entries.entry(job.clone()).or_insert_with(entry);
+        let mut table = self.table.lock();
+        if let Vacant(place) = table.entries.entry(job.clone()) {
+            place.insert(Entry { at, running: None, again_by: Moment::NEVER, pauses: pauses() });
+            return self.enter(table, job, at);
+        }
+        drop(table);
         self.bring_forward(&job, at);
     }
 
@@ -130,7 +147,11 @@ impl Schedule {
         let Some(entry) = table.entries.get_mut(job) else { return };
         let before = std::mem::replace(&mut entry.at, at);
         table.due.remove(&(before, job.clone()));
-        table.due.insert((at, job.clone()));
+        self.enter(table, job.clone(), at);
+    }
+
+    fn enter(&self, mut table: MutexGuard<'_, Table>, job: Job, at: Moment) {
+        table.due.insert((at, job));
         if at < table.sleeps_until {
             drop(table);
             self.earlier.notify_one();

@@ -21,14 +21,16 @@ use spans::Span;
 pub(crate) struct Acquiring {
     waiting: metrics::Waiting,
     span: Span,
-    since: Moment,
+    /// `None` if nothing records how long it takes.
+    since: Option<Moment>,
     outcome: &'static str,
 }
 
 impl Acquiring {
     pub(crate) fn begin(spec: &Spec) -> Self {
         let (waiting, span) = (metrics::Waiting::begin(spec), Span::acquire(spec));
-        Self { waiting, span, since: now(), outcome: "dropped" }
+        let since = cfg!(any(feature = "metrics", feature = "tracing")).then(now);
+        Self { waiting, span, since, outcome: "dropped" }
     }
 
     /// Runs the call in its span.
@@ -47,7 +49,7 @@ impl Acquiring {
 
 impl Drop for Acquiring {
     fn drop(&mut self) {
-        let waited = now().since(self.since);
+        let waited = self.since.map(|since| now().since(since)).unwrap_or_default();
         self.waiting.ended(self.outcome, waited);
         self.span.ended(self.outcome, waited);
     }
