@@ -38,7 +38,8 @@ fn free_members_are_acquired_by_one_call() {
         let every_kind = |client: &Client| {
             let lock = MultiLock::of(&semaphore(client).many(2).expect("legal"))
                 .and(rwlock(client).write());
-            lock.and(&client.mutex("m")).and(&fair_lock(client, "f", LockOptions::default()))
+            let lock = lock.and(&client.mutex("m")).and(&client.mutex("n"));
+            lock.and(&fair_lock(client, "f", LockOptions::default()))
         };
         let [ours, theirs] = clients.each_ref().map(every_kind);
         ours.acquire().await.unwrap().release().await.unwrap(); // this sends the scripts
@@ -47,14 +48,14 @@ fn free_members_are_acquired_by_one_call() {
         let guard = ours.try_acquire().await.unwrap().unwrap();
         assert_eq!(servers.commands() - before, 1);
         let names: Vec<_> = guard.names().cloned().collect();
-        assert_eq!(names, ["f", "m", "r", "s"].map(Name::new), "in the order of their keys");
-        assert_eq!(guard.tokens().count(), 3, "permits have no token");
+        assert_eq!(names, ["f", "m", "n", "r", "s"].map(Name::new), "in the order of their keys");
+        assert_eq!(guard.tokens().count(), 4, "permits have no token");
         assert!(theirs.try_acquire().await.unwrap().is_none());
         guard.release().await.unwrap();
         assert_eq!(
             servers.commands() - before,
-            1 + 1 + 2,
-            "the other's try, a release, and the other releases together"
+            1 + 1 + 4,
+            "the other's try, the first release, and one for each script of the other four"
         );
     });
 }
