@@ -23,6 +23,8 @@ pub(crate) struct World {
     /// In a busy run, leases and holds are short and clients are patient. So the lock changes hands often, and most
     /// faults outlast a lease.
     pub(crate) is_busy: bool,
+    /// Whether most processes have a `fence_memory` of zero.
+    pub(crate) forgets_tokens: bool,
     pub(crate) network: Network,
     pub(crate) deployment: Arc<Deployment>,
     /// For the faults, the server that the next fault affects. Of independent servers, the checker reads this one.
@@ -45,6 +47,7 @@ impl World {
         let world = Self {
             primitive,
             is_busy: false,
+            forgets_tokens: seed.is_multiple_of(7),
             network,
             server: deployment.servers()[0].clone(),
             deployment,
@@ -55,6 +58,9 @@ impl World {
             checker: Checker::new(&log),
             log,
         };
+        if world.forgets_tokens {
+            world.checker.lost_token();
+        }
         for server in world.deployment.servers() {
             let (world, changed) = (world.clone(), server.clone());
             server.after_each_change(move |time| world.check_change(&changed, time));

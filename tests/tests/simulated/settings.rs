@@ -72,7 +72,7 @@ fn invalid_session_settings_are_refused_before_connecting() {
             |it| it.check_every(2 * SECOND),
             |it| it.grant_lease(SECOND).check_every(501 * MS),
             |it| it.waiter_deadline(SECOND),
-            |it| it.fence_memory(Duration::ZERO),
+            |it| it.fence_memory(31 * DAY),
             |it| it.clock_drift(500_001, MS),
             |it| it.clock_drift(10_000, Duration::MAX),
             |it| it.prefix("a{b"),

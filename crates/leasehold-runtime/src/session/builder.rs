@@ -102,6 +102,10 @@ impl SessionBuilder {
 
     /// How long the last fencing token of a name is kept after its grant. Default: 1 h. Tokens grow even after that, unless the
     /// server's clock is set back by more than the time since the last grant.
+    ///
+    /// Each name takes about 160 bytes for that long. With zero, a released lock leaves nothing behind, and a free mutex
+    /// is faster. Then any step back of the server's clock can make a token smaller than the one before, and the readers
+    /// of a read-write lock usually get no token.
     pub fn fence_memory(mut self, memory: Duration) -> Self {
         self.settings.fence_memory = memory;
         self
@@ -199,7 +203,7 @@ impl SessionBuilder {
                 check_every.saturating_mul(3)..=day,
                 "three times check_every to 24 h",
             ),
-            ("fence_memory", settings.fence_memory, ms..=day * 30, "1 ms to 30 days"),
+            ("fence_memory", settings.fence_memory, Duration::ZERO..=day * 30, "at most 30 days"),
             ("clock_drift", margin, Duration::ZERO..=second * 60, "at most a minute"),
         ])?;
         let braces = settings.prefix.iter().any(|byte| matches!(byte, b'{' | b'}'));

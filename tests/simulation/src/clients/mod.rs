@@ -237,7 +237,10 @@ pub async fn drop_after<F: Future>(mut polls: u32, future: F) -> Option<F::Outpu
 async fn connect(world: &World, process: &Process, number: usize) -> Session {
     loop {
         let (listener, name) = (world.clone(), process.name().to_owned());
-        let builder = world.deployment.session(number);
+        let mut builder = world.deployment.session(number);
+        if world.forgets_tokens && name != "client 2" {
+            builder = builder.fence_memory(Duration::ZERO);
+        }
         let builder = builder.on_event(move |event: &Event| {
             log!(listener, "{name} reports: {event:?}");
             listener.user_log.write();

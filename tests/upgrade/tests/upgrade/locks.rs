@@ -50,19 +50,42 @@ async fn tasks_of_both_versions_take_turns() {
             a.run(&contend).await;
             assert_eq!(b.answer().await, "ok");
 
-            let written = std::fs::read_to_string(file).unwrap();
-            let lines: Vec<_> = written.lines().collect();
-            assert_eq!(lines.len(), 400, "{kind}");
-            let token_of = |turn: &[&str]| {
-                let token = turn[0].strip_prefix("begin ").expect("one holder at a time");
-                assert_eq!(turn[1], format!("end {token}"), "{kind}: one holder at a time");
-                token.parse::<u64>().unwrap()
-            };
-            let tokens: Vec<_> = lines.chunks(2).map(token_of).collect();
-            assert!(kind == "permits" || tokens.is_sorted_by(|a, b| a < b), "{kind}: {tokens:?}");
+            check_turns(kind, file.path());
         }
     })
     .await;
+}
+
+/// The working tree keeps no tokens for names that begin with `forgetful`. The last release can't do that.
+#[tokio::test]
+async fn tokens_grow_beside_a_process_that_keeps_none() {
+    both_ways(async |fleet| {
+        for kind in ["mutex", "passing", "write", "multi"] {
+            let (file, name) =
+                (tempfile::NamedTempFile::new().unwrap(), format!("forgetful-{kind}"));
+            let contend = format!("contend {kind} {}", file.path().display());
+            let (mut a, mut b) = (fleet.a(&name).await, fleet.b(&name).await);
+            b.send(&contend);
+            a.run(&contend).await;
+            assert_eq!(b.answer().await, "ok");
+            check_turns(kind, file.path());
+        }
+    })
+    .await;
+}
+
+/// Checks what two processes have written for `contend`.
+fn check_turns(kind: &str, file: &std::path::Path) {
+    let written = std::fs::read_to_string(file).unwrap();
+    let lines: Vec<_> = written.lines().collect();
+    assert_eq!(lines.len(), 400, "{kind}");
+    let token_of = |turn: &[&str]| {
+        let token = turn[0].strip_prefix("begin ").expect("one holder at a time");
+        assert_eq!(turn[1], format!("end {token}"), "{kind}: one holder at a time");
+        token.parse::<u64>().unwrap()
+    };
+    let tokens: Vec<_> = lines.chunks(2).map(token_of).collect();
+    assert!(kind == "permits" || tokens.is_sorted_by(|a, b| a < b), "{kind}: {tokens:?}");
 }
 
 /// The waiter gets no more replies, so only a message can bring it the lock. A multi-lock is left out, because it

@@ -25,7 +25,7 @@ mod work;
 
 use std::time::Duration;
 
-use leasehold::{Latch, LatchOptions, LockOptions, Name, Session};
+use leasehold::{ConnectError, Latch, LatchOptions, LockOptions, Name, Session, SessionBuilder};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::locks::Locks;
@@ -44,7 +44,7 @@ async fn main() -> Result<()> {
     };
     let mut sessions = Vec::new();
     for url in urls.split(',') {
-        sessions.push(connect(url).await?);
+        sessions.push(connect(url, name.starts_with("forgetful")).await?);
     }
     let lease = Duration::from_millis(lease.parse()?);
     let options = LockOptions::default().lease(lease).hold_at_most(24 * HOUR).wait_forever();
@@ -71,10 +71,20 @@ async fn main() -> Result<()> {
 }
 
 /// All limits are long, so that nothing depends on the speed of the machine, and tests can move the server's clock.
-async fn connect(url: &str) -> Result<Session> {
-    let builder = Session::builder(url)?.prefix("app:");
-    let builder = builder.connect_timeout(MINUTE).response_timeout(MINUTE);
-    Ok(builder.grant_lease(HOUR).waiter_deadline(HOUR).connect().await?)
+/// `forgets`: the session keeps no fencing tokens, if its version allows that.
+async fn connect(url: &str, forgets: bool) -> Result<Session> {
+    let builder = || -> Result<SessionBuilder> {
+        let builder = Session::builder(url)?.prefix("app:");
+        let builder = builder.connect_timeout(MINUTE).response_timeout(MINUTE);
+        Ok(builder.grant_lease(HOUR).waiter_deadline(HOUR))
+    };
+    if forgets {
+        match builder()?.fence_memory(Duration::ZERO).connect().await {
+            Err(ConnectError::Config(_)) => {}
+            session => return Ok(session?),
+        }
+    }
+    Ok(builder()?.connect().await?)
 }
 
 async fn use_latch(latch: &Latch, words: &[&str]) -> Result<String> {
