@@ -120,8 +120,7 @@ impl Semaphore {
     /// A process counts from its first acquire, and then for as long as its session is connected, even if it is idle. If
     /// it goes on with another number, the earlier one counts for another minute. Redis keeps track of 32 processes, those
     /// with the lowest numbers; any others count only while they acquire permits. It forgets them all when the semaphore
-    /// has been unused for an hour, or sooner if none of their numbers is the limit, or if that limit is also one of
-    /// unknown origin. After a minute without traffic, it also forgets a process that is disconnected at the next call.
+    /// has been unused for an hour, or sooner if none of their numbers is the limit.
     ///
     /// Two kinds of limit stay until they expire, or until you call [`reset_limit`](Self::reset_limit):
     /// * A limit from [`set_limit`](Self::set_limit) wins over all numbers.
