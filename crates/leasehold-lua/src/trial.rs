@@ -1,13 +1,17 @@
 //! Trials: calls that show whether a server runs the scripts, and what it means if one is refused.
 
-use crate::call::Call;
+use crate::call::{Call, Reply, Words};
 use crate::keys::Keys;
 use crate::kinds::kinds;
+use crate::script::Script;
 use crate::terms::{Acquisition, Mode, Share, Terms};
 use crate::verbs::{TrialPlan, Verbs};
 use crate::wire::acquisition_id;
 
 const LEASE_MS: u64 = 1_000;
+
+static PROBE: Script = Script::new("trial/probe", include_str!("../lua/trial/probe.lua"));
+static COMMANDS: Script = Script::new("trial/commands", include_str!("../lua/trial/commands.lua"));
 
 /// A primitive that is tried: one acquisition holds, and another one waits and is granted by the release.
 #[derive(Debug)]
@@ -75,4 +79,52 @@ impl Trial {
         let attempt = |(verb, call)| Attempt { what: format!("{}{verb}", self.whose), call };
         calls.into_iter().map(attempt).collect()
     }
+}
+
+/// A call that changes nothing, and sends `message` to `inbox` as a release would. [`Probed`] reads its reply.
+#[doc(hidden)]
+pub fn probe(keys: &Keys, inbox: &[u8], message: &str) -> Call {
+    let args = Words::new().with(inbox).with(message);
+    Call { script: &PROBE, keys: Words::from([&*keys.queue]), args }
+}
+
+/// The reply to a [`probe`].
+#[doc(hidden)]
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Probed {
+    /// The error of a command that came with Redis 6.2. Empty if there was none.
+    pub old: String,
+    /// Why the message was not sent. Empty if it was.
+    pub unsent: String,
+}
+
+impl Probed {
+    /// Returns `None` for any other reply.
+    pub fn decode(reply: &Reply) -> Option<Self> {
+        let (old, unsent) = pairs(reply).pop()?;
+        Some(Self { old, unsent })
+    }
+}
+
+/// A call that tries the commands of all scripts on the keys of an unused lock. [`refused_commands`] reads its reply.
+#[doc(hidden)]
+pub fn commands(keys: &Keys) -> Call {
+    Call { script: &COMMANDS, keys: Words::from([&*keys.holds]), args: Words::new() }
+}
+
+/// The name and the error of each command that has failed.
+#[doc(hidden)]
+pub fn refused_commands(reply: &Reply) -> Vec<(String, String)> {
+    pairs(reply)
+}
+
+fn pairs(reply: &Reply) -> Vec<(String, String)> {
+    let Reply::List(parts) = reply else { return Vec::new() };
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let pair = |pair: &[Reply]| match pair {
+        [Reply::Bytes(first), Reply::Bytes(second)] => Some((text(first), text(second))),
+        _ => None,
+    };
+    parts.chunks(2).filter_map(pair).collect()
 }
