@@ -68,6 +68,13 @@ pub enum Event {
         /// How many requests the session has let through since the last such event, for all semaphores together.
         requests: u64,
     },
+    /// The server has no Pub/Sub, or the messages of its scripts do not arrive. Waiters poll instead, and keep their
+    /// order. Reported once for each such server, usually while the session is opened. The session tests the server
+    /// again from time to time, and reports [`InboxUp`](Self::InboxUp) if messages arrive after all.
+    Polling {
+        /// What the server has answered, for people to read.
+        reason: String,
+    },
 }
 
 impl Event {
@@ -81,7 +88,7 @@ impl Event {
             | Self::LimitDiffers { name, .. }
             | Self::Bypassed { name, .. }
             | Self::ReleaseUnknown { name } => Some(name),
-            Self::InboxDown | Self::InboxUp => None,
+            Self::InboxDown | Self::InboxUp | Self::Polling { .. } => None,
         }
     }
 }
@@ -117,6 +124,7 @@ fn trace(event: &Event) {
         }
         Event::InboxDown => tracing::warn!("receiving no messages"),
         Event::InboxUp => tracing::warn!("receiving messages again"),
+        Event::Polling { reason } => tracing::warn!(reason, "redis sends no messages, polling"),
         Event::Bypassed { requests, .. } => {
             tracing::warn!(lock, requests, "redis is unreachable, serving without a permit");
         }

@@ -173,12 +173,12 @@ async fn scripts_touch_only_the_keys_they_declare() {
     for script in scripts.values() {
         run_command(&server, &["SCRIPT", "LOAD", script.source()]).await;
     }
-    let monitor = Monitor::of(&server);
     // Over a connection that the user has opened, no calls travel together. Over the session's own they do.
     let session = quick_session(&server.url()).commands(server.connection().await);
     let session = session.connect().await.unwrap();
-    assert_eq!(Everything::acquire(&session).await.use_all().await, Refusals::new());
     let grouping = quick_session(&server.url()).connect().await.unwrap();
+    let monitor = Monitor::of(&server);
+    assert_eq!(Everything::acquire(&session).await.use_all().await, Refusals::new());
     assert_eq!(Everything::acquire(&grouping).await.use_all().await, Refusals::new());
     leasehold::Semaphore::new(&session, "reset", 1).unwrap().reset_limit().await.unwrap();
     let mut declared: Vec<String> = Vec::new();

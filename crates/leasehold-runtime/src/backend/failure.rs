@@ -22,6 +22,10 @@ const TRANSIENT_PHRASES: [&str; 6] = [
 /// A script meets these errors at its first write, or not at all. So it has changed nothing.
 const BEFORE_ANY_WRITE: [&str; 4] = ["READONLY", "OOM", "NOREPLICAS", "MISCONF"];
 
+/// The remedy if a single address redirects calls.
+const USE_CLUSTER: &str =
+    "the address is a node of a cluster: use Session::cluster_builder, or --cluster in the command";
+
 /// The reason why a call failed.
 #[derive(Clone)]
 pub(crate) struct Failure {
@@ -35,6 +39,15 @@ pub(crate) struct Failure {
     pub(crate) transient: bool,
     /// No reply came in time.
     pub(crate) timed_out: bool,
+    /// The failure shows that the server lacks something that a session can do without.
+    pub(super) lack: Option<Lack>,
+}
+
+/// Something that a session can do without.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lack {
+    Resp3,
+    Messages,
 }
 
 /// The answer of a cluster node that does not have the key. It has not run the call.
@@ -50,7 +63,14 @@ impl Failure {
     /// A failure of a call that has not run.
     fn new(error: BackendError) -> Self {
         let transient = error.is_transient();
-        Self { may_have_run: false, is_refusal: false, transient, timed_out: false, error }
+        Self {
+            may_have_run: false,
+            is_refusal: false,
+            transient,
+            timed_out: false,
+            lack: None,
+            error,
+        }
     }
 
     /// The call was sent, and no reply came in time.
@@ -63,16 +83,47 @@ impl Failure {
         Self { may_have_run: true, transient: false, ..Self::new(error) }
     }
 
-    /// A subscription was confirmed, but its messages do not arrive.
-    pub(crate) fn undelivered() -> Self {
-        let text = "a message to the session's own inbox did not arrive";
-        Self::new(BackendError::new(Kind::Unsupported, text))
+    /// Locks cannot work on this server.
+    pub(crate) fn unfit(why: &str) -> Self {
+        Self::new(BackendError::new(Kind::Unsupported, why))
+    }
+
+    /// A session was given one node of a cluster as its only server.
+    pub(crate) fn node_of_a_cluster() -> Self {
+        Self::unfit(USE_CLUSTER)
+    }
+
+    /// Messages do not reach the session.
+    pub(crate) fn mute(why: &str) -> Self {
+        Self { lack: Some(Lack::Messages), ..Self::unfit(why) }
+    }
+
+    /// A subscription has ended during its test.
+    pub(crate) fn subscription_closed() -> Self {
+        Self::no_master("the server closed the subscription")
+    }
+
+    /// The failure of `SUBSCRIBE` or `PUBLISH`. A missing right stays an error, because the user can grant it.
+    pub(super) fn of_pubsub(self) -> Self {
+        let is_mute =
+            !self.transient && matches!(self.error.kind(), Kind::Unsupported | Kind::Server);
+        Self { may_have_run: false, lack: self.lack.or(is_mute.then_some(Lack::Messages)), ..self }
+    }
+
+    /// Adds the remedy to a redirect that a session with a single server cannot follow.
+    pub(super) fn not_followed(self) -> Self {
+        let text = format!("{} ({USE_CLUSTER})", self.error.detail());
+        Self { error: BackendError::new(self.error.kind(), text).with_source(self.error), ..self }
     }
 
     /// No connection was made, so the call was not sent.
     pub(super) fn connecting(error: RedisError) -> Self {
         if tls::is_refusal(&error) {
             return Self::new(BackendError::new(Kind::Tls, error.to_string()).with_source(error));
+        }
+        if refuses_resp3(&error) {
+            // The server's text may repeat the arguments of `HELLO`, which contain the password.
+            return Self { lack: Some(Lack::Resp3), ..Self::unfit("RESP3") };
         }
         Self { may_have_run: false, ..Self::from(error) }
     }
@@ -104,6 +155,16 @@ impl Failure {
         self.error.code() == "TRYAGAIN"
     }
 
+    /// The server works, but sends the session no messages.
+    pub(crate) fn is_mute(&self) -> bool {
+        self.lack == Some(Lack::Messages)
+    }
+
+    /// A node of a cluster has sent the caller to another one.
+    pub(crate) fn is_redirect(&self) -> bool {
+        self.redirect().is_some()
+    }
+
     /// The server has forgotten the script.
     pub(super) fn is_unknown_script(&self) -> bool {
         self.error.code() == "NOSCRIPT"
@@ -122,16 +183,20 @@ impl Failure {
 
 impl From<RedisError> for Failure {
     fn from(error: RedisError) -> Self {
-        let detail = error.detail().unwrap_or_default();
+        let whole = error.detail().unwrap_or_default();
+        // I19: the arguments of an unknown command may contain a password, or the id of an acquisition.
+        let detail = whole.split(", with args").next().unwrap_or_default();
+        let repeats_arguments = detail != whole;
         let (kind, text) = match error.code() {
+            // With RESP2, a wrong password need not have a code of its own.
+            Some("ERR") if error.kind() == ErrorKind::AuthenticationFailed => {
+                (Kind::Auth, format!("ERR {detail}"))
+            }
             Some(code) => {
                 let text = format!("{code} {detail}").trim_end().to_owned();
                 (kind_of(&text), text)
             }
             None if error.kind() == ErrorKind::AuthenticationFailed => (Kind::Auth, String::new()),
-            None if error.kind() == ErrorKind::RESP3NotSupported => {
-                (Kind::Unsupported, "RESP3 is needed".to_owned())
-            }
             None => (Kind::Unreachable, error.to_string()),
         };
         let is_refusal = kind != Kind::Unreachable;
@@ -143,12 +208,22 @@ impl From<RedisError> for Failure {
             !error.is_connection_refusal()
         };
         let timed_out = error.is_timeout();
-        Self {
-            may_have_run,
-            is_refusal,
-            timed_out,
-            ..Self::new(BackendError::new(kind, text).with_source(error))
-        }
+        let plain = BackendError::new(kind, text);
+        let error = if repeats_arguments { plain } else { plain.with_source(error) };
+        Self { may_have_run, is_refusal, timed_out, ..Self::new(error) }
+    }
+}
+
+/// Whether this is the answer to `HELLO 3` of a server that speaks only RESP2.
+fn refuses_resp3(error: &RedisError) -> bool {
+    let names_hello = error.detail().is_some_and(|it| it.to_lowercase().contains("hello"));
+    match error.code() {
+        _ if error.kind() == ErrorKind::RESP3NotSupported => true,
+        Some("NOPROTO") => true,
+        // A server that knows `HELLO` explains it. Others refuse everything but `AUTH`.
+        Some("NOAUTH") => !names_hello,
+        Some(_) => names_hello,
+        None => false,
     }
 }
 
@@ -190,13 +265,14 @@ fn kind_of(text: &str) -> Kind {
         ("CROSSSLOT", Kind::CrossSlot),
     ];
     // Errors without a code of their own.
-    const PHRASES: [(&str, Kind); 6] = [
+    const PHRASES: [(&str, Kind); 7] = [
         ("hash to the same slot", Kind::CrossSlot),
         ("wait cannot be used with replica", Kind::ReadOnly),
         ("executing the script can't", Kind::NoPermission),
         ("acl failure in script", Kind::NoPermission),
         ("unknown command", Kind::Unsupported),
         ("unknown redis command", Kind::Unsupported),
+        ("unsupported command", Kind::Unsupported),
     ];
     let lower = text.to_lowercase();
     let by_phrase = PHRASES.iter().find(|(phrase, _)| lower.contains(phrase));
@@ -238,10 +314,40 @@ mod tests {
         assert_eq!(kind_of(&format!("ERR {refusal}")), Kind::ReadOnly);
     }
 
+    fn error(text: &str) -> RedisError {
+        let reply = redis::parse_redis_value(format!("-{text}\r\n").as_bytes()).unwrap();
+        reply.extract_error().unwrap_err()
+    }
+
     /// The failure for this error of the server.
     fn failure(text: &str) -> Failure {
-        let reply = redis::parse_redis_value(format!("-{text}\r\n").as_bytes()).unwrap();
-        reply.extract_error().unwrap_err().into()
+        error(text).into()
+    }
+
+    #[test]
+    fn refusals_of_resp3_are_recognised() {
+        for (text, expected) in [
+            ("NOPROTO unsupported protocol version", true),
+            ("ERR unknown command 'HELLO', with args beginning with: '3'", true),
+            ("ERR unsupported command 'hello'", true),
+            ("NOAUTH Authentication required.", true),
+            ("NOAUTH HELLO must be called with the client already authenticated", false),
+            ("WRONGPASS invalid username-password pair", false),
+            ("ERR max number of clients reached", false),
+        ] {
+            let lack = Failure::connecting(error(text)).lack;
+            assert_eq!(lack == Some(Lack::Resp3), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn arguments_of_an_unknown_command_are_left_out() {
+        for command in ["HELLO", "AUTH", "EVALSHA"] {
+            let text =
+                format!("ERR unknown command '{command}', with args beginning with: 'secret'");
+            let error = Failure::connecting(error(&text)).error;
+            assert!(!format!("{error} {error:?}").contains("secret"), "{error:?}");
+        }
     }
 
     /// The error of a command inside a script, as servers report it before 7.0 and since.

@@ -4,12 +4,14 @@
 //! - `router` sends each call to the master that has its key, and `subscription` receives the grants that masters
 //!   publish.
 //! - `topology` knows the masters: the only server, the one that sentinels name, or the nodes of a cluster (`slots`).
+//!   It also keeps what the session has learned about their `abilities`.
 //! - `node` sends calls to one server over its `connections`, of which each runtime has its own. Acquires and releases
 //!   keep their order, and travel together if they are made at the same time (`gathering`). `script` sends them.
 //! - `connect` opens a connection. `commands` is a connection or a pool that the user has opened.
 //! - `failure` says what an error means for the caller, `tls` what the client library does not say, `address` where a
 //!   server is.
 
+mod abilities;
 mod address;
 mod batch;
 mod commands;

@@ -17,10 +17,10 @@ use tokio::time::timeout;
 use super::address::Address;
 use super::commands::Commands;
 use super::connect::Timeouts;
-use super::failure::Failure;
+use super::failure::{Failure, Lack};
 use super::node::Node;
 use super::slots::Slots;
-use super::subscription::{Subscription, SubscriptionEvent};
+use super::subscription::{Receive, Subscription, SubscriptionEvent};
 use super::topology::Topology;
 use crate::clock::{Moment, now};
 use crate::mutex::Mutex;
@@ -32,7 +32,8 @@ const MOST_REDIRECTS: usize = 4;
 pub(crate) struct Router {
     topology: Arc<Topology>,
     timeouts: Timeouts,
-    nodes: Mutex<FxHashMap<Address, Arc<Node>>>,
+    /// Each server, and whether its calls travel together whatever their keys are.
+    nodes: Mutex<FxHashMap<Address, (Arc<Node>, bool)>>,
 }
 
 impl Router {
@@ -46,14 +47,14 @@ impl Router {
         let server = topology.master_of(b"");
         if let (Some(commands), Some(info)) = (commands, topology.connection_info(&server)) {
             let node = Node::new(info, Some(commands), timeouts, false);
-            router.nodes.lock().insert(server, node.into());
+            router.nodes.lock().insert(server, (node.into(), false));
         }
         router
     }
 
     /// Connects to a server, if there is no connection yet.
     pub(crate) async fn connect(&self, server: &Address) -> Result<(), Failure> {
-        self.node(server)?.connect().await
+        self.at(server, |node| async move { node.connect().await }).await
     }
 
     /// Sends a call once, to the master of its first key. Takes one round trip, or two if the server has forgotten the
@@ -94,9 +95,15 @@ impl Router {
         loop {
             let failure = match self.node(&server)?.call(call, at..end, asking).await {
                 Ok(reply) => return Ok(reply),
+                Err(failure) if failure.is_redirect() && self.topology.is_one_server() => {
+                    return Err(failure.not_followed());
+                }
                 Err(failure) => failure,
             };
-            let redirect = self.topology.learn_from(&failure, &server, self.topology.slot_of(key));
+            let redirect = match self.turns_to_resp2(&failure, &server) {
+                true => Some((server.clone(), asking)),
+                false => self.topology.learn_from(&failure, &server, self.topology.slot_of(key)),
+            };
             // A server that redirects a call has not run it, so it does not run twice.
             (server, asking) = match redirect {
                 Some(redirect) if redirects < MOST_REDIRECTS => redirect,
@@ -104,6 +111,13 @@ impl Router {
             };
             (redirects, at) = (redirects + 1, now());
         }
+    }
+
+    /// Sends a call once to this server, and follows no redirect.
+    pub(crate) async fn call_at(&self, server: &Address, call: &Call) -> Result<Reply, Failure> {
+        let (call, within) = (&Arc::new(call.clone()), self.timeouts.response);
+        let send = |node: Arc<Node>| async move { node.call(call, now()..now().plus(within), false).await };
+        Box::pin(self.at(server, send)).await
     }
 
     /// Looks up all masters. Grants are published there, so each needs a subscription.
@@ -124,7 +138,7 @@ impl Router {
         server: &Address,
         words: &[&[u8]],
     ) -> Result<Reply, Failure> {
-        self.node(server)?.command(words).await
+        self.at(server, |node| async move { node.command(words).await }).await
     }
 
     /// Publishes a message, and returns how many subscribers have received it from this server. Takes one round trip.
@@ -134,7 +148,8 @@ impl Router {
         channel: &[u8],
         message: &str,
     ) -> Result<i64, Failure> {
-        match self.command(server, &[b"PUBLISH", channel, message.as_bytes()]).await? {
+        let published = self.command(server, &[b"PUBLISH", channel, message.as_bytes()]).await;
+        match published.map_err(Failure::of_pubsub)? {
             Reply::Int(receivers) => Ok(receivers),
             Reply::Nil | Reply::Bytes(_) | Reply::List(_) => Ok(0),
         }
@@ -147,8 +162,15 @@ impl Router {
         channel: &[u8],
         receive: impl Fn(SubscriptionEvent) + Send + Sync + 'static,
     ) -> Result<Subscription, Failure> {
-        let info = self.topology.connection_info(server).ok_or_else(unknown_master)?;
-        Subscription::open(&info, channel, self.timeouts, receive).await
+        let receive: Receive = Arc::new(receive);
+        let open = |_| {
+            let (info, receive) = (self.topology.connection_info(server), receive.clone());
+            async move {
+                let info = info.ok_or_else(unknown_master)?;
+                Subscription::open(&info, channel, self.timeouts, receive).await
+            }
+        };
+        Box::pin(self.at(server, open)).await
     }
 
     /// Sends calls to a server, and waits there until `replicas` replicas have their effects, or `wait_ms` are over.
@@ -163,7 +185,8 @@ impl Router {
         replicas: u32,
         wait_ms: u64,
     ) -> Result<(Vec<Result<Reply, Failure>>, u64), Failure> {
-        let outcome = self.node(server)?.replicate(calls, replicas, wait_ms).await;
+        let send = |node: Arc<Node>| async move { node.replicate(calls, replicas, wait_ms).await };
+        let outcome = self.at(server, send).await;
         let (replies, have) = outcome.inspect_err(|failure| {
             self.topology.learn_from(failure, server, 0);
         })?;
@@ -221,17 +244,47 @@ impl Router {
         }
     }
 
+    /// Sends something to a server, and once more with RESP2 if it needs that.
+    async fn at<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        server: &Address,
+        send: impl Fn(Arc<Node>) -> F,
+    ) -> Result<T, Failure> {
+        let mut is_first = true;
+        loop {
+            let failure = match send(self.node(server)?).await {
+                Ok(reply) => return Ok(reply),
+                Err(failure) => failure,
+            };
+            if !self.turns_to_resp2(&failure, server) || !std::mem::take(&mut is_first) {
+                return Err(failure);
+            }
+        }
+    }
+
+    /// Learns from a failure. If the server has refused the connection because of RESP3, nothing was sent, and the next
+    /// attempt uses RESP2.
+    fn turns_to_resp2(&self, failure: &Failure, server: &Address) -> bool {
+        self.topology.abilities.learn_from(failure, server);
+        let lacks_resp3 = failure.lack == Some(Lack::Resp3);
+        if lacks_resp3 {
+            self.disconnect(server);
+        }
+        lacks_resp3
+    }
+
     fn node(&self, server: &Address) -> Result<Arc<Node>, Failure> {
-        let mut nodes = self.nodes.lock();
-        if let Some(node) = nodes.get(server) {
+        let (may_mix, mut nodes) = (self.topology.mixes_keys(), self.nodes.lock());
+        // A node that mixes keys is replaced once the session knows better.
+        if let Some((node, _)) = nodes.get(server).filter(|(_, mixes)| may_mix || !mixes) {
             return Ok(node.clone());
         }
         let info = self.topology.connection_info(server).ok_or_else(unknown_master)?;
         // Close the connections to servers that are no longer masters.
         let masters = self.topology.masters();
         nodes.retain(|server, _| masters.contains(server));
-        let node = Arc::new(Node::new(info, None, self.timeouts, !self.topology.is_cluster()));
-        nodes.insert(server.clone(), node.clone());
+        let node = Arc::new(Node::new(info, None, self.timeouts, may_mix));
+        nodes.insert(server.clone(), (node.clone(), may_mix));
         Ok(node)
     }
 }

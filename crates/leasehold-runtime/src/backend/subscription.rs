@@ -3,17 +3,28 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use futures_util::StreamExt;
 use leasehold_lua::wire::Push;
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, ConnectionInfo, FromRedisValue, PushInfo, PushKind};
+use redis::{
+    AsyncConnectionConfig, Client, ConnectionInfo, FromRedisValue, PushInfo, PushKind, RedisResult,
+};
+use tokio::time::timeout;
 
 use super::connect::{Timeouts, connect};
 use super::failure::Failure;
+use crate::simulation::JoinSet;
 
 /// An open subscription. Dropping it closes its connection.
-pub(crate) struct Subscription {
-    _connection: MultiplexedConnection,
+#[expect(dead_code, reason = "held, not read")]
+pub(crate) enum Subscription {
+    Resp3(MultiplexedConnection),
+    /// The task that owns the connection, and passes its messages on.
+    Resp2(JoinSet<()>),
 }
+
+/// Gets the events of a subscription.
+pub(super) type Receive = Arc<dyn Fn(SubscriptionEvent) + Send + Sync>;
 
 /// An event that a subscription reports.
 pub(crate) enum SubscriptionEvent {
@@ -31,8 +42,11 @@ impl Subscription {
         server: &ConnectionInfo,
         channel: &[u8],
         timeouts: Timeouts,
-        receive: impl Fn(SubscriptionEvent) + Send + Sync + 'static,
+        receive: Receive,
     ) -> Result<Self, Failure> {
+        if !server.redis_settings().protocol().supports_resp3() {
+            return Self::open_resp2(server, channel, timeouts, receive).await;
+        }
         let expected: Arc<[u8]> = channel.into();
         let on_push = move |push: PushInfo| {
             if let Some(event) = read(push, &expected) {
@@ -42,11 +56,43 @@ impl Subscription {
         };
         let config = AsyncConnectionConfig::new().set_push_sender(on_push);
         let mut connection = connect(server, timeouts.connect, config).await?;
-        let subscribing = tokio::time::timeout(timeouts.response, connection.subscribe(channel));
-        let subscribed = subscribing.await.map_err(|_| Failure::connecting_timed_out())?;
-        subscribed.map_err(Failure::connecting)?;
-        Ok(Self { _connection: connection })
+        confirmed(connection.subscribe(channel), timeouts).await?;
+        Ok(Self::Resp3(connection))
     }
+
+    /// In RESP2 a message looks like a reply, so the client library has another kind of connection for it.
+    async fn open_resp2(
+        server: &ConnectionInfo,
+        channel: &[u8],
+        timeouts: Timeouts,
+        receive: Receive,
+    ) -> Result<Self, Failure> {
+        let client = Client::open(server.clone()).map_err(Failure::connecting)?;
+        let connected = timeout(timeouts.connect, client.get_async_pubsub()).await;
+        let connected = connected.map_err(|_| Failure::connecting_timed_out())?;
+        let mut connection = connected.map_err(Failure::connecting)?;
+        confirmed(connection.subscribe(channel), timeouts).await?;
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            let mut messages = connection.into_on_message();
+            while let Some(message) = messages.next().await {
+                if let Ok(push) = Push::decode(message.get_payload_bytes()) {
+                    receive(SubscriptionEvent::Message(push));
+                }
+            }
+            receive(SubscriptionEvent::Closed);
+        });
+        Ok(Self::Resp2(task))
+    }
+}
+
+async fn confirmed(
+    subscribing: impl Future<Output = RedisResult<()>>,
+    timeouts: Timeouts,
+) -> Result<(), Failure> {
+    let subscribed = timeout(timeouts.response, subscribing).await;
+    let subscribed = subscribed.map_err(|_| Failure::connecting_timed_out())?;
+    subscribed.map_err(|error| Failure::from(error).of_pubsub())
 }
 
 /// Returns `None` for messages that are not from our scripts, because anybody may publish to the channel.

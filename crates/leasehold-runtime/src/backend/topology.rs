@@ -1,11 +1,13 @@
 //! Which server is the master for which key.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
-use leasehold_lua::Reply;
+use leasehold_lua::{Keys, Reply};
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
 use tokio::sync::Notify;
 
+use super::abilities::Abilities;
 use super::address::Address;
 use super::connect::tuned;
 use super::failure::{Failure, Redirect};
@@ -25,8 +27,14 @@ const LOOK_UP_CLUSTER: Duration = Duration::from_secs(10);
 /// lost. Only the sentinels know about it.
 const LOOK_UP_SENTINELS: Duration = Duration::from_secs(1);
 
+const SLOTS: u16 = 16_384;
+
+/// In a cluster of hundreds of masters, a name at a certain one is found within a few thousand.
+const MOST_NAMES: u32 = 10_000;
+
 /// The servers of a session: one, a master that sentinels watch, or a cluster.
 pub(crate) struct Topology {
+    pub(crate) abilities: Abilities,
     kind: Kind,
     /// The servers that the user has named: the only one, some sentinels, or some nodes of the cluster.
     named: Vec<ConnectionInfo>,
@@ -35,6 +43,15 @@ pub(crate) struct Topology {
     state: Mutex<State>,
     /// Notified when there may be other masters.
     changes: Notify,
+}
+
+/// Keys that can be in one call.
+#[derive(PartialEq, Eq, Hash)]
+pub(crate) enum Company {
+    All,
+    Slot(u16),
+    /// The shards behind one address may divide the keys in any way, but they keep a hash tag together.
+    Tag(Vec<u8>),
 }
 
 enum Kind {
@@ -104,7 +121,8 @@ impl Topology {
             looked_up: None,
             changed: now(),
         };
-        Self { kind, named, template, state: Mutex::new(state), changes: Notify::new() }
+        let (abilities, changes) = (Abilities::default(), Notify::new());
+        Self { abilities, kind, named, template, state: Mutex::new(state), changes }
     }
 
     /// Whether this process can connect to the servers at all.
@@ -126,7 +144,47 @@ impl Topology {
         matches!(self.kind, Kind::Server)
     }
 
-    /// The slot of a key. Only keys with the same slot can share a call. Outside a cluster all do.
+    /// Whether one call can have the keys of any locks. That may end while the session is open.
+    pub(crate) fn mixes_keys(&self) -> bool {
+        !self.is_cluster() && !self.abilities.may_hide_shards()
+    }
+
+    /// Two locks can be in one call if this is the same for their keys.
+    pub(crate) fn company_of(&self, key: &[u8]) -> Company {
+        if self.is_cluster() {
+            Company::Slot(slot_of(key))
+        } else if self.mixes_keys() {
+            Company::All
+        } else {
+            let tag = key.split(|byte| matches!(byte, b'{' | b'}')).nth(1);
+            Company::Tag(tag.unwrap_or(key).to_vec())
+        }
+    }
+
+    /// The keys of up to `count` locks at this master; `keys_of` numbers the locks to choose from. If it is the only
+    /// master, it may hide shards, so the locks are from all parts of the range of slots.
+    pub(crate) fn spread(
+        &self,
+        server: &Address,
+        count: u16,
+        keys_of: impl Fn(u32) -> Keys,
+    ) -> Vec<Keys> {
+        let (masters, mut parts) = (self.masters(), HashSet::new());
+        if !masters.contains(server) {
+            return Vec::new();
+        }
+        let part_of = |keys: &Keys| slot_of(&keys.holds) / SLOTS.div_ceil(count);
+        let here = (0..MOST_NAMES).map(keys_of).filter(|it| self.master_of(&it.holds) == *server);
+        let apart = here.filter(|keys| masters.len() > 1 || parts.insert(part_of(keys)));
+        apart.take(count.into()).collect()
+    }
+
+    /// Whether waiters have to poll the server of this key for good.
+    pub(crate) fn is_mute_at(&self, key: &[u8]) -> bool {
+        self.abilities.why_mute(&self.master_of(key)).is_some()
+    }
+
+    /// The slot of a key. Outside a cluster, all keys have the same.
     pub(crate) fn slot_of(&self, key: &[u8]) -> u16 {
         if self.is_cluster() { slot_of(key) } else { 0 }
     }
@@ -163,11 +221,12 @@ impl Topology {
     /// How to connect to a server.
     pub(super) fn connection_info(&self, server: &Address) -> Option<ConnectionInfo> {
         let named = self.named.iter().find(|named| Address::of(named) == *server);
-        named.cloned().or_else(|| server.connection_info(&self.template))
+        let info = named.cloned().or_else(|| server.connection_info(&self.template))?;
+        Some(self.abilities.adapt(server, info))
     }
 
     /// Whether keys may be at different servers.
-    pub(super) fn is_cluster(&self) -> bool {
+    pub(crate) fn is_cluster(&self) -> bool {
         matches!(self.kind, Kind::Cluster)
     }
 

@@ -98,10 +98,10 @@ impl Member {
         &self.session().handle
     }
 
-    /// Whether one call can acquire both: they are in the same session, and in a cluster in the same slot.
+    /// Whether one call can acquire both: they are in the same session, and in the same slot if the server has slots.
     fn shares_calls_with(&self, other: &Self) -> bool {
-        let slot = |member: &Self| member.handle().core.topology.slot_of(member.key());
-        self.handle().is_same(other.handle()) && slot(self) == slot(other)
+        let company = |member: &Self| member.handle().core.topology.company_of(member.key());
+        self.handle().is_same(other.handle()) && company(self) == company(other)
     }
 }
 
@@ -122,9 +122,12 @@ impl fmt::Debug for Member {
 pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, AcquireError> {
     if let Some(first) = first_of_one_call(members) {
         let wait = Wait::trying(&first.handle().core);
-        let Some(holds) = at_once(first, members, wait).await? else { return Ok(None) };
-        restart_leases(&holds, Duration::MAX).await?;
-        return bundle(holds).map(Some);
+        let acquired = at_once(first, members, wait).await;
+        if !needs_separate_calls(&acquired, members) {
+            let Some(holds) = acquired? else { return Ok(None) };
+            restart_leases(&holds, Duration::MAX).await?;
+            return bundle(holds).map(Some);
+        }
     }
     let mut holds = Vec::with_capacity(members.len());
     for member in members {
@@ -152,7 +155,10 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
     let (began, until) = (now(), now().plus(wait));
     if let Some(first) = first_of_one_call(members) {
         let wait = Wait::up_to(wait, &first.handle().core);
-        if let Some(holds) = at_once(first, members, wait).await? {
+        let acquired = at_once(first, members, wait).await;
+        if !needs_separate_calls(&acquired, members)
+            && let Some(holds) = acquired?
+        {
             restart_leases(&holds, until.left().max(OVERTIME)).await?;
             return bundle(holds);
         }
@@ -246,6 +252,12 @@ fn lost_meanwhile(name: crate::Name, reason: LostReason) -> AcquireError {
 fn first_of_one_call(members: &[Member]) -> Option<&Member> {
     let (first, rest) = members.split_first()?;
     rest.iter().all(|member| member.shares_calls_with(first)).then_some(first)
+}
+
+/// Whether the server has refused one call for all members because of their slots, which is news to the session.
+fn needs_separate_calls<T>(acquired: &Result<T, AcquireError>, members: &[Member]) -> bool {
+    let Err(AcquireError::Backend { source, .. }) = acquired else { return false };
+    source.kind() == BackendErrorKind::CrossSlot && first_of_one_call(members).is_none()
 }
 
 fn bundle(holds: Vec<Hold>) -> Result<Bundle, AcquireError> {

@@ -9,6 +9,7 @@ use leasehold_lua::reply::{CheckAnswer, CheckReply};
 use leasehold_lua::{Call, Terms, fair};
 
 use super::grants::Grants;
+use super::polling::{FIRST_FEW, Front};
 use crate::clock::{Moment, Sample, jittered, now};
 use crate::error::{AcquireError, BackendError, BackendErrorKind};
 use crate::handle::{Core, Task};
@@ -18,31 +19,63 @@ use crate::state::{Run, Standing};
 /// One call asks for at most this many waiters.
 const LARGEST_CHECK: usize = 100;
 
-/// Asks for all waiters for one lock, and schedules their next check.
+/// What the replies to one check have shown.
+#[derive(Default)]
+struct Seen {
+    front: Option<Front>,
+    /// The script saw no subscriber, so it will send no message.
+    is_unheard: bool,
+}
+
+/// Asks for the waiters for one lock, and schedules their next check.
 pub(super) async fn check(grants: Grants, key: Arc<[u8]>, run: Run) {
     let core = grants.core.clone();
-    let plans = core.acquisitions.waiters(&key);
+    let mut plans = core.acquisitions.waiters(&key);
+    let is_partial = plans.len() > FIRST_FEW && grants.pace.few_suffice(&key);
+    if is_partial {
+        plans.truncate(FIRST_FEW);
+    }
+    let mut seen = Seen::default();
     let Some(spec) = plans.first().map(|plan| plan.spec.clone()) else { return };
     let mut next = Some(Moment::NEVER);
     for chunk in plans.chunks(LARGEST_CHECK) {
         loop {
-            let (again, due) = check_chunk(&grants, &spec, chunk).await;
+            let (again, due) = check_chunk(&grants, &spec, chunk, &mut seen).await;
             next = next.zip(due).map(|(one, other)| one.min(other));
             if !again {
                 break;
             }
         }
     }
-    match next.filter(|_| core.hears_of(spec.key())) {
-        Some(next) => run.next_at(next),
-        // Without messages, or after a failure, the next check comes after a short pause. The server expects it
+    let hears = core.hears_of(&key);
+    match next {
+        Some(next) if core.topology.is_mute_at(&key) || (hears && seen.is_unheard) => {
+            let all_due = (!is_partial).then(|| next.min(now().plus(core.settings.check_every)));
+            run.next_at(grants.pace.polled(&key, seen.front, all_due).min(next));
+            if seen.front.is_none() && !is_partial {
+                grants.pace.forget(&key);
+            }
+        }
+        Some(next) if hears => {
+            grants.pace.forget(&key);
+            run.next_at(if is_partial { now() } else { next });
+        }
+        // While the inbox is down, or after a failure, the next check comes after a short pause. The server expects it
         // within a grant lease, or it passes the waiters.
-        None => run.next_soon(now().plus(core.settings.check_every)),
+        Some(_) | None => {
+            grants.pace.forget(&key);
+            run.next_soon(now().plus(core.settings.check_every));
+        }
     }
 }
 
 /// Returns whether the script wants the same call again, and when the next check is due if it answered.
-async fn check_chunk(grants: &Grants, spec: &Spec, plans: &[Arc<Plan>]) -> (bool, Option<Moment>) {
+async fn check_chunk(
+    grants: &Grants,
+    spec: &Spec,
+    plans: &[Arc<Plan>],
+    seen: &mut Seen,
+) -> (bool, Option<Moment>) {
     let core = &grants.core;
     let _turn = core.turn(spec.key()).await;
     // Choose the waiters after the pause. One that has left meanwhile would be put back into the queue, and the lock
@@ -79,13 +112,16 @@ async fn check_chunk(grants: &Grants, spec: &Spec, plans: &[Arc<Plan>]) -> (bool
         Ok(reply) => {
             core.read_clock(spec.key(), Sample { sent, server_us: reply.now_us });
             for ((plan, standing), answer) in asked.iter().zip(&reply.answers) {
-                if let CheckAnswer::Queued { ticket, .. } = *answer {
+                if let CheckAnswer::Queued { ticket, position } = *answer {
+                    let own = (position, plan.uuid());
+                    seen.front = Some(seen.front.map_or(own, |front| front.min(own)));
                     let new = Standing::new(ticket, reply.now_us, absent_ms);
                     core.acquisitions.placed(plan.uuid(), standing.ticket, new);
                 }
                 settle(grants, plan, sent, answer);
             }
             if !reply.heard {
+                seen.is_unheard = true;
                 core.inbox_doubted.notify_waiters();
             }
             let shortest = asked.iter().map(|(plan, _)| plan.acquisition.lease_ms).min();

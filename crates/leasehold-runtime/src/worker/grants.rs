@@ -8,6 +8,7 @@ use leasehold_lua::wire::Push;
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
+use super::polling::Pace;
 use crate::clock::{Moment, Sample, now};
 use crate::error::{AcquireError, LostReason};
 use crate::handle::{Cleanup, Core, Task};
@@ -25,6 +26,7 @@ pub(super) struct Grants {
     pub(super) core: Arc<Core>,
     /// The worker's own queue.
     pub(super) tasks: mpsc::UnboundedSender<Task>,
+    pub(super) pace: Arc<Pace>,
 }
 
 impl Grants {

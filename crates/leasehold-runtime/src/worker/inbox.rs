@@ -1,19 +1,29 @@
 //! The inbox at one server. This tests that messages arrive, opens a new connection if they do not, and checks on every
-//! waiter whenever messages may have been lost.
+//! waiter whenever messages may have been lost. If the server turns out to be mute, the session does without an inbox.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::join;
 use leasehold_lua::wire::Push;
 use tokio::sync::mpsc;
 
 use super::grants::Grants;
+use super::probe::probe;
 use crate::backend::{Address, Failure, Subscription, SubscriptionEvent};
 use crate::clock::{Backoff, now, random, sleep_until};
 use crate::error::{BackendErrorKind, ConnectError};
+use crate::event::Event;
 use crate::handle::Core;
 
 /// While messages seem to be missing, the inbox is tested no more often than this.
 const BETWEEN_TESTS: Duration = Duration::from_secs(1);
+
+/// The longest pause between two tests of a mute server.
+const BETWEEN_TESTS_IF_MUTE: Duration = Duration::from_secs(60);
+
+/// During a failover, a server may seem mute for a moment. So an open session believes it only after this many tests.
+const MUTE_TESTS: u32 = 3;
 
 /// A report of the connection to the worker itself.
 pub(super) enum Signal {
@@ -23,39 +33,107 @@ pub(super) enum Signal {
 
 type Signals = mpsc::UnboundedReceiver<Signal>;
 
-/// An open subscription, and what its connection reports.
-pub(super) type Inbox = (Subscription, Signals);
+/// The way in which the session learns of grants.
+pub(super) enum Inbox {
+    /// A subscription, and what its connection reports.
+    Open(Subscription, Signals),
+    /// Waiters poll. There must be no subscription, because scripts keep the place of a waiter between two polls only
+    /// if they see none.
+    Mute,
+}
 
 /// Runs until it is aborted. Begins with the inbox that was `opened`, if one was.
 pub(super) async fn keep(grants: Grants, server: Address, mut opened: Option<Inbox>) {
     let core = &grants.core;
-    let mut pauses = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+    let mut is_reported_down = opened.is_none();
     loop {
         let inbox = match opened.take() {
-            Some(inbox) => Ok(inbox),
-            None => open(&grants, &server).await,
+            Some(inbox) => inbox,
+            None => reopen(&grants, &server).await,
         };
-        let Ok((subscription, mut signals)) = inbox else {
-            core.topology.doubt();
-            tokio::time::sleep(pauses.pause()).await;
+        let Inbox::Open(subscription, mut signals) = inbox else {
+            while_mute(&grants, &server).await;
             continue;
         };
-        pauses.reset();
+        if core.topology.abilities.set_mute(&server, None) && !is_reported_down {
+            core.events.emit(&Event::InboxUp);
+        }
         core.inbox_is_up(&server, Some(true));
         core.ask_about_everything();
         core.came_back.notify_waiters();
         until_lost(core, &server, &mut signals).await;
         drop(subscription);
+        is_reported_down = true;
         core.inbox_is_up(&server, Some(false));
         core.topology.doubt();
         core.ask_about_everything();
     }
 }
 
+/// Opens the inbox of a new session.
+pub(super) async fn open(grants: &Grants, server: &Address) -> Result<Inbox, Failure> {
+    let (core, inbox) = (&grants.core, &grants.core.identity.inbox);
+    match listen(grants, server, inbox).await {
+        // If there was no subscription, the server has not been probed yet.
+        Err(failure) if failure.is_mute() => match probe(core, server, inbox, "").await {
+            Err(unfit) if !unfit.is_mute() => Err(unfit),
+            Ok(_) | Err(_) => Ok(do_without(core, server, failure)),
+        },
+        opened => opened,
+    }
+}
+
+/// The error for a session that could not be opened.
+pub(super) fn refusal(failure: Failure) -> ConnectError {
+    use BackendErrorKind::{Auth, Tls, Unreachable, Unsupported};
+    if matches!(failure.error.kind(), Unreachable | Tls | Auth | Unsupported) {
+        return ConnectError::Connect(failure.error);
+    }
+    ConnectError::Inbox(failure.error)
+}
+
+/// Tries to open the inbox until that succeeds, or the server has turned out to be mute.
+async fn reopen(grants: &Grants, server: &Address) -> Inbox {
+    let (core, mut mute_tests) = (&grants.core, 0);
+    let mut pauses = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+    loop {
+        let failure = match listen(grants, server, &core.identity.inbox).await {
+            Ok(inbox) => return inbox,
+            Err(failure) => failure,
+        };
+        mute_tests = if failure.is_mute() { mute_tests + 1 } else { 0 };
+        if mute_tests == MUTE_TESTS {
+            return do_without(core, server, failure);
+        }
+        core.topology.doubt();
+        tokio::time::sleep(pauses.pause()).await;
+    }
+}
+
+fn do_without(core: &Core, server: &Address, failure: Failure) -> Inbox {
+    let reason = failure.error.detail().to_owned();
+    if core.topology.abilities.set_mute(server, Some(failure.error)) {
+        core.events.emit(&Event::Polling { reason });
+    }
+    Inbox::Mute
+}
+
+/// Resolves when messages arrive after all. The tests use another channel, because the inbox must have no subscriber.
+async fn while_mute(grants: &Grants, server: &Address) {
+    let channel = [&grants.core.identity.inbox, &b":test"[..]].concat();
+    let mut pauses = Backoff::new(BETWEEN_TESTS, BETWEEN_TESTS_IF_MUTE);
+    loop {
+        tokio::time::sleep(pauses.pause()).await;
+        if listen(grants, server, &channel).await.is_ok() {
+            return;
+        }
+    }
+}
+
 /// Resolves when the connection has ended, or fails a test. It may lead to a server that no longer publishes grants, or
 /// may have stopped delivering without being closed.
 async fn until_lost(core: &Core, server: &Address, signals: &mut Signals) {
-    let mut next_test = now();
+    let (mut next_test, mut pushed_before) = (now(), None);
     loop {
         let doubted = async {
             sleep_until(next_test).await;
@@ -68,24 +146,18 @@ async fn until_lost(core: &Core, server: &Address, signals: &mut Signals) {
             },
             () = doubted => {}
         }
-        if test(core, server, signals).await.is_err() {
+        // Scripts are in doubt only if no grant has arrived since the last test.
+        let pushed = core.counters.pushed_grants.load(Ordering::Relaxed);
+        let with_scripts = pushed_before.replace(pushed) == Some(pushed);
+        if test(core, server, &core.identity.inbox, signals, with_scripts).await.is_err() {
             return;
         }
         next_test = now().plus(BETWEEN_TESTS);
     }
 }
 
-/// The error for a session that could not be opened.
-pub(super) fn refusal(failure: Failure) -> ConnectError {
-    use BackendErrorKind::{Auth, Tls, Unreachable};
-    if matches!(failure.error.kind(), Unreachable | Tls | Auth) {
-        return ConnectError::Connect(failure.error);
-    }
-    ConnectError::Inbox(failure.error)
-}
-
 /// Subscribes, and tests that messages arrive: a server may confirm a subscription and still deliver nothing.
-pub(super) async fn open(grants: &Grants, server: &Address) -> Result<Inbox, Failure> {
+async fn listen(grants: &Grants, server: &Address, channel: &[u8]) -> Result<Inbox, Failure> {
     let core = &grants.core;
     let (signal, mut signals) = mpsc::unbounded_channel();
     let receiver = grants.clone();
@@ -96,31 +168,40 @@ pub(super) async fn open(grants: &Grants, server: &Address) -> Result<Inbox, Fai
         SubscriptionEvent::Message(push) => receiver.receive(push),
         SubscriptionEvent::Closed => drop(signal.send(Signal::Down)),
     };
-    let subscription = core.background.subscribe(server, &core.identity.inbox, deliver).await?;
-    test(core, server, &mut signals).await?;
-    Ok((subscription, signals))
+    let subscription = core.background.subscribe(server, channel, deliver).await?;
+    test(core, server, channel, &mut signals, true).await?;
+    Ok(Inbox::Open(subscription, signals))
 }
 
-/// Publishes a message to the inbox where grants are published, and waits for it to arrive.
-async fn test(core: &Core, server: &Address, signals: &mut Signals) -> Result<(), Failure> {
+/// Publishes a message where grants are published, and waits for it to arrive. `with_scripts`: so do some scripts,
+/// because a server may treat their messages differently.
+async fn test(
+    core: &Core,
+    server: &Address,
+    channel: &[u8],
+    signals: &mut Signals,
+    with_scripts: bool,
+) -> Result<(), Failure> {
     let nonce = format!("{:016x}", random());
     let proof = Push::proof(&nonce);
-    if core.background.publish(server, &core.identity.inbox, &proof).await? == 0 {
+    let probing =
+        async { if with_scripts { probe(core, server, channel, &proof).await } else { Ok(0) } };
+    let (receivers, probed) = join(core.background.publish(server, channel, &proof), probing).await;
+    if receivers? == 0 {
         // Nobody listens where grants are published, even if the message arrives by way of a replica.
         core.background.disconnect(server);
-        return Err(Failure::undelivered());
+        return Err(Failure::mute("PUBLISH does not see the subscription"));
     }
-    let arrives = async {
-        loop {
+    let mut missing = 1 + probed?;
+    let arriving = async {
+        while missing > 0 {
             match signals.recv().await {
-                Some(Signal::Proof(arrived)) if arrived == nonce => return true,
-                Some(Signal::Proof(_)) => {}
-                Some(Signal::Down) | None => return false,
+                Some(Signal::Proof(arrived)) => missing -= usize::from(arrived == nonce),
+                Some(Signal::Down) | None => return Err(Failure::subscription_closed()),
             }
         }
+        Ok(())
     };
-    match tokio::time::timeout(core.settings.timeouts.response, arrives).await {
-        Ok(true) => Ok(()),
-        Ok(false) | Err(_) => Err(Failure::undelivered()),
-    }
+    let arrived = tokio::time::timeout(core.settings.timeouts.response, arriving).await;
+    arrived.unwrap_or_else(|_| Err(Failure::mute("a message to the session did not arrive")))
 }

@@ -23,8 +23,11 @@ pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
     let left = match core.background.call(&call, core.settings.timeouts.response).await {
         Ok(reply) => match topic.read(&reply).and_then(|it| Ok((it, topic.outcomes(&reply)?))) {
             Ok((look, outcomes)) => {
-                let heard = core.hears_of(&key);
-                let next = heard.then(|| now().plus(pause(core, look.check_ms)));
+                let usual = now().plus(pause(core, look.check_ms));
+                let next = match core.topology.is_mute_at(&key) {
+                    true => Some(grants.pace.polled(&key, None, Some(usual))),
+                    false => core.hears_of(&key).then_some(usual),
+                };
                 core.topics.looked(&due, look, &outcomes, next)
             }
             Err(error) => core.topics.look_failed(&due, &BackendError::from(error), true),

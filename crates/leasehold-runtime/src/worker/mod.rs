@@ -7,6 +7,8 @@ mod grants;
 mod inbox;
 mod inboxes;
 mod looks;
+mod polling;
+mod probe;
 mod renewals;
 mod run;
 

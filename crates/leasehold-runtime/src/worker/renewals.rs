@@ -58,8 +58,8 @@ pub(super) fn batches(core: &Core, due: Vec<(Uuid, Run)>) -> Vec<Vec<Renewal>> {
     for renewal in renewals {
         let (plan, left) = (&renewal.state.plan, renewal.state.deadline().left());
         let urgency = whole_ms(left).max(1).ilog2() / 2;
-        let slot = core.topology.slot_of(plan.spec.key());
-        let batch = alike.entry((slot, plan.renew(1).script.name(), urgency)).or_default();
+        let company = core.topology.company_of(plan.spec.key());
+        let batch = alike.entry((company, plan.renew(1).script.name(), urgency)).or_default();
         batch.push(renewal);
         if batch.len() == LARGEST_BATCH {
             full.push(std::mem::take(batch));
@@ -95,8 +95,15 @@ pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
             };
             join_all(batch.iter().map(alone)).await;
         }
+        // The session has just learned that these holds need separate calls.
+        Err(_) if is_mixed(&core, &batch) => batch.iter().for_each(|it| it.run.next_at(now())),
         Err(_) => batch.iter().for_each(|renewal| failed(&core, renewal)),
     }
+}
+
+fn is_mixed(core: &Core, batch: &[Renewal]) -> bool {
+    let company = |renewal: &Renewal| core.topology.company_of(renewal.state.plan.spec.key());
+    batch.windows(2).any(|pair| company(&pair[0]) != company(&pair[1]))
 }
 
 /// Sends the renewals that `call_of` makes as one call, and acts on its answers.

@@ -12,7 +12,7 @@ use crate::error::{ConnectError, ShutdownError};
 use crate::handle::{Cleanup, Core, Task};
 use crate::state::{Job, Run};
 
-/// Starts the worker. It reports to `ready` whether the session can receive messages.
+/// Starts the worker. It reports to `ready` whether the session is open.
 pub(crate) fn start(
     core: Arc<Core>,
     tasks: mpsc::UnboundedReceiver<Task>,
@@ -67,7 +67,7 @@ async fn work(
     ready: oneshot::Sender<Result<(), ConnectError>>,
 ) {
     let (tasks_of_own, own) = mpsc::unbounded_channel();
-    let grants = grants::Grants { core: core.clone(), tasks: tasks_of_own };
+    let grants = grants::Grants { core: core.clone(), tasks: tasks_of_own, pace: Arc::default() };
     let mut receiving = JoinSet::new();
     receiving.spawn(inboxes::keep(grants.clone(), ready));
     let mut worker = Worker {

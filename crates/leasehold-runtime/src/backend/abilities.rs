@@ -1,0 +1,74 @@
+//! What a session has learned about its servers, and what follows from it.
+//!
+//! | The server | Shown by | The session then |
+//! |---|---|---|
+//! | speaks only RESP2 | its answer to `HELLO` | connects with RESP2 |
+//! | delivers no messages from scripts: it is *mute* | the test of the inbox | lets its waiters poll |
+//! | enforces slots behind one address | `CROSSSLOT` | keeps to one hash tag in each call |
+//!
+//! Only the behaviour of a server counts, never its name or its version number.
+
+use std::collections::{HashMap, HashSet};
+
+use redis::{ConnectionInfo, ProtocolVersion};
+
+use super::address::Address;
+use super::failure::{Failure, Lack};
+use crate::error::{BackendError, BackendErrorKind};
+use crate::mutex::Mutex;
+
+/// A server counts as able to do everything until it has shown otherwise.
+#[derive(Default)]
+pub(crate) struct Abilities(Mutex<Learned>);
+
+#[derive(Default)]
+struct Learned {
+    enforces_slots: bool,
+    resp2: HashSet<Address>,
+    /// The mute servers, and what has shown it.
+    mute: HashMap<Address, BackendError>,
+}
+
+impl Abilities {
+    /// Why no messages arrive from a server, if it is mute.
+    pub(crate) fn why_mute(&self, server: &Address) -> Option<BackendError> {
+        self.0.lock().mute.get(server).cloned()
+    }
+
+    /// Records why a server is mute, or that it is not. Returns whether that is news.
+    pub(crate) fn set_mute(&self, server: &Address, why: Option<BackendError>) -> bool {
+        let mute = &mut self.0.lock().mute;
+        match why {
+            Some(why) => mute.insert(server.clone(), why).is_none(),
+            None => mute.remove(server).is_some(),
+        }
+    }
+
+    /// Learns from the failure of a call or a connection.
+    pub(super) fn learn_from(&self, failure: &Failure, server: &Address) {
+        if failure.lack == Some(Lack::Resp3) {
+            self.0.lock().resp2.insert(server.clone());
+        }
+        if failure.error.kind() == BackendErrorKind::CrossSlot {
+            self.0.lock().enforces_slots = true;
+        }
+    }
+
+    /// Whether one address may stand for several servers.
+    ///
+    /// I1: some proxies send a script to the server of its first key, and don't refuse keys that belong elsewhere. A
+    /// lock would then exist at two servers. Such a proxy gives itself away only by lacking RESP3 or Pub/Sub.
+    pub(super) fn may_hide_shards(&self) -> bool {
+        let learned = self.0.lock();
+        learned.enforces_slots || !learned.resp2.is_empty() || !learned.mute.is_empty()
+    }
+
+    /// Changes the settings of a connection to those that the server understands.
+    pub(super) fn adapt(&self, server: &Address, info: ConnectionInfo) -> ConnectionInfo {
+        if !self.0.lock().resp2.contains(server) {
+            return info;
+        }
+        let settings = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP2);
+        info.set_redis_settings(settings)
+    }
+}

@@ -1,0 +1,103 @@
+//! The pace at which waiters poll a server that sends them no messages.
+//!
+//! A waiter polls often if its turn seems near: it is at the front of a queue that has just moved. So a busy lock
+//! changes hands quickly, while a long wait or a long queue costs little.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use uuid::Uuid;
+
+use crate::clock::{Moment, jittered, now};
+use crate::mutex::Mutex;
+
+/// The pause of the first waiter when the queue has just moved. Each waiter ahead adds as much again.
+const SHORTEST: Duration = Duration::from_millis(5);
+
+/// The pause of the first waiter grows to this while the queue stands still.
+const STANDING: Duration = Duration::from_millis(40);
+
+/// The pause far back in a queue. Many readers can be granted a lock at once, so it does not grow further.
+const FAR_BACK: Duration = Duration::from_millis(200);
+
+/// A session polls no more often than this, for all locks together.
+const BETWEEN_POLLS: Duration = Duration::from_millis(1);
+
+/// Nobody waits any more for a lock whose poll is this late.
+const OVERDUE: Duration = Duration::from_millis(250);
+
+/// A poll asks for this many waiters. The others are asked for as often as with messages.
+pub(super) const FIRST_FEW: usize = 16;
+
+/// The position of the session's first waiter for a lock, and its id.
+pub(super) type Front = (u64, Uuid);
+
+/// The locks and topics that a session polls.
+#[derive(Default)]
+pub(super) struct Pace(Mutex<Table>);
+
+#[derive(Default)]
+struct Table {
+    polled: HashMap<Arc<[u8]>, Polled>,
+    swept: Option<Moment>,
+}
+
+struct Polled {
+    front: Option<Front>,
+    /// When the front last changed.
+    moved: Moment,
+    due: Moment,
+    /// When all waiters have to be asked for again, or they would lose their places.
+    all_due: Moment,
+}
+
+impl Pace {
+    /// Whether it is enough to ask for the first few waiters.
+    pub(super) fn few_suffice(&self, key: &[u8]) -> bool {
+        self.0.lock().polled.get(key).is_some_and(|polled| !polled.all_due.passed())
+    }
+
+    /// Records a poll, and returns when the next one is due. After one for all waiters, `all_due` is the time of the
+    /// next such poll.
+    pub(super) fn polled(
+        &self,
+        key: &Arc<[u8]>,
+        front: Option<Front>,
+        all_due: Option<Moment>,
+    ) -> Moment {
+        let (mut table, at) = (self.0.lock(), now());
+        let others = table.sweep().saturating_sub(1);
+        let new = Polled { front, moved: at, due: at, all_due: at };
+        let polled = table.polled.entry(key.clone()).or_insert(new);
+        if std::mem::replace(&mut polled.front, front) != front {
+            polled.moved = at;
+        }
+        let ahead = front.map_or(0, |(position, _)| position);
+        let own = (at.since(polled.moved) / 4).clamp(SHORTEST, STANDING) + times(SHORTEST, ahead);
+        let pause = jittered(own.min(FAR_BACK)).max(times(BETWEEN_POLLS, others));
+        polled.all_due = all_due.unwrap_or(polled.all_due);
+        polled.due = at.plus(pause).min(polled.all_due);
+        polled.due
+    }
+
+    /// The lock is no longer polled.
+    pub(super) fn forget(&self, key: &[u8]) {
+        self.0.lock().polled.remove(key);
+    }
+}
+
+impl Table {
+    /// Forgets the waits that have ended, and returns how many are left.
+    fn sweep(&mut self) -> u64 {
+        if self.swept.is_none_or(|swept| swept.plus(OVERDUE).passed()) {
+            self.polled.retain(|_, polled| !polled.due.plus(OVERDUE).passed());
+            self.swept = Some(now());
+        }
+        self.polled.len() as u64
+    }
+}
+
+fn times(pause: Duration, count: u64) -> Duration {
+    pause * u32::try_from(count).unwrap_or(u32::MAX)
+}

@@ -1,0 +1,75 @@
+//! The probe: a script that changes nothing, and shows what a server can do before any lock depends on it.
+
+use futures_util::future::{join, join_all};
+use leasehold_lua::trial::{self, Probed};
+use leasehold_lua::{Call, Keys, ObjectName};
+
+use crate::backend::{Address, Failure};
+use crate::error::{BackendError, BackendErrorKind};
+use crate::handle::Core;
+
+/// One address may stand for several shards that behave differently, so the probe runs in this many slots there.
+const SLOTS: u16 = 8;
+
+/// Has scripts send `message` to a channel, as they would send a grant. Returns how many have sent it.
+///
+/// A server that refuses scripts for now, or for these keys, shows nothing about itself. That is no failure.
+///
+/// # Errors
+/// If locks cannot work on this server, or if scripts cannot send the message.
+pub(super) async fn probe(
+    core: &Core,
+    server: &Address,
+    channel: &[u8],
+    message: &str,
+) -> Result<usize, Failure> {
+    let calls = calls(core, server, channel, message);
+    let probing = join_all(calls.iter().map(|call| core.background.call_at(server, call)));
+    let (replies, ()) = join(probing, try_several_slots(core, server, &calls)).await;
+    let (mut sent, mut mute) = (0, None);
+    for reply in replies {
+        match reply.map(|reply| Probed::decode(&reply)) {
+            Ok(Some(Probed { old, .. })) if is_missing(&old) => return Err(too_old()),
+            Ok(Some(Probed { unsent, .. })) if unsent.is_empty() => sent += 1,
+            Ok(Some(Probed { unsent, .. })) => mute = Some(unsent),
+            Err(failure) if failure.is_redirect() && core.topology.is_one_server() => {
+                return Err(Failure::node_of_a_cluster());
+            }
+            Err(failure) if failure.error.kind() == BackendErrorKind::Unsupported => {
+                let text = format!("locks need Lua scripts ({})", failure.error.detail());
+                return Err(Failure::unfit(&text));
+            }
+            Ok(None) | Err(_) => {}
+        }
+    }
+    mute.map_or(Ok(sent), |why| Err(Failure::mute(&format!("scripts send no messages: {why}"))))
+}
+
+fn calls(core: &Core, server: &Address, channel: &[u8], message: &str) -> Vec<Call> {
+    let keys_of = |number| {
+        let (prefix, name) = (&core.settings.prefix, format!("probe-{number}"));
+        Keys::new(ObjectName { prefix, kind: "mutex", group: None, name: name.as_bytes() })
+    };
+    let is_alone = core.topology.masters().len() == 1;
+    let all = core.topology.spread(server, if is_alone { SLOTS } else { 1 }, keys_of);
+    all.iter().map(|keys| trial::probe(keys, channel, message)).collect()
+}
+
+/// Sends a script with keys of several slots. If the server refuses it, the router learns from that.
+async fn try_several_slots(core: &Core, server: &Address, calls: &[Call]) {
+    if let [first, .., last] = calls
+        && core.topology.mixes_keys()
+    {
+        let mut call = Call { args: [&b""[..], b""].into(), ..first.clone() };
+        call.keys.append(&last.keys);
+        drop(core.background.call_at(server, &call).await);
+    }
+}
+
+fn is_missing(error: &str) -> bool {
+    BackendError::caught_by_script(error).kind() == BackendErrorKind::Unsupported
+}
+
+fn too_old() -> Failure {
+    Failure::unfit("the server is too old (it has no ZMSCORE): locks need Redis 6.2 or newer")
+}
