@@ -141,6 +141,16 @@ impl Sampled {
     }
 }
 
+/// Starts a server that lacks these commands.
+#[must_use]
+pub fn server_without(commands: &[&str]) -> Server {
+    let mut file = tempfile::NamedTempFile::new().expect("a temporary file");
+    for command in commands {
+        writeln!(file, "rename-command {command} \"\"").expect("a file of the test");
+    }
+    Server::builder().arg("--include", &file.path().to_string_lossy()).start()
+}
+
 /// Closes all connections of a type, `normal` or `pubsub`, and returns their number. The connection that sends this
 /// command stays open, but other connections of the test's helpers are closed too.
 pub async fn kill_connections(server: &Server, kind: &str) -> u64 {

@@ -1,7 +1,7 @@
 //! `doctor`: is this server fit for locks?
 
 use clap::Args;
-use leasehold::{Finding, Severity};
+use leasehold::{BackendErrorKind, Finding, Severity};
 use serde::Serialize;
 
 use crate::connect::Connection;
@@ -31,16 +31,27 @@ struct Row {
 
 /// Prints what the library's preflight finds.
 pub(crate) async fn run(connection: &Connection, doctor: Doctor) -> Result<u8, Failure> {
-    let session = connection.open().await?;
-    let report = session.preflight().await?;
-    let code = if report.worst() == Severity::Problem { UNFIT } else { 0 };
-    let findings = report.findings.into_iter().map(Row::from).collect();
+    let (code, findings) = match connection.open().await {
+        Ok(session) => {
+            let report = session.preflight().await?;
+            let code = if report.worst() == Severity::Problem { UNFIT } else { 0 };
+            (code, report.findings.into_iter().map(Row::from).collect())
+        }
+        Err(failure) => (UNFIT, vec![unfit_server(&failure).ok_or(failure)?]),
+    };
     doctor.output.print(Findings { findings }, |found| {
         let rows = found.findings.iter();
         let rows = rows.map(|row| [row.severity.clone(), row.subject.clone(), row.text.clone()]);
         table(["SEVERITY", "SUBJECT", "FINDING"], rows)
     })?;
     Ok(code)
+}
+
+/// No session opens on a server that lacks a feature, but that is a finding too.
+fn unfit_server(failure: &Failure) -> Option<Row> {
+    let text = failure.to_string();
+    let (_, why) = text.split_once(&format!("{}: ", BackendErrorKind::Unsupported))?;
+    Some(Row { severity: "problem".into(), subject: "server".into(), text: why.into() })
 }
 
 impl From<Finding> for Row {

@@ -1,6 +1,7 @@
 //! `Session::preflight` reports problems of a server.
 
 use leasehold::{Preflight, Session, Severity, Subject};
+use leasehold_tests::rig::{kill_connections, server_without};
 use leasehold_tests::scene::{TIMEOUT, run_command, session};
 use leasehold_tests::{Server, acl, eventually};
 
@@ -87,4 +88,64 @@ async fn missing_right_to_count_subscribers_is_reported() {
     let found = session.preflight().await.unwrap();
     assert_eq!(worst(&found, Subject::Messages), Severity::Warning, "{found}");
     assert!(found.to_string().contains("PUBSUB NUMSUB"), "{found}");
+}
+
+/// Some commands are needed so rarely that no trial of a lock calls them.
+#[tokio::test]
+async fn every_missing_right_is_a_finding() {
+    let server = Server::start();
+    acl::user(&server, "app", "").await;
+    let session = session(&acl::url(&server, "app")).await;
+    for right in acl::commands().concat() {
+        // The server has forgotten its scripts, so the session needs EVAL.
+        run_command(&server, &["SCRIPT", "FLUSH"]).await;
+        acl::change(&server, "app", &format!("-{right}")).await;
+        let found = session.preflight().await.unwrap();
+        assert!(found.worst() >= Severity::Warning, "without {right}: {found}");
+        acl::change(&server, "app", &format!("+{right}")).await;
+    }
+    assert_eq!(session.preflight().await.unwrap().worst(), Severity::Note);
+}
+
+#[tokio::test]
+async fn missing_commands_are_findings() {
+    let server = server_without(&["INFO", "WAIT", "ZRANDMEMBER", "SCAN"]);
+    let found = preflight(&server).await;
+    let says = |subject, part| found.about(subject).any(|finding| finding.text.contains(part));
+    use Subject::{Eviction, Memory, Persistence, Replicas, Role};
+    for subject in [Subject::Server, Role, Eviction, Persistence, Replicas, Memory] {
+        assert!(says(subject, "unknown: "), "{subject:?}: {found}");
+        assert!(found.about(subject).all(|finding| finding.severity == Severity::Note), "{found}");
+    }
+    assert!(says(Replicas, "wait_replicas") && says(Subject::Rights, "ZRANDMEMBER"), "{found}");
+    assert_eq!(found.worst(), Severity::Warning, "{found}");
+}
+
+/// The server's setting `timeout` closes idle connections.
+#[tokio::test]
+async fn closed_connection_is_no_finding() {
+    let server = Server::start();
+    let session = session(&server.url()).await;
+    kill_connections(&server, "normal").await;
+    let found = session.preflight().await.unwrap();
+    assert_eq!(found.worst(), Severity::Note, "{found}");
+}
+
+#[tokio::test]
+async fn tokens_that_fill_the_memory_are_reported() {
+    let server = Server::builder().arg("--maxmemory", "8mb").start();
+    let fill = async |pattern: &str| {
+        let script =
+            "for i = 1, 25000 do redis.call('SET', ARGV[1]:format(i), 1e15, 'EX', 3600) end";
+        server.flushall().await;
+        run_command(&server, &["EVAL", script, "0", pattern]).await;
+        preflight(&server).await
+    };
+    let found = fill("cache:{order-%d}:token").await;
+    assert_eq!(worst(&found, Subject::Memory), Severity::Good, "{found}");
+    let found = fill("app:lh1:mutex:{order-%d}:token").await;
+    assert_eq!(worst(&found, Subject::Memory), Severity::Warning, "{found}");
+    assert!(found.to_string().contains("about 25000 fencing tokens"), "{found}");
+    run_command(&server, &["CONFIG", "SET", "maxmemory", "100mb"]).await;
+    assert_eq!(worst(&preflight(&server).await, Subject::Memory), Severity::Good);
 }

@@ -1,0 +1,95 @@
+//! The findings of the preflight.
+
+use std::fmt;
+
+/// The subject of a finding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Subject {
+    /// Server and version.
+    Server,
+    /// Master or replica.
+    Role,
+    /// The eviction policy at `maxmemory`.
+    Eviction,
+    /// The data that a restart loses.
+    Persistence,
+    /// The data that a failover loses.
+    Replicas,
+    /// The rights of the user.
+    Rights,
+    /// The server's clock.
+    Clock,
+    /// Whether a released lock is handed over, and whether messages reach the session.
+    Messages,
+    /// Whether several locks can be renewed together.
+    Renewals,
+    /// The memory that the fencing tokens of unused locks take.
+    Memory,
+}
+
+/// How bad a finding is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum Severity {
+    /// As it should be.
+    Good,
+    /// Worth knowing, or unknown because the server does not say.
+    Note,
+    /// Locks work, and can break.
+    Warning,
+    /// Locks do not work.
+    Problem,
+}
+
+/// One thing that the preflight has checked.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Finding {
+    /// The part of the server that was checked.
+    pub subject: Subject,
+    /// How bad it is.
+    pub severity: Severity,
+    /// The finding in words, and what it means for locks.
+    pub text: String,
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}: {:?}: {}", self.severity, self.subject, self.text)
+    }
+}
+
+/// The findings of the preflight. `Display` prints one line for each finding.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Preflight {
+    /// In the order of [`Subject`].
+    pub findings: Vec<Finding>,
+}
+
+impl Preflight {
+    /// The worst of the findings.
+    pub fn worst(&self) -> Severity {
+        self.findings.iter().map(|finding| finding.severity).max().unwrap_or(Severity::Good)
+    }
+
+    /// The findings about one subject.
+    pub fn about(&self, subject: Subject) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(move |finding| finding.subject == subject)
+    }
+}
+
+impl fmt::Display for Preflight {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.findings.iter().try_for_each(|finding| writeln!(f, "{finding}"))
+    }
+}
+
+/// How bad a finding is, and its text.
+pub(super) type Verdict = (Severity, String);
+
+/// The preflight could not find something out.
+pub(super) fn unknown(why: impl fmt::Display) -> Verdict {
+    (Severity::Note, format!("unknown: {why}"))
+}

@@ -1,0 +1,66 @@
+//! The memory that fencing tokens take. Each name that was locked leaves one behind for `fence_memory`, which adds up
+//! if every order or request has a name of its own.
+
+use leasehold_lua::Reply;
+use leasehold_lua::keys::LAYOUT;
+
+use super::examined::{Examined, refusal};
+use super::findings::Severity::{Good, Warning};
+use super::findings::{Verdict, unknown};
+use super::settings::Info;
+use crate::error::BackendError;
+
+/// How many keys the sample has. A scan returns keys in the order of their hashes, so its first step is a fair sample.
+const SAMPLE: &[u8] = b"1000";
+
+/// What a key with a number and an expiry takes in addition to its name.
+const BYTES_PER_KEY: u64 = 100;
+
+/// On a server without `maxmemory`, less than this is no concern even if nothing else is stored.
+const NEGLIGIBLE: u64 = 16 << 20;
+
+/// Warns if tokens take a quarter of `maxmemory`, or of the memory in use if there is no limit.
+pub(super) async fn tokens(examined: Examined<'_>, info: &Info) -> Result<Verdict, BackendError> {
+    let (count, bytes) = match estimate(examined).await {
+        Ok(estimate) => estimate,
+        Err(error) => {
+            return Ok(unknown(format_args!("SCAN or DBSIZE fails: {}", refusal(error)?)));
+        }
+    };
+    let much = match info.number("maxmemory").filter(|limit| *limit > 0) {
+        Some(limit) => Some(limit / 4),
+        None => info.number("used_memory").map(|used| (used / 4).max(NEGLIGIBLE)),
+    };
+    let found = format!("about {count} fencing tokens take {} kB", bytes / 1000);
+    Ok(match much {
+        None if bytes >= NEGLIGIBLE => {
+            unknown(format_args!("{found}, but INFO does not say of how much"))
+        }
+        Some(much) if bytes >= much => {
+            let remedy = "set a shorter fence_memory, or zero if you don't use the tokens";
+            (Warning, format!("{found}, a quarter of the server's memory or more: {remedy}"))
+        }
+        Some(_) | None => (Good, found),
+    })
+}
+
+/// How many tokens the server has, with any prefix, and how many bytes they take.
+async fn estimate(examined: Examined<'_>) -> Result<(u64, u64), BackendError> {
+    let scanned = examined.command(&[b"SCAN", b"0", b"COUNT", SAMPLE]).await?;
+    let (Reply::List(parts), Reply::Int(all)) = (scanned, examined.command(&[b"DBSIZE"]).await?)
+    else {
+        return Err(BackendError::unexpected("the reply has an unknown layout"));
+    };
+    let [_, Reply::List(sample)] = &*parts else {
+        return Err(BackendError::unexpected("the reply has an unknown layout"));
+    };
+    let sizes: Vec<_> = sample.iter().filter_map(size_of_token).collect();
+    let scaled = |found: u64| found.saturating_mul(all.unsigned_abs()) / sample.len().max(1) as u64;
+    Ok((scaled(sizes.len() as u64), scaled(sizes.iter().sum())))
+}
+
+fn size_of_token(key: &Reply) -> Option<u64> {
+    let Reply::Bytes(key) = key else { return None };
+    let is_ours = key.windows(LAYOUT.len()).any(|part| part == LAYOUT.as_bytes());
+    (is_ours && key.ends_with(b":token")).then_some(key.len() as u64 + BYTES_PER_KEY)
+}

@@ -1,0 +1,150 @@
+//! What a server says about itself. Hosted servers leave much of it out, and then it is unknown.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use leasehold_lua::Reply;
+
+use super::examined::{Examined, refusal};
+use super::findings::Severity::{Good, Note, Problem, Warning};
+use super::findings::{Subject, Verdict, unknown};
+use crate::clock::wall;
+use crate::error::{BackendError, BackendErrorKind};
+
+/// The reply to `INFO`.
+pub(super) struct Info {
+    fields: HashMap<String, String>,
+    /// Why a field is missing.
+    silence: String,
+}
+
+impl Info {
+    pub(super) async fn of(examined: Examined<'_>) -> Result<Self, BackendError> {
+        let (mut text, mut silence) = (Vec::new(), "INFO does not say".to_owned());
+        match examined.command(&[b"INFO"]).await {
+            Ok(Reply::Bytes(bytes)) => text = bytes,
+            Ok(Reply::Nil | Reply::Int(_) | Reply::List(_)) => {}
+            Err(error) => silence = format!("INFO fails: {}", refusal(error)?),
+        }
+        let text = String::from_utf8_lossy(&text);
+        let pairs = text.lines().filter_map(|line| line.trim_end().split_once(':'));
+        let fields = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        Ok(Self { fields, silence })
+    }
+
+    pub(super) fn verdicts(&self) -> Vec<(Subject, Verdict)> {
+        let verdicts = [
+            (Subject::Server, self.version()),
+            (Subject::Role, self.role()),
+            (Subject::Eviction, self.eviction()),
+            (Subject::Persistence, self.persistence()),
+            (Subject::Replicas, self.replicas()),
+        ];
+        verdicts.map(|(subject, it)| (subject, it.unwrap_or_else(|| unknown(&self.silence)))).into()
+    }
+
+    pub(super) fn number(&self, field: &str) -> Option<u64> {
+        self.get(field)?.parse().ok()
+    }
+
+    fn get(&self, field: &str) -> Option<&str> {
+        self.fields.get(field).map(String::as_str)
+    }
+
+    fn version(&self) -> Option<Verdict> {
+        let (name, version) = match self.get("valkey_version") {
+            Some(version) => ("valkey", version),
+            None => ("redis", self.get("redis_version")?),
+        };
+        let mut parts = version.split('.').map(|part| part.parse::<u32>().ok());
+        if (parts.next()??, parts.next()??) < (6, 2) {
+            return Some((
+                Problem,
+                format!("{name} {version} is too old: locks need 6.2 or newer"),
+            ));
+        }
+        Some((Good, format!("{name} {version}")))
+    }
+
+    fn role(&self) -> Option<Verdict> {
+        match self.get("role")? {
+            "master" => Some((Good, "a master".into())),
+            "slave" | "replica" => {
+                Some((Problem, "a replica, which refuses every acquire and release".into()))
+            }
+            _ => None,
+        }
+    }
+
+    fn eviction(&self) -> Option<Verdict> {
+        if self.number("maxmemory") == Some(0) {
+            return Some((Good, "no maxmemory, so nothing is evicted".into()));
+        }
+        let policy = self.get("maxmemory_policy")?;
+        let (severity, text) = match policy {
+            "noeviction" => (Good, "acquires fail while renewals and releases work"),
+            _ => (Warning, "redis may evict a held lock, and somebody else can acquire it"),
+        };
+        Some((severity, format!("{policy}: at maxmemory, {text}")))
+    }
+
+    fn persistence(&self) -> Option<Verdict> {
+        if self.number("aof_enabled")? == 1 {
+            let text = "append-only file: a crash forgets only what was not yet written (one second by default)";
+            return Some((Good, text.into()));
+        }
+        let text = "no append-only file: a restart forgets locks, and until the old leases end two may hold the same one";
+        Some((Note, text.into()))
+    }
+
+    fn replicas(&self) -> Option<Verdict> {
+        let count = self.number("connected_slaves")?;
+        if count == 0 {
+            return Some((
+                Good,
+                "the server reports no replicas that it could fail over to".into(),
+            ));
+        }
+        let limited = self.get("min_slaves_good_slaves").is_some();
+        let setting = if limited { "is set, which shortens that time" } else { "is not set" };
+        let text = "a failover forgets the newest locks, and two may hold the same one for a while";
+        Some((Note, format!("{count} replicas: {text}; min-replicas-to-write {setting}")))
+    }
+}
+
+/// Reports a server without `WAIT`. A wait for no replicas returns at once.
+pub(super) async fn wait(examined: Examined<'_>) -> Result<Option<Verdict>, BackendError> {
+    use BackendErrorKind::{Server, Unsupported};
+    let Err(error) = examined.command(&[b"WAIT", b"0", b"1"]).await else { return Ok(None) };
+    let error = refusal(error)?;
+    let is_missing = matches!(error.kind(), Unsupported | Server);
+    Ok(is_missing
+        .then(|| (Note, format!("wait_replicas does not work, because WAIT fails: {error}"))))
+}
+
+pub(super) async fn clock(examined: Examined<'_>) -> Result<Verdict, BackendError> {
+    let before = wall();
+    let reply = match examined.command(&[b"TIME"]).await {
+        Ok(reply) => reply,
+        Err(error) if error.kind() == BackendErrorKind::NoPermission => {
+            return Ok((Problem, "the user may not call TIME, so no script can run".into()));
+        }
+        // A proxy may refuse it although scripts can call it.
+        Err(error) => return Ok(unknown(format_args!("TIME fails: {}", refusal(error)?))),
+    };
+    let ours = before + wall().saturating_sub(before) / 2;
+    let Some(theirs) = time(&reply) else { return Ok(unknown("TIME returns no time")) };
+    let apart = theirs.abs_diff(ours);
+    let severity = if apart > Duration::from_secs(5) { Note } else { Good };
+    Ok((severity, format!("{apart:?} from the local clock; locks use only the server's")))
+}
+
+/// Reads the reply to `TIME`: seconds and microseconds.
+fn time(reply: &Reply) -> Option<Duration> {
+    let Reply::List(parts) = reply else { return None };
+    let number = |at: usize| match parts.get(at)? {
+        Reply::Bytes(text) => String::from_utf8_lossy(text).parse().ok(),
+        Reply::Nil | Reply::Int(_) | Reply::List(_) => None,
+    };
+    Duration::from_secs(number(0)?).checked_add(Duration::from_micros(number(1)?))
+}

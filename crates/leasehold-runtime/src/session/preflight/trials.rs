@@ -1,0 +1,195 @@
+//! What the preflight tries out, on locks with random names.
+
+use std::collections::HashMap;
+
+use leasehold_lua::mutex::VERBS;
+use leasehold_lua::reply::{CheckAnswer, CheckReply, RenewReply};
+use leasehold_lua::trial::{self, trials};
+use leasehold_lua::wire::{Push, acquisition_id};
+use leasehold_lua::{Acquisition, Call, Keys, Mode, Share};
+use tokio::sync::mpsc;
+
+use super::examined::{Examined, refusal};
+use super::findings::Severity::{Good, Note, Problem, Warning};
+use super::findings::Verdict;
+use crate::backend::SubscriptionEvent;
+use crate::clock::random;
+use crate::error::{BackendError, BackendErrorKind};
+
+/// Long enough for all calls of a trial, even if the server is far away.
+const LEASE_MS: u64 = 5_000;
+
+/// If an address hides two shards, this many locks are at only one of them in less than one case of a hundred.
+const RENEWED: u16 = 8;
+
+/// Runs every script and every command once, so that what is missing shows before the first job needs it.
+pub(super) async fn rights(examined: Examined<'_>) -> Result<Vec<Verdict>, BackendError> {
+    let (core, mut missing) = (examined.core, Vec::new());
+    for trial in trials() {
+        let severity = if trial.is_essential { Problem } else { Warning };
+        let (keys, names) = (examined.lock(trial.kind), [new_name(), new_name()]);
+        let names = [&*names[0], &*names[1]];
+        for attempt in trial.attempts(&keys, names, &core.identity.inbox, core.terms()) {
+            if let Err(error) = examined.call(&attempt.call).await {
+                missing.push((severity, format!("{} fails: {}", attempt.what, refusal(error)?)));
+            }
+        }
+        examined.remove(&keys).await;
+        if trial.is_essential && !missing.is_empty() {
+            return Ok(missing);
+        }
+    }
+    missing.extend(commands(examined).await?);
+    if missing.is_empty() {
+        missing.push((Good, "every script runs".into()));
+    }
+    Ok(missing)
+}
+
+/// Tries the commands that only some situations need.
+async fn commands(examined: Examined<'_>) -> Result<Vec<Verdict>, BackendError> {
+    let mut refused = match examined.call(&trial::commands(&examined.lock(VERBS.kind))).await {
+        Ok(reply) => trial::refused_commands(&reply),
+        Err(error) => vec![("the test of the commands".into(), refusal(error)?.to_string())],
+    };
+    if examined.core.topology.is_cluster()
+        && let Err(error) = examined.command(&[b"ASKING"]).await
+    {
+        refused.push(("ASKING".into(), refusal(error)?.to_string()));
+    }
+    let verdict =
+        |(name, error)| (Warning, format!("some calls fail, because {name} does: {error}"));
+    Ok(refused.into_iter().map(verdict).collect())
+}
+
+/// Hands a lock over to a waiter, and waits for the message that the release sends.
+pub(super) async fn hand_over(examined: Examined<'_>) -> Result<Verdict, BackendError> {
+    let Examined { core, server } = examined;
+    let inbox = [&core.identity.inbox, &b":"[..], new_name().as_bytes()].concat();
+    let (sender, mut grants) = mpsc::unbounded_channel();
+    let receive = move |event| {
+        if let SubscriptionEvent::Message(grant @ Push::Granted { .. }) = event {
+            drop(sender.send(grant));
+        }
+    };
+    let mute = core.topology.abilities.why_mute(server);
+    let subscription = match mute {
+        Some(_) => None,
+        None => Some(core.background.subscribe(server, &inbox, receive).await),
+    };
+    let keys = examined.lock(VERBS.kind);
+    let handed_over = pass_on(examined, &keys, &inbox).await;
+    examined.remove(&keys).await;
+    match handed_over {
+        Ok(true) => {}
+        Ok(false) => return Ok((Problem, "a released lock does not go to its waiter".into())),
+        Err(error) => return Ok((Problem, format!("a hand-over fails: {}", refusal(error)?))),
+    }
+    if let Some(why) = mute {
+        return Ok((Note, format!("waiters poll, because no messages arrive ({})", why.detail())));
+    }
+    if let Some(Err(failure)) = subscription {
+        return Ok((Warning, format!("waiters get no messages: {}", refusal(failure.error)?)));
+    }
+    let grant = tokio::time::timeout(core.settings.timeouts.response, grants.recv()).await;
+    if !matches!(grant, Ok(Some(_))) {
+        let text =
+            "the message of a release did not arrive, so waiters get locks up to a second late";
+        return Ok((Warning, text.into()));
+    }
+    subscribers(examined).await
+}
+
+/// Returns whether the waiter holds the lock after the release.
+async fn pass_on(examined: Examined<'_>, keys: &Keys, inbox: &[u8]) -> Result<bool, BackendError> {
+    let (terms, held, waiting) = (examined.core.terms(), new_id(inbox), new_id(inbox));
+    let waiter = Acquisition { owner: "another", ..acquisition(&waiting) };
+    for each in [acquisition(&held), waiter] {
+        examined
+            .call(&VERBS.acquire(keys, None, each, Mode::Wait { max_waiters: None }, terms))
+            .await?;
+    }
+    examined.call(&VERBS.release(keys, &held, false, 0, terms)).await?;
+    let checked = examined.call(&VERBS.check(keys, None, [(waiter, 0)], terms)).await?;
+    examined.call(&VERBS.release(keys, &waiting, false, 0, terms)).await?;
+    Ok(matches!(CheckReply::decode(&checked)?.answers[..], [CheckAnswer::Taken { .. }]))
+}
+
+/// Scripts recognise a crashed waiter by its missing subscription. They ignore a refusal, so no trial shows it.
+async fn subscribers(examined: Examined<'_>) -> Result<Verdict, BackendError> {
+    let Examined { core, server } = examined;
+    if let Err(error) = examined.command(&[b"PUBSUB", b"NUMSUB", &core.identity.inbox]).await {
+        let text = "a crashed waiter delays the queue by grant_lease, because PUBSUB NUMSUB fails";
+        return Ok((Warning, format!("{text}: {}", refusal(error)?)));
+    }
+    if !core.heard_masters().contains(server) {
+        return Ok((Warning, "the session receives no messages just now, so waiters poll".into()));
+    }
+    Ok((Good, "a released lock reaches its waiter by a message".into()))
+}
+
+/// Acquires several locks one by one, and renews them in as few calls as the session would.
+pub(super) async fn renewals(examined: Examined<'_>) -> Result<Verdict, BackendError> {
+    let (core, locks) = (examined.core, examined.locks(VERBS.kind, RENEWED));
+    let id = new_id(&core.identity.inbox);
+    let renewed = async {
+        for keys in &locks {
+            examined
+                .call(&VERBS.acquire(keys, None, acquisition(&id), Mode::Try, core.terms()))
+                .await?;
+        }
+        match renew(examined, &locks, &id).await {
+            // The session has learned from that.
+            Err(error) if error.kind() == BackendErrorKind::CrossSlot => {
+                renew(examined, &locks, &id).await
+            }
+            renewed => renewed,
+        }
+    };
+    let verdict = match renewed.await {
+        Ok(count) if count < locks.len() => {
+            let why =
+                "the address may lead to several servers that don't check the keys of scripts";
+            (Problem, format!("only {count} of {} locks were renewed: {why}", locks.len()))
+        }
+        Ok(_) if core.topology.mixes_keys() => (Good, "one call renews many locks".into()),
+        Ok(_) if core.topology.is_cluster() => (Good, "one call renews the locks of a slot".into()),
+        Ok(_) => {
+            let text = "the address may hide shards, so only the locks of one group share a call";
+            (Note, format!("locks are renewed; {text}"))
+        }
+        Err(error) => (Problem, format!("renewing several locks fails: {}", refusal(error)?)),
+    };
+    for keys in &locks {
+        drop(examined.call(&VERBS.release(keys, &id, false, 0, core.terms())).await);
+        examined.remove(keys).await;
+    }
+    Ok(verdict)
+}
+
+/// Returns how many of the locks were renewed.
+async fn renew(examined: Examined<'_>, locks: &[Keys], id: &[u8]) -> Result<usize, BackendError> {
+    let (mut calls, mut renewed) = (HashMap::<_, Call>::new(), 0);
+    for keys in locks {
+        let call = VERBS.renew(keys, id, LEASE_MS);
+        let others = calls.entry(examined.core.topology.company_of(&keys.holds));
+        others.and_modify(|others| others.join(&call)).or_insert(call);
+    }
+    for call in calls.values() {
+        let (_, answers) = RenewReply::decode(&examined.call(call).await?)?;
+        renewed += answers.iter().filter(|it| matches!(it, RenewReply::Renewed { .. })).count();
+    }
+    Ok(renewed)
+}
+
+fn acquisition(id: &[u8]) -> Acquisition<'_> {
+    Acquisition { id, owner: "preflight", note: b"", lease_ms: LEASE_MS }
+}
+
+fn new_id(inbox: &[u8]) -> Vec<u8> {
+    acquisition_id(&new_name(), LEASE_MS, Share::Exclusive, inbox)
+}
+
+fn new_name() -> String {
+    format!("{:016x}", random())
+}
