@@ -1,7 +1,8 @@
-//! A proxy between clients and a server, with faults on demand.
+//! A proxy between clients and a server, with faults on demand. It can also imitate a hosted service.
 
 mod link;
 mod pick;
+mod profile;
 mod resp;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -15,11 +16,14 @@ use redis::aio::MultiplexedConnection;
 use crate::server::{Server, client_of};
 use link::Link;
 pub use pick::Pick;
+use profile::Imitation;
+pub use profile::Profile;
 
 /// A TCP proxy in front of a [`Server`]. Its faults can be switched on and off while it runs.
 ///
 /// The proxy recognises single commands, replies and RESP3 pushes, so a fault can affect exactly one of them. Clients
-/// must use RESP3, because a message looks like a reply in RESP2. They must not use MONITOR or CLIENT REPLY.
+/// that speak RESP2 must send nothing once they have subscribed, because a message looks like a reply there. No client
+/// may use MONITOR or CLIENT REPLY.
 ///
 /// Each connection has its own threads, so it keeps working while a test blocks or pauses its runtime. Delays are exact
 /// to about 0.1 ms (tokio's timers would round 0.5 ms up to 2 ms).
@@ -43,6 +47,19 @@ impl FaultProxy {
             std::thread::spawn(move || accept(&listener, &shared))
         };
         Self { url: server.url_at(addr), addr, shared, acceptor: Some(acceptor) }
+    }
+
+    /// Starts a proxy that imitates a service.
+    #[must_use]
+    pub fn imitating(server: &Server, profile: Profile) -> Self {
+        let proxy = Self::to(server);
+        proxy.imitate(profile);
+        proxy
+    }
+
+    /// From now on, the proxy imitates this service, also on open connections.
+    pub fn imitate(&self, profile: Profile) {
+        self.shared.state().imitation = Some(Arc::new(Imitation::new(profile, self.addr)));
     }
 
     /// The server's URL, with the proxy's address.
@@ -161,6 +178,7 @@ struct Shared {
 #[derive(Debug)]
 struct State {
     faults: Faults,
+    imitation: Option<Arc<Imitation>>,
     counts: Counts,
     links: Vec<Weak<Link>>,
     stopping: bool,
@@ -191,7 +209,7 @@ impl Shared {
             black_hole: false,
         };
         let counts = Counts::default();
-        let state = State { faults, counts, links: Vec::new(), stopping: false };
+        let state = State { faults, imitation: None, counts, links: Vec::new(), stopping: false };
         Self { upstream, state: Mutex::new(state), changed: Condvar::new() }
     }
 

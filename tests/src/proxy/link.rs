@@ -101,13 +101,19 @@ impl Link {
         let name = first_word(command);
         let confirmations =
             if name.ends_with("subscribe") { (word_count(command) - 1).max(1) } else { 0 };
+        let imitation = self.shared.state().imitation.clone();
+        let translated = imitation.map_or_else(|| Ok(command.to_vec()), |it| it.translate(command));
         let mut state = self.shared.state();
-        let fate = state.faults.fate_of_reply(command);
+        let (bytes, fate) = match (translated, state.faults.fate_of_reply(command)) {
+            (Ok(bytes), fate) => (bytes, fate),
+            // The server answers something else, so that the proxy's own reply has its place among the others.
+            (Err(reply), _) => (b"PING\r\n".to_vec(), Fate::ReplacedBy(format!("{reply}\r\n"))),
+        };
         let then_cut = state.faults.cut_after_request.selects(command);
         let fate = if then_cut { Fate::Outrun } else { fate };
         Request {
             due: Instant::now() + state.faults.delay,
-            bytes: command.to_vec(),
+            bytes,
             awaited: Awaited { fate, confirmations },
             then_cut,
         }

@@ -39,6 +39,22 @@ pub(super) fn word_count(command: &[u8]) -> usize {
     usize::try_from(count).unwrap_or(1)
 }
 
+/// The words of a complete command, which is an array of bulk strings.
+pub(super) fn words(command: &[u8]) -> Vec<Vec<u8>> {
+    let mut rest = &command[first_line(command).expect("a command").1..];
+    let mut words = Vec::new();
+    while let Some(((_, begin), end)) = first_line(rest).zip(value_len(rest)) {
+        words.push(rest[begin..end - 2].to_vec());
+        rest = &rest[end..];
+    }
+    words
+}
+
+/// The command with these words.
+pub(super) fn command_of(words: &[Vec<u8>]) -> Vec<u8> {
+    redis::Cmd::new().arg(words).get_packed_command()
+}
+
 /// The first line without its line break, and the position of the next line.
 fn first_line(bytes: &[u8]) -> Option<(&[u8], usize)> {
     let end = bytes.windows(2).position(|pair| pair == b"\r\n")?;

@@ -10,7 +10,8 @@ use leasehold_testing::{Bytes, Value};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Kind, Lock};
-use crate::{Server, scene};
+use crate::proxy::Profile;
+use crate::{FaultProxy, Server, scene};
 
 /// The name of the lock, if a scenario uses only one.
 const NAME: &str = "lock";
@@ -19,6 +20,8 @@ const NAME: &str = "lock";
 #[derive(Debug)]
 pub struct Rig {
     kind: Kind,
+    /// Clients reach a real server through this proxy, if there is one.
+    service: Option<(Profile, FaultProxy)>,
     server: AnyServer,
     pub(super) clients: Mutex<Vec<Client>>,
 }
@@ -51,8 +54,8 @@ pub fn simulated(kinds: &[Kind], scenario: impl AsyncFn(&Rig) + Copy + Send + Sy
         simulate(1, move || async move {
             let network = Network::new(1);
             let server = network.add_server("server", 1);
-            let running = Rig::new(kind, AnyServer::Simulated(network, server)).run(scenario);
-            timeout(LONGEST, running).await.expect("it ends within weeks");
+            let rig = Rig::new(kind, AnyServer::Simulated(network, server));
+            timeout(LONGEST, rig.run(scenario)).await.expect("it ends within weeks");
         });
     }
 }
@@ -62,11 +65,46 @@ pub fn simulated(kinds: &[Kind], scenario: impl AsyncFn(&Rig) + Copy + Send + Sy
 /// # Panics
 /// If the scenario fails, or leaves keys or subscriptions on the server.
 pub fn on_redis(kinds: &[Kind], scenario: impl AsyncFn(&Rig) + Copy + Send + Sync + 'static) {
-    let run = |kind| {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    at_once(kinds, |kind| {
         let rig = Rig::new(kind, AnyServer::Real(Box::new(Server::start())));
-        runtime.expect("a runtime").block_on(rig.run(scenario));
-    };
+        block_on(rig.run(scenario));
+    });
+}
+
+/// The same, but a proxy in front of each server imitates a service.
+///
+/// # Panics
+/// As [`on_redis`].
+pub fn on_service(
+    profile: Profile,
+    kinds: &[Kind],
+    scenario: impl AsyncFn(&Rig) + Copy + Send + Sync + 'static,
+) {
+    // There are hundreds of these runs, and starting a server takes more processor time than most scenarios do.
+    static IDLE: Mutex<Vec<Server>> = Mutex::new(Vec::new());
+    at_once(kinds, |kind| {
+        let idle = IDLE.lock().expect("no panic inside").pop();
+        let server = idle.unwrap_or_else(Server::start);
+        let service = Some((profile, FaultProxy::imitating(&server, profile)));
+        let rig = Rig { service, ..Rig::new(kind, AnyServer::Real(Box::new(server))) };
+        block_on(async {
+            rig.lose_data().await;
+            rig.run(scenario).await;
+        });
+        drop(rig.service);
+        if let AnyServer::Real(server) = rig.server {
+            IDLE.lock().expect("no panic inside").push(*server);
+        }
+    });
+}
+
+fn block_on(future: impl Future<Output = ()>) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.expect("a runtime").block_on(future);
+}
+
+/// Runs each kind on a thread with its name.
+fn at_once(kinds: &[Kind], run: impl Fn(Kind) + Copy + Send) {
     std::thread::scope(|scope| {
         let named = |kind: &Kind| std::thread::Builder::new().name(format!("{kind:?}"));
         let threads = kinds.iter().map(|kind| named(kind).spawn_scoped(scope, move || run(*kind)));
@@ -80,11 +118,11 @@ pub fn on_redis(kinds: &[Kind], scenario: impl AsyncFn(&Rig) + Copy + Send + Syn
 
 impl Rig {
     fn new(kind: Kind, server: AnyServer) -> Self {
-        Self { kind, server, clients: Mutex::default() }
+        Self { kind, service: None, server, clients: Mutex::default() }
     }
 
-    async fn run(self, scenario: impl AsyncFn(&Self)) {
-        scenario(&self).await;
+    async fn run(&self, scenario: impl AsyncFn(&Self)) {
+        scenario(self).await;
         self.finish().await;
     }
 
@@ -122,7 +160,14 @@ impl Rig {
         let events = Arc::new(Mutex::new(Vec::new()));
         let reported = events.clone();
         let record = move |event: &Event| reported.lock().expect("no panic").push(event.clone());
-        let builder = Session::builder(&url).expect("an address").on_event(record);
+        let builder = match &self.service {
+            Some((profile, proxy)) if profile.is_cluster() => {
+                Session::cluster_builder([proxy.url()])
+            }
+            Some((_, proxy)) => Session::builder(proxy.url()),
+            None => Session::builder(&url),
+        };
+        let builder = builder.expect("an address").on_event(record);
         let builder = builder.connect_timeout(TIMEOUT / 2);
         let session = run_in(process.as_ref(), set(builder).connect()).await.expect("a session");
         let client = Client(Arc::new(Inner { kind: self.kind, session, events, process }));
@@ -137,6 +182,12 @@ impl Rig {
             AnyServer::Simulated(..) => Duration::from_millis(10),
             AnyServer::Real(_) => Duration::from_secs(3),
         }
+    }
+
+    /// Whether the server sends messages to waiters.
+    #[must_use]
+    pub fn has_messages(&self) -> bool {
+        self.service.as_ref().is_none_or(|(profile, _)| profile.has_messages())
     }
 
     /// The process id that the clients report.
@@ -199,7 +250,7 @@ impl Rig {
     }
 
     /// Shuts down all clients and checks that they leave no holds, queues or subscriptions (I17, I20).
-    async fn finish(self) {
+    async fn finish(&self) {
         let clients = std::mem::take(&mut *self.clients.lock().expect("no panic inside"));
         for client in clients {
             client.run(client.session().shutdown(TIMEOUT)).await.expect("a clean shutdown");

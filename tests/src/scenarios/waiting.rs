@@ -162,7 +162,12 @@ pub async fn client_waits_for_many_locks_at_once(rig: &Rig) {
         waiting.spawn(async move { waiter.acquire().await.release().await });
         queue_has(&lock, 1).await;
     }
-    assert_eq!(rig.inboxes().await, 2, "one for each client");
+    if rig.has_messages() {
+        assert_eq!(rig.inboxes().await, 2, "one for each client");
+    } else {
+        eventually("clients that poll have no subscription", async || rig.inboxes().await == 0)
+            .await;
+    }
     for hold in holds {
         hold.release().await;
     }

@@ -1,0 +1,13 @@
+//! Servers that differ from a single Redis: imitations of hosted services, and servers that lack commands. No service
+//! is contacted.
+
+mod changes;
+mod opening;
+mod pace;
+mod scenarios;
+mod workloads;
+
+use std::time::Duration;
+
+const MS: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);

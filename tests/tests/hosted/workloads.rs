@@ -1,0 +1,69 @@
+//! Scenarios that put a load on what services do differently.
+
+use futures_util::future::join_all;
+use leasehold::{Event, LockOptions, MultiLock, Severity, Subject};
+use leasehold_tests::scenarios::{Kind, Rig};
+use leasehold_tests::verbs::{Everything, Refusals};
+use tokio::time::sleep;
+
+use crate::{MS, SECOND};
+
+/// If each hand-over waited for a regular check, the last tasks would time out.
+pub(crate) async fn busy_lock_serves_every_client(rig: &Rig) {
+    let locks = [rig.lock().await, rig.lock().await, rig.lock().await];
+    let tasks = locks.iter().cycle().take(12).map(async |lock| {
+        for _ in 0..4 {
+            let hold = lock.acquire().await;
+            sleep(5 * MS).await;
+            hold.release().await;
+        }
+    });
+    join_all(tasks).await;
+}
+
+/// The acquires are made at the same time and so are the renewals, so they would travel together.
+pub(crate) async fn holds_of_many_names_are_renewed(rig: &Rig) {
+    let (client, other) = (rig.client().await, rig.client().await);
+    let names: Vec<_> = (0..20).map(|number| format!("lock {number}")).collect();
+    let options = LockOptions::default().lease(6 * SECOND);
+    let acquire = async |name: &String| client.lock_with(name, options.clone()).acquire().await;
+    let holds = join_all(names.iter().map(acquire)).await;
+    sleep(7 * SECOND).await;
+    for (name, hold) in names.iter().zip(&holds) {
+        assert!(
+            hold.is_held() && other.lock_with(name, options.clone()).is_locked().await,
+            "{name}"
+        );
+    }
+    join_all(holds.into_iter().map(|hold| hold.release())).await;
+    assert_eq!(client.reported(|event| !matches!(event, Event::Polling { .. })), 0);
+}
+
+/// Latches and multi-locks have no other scenarios that run on a real server.
+pub(crate) async fn every_primitive_works(rig: &Rig) {
+    let (client, other) = (rig.client().await, rig.client().await);
+    let session = client.session();
+    assert_eq!(Everything::acquire(session).await.use_all().await, Refusals::new());
+    let names = ["a", "b", "c"];
+    let members = names.map(|name| Kind::Mutex.lock(session, name, LockOptions::default()));
+    let guard = MultiLock::all(members).acquire_within(5 * SECOND).await.unwrap();
+    for name in names {
+        assert!(other.lock_with(name, LockOptions::default()).is_locked().await, "{name}");
+    }
+    guard.release().await.unwrap();
+    rig.lose_data().await; // the armed latch, and the limits
+}
+
+pub(crate) async fn server_is_described_truthfully(rig: &Rig) {
+    let client = rig.client().await;
+    let polls = client.reported(|event| matches!(event, Event::Polling { .. }));
+    assert_eq!(polls, usize::from(!rig.has_messages()));
+    let found = client.session().preflight().await.unwrap();
+    assert_eq!(found.worst(), Severity::Note, "{found}");
+    let [messages] = found.about(Subject::Messages).collect::<Vec<_>>()[..] else {
+        panic!("{found}")
+    };
+    assert_eq!(messages.severity == Severity::Good, rig.has_messages(), "{found}");
+    assert_eq!(messages.text.contains("waiters poll"), !rig.has_messages(), "{found}");
+    rig.lose_data().await; // a limit, at a shard that the preflight's DEL does not reach
+}
