@@ -28,6 +28,7 @@
 //! * [Metrics](metrics): what to watch in Prometheus, with alert rules and a dashboard
 //! * [Upgrades](upgrades): what stays the same, and how old and new processes share a server
 //! * [Cluster, Sentinel and replicas](topologies)
+//! * [Hosted services and proxies](hosted): what to configure, and what is guaranteed
 //! * [TLS and Unix sockets](tls)
 //! * [Hot keys](hot_keys), and why not to share one hash tag
 //! * [The quorum lock, and why you rarely need it](quorum_lock)
@@ -47,6 +48,8 @@ macro_rules! pages {
         /// [cancel_safety]: cancel_safety
         /// [command_line]: command_line
         /// [efficiency_or_correctness]: efficiency_or_correctness
+        /// [hosted]: hosted
+        /// [hot_keys]: hot_keys
         /// [leases]: leases
         /// [limits]: limits
         /// [loss_and_fencing]: loss_and_fencing
@@ -55,6 +58,7 @@ macro_rules! pages {
         /// [other_services]: other_services
         /// [owners]: owners
         /// [quorum_lock]: quorum_lock
+        /// [tls]: tls
         /// [topologies]: topologies
         /// [when_to_lock]: when_to_lock
         /// [LockOptions]: crate::LockOptions
@@ -100,6 +104,7 @@ pages! {
     metrics
     upgrades
     topologies
+    hosted
     tls
     hot_keys
     quorum_lock
