@@ -260,7 +260,7 @@ impl Rig {
             .await;
     }
 
-    /// The keys of holds and queues. Fencing tokens, marks of cancelled acquires, limits and their origins may remain
+    /// The keys of holds and queues. Fencing tokens, marks of acquires and sessions, limits and their origins may remain
     /// until they expire.
     async fn leftovers(&self) -> Vec<String> {
         let keys = match &self.server {
@@ -277,7 +277,10 @@ impl Rig {
         };
         let is_permits = matches!(self.kind, Kind::OnePermit | Kind::AllPermits);
         let may_remain = |key: &String| {
-            key.ends_with(":token") || key.ends_with(":gone") || (is_permits && key.ends_with('}'))
+            key.contains(":mark:")
+                || key.ends_with(":token")
+                || key.ends_with(":gone")
+                || (is_permits && key.ends_with('}'))
         };
         keys.into_iter().filter(|key| !may_remain(key)).collect()
     }

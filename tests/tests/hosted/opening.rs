@@ -1,6 +1,7 @@
 //! A session that is opened finds out what its server can do, and fails at once if locks cannot work.
 
 use leasehold::{BackendErrorKind, ConnectError, Event, LockOptions, Session, Severity, Subject};
+use leasehold_multi_lock::{QuorumLock, QuorumOptions};
 use leasehold_tests::proxy::Profile;
 use leasehold_tests::rig::{kill_connections, server_without};
 use leasehold_tests::scenarios::Kind;
@@ -66,6 +67,19 @@ async fn server_without_a_pubsub_command_is_polled() {
         let [Event::Polling { reason }] = &events.all()[..] else { panic!("{events:?}") };
         assert!(reason.contains(command), "{reason}");
     }
+}
+
+/// A quorum lock usually tells its servers apart by their subscribers.
+#[tokio::test]
+async fn quorum_lock_works_without_subscriptions() {
+    let servers = [(); 3].map(|()| server_without(&["SUBSCRIBE"]));
+    let mut sessions = Vec::new();
+    for server in &servers {
+        sessions.push(session(&server.url()).await);
+    }
+    let options = QuorumOptions::default().node_timeout(3 * crate::SECOND);
+    let lock = QuorumLock::with_options(&sessions, "a", options).unwrap();
+    assert_eq!(lock.acquire().await.unwrap().release().await.unwrap().released(), 3);
 }
 
 #[tokio::test]

@@ -103,7 +103,7 @@ fn open_latch_is_noticed_within_forty_milliseconds() {
             latch.count_down().await.unwrap();
             Instant::now()
         };
-        let (woken, opened) = client.run(async { tokio::join!(waiting, counting) }).await;
+        let (woken, opened) = client.run(Box::pin(async { tokio::join!(waiting, counting) })).await;
         assert!(woken - opened <= 43 * MS, "{:?}", woken - opened);
         rig.lose_data().await;
     });

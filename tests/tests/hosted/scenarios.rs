@@ -18,6 +18,16 @@ macro_rules! tests {
     };
 }
 
+/// For workloads that choose their kinds of lock themselves.
+macro_rules! once {
+    ($($workload:ident),+ $(,)?) => {$(
+        #[test]
+        fn $workload() {
+            on_service(PROFILE, &[Kind::Mutex], workloads::$workload);
+        }
+    )+};
+}
+
 macro_rules! profiles {
     ($($module:ident: $profile:ident),+ $(,)?) => {$(
         mod $module {
@@ -35,14 +45,10 @@ macro_rules! profiles {
                 holds_of_many_names_are_renewed: ALL,
             } }
 
-            #[test]
-            fn every_primitive_works() {
-                on_service(PROFILE, &[Kind::Mutex], workloads::every_primitive_works);
-            }
-
-            #[test]
-            fn server_is_described_truthfully() {
-                on_service(PROFILE, &[Kind::Mutex], workloads::server_is_described_truthfully);
+            once! {
+                every_primitive_works,
+                quorum_lock_recognises_its_server,
+                server_is_described_truthfully,
             }
         }
     )+};

@@ -2,6 +2,7 @@
 
 use futures_util::future::join_all;
 use leasehold::{Event, LockOptions, MultiLock, Severity, Subject};
+use leasehold_multi_lock::{AcquireError, QuorumLock, QuorumOptions};
 use leasehold_tests::scenarios::{Kind, Rig};
 use leasehold_tests::verbs::{Everything, Refusals};
 use tokio::time::sleep;
@@ -52,6 +53,15 @@ pub(crate) async fn every_primitive_works(rig: &Rig) {
     }
     guard.release().await.unwrap();
     rig.lose_data().await; // the armed latch, and the limits
+}
+
+/// A quorum lock has to find out that it has the same server three times, whatever the server lacks.
+pub(crate) async fn quorum_lock_recognises_its_server(rig: &Rig) {
+    let clients = [rig.client().await, rig.client().await, rig.client().await];
+    let sessions = clients.map(|client| client.session().clone());
+    let options = QuorumOptions::default().node_timeout(3 * SECOND);
+    let refused = QuorumLock::with_options(&sessions, "a", options).unwrap().acquire().await;
+    assert!(matches!(refused, Err(AcquireError::Config(_))), "{refused:?}");
 }
 
 pub(crate) async fn server_is_described_truthfully(rig: &Rig) {
