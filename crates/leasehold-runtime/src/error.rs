@@ -37,8 +37,7 @@ pub enum ConnectError {
     /// database than the session's own connections, which could not renew the locks acquired over it.
     #[error("the given connection leads to another server or database than the session")]
     OtherServer,
-    /// The session cannot receive messages: the user may not subscribe or publish, or something between this process
-    /// and the server does not support RESP3.
+    /// The session cannot receive messages: the user may not subscribe or publish.
     #[error("cannot receive messages: {0}")]
     Inbox(#[source] BackendError),
 }

@@ -194,7 +194,7 @@ impl Core {
     /// Whether messages arrive from the server of this key.
     pub(crate) fn hears_of(&self, key: &[u8]) -> bool {
         let server = self.topology.master_of(key);
-        self.inboxes.lock().servers.get(&server).copied().unwrap_or(false)
+        self.inboxes.lock().servers.get(&server) == Some(&true) && !self.topology.is_mute_at(key)
     }
 
     /// The masters from which messages arrive.

@@ -3,7 +3,7 @@
 use leasehold_lua::scripts;
 use redis::{Value, cmd};
 
-use crate::real::{Both, Refusing};
+use crate::real::{Both, Refusing, clock_stands_still};
 use crate::server::{Redis, sha1};
 use crate::story::{START_US, Story};
 use crate::{commands, play};
@@ -11,6 +11,9 @@ use crate::{commands, play};
 /// Half of the sequences write foreign data into the keys.
 #[test]
 fn scripts_behave_as_in_redis() {
+    if !clock_stands_still() {
+        return;
+    }
     let mut servers = Both::start();
     play(2_000, |seed, steps, log| {
         let story = Story::new(&mut servers, seed);
@@ -24,6 +27,9 @@ fn scripts_behave_as_in_redis() {
 
 #[test]
 fn commands_behave_as_in_redis() {
+    if !clock_stands_still() {
+        return;
+    }
     let mut servers = Both::start();
     play(3_000, |_, steps, _| {
         let mut now_us = START_US;
@@ -46,6 +52,9 @@ fn commands_behave_as_in_redis() {
 /// I7, I16: the server refuses some calls because it is full or a replica. A replica may answer calls that only read.
 #[test]
 fn refused_calls_change_nothing() {
+    if !clock_stands_still() {
+        return;
+    }
     let mut server = Refusing::start();
     play(1_000, |seed, steps, log| Story::new(&mut server, seed).with_damage().play(steps, log));
     let verbs = ["acquire", "check", "inspect", "queue"];

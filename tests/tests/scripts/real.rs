@@ -62,6 +62,23 @@ impl Real {
     }
 }
 
+/// Whether a test can stop the server's clock. Valkey 9.1 adds up to a millisecond from the monotonic clock to it.
+pub(crate) fn clock_stands_still() -> bool {
+    let (mut real, stopped) = (Real::start(), Duration::from_secs(2_000_000_000));
+    real.server.clock().stop_at(stopped);
+    let mut ahead = || {
+        real.stream.write_all(&cmd("TIME").get_packed_command()).expect("an open connection");
+        let (seconds, micros) = parse(&real.read());
+        (Duration::from_secs(seconds) + Duration::from_micros(micros)).abs_diff(stopped)
+    };
+    let most = (0..200).map(|_| ahead()).max().unwrap_or_default();
+    assert!(most < Duration::from_secs(10), "the clock shim has no effect");
+    if !most.is_zero() {
+        println!("skipped: the clock of this server cannot be stopped");
+    }
+    most.is_zero()
+}
+
 impl Redis for Real {
     fn set_time(&mut self, now_us: u64) {
         self.server.clock().stop_at(Duration::from_micros(now_us));

@@ -75,6 +75,7 @@ fn log_of(event: &Event) -> (Level, &'static str) {
         Event::LimitDiffers { .. } => (Level::WARN, "another limit"),
         Event::InboxDown => (Level::WARN, "receiving no messages"),
         Event::InboxUp => (Level::WARN, "receiving messages again"),
+        Event::Polling { .. } => (Level::WARN, "polling"),
         Event::Bypassed { .. } => (Level::WARN, "serving without a permit"),
         other => panic!("a new event: {other:?}"),
     }

@@ -1,7 +1,7 @@
 //! Slots that move from one master to another.
 
 use leasehold_multi_lock::MultiLock;
-use leasehold_mutex::{AcquireError, BackendErrorKind, LockOptions, Mutex, Name, Session};
+use leasehold_mutex::{LockOptions, Mutex, Name, Session};
 use leasehold_tests::eventually;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, inboxes, keys, mutex};
@@ -98,16 +98,13 @@ async fn waiter_gets_the_lock_from_a_new_master(
 
 /// B102: the session was created for a single server, but the server belongs to a cluster.
 #[tokio::test]
-async fn keys_of_two_slots_are_refused_at_one_node() {
+async fn keys_of_two_slots_are_acquired_at_one_node() {
     let cluster = Cluster::start(1, 0).await;
     let session = Session::connect(&cluster.urls()[0]).await.unwrap();
     let [a, b] = ["a", "b"].map(|name| mutex(&session, name, LockOptions::default()));
-    let Err(AcquireError::Backend { source: error, .. }) =
-        MultiLock::of(&a).and(&b).acquire().await
-    else {
-        panic!("they are in different slots")
-    };
-    assert_eq!(error.kind(), BackendErrorKind::CrossSlot);
+    let both = MultiLock::of(&a).and(&b).acquire().await.unwrap();
+    assert!(a.is_locked().await.unwrap() && b.is_locked().await.unwrap());
+    both.release().await.unwrap();
     assert!(!a.is_locked().await.unwrap() && !b.is_locked().await.unwrap());
     let member = |name| Mutex::new(&session, Name::in_group("group", name)).unwrap();
     let together = MultiLock::of(&member("a")).and(&member("b"));

@@ -63,7 +63,7 @@ impl Wait {
 const LEAVING: Duration = Duration::from_millis(250);
 
 /// While no messages arrive, the first check comes this soon.
-const UNHEARD: Duration = Duration::from_millis(100);
+const UNHEARD: Duration = Duration::from_millis(10);
 
 /// An acquisition that the server has queued or granted. A grant is not renewed before [`acquire`] takes it.
 pub(crate) struct Entered {

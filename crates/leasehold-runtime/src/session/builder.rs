@@ -135,17 +135,19 @@ impl SessionBuilder {
         self
     }
 
-    /// Opens the session: connects, subscribes, and tests that messages arrive. Six round trips, for each master of a
-    /// cluster.
+    /// Opens the session: connects, subscribes, and finds out what the server can do. Six round trips for each master, or
+    /// seven if it has never seen a session. If no messages arrive, waiters poll, and [`Event::Polling`] reports that.
     ///
     /// # Errors
     /// * [`Config`](ConnectError::Config), [`NoRuntime`](ConnectError::NoRuntime),
     ///   [`NoCryptoProvider`](ConnectError::NoCryptoProvider): nothing was sent.
     /// * [`Connect`](ConnectError::Connect): the server is unreachable, does not accept the user or password, or has a
     ///   certificate that is not trusted; or no node of the cluster knows the slots, or no sentinel knows the master.
+    ///   The kind is [`Unsupported`](BackendErrorKind::Unsupported) if the server is older than Redis 6.2, runs no
+    ///   scripts, or is one of several nodes of a cluster and was given as the only server.
     /// * [`OtherServer`](ConnectError::OtherServer): [`commands`](Self::commands) got a connection to another server or
     ///   database.
-    /// * [`Inbox`](ConnectError::Inbox): messages do not arrive.
+    /// * [`Inbox`](ConnectError::Inbox): the user may not subscribe or publish.
     ///
     /// # Cancel safety
     /// Dropping the future closes everything again.

@@ -161,14 +161,14 @@ impl Session {
     }
 
     /// Checks whether the server is fit for locks: version, role, eviction, persistence, replicas, rights, clock and
-    /// messages. Each finding says what it means. Run this when a service starts, or by hand. It takes about thirty
-    /// round trips for each master.
+    /// memory. It also hands a lock over, and renews several. Each finding says what it means. Run this when a service
+    /// starts, or by hand. It takes about seventy round trips for each master.
     ///
     /// # Errors
     /// [`BackendError`] if the server is unreachable. What it refuses is a finding.
     ///
     /// # Cancel safety
-    /// Dropping the future ends the checks. Locks that they have acquired are free within a second.
+    /// Dropping the future ends the checks. Locks that they have acquired are free within five seconds.
     pub async fn preflight(&self) -> Result<Preflight, BackendError> {
         preflight::run(&self.handle.core).await
     }

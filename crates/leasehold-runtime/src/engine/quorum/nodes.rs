@@ -5,18 +5,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use leasehold_lua::keys::LAYOUT;
 use leasehold_lua::{Reply, multi};
 use tokio::time::timeout;
 use uuid::Uuid;
 
+use crate::backend::Failure;
 use crate::clock::{Moment, now};
 use crate::config_error::ConfigError;
 use crate::engine::acquire_all::is_silence;
 use crate::engine::request::Request;
 use crate::error::{AcquireError, BackendError};
 use crate::guard::Any;
-use crate::handle::SessionHandle;
+use crate::handle::{Core, SessionHandle};
 use crate::name::Name;
 use crate::ops::{Hold, Wait, check_runtime};
 use crate::options::LockOptions;
@@ -185,6 +188,9 @@ impl Nodes {
         let words: Vec<&[u8]> = [&b"PUBSUB"[..], b"NUMSUB"].into_iter().chain(inboxes).collect();
         let request = &self.0.nodes[at].request;
         let core = &request.session.handle.core;
+        if core.topology.is_mute_at(request.spec.key()) {
+            return Box::pin(self.marks_at(core)).await.map_err(|failure| failure.error);
+        }
         let server = core.topology.master_of(request.spec.key());
         let reply = core.commands.command(&server, &words).await;
         let Reply::List(values) = reply.map_err(|failure| failure.error)? else {
@@ -192,6 +198,25 @@ impl Nodes {
         };
         let listeners = values.chunks(2).map(|pair| !matches!(pair, [_, Reply::Int(0)]));
         Ok(listeners.enumerate().filter_map(|(at, some)| some.then_some(at)).collect())
+    }
+
+    /// The same for a session that has no inbox. It leaves a mark for an hour, and returns the sessions whose marks it
+    /// finds. So of two at one server, the later one notices.
+    async fn marks_at(&self, core: &Core) -> Result<Vec<usize>, Failure> {
+        let mark_of = |other: &Core| {
+            let name = format!("{LAYOUT}:mark:{:016x}", other.identity.trace);
+            let mark = [&core.settings.prefix, name.as_bytes()].concat();
+            (core.topology.master_of(&mark), mark)
+        };
+        let (server, own) = mark_of(core);
+        core.commands.command(&server, &[b"SET", &own, b"1", b"PX", b"3600000"]).await?;
+        let mut asking = Vec::new();
+        for session in self.sessions() {
+            let (server, mark) = mark_of(&session.core);
+            asking.push(async move { core.commands.command(&server, &[b"EXISTS", &mark]).await });
+        }
+        let found = try_join_all(asking).await?.into_iter().enumerate();
+        Ok(found.filter_map(|(at, reply)| (reply == Reply::Int(1)).then_some(at)).collect())
     }
 
     fn failed(&self, source: BackendError) -> AcquireError {
