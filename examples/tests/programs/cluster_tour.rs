@@ -108,7 +108,7 @@ async fn session_for_one_node_misses_other_slots() {
     for words in [
         "order:1      refused, kind Server: redis replied with an error: MOVED 10090 127.0.0.1:",
         "order:3      acquired: node 1 has its slot",
-        "two accounts refused, kind CrossSlot: the keys belong to different cluster slots",
+        "two accounts refused, kind Server: redis replied with an error: MOVED",
     ] {
         assert!(ran.stdout.contains(words), "no {words:?}: {ran:?}");
     }

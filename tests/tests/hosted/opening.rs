@@ -38,12 +38,21 @@ async fn unfit_server_is_refused_with_the_remedy() {
     }
 }
 
+/// The session opens, because a program may use only names that this node has.
 #[tokio::test]
-async fn cluster_by_a_plain_url_is_refused() {
-    let cluster = Cluster::start(2, 0).await;
+async fn cluster_by_a_plain_url_names_the_remedy() {
+    let (cluster, mut refusals) = (Cluster::start(2, 0).await, Vec::new());
     for url in cluster.urls() {
-        assert_unfit(&url, "cluster_builder").await;
+        let session = session(&url).await;
+        let lock =
+            leasehold::Mutex::with_options(&session, "a", LockOptions::default().wait_forever());
+        let acquired = tokio::time::timeout(TIMEOUT, lock.unwrap().acquire()).await.unwrap();
+        refusals.extend(acquired.err().map(|error| error.to_string()));
+        let found = session.preflight().await.unwrap();
+        assert_eq!(found.worst(), Severity::Problem, "{found}");
+        assert!(found.to_string().contains("cluster_builder"), "{found}");
     }
+    assert!(matches!(&refusals[..], [one] if one.contains("cluster_builder")), "{refusals:?}");
 }
 
 /// Unlike a profile, this server enforces real slots.

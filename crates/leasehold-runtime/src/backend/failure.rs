@@ -88,11 +88,6 @@ impl Failure {
         Self::new(BackendError::new(Kind::Unsupported, why))
     }
 
-    /// A session was given one node of a cluster as its only server.
-    pub(crate) fn node_of_a_cluster() -> Self {
-        Self::unfit(USE_CLUSTER)
-    }
-
     /// Messages do not reach the session.
     pub(crate) fn mute(why: &str) -> Self {
         Self { lack: Some(Lack::Messages), ..Self::unfit(why) }
@@ -110,10 +105,12 @@ impl Failure {
         Self { may_have_run: false, lack: self.lack.or(is_mute.then_some(Lack::Messages)), ..self }
     }
 
-    /// Adds the remedy to a redirect that a session with a single server cannot follow.
+    /// Adds the remedy to a redirect that a session with a single server cannot follow. Only `ASK` may pass.
     pub(super) fn not_followed(self) -> Self {
         let text = format!("{} ({USE_CLUSTER})", self.error.detail());
-        Self { error: BackendError::new(self.error.kind(), text).with_source(self.error), ..self }
+        let transient = self.error.detail().starts_with("ASK");
+        let error = BackendError::new(self.error.kind(), text).with_source(self.error);
+        Self { error, transient, ..self }
     }
 
     /// No connection was made, so the call was not sent.
@@ -161,7 +158,7 @@ impl Failure {
     }
 
     /// A node of a cluster has sent the caller to another one.
-    pub(crate) fn is_redirect(&self) -> bool {
+    pub(super) fn is_redirect(&self) -> bool {
         self.redirect().is_some()
     }
 

@@ -95,7 +95,7 @@ impl Router {
         loop {
             let failure = match self.node(&server)?.call(call, at..end, asking).await {
                 Ok(reply) => return Ok(reply),
-                Err(failure) if failure.is_redirect() && self.topology.is_one_server() => {
+                Err(failure) if self.cannot_follow(&failure) => {
                     return Err(failure.not_followed());
                 }
                 Err(failure) => failure,
@@ -116,8 +116,16 @@ impl Router {
     /// Sends a call once to this server, and follows no redirect.
     pub(crate) async fn call_at(&self, server: &Address, call: &Call) -> Result<Reply, Failure> {
         let (call, within) = (&Arc::new(call.clone()), self.timeouts.response);
-        let send = |node: Arc<Node>| async move { node.call(call, now()..now().plus(within), false).await };
-        Box::pin(self.at(server, send)).await
+        let send = |node: Arc<Node>| async move {
+            node.call(call, now()..now().plus(within), false).await
+        };
+        Box::pin(self.at(server, send)).await.map_err(|failure| {
+            if self.cannot_follow(&failure) { failure.not_followed() } else { failure }
+        })
+    }
+
+    fn cannot_follow(&self, failure: &Failure) -> bool {
+        failure.is_redirect() && self.topology.is_one_server()
     }
 
     /// Looks up all masters. Grants are published there, so each needs a subscription.

@@ -143,8 +143,7 @@ impl SessionBuilder {
     ///   [`NoCryptoProvider`](ConnectError::NoCryptoProvider): nothing was sent.
     /// * [`Connect`](ConnectError::Connect): the server is unreachable, does not accept the user or password, or has a
     ///   certificate that is not trusted; or no node of the cluster knows the slots, or no sentinel knows the master.
-    ///   The kind is [`Unsupported`](BackendErrorKind::Unsupported) if the server is older than Redis 6.2, runs no
-    ///   scripts, or is one of several nodes of a cluster and was given as the only server.
+    ///   The kind is [`Unsupported`](BackendErrorKind::Unsupported) if the server is older than Redis 6.2 or runs no scripts.
     /// * [`OtherServer`](ConnectError::OtherServer): [`commands`](Self::commands) got a connection to another server or
     ///   database.
     /// * [`Inbox`](ConnectError::Inbox): the user may not subscribe or publish.

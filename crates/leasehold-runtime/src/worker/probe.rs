@@ -32,9 +32,6 @@ pub(super) async fn probe(
             Ok(Some(Probed { old, .. })) if is_missing(&old) => return Err(too_old()),
             Ok(Some(Probed { unsent, .. })) if unsent.is_empty() => sent += 1,
             Ok(Some(Probed { unsent, .. })) => mute = Some(unsent),
-            Err(failure) if failure.is_redirect() && core.topology.is_one_server() => {
-                return Err(Failure::node_of_a_cluster());
-            }
             Err(failure) if failure.error.kind() == BackendErrorKind::Unsupported => {
                 let text = format!("locks need Lua scripts ({})", failure.error.detail());
                 return Err(Failure::unfit(&text));

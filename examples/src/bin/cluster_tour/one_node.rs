@@ -15,8 +15,6 @@ pub(crate) async fn run(cluster: &Cluster) -> Result<(), Failure> {
     let node = &cluster.urls()[0];
     with_session(Session::builder(node)?, async |session| {
         until_interrupted(async {
-            // Try all names at the same time. The session repeats a refused call for a while, because the slot could be
-            // moving to this node.
             let names = (1..=NAMES).map(|number| format!("order:{number}"));
             let mutexes =
                 names.clone().map(|name| Mutex::new(session, name));
@@ -32,7 +30,7 @@ pub(crate) async fn run(cluster: &Cluster) -> Result<(), Failure> {
             let [one, other] =
                 Object::Across.pair().map(|name| Mutex::new(session, name));
             let error = refusal(MultiLock::of(&one?).and(&other?).try_acquire().await)?;
-            report("two accounts", error.as_ref(), BackendErrorKind::CrossSlot)?;
+            report("two accounts", error.as_ref(), BackendErrorKind::Server)?;
             Err(format!(
                 "{refused} of {NAMES} names cannot be locked with a session for one node: use Session::cluster_builder"
             )
