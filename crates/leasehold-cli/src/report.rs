@@ -89,8 +89,7 @@ impl Output {
     ) -> Result<u8, Failure> {
         let text = match self.format {
             Format::Table => table(&content),
-            Format::Json => serde_json::to_string_pretty(&Document { version: 1, content })
-                .map_err(std::io::Error::from)?,
+            Format::Json => json(&Document { version: 1, content })?,
         };
         if text.is_empty() { Ok(0) } else { print(format!("{text}\n").as_bytes()) }
     }
@@ -111,7 +110,7 @@ pub(crate) fn table<const COLUMNS: usize>(
 ) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(header);
-    table.add_rows(rows);
+    table.add_rows(rows.into_iter().map(|row| row.map(|cell| plain(&cell))));
     if table.is_empty() {
         return String::new();
     }
@@ -261,7 +260,25 @@ fn title(label: &str, host: &str, pid: u32) -> String {
 
 /// Replaces control characters. The text comes from other processes, and must not send commands to the terminal.
 fn plain(text: &str) -> String {
-    text.chars().map(|it| if it.is_control() { '\u{fffd}' } else { it }).collect()
+    text.chars().map(|it| if is_control(it) { '\u{fffd}' } else { it }).collect()
+}
+
+/// Also counts the characters that break a line, or change the direction of what follows.
+fn is_control(it: char) -> bool {
+    it.is_control() || matches!(it, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// JSON in which all control characters are escaped. The format requires that only for those below the space.
+fn json(content: &impl Serialize) -> std::io::Result<String> {
+    let mut text = String::new();
+    for it in serde_json::to_string_pretty(content)?.chars() {
+        if it > ' ' && is_control(it) {
+            text += &format!("\\u{:04x}", u32::from(it));
+        } else {
+            text.push(it);
+        }
+    }
+    Ok(text)
 }
 
 fn millis(duration: Duration) -> u64 {
@@ -289,5 +306,7 @@ mod tests {
     fn control_characters_never_reach_the_terminal() {
         assert_eq!(title("a\x1b[2J", "b\n", 7), "a\u{fffd}[2J on b\u{fffd}, pid 7");
         assert_eq!(Lock::new(Kind::Mutex, &Name::in_group("g", "a\rb")).title(), "g/a\u{fffd}b");
+        assert_eq!(table(["A"], [["a\x1b\u{202e}".to_owned()]]), "A\na\u{fffd}\u{fffd}");
+        assert_eq!(json(&"ü\x1b\u{9b}\u{202e}").unwrap(), r#""ü\u001b\u009b\u202e""#);
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use leasehold_lua::reply::Why;
 
 use crate::config_error::ConfigError;
+use crate::escaped::Escaped;
 use crate::holder::Holder;
 use crate::name::Name;
 
@@ -15,12 +16,14 @@ use crate::name::Name;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// An option of the session is not valid. Nothing was sent.
+    /// An option of the session is not valid, or the address is ambiguous or contradicts itself. Nothing was sent.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The address cannot be parsed. It is not repeated here, because it may contain a password.
+    /// The address cannot be parsed. It is not repeated here, because it may contain a password. Parse it as a
+    /// [`Server`](crate::Server) for an error that names the cause.
     #[error(
-        "not the address of a Redis server: use redis://host:port/ (rediss:// needs the feature tokio-rustls-comp)"
+        "not the address of a Redis server: use redis://user:password@host:port/db with a percent-encoded password \
+         (rediss:// needs the feature tokio-rustls-comp; `parse::<Server>()` names the cause)"
     )]
     Url,
     /// TLS needs a crypto provider, and this process has installed none. Install one before the first session, for
@@ -324,7 +327,7 @@ pub enum BackendErrorKind {
     Unreachable,
     /// The given connection pool is exhausted or closed.
     Pool,
-    /// The server does not accept this user or password.
+    /// The server does not accept this user or password, or the provider of credentials gave none.
     Auth,
     /// The TLS handshake failed: a certificate is not trusted, or the two sides have no TLS version in common.
     Tls,
@@ -413,7 +416,7 @@ impl fmt::Display for BackendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.kind)?;
         if !self.detail.is_empty() {
-            write!(f, ": {}", self.detail)?;
+            write!(f, ": {}", Escaped(&self.detail))?;
         }
         Ok(())
     }

@@ -6,10 +6,12 @@ use std::time::Duration;
 use leasehold_lua::inspect::{Listed, QueueReply, Waiting};
 use leasehold_lua::wire::Note;
 
+use crate::escaped::Escaped;
+
 /// One hold of a lock, or of permits of a semaphore.
 ///
 /// An owner that acquired a lock again is listed once for each guard. Label, host and process id are what the holder's
-/// process reports about itself.
+/// process reports about itself. `Display` escapes control characters in them; do the same if you print the fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Holder {
@@ -49,10 +51,10 @@ impl fmt::Debug for Id {
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.label.is_empty() {
-            write!(f, "{} on ", self.label)?;
+            write!(f, "{} on ", Escaped(&self.label))?;
         }
         let host = if self.host.is_empty() { "an unknown host" } else { &self.host };
-        write!(f, "{host}, pid {} for {:?}", self.pid, self.held_for)
+        write!(f, "{}, pid {} for {:?}", Escaped(host), self.pid, self.held_for)
     }
 }
 
@@ -163,5 +165,14 @@ mod tests {
             Listed { id, cooling: false, permits: 1, deadline_ms: 1_500, since_ms: 400, note };
         let holder = Holder::new(listed, 1_000_999);
         assert!(!format!("{holder:?} {holder}").contains("secret"), "I19");
+    }
+
+    #[test]
+    fn holder_prints_on_one_line() {
+        let note =
+            Note { label: "a\x1b[2J".into(), host: "b\nc".into(), ..Note::default() }.encode();
+        let listed =
+            Listed { id: vec![], cooling: false, permits: 1, deadline_ms: 0, since_ms: 0, note };
+        assert_eq!(Holder::new(listed, 0).to_string(), r"a\u{1b}[2J on b\nc, pid 0 for 0ns");
     }
 }

@@ -1,0 +1,29 @@
+//! Prints text that other processes or servers have written.
+
+use std::fmt;
+
+/// Displays the text on one line, and without characters that a terminal would obey. Quotes and backslashes stay.
+pub(crate) struct Escaped<'a>(pub(crate) &'a str);
+
+impl fmt::Display for Escaped<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const HARMLESS: [char; 3] = ['"', '\'', '\\'];
+        self.0.split_inclusive(HARMLESS).try_for_each(|piece| {
+            let (text, harmless) = piece.split_at(piece.trim_end_matches(HARMLESS).len());
+            write!(f, "{}{harmless}", text.escape_debug())
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unprintable_characters_are_escaped() {
+        let ordinary = r#"o'brien "CORP\jobs" Zürich 日本🔒"#;
+        assert_eq!(Escaped(ordinary).to_string(), ordinary);
+        let forged = Escaped("a\x1b[2J\n'\u{9b}\u{202e}").to_string();
+        assert_eq!(forged, r"a\u{1b}[2J\n'\u{9b}\u{202e}");
+    }
+}
