@@ -6,17 +6,26 @@ use std::time::Duration;
 
 /// A name, an option or another setting is not valid. Nothing was sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{setting} must be {expected}, not {given}")]
+#[error("{text}")]
 pub struct ConfigError {
     setting: &'static str,
-    expected: &'static str,
-    given: String,
+    text: String,
 }
 
 impl ConfigError {
     /// For authors of primitives: `setting` must be `expected`, but it was `given`.
     pub fn new(setting: &'static str, expected: &'static str, given: impl fmt::Display) -> Self {
-        Self { setting, expected, given: given.to_string() }
+        Self::because(setting, format!("{setting} must be {expected}, not {given}"))
+    }
+
+    /// For a setting whose value is secret. `text` is the whole message.
+    pub(crate) fn because(setting: &'static str, text: String) -> Self {
+        Self { setting, text }
+    }
+
+    /// The address of a server is not valid.
+    pub(crate) fn of_address(cause: impl fmt::Display) -> Self {
+        Self::because("address", format!("invalid address: {cause}"))
     }
 
     /// Checks durations, each with its name, its bounds, and a description of them.

@@ -1,4 +1,6 @@
-//! Unexpected data in the keys of a lock, and names that could be confused.
+//! Unexpected data in the keys of a lock, names that could be confused, and addresses as people paste them.
+
+mod addresses;
 
 use std::sync::Arc;
 use std::time::Duration;

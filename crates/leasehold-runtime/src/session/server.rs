@@ -1,8 +1,38 @@
 //! The servers that a session connects to.
 
-use redis::{Client, ConnectionInfo, IntoConnectionInfo, RedisResult};
+#[cfg(feature = "tokio-rustls-comp")]
+mod certificates;
+mod parameters;
+mod url;
+
+use std::str::FromStr;
+
+use redis::{Client, ConnectionInfo, ErrorKind, IntoConnectionInfo, RedisResult};
+
+use crate::config_error::ConfigError;
+use crate::error::ConnectError;
 
 /// A Redis server: its address, or a client that leads to it and may have certificates.
+///
+/// | Address | Server |
+/// |---|---|
+/// | `redis://user:password@host:port/db` | over TCP; only the host is required |
+/// | `rediss://…` | the same with TLS |
+/// | `redis+unix:///path?db=0&user=…&pass=…` | at a Unix socket |
+///
+/// `valkey` may replace `redis`. Spaces and quotes around an address are ignored. In a password, `/`, `?`, `#` and `%`
+/// have to be percent-encoded. An address is refused if a parameter contradicts it, as in `redis://host?db=3` or
+/// `redis://host?ssl=true`.
+///
+/// # Examples
+/// Parse an address to learn what is wrong with it. The error never contains a password.
+///
+/// ```
+/// use leasehold_runtime::Server;
+///
+/// let error = "redis://:pass/word@10.0.0.1/".parse::<Server>().unwrap_err();
+/// assert!(error.to_string().contains("percent-encoded"));
+/// ```
 #[derive(Debug, Clone)]
 pub struct Server(Given);
 
@@ -20,12 +50,70 @@ impl std::fmt::Debug for Given {
 }
 
 impl Server {
+    /// The same server with certificates of your own, in PEM format: the authorities to trust in place of the system's,
+    /// a certificate to show to the server, or both. They replace any that the server had.
+    ///
+    /// This accepts what editors and environment variables make of PEM: byte order marks, UTF-16, indented lines, and
+    /// `\n` in place of line breaks.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if the address is not valid or does not use TLS, if there is no certificate or key where one is
+    /// expected, or if the key is encrypted. Its [`setting`](ConfigError::setting) is `"address"`, `"root_cert"`,
+    /// `"client_cert"` or `"client_key"`.
+    #[cfg(feature = "tokio-rustls-comp")]
+    pub fn with_certificates(
+        self,
+        certificates: &redis::TlsCertificates,
+    ) -> Result<Self, ConfigError> {
+        certificates::add(self.settings()?, certificates).map(Self::of)
+    }
+
+    /// For the command: reads what [`sentinel_builder`](super::Session::sentinel_builder) takes as the master.
+    #[doc(hidden)]
+    pub fn parse_master(name_or_address: &str) -> Result<Self, ConfigError> {
+        Self::from(name_or_address).master().settings().map(Self::of)
+    }
+
     /// A master that sentinels know. Its name alone is enough.
     pub(super) fn master(self) -> Self {
         match &self.0 {
-            Given::Url(name) if !name.contains("://") => format!("redis://{name}/").into(),
-            Given::Url(_) | Given::Client(_) => self,
+            Given::Url(text) => url::of_master(text).into(),
+            Given::Client(_) => self,
         }
+    }
+
+    /// The settings for connecting to this server.
+    pub(super) fn read(self) -> Result<ConnectionInfo, ConnectError> {
+        // Programs rely on `Url` for every address that the client library cannot parse.
+        let is_malformed =
+            matches!(&self.0, Given::Url(text) if url::bare(text).into_connection_info().is_err());
+        self.settings().map_err(|error| if is_malformed { ConnectError::Url } else { error.into() })
+    }
+
+    pub(super) fn read_all(
+        servers: impl IntoIterator<Item = impl Into<Self>>,
+    ) -> Result<Vec<ConnectionInfo>, ConnectError> {
+        servers.into_iter().map(|server| server.into().read()).collect()
+    }
+
+    fn of(settings: ConnectionInfo) -> Self {
+        Self(Given::Client(Box::new(settings)))
+    }
+
+    fn settings(self) -> Result<ConnectionInfo, ConfigError> {
+        match self.0 {
+            Given::Url(text) => url::read(&text),
+            Given::Client(settings) => Ok(*settings),
+        }
+    }
+}
+
+/// Reads an address at once, and names the cause if it is not valid.
+impl FromStr for Server {
+    type Err = ConfigError;
+
+    fn from_str(url: &str) -> Result<Self, ConfigError> {
+        url::read(url).map(Self::of)
     }
 }
 
@@ -55,15 +143,13 @@ impl From<String> for Server {
 
 impl From<&Client> for Server {
     fn from(client: &Client) -> Self {
-        Self(Given::Client(Box::new(client.get_connection_info().clone())))
+        Self::of(client.get_connection_info().clone())
     }
 }
 
 impl IntoConnectionInfo for Server {
     fn into_connection_info(self) -> RedisResult<ConnectionInfo> {
-        match self.0 {
-            Given::Url(url) => url.into_connection_info(),
-            Given::Client(info) => Ok(*info),
-        }
+        let invalid = |cause| (ErrorKind::InvalidClientConfig, "invalid address", cause).into();
+        self.settings().map_err(|error| invalid(error.to_string()))
     }
 }

@@ -1,0 +1,82 @@
+//! Reads certificates and keys as people store them.
+
+use redis::{Client, ClientTlsConfig, ConnectionAddr, ConnectionInfo, TlsCertificates};
+use rustls::RootCertStore;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use crate::config_error::ConfigError;
+
+/// The first byte of a certificate or a key in binary form.
+const DER_SEQUENCE: u8 = 0x30;
+
+/// Adds certificates to the settings. The client library would take a file without any for an empty list, and the
+/// handshake would fail with no word about the file.
+pub(super) fn add(
+    settings: ConnectionInfo,
+    given: &TlsCertificates,
+) -> Result<ConnectionInfo, ConfigError> {
+    if !matches!(settings.addr(), ConnectionAddr::TcpTls { .. }) {
+        return Err(ConfigError::of_address("certificates need one that begins with rediss://"));
+    }
+    let root_cert = given.root_cert.as_deref().map(authorities).transpose()?;
+    let client_tls = given.client_tls.as_ref().map(identity).transpose()?;
+    let client = Client::build_with_tls(settings, TlsCertificates { client_tls, root_cert });
+    // Native TLS, if it is built in as well, reads fewer kinds of keys.
+    let client = client.map_err(|_| invalid("client_key", "is not supported"))?;
+    Ok(client.get_connection_info().clone())
+}
+
+fn authorities(given: &[u8]) -> Result<Vec<u8>, ConfigError> {
+    let (_, unusable) =
+        RootCertStore::empty().add_parsable_certificates(certificates("root_cert", given)?);
+    if unusable > 0 {
+        return Err(invalid("root_cert", "contains a damaged certificate"));
+    }
+    Ok(repaired(given).into())
+}
+
+fn identity(given: &ClientTlsConfig) -> Result<ClientTlsConfig, ConfigError> {
+    certificates("client_cert", &given.client_cert)?;
+    let key = repaired(&given.client_key);
+    if PrivateKeyDer::from_pem_slice(key.as_bytes()).is_err() {
+        let cause = if key.contains("ENCRYPTED") {
+            "is encrypted: remove its passphrase with `openssl pkey`"
+        } else {
+            "contains no private key in PEM format"
+        };
+        return Err(invalid("client_key", cause));
+    }
+    Ok(ClientTlsConfig { client_cert: repaired(&given.client_cert).into(), client_key: key.into() })
+}
+
+fn certificates(
+    setting: &'static str,
+    given: &[u8],
+) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
+    let found: Result<Vec<_>, _> =
+        CertificateDer::pem_slice_iter(repaired(given).as_bytes()).collect();
+    let cause = match found {
+        Ok(found) if !found.is_empty() => return Ok(found),
+        Ok(_) if given.first() == Some(&DER_SEQUENCE) => {
+            "contains no PEM certificate: if it is DER, convert it with `openssl x509 -inform der`"
+        }
+        Ok(_) => "contains no PEM certificate",
+        Err(_) => "contains a damaged certificate",
+    };
+    Err(invalid(setting, cause))
+}
+
+/// PEM is ASCII, so dropping all other bytes removes byte order marks and decodes UTF-16. Line breaks are restored
+/// where they were escaped, or lost when files were joined.
+fn repaired(pem: &[u8]) -> String {
+    let ascii = pem.iter().filter(|byte| (1..0x80).contains(*byte));
+    let text: String = ascii.map(|byte| char::from(*byte)).collect();
+    let text = text.replace("\\r", "").replace("\\n", "\n");
+    let text = text.replace("----------BEGIN", "-----\n-----BEGIN");
+    text.lines().flat_map(|line| [line.trim(), "\n"]).collect()
+}
+
+fn invalid(setting: &'static str, cause: &str) -> ConfigError {
+    ConfigError::because(setting, format!("{setting} {cause}"))
+}

@@ -1,0 +1,181 @@
+//! The parameters of an address. Addresses are shared with the clients of other languages, each of which has its own.
+//!
+//! Those that choose the database, the credentials or TLS are followed or refused. All others are ignored.
+
+use redis::{ConnectionAddr, ConnectionInfo};
+
+use crate::config_error::ConfigError;
+
+/// The parameters that name a file with certificates: the authorities, the client's certificate, and its key.
+const FILES: [&str; 3] = ["ssl_ca_certs", "ssl_certfile", "ssl_keyfile"];
+
+/// What a parameter chooses.
+#[derive(Clone, Copy, PartialEq)]
+enum Subject {
+    Database,
+    User,
+    Password,
+    Encryption,
+    /// Whether the server's certificate has to be valid. It is verified anyway, which satisfies either choice.
+    Verification,
+    /// One of [`FILES`].
+    File(usize),
+    OtherTls,
+}
+
+impl Subject {
+    fn of(name: &str) -> Option<Self> {
+        let name = letters(name);
+        if let Some(file) = FILES.iter().position(|file| letters(file) == name) {
+            return Some(Self::File(file));
+        }
+        let has = |words: &[&str]| words.iter().any(|word| name.contains(word));
+        Some(match &*name {
+            "db" | "database" | "defaultdatabase" | "dbindex" => Self::Database,
+            "user" | "username" => Self::User,
+            "pass" | "password" | "passwd" | "pwd" | "auth" => Self::Password,
+            "ssl" | "tls" | "secure" | "usessl" | "usetls" | "enablessl" | "enabletls"
+            | "sslmode" | "sslenabled" | "tlsenabled" => Self::Encryption,
+            _ if has(&[
+                "verify",
+                "insecure",
+                "certreqs",
+                "checkhostname",
+                "rejectunauthorized",
+            ]) =>
+            {
+                Self::Verification
+            }
+            _ if has(&["timeout"]) => return None,
+            _ if ["ssl", "tls", "cacert"].iter().any(|start| name.starts_with(start)) => {
+                Self::OtherTls
+            }
+            _ => return None,
+        })
+    }
+}
+
+/// Follows the parameters, or says which of them contradicts the address.
+pub(super) fn apply(
+    settings: ConnectionInfo,
+    parameters: &[(String, String)],
+) -> Result<ConnectionInfo, ConfigError> {
+    let values = |subject| {
+        let found = parameters.iter().filter(move |(name, _)| Subject::of(name) == Some(subject));
+        found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
+    };
+    for (name, value) in parameters {
+        check(&settings, name, value).map_err(ConfigError::of_address)?;
+    }
+    let settings = with_credentials(settings, values(Subject::User), values(Subject::Password))?;
+    match [0, 1, 2].map(|file| values(Subject::File(file)).next_back()) {
+        [None, None, None] => Ok(settings),
+        files => with_files(settings, files),
+    }
+}
+
+/// Whether the value of this parameter is a name or a secret, in which people write `@` as it is.
+pub(super) fn takes_at_sign(name: &str) -> bool {
+    let is_text =
+        matches!(Subject::of(name), Some(Subject::User | Subject::Password | Subject::File(_)));
+    !name.contains('@') && (is_text || letters(name).ends_with("name"))
+}
+
+/// A name without what clients disagree about: case and separators. Web pages turn the `&` before it into `&amp;`.
+fn letters(name: &str) -> String {
+    let name = name.strip_prefix("amp;").unwrap_or(name);
+    name.chars().filter(char::is_ascii_alphabetic).map(|it| it.to_ascii_lowercase()).collect()
+}
+
+fn check(settings: &ConnectionInfo, name: &str, value: &str) -> Result<(), String> {
+    let is_encrypted = matches!(settings.addr(), ConnectionAddr::TcpTls { .. });
+    let is_off = ["false", "0", "no", "off", "disable", "none", "cert_none"]
+        .contains(&&*value.to_lowercase());
+    let cause = match Subject::of(name) {
+        None | Some(Subject::User | Subject::Password) => return Ok(()),
+        Some(Subject::Database) => return check_database(settings, name, value),
+        Some(Subject::Encryption) if is_encrypted && is_off => {
+            "a parameter turns TLS off, but rediss:// turns it on: remove one of them"
+        }
+        Some(_) if is_off => return Ok(()),
+        Some(Subject::File(_) | Subject::OtherTls) if value.is_empty() => return Ok(()),
+        Some(_) if !is_encrypted => "a parameter asks for TLS, so it must begin with rediss://",
+        Some(Subject::OtherTls) => {
+            "it has a parameter for TLS that is not supported; ssl_ca_certs, ssl_certfile and ssl_keyfile are"
+        }
+        Some(Subject::Encryption | Subject::Verification | Subject::File(_)) => return Ok(()),
+    };
+    Err(cause.to_owned())
+}
+
+/// Never switches to the database of a parameter: older processes with this address ignore it, so they would hold the
+/// same locks in another database.
+fn check_database(settings: &ConnectionInfo, name: &str, value: &str) -> Result<(), String> {
+    let is_socket = matches!(settings.addr(), ConnectionAddr::Unix(_));
+    let used = settings.redis_settings().db();
+    if value.is_empty() || value.parse() == Ok(used) || (is_socket && name == "db") {
+        return Ok(());
+    }
+    let Ok(wanted) = value.parse::<u8>() else {
+        return Err(
+            "a parameter names another database: write its number as in redis://host:port/1"
+                .to_owned(),
+        );
+    };
+    let place = if is_socket { "?db=" } else { "/" };
+    Err(format!(
+        "a parameter names database {wanted}, but older processes with this address lock in database {used}: remove \
+         it to stay there, or write {place}{wanted} in its place once they have stopped"
+    ))
+}
+
+fn with_credentials<'a>(
+    settings: ConnectionInfo,
+    users: impl Iterator<Item = &'a str>,
+    passwords: impl Iterator<Item = &'a str>,
+) -> Result<ConnectionInfo, ConfigError> {
+    let invalid = ConfigError::of_address;
+    let mut redis = settings.redis_settings().clone();
+    for password in passwords {
+        if redis.password().is_some_and(|other| other != password) {
+            return Err(invalid("it contains two different passwords"));
+        }
+        redis = redis.set_password(password);
+    }
+    for user in users {
+        if redis.username().is_some_and(|other| other != user) {
+            return Err(invalid("it names two different users"));
+        }
+        if redis.password().is_none() && user != "default" {
+            return Err(invalid("a parameter names a user, but there is no password"));
+        }
+        redis = redis.set_username(user);
+    }
+    Ok(settings.set_redis_settings(redis))
+}
+
+#[cfg(feature = "tokio-rustls-comp")]
+fn with_files(
+    settings: ConnectionInfo,
+    files: [Option<&str>; 3],
+) -> Result<ConnectionInfo, ConfigError> {
+    let read = |file: usize| {
+        let unreadable = |error| format!("cannot read the file of {}: {error}", FILES[file]);
+        let contents = files[file].map(std::fs::read).transpose();
+        contents.map_err(|error| ConfigError::of_address(unreadable(error)))
+    };
+    let client_tls = match (read(1)?, read(2)?) {
+        (None, None) => None,
+        (None, Some(_)) => return Err(ConfigError::of_address("ssl_keyfile needs ssl_certfile")),
+        (Some(client_cert), key) => {
+            let client_key = key.unwrap_or_else(|| client_cert.clone());
+            Some(redis::ClientTlsConfig { client_cert, client_key })
+        }
+    };
+    super::certificates::add(settings, &redis::TlsCertificates { client_tls, root_cert: read(0)? })
+}
+
+#[cfg(not(feature = "tokio-rustls-comp"))]
+fn with_files(_: ConnectionInfo, _: [Option<&str>; 3]) -> Result<ConnectionInfo, ConfigError> {
+    Err(ConfigError::of_address("files with certificates need the feature tokio-rustls-comp"))
+}
