@@ -18,6 +18,7 @@ mod config_error;
 mod eager;
 pub mod engine;
 mod error;
+mod escaped;
 mod event;
 pub mod exports;
 mod guard;

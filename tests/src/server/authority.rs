@@ -41,7 +41,8 @@ impl Authority {
     }
 
     /// The settings of a client that trusts this authority, and has a certificate from it.
-    pub(super) fn certificates(&self) -> TlsCertificates {
+    #[must_use]
+    pub fn certificates(&self) -> TlsCertificates {
         let (client_cert, client_key) = self.issue("a client");
         let [client_cert, client_key] = [client_cert, client_key].map(String::into_bytes);
         let client_tls = Some(ClientTlsConfig { client_cert, client_key });

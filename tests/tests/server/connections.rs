@@ -1,5 +1,7 @@
 //! Connections that the session opens itself, and those that a service already has.
 
+mod credentials;
+
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,7 @@
 //! TLS with a private certificate authority, and Unix sockets.
 
+mod deployed;
+
 use std::process::Command;
 use std::time::Duration;
 

@@ -19,11 +19,13 @@ impl Address {
         Self(server.addr().to_string().into())
     }
 
-    /// Reads the address that `server` redirects to. Without a host it is another port of the same host.
+    /// Reads the address that `server` redirects to. Without a host it is another port of the same host. The host
+    /// `?` stands for an unknown one.
     pub(super) fn redirected(to: &str, server: &Self) -> Self {
         let to = Self(to.into());
         match (to.host_and_port(), server.host_and_port()) {
             (Some(("", port)), Some((host, _))) => Self::new(host, port),
+            (Some(("?", _)), _) => Self::default(),
             _ => to,
         }
     }
@@ -67,5 +69,10 @@ mod tests {
         assert_eq!(redirected("10.0.0.2:7001", "10.0.0.1"), "10.0.0.2:7001");
         assert_eq!(redirected(":7001", "::1"), "::1:7001");
         assert_eq!(redirected("::2:7001", "::1"), "::2:7001");
+    }
+
+    #[test]
+    fn redirect_to_a_question_mark_leads_nowhere() {
+        assert_eq!(Address::redirected("?:7001", &Address::new("a", 7000)), Address::default());
     }
 }

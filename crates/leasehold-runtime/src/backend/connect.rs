@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use redis::aio::MultiplexedConnection;
+use redis::aio::{MultiplexedConnection, PubSub};
 use redis::io::tcp::{TcpSettings, socket2::TcpKeepalive};
 use redis::{
     AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, ProtocolVersion, RedisError,
 };
 
+use super::endpoint::Endpoint;
 use super::failure::Failure;
+use super::tls;
 use crate::error::{BackendError, BackendErrorKind};
 
 /// Room for the requests that a connection has not written yet. None may have to wait for room: the client library
@@ -38,6 +40,42 @@ pub(super) fn tuned(server: ConnectionInfo) -> ConnectionInfo {
 
 /// Opens a connection. `config` may carry a receiver of pushes.
 pub(super) async fn connect(
+    server: &Endpoint,
+    within: Duration,
+    config: AsyncConnectionConfig,
+) -> Result<MultiplexedConnection, Failure> {
+    #[cfg(feature = "token-based-authentication")]
+    if let Some(credentials) = &server.credentials {
+        return Box::pin(open_with(credentials, &server.info, within, config)).await;
+    }
+    open(&server.info, within, config).await
+}
+
+/// Opens a connection that logs in again whenever the credentials change. If the server refuses the present ones, their
+/// successors may be a moment away, so they get half of the remaining time to arrive.
+#[cfg(feature = "token-based-authentication")]
+async fn open_with(
+    credentials: &super::credentials::Credentials,
+    server: &ConnectionInfo,
+    within: Duration,
+    config: AsyncConnectionConfig,
+) -> Result<MultiplexedConnection, Failure> {
+    let end = crate::clock::now().plus(within);
+    let config = config.set_credentials_provider(credentials.clone());
+    loop {
+        let tried = credentials.current();
+        match open(server, end.left(), config.clone()).await {
+            Err(failure) if failure.error.kind() == BackendErrorKind::Auth => {
+                if !credentials.replace(&tried, end.left() / 2).await {
+                    return Err(Failure { error: credentials.explain(failure.error), ..failure });
+                }
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+async fn open(
     server: &ConnectionInfo,
     within: Duration,
     config: AsyncConnectionConfig,
@@ -48,12 +86,45 @@ pub(super) async fn connect(
     let config = config.set_pipeline_buffer_size(MOST_REQUESTS);
     let connecting = client.get_multiplexed_async_connection_with_config(&config);
     let connecting = crate::simulation::connect(&client, &config, within, connecting);
-    connecting.await.map_err(|error| unreachable(server, error))
+    connecting.await.map_err(|error| unreachable(server, without_password(error)))
 }
 
-/// Adds the address to the error, and a hint if only one side seems to speak TLS.
+/// Opens a connection that only receives messages, as RESP2 needs. It cannot log in again, so the server may close it
+/// when its credentials expire. The next one then has the new ones.
+pub(super) async fn connect_to_listen(
+    server: &Endpoint,
+    within: Duration,
+) -> Result<PubSub, Failure> {
+    let client = Client::open(server.with_present_credentials()).map_err(Failure::connecting)?;
+    let connected = tokio::time::timeout(within, client.get_async_pubsub()).await;
+    let connected = connected.map_err(|_| Failure::connecting_timed_out())?;
+    connected.map_err(|error| unreachable(&server.info, without_password(error)))
+}
+
+/// I19: a server that does not know `HELLO` or `AUTH` repeats their arguments in its error.
+fn without_password(error: RedisError) -> RedisError {
+    let before = error.detail().and_then(|detail| detail.split_once(", with args beginning with"));
+    match (error.code(), before) {
+        (Some(code), Some((before, _))) => {
+            redis::make_extension_error(code.to_owned(), Some(before.to_owned()))
+        }
+        _ => error,
+    }
+}
+
+/// Adds the address to the error, and a hint if a setting is the likely cause: only one side speaks TLS, for example.
 fn unreachable(server: &ConnectionInfo, error: RedisError) -> Failure {
+    if let Some(cause) = tls::unusable_setting(&error) {
+        let error = BackendError::new(BackendErrorKind::Tls, cause).with_source(error);
+        return Failure { error, transient: false, ..Failure::no_master(cause) };
+    }
     let failure = Failure::connecting(error.clone());
+    let login = server.redis_settings();
+    if error.code() == Some("NOAUTH") && login.username().is_some() && login.password().is_none() {
+        let text = "the address has a user but no password; a password alone is written as redis://:password@host";
+        let error = BackendError::new(BackendErrorKind::Auth, text).with_source(error);
+        return Failure { error, ..failure };
+    }
     if failure.error.kind() != BackendErrorKind::Unreachable {
         return failure;
     }

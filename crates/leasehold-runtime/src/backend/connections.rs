@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_lua::Call;
-use redis::{AsyncConnectionConfig, ConnectionInfo};
+use redis::AsyncConnectionConfig;
 use rustc_hash::FxHashMap;
 use tokio::runtime;
 use tokio::sync::watch;
 
 use super::commands::{Commands, Connection, Pool, check_out};
 use super::connect::{Timeouts, connect};
+use super::endpoint::Endpoint;
 use super::failure::Failure;
 use super::gathering::{Gathering, Way};
 use crate::clock::{Moment, now};
@@ -27,7 +28,7 @@ const LONGEST_SILENCE: Duration = Duration::from_millis(100);
 const SILENCE_PER_CONNECT: u32 = 2;
 
 pub(super) struct Connections {
-    server: ConnectionInfo,
+    server: Endpoint,
     /// The user's pool, asked for connections in place of the server.
     pool: Option<Pool>,
     timeouts: Timeouts,
@@ -68,7 +69,7 @@ struct Silence {
 
 impl Connections {
     pub(super) fn new(
-        server: ConnectionInfo,
+        server: Endpoint,
         commands: Option<Commands>,
         timeouts: Timeouts,
         groups: bool,

@@ -7,7 +7,8 @@
 //!   It also keeps what the session has learned about their `abilities`.
 //! - `node` sends calls to one server over its `connections`, of which each runtime has its own. Acquires and releases
 //!   keep their order, and travel together if they are made at the same time (`gathering`). `script` sends them.
-//! - `connect` opens a connection. `commands` is a connection or a pool that the user has opened.
+//! - `connect` opens a connection to an `endpoint`, whose `credentials` may rotate. `commands` is a connection or a pool
+//!   that the user has opened.
 //! - `failure` says what an error means for the caller, `tls` what the client library does not say, `address` where a
 //!   server is.
 
@@ -17,6 +18,9 @@ mod batch;
 mod commands;
 mod connect;
 mod connections;
+#[cfg(feature = "token-based-authentication")]
+mod credentials;
+mod endpoint;
 mod failure;
 mod gathering;
 mod node;
@@ -30,6 +34,8 @@ mod topology;
 pub(crate) use address::Address;
 pub use commands::Commands;
 pub(crate) use connect::Timeouts;
+#[cfg(feature = "token-based-authentication")]
+pub(crate) use credentials::Credentials;
 pub(crate) use failure::Failure;
 pub(crate) use router::{Router, key_of};
 pub(crate) use subscription::{Subscription, SubscriptionEvent};

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use leasehold_lua::{Call, Reply, group};
-use redis::{Cmd, ConnectionInfo};
+use redis::Cmd;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::commands::Commands;
 use super::connect::Timeouts;
 use super::connections::{Connections, Line, Open};
+use super::endpoint::Endpoint;
 use super::failure::Failure;
 use super::script;
 use crate::clock::{Moment, now};
@@ -39,7 +40,7 @@ pub(super) struct Node {
 impl Node {
     /// `groups`: one script may run the calls of several locks, because all keys are at this server.
     pub(super) fn new(
-        server: ConnectionInfo,
+        server: Endpoint,
         commands: Option<Commands>,
         timeouts: Timeouts,
         groups: bool,

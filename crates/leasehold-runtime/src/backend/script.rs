@@ -99,7 +99,7 @@ pub(super) fn read(value: Value) -> Result<Reply, Failure> {
     Ok(from_value(value.extract_error()?))
 }
 
-/// Scripts reply with integers, strings and arrays; the other types of RESP3 become text.
+/// Scripts reply with integers, strings and arrays. Maps become arrays, as in RESP2, and other types become text.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the client's enum is open; unknown types become text"
@@ -116,6 +116,9 @@ fn from_value(value: Value) -> Reply {
         Value::Okay => Reply::Bytes(b"OK".to_vec()),
         Value::Array(values) | Value::Set(values) => {
             Reply::List(values.into_iter().map(from_value).collect())
+        }
+        Value::Map(pairs) => {
+            Reply::List(pairs.into_iter().flat_map(<[Value; 2]>::from).map(from_value).collect())
         }
         other => Reply::Bytes(format!("{other:?}").into_bytes()),
     }

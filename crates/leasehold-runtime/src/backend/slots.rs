@@ -44,6 +44,7 @@ impl Slots {
     pub(super) fn read(reply: &Reply, node: &Address) -> Option<Self> {
         let Reply::List(ranges) = reply else { return None };
         let mut slots = Self::default();
+        let is_one_machine = is_one_machine(ranges);
         for range in ranges {
             let Reply::List(parts) = range else { return None };
             let [Reply::Int(first), Reply::Int(last), Reply::List(master), ..] = parts.as_slice()
@@ -54,7 +55,16 @@ impl Slots {
             if range.is_empty() || *range.end() > LAST {
                 return None;
             }
-            slots.0.push((range, read_address(master, node)?));
+            let master = match (master.as_slice(), ip_of(master)) {
+                // The node should announce a host name, and has none. It need not be on the host that was asked.
+                ([Reply::Bytes(host), port, ..], ip) if host == b"?" => {
+                    let Some(ip) = ip else { continue };
+                    let host = if is_one_machine { Reply::Nil } else { ip.clone() };
+                    read_address(&[host, port.clone()], node)?
+                }
+                _ => read_address(master, node)?,
+            };
+            slots.0.push((range, master));
         }
         Some(slots)
     }
@@ -74,7 +84,7 @@ impl Slots {
     pub(super) fn masters(&self) -> Vec<Address> {
         let mut masters = Vec::new();
         for (_, master) in &self.0 {
-            if !masters.contains(master) {
+            if *master != Address::default() && !masters.contains(master) {
                 masters.push(master.clone());
             }
         }
@@ -82,12 +92,30 @@ impl Slots {
     }
 }
 
+/// The IP address among the details of a node, which has it there unless it announces it.
+fn ip_of(node: &[Reply]) -> Option<&Reply> {
+    let Some(Reply::List(details)) = node.get(3) else { return None };
+    let is_ip = |pair: &&[Reply]| matches!(&pair[0], Reply::Bytes(name) if name == b"ip");
+    details.chunks_exact(2).find(is_ip).map(|pair| &pair[1])
+}
+
+/// Whether all masters and replicas have the same IP address. Then the host that was asked leads to each of them.
+fn is_one_machine(ranges: &[Reply]) -> bool {
+    fn items(list: &Reply) -> &[Reply] {
+        if let Reply::List(items) = list { items } else { &[] }
+    }
+    let nodes = ranges.iter().flat_map(|range| items(range).iter().skip(2));
+    let ips: Vec<_> = nodes.map(|node| ip_of(items(node))).collect();
+    ips.windows(2).all(|pair| pair[0] == pair[1])
+}
+
 /// Reads host and port from a reply of `server`. A node that does not know its own host leaves it out: it is the host
 /// at which that node was reached.
 pub(super) fn read_address(parts: &[Reply], server: &Address) -> Option<Address> {
     let [host, port, ..] = parts else { return None };
     let host = match host {
-        Reply::Bytes(host) if !host.is_empty() && host != b"?" => std::str::from_utf8(host).ok()?,
+        Reply::Bytes(host) if host == b"?" => return None,
+        Reply::Bytes(host) if !host.is_empty() => std::str::from_utf8(host).ok()?,
         Reply::Bytes(_) | Reply::Nil => server.host_and_port()?.0,
         Reply::Int(_) | Reply::List(_) => return None,
     };
@@ -130,6 +158,25 @@ mod tests {
         let masters = [4, 5, 6, 8_192].map(|slot| slots.master_of(slot).to_string());
         assert_eq!(masters, ["10.0.0.1:7", "10.0.0.3:7", "10.0.0.1:7", "10.0.0.2:8"]);
         assert_eq!((slots.masters().len(), Slots::default().master_of(5)), (3, Address::default()));
+    }
+
+    #[test]
+    fn node_without_a_host_name_is_found_by_its_ip() {
+        let masters = |ips: [Option<&str>; 2]| {
+            let range = |slot, ip: Option<&str>| {
+                let details = ip.into_iter().flat_map(|ip| ["ip", ip]);
+                let details = Reply::List(details.map(|it| Reply::Bytes(it.into())).collect());
+                let node =
+                    vec![Reply::Bytes(b"?".into()), Reply::Int(7 + slot), Reply::Nil, details];
+                Reply::List(vec![Reply::Int(slot), Reply::Int(slot), Reply::List(node)])
+            };
+            let reply = Reply::List(vec![range(0, ips[0]), range(1, ips[1])]);
+            let slots = Slots::read(&reply, &Address::new("asked", 7)).unwrap();
+            [0, 1].map(|slot| slots.master_of(slot).to_string())
+        };
+        assert_eq!(masters([Some("10.0.0.1"), Some("10.0.0.2")]), ["10.0.0.1:7", "10.0.0.2:8"]);
+        assert_eq!(masters([Some("10.0.0.1"), Some("10.0.0.1")]), ["asked:7", "asked:8"]);
+        assert_eq!(masters([Some("10.0.0.1"), None]), ["10.0.0.1:7", ""]);
     }
 
     #[test]

@@ -6,12 +6,11 @@ use std::sync::Arc;
 use futures_util::StreamExt;
 use leasehold_lua::wire::Push;
 use redis::aio::MultiplexedConnection;
-use redis::{
-    AsyncConnectionConfig, Client, ConnectionInfo, FromRedisValue, PushInfo, PushKind, RedisResult,
-};
+use redis::{AsyncConnectionConfig, FromRedisValue, PushInfo, PushKind, RedisResult};
 use tokio::time::timeout;
 
-use super::connect::{Timeouts, connect};
+use super::connect::{Timeouts, connect, connect_to_listen};
+use super::endpoint::Endpoint;
 use super::failure::Failure;
 use crate::simulation::JoinSet;
 
@@ -39,12 +38,12 @@ impl Subscription {
     /// `receive` runs inside the connection's driver, which delivers messages sooner than a task of its own would. It
     /// must not block.
     pub(super) async fn open(
-        server: &ConnectionInfo,
+        server: &Endpoint,
         channel: &[u8],
         timeouts: Timeouts,
         receive: Receive,
     ) -> Result<Self, Failure> {
-        if !server.redis_settings().protocol().supports_resp3() {
+        if !server.info.redis_settings().protocol().supports_resp3() {
             return Self::open_resp2(server, channel, timeouts, receive).await;
         }
         let expected: Arc<[u8]> = channel.into();
@@ -62,15 +61,12 @@ impl Subscription {
 
     /// In RESP2 a message looks like a reply, so the client library has another kind of connection for it.
     async fn open_resp2(
-        server: &ConnectionInfo,
+        server: &Endpoint,
         channel: &[u8],
         timeouts: Timeouts,
         receive: Receive,
     ) -> Result<Self, Failure> {
-        let client = Client::open(server.clone()).map_err(Failure::connecting)?;
-        let connected = timeout(timeouts.connect, client.get_async_pubsub()).await;
-        let connected = connected.map_err(|_| Failure::connecting_timed_out())?;
-        let mut connection = connected.map_err(Failure::connecting)?;
+        let mut connection = connect_to_listen(server, timeouts.connect).await?;
         confirmed(connection.subscribe(channel), timeouts).await?;
         let mut task = JoinSet::new();
         task.spawn(async move {

@@ -1,6 +1,22 @@
 //! TLS checks and errors that the client library lacks.
 
-use redis::RedisError;
+use redis::{ErrorKind, RedisError};
+
+/// Why the settings for TLS cannot work with any server. The client library finds out only when it connects.
+pub(super) fn unusable_setting(error: &RedisError) -> Option<&'static str> {
+    const CAUSES: [(&str, &str); 2] = [
+        (
+            "tls-rustls-insecure",
+            "skipping verification needs the feature tls-rustls-insecure of the crate redis",
+        ),
+        (
+            "TLS parameters",
+            "the client's key does not belong to its certificate, or one of them is not supported",
+        ),
+    ];
+    let text = (error.kind() == ErrorKind::InvalidClientConfig).then(|| error.to_string())?;
+    CAUSES.iter().find(|(phrase, _)| text.contains(phrase)).map(|(_, cause)| *cause)
+}
 
 /// Whether rustls has a crypto provider. Without one it panics at the first connection, on the session's thread, so the
 /// user would not learn the reason.

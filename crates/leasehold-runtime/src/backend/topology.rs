@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 use super::abilities::Abilities;
 use super::address::Address;
 use super::connect::tuned;
+use super::endpoint::{Access, Endpoint};
 use super::failure::{Failure, Redirect};
 use super::slots::{Slots, read_address, slot_of};
 use super::tls;
@@ -40,6 +41,7 @@ pub(crate) struct Topology {
     named: Vec<ConnectionInfo>,
     /// User, database, encryption and certificates of every master.
     template: ConnectionInfo,
+    pub(crate) access: Access,
     state: Mutex<State>,
     /// Notified when there may be other masters.
     changes: Notify,
@@ -121,8 +123,8 @@ impl Topology {
             looked_up: None,
             changed: now(),
         };
-        let (abilities, changes) = (Abilities::default(), Notify::new());
-        Self { abilities, kind, named, template, state: Mutex::new(state), changes }
+        let (abilities, access, changes) = Default::default();
+        Self { abilities, kind, named, template, access, state: Mutex::new(state), changes }
     }
 
     /// Whether this process can connect to the servers at all.
@@ -219,10 +221,14 @@ impl Topology {
     }
 
     /// How to connect to a server.
-    pub(super) fn connection_info(&self, server: &Address) -> Option<ConnectionInfo> {
-        let named = self.named.iter().find(|named| Address::of(named) == *server);
-        let info = named.cloned().or_else(|| server.connection_info(&self.template))?;
-        Some(self.abilities.adapt(server, info))
+    pub(super) fn connection_info(&self, server: &Address) -> Option<Endpoint> {
+        let mut endpoint = match self.named.iter().find(|it| Address::of(it) == *server).cloned() {
+            Some(named) if self.is_watched() => self.access.sentinel(named),
+            Some(named) => self.access.master(named),
+            None => self.access.announced(server, &self.template)?,
+        };
+        endpoint.info = self.abilities.adapt(server, endpoint.info);
+        Some(endpoint)
     }
 
     /// Whether keys may be at different servers.
@@ -231,7 +237,7 @@ impl Topology {
     }
 
     /// Whether sentinels name the master.
-    pub(super) fn is_watched(&self) -> bool {
+    pub(crate) fn is_watched(&self) -> bool {
         matches!(self.kind, Kind::Sentinels(_))
     }
 

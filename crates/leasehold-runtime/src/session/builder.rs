@@ -26,6 +26,16 @@ pub struct SessionBuilder {
     commands: Option<Commands>,
     settings: Settings,
     events: Events,
+    #[cfg(feature = "token-based-authentication")]
+    providers: Providers,
+}
+
+/// The providers of credentials that the user has given.
+#[cfg(feature = "token-based-authentication")]
+#[derive(Default)]
+struct Providers {
+    of_masters: Option<Box<dyn redis::StreamingCredentialsProvider>>,
+    of_sentinels: Option<Box<dyn redis::StreamingCredentialsProvider>>,
 }
 
 impl SessionBuilder {
@@ -42,7 +52,14 @@ impl SessionBuilder {
             fence_memory: second * 3600,
             held_long_after: None,
         };
-        Self { topology, commands: None, settings, events: Events::default() }
+        Self {
+            topology,
+            commands: None,
+            settings,
+            events: Events::default(),
+            #[cfg(feature = "token-based-authentication")]
+            providers: Providers::default(),
+        }
     }
 
     /// A name for the server, the same in every process. Multi-locks over several sessions need it to acquire their
@@ -128,6 +145,58 @@ impl SessionBuilder {
         self
     }
 
+    /// Translates the addresses that a cluster or its sentinels announce. `map` gets a host and a port, and returns
+    /// those to connect to. With TLS, the certificate has to be valid for the host that it returns.
+    ///
+    /// Use this if the nodes announce IP addresses that their certificates lack, or that are behind NAT or a tunnel.
+    /// The addresses that you gave to the builder are used as they are. `map` must not block; if it panics, that server
+    /// counts as unreachable.
+    ///
+    /// # Examples
+    /// ```
+    /// # use leasehold_runtime::{ConnectError, Session};
+    /// // All nodes are behind one name, each at its own port.
+    /// let builder = Session::cluster_builder(["redis://redis.example.com:10000"])?
+    ///     .map_addresses(|_, port| ("redis.example.com".to_owned(), port));
+    /// # Ok::<(), ConnectError>(())
+    /// ```
+    pub fn map_addresses(
+        mut self,
+        map: impl Fn(&str, u16) -> (String, u16) + Send + Sync + 'static,
+    ) -> Self {
+        self.topology.access.mapping = Some(Box::new(map));
+        self
+    }
+
+    /// Takes user and password from a provider instead of the address, for access tokens and other passwords that
+    /// rotate. This applies to the server, to every node of a cluster, or to the master that sentinels watch.
+    ///
+    /// Whenever the provider's stream yields credentials, all connections of the session log in again, so locks stay
+    /// held. The first item has to be the present credentials; [`connect`](Self::connect) waits up to 30 s for it. After
+    /// an error of the stream, the last credentials stay in use. If the stream ends, the session subscribes again when a
+    /// server refuses them. An empty user name means `default`.
+    ///
+    /// The stream is polled on a thread of its own, inside a tokio runtime. A connection or pool that you pass to
+    /// [`commands`](Self::commands) needs its own provider.
+    #[cfg(feature = "token-based-authentication")]
+    pub fn credentials(
+        mut self,
+        provider: impl redis::StreamingCredentialsProvider + 'static,
+    ) -> Self {
+        self.providers.of_masters = Some(Box::new(provider));
+        self
+    }
+
+    /// Like [`credentials`](Self::credentials), for the sentinels themselves, which have users of their own.
+    #[cfg(feature = "token-based-authentication")]
+    pub fn sentinel_credentials(
+        mut self,
+        provider: impl redis::StreamingCredentialsProvider + 'static,
+    ) -> Self {
+        self.providers.of_sentinels = Some(Box::new(provider));
+        self
+    }
+
     /// Calls this for every [`Event`]. It runs on the session's thread or on yours, so it must not block. Its panics
     /// are ignored.
     pub fn on_event(mut self, callback: impl Fn(&Event) + Send + Sync + 'static) -> Self {
@@ -142,7 +211,8 @@ impl SessionBuilder {
     /// * [`Config`](ConnectError::Config), [`NoRuntime`](ConnectError::NoRuntime),
     ///   [`NoCryptoProvider`](ConnectError::NoCryptoProvider): nothing was sent.
     /// * [`Connect`](ConnectError::Connect): the server is unreachable, does not accept the user or password, or has a
-    ///   certificate that is not trusted; or no node of the cluster knows the slots, or no sentinel knows the master.
+    ///   certificate that is not trusted; or no node of the cluster knows the slots, or no sentinel knows the master;
+    ///   or the provider of credentials gave none.
     ///   The kind is [`Unsupported`](BackendErrorKind::Unsupported) if the server is older than Redis 6.2 or runs no scripts.
     /// * [`OtherServer`](ConnectError::OtherServer): [`commands`](Self::commands) got a connection to another server or
     ///   database.
@@ -154,6 +224,33 @@ impl SessionBuilder {
         self.validate()?;
         check_runtime().map_err(|_| ConnectError::NoRuntime)?;
         self.topology.check()?;
+        #[cfg(feature = "token-based-authentication")]
+        let opening = self.subscribe_to_providers().await?.open();
+        #[cfg(not(feature = "token-based-authentication"))]
+        let opening = self.open();
+        Box::pin(opening).await
+    }
+
+    #[cfg(feature = "token-based-authentication")]
+    async fn subscribe_to_providers(mut self) -> Result<Self, ConnectError> {
+        let Providers { of_masters, of_sentinels } = std::mem::take(&mut self.providers);
+        if of_sentinels.is_some() && !self.topology.is_watched() {
+            let error = ConfigError::new("sentinel_credentials", "used with sentinels", "without");
+            return Err(error.into());
+        }
+        let access = &mut self.topology.access;
+        for (provider, credentials) in
+            [(of_masters, &mut access.of_masters), (of_sentinels, &mut access.of_sentinels)]
+        {
+            if let Some(provider) = provider {
+                let first = crate::backend::Credentials::of(provider).await;
+                *credentials = Some(first.map_err(ConnectError::Connect)?);
+            }
+        }
+        Ok(self)
+    }
+
+    async fn open(self) -> Result<Session, ConnectError> {
         crate::telemetry::describe();
         let id = uuid::Uuid::new_v4().simple().to_string();
         let (host, pid) = host_and_pid();

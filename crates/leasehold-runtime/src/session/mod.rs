@@ -95,18 +95,19 @@ impl Session {
     /// TLS needs the feature `tokio-rustls-comp`, and a crypto provider that the process installs first, for example
     /// with `rustls::crypto::ring::default_provider().install_default()`. The server's certificate has to be valid for
     /// the host of the address, and signed by an authority that the system trusts (or Mozilla, with the feature
-    /// `tls-rustls-webpki-roots`). For certificates of your own, pass a client instead of an address:
+    /// `tls-rustls-webpki-roots`). For certificates of your own, pass a [`Server`] that has them:
     ///
     /// ```text
     /// let certificates = redis::TlsCertificates { client_tls: None, root_cert: Some(ca_pem) };
-    /// let client = redis::Client::build_with_tls("rediss://10.0.0.1/", certificates)?;
-    /// let session = Session::builder(&client)?.connect().await?;
+    /// let server = Server::from("rediss://10.0.0.1/").with_certificates(&certificates)?;
+    /// let session = Session::builder(server)?.connect().await?;
     /// ```
     ///
     /// # Errors
-    /// [`ConnectError::Url`] if the address cannot be parsed.
+    /// [`ConnectError::Url`] if the address cannot be parsed, and [`ConnectError::Config`] if it is ambiguous or
+    /// contradicts itself. See [`Server`].
     pub fn builder(server: impl Into<Server>) -> Result<SessionBuilder, ConnectError> {
-        Topology::server(server.into()).map(SessionBuilder::new)
+        Topology::server(server.into().read()?).map(SessionBuilder::new)
     }
 
     /// Options for a session with a Redis Cluster. Give the addresses of some nodes; the session finds the others.
@@ -119,18 +120,20 @@ impl Session {
     /// A failover can forget a grant, and then two may hold the lock until the first one's next renewal. Let your
     /// database check the [fencing token](crate::FencingToken). The Redis user needs the right to `cluster|slots`. With
     /// TLS, each certificate has to be valid for the host that the cluster announces: an IP address, unless the nodes
-    /// run with `cluster-preferred-endpoint-type hostname`.
+    /// run with `cluster-preferred-endpoint-type hostname`. If it is not, use
+    /// [`map_addresses`](SessionBuilder::map_addresses).
     ///
     /// # Errors
     /// [`ConnectError::Url`] if there is no address, or one of them cannot be parsed or is a Unix socket.
+    /// [`ConnectError::Config`] as for [`builder`](Self::builder).
     pub fn cluster_builder(
         nodes: impl IntoIterator<Item = impl Into<Server>>,
     ) -> Result<SessionBuilder, ConnectError> {
-        Topology::cluster(nodes.into_iter().map(Into::into)).map(SessionBuilder::new)
+        Topology::cluster(Server::read_all(nodes)?).map(SessionBuilder::new)
     }
 
     /// Options for a session with the master that these sentinels watch. `master` is its name, or an address with the
-    /// name as its host: `redis://user:password@mymaster/0`.
+    /// name as its host: `redis://user:password@mymaster/0`. In an address, write an `@` in the name as `%40`.
     ///
     /// The session asks the sentinels once a second whether the master has changed. As in a
     /// [cluster](Self::cluster_builder), a failover can forget a grant. With TLS, the master's certificate has to be
@@ -138,11 +141,12 @@ impl Session {
     ///
     /// # Errors
     /// [`ConnectError::Url`] if there is no address, or one of them cannot be parsed or is a Unix socket.
+    /// [`ConnectError::Config`] as for [`builder`](Self::builder).
     pub fn sentinel_builder(
         sentinels: impl IntoIterator<Item = impl Into<Server>>,
         master: impl Into<Server>,
     ) -> Result<SessionBuilder, ConnectError> {
-        Topology::sentinels(sentinels.into_iter().map(Into::into), master.into().master())
+        Topology::sentinels(Server::read_all(sentinels)?, master.into().master().read()?)
             .map(SessionBuilder::new)
     }
 

@@ -11,6 +11,7 @@ use findings::Verdict;
 pub use findings::{Finding, Preflight, Severity, Subject};
 
 use crate::error::BackendError;
+use crate::escaped::Escaped;
 use crate::handle::Core;
 
 /// Checks every master of a cluster, and names it in its findings.
@@ -27,7 +28,7 @@ pub(super) async fn run(core: &Core) -> Result<Preflight, BackendError> {
         };
         for (subject, (severity, text)) in found {
             let text = if masters.len() > 1 { format!("{master}: {text}") } else { text };
-            findings.push(Finding { subject, severity, text });
+            findings.push(Finding { subject, severity, text: Escaped(&text).to_string() });
         }
     }
     findings.sort_by_key(|finding| finding.subject as u8);

@@ -1,0 +1,75 @@
+//! How a session reaches a server: at which address, and with which credentials.
+
+use redis::ConnectionInfo;
+
+use super::address::Address;
+#[cfg(feature = "token-based-authentication")]
+use super::credentials::Credentials;
+use crate::shield::shielded;
+
+/// Returns the host and port at which a server with the announced host and port is reached.
+type Mapping = dyn Fn(&str, u16) -> (String, u16) + Send + Sync;
+
+/// Everything that is needed to connect to one server.
+pub(super) struct Endpoint {
+    pub(super) info: ConnectionInfo,
+    /// They replace the user and password of `info`.
+    #[cfg(feature = "token-based-authentication")]
+    pub(super) credentials: Option<Credentials>,
+}
+
+impl Endpoint {
+    /// The settings for a connection that cannot follow changes of the credentials.
+    pub(super) fn with_present_credentials(&self) -> ConnectionInfo {
+        #[cfg(feature = "token-based-authentication")]
+        if let Some(login) = self.credentials.as_ref().map(Credentials::current) {
+            let settings = self.info.redis_settings().clone();
+            let settings = settings.set_username(login.username()).set_password(login.password());
+            return self.info.clone().set_redis_settings(settings);
+        }
+        self.info.clone()
+    }
+}
+
+/// The options of a session that turn addresses into endpoints.
+#[derive(Default)]
+pub(crate) struct Access {
+    pub(crate) mapping: Option<Box<Mapping>>,
+    #[cfg(feature = "token-based-authentication")]
+    pub(crate) of_masters: Option<Credentials>,
+    #[cfg(feature = "token-based-authentication")]
+    pub(crate) of_sentinels: Option<Credentials>,
+}
+
+impl Access {
+    /// A master that the user has named.
+    pub(super) fn master(&self, info: ConnectionInfo) -> Endpoint {
+        Endpoint {
+            info,
+            #[cfg(feature = "token-based-authentication")]
+            credentials: self.of_masters.clone(),
+        }
+    }
+
+    pub(super) fn sentinel(&self, info: ConnectionInfo) -> Endpoint {
+        Endpoint {
+            info,
+            #[cfg(feature = "token-based-authentication")]
+            credentials: self.of_sentinels.clone(),
+        }
+    }
+
+    /// A master that a cluster or a sentinel has announced. The session goes on knowing it by that address.
+    pub(super) fn announced(
+        &self,
+        server: &Address,
+        template: &ConnectionInfo,
+    ) -> Option<Endpoint> {
+        let (host, port) = server.host_and_port()?;
+        let (host, port) = match &self.mapping {
+            Some(mapping) => shielded(|| mapping(host, port))?,
+            None => (host.to_owned(), port),
+        };
+        Some(self.master(Address::new(&host, port).connection_info(template)?))
+    }
+}
