@@ -1,27 +1,29 @@
 //! Opens the session.
 
-use std::path::{Path, PathBuf};
+mod mapping;
+mod tls;
+
 use std::time::Duration;
 
 use clap::Args;
 use clap::builder::FalseyValueParser;
-use leasehold::redis::{Client, ClientTlsConfig, TlsCertificates};
-use leasehold::{Event, Server, Session};
+use leasehold::{ConfigError, Event, Server, Session, SessionBuilder};
 
-use crate::failure::{CONFIG, Failure};
+use self::mapping::Rule;
+use self::tls::Tls;
+use crate::failure::Failure;
 
 /// Where Redis is. The same settings as those of the library's sessions.
 #[derive(Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
     /// Address of the server: redis://user:password@host:port/db, rediss://… for TLS, or redis+unix:///path. Several
-    /// nodes or sentinels are separated by commas; write a comma in a password as %2C
+    /// nodes or sentinels are separated by commas. Percent-encode / ? # and % in a password
     #[arg(
         short,
         long = "url",
         env = "REDIS_URL",
         hide_env_values = true,
-        value_delimiter = ',',
         default_value = "redis://127.0.0.1/",
         global = true
     )]
@@ -48,18 +50,21 @@ pub(crate) struct Connection {
         global = true
     )]
     prefix: String,
-    /// Certificates to trust in place of those of the system, as a PEM file
-    #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_CA", global = true)]
-    tls_ca: Option<PathBuf>,
-    /// Certificate to show to the server, as a PEM file
-    #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_CERT", global = true)]
-    tls_cert: Option<PathBuf>,
-    /// Key of that certificate, as a PEM file
-    #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_KEY", global = true)]
-    tls_key: Option<PathBuf>,
+    /// Connect to TO where a cluster or a sentinel announces FROM. Each is a host or host:port, and FROM may be * for
+    /// any host. The first rule that fits applies
+    #[arg(
+        long = "map-address",
+        value_name = "FROM=TO",
+        env = "LEASEHOLD_MAP_ADDRESS",
+        value_delimiter = ',',
+        global = true
+    )]
+    mappings: Vec<Rule>,
     /// How long connecting may take
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = humantime::parse_duration, global = true)]
     connect_timeout: Duration,
+    #[command(flatten)]
+    tls: Tls,
 }
 
 impl Connection {
@@ -67,21 +72,9 @@ impl Connection {
     pub(crate) async fn open(&self) -> Result<Session, Failure> {
         // An error means that there is a provider already.
         drop(rustls::crypto::ring::default_provider().install_default());
-        let certificates = self.certificates()?;
-        let server = |url: &String| server(url, certificates.as_ref());
-        let mut servers = self.urls.iter().map(server).collect::<Result<Vec<_>, _>>()?;
-        let builder = match &self.sentinel {
-            Some(_) if self.cluster => {
-                return Err(Failure::usage("--cluster and --sentinel exclude each other"));
-            }
-            Some(master) => Session::sentinel_builder(servers, server(master)?)?,
-            None if self.cluster => Session::cluster_builder(servers)?,
-            None if servers.len() == 1 => Session::builder(servers.remove(0))?,
-            None => {
-                return Err(Failure::usage("several addresses need --cluster or --sentinel"));
-            }
-        };
-        let builder = builder.prefix(&self.prefix).connect_timeout(self.connect_timeout);
+        let builder = self.builder()?.prefix(&self.prefix).connect_timeout(self.connect_timeout);
+        let rules = self.mappings.clone();
+        let builder = builder.map_addresses(move |host, port| mapping::apply(&rules, host, port));
         let builder = builder.on_event(|event| {
             if let Event::LimitDiffers { name, server, .. } = event {
                 eprintln!("leasehold: \"{name}\" keeps its limit of {server}");
@@ -90,43 +83,70 @@ impl Connection {
         Ok(Box::pin(builder.connect()).await?)
     }
 
-    fn certificates(&self) -> Result<Option<TlsCertificates>, Failure> {
-        let root_cert = self.tls_ca.as_deref().map(read).transpose()?;
-        let client_tls = match (&self.tls_cert, &self.tls_key) {
-            (Some(certificate), Some(key)) => {
-                Some(ClientTlsConfig { client_cert: read(certificate)?, client_key: read(key)? })
+    fn builder(&self) -> Result<SessionBuilder, Failure> {
+        let urls = self.urls.iter().flat_map(|list| split(list));
+        let servers =
+            urls.map(|url| url.parse().map_err(|error| invalid("--url or REDIS_URL", &error)));
+        let mut servers = servers.collect::<Result<Vec<Server>, _>>()?;
+        let master = self.sentinel.as_deref().filter(|name| !name.trim().is_empty());
+        let master = master.map(Server::parse_master).transpose();
+        let mut master = master.map_err(|error| invalid("--sentinel", &error))?;
+        self.tls.apply(servers.iter_mut().chain(&mut master))?;
+        Ok(match master {
+            Some(_) if self.cluster => {
+                return Err(Failure::usage("--cluster and --sentinel exclude each other"));
             }
-            (None, None) => None,
-            _ => return Err(Failure::usage("--tls-cert and --tls-key belong together")),
-        };
-        if root_cert.is_none() && client_tls.is_none() {
-            return Ok(None);
-        }
-        if !self.urls.iter().chain(&self.sentinel).any(|url| is_encrypted(url)) {
-            return Err(Failure::usage("certificates are for addresses that begin with rediss://"));
-        }
-        Ok(Some(TlsCertificates { client_tls, root_cert }))
+            Some(master) => Session::sentinel_builder(servers, master)?,
+            None if self.cluster => Session::cluster_builder(servers)?,
+            None if servers.len() > 1 => {
+                return Err(Failure::usage("several addresses need --cluster or --sentinel"));
+            }
+            None if !self.mappings.is_empty() => {
+                return Err(Failure::usage("--map-address needs --cluster or --sentinel"));
+            }
+            None => Session::builder(servers.remove(0))?,
+        })
     }
 }
 
-fn server(url: &String, certificates: Option<&TlsCertificates>) -> Result<Server, Failure> {
-    match certificates {
-        Some(certificates) if is_encrypted(url) => {
-            // The error may repeat the address, and with it the password.
-            let client = Client::build_with_tls(&**url, certificates.clone()).map_err(|_| {
-                Failure::new(CONFIG, "the address or a certificate of --tls-… cannot be read")
-            })?;
-            Ok((&client).into())
+/// The addresses in a list; at least one. Only a comma before a scheme separates them, so passwords may contain commas.
+fn split(list: &str) -> Vec<&str> {
+    let list = list.trim();
+    // Quotes may surround the list, or each address.
+    let quote = list.chars().next().filter(|first| ['"', '\''].contains(first));
+    let is_around = |it: char| it.is_ascii_whitespace() || it == ',' || Some(it) == quote;
+    let begins_with_scheme = |text: &str| {
+        let scheme = text.trim_start_matches(is_around).split_once("://").map(|(scheme, _)| scheme);
+        scheme.is_some_and(|it| it.chars().all(|it| it.is_ascii_alphabetic() || it == '+'))
+    };
+    let commas = list.match_indices(',').map(|(at, _)| at);
+    let ends = commas.filter(|at| begins_with_scheme(&list[*at..])).chain([list.len()]);
+    let mut start = 0;
+    let urls =
+        ends.map(|end| list[std::mem::replace(&mut start, end)..end].trim_matches(is_around));
+    let urls: Vec<_> = urls.filter(|url| !url.is_empty()).collect();
+    if urls.is_empty() { vec![""] } else { urls }
+}
+
+fn invalid(source: &str, error: &ConfigError) -> Failure {
+    Failure::usage(format!("{source}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_commas_between_addresses_split_a_list() {
+        for list in [
+            "redis://:a,b@one,rediss://two",
+            " redis://:a,b@one, rediss://two,\n",
+            "redis://:a,b@one,,rediss://two",
+            r#""redis://:a,b@one,rediss://two""#,
+            "'redis://:a,b@one', 'rediss://two'",
+        ] {
+            assert_eq!(split(list), ["redis://:a,b@one", "rediss://two"], "{list}");
         }
-        _ => Ok(url.into()),
+        assert_eq!(split(","), [""]);
     }
-}
-
-fn is_encrypted(url: &str) -> bool {
-    url.starts_with("rediss:")
-}
-
-fn read(file: &Path) -> Result<Vec<u8>, Failure> {
-    std::fs::read(file)
-        .map_err(|error| Failure::new(CONFIG, format!("cannot read {}: {error}", file.display())))
 }

@@ -5,7 +5,9 @@ use std::io;
 use std::process::ExitCode;
 
 use leasehold::latch::LatchError;
-use leasehold::{AcquireError, BackendError, ConfigError, ConnectError, ExtendError};
+use leasehold::{
+    AcquireError, BackendError, BackendErrorKind, ConfigError, ConnectError, ExtendError,
+};
 
 /// The arguments are wrong. Nothing was sent.
 pub(crate) const USAGE: u8 = 64;
@@ -89,12 +91,29 @@ impl From<ConnectError> for Failure {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others are about the server")]
     fn from(error: ConnectError) -> Self {
         match error {
-            ConnectError::Url => Self::usage(
-                "--url is not the address of a Redis server: use redis://host:port/ or rediss://host:port/",
-            ),
+            ConnectError::Url => {
+                Self::usage("--cluster and --sentinel need addresses with a host, not Unix sockets")
+            }
+            ConnectError::Connect(ref cause) if cause.kind() == BackendErrorKind::Tls => {
+                Self::new(UNAVAILABLE, format!("{error}{}", remedy(&cause.to_string())))
+            }
             ConnectError::Config(error) => error.into(),
             other => Self::new(UNAVAILABLE, other.to_string()),
         }
+    }
+}
+
+/// The options that help against this failure of a TLS handshake.
+fn remedy(cause: &str) -> &'static str {
+    if cause.contains("not valid for name") {
+        "; use a host that it is valid for (--map-address, if a cluster or a sentinel has announced this one), or \
+         accept any certificate with --tls-insecure"
+    } else if cause.contains("invalid peer certificate") {
+        "; name its authority with --tls-ca, or accept any certificate with --tls-insecure"
+    } else if cause.contains("CertificateRequired") {
+        "; the server wants --tls-cert and --tls-key"
+    } else {
+        ""
     }
 }
 

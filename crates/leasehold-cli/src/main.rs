@@ -25,6 +25,7 @@ mod warden;
 
 use std::process::ExitCode;
 
+use clap::error::ContextKind;
 use clap::{CommandFactory, Parser};
 
 use crate::arguments::{Arguments, Verb};
@@ -38,6 +39,11 @@ async fn main() -> ExitCode {
     }
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
+        Err(error) if may_quote_a_password(&error) => {
+            let text = "an argument does not fit, and is not repeated because it may contain a password; \
+                        an address belongs after --url, or in REDIS_URL";
+            return Failure::usage(text).report();
+        }
         Err(error) => {
             let code = if error.use_stderr() { USAGE } else { 0 };
             drop(error.print()); // Nobody is left to read an error.
@@ -48,6 +54,19 @@ async fn main() -> ExitCode {
         Ok(code) => code.into(),
         Err(failure) => failure.report(),
     }
+}
+
+/// I19: whether the error repeats an argument that looks like an address, or like a piece of one.
+fn may_quote_a_password(error: &clap::Error) -> bool {
+    error.context().any(|(kind, value)| {
+        let is_input = matches!(
+            kind,
+            ContextKind::InvalidArg | ContextKind::InvalidValue | ContextKind::InvalidSubcommand
+        );
+        let value = value.to_string().to_lowercase();
+        is_input
+            && ["://", "@", "pass=", "password=", "-----begin"].iter().any(|it| value.contains(it))
+    })
 }
 
 /// Returns the exit code.

@@ -5,6 +5,7 @@ mod connection;
 mod held;
 mod lease;
 mod operators;
+mod pasted;
 mod running;
 mod terminal;
 
@@ -15,8 +16,10 @@ use leasehold_tests::Server;
 /// The program, for this server. Nothing of the test's own environment reaches it.
 fn leasehold(url: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
-    for variable in ["REDIS_URL", "LEASEHOLD_PREFIX", "LEASEHOLD_CLUSTER", "LEASEHOLD_SENTINEL"] {
-        command.env_remove(variable);
+    for (variable, _) in std::env::vars_os() {
+        if variable.to_string_lossy().starts_with("LEASEHOLD_") {
+            command.env_remove(variable);
+        }
     }
     command.env("REDIS_URL", url).args(arguments);
     command

@@ -1,0 +1,85 @@
+//! The rules of `--map-address`.
+
+use std::net::Ipv6Addr;
+use std::str::FromStr;
+
+/// `FROM=TO`
+#[derive(Clone)]
+pub(super) struct Rule {
+    from: Place,
+    to: Place,
+}
+
+/// Without a port, it fits any port, or keeps the one that was announced.
+#[derive(Clone)]
+struct Place {
+    host: String,
+    port: Option<u16>,
+}
+
+/// The host and port to connect to, if these were announced.
+pub(super) fn apply(rules: &[Rule], host: &str, port: u16) -> (String, u16) {
+    let fits = |Rule { from, .. }: &&Rule| {
+        let fits_host = from.host == "*" || from.host.eq_ignore_ascii_case(host);
+        fits_host && from.port.is_none_or(|from| from == port)
+    };
+    match rules.iter().find(fits) {
+        Some(Rule { to, .. }) => (to.host.clone(), to.port.unwrap_or(port)),
+        None => (host.to_owned(), port),
+    }
+}
+
+impl FromStr for Rule {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let rule = || {
+            let (from, to) = text.split_once('=')?;
+            let (from, to) = (Place::read(from.trim())?, Place::read(to.trim())?);
+            (to.host != "*").then_some(Self { from, to })
+        };
+        rule().ok_or("write it as 10.0.0.1:7000=host:7001, [fd00::1]=host or *=host")
+    }
+}
+
+impl Place {
+    fn read(text: &str) -> Option<Self> {
+        let (host, port) = match text.rsplit_once(':') {
+            Some((host, port)) if !text.ends_with(']') => (host, Some(port.parse().ok()?)),
+            _ => (text, None),
+        };
+        if let Some(inside) = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+            return Some(Self { host: inside.parse::<Ipv6Addr>().ok()?.to_string(), port });
+        }
+        let is_name = host.chars().all(|it| it.is_ascii_alphanumeric() || "-._".contains(it));
+        (host == "*" || (is_name && !host.is_empty())).then(|| Self { host: host.to_owned(), port })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_rule_that_fits_applies() {
+        let rules = ["10.0.0.1:7=a:8", "10.0.0.1=b", "[fd00:0::1]=[::1]:9", "*:5=c"];
+        let rules = rules.map(|rule| rule.parse().unwrap());
+        for (announced, expected) in [
+            (("10.0.0.1", 7), ("a", 8)),
+            (("10.0.0.1", 5), ("b", 5)),
+            (("fd00::1", 7), ("::1", 9)),
+            (("other", 5), ("c", 5)),
+            (("other", 7), ("other", 7)),
+        ] {
+            let (host, port) = apply(&rules, announced.0, announced.1);
+            assert_eq!((&*host, port), expected);
+        }
+    }
+
+    #[test]
+    fn malformed_rules_are_refused() {
+        for rule in ["", "a", "a=", "=b", "a=*", "a:x=b", "a=b:70000", "::1=b", "a=redis://b"] {
+            assert!(rule.parse::<Rule>().is_err(), "{rule}");
+        }
+    }
+}

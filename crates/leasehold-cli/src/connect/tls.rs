@@ -1,0 +1,100 @@
+//! The options for TLS.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use clap::builder::FalseyValueParser;
+use leasehold::{ConfigError, Server};
+use redis::{Client, ClientTlsConfig, ConnectionAddr, IntoConnectionInfo, TlsCertificates};
+
+use crate::failure::{CONFIG, Failure};
+
+#[derive(Args)]
+pub(super) struct Tls {
+    /// Certificates to trust in place of those of the system, as a PEM file
+    #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_CA", global = true)]
+    tls_ca: Option<PathBuf>,
+    /// Certificate to show to the server, as a PEM file
+    #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_CERT", global = true)]
+    tls_cert: Option<PathBuf>,
+    /// Key of that certificate, as a PEM file
+    #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_KEY", global = true)]
+    tls_key: Option<PathBuf>,
+    /// Accept any certificate, such as a self-signed one. Whoever can intercept the connection can then read the password
+    #[arg(long, env = "LEASEHOLD_TLS_INSECURE", value_parser = FalseyValueParser::new(), global = true)]
+    tls_insecure: bool,
+}
+
+impl Tls {
+    /// Applies the options to those servers that use TLS.
+    pub(super) fn apply<'a>(
+        &self,
+        servers: impl Iterator<Item = &'a mut Server>,
+    ) -> Result<(), Failure> {
+        let certificates = self.certificates()?;
+        if certificates.is_none() && !self.tls_insecure {
+            return Ok(());
+        }
+        let mut is_used = false;
+        for server in servers {
+            let unusable = |_| Failure::usage("the address cannot be used");
+            let settings = server.clone().into_connection_info().map_err(unusable)?;
+            let mut address = settings.addr().clone();
+            let ConnectionAddr::TcpTls { insecure, .. } = &mut address else { continue };
+            is_used = true;
+            *insecure |= self.tls_insecure;
+            if *insecure && self.tls_ca.is_some() {
+                return Err(Failure::usage(
+                    "--tls-ca has no effect with --tls-insecure or #insecure",
+                ));
+            }
+            *server = (&Client::open(settings.set_addr(address)).map_err(unusable)?).into();
+            if let Some(certificates) = &certificates {
+                let with = server.clone().with_certificates(certificates);
+                *server = with.map_err(|error| self.name_the_file(&error))?;
+            }
+        }
+        if !is_used {
+            return Err(Failure::usage("--tls-… is for addresses that begin with rediss://"));
+        }
+        Ok(())
+    }
+
+    fn certificates(&self) -> Result<Option<TlsCertificates>, Failure> {
+        let root_cert = self.tls_ca.as_deref().map(|file| read("--tls-ca", file)).transpose()?;
+        let client_tls = match (&self.tls_cert, &self.tls_key) {
+            (Some(certificate), Some(key)) => Some(ClientTlsConfig {
+                client_cert: read("--tls-cert", certificate)?,
+                client_key: read("--tls-key", key)?,
+            }),
+            (None, None) => None,
+            _ => return Err(Failure::usage("--tls-cert and --tls-key belong together")),
+        };
+        let is_any = root_cert.is_some() || client_tls.is_some();
+        Ok(is_any.then_some(TlsCertificates { client_tls, root_cert }))
+    }
+
+    /// Puts the option and its file in place of the library's name for them.
+    fn name_the_file(&self, error: &ConfigError) -> Failure {
+        let (option, file) = match error.setting() {
+            "root_cert" => ("--tls-ca", &self.tls_ca),
+            "client_cert" => ("--tls-cert", &self.tls_cert),
+            _ => ("--tls-key", &self.tls_key),
+        };
+        let file = file.clone().unwrap_or_default();
+        let named = format!("{option} {}", file.display());
+        Failure::new(CONFIG, error.to_string().replacen(error.setting(), &named, 1))
+    }
+}
+
+fn read(option: &str, file: &Path) -> Result<Vec<u8>, Failure> {
+    std::fs::read(file).map_err(|error| {
+        // I19: the text may be a key.
+        let text = if file.to_string_lossy().contains("-----BEGIN") {
+            format!("{option} takes the name of a file, not its contents")
+        } else {
+            format!("cannot read {}: {error}", file.display())
+        };
+        Failure::new(CONFIG, text)
+    })
+}
