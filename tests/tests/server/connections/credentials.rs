@@ -63,7 +63,8 @@ async fn revoke(server: &Server, number: u32) {
 /// The ids of the connections that use the token.
 async fn users(server: &Server, number: u32) -> Vec<String> {
     let mut connection = server.connection().await;
-    let list: String = redis::cmd("CLIENT").arg("LIST").query_async(&mut connection).await.unwrap();
+    let list: String =
+        redis::cmd("CLIENT").arg("LIST").query_async(&mut connection).await.expect("CLIENT LIST");
     let lines =
         list.lines().filter(|line| line.split(' ').any(|it| it == format!("user=user{number}")));
     lines.filter_map(|line| line.split(' ').next().map(str::to_owned)).collect()
