@@ -29,7 +29,7 @@
 //! * [Upgrades](upgrades): what stays the same, and how old and new processes share a server
 //! * [Cluster, Sentinel and replicas](topologies)
 //! * [Hosted services and proxies](hosted): what to configure, and what is guaranteed
-//! * [TLS and Unix sockets](tls)
+//! * [Addresses, TLS and credentials](tls)
 //! * [Hot keys](hot_keys), and why not to share one hash tag
 //! * [The quorum lock, and why you rarely need it](quorum_lock)
 //!
@@ -74,6 +74,7 @@ macro_rules! pages {
                     feature = "mutex",
                     feature = "rwlock",
                     feature = "semaphore",
+                    feature = "token-based-authentication",
                     feature = "tokio-rustls-comp",
                 )
             ),
