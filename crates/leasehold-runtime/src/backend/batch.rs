@@ -14,6 +14,7 @@ use tokio::task;
 
 use super::failure::Failure;
 use super::script;
+use crate::error::BackendErrorKind;
 
 /// A call, and where its answer goes.
 pub(super) struct Waiting {
@@ -41,6 +42,12 @@ struct Members {
 
 fn is_same_lock(one: &Call, other: &Call) -> bool {
     one.keys.iter().next() == other.keys.iter().next()
+}
+
+/// Whether the server may have refused a group because of one of its keys, or because of their combination.
+fn may_concern_keys(failure: &Failure) -> bool {
+    let is_full = failure.error.kind() == BackendErrorKind::OutOfMemory;
+    !(failure.may_have_run || failure.transient || is_full)
 }
 
 /// Sorts calls into groups, in which each has its place in `calls`.
@@ -98,9 +105,7 @@ impl Batch {
                     }
                 }
                 // One of the callers may not use its key, or the keys are in different slots. Each has to ask alone.
-                Err(failure)
-                    if has_several_locks && !failure.may_have_run && !failure.transient =>
-                {
+                Err(failure) if has_several_locks && may_concern_keys(&failure) => {
                     refused();
                     callers.for_each(|caller| drop(caller.send(None)));
                 }

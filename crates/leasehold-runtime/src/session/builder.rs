@@ -122,7 +122,7 @@ impl SessionBuilder {
     ///
     /// Each name takes about 160 bytes for that long. With zero, a released lock leaves nothing behind, and a free mutex
     /// is faster. Then any step back of the server's clock can make a token smaller than the one before, and the readers
-    /// of a read-write lock usually get no token.
+    /// of a read-write lock usually get no token. The setting of the process that made the last grant applies to all.
     pub fn fence_memory(mut self, memory: Duration) -> Self {
         self.settings.fence_memory = memory;
         self
