@@ -109,9 +109,7 @@ impl Gathering {
                 Some(()) = batches.next() => continue,
                 Some(first) = calls.recv(), if batches.len() < MOST_BATCHES => first,
             };
-            if calls.len() < LARGEST_BATCH {
-                tokio::task::yield_now().await; // Tasks that are ready may add their calls.
-            }
+            gather(&calls).await;
             let batch = self.next_calls(first, &mut calls);
             let Some(script) = batch.last().map(|last| last.call.script.name()) else { continue };
             batches.push(eagerly(Box::pin(self.send(batch, script, connection.clone()))));
@@ -163,6 +161,20 @@ impl Gathering {
             self.state.lock().known.push(script);
         }
         batch.answer(replies, || self.may_group.store(false, Ordering::Relaxed));
+    }
+}
+
+/// Lets the tasks that are ready add their calls. It goes on while many do, because the server needs less time for a
+/// few large groups than for many small ones.
+async fn gather(calls: &mpsc::UnboundedReceiver<Waiting>) {
+    const MANY: usize = 4;
+    let mut before = calls.len();
+    while before < LARGEST_BATCH {
+        task::yield_now().await;
+        if calls.len() < before + MANY {
+            break;
+        }
+        before = calls.len();
     }
 }
 

@@ -155,7 +155,7 @@ impl InFlight {
     }
 
     /// A reply says that the lock is held. `Err` if the worker has decided meanwhile.
-    pub(crate) fn into_hold(self, token: u64, deadline: Moment) -> Result<Hold, Self> {
+    pub(crate) fn into_hold(mut self, token: u64, deadline: Moment) -> Result<Hold, Self> {
         match self.grant(token, deadline) {
             Some(state) => Ok(self.granted(state)),
             None => Err(self),
@@ -163,10 +163,13 @@ impl InFlight {
     }
 
     /// The same, but nobody renews the grant until it is [taken](Self::decide). `None` if the worker has decided.
-    pub(crate) fn grant(&self, token: u64, deadline: Moment) -> Option<Arc<HoldState>> {
+    pub(crate) fn grant(&mut self, token: u64, deadline: Moment) -> Option<Arc<HoldState>> {
         let core = &self.session.core;
         core.saw_token(token);
-        core.acquisitions.grant(&self.plan, token, deadline, &core.events).map(|(state, _)| state)
+        let (state, _waiter) = core.acquisitions.grant(&self.plan, token, deadline, &core.events)?;
+        // Otherwise dropping the waiter would wake this very task, and tokio would wake another thread to run it.
+        self.outcome.close();
+        Some(state)
     }
 
     /// Takes what the worker has decided.
