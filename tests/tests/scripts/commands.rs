@@ -30,6 +30,8 @@ const TEMPLATES: &[&str] = &[
     "ZADD K S F",
     "ZADD K S F S F S F",
     "ZADD K NX S F S F",
+    "ZADD K XX S F S F",
+    "SET K V XX",
     "ZREM K F F",
     "ZCARD K",
     "ZSCORE K F",

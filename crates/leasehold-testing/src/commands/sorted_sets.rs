@@ -10,19 +10,26 @@ use crate::error::Error;
 use crate::reply::Reply;
 use crate::store::{Bound, SortedSet};
 
-/// `ZADD key [NX] score member [score member …]`
+/// `ZADD key [NX | XX] score member [score member …]`
 pub(super) fn zadd(database: &mut Database, arguments: Arguments<'_>) -> Outcome {
     let (key, rest) = (arguments[0], &arguments[1..]);
-    let only_new = is(rest[0], "NX");
-    let (pairs, odd) = rest[usize::from(only_new)..].as_chunks::<2>();
+    let (only_new, only_known) = (is(rest[0], "NX"), is(rest[0], "XX"));
+    let (pairs, odd) = rest[usize::from(only_new || only_known)..].as_chunks::<2>();
     if !odd.is_empty() || pairs.is_empty() {
         return Err(Error::Syntax);
     }
     let scores = pairs.iter().map(|[score, _]| float(score)).collect::<Result<Vec<_>, _>>()?;
+    if only_known {
+        let known = database.store.read::<SortedSet>(key)?;
+        if !known.is_some_and(|set| pairs.iter().any(|[_, member]| set.score(member).is_some())) {
+            return Ok(Reply::count(0));
+        }
+    }
     let added = database.store.add_to(key, |set: &mut SortedSet| {
         let members = pairs.iter().map(|[_, member]| *member).zip(scores);
         let add = |&(member, score): &(&[u8], f64)| {
-            !(only_new && set.score(member).is_some()) && set.insert(member, score)
+            let is_left_out = (only_new || only_known) && set.score(member).is_some() == only_new;
+            !is_left_out && set.insert(member, score)
         };
         members.filter(add).count()
     })?;

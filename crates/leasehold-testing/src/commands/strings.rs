@@ -12,16 +12,18 @@ pub(super) fn get(database: &mut Database, arguments: Arguments<'_>) -> Outcome 
     Ok(found.map_or(Reply::Nil, |text| Reply::Bulk(text.clone())))
 }
 
-/// `SET key value [PX milliseconds] [GET]`
+/// `SET key value [XX] [PX milliseconds] [GET]`
 pub(super) fn set(database: &mut Database, arguments: Arguments<'_>) -> Outcome {
     let (key, value, options) = (arguments[0], arguments[1], &arguments[2..]);
-    let (mut lives_ms, mut returns_old) = (None, false);
+    let (mut lives_ms, mut returns_old, mut only_known) = (None, false, false);
     let mut options = options.iter();
     while let Some(option) = options.next() {
         if is(option, "PX") && lives_ms.is_none() {
             lives_ms = Some(options.next().ok_or(Error::Syntax)?);
         } else if is(option, "GET") {
             returns_old = true;
+        } else if is(option, "XX") {
+            only_known = true;
         } else {
             return Err(Error::Syntax);
         }
@@ -31,6 +33,9 @@ pub(super) fn set(database: &mut Database, arguments: Arguments<'_>) -> Outcome 
         None => None,
     };
     let old = if returns_old { get(database, &[key])? } else { Reply::OK };
+    if only_known && database.store.entry(key).is_none() {
+        return Ok(Reply::Nil);
+    }
     database.store.set(key, Value::Text(value.to_vec()), expires_ms);
     Ok(old)
 }
