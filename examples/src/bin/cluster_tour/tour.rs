@@ -58,6 +58,8 @@ impl<'a> Tour<'a> {
     }
 
     pub(crate) async fn run(mut self) -> Result<Vec<Stop>, Failure> {
+        // A session runs scripts while it opens, and those must not be counted.
+        self.expect_line("ready").await?;
         let mut stops = Vec::new();
         for object in Object::ALL {
             self.board.set_status(0, object.name());

@@ -14,6 +14,7 @@ use crate::objects::{self, Held, Object, Role};
 /// - `release`
 ///
 /// The process answers with these lines:
+/// - `ready`: its session is open
 /// - `held PUSHED TOKEN…`: it has the lock with these fencing tokens. PUSHED counts the locks that were granted by a
 ///   message since the process started.
 /// - `opened`: the latch is open
@@ -22,6 +23,7 @@ pub(crate) async fn run(nodes: &[&str]) -> Result<(), Failure> {
     with_session(Session::cluster_builder(nodes)?, async |session| {
         let (mut instructions, mut tasks) = (Instructions::new()?, JoinSet::new());
         let mut held = None;
+        println!("ready");
         loop {
             tokio::select! {
                 line = instructions.next() => match line?.as_deref() {
