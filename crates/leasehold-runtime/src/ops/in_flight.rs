@@ -166,7 +166,8 @@ impl InFlight {
     pub(crate) fn grant(&mut self, token: u64, deadline: Moment) -> Option<Arc<HoldState>> {
         let core = &self.session.core;
         core.saw_token(token);
-        let (state, _waiter) = core.acquisitions.grant(&self.plan, token, deadline, &core.events)?;
+        let (state, _waiter) =
+            core.acquisitions.grant(&self.plan, token, deadline, &core.events)?;
         // Otherwise dropping the waiter would wake this very task, and tokio would wake another thread to run it.
         self.outcome.close();
         Some(state)
