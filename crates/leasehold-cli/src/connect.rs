@@ -101,7 +101,7 @@ impl Connection {
             None if servers.len() > 1 => {
                 return Err(Failure::usage("several addresses need --cluster or --sentinel"));
             }
-            None if !self.mappings.is_empty() => {
+            None if !self.mappings.iter().all(Rule::is_empty) => {
                 return Err(Failure::usage("--map-address needs --cluster or --sentinel"));
             }
             None => Session::builder(servers.remove(0))?,

@@ -69,7 +69,7 @@ impl Trial {
         let calls = [
             ("acquire", verbs.acquire(keys, limit, holder, wait, terms)),
             ("waiting", verbs.acquire(keys, limit, waiter, wait, terms)),
-            ("the check", verbs.check(keys, limit, [(waiter, 0)], terms)),
+            ("check", verbs.check(keys, limit, [(waiter, 0)], terms)),
             ("renewal", verbs.renew(keys, &held, LEASE_MS)),
             ("listing the holders", verbs.inspect(keys, 1)),
             ("listing the queue", verbs.queue(keys, 1)),

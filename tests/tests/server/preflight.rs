@@ -105,6 +105,9 @@ async fn every_missing_right_is_a_finding() {
         acl::change(&server, "app", &format!("+{right}")).await;
     }
     assert_eq!(session.preflight().await.unwrap().worst(), Severity::Note);
+    acl::change(&server, "app", "-eval").await;
+    let found = session.preflight().await.unwrap();
+    assert_eq!(found.worst(), Severity::Problem, "with the scripts loaded: {found}");
 }
 
 #[tokio::test]

@@ -4,14 +4,14 @@ use std::net::Ipv6Addr;
 use std::str::FromStr;
 
 /// `FROM=TO`
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Rule {
     from: Place,
     to: Place,
 }
 
 /// Without a port, it fits any port, or keeps the one that was announced.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct Place {
     host: String,
     port: Option<u16>,
@@ -29,10 +29,20 @@ pub(super) fn apply(rules: &[Rule], host: &str, port: u16) -> (String, u16) {
     }
 }
 
+impl Rule {
+    /// It comes from an empty variable, and fits nothing.
+    pub(super) fn is_empty(&self) -> bool {
+        self.from.host.is_empty()
+    }
+}
+
 impl FromStr for Rule {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text.trim().is_empty() {
+            return Ok(Self::default());
+        }
         let rule = || {
             let (from, to) = text.split_once('=')?;
             let (from, to) = (Place::read(from.trim())?, Place::read(to.trim())?);

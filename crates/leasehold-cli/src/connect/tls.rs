@@ -40,8 +40,15 @@ impl Tls {
             let unusable = |_| Failure::usage("the address cannot be used");
             let settings = server.clone().into_connection_info().map_err(unusable)?;
             let mut address = settings.addr().clone();
-            let ConnectionAddr::TcpTls { insecure, .. } = &mut address else { continue };
+            let ConnectionAddr::TcpTls { insecure, tls_params, .. } = &mut address else {
+                continue;
+            };
             is_used = true;
+            if certificates.is_some() && tls_params.is_some() {
+                return Err(Failure::usage(
+                    "name all certificate files with --tls-…, or all in the address",
+                ));
+            }
             *insecure |= self.tls_insecure;
             if *insecure && self.tls_ca.is_some() {
                 return Err(Failure::usage(

@@ -26,6 +26,7 @@ fn addresses_work_or_name_their_cause() {
     for url in [url.clone(), format!("\"{url}\"\r"), format!("{url},")] {
         assert_ends(lock(&url, &[]), 0, "");
     }
+    assert_ends(lock(&url, &["--map-address", ""]), 0, "");
     for (url, cause) in [
         (format!("{url}?db=3"), "write /3"),
         (format!("{url}?ssl=true"), "rediss://"),

@@ -7,9 +7,11 @@ local function each_call(group, run)
   local function run_all(at, first, last)
     for call = first, last do group.replies[call] = run(at, call) end
   end
-  local reply
-  repeat reply = each_lock(group, run_all) until reply
-  return reply
+  -- An error ends a round for its lock, but each round answers at least one call.
+  for _ = 1, group.calls do
+    local reply = each_lock(group, run_all)
+    if reply then return reply end
+  end
 end
 
 -- The same for acquires. Redis checks `maxmemory` only until a script's first write, and the general path may begin with

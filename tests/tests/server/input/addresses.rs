@@ -63,6 +63,8 @@ fn contradictory_addresses_are_refused_with_their_cause() {
         ("unix:///r.sock?database=3", "write ?db=3"),
         ("redis://h?ssl=true", "rediss://"),
         ("redis://h?tls", "rediss://"),
+        ("redis://h?x=1?db=3", "separated by &"),
+        ("redis://h?x=1;ssl=true", "separated by &"),
         ("redis://h?ssl_cert_reqs=required", "rediss://"),
         ("rediss://h?ssl=false", "turns TLS off"),
         ("rediss://h?tls_server_name=other", "not supported"),

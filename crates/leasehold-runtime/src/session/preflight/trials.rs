@@ -31,6 +31,9 @@ pub(super) async fn rights(examined: Examined<'_>) -> Result<Vec<Verdict>, Backe
         let names = [&*names[0], &*names[1]];
         for attempt in trial.attempts(&keys, names, &core.identity.inbox, core.terms()) {
             if let Err(error) = examined.call(&attempt.call).await {
+                if error.detail().starts_with("MOVED") {
+                    return Ok(vec![(Problem, format!("not all locks can be used: {error}"))]);
+                }
                 missing.push((severity, format!("{} fails: {}", attempt.what, refusal(error)?)));
             }
         }
@@ -59,7 +62,14 @@ async fn commands(examined: Examined<'_>) -> Result<Vec<Verdict>, BackendError> 
     }
     let verdict =
         |(name, error)| (Warning, format!("some calls fail, because {name} does: {error}"));
-    Ok(refused.into_iter().map(verdict).collect())
+    let mut verdicts: Vec<_> = refused.into_iter().map(verdict).collect();
+    // While another client has loaded the scripts, no trial needs it.
+    let key = examined.lock(VERBS.kind).holds;
+    if let Err(error) = examined.command(&[b"EVAL", b"return 1", b"1", &key]).await {
+        let text = "all calls fail once the server has forgotten the scripts, because EVAL does";
+        verdicts.push((Problem, format!("{text}: {}", refusal(error)?)));
+    }
+    Ok(verdicts)
 }
 
 /// Hands a lock over to a waiter, and waits for the message that the release sends.

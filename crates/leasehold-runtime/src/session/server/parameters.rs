@@ -92,6 +92,7 @@ fn check(settings: &ConnectionInfo, name: &str, value: &str) -> Result<(), Strin
     let is_off = ["false", "0", "no", "off", "disable", "none", "cert_none"]
         .contains(&&*value.to_lowercase());
     let cause = match Subject::of(name) {
+        None if hides_parameter(value) => "its parameters must be separated by &",
         None | Some(Subject::User | Subject::Password) => return Ok(()),
         Some(Subject::Database) => return check_database(settings, name, value),
         Some(Subject::Encryption) if is_encrypted && is_off => {
@@ -106,6 +107,12 @@ fn check(settings: &ConnectionInfo, name: &str, value: &str) -> Result<(), Strin
         Some(Subject::Encryption | Subject::Verification | Subject::File(_)) => return Ok(()),
     };
     Err(cause.to_owned())
+}
+
+/// Whether a parameter that matters was appended to this value with a second `?`, or with `;`.
+fn hides_parameter(value: &str) -> bool {
+    let mut appended = value.split(['?', ';']).skip(1).filter_map(|pair| pair.split_once('='));
+    appended.any(|(name, _)| Subject::of(name).is_some())
 }
 
 /// Never switches to the database of a parameter: older processes with this address ignore it, so they would hold the

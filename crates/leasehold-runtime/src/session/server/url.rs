@@ -56,7 +56,7 @@ pub(super) fn of_master(text: &str) -> String {
     if text.contains("://") {
         return text.to_owned();
     }
-    let address = format!("redis://{text}/");
+    let address = format!("redis://{text}");
     let has_password = text.rsplit_once('@').is_some_and(|(before, _)| before.contains(':'));
     let is_address = text.contains([':', '/', '?']) && (*address).into_connection_info().is_ok();
     if has_password || is_address {
