@@ -7,7 +7,8 @@
 --#include waiters
 
 local function hand_over(terms, id, holds, queue, _, token, timeouts)
-  local head, second = unpack(redis.call('ZRANGE', queue, '0', '1'))
+  -- I7: a queue of the wrong type must not prevent the release.
+  local head, second = unpack(redis.pcall('ZRANGE', queue, '0', '1'))
   if not head or redis.call('HLEN', holds) ~= 3 then return false end
   if tonumber(string.match(redis.call('HGET', holds, id) or '', '^%d+') or 0) <= now_ms then return false end
   local found = redis.pcall('HMGET', timeouts, head, second or head)
