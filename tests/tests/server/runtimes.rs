@@ -300,9 +300,12 @@ fn passing_mutex_needs_no_other_runtime() {
     let (idle, running) = (current_thread(), current_thread());
     let session = running.block_on(session(&server.url()));
     let lock = Mutex::new(&session, "a").unwrap().passing();
+    // The session's thread could acquire a free lock before the first poll has returned.
+    let taken = running.block_on(Mutex::new(&session, "a").unwrap().acquire()).unwrap();
     let mut first = Box::pin(lock.acquire_within(TIMEOUT));
     let polled = std::future::poll_fn(|context| first.as_mut().poll(context).is_pending().into());
     assert!(idle.block_on(polled));
+    running.block_on(taken.release()).unwrap();
     let use_lock = async || lock.acquire_within(TIMEOUT).await.unwrap().release().await.unwrap();
     running.block_on(use_lock());
     idle.block_on(async { first.await.unwrap().release().await.unwrap() });
