@@ -16,13 +16,12 @@ const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Temporary errors: the server loads its data, fails over, moves a slot, or runs a long script.
-const TEMPORARY: [&str; 8] = [
+const TEMPORARY: [&str; 7] = [
     "LOADING Redis is loading the dataset in memory",
     "BUSY Redis is busy running a script",
     "TRYAGAIN Multiple keys request during rehashing of slot",
     "CLUSTERDOWN The cluster is down",
     "MASTERDOWN Link with MASTER is down",
-    "MOVED 1 127.0.0.1:1",
     "ASK 1 127.0.0.1:1",
     "NOREPLICAS Not enough good replicas to write.",
 ];
