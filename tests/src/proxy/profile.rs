@@ -32,9 +32,10 @@ pub enum Profile {
 const SHARD: &str = "local shard = 1 \
     for letter in string.gmatch(string.match(KEYS[1], '{(.-)}'), '.') do shard = (shard + letter:byte()) % 2 end ";
 
-/// Sends the `pcall`s of a script through the function `instead`, which may answer them.
+/// Sends the commands of a script through the function `instead`, which may answer them.
 const INTERCEPT: &str = "local real = redis \
-    local redis = setmetatable({ pcall = function(...) return instead(...) or real.pcall(...) end }, { __index = real }) ";
+    local function call(...) local own = instead(...) return own and own.err and error(own) or own or real.call(...) end \
+    local redis = setmetatable({ call = call, pcall = function(...) return instead(...) or real.pcall(...) end }, { __index = real }) ";
 
 impl Profile {
     /// Whether waiters get messages.
