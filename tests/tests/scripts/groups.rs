@@ -37,7 +37,7 @@ fn groups_and_short_paths_leave_the_same_data_as_the_general_path() {
 }
 
 pub(crate) struct Twins {
-    pub(crate) quick: InMemory,
+    quick: InMemory,
     general: InMemory,
 }
 

@@ -2,6 +2,7 @@
 
 mod list;
 
+use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -9,7 +10,7 @@ use std::thread;
 use leasehold_lua::scripts;
 use leasehold_tests::is_quick;
 
-use crate::server::Servers;
+use crate::server::{InMemory, Servers};
 use crate::story::cases::{self, CASES};
 use crate::story::{LATCH, MUTEX, RWLOCK, SEMAPHORE, SEVERAL};
 use crate::{groups, tokens};
@@ -19,10 +20,10 @@ use list::{IN_PIECES, IN_SCRIPTS};
 type Mistake = (&'static str, &'static str);
 
 /// The seeds of sequences that together notice all mistakes. Those that notice most come first.
-const BEST: [u64; 51] = [
+const BEST: [u64; 52] = [
     8, 40, 157, 208, 96, 106, 204, 24, 25, 14, 132, 119, 104, 2, 23, 4, 163, 41, 42, 166, 101, 11,
     188, 198, 3, 88, 382, 81, 16, 63, 235, 271, 70, 102, 10, 30, 57, 59, 71, 87, 94, 115, 141, 168,
-    199, 219, 228, 265, 318, 473, 652,
+    199, 219, 228, 265, 318, 473, 652, 73,
 ];
 /// How many other seeds to try. They may be needed if the sequences have changed. Then this test takes longer, and
 /// prints their numbers.
@@ -78,16 +79,21 @@ fn is_noticed(mistake: Mistake) -> bool {
     if cases.any(|case| cases::play(&mut servers, case).is_err()) {
         return true;
     }
-    let mut twins = groups::Twins::start(&[mistake]);
-    for seed in BEST.into_iter().chain(0..OTHERS) {
+    for (tried, seed) in BEST.into_iter().chain(0..OTHERS).enumerate() {
+        // The model notices most mistakes in its first sequences, and takes less time.
+        let others = match tried {
+            6 => 0..15,
+            _ if tried == BEST.len() => 15..200,
+            _ => 0..0,
+        };
+        if !others.is_empty() && is_noticed_without_the_model(mistake, others) {
+            return true;
+        }
         let steps = steps(seed);
         let mut play = |subject: &[usize]| {
             servers.story(seed, seed % 2 == 1).about(subject).play(&steps, None)
         };
-        if subjects.iter().any(|subject| play(subject).is_err())
-            || twins.play(seed, &steps).is_err()
-            || tokens::play(&mut twins.quick, seed, &steps).is_err()
-        {
+        if subjects.iter().any(|subject| play(subject).is_err()) {
             if !BEST.contains(&seed) {
                 println!("{seed} notices {mistake:?}");
             }
@@ -95,6 +101,24 @@ fn is_noticed(mistake: Mistake) -> bool {
         }
     }
     false
+}
+
+/// The model has neither groups nor a `fence_memory` of zero.
+fn is_noticed_without_the_model(mistake: Mistake, mut seeds: Range<u64>) -> bool {
+    if ["unstored", "BRIEF_MS", "PASSED", "'|p|'", "'EXISTS', token"]
+        .iter()
+        .any(|it| mistake.0.contains(it))
+    {
+        let mut server = InMemory::start(&[mistake]);
+        return seeds.any(|seed| tokens::play(&mut server, seed, &steps(seed)).is_err());
+    }
+    let has_it = scripts().into_iter().filter(|script| script.source().contains(mistake.0));
+    let mut names = has_it.map(leasehold_lua::Script::name);
+    if !names.all(|name| ["acquire", "release", "together"].iter().any(|it| name.ends_with(it))) {
+        return false;
+    }
+    let mut twins = groups::Twins::start(&[mistake]);
+    seeds.any(|seed| twins.play(seed, &steps(seed)).is_err())
 }
 
 fn steps(seed: u64) -> Vec<u64> {

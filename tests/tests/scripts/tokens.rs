@@ -40,7 +40,8 @@ pub(crate) fn play(server: &mut InMemory, seed: u64, steps: &[u64]) -> Outcome {
             terms
         };
         let share = shares[random.usize(0..3)];
-        let client = Client { number, owner: number, lease_ms: 30_000, inbox: 0, share };
+        let client =
+            Client { number, owner: number, lease_ms: 30_000, inbox: random.usize(0..3), share };
         let locks = [&[0][..], &[1], &[0, 1]][random.usize(0..3)];
         let calls = keys
             .each_ref()
@@ -48,6 +49,8 @@ pub(crate) fn play(server: &mut InMemory, seed: u64, steps: &[u64]) -> Outcome {
         let mut group = Group::new(&calls[locks[0]], ());
         locks[1..].iter().for_each(|lock| group.add(&calls[*lock], ()));
         let found = server.call(&group.call())?.reply;
+        now_us += [0, 0, 1, 30][random.usize(0..4)];
+        server.set_time(now_us);
         for (place, lock) in locks.iter().enumerate() {
             let own = match &found {
                 Value::Array(replies) if locks.len() > 1 => &replies[place],

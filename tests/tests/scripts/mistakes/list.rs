@@ -388,7 +388,6 @@ pub(crate) const IN_SCRIPTS: &[(&str, &str)] = mistakes! {
         => "elseif redis.call('ZADD', holds, ends, id) == 7 then";
     "if there == 0 or redis.call('PTTL', holds) < lease_ms then" => "if there == 0 then";
     "if there == 0 or redis.call('PTTL', notes) < lease_ms then" => "if there == 0 then";
-    "redis.call('HDEL', notes, id, '=' .. owner)\n    return" => "return";
     // rwlock/adopt.lua
     "lock:read_hold()\nif not lock:holds_id(id) then\n  if not is_new(lock, id) then return { CANCELLED, now_text } end"
         => "if not lock:holds_id(id) then\n  if not is_new(lock, id) then return { CANCELLED, now_text } end";
@@ -450,6 +449,7 @@ pub(crate) const IN_SCRIPTS: &[(&str, &str)] = mistakes! {
     "first = math.min(first, since)" => "first = now_ms";
     "latest, text(weight), '=' .. id, unpack(moved))" => "latest)";
     // semaphore/release.lua
+    "redis.call('HDEL', notes, id, field)" => "";
     "if not (field and (next_field or is_calm)) then return end" => "if not field then return end";
     "if (found[1] or 0) + 0 <= now_ms or" => "if not found[1] or";
     " or string.byte(list or '') ~= 0x91" => "";

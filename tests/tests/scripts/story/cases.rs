@@ -109,6 +109,10 @@ pub(crate) const CASES: &[Case] = &[
     ("expired entries stay expired after an adoption", MUTEX, false, &[
         Acquire(writer(10, 1, 1)), Acquire(writer(11, 1, 30)), Pass(2_000), Adopt(writer(12, 1, 30)), Pass(-1_500), Inspect,
     ]),
+    ("a hand-over passes a dead waiter whose process listens", MUTEX, false, &[
+        Acquire(writer(10, 1, 30)), Acquire(writer(11, 2, 30)), Pass(6_000), Acquire(writer(12, 3, 30)), Pass(5_000),
+        Release(writer(10, 1, 30), 0), Inspect,
+    ]),
     ("dead waiters do not fill the queue", MUTEX, false, &[
         Acquire(writer(10, 1, 30)), Acquire(writer(11, 2, 30)), Acquire(writer(12, 3, 30)),
         Pass(9_000), Acquire(writer(11, 2, 30)), Pass(2_000), AcquireBehindTwo(writer(13, 4, 30)),
@@ -137,13 +141,14 @@ pub(crate) const CASES: &[Case] = &[
         Follow(0, 2), Pass(600_000), Follow(1, 5), Disconnect(0), Pass(45_000), Follow(1, 5), Pass(16_000), Follow(1, 5),
     ]),
     ("a process without an inbox counts while it calls", SEMAPHORE, false, &[
-        Disconnect(0), Follow(0, 2), Pass(45_000), Follow(0, 2), Pass(45_000), Follow(1, 5),
+        Disconnect(0), Follow(0, 2), Pass(45_000), Follow(0, 2), Pass(45_000), Follow(0, 2), Pass(45_000), Follow(1, 5),
     ]),
     ("the earlier number of a process ends", SEMAPHORE, false, &[
         Follow(0, 5), Follow(0, 2), Follow(0, 5), Pass(61_000), Follow(0, 5),
     ]),
     ("processes are reviewed after the clock was set back", SEMAPHORE, false, &[
-        Follow(0, 2), Follow(1, 5), Pass(-100_000), Follow(1, 5), Disconnect(0), Pass(111_000), Follow(1, 5),
+        Follow(0, 2), Follow(1, 5), Pass(-100_000), Follow(1, 5), Disconnect(0), Pass(11_000), Follow(1, 5),
+        Pass(55_000), Follow(1, 5),
     ]),
     ("an earlier release sets the number that is in force", SEMAPHORE, false, &[
         Follow(0, 2), OverwriteLimit(2), Follow(0, 5), Pass(61_000), Follow(0, 5),
