@@ -37,18 +37,25 @@ pub struct Attempt {
     pub call: Call,
 }
 
-/// All trials, the essential one first.
+/// The trials of the mutex, the read-write lock and the semaphore, the essential one first.
+#[expect(clippy::missing_panics_doc, reason = "the table has these three kinds")]
 pub fn trials() -> [Trial; 3] {
+    let mut all = of_all_kinds();
+    std::array::from_fn(|_| all.next().expect("a trial"))
+}
+
+/// The same for every kind that has scripts of its own.
+#[doc(hidden)]
+pub fn of_all_kinds() -> impl Iterator<Item = Trial> {
     let planned = kinds().filter_map(|verbs| Some((verbs, verbs.trial?))).enumerate();
-    let trials = planned.map(|(place, (verbs, TrialPlan { whose, shares, limit }))| Trial {
+    planned.map(|(place, (verbs, TrialPlan { whose, shares, limit }))| Trial {
         kind: verbs.kind,
         is_essential: place == 0,
         whose,
         verbs,
         shares,
         limit,
-    });
-    trials.collect::<Vec<_>>().try_into().expect("three kinds have scripts of their own")
+    })
 }
 
 impl Trial {

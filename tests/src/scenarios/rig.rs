@@ -169,7 +169,8 @@ impl Rig {
         };
         let builder = builder.expect("an address").on_event(record);
         let builder = builder.connect_timeout(TIMEOUT / 2);
-        let session = run_in(process.as_ref(), set(builder).connect()).await.expect("a session");
+        let session =
+            run_in(process.as_ref(), Box::pin(set(builder).connect())).await.expect("a session");
         let client = Client(Arc::new(Inner { kind: self.kind, session, events, process }));
         self.clients.lock().expect("no panic inside").push(client.clone());
         client

@@ -271,8 +271,9 @@ impl SessionBuilder {
         worker::start(core.clone(), taken, ready).map_err(|error| no_worker(&error))?;
         opened.await.map_err(|_| no_worker(&"it has stopped"))??;
         let connect = |failure: Failure| ConnectError::Connect(failure.error);
-        connect_to_masters(&core).await.map_err(connect)?;
-        if given && !leads_to_same_database(&core).await.map_err(connect)? {
+        // These steps are boxed, because the future of every caller would contain them.
+        Box::pin(connect_to_masters(&core)).await.map_err(connect)?;
+        if given && !Box::pin(leads_to_same_database(&core)).await.map_err(connect)? {
             return Err(ConnectError::OtherServer);
         }
         Ok(Session { handle })

@@ -76,13 +76,13 @@ async fn tokens_grow_beside_a_process_that_keeps_none() {
 
 /// Checks what two processes have written for `contend`.
 fn check_turns(kind: &str, file: &std::path::Path) {
-    let written = std::fs::read_to_string(file).unwrap();
+    let written = std::fs::read_to_string(file).expect("the file");
     let lines: Vec<_> = written.lines().collect();
     assert_eq!(lines.len(), 400, "{kind}");
     let token_of = |turn: &[&str]| {
         let token = turn[0].strip_prefix("begin ").expect("one holder at a time");
         assert_eq!(turn[1], format!("end {token}"), "{kind}: one holder at a time");
-        token.parse::<u64>().unwrap()
+        token.parse::<u64>().expect("a token")
     };
     let tokens: Vec<_> = lines.chunks(2).map(token_of).collect();
     assert!(kind == "permits" || tokens.is_sorted_by(|a, b| a < b), "{kind}: {tokens:?}");

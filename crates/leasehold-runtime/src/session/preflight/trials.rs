@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use leasehold_lua::mutex::VERBS;
 use leasehold_lua::reply::{CheckAnswer, CheckReply, RenewReply};
-use leasehold_lua::trial::{self, trials};
+use leasehold_lua::trial;
 use leasehold_lua::wire::{Push, acquisition_id};
 use leasehold_lua::{Acquisition, Call, Keys, Mode, Share};
 use tokio::sync::mpsc;
@@ -25,7 +25,7 @@ const RENEWED: u16 = 8;
 /// Runs every script and every command once, so that what is missing shows before the first job needs it.
 pub(super) async fn rights(examined: Examined<'_>) -> Result<Vec<Verdict>, BackendError> {
     let (core, mut missing) = (examined.core, Vec::new());
-    for trial in trials() {
+    for trial in trial::of_all_kinds().collect::<Vec<_>>() {
         let severity = if trial.is_essential { Problem } else { Warning };
         let (keys, names) = (examined.lock(trial.kind), [new_name(), new_name()]);
         let names = [&*names[0], &*names[1]];
