@@ -83,10 +83,7 @@ impl Twins {
         let (mut messages, mut data) = (vec![], Snapshot::new());
         for (place, (call, ())) in group.members().iter().enumerate() {
             let expected = self.general.call(call)?;
-            let own = match &found.reply {
-                Value::Array(replies) if calls.len() > 1 => replies.get(place).ok_or("too few")?,
-                one => one,
-            };
+            let own = reply_of(&found.reply, place, calls.len())?;
             same(&decoded(call, own)?, &decoded(call, &expected.reply)?)?;
             messages.extend(expected.messages);
             data = expected.data;
@@ -99,6 +96,15 @@ impl Twins {
         };
         same(&sorted(&found.messages), &sorted(&messages))?;
         same(&comparable(found.data), &comparable(data))
+    }
+}
+
+/// The reply to one of the calls of a group.
+pub(crate) fn reply_of(all: &Value, place: usize, calls: usize) -> Result<&Value, &'static str> {
+    if let (Value::Array(each), 2..) = (all, calls) {
+        each.get(place).ok_or("too few")
+    } else {
+        Ok(all)
     }
 }
 

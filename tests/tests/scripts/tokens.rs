@@ -4,9 +4,10 @@ use fastrand::Rng;
 use leasehold_lua::group::Group;
 use leasehold_lua::reply::AcquireReply;
 use leasehold_lua::{Keys, Mode, ObjectName, Share, Terms, mutex, rwlock};
-use redis::{Value, cmd};
+use redis::cmd;
 
 use crate::client::Client;
+use crate::groups::reply_of;
 use crate::server::{InMemory, Outcome, Redis, reply};
 use crate::story::{START_US, same, terms_above};
 
@@ -52,10 +53,7 @@ pub(crate) fn play(server: &mut InMemory, seed: u64, steps: &[u64]) -> Outcome {
         now_us += [0, 0, 1, 30][random.usize(0..4)];
         server.set_time(now_us);
         for (place, lock) in locks.iter().enumerate() {
-            let own = match &found {
-                Value::Array(replies) if locks.len() > 1 => &replies[place],
-                one => one,
-            };
+            let own = reply_of(&found, place, locks.len())?;
             let Ok(AcquireReply::Taken { token, .. }) = AcquireReply::decode(&reply(own)?) else {
                 return Err(format!("a free lock is not acquired: {own:?}"));
             };

@@ -180,7 +180,7 @@ async fn release_together(server: &Server) {
     let mut invocation = script.prepare_invoke();
     invocation.key(call.keys.iter().collect::<Vec<_>>()).arg(call.args.iter().collect::<Vec<_>>());
     let replies: Vec<Vec<u64>> =
-        invocation.invoke_async(&mut server.connection().await).await.unwrap();
+        invocation.invoke_async(&mut server.connection().await).await.expect("replies");
     assert_eq!(replies, [[0, 0, 0]; 2]);
 }
 

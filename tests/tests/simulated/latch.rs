@@ -313,7 +313,7 @@ fn late_copy_ignores_the_next_generation() {
                     rig.lose_data().await;
                 }
             });
-            let counted = counted.await;
+            let counted = Box::pin(counted).await;
             if is_reset {
                 assert!(matches!(counted, Err(LatchError::Reset { .. })), "{counted:?}");
                 assert_eq!(theirs.count().await.unwrap(), 5);
