@@ -130,6 +130,7 @@ impl Fleet {
     }
 
     fn urls(&self, kind: &str) -> String {
+        let kind = kind.trim_start_matches("forgetful-");
         let is_basic = !["read", "write", "permit", "permits", "multi"].contains(&kind);
         let servers = self.servers().take(if kind == "quorum" { 3 } else { 1 });
         let urls = servers.map(|server| acl::url(server, if is_basic { "basic" } else { "full" }));

@@ -56,7 +56,7 @@ async fn tasks_of_both_versions_take_turns() {
     .await;
 }
 
-/// The working tree keeps no tokens for names that begin with `forgetful`. The last release can't do that.
+/// The working tree keeps no tokens for names that contain `forgetful`. The last release can't do that.
 #[tokio::test]
 async fn tokens_grow_beside_a_process_that_keeps_none() {
     both_ways(async |fleet| {

@@ -44,7 +44,7 @@ async fn main() -> Result<()> {
     };
     let mut sessions = Vec::new();
     for url in urls.split(',') {
-        sessions.push(connect(url, name.starts_with("forgetful")).await?);
+        sessions.push(connect(url, name.contains("forgetful")).await?);
     }
     let lease = Duration::from_millis(lease.parse()?);
     let options = LockOptions::default().lease(lease).hold_at_most(24 * HOUR).wait_forever();
