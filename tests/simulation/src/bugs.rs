@@ -90,7 +90,7 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
         "text(ms) .. ' ' .. now_text",
         "text(ms) .. ' ' .. text(now_us + 1000000)",
     ),
-    bug(Mutex, "hand-over-keeps-the-waiter", "redis.call('ZREM', queue, head)", ""),
+    bug(Mutex, "hand-over-never-expires", "redis.call('PEXPIREAT', holds, ends)", ""),
     bug(FairLock, "newcomers-share-a-ticket", "ticket = ticket + 1", "ticket = now_us"),
     bug(Semaphore, "group-of-releases-grants-nobody", "(next_field or is_calm)", "true"),
     bug(Mutex, "cancel-leaves-no-mark", "if late == '1' then", "if false then"),
