@@ -109,8 +109,8 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
     bug(
         FairLock,
         "newest-waiter-goes-first",
-        "'ZRANGE', queue, '0', '1')",
-        "'ZRANGE', queue, '0', '1', 'REV')",
+        "'ZRANGE', lock.queue, '0', '0'",
+        "'ZRANGE', lock.queue, -1, -1",
     ),
     bug(
         RwLock,
@@ -177,8 +177,8 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
     bug(
         Mutex,
         "group-ignores-a-full-server",
-        "group.calls > 1 and redis.pcall('ZADD', queue, 'XX', '0', '')",
-        "redis.pcall('ZREM', queue, '')",
+        "local are_free = ",
+        "if calls > 1 then redis.pcall('ZREM', keys[locks + 1], '') end\nlocal are_free = ",
     ),
     ScriptBug {
         topology: Topology::Cluster,
