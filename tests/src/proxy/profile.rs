@@ -44,7 +44,7 @@ impl Profile {
         matches!(self, Self::EnforcedSlots | Self::Resp2 | Self::SilentShards)
     }
 
-    /// Whether clients are told to connect as to a cluster.
+    /// Whether clients have to use `cluster_builder`.
     #[must_use]
     pub fn is_cluster(self) -> bool {
         self == Self::ShardedMessages
