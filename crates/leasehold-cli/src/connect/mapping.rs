@@ -87,8 +87,15 @@ mod tests {
     }
 
     #[test]
+    fn empty_variable_maps_nothing() {
+        let rule: Rule = " ".parse().unwrap();
+        assert!(rule.is_empty());
+        assert_eq!(apply(&[rule], "a", 7), ("a".to_owned(), 7));
+    }
+
+    #[test]
     fn malformed_rules_are_refused() {
-        for rule in ["", "a", "a=", "=b", "a=*", "a:x=b", "a=b:70000", "::1=b", "a=redis://b"] {
+        for rule in ["a", "a=", "=b", "a=*", "a:x=b", "a=b:70000", "::1=b", "a=redis://b"] {
             assert!(rule.parse::<Rule>().is_err(), "{rule}");
         }
     }
