@@ -1,9 +1,10 @@
 //! Uses the semaphore: acquires permits and changes the limit.
 
 use leasehold_lua::Share;
-use leasehold_semaphore::Semaphore;
+use leasehold_semaphore::{Permits, Semaphore};
 
 use super::Client;
+use super::hold::Held;
 use super::request::Request;
 use crate::lock_state::LOCK;
 use crate::log::log;
@@ -18,6 +19,9 @@ impl Client {
         }
         if self.one_in(50) {
             return self.force_release(&request, semaphore.force_release(|_| true)).await;
+        }
+        if self.one_in(20) {
+            return self.release_together(number).await;
         }
         let permits = self.random.u32(1..=3);
         let guard = match self.take_detached() {
@@ -38,6 +42,28 @@ impl Client {
         let held = self.report_hold(&request, Share::Weight(guard.weight()), None, guard);
         self.work(&held).await;
         self.end_hold(held).await;
+    }
+
+    /// Ends two holds at the same moment. Another call is on its way, so the releases travel as a group.
+    async fn release_together(&mut self, number: Option<u32>) {
+        let Some((semaphore, first)) = self.hold_one_permit(number).await else { return };
+        let Some((_, second)) = self.hold_one_permit(number).await else {
+            return self.end_hold(first).await;
+        };
+        self.work(&second).await;
+        let mut other = self.fork(self.name.clone());
+        let ask = async { drop(semaphore.usage().await) };
+        tokio::join!(biased; ask, self.end_hold(first), other.end_hold(second));
+    }
+
+    async fn hold_one_permit(&mut self, number: Option<u32>) -> Option<(Semaphore, Held<Permits>)> {
+        let request = self.draw_request();
+        let semaphore = self.semaphore(&request, number);
+        if let Some(number) = number {
+            self.world.checker.seeks_limit(&request.label, number);
+        }
+        let guard = self.acquire(&request, "1 permit", &semaphore.many(1).expect("legal")).await?;
+        Some((semaphore, self.report_hold(&request, Share::Weight(1), None, guard)))
     }
 
     /// The number of a client that lets the lowest one apply, as three of four do. It changes now and then.
