@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::FutureExt;
+use futures_util::future::{FusedFuture, OptionFuture, join_all};
 use leasehold_fair_lock::FairLock;
 use leasehold_lua::Share;
 use leasehold_mutex::Mutex;
@@ -11,11 +12,12 @@ use leasehold_runtime::{
     AcquireError, AdoptError, BackendError, Exclusive, Guard, Holder, LockOptions, Mode, Owner,
     Session,
 };
+use tokio::task::{coop, yield_now};
 use tokio::time::Instant;
 
-use super::Client;
 use super::hold::Held;
 use super::request::{Acquire, Request};
+use super::{Client, drop_after};
 use crate::lock_state::LOCK;
 use crate::log::log;
 
@@ -116,7 +118,15 @@ impl Client {
             drop(lock.expect("legal options").acquire().await);
             self.world.checker.gave_up(label);
         };
-        join_all(labels.iter().map(job)).await;
+        // The task has used up tokio's budget when it submits the first job, and has a new one for the others.
+        for _ in (0..1_000).take_while(|_| coop::has_budget_remaining()) {
+            coop::consume_budget().await;
+        }
+        let mut first = Box::pin(job(&labels[0]).fuse());
+        drop_after(1, &mut first).await;
+        yield_now().await;
+        let first = OptionFuture::from((!first.is_terminated()).then_some(first));
+        tokio::join!(biased; join_all(labels[1..].iter().map(job)), first);
         self.world.checker.submitted(&labels);
     }
 

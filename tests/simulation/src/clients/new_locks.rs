@@ -28,7 +28,7 @@ impl Client {
         }
     }
 
-    async fn acquire_new_lock(&self, label: &str) -> Option<MutexGuard> {
+    pub(super) async fn acquire_new_lock(&self, label: &str) -> Option<MutexGuard> {
         let since = Instant::now();
         let guard = self.new_lock(LOCK, label).try_acquire().await.ok().flatten()?;
         self.world.checker.new_lock_acquired(label, since);

@@ -44,26 +44,27 @@ impl Client {
         self.end_hold(held).await;
     }
 
-    /// Ends two holds at the same moment. Another call is on its way, so the releases travel as a group.
+    /// Ends two holds at the same moment. An acquire is on its way, so the releases travel as a group.
     async fn release_together(&mut self, number: Option<u32>) {
-        let Some((semaphore, first)) = self.hold_one_permit(number).await else { return };
-        let Some((_, second)) = self.hold_one_permit(number).await else {
+        let Some(first) = self.hold_one_permit(number).await else { return };
+        let Some(second) = self.hold_one_permit(number).await else {
             return self.end_hold(first).await;
         };
         self.work(&second).await;
-        let mut other = self.fork(self.name.clone());
-        let ask = async { drop(semaphore.usage().await) };
-        tokio::join!(biased; ask, self.end_hold(first), other.end_hold(second));
+        let label = self.next_label();
+        let [ahead, mut other] = [(); 2].map(|()| self.fork(self.name.clone()));
+        let acquire = async { drop(ahead.acquire_new_lock(&label).await) };
+        tokio::join!(biased; acquire, self.end_hold(first), other.end_hold(second));
     }
 
-    async fn hold_one_permit(&mut self, number: Option<u32>) -> Option<(Semaphore, Held<Permits>)> {
+    async fn hold_one_permit(&mut self, number: Option<u32>) -> Option<Held<Permits>> {
         let request = self.draw_request();
         let semaphore = self.semaphore(&request, number);
         if let Some(number) = number {
             self.world.checker.seeks_limit(&request.label, number);
         }
         let guard = self.acquire(&request, "1 permit", &semaphore.many(1).expect("legal")).await?;
-        Some((semaphore, self.report_hold(&request, Share::Weight(1), None, guard)))
+        Some(self.report_hold(&request, Share::Weight(1), None, guard))
     }
 
     /// The number of a client that lets the lowest one apply, as three of four do. It changes now and then.
