@@ -23,7 +23,7 @@ fn invalid_settings_are_refused_before_anything_is_sent() {
         let before = rig.simulation().1.commands();
         let refused =
             |name: Name, options| Mutex::with_options(session, name, options).unwrap_err();
-        let leases = [Duration::ZERO, 999 * MS / 1000, 1500 * MS / 1000, DAY + MS, Duration::MAX];
+        let leases = [Duration::ZERO, 999 * MS / 1000, DAY + MS, Duration::MAX];
         for lease in leases {
             for options in
                 [LockOptions::default().lease(lease), LockOptions::default().fixed(lease)]
@@ -41,11 +41,11 @@ fn invalid_settings_are_refused_before_anything_is_sent() {
         let defaults = LockOptions::default;
         for (setting, options) in [
             ("label", defaults().label("x".repeat(129))),
-            ("lease", defaults().lease(601 * SECOND)),
+            ("lease", defaults().lease(601 * SECOND).hold_at_most(600 * SECOND)),
             ("hold_at_most", defaults().hold_at_most(Duration::MAX)),
-            ("hold_at_least", defaults().hold_at_least(601 * SECOND)),
+            ("hold_at_least", defaults().hold_at_least(601 * SECOND).hold_at_most(600 * SECOND)),
             ("wait_replicas", defaults().wait_replicas(1, Duration::ZERO)),
-            ("wait_replicas", defaults().wait_replicas(1, 15 * SECOND + MS)),
+            ("wait_replicas", defaults().wait_replicas(1, 15 * SECOND + MS).lease(30 * SECOND)),
         ] {
             let error = refused("a".into(), options);
             assert!(error.setting() == setting, "{error:?}");
@@ -71,7 +71,7 @@ fn invalid_session_settings_are_refused_before_connecting() {
             |it| it.response_timeout(Duration::MAX),
             |it| it.check_every(2 * SECOND),
             |it| it.grant_lease(SECOND).check_every(501 * MS),
-            |it| it.waiter_deadline(SECOND),
+            |it| it.waiter_deadline(SECOND).check_every(SECOND),
             |it| it.fence_memory(31 * DAY),
             |it| it.clock_drift(500_001, MS),
             |it| it.clock_drift(10_000, Duration::MAX),

@@ -89,13 +89,13 @@ async fn wrong_arguments_send_nothing() {
     server.reset_stats().await;
     let command = ["--", "echo", "started"];
     for wrong in [
-        &["lock", "a", "echo", "started"][..],
+        &["lock", "a", "--wiat", "1", "echo", "started"][..],
         &[&["lock", ""], &command[..]].concat(),
         &[&["lock", "a", "--ttl", "0s"], &command[..]].concat(),
         &[&["lock", "a", "--ttl", "1 apple"], &command[..]].concat(),
-        &[&["lock", "a", "--grace", "20s"], &command[..]].concat(),
+        &[&["lock", "a", "--grace", "20s", "--ttl", "30s"], &command[..]].concat(),
         &[&["lock", "a", "-n", "--wait", "1s"], &command[..]].concat(),
-        &[&["lock", "a", "--max-hold", "1s"], &command[..]].concat(),
+        &[&["lock", "a", "--max-hold", "1s", "--ttl", "30s"], &command[..]].concat(),
         &[&["semaphore", "a", "-N", "0"], &command[..]].concat(),
         &["latch", "arm", "a", "0"],
         &["force-release", "a"],
