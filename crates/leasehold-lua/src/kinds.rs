@@ -3,7 +3,7 @@
 use crate::verbs::Verbs;
 use crate::{fair, multi, mutex, rwlock, semaphore};
 
-/// `multi/acquire.lua` has to know each of them by its name.
+/// `multi/acquire.lua` and `operator/list.lua` have to know each of them by its name.
 static KINDS: [&Verbs; 5] =
     [&mutex::VERBS, &fair::VERBS, &rwlock::VERBS, &semaphore::VERBS, &multi::QUORUM];
 

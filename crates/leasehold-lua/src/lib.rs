@@ -4,9 +4,11 @@ pub mod call;
 pub mod fair;
 pub mod group;
 pub mod inspect;
+pub mod job;
 pub mod keys;
 mod kinds;
 pub mod latch;
+pub mod list;
 pub mod multi;
 pub mod mutex;
 pub mod reply;
@@ -38,6 +40,8 @@ pub fn scripts() -> Vec<&'static Script> {
         &semaphore::scripts(),
         &semaphore::limit_scripts(),
         &latch::scripts(),
+        &job::scripts(),
+        &list::scripts(),
         &multi::scripts(),
         &together::scripts(),
     ]

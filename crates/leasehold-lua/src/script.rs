@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::OnceLock;
 
-/// What scripts include: the shared pieces of `lua/lib`, and the calls that `together` runs.
+/// What scripts include: the shared pieces of `lua/lib`, and the scripts that `together` and `list` run.
 const LIBRARY: &[(&str, &str)] = &[
     ("acquire", include_str!("../lua/lib/acquire.lua")),
     ("adopt", include_str!("../lua/lib/adopt.lua")),
@@ -18,6 +18,7 @@ const LIBRARY: &[(&str, &str)] = &[
     ("hand_over", include_str!("../lua/lib/hand_over.lua")),
     ("ids", include_str!("../lua/lib/ids.lua")),
     ("inspect", include_str!("../lua/lib/inspect.lua")),
+    ("job", include_str!("../lua/lib/job.lua")),
     ("join", include_str!("../lua/lib/join.lua")),
     ("latch", include_str!("../lua/lib/latch.lua")),
     ("limit", include_str!("../lua/lib/limit.lua")),
@@ -34,11 +35,16 @@ const LIBRARY: &[(&str, &str)] = &[
     ("terms", include_str!("../lua/lib/terms.lua")),
     ("token", include_str!("../lua/lib/token.lua")),
     ("waiters", include_str!("../lua/lib/waiters.lua")),
+    ("latch/look", include_str!("../lua/latch/look.lua")),
     ("mutex/acquire", include_str!("../lua/mutex/acquire.lua")),
+    ("mutex/inspect", include_str!("../lua/mutex/inspect.lua")),
+    ("mutex/queue", include_str!("../lua/mutex/queue.lua")),
     ("mutex/release", include_str!("../lua/mutex/release.lua")),
     ("rwlock/acquire", include_str!("../lua/rwlock/acquire.lua")),
+    ("rwlock/inspect", include_str!("../lua/rwlock/inspect.lua")),
     ("rwlock/release", include_str!("../lua/rwlock/release.lua")),
     ("semaphore/acquire", include_str!("../lua/semaphore/acquire.lua")),
+    ("semaphore/inspect", include_str!("../lua/semaphore/inspect.lua")),
     ("semaphore/release", include_str!("../lua/semaphore/release.lua")),
 ];
 

@@ -3,8 +3,8 @@
 use leasehold_lua::scripts;
 
 /// The names of keys, the same in every script and every shared piece.
-const KEYS: [&str; 9] =
-    ["holds", "queue", "timeouts", "token", "gone", "notes", "latch", "ids", "waiters"];
+const KEYS: [&str; 10] =
+    ["holds", "queue", "timeouts", "token", "gone", "notes", "latch", "ids", "waiters", "record"];
 
 /// The lines of a script and its pieces, without comments.
 fn code(source: &str) -> impl Iterator<Item = &str> {
@@ -134,12 +134,15 @@ fn every_definition_in_a_piece_is_used() {
     }
 }
 
-/// A kind that the script lacks would fail only when a multi-lock is acquired.
+/// A kind that one of these scripts lacks would fail only when a multi-lock is acquired, or when it is listed.
 #[test]
-fn multi_lock_knows_every_kind() {
-    let [script] = leasehold_lua::multi::scripts();
-    let table = code(script.body()).find(|line| line.starts_with("local KINDS")).expect("a table");
-    for verbs in leasehold_lua::kinds() {
-        assert!(table.contains(&format!(" {} = ", verbs.kind)), "{}", verbs.kind);
+fn scripts_for_several_locks_know_every_kind() {
+    for name in ["multi/acquire", "operator/list"] {
+        let script = scripts().into_iter().find(|script| script.name() == name).expect("a script");
+        let (_, table) = script.body().split_once("local KINDS =").expect("a table");
+        let (table, _) = table.split_once("\n\n").expect("its end");
+        for verbs in leasehold_lua::kinds() {
+            assert!(table.contains(&format!(" {} = ", verbs.kind)), "{name}: {}", verbs.kind);
+        }
     }
 }

@@ -6,7 +6,7 @@ use redis::{Value, cmd};
 use crate::real::{Both, Refusing, clock_stands_still};
 use crate::server::{Redis, sha1};
 use crate::story::{START_US, Story};
-use crate::{commands, play};
+use crate::{commands, play, records};
 
 /// Half of the sequences write foreign data into the keys.
 #[test]
@@ -20,6 +20,7 @@ fn scripts_behave_as_in_redis() {
         let story = if seed % 2 == 0 { story.with_damage() } else { story };
         story.play(steps, log)
     });
+    play(50, |_, steps, _| records::play(&mut servers, steps));
     let all: Vec<String> = scripts().into_iter().map(|script| sha1(script).to_owned()).collect();
     let loaded = servers.ask(cmd("SCRIPT").arg("EXISTS").arg(&all)).expect("a reply").reply;
     assert_eq!(loaded, Value::Array(vec![Value::Int(1); all.len()]), "every script was called");
