@@ -132,7 +132,8 @@ impl FairLock {
     /// after that closes the lock as if Redis had lost data.
     ///
     /// # Errors
-    /// [`ConfigError`] if `absence` is longer than the [lease](LockOptions::lease).
+    /// [`ConfigError`] if `absence` is longer than a [lease](LockOptions::lease) that you have set. The default lease
+    /// grows with it.
     ///
     /// # Examples
     /// ```no_run

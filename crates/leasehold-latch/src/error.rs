@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_runtime::{BackendError, ConfigError, Name};
 
 /// An operation on a latch failed, or the latch did not open.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum LatchError {
     /// Nobody has armed the latch, or it was reset or has expired before this call.
@@ -68,3 +68,5 @@ pub enum LatchError {
         source: BackendError,
     },
 }
+
+leasehold_runtime::debug_as_display!(LatchError);

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use leasehold_runtime::ConfigError;
+#[cfg(feature = "serde")]
+use leasehold_runtime::written;
 
 const MS: Duration = Duration::from_millis(1);
 const LONGEST: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -17,11 +19,19 @@ const LONGEST: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 ///     .expires_after(Duration::from_secs(6 * 3600))
 ///     .max_wait(Duration::from_secs(3600));
 /// ```
+///
+/// With the feature `serde`, the fields are `expires_after`, `max_wait` and `allow_empty`. Durations are texts such as
+/// `30s`, and `max_wait` may be `forever`.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(default, deny_unknown_fields))]
 #[must_use]
 pub struct LatchOptions {
+    #[cfg_attr(feature = "serde", serde(with = "written::duration"))]
     expires_after: Duration,
+    #[cfg_attr(feature = "serde", serde(with = "written::wait"))]
     pub(crate) max_wait: Option<Duration>,
+    #[cfg_attr(feature = "serde", serde(rename = "allow_empty"))]
     pub(crate) allows_empty: bool,
 }
 
@@ -37,7 +47,8 @@ impl Default for LatchOptions {
 
 impl LatchOptions {
     /// How long the latch lives after the last count or [`keep_alive`](crate::Latch::keep_alive). Default: 1 h. Allowed:
-    /// whole milliseconds from 1 ms to 7 days. It has an effect in the process that [arms](crate::Latch::arm) the latch.
+    /// 1 ms to 7 days, rounded up to whole milliseconds. It has an effect in the process that
+    /// [arms](crate::Latch::arm) the latch.
     ///
     /// With a short time, waiters soon learn that the workers have died. With a long one, workers can take longer
     /// between two counts, and latecomers still find the latch open.
@@ -66,15 +77,14 @@ impl LatchOptions {
     }
 
     pub(crate) fn expires_ms(&self) -> u64 {
-        u64::try_from(self.expires_after.as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(self.expires_after.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
     }
 
-    /// Redis refuses fractions of a millisecond, and 0 would delete the key.
+    /// An expiry of 0 would delete the key.
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
         let after = self.expires_after;
-        if after < MS || after > LONGEST || !after.subsec_nanos().is_multiple_of(1_000_000) {
-            let expected = "whole milliseconds from 1 ms to 7 days";
-            return Err(ConfigError::new("expires_after", expected, format!("{after:?}")));
+        if after < MS || after > LONGEST {
+            return Err(ConfigError::new("expires_after", "1 ms to 7 days", format!("{after:?}")));
         }
         Ok(())
     }
@@ -85,12 +95,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn latch_lives_for_whole_milliseconds_up_to_7_days() {
-        for valid in [MS, Duration::from_millis(1500), LONGEST] {
+    fn latch_lives_for_1_ms_to_7_days() {
+        assert_eq!(LatchOptions::default().expires_after(MS * 3 / 2).expires_ms(), 2);
+        for valid in [MS, Duration::from_micros(1500), LONGEST] {
             assert!(LatchOptions::default().expires_after(valid).validate().is_ok(), "{valid:?}");
         }
         let bad =
-            [Duration::ZERO, Duration::from_micros(1500), LONGEST + MS, Duration::from_nanos(1)];
+            [Duration::ZERO, Duration::from_micros(999), LONGEST + MS, Duration::from_nanos(1)];
         for bad in bad.into_iter().chain([Duration::MAX]) {
             assert!(LatchOptions::default().expires_after(bad).validate().is_err(), "{bad:?}");
         }

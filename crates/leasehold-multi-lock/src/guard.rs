@@ -102,7 +102,7 @@ impl fmt::Debug for MultiGuard {
 }
 
 /// Some members of a multi-lock were not released, or had been lost.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[error("{} of {} members were not released: {}", self.failed().count(), self.members.len(), self.details())]
 pub struct MultiReleaseError {
     /// The result for each member.
@@ -120,3 +120,5 @@ impl MultiReleaseError {
         errors.join("; ")
     }
 }
+
+leasehold_runtime::debug_as_display!(MultiReleaseError);

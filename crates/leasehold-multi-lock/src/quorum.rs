@@ -3,12 +3,17 @@
 use std::time::Duration;
 
 use leasehold_runtime::engine::{Nodes, Quorum};
+#[cfg(feature = "serde")]
+use leasehold_runtime::written;
 use leasehold_runtime::{AcquireError, ConfigError, LockOptions, Name, Session};
 
 use crate::quorum_guard::QuorumGuard;
 
 /// The default of [`QuorumOptions::retries`].
 const RETRIES: u32 = 5;
+
+/// The default of [`QuorumOptions::node_timeout`].
+const NODE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// A lock that is held while a majority of several independent Redis servers agree (Redlock). By default,
 /// [`acquire`](Self::acquire) gives up after 5 seconds, and a lock that is held for 10 minutes is lost. Both can be
@@ -91,8 +96,10 @@ impl QuorumLock {
         name: impl Into<Name>,
         options: QuorumOptions,
     ) -> Result<Self, ConfigError> {
-        let each = options.each.clone();
-        let nodes = Nodes::new(sessions, name.into(), each, options.node_timeout)?;
+        let mut each = options.each.clone();
+        let lease = each.fit_lease_to(options.node_timeout.unwrap_or_default().saturating_mul(10));
+        let timeout = options.node_timeout.unwrap_or(NODE_TIMEOUT.min(lease / 10));
+        let nodes = Nodes::new(sessions, name.into(), each, timeout)?;
         Ok(Self { nodes, options })
     }
 
@@ -143,12 +150,22 @@ impl QuorumLock {
 }
 
 /// How a quorum lock is held and acquired. Create the options once and use them for several locks.
+///
+/// With the feature `serde`, each option is a field of the same name, and durations are texts such as `30s`.
 #[derive(Debug, Clone)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", serde(default, deny_unknown_fields))]
 #[must_use]
 pub struct QuorumOptions {
     each: LockOptions,
-    node_timeout: Duration,
+    #[cfg_attr(
+        feature = "serde",
+        serde(with = "written::optional", skip_serializing_if = "Option::is_none")
+    )]
+    node_timeout: Option<Duration>,
+    #[cfg_attr(feature = "serde", serde(with = "written::duration"))]
     max_wait: Duration,
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
     retries: Option<u32>,
 }
 
@@ -156,7 +173,7 @@ impl Default for QuorumOptions {
     fn default() -> Self {
         Self {
             each: LockOptions::default(),
-            node_timeout: Duration::from_millis(50),
+            node_timeout: None,
             max_wait: Duration::from_secs(5),
             retries: None,
         }
@@ -170,11 +187,12 @@ impl QuorumOptions {
         self
     }
 
-    /// How long one server can take to reply. Default: 50 ms. Allowed: 1 ms to a tenth of the lease.
+    /// How long one server can take to reply. Default: 50 ms, or a tenth of the lease if that is shorter. Allowed: 1 ms
+    /// to a tenth of the lease. The default lease grows with it.
     ///
     /// With a short timeout, a dead server costs little time. With a long one, a slow server still counts.
     pub fn node_timeout(mut self, timeout: Duration) -> Self {
-        self.node_timeout = timeout;
+        self.node_timeout = Some(timeout);
         self
     }
 

@@ -174,7 +174,7 @@ impl QuorumReleased {
 }
 
 /// No majority of the servers has confirmed the release.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum QuorumReleaseError {
     /// The lock had been lost before. Treat this as an alarm: somebody else may have worked at the same time.
@@ -196,3 +196,5 @@ pub enum QuorumReleaseError {
         nodes: Vec<NodeRelease>,
     },
 }
+
+leasehold_runtime::debug_as_display!(QuorumReleaseError);

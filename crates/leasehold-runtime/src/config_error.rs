@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// A name, an option or another setting is not valid. Nothing was sent.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct ConfigError {
     setting: &'static str,
@@ -48,3 +48,5 @@ impl ConfigError {
         self.setting
     }
 }
+
+debug_as_display!(ConfigError);

@@ -13,7 +13,7 @@ use crate::holder::Holder;
 use crate::name::Name;
 
 /// A session could not be opened.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
     /// An option of the session is not valid, or the address is ambiguous or contradicts itself. Nothing was sent.
@@ -46,7 +46,7 @@ pub enum ConnectError {
 }
 
 /// A lock was not acquired. Nothing stays on the server, or it is being cleaned up.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum AcquireError {
     /// The lock was busy for the whole wait, or the other members of a multi-lock have used up the time.
@@ -221,7 +221,7 @@ impl fmt::Display for LostReason {
 }
 
 /// A lock was lost before it was released.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("\"{name}\" was lost: {reason}")]
 pub struct Lost {
     /// The lock.
@@ -231,7 +231,7 @@ pub struct Lost {
 }
 
 /// A release that did not release a held lock.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum ReleaseError {
     /// The lock had been lost before. Treat this as an alarm: somebody else may have worked at the same time.
@@ -259,7 +259,7 @@ pub enum ReleaseError {
 }
 
 /// A lease that was not extended.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum ExtendError {
     /// The lock had been lost before. Extending never acquires it again.
@@ -273,7 +273,7 @@ pub enum ExtendError {
         /// The last thing that went wrong.
         source: BackendError,
     },
-    /// The extension is not whole milliseconds from 1 ms to 24 h. Nothing was sent.
+    /// The extension is shorter than 1 ms, or longer than 24 h. Nothing was sent.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// The extension did not reach the server, or was refused.
@@ -287,7 +287,7 @@ pub enum ExtendError {
 }
 
 /// A lock that was not adopted.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum AdoptError {
     /// This owner does not hold the lock. Adopting never acquires it.
@@ -310,7 +310,7 @@ pub enum AdoptError {
 }
 
 /// A shutdown that ran out of time.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{unanswered} releases got no reply before the shutdown ended; those locks end with their leases"
 )]
@@ -374,7 +374,7 @@ impl fmt::Display for BackendErrorKind {
 /// Redis could not be reached, or refused the call.
 ///
 /// The error contains neither a password nor the id of an acquisition.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct BackendError {
     kind: BackendErrorKind,
     detail: String,
@@ -434,3 +434,14 @@ impl From<leasehold_lua::DecodeError> for BackendError {
             .with_source(error)
     }
 }
+
+debug_as_display!(
+    ConnectError,
+    AcquireError,
+    Lost,
+    ReleaseError,
+    ExtendError,
+    AdoptError,
+    ShutdownError,
+    BackendError
+);

@@ -75,6 +75,12 @@ pub enum Event {
         /// What the server has answered, for people to read.
         reason: String,
     },
+    /// The pool given to [`commands`](crate::SessionBuilder::commands) is too small: the session needed a connection,
+    /// and got the last free one or none. It takes a last one out of the pool, which opens another in its place.
+    PoolExhausted {
+        /// The `max_size` of the pool.
+        size: usize,
+    },
 }
 
 impl Event {
@@ -88,7 +94,9 @@ impl Event {
             | Self::LimitDiffers { name, .. }
             | Self::Bypassed { name, .. }
             | Self::ReleaseUnknown { name } => Some(name),
-            Self::InboxDown | Self::InboxUp | Self::Polling { .. } => None,
+            Self::InboxDown | Self::InboxUp | Self::Polling { .. } | Self::PoolExhausted { .. } => {
+                None
+            }
         }
     }
 }
@@ -125,6 +133,7 @@ fn trace(event: &Event) {
         Event::InboxDown => tracing::warn!("receiving no messages"),
         Event::InboxUp => tracing::warn!("receiving messages again"),
         Event::Polling { reason } => tracing::warn!(reason, "redis sends no messages, polling"),
+        Event::PoolExhausted { size } => tracing::warn!(size, "the connection pool is too small"),
         Event::Bypassed { requests, .. } => {
             tracing::warn!(lock, requests, "redis is unreachable, serving without a permit");
         }

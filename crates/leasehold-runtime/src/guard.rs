@@ -113,7 +113,7 @@ impl<M: Mode> Guard<M> {
     /// # Errors
     /// * [`Lost`](ExtendError::Lost): the lock had been lost before.
     /// * [`Unknown`](ExtendError::Unknown): no reply; it may have been extended.
-    /// * [`Config`](ExtendError::Config): `by` is not whole milliseconds from 1 ms to 24 h.
+    /// * [`Config`](ExtendError::Config): `by` is shorter than 1 ms, or longer than 24 h.
     /// * [`Backend`](ExtendError::Backend): it was not extended.
     ///
     /// # Cancel safety

@@ -154,7 +154,7 @@ impl Core {
         if unanswered > 0 {
             self.abandoned.get_or_init(|| ShutdownError { unanswered });
         }
-        drop(self.acquisitions.close());
+        self.acquisitions.abandon();
         drop(self.topics.close());
     }
 
@@ -281,6 +281,8 @@ pub(crate) enum Task {
     Leave(Registration),
     /// Run this until it ends or the worker does. It must not keep a session handle for long.
     Run(Pin<Box<dyn Future<Output = ()> + Send>>),
+    /// Run this to its end. A shutdown waits for it.
+    Finish(Pin<Box<dyn Future<Output = ()> + Send>>),
     /// End everything, then stop.
     Shutdown { within: Duration, done: oneshot::Sender<Result<(), ShutdownError>> },
 }

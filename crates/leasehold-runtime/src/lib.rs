@@ -12,6 +12,19 @@ macro_rules! mark {
     };
 }
 
+/// Implements `Debug` as `Display`, because that is what a `main` prints when it returns an error.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! debug_as_display {
+    ($($error:ty),+ $(,)?) => {$(
+        impl ::std::fmt::Debug for $error {
+            fn fmt(&self, f: &mut ::std::fmt::Formatter<'_>) -> ::std::fmt::Result {
+                ::std::fmt::Display::fmt(self, f)
+            }
+        }
+    )+};
+}
+
 mod backend;
 mod clock;
 mod config_error;
@@ -43,6 +56,9 @@ mod state;
 mod telemetry;
 mod token;
 mod worker;
+#[cfg(feature = "serde")]
+#[doc(hidden)]
+pub mod written;
 
 #[doc(inline)]
 pub use exports::*;

@@ -7,10 +7,19 @@ use crate::config_error::ConfigError;
 const MS: Duration = Duration::from_millis(1);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
+const LEASE: Duration = Duration::from_secs(30);
+const HOLD_AT_MOST: Duration = Duration::from_secs(600);
+const REPLICAS_WITHIN: Duration = Duration::from_millis(100);
+
 /// How a lock is held and waited for. Create the options once and use them for several locks.
 ///
 /// Two defaults may surprise you: [`max_wait`](Self::max_wait) is 5 seconds, and [`hold_at_most`](Self::hold_at_most)
 /// is 10 minutes.
+///
+/// Defaults give way to the options that you set. With `hold_at_most` of 5 seconds, the lease is 5 seconds too, and with
+/// a `lease` of an hour, so is `hold_at_most`. Only two options that you have both set can contradict each other.
+///
+/// With the feature `serde`, options can be read from a configuration file: see `Deserialize` below.
 ///
 /// ```
 /// use std::time::Duration;
@@ -38,6 +47,22 @@ pub struct LockOptions {
     pub(crate) replicas: Option<Replicas>,
     /// How long a fair lock waits for a waiter that is absent; zero if it does not.
     pub(crate) absence: Duration,
+    pub(crate) given: Given,
+}
+
+/// Which of the options that limit each other the user has set. The others are defaults, and give way.
+#[derive(Debug, Clone, Copy, Default, Eq)]
+pub(crate) struct Given {
+    pub(crate) lease: bool,
+    pub(crate) hold_at_most: bool,
+    pub(crate) replicas_within: bool,
+}
+
+/// Options with the same values are equal, wherever the values come from.
+impl PartialEq for Given {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 /// How many replicas have to confirm a grant, and how soon.
@@ -50,9 +75,9 @@ pub(crate) struct Replicas {
 impl Default for LockOptions {
     fn default() -> Self {
         Self {
-            lease: Duration::from_secs(30),
+            lease: LEASE,
             renewed: true,
-            hold_at_most: Duration::from_secs(600),
+            hold_at_most: HOLD_AT_MOST,
             hold_at_least: Duration::ZERO,
             max_wait: Some(Duration::from_secs(5)),
             max_waiters: None,
@@ -60,20 +85,21 @@ impl Default for LockOptions {
             class: "default",
             replicas: None,
             absence: Duration::ZERO,
+            given: Given::default(),
         }
     }
 }
 
 impl LockOptions {
-    /// How long the server keeps the lock for a holder that has stopped renewing it. Default: 30 s. Allowed: whole
-    /// milliseconds from 1 ms to 24 h, and at most [`hold_at_most`](Self::hold_at_most).
+    /// How long the server keeps the lock for a holder that has stopped renewing it. Default: 30 s. Allowed: 1 ms
+    /// to 24 h, and at most [`hold_at_most`](Self::hold_at_most). The server rounds it up to whole milliseconds; the guard
+    /// does not.
     ///
     /// The session renews the lock after each third of the lease. With a short lease, the lock of a crashed process is
     /// free sooner. With a long one, it survives longer outages and pauses.
     pub fn lease(mut self, lease: Duration) -> Self {
-        self.lease = lease;
-        self.renewed = true;
-        self
+        (self.lease, self.given.lease, self.renewed) = (lease, true, true);
+        self.with_fitting_defaults()
     }
 
     /// A lease that is never renewed: the lock is free after this time, whatever happens. It replaces
@@ -81,9 +107,8 @@ impl LockOptions {
     ///
     /// It counts from when the caller gets the guard: if more than a tenth has passed by then, it begins again.
     pub fn fixed(mut self, lease: Duration) -> Self {
-        self.lease = lease;
-        self.renewed = false;
-        self
+        (self.lease, self.given.lease, self.renewed) = (lease, true, false);
+        self.with_fitting_defaults()
     }
 
     /// How long the lock can be held in all, from when the caller gets the guard. Default: 10 minutes, at most 7 days.
@@ -91,8 +116,8 @@ impl LockOptions {
     /// After that it is no longer renewed, and its guard reports
     /// [`LostReason::HoldLimit`](crate::LostReason::HoldLimit). So a job that hangs cannot keep the lock forever.
     pub fn hold_at_most(mut self, most: Duration) -> Self {
-        self.hold_at_most = most;
-        self
+        (self.hold_at_most, self.given.hold_at_most) = (most, true);
+        self.with_fitting_defaults()
     }
 
     /// How long the lock stays closed after the caller gets the guard, even if it is released earlier. Default: 0, at
@@ -102,7 +127,7 @@ impl LockOptions {
     /// clock is set back meanwhile, the lock opens that much later. So it does if the release is slow to arrive.
     pub fn hold_at_least(mut self, least: Duration) -> Self {
         self.hold_at_least = least;
-        self
+        self.with_fitting_defaults()
     }
 
     /// How long `acquire` waits. Default: 5 s.
@@ -159,8 +184,37 @@ impl LockOptions {
     /// [`AcquireError::NotReplicated`](crate::AcquireError::NotReplicated). The Redis user needs the right to `wait`.
     /// Each combination of `count` and `within` keeps one more connection to each master open.
     pub fn wait_replicas(mut self, count: u32, within: impl Into<Option<Duration>>) -> Self {
-        let within = within.into().unwrap_or(Duration::from_millis(100));
-        self.replicas = (count > 0).then_some(Replicas { count, within });
+        let within = within.into();
+        self.given.replicas_within = within.is_some();
+        self.replicas = (count > 0).then_some(Replicas { count, within: within.unwrap_or(MS) });
+        self.with_fitting_defaults()
+    }
+
+    /// For a quorum lock: the lease, after a default one was raised to `least`.
+    #[doc(hidden)]
+    pub fn fit_lease_to(&mut self, least: Duration) -> Duration {
+        if !self.given.lease && self.lease < least {
+            let most = if self.given.hold_at_most { self.longest_lease() } else { DAY };
+            *self = self.clone().lease(least.min(most).max(MS));
+        }
+        self.lease
+    }
+
+    /// Moves each default just as far as the given options need it.
+    pub(crate) fn with_fitting_defaults(mut self) -> Self {
+        let Given { lease, hold_at_most, replicas_within } = self.given;
+        if !lease {
+            let confirming = self.replicas.filter(|_| replicas_within).map(|it| it.within);
+            let least = self.absence.max(confirming.unwrap_or_default().saturating_mul(2));
+            let most = if hold_at_most { self.hold_at_most.clamp(MS, DAY) } else { DAY };
+            self.lease = LEASE.max(least).min(most);
+        }
+        if !hold_at_most {
+            self.hold_at_most = HOLD_AT_MOST.max(self.lease).max(self.hold_at_least).min(DAY * 7);
+        }
+        if let Some(replicas) = self.replicas.as_mut().filter(|_| !replicas_within) {
+            replicas.within = (self.lease / 2).clamp(MS, REPLICAS_WITHIN);
+        }
         self
     }
 
@@ -173,11 +227,12 @@ impl LockOptions {
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
         validate_lease(self.lease)?;
         let none = Duration::ZERO;
-        let longest = self.longest_lease();
+        let (shortest, longest) = (if self.renewed { MS } else { none }, self.longest_lease());
         let within = self.replicas.map_or(MS, |replicas| replicas.within);
         ConfigError::check([
+            ("hold_at_most", self.hold_at_most, shortest..=DAY * 7, "1 ms to 7 days"),
             ("lease", self.lease, none..=longest, "at most hold_at_most"),
-            ("hold_at_most", self.hold_at_most, none..=DAY * 7, "at most 7 days"),
+            ("hold_at_least", self.hold_at_least, none..=DAY * 7, "at most 7 days"),
             ("hold_at_least", self.hold_at_least, none..=self.hold_at_most, "at most hold_at_most"),
             ("wait_for_absent", self.absence, none..=self.lease, "at most the lease"),
             ("wait_replicas", within, MS..=MS.max(self.lease / 2), "1 ms to half the lease"),
@@ -190,16 +245,12 @@ impl LockOptions {
     }
 }
 
-/// Redis refuses fractions of a millisecond, and 0 would delete the key.
+/// A lease of 0 would delete the key.
 pub(crate) fn validate_lease(lease: Duration) -> Result<(), ConfigError> {
-    if lease < MS || lease > DAY || !lease.subsec_nanos().is_multiple_of(1_000_000) {
-        let given = format!("{lease:?}");
-        return Err(ConfigError::new("lease", "whole milliseconds from 1 ms to 24 h", given));
-    }
-    Ok(())
+    ConfigError::check([("lease", lease, MS..=DAY, "1 ms to 24 h")])
 }
 
-/// Milliseconds for the server, rounded up.
+/// Milliseconds for the server. I2: they are rounded up, so that a lease never ends there before it does here.
 pub(crate) fn whole_ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }

@@ -15,7 +15,8 @@ use crate::config_error::ConfigError;
 /// to continue the hold there (`mutex.adopt(&owner)`).
 ///
 /// Everybody who knows an owner can acquire or adopt its locks, so `Debug` does not print it. It consists of 122 random
-/// bits, and [`str::parse`] accepts no other text, so two jobs never share an owner by accident.
+/// bits, and [`str::parse`] accepts no other text, so two jobs never share an owner by accident. With the feature
+/// `serde`, it is that text.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Owner(Arc<str>);
 

@@ -1,6 +1,9 @@
 //! Fencing tokens.
 
 use std::fmt;
+use std::str::FromStr;
+
+use crate::config_error::ConfigError;
 
 /// A number that grows with every grant of a lock. Store it beside your data, and let the database check it.
 ///
@@ -12,13 +15,16 @@ use std::fmt;
 /// can arrive between your read and your write, and you would overwrite it.
 ///
 /// ```sql
-/// UPDATE stock SET fence = :token WHERE product = :product AND fence <= :token RETURNING left   -- the read
-/// UPDATE stock SET left = :left   WHERE product = :product AND fence =  :token                  -- the write
+/// UPDATE stock SET fence = :token WHERE product = :product AND fence <= :token RETURNING units   -- the read
+/// UPDATE stock SET units = :units WHERE product = :product AND fence =  :token                   -- the write
 /// ```
+///
+/// To pass a token on, print it and [`parse`](str::parse) it again. With the feature `serde`, it is a number.
 ///
 /// Source: Martin Kleppmann, *How to do distributed locking* (2016),
 /// <https://martin.kleppmann.com/2016/02/08/how-to-do-distributed-locking.html>.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
 pub struct FencingToken(u64);
 
 impl FencingToken {
@@ -40,6 +46,17 @@ impl FencingToken {
 impl fmt::Display for FencingToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
+    }
+}
+
+/// Reads what `Display` writes, such as the variable `LEASEHOLD_FENCE` of the command.
+impl FromStr for FencingToken {
+    type Err = ConfigError;
+
+    fn from_str(text: &str) -> Result<Self, ConfigError> {
+        // I19: the text may be an owner that was taken for a token.
+        let given = || format!("another text of {} bytes", text.len());
+        text.parse().map(Self).map_err(|_| ConfigError::new("token", "a whole number", given()))
     }
 }
 

@@ -6,7 +6,7 @@ use leasehold_runtime::{BackendError, Lost};
 use crate::{Read, ReadGuard, Write, WriteGuard};
 
 /// A reader did not become the writer.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum UpgradeError {
     /// Others hold the lock, too. You still read, and can try again when they have released it. If two readers want to
@@ -43,7 +43,7 @@ pub enum UpgradeError {
 }
 
 /// A writer did not become a reader.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum DowngradeError {
     /// The guard belongs to another lock or another session. It is unchanged.
@@ -86,3 +86,5 @@ impl From<ExchangeError<Write>> for DowngradeError {
         }
     }
 }
+
+leasehold_runtime::debug_as_display!(UpgradeError, DowngradeError);

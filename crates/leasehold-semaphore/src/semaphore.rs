@@ -359,7 +359,7 @@ impl Usage {
 }
 
 /// The limit of a semaphore was not changed.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum LimitError {
     /// The limit is not 1 to 999 999 999. Nothing was sent.
@@ -369,3 +369,5 @@ pub enum LimitError {
     #[error("setting the limit failed: {0}")]
     Backend(#[from] BackendError),
 }
+
+leasehold_runtime::debug_as_display!(LimitError);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_runtime::{AcquireError, ConfigError, Name};
 
 /// A request got no permit, so the inner service has not seen it.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum LimitError {
     /// Others had all permits for the whole wait, or too many requests were waiting. Over HTTP, answer 503 or 429.
@@ -39,3 +39,5 @@ impl From<ConfigError> for LimitError {
         Self::Failed(error.into())
     }
 }
+
+leasehold_runtime::debug_as_display!(LimitError);

@@ -7,12 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use deadpool_redis::{Config, Pool, Runtime};
-use leasehold::{AcquireError, BackendErrorKind, Commands, ConnectError, LockOptions, Session};
+use leasehold::{
+    AcquireError, BackendErrorKind, Commands, ConnectError, Event, LockOptions, Session,
+};
 use leasehold_tests::lock::Lock;
 use leasehold_tests::order::burst_runs_in_order;
 use leasehold_tests::rig::{dropped_after, kill_connections, moment};
 use leasehold_tests::scenarios::Kind;
-use leasehold_tests::scene::{TIMEOUT, run_command, session};
+use leasehold_tests::scene::{EventLog, TIMEOUT, run_command, session};
 use leasehold_tests::{ClosedPort, Server, eventually, rounds};
 use redis::AsyncCommands;
 use tokio::task::JoinSet;
@@ -93,6 +95,25 @@ async fn pool_without_a_connection_is_reported() {
     let refused = lock(&session).acquire_within(3 * SECOND).await.unwrap_err();
     let AcquireError::Backend { source: cause, .. } = refused else { panic!("{refused:?}") };
     assert_eq!(cause.kind(), BackendErrorKind::Pool);
+}
+
+/// Each session keeps a connection, and the service needs one too.
+#[tokio::test]
+async fn small_pool_is_reported_and_still_serves_others() {
+    let server = Server::start();
+    for (size, reports) in [(1, 2), (2, 1), (3, 0)] {
+        let (pool, events) = (pool_of(&server, size), EventLog::default());
+        let mut sessions = Vec::new();
+        for _ in 0..2 {
+            let builder = events.record(Session::builder(server.url()).unwrap());
+            sessions.push(builder.commands(pool.clone()).connect().await.unwrap());
+        }
+        let _own = timeout(TIMEOUT, pool.get()).await.expect("a free place").unwrap();
+        for session in &sessions {
+            acquire_and_release(&lock(session)).await;
+        }
+        assert_eq!(events.count(|event| *event == Event::PoolExhausted { size }), reports);
+    }
 }
 
 /// B155: connections break because they are killed, or because the server restarts.

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use leasehold_fair_lock::FairLock;
 use leasehold_latch::{Latch, LatchOptions};
+use leasehold_multi_lock::{QuorumLock, QuorumOptions};
 use leasehold_mutex::{
-    AcquireError, ConnectError, ExtendError, LockOptions, Mutex, Name, Owner, Session,
+    AcquireError, ConnectError, ExtendError, LockOptions, LostReason, Mutex, Name, Owner, Session,
     SessionBuilder,
 };
 use leasehold_simulation::{Network, Process, simulate};
@@ -88,6 +90,71 @@ fn invalid_session_settings_are_refused_before_connecting() {
             assert!(matches!(error, ConnectError::Url), "{url}: {error:?}");
             assert!(!format!("{error} {error:?}").contains("staple"));
         }
+    });
+}
+
+#[test]
+fn defaults_give_way_to_the_options_that_are_set() {
+    simulated(&[Kind::Mutex], async |rig: &Rig| {
+        let defaults = LockOptions::default;
+        let hour = 3600 * SECOND;
+        for (given, meant) in [
+            (
+                defaults().hold_at_most(5 * SECOND),
+                defaults().lease(5 * SECOND).hold_at_most(5 * SECOND),
+            ),
+            (
+                defaults().hold_at_most(SECOND).hold_at_most(hour),
+                defaults().lease(30 * SECOND).hold_at_most(hour),
+            ),
+            (defaults().lease(hour), defaults().hold_at_most(hour).lease(hour)),
+            (defaults().hold_at_least(hour), defaults().hold_at_most(hour).hold_at_least(hour)),
+            (defaults().wait_replicas(1, hour), defaults().lease(2 * hour).wait_replicas(1, hour)),
+            (
+                defaults().wait_replicas(1, None).lease(80 * MS),
+                defaults().lease(80 * MS).wait_replicas(1, 40 * MS),
+            ),
+        ] {
+            assert_eq!(given, meant);
+        }
+        let client = rig.client_with(|it| it.grant_lease(SECOND)).await;
+        let others = [rig.client_with(|it| it.waiter_deadline(SECOND)).await, rig.client().await];
+        let sessions = [&client, &others[0], &others[1]].map(|it| it.session().clone());
+        FairLock::new(&sessions[0], "a").unwrap().wait_for_absent(hour).map(drop).unwrap();
+        let quorum = QuorumOptions::default;
+        for options in
+            [quorum().node_timeout(60 * SECOND), quorum().each(defaults().lease(100 * MS))]
+        {
+            QuorumLock::with_options(&sessions, "a", options).map(drop).unwrap();
+        }
+
+        let brief =
+            Mutex::with_options(&sessions[0], "a", defaults().hold_at_most(5 * SECOND)).unwrap();
+        let (guard, began) =
+            (client.run(brief.acquire()).await.unwrap(), tokio::time::Instant::now());
+        assert_eq!(guard.lost().await, LostReason::HoldLimit);
+        assert!((4900 * MS..=5 * SECOND).contains(&began.elapsed()), "{:?}", began.elapsed());
+    });
+}
+
+/// I2: the server rounds a lease up, and the guard does not.
+#[test]
+fn fractions_of_a_millisecond_are_rounded_safely() {
+    simulated(&[Kind::Mutex], async |rig: &Rig| {
+        let client = rig.client_with(|it| it.clock_drift(0, Duration::ZERO)).await;
+        let lease = SECOND + MS / 3;
+        let mutex = Mutex::with_options(client.session(), "a", LockOptions::default().fixed(lease));
+        let (mutex, server) = (mutex.unwrap(), rig.simulation().1);
+        let guard = client.run(mutex.acquire()).await.unwrap();
+        let holder = client.run(mutex.holders()).await.unwrap().remove(0);
+        assert_eq!(holder.held_for + holder.remaining, SECOND + MS);
+        client.run(guard.extend(2 * lease)).await.unwrap();
+        let ends_ms = server.snapshot()[&b"lh1:mutex:{a}"[..].into()].expires_ms.unwrap();
+        assert!(
+            server.time() + guard.remaining() <= Duration::from_millis(ends_ms.unsigned_abs() + 1)
+        );
+        assert!(guard.remaining() <= 2 * lease);
+        client.run(guard.release()).await.unwrap();
     });
 }
 

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-#[cfg(feature = "deadpool")]
-pub(super) use deadpool_redis::Pool;
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 
 use super::failure::Failure;
+use crate::event::Events;
 
 /// Carries acquires and releases in place of a connection of the session's own. See
 /// [`SessionBuilder::commands`](crate::SessionBuilder::commands).
@@ -16,10 +15,31 @@ pub struct Commands {
     pub(super) pool: Option<Pool>,
 }
 
-#[derive(Debug)]
+impl Commands {
+    pub(crate) fn reporting_to(self, events: &Events) -> Self {
+        Self { pool: self.pool.map(|pool| Pool { events: events.clone(), ..pool }), ..self }
+    }
+}
+
+/// The user's pool, and where to report that it is too small.
+pub(super) struct Pool {
+    connections: Lender,
+    #[cfg_attr(not(feature = "deadpool"), expect(dead_code, reason = "there are no pools"))]
+    events: Events,
+}
+
+#[cfg(feature = "deadpool")]
+type Lender = deadpool_redis::Pool;
+
 /// Without the feature `deadpool` there are no pools.
 #[cfg(not(feature = "deadpool"))]
-pub(super) enum Pool {}
+type Lender = std::convert::Infallible;
+
+impl std::fmt::Debug for Pool {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Pool(..)")
+    }
+}
 
 /// A connection of the session or of the user. Clones share it.
 #[derive(Clone)]
@@ -49,9 +69,9 @@ impl From<redis::aio::ConnectionManager> for Commands {
 }
 
 #[cfg(feature = "deadpool")]
-impl From<Pool> for Commands {
-    fn from(pool: Pool) -> Self {
-        Self { connection: None, pool: Some(pool) }
+impl From<deadpool_redis::Pool> for Commands {
+    fn from(pool: deadpool_redis::Pool) -> Self {
+        Self { connection: None, pool: Some(Pool { connections: pool, events: Events::default() }) }
     }
 }
 
@@ -73,11 +93,20 @@ impl std::fmt::Debug for Connection {
     }
 }
 
-/// Takes a connection out of a pool.
+/// Takes a connection out of a pool. The session keeps it for long, so it never leaves the pool without a free place.
 #[cfg(feature = "deadpool")]
 pub(super) async fn check_out(pool: &Pool, within: Duration) -> Result<Connection, Failure> {
     use deadpool_redis::PoolError;
-    match tokio::time::timeout(within, pool.get()).await {
+    let lent = tokio::time::timeout(within, pool.connections.get()).await;
+    let status = pool.connections.status();
+    let is_exhausted = status.size >= status.max_size && status.available == 0;
+    if is_exhausted && !pool.connections.is_closed() {
+        pool.events.emit(&crate::event::Event::PoolExhausted { size: status.max_size });
+    }
+    match lent {
+        Ok(Ok(lent)) if is_exhausted => {
+            Ok(Connection::Multiplexed(deadpool_redis::Connection::take(lent)))
+        }
         Ok(Ok(lent)) => {
             let connection: MultiplexedConnection = (*lent).clone();
             Ok(Connection::Pooled(connection, lent.into()))
@@ -92,5 +121,5 @@ pub(super) async fn check_out(pool: &Pool, within: Duration) -> Result<Connectio
 
 #[cfg(not(feature = "deadpool"))]
 pub(super) async fn check_out(pool: &Pool, _: Duration) -> Result<Connection, Failure> {
-    match *pool {}
+    match pool.connections {}
 }

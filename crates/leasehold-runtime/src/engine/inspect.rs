@@ -16,7 +16,7 @@ use crate::plan::Spec;
 use crate::session::Session;
 
 /// How many holders or waiters are listed.
-const LISTED: u32 = 128;
+pub(super) const LISTED: u32 = 128;
 
 /// Shows who holds a lock and who waits for it, and can end that.
 #[derive(Debug, Clone)]

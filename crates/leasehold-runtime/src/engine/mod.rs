@@ -17,6 +17,8 @@ mod passing;
 mod quorum;
 mod request;
 mod scan;
+mod standing;
+mod survey;
 mod topic;
 
 use std::time::Duration;
@@ -41,6 +43,10 @@ pub use passing::{Passing, PassingGuard};
 pub use quorum::{Nodes, Quorum};
 pub use request::{Place, Request};
 pub use scan::{Found, Scan};
+#[doc(hidden)]
+pub use standing::{outlast_shutdown, reconnected, release_after};
+#[doc(hidden)]
+pub use survey::{Surveyed, survey};
 pub use topic::{AskError, TopicLine};
 
 /// Sends a call until it is answered or refused, or until the session's response timeout is over.

@@ -56,6 +56,7 @@ impl<M: Mode> Request<M> {
     pub fn of_fair_lock_waiting_for_absent(&self, absence: Duration) -> Result<Self, ConfigError> {
         let mut spec = Spec::clone(&self.spec);
         spec.options.absence = absence;
+        spec.options = spec.options.with_fitting_defaults();
         spec.options.validate()?;
         Ok(self.with_spec(Arc::new(spec)))
     }

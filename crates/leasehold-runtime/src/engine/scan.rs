@@ -15,14 +15,14 @@ const STEP: &[u8] = b"1000";
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Found {
-    /// Its kind, as in its key: `mutex`, `fair`, `rwlock`, `semaphore`, `latch` or `quorum`.
+    /// Its kind, as in its key: `mutex`, `fair`, `rwlock`, `semaphore`, `latch`, `quorum` or `job`.
     pub kind: String,
     /// Its name.
     pub name: Name,
 }
 
-/// Finds the locks that are held, the semaphores that are or were just in use, and the armed latches, with the prefix
-/// of the session.
+/// Finds the locks that are held, the semaphores that are or were just in use, the armed latches and the records of
+/// jobs, with the prefix of the session.
 ///
 /// It looks at every key of every master, in small steps that block nobody. The Redis user needs the right to `scan`.
 #[derive(Debug)]
@@ -32,6 +32,8 @@ pub struct Scan {
     masters: Vec<Address>,
     cursor: Vec<u8>,
     pattern: Vec<u8>,
+    /// How the keys that are looked for differ from the first key of an object.
+    suffix: &'static [u8],
 }
 
 impl Scan {
@@ -54,7 +56,17 @@ impl Scan {
             masters: masters.map_err(|failure| failure.error)?,
             cursor: b"0".to_vec(),
             pattern,
+            suffix: b"",
         })
+    }
+
+    /// Finds only the locks that have a queue.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn only_awaited(mut self) -> Self {
+        self.suffix = b":queue";
+        self.pattern.extend_from_slice(self.suffix);
+        self
     }
 
     /// The objects that the next step finds, which may be none; `None` after the last one. One round trip. An object
@@ -81,6 +93,7 @@ impl Scan {
 
     fn read(&self, key: &Reply) -> Option<Found> {
         let Reply::Bytes(key) = key else { return None };
+        let key = key.strip_suffix(self.suffix)?;
         let FoundName { kind, group, name } = FoundName::read(self.session.prefix(), key)?;
         let name = match group {
             Some(group) => Name::in_group(group, name),

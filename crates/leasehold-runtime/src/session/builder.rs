@@ -1,9 +1,11 @@
 //! Options of a session, and how it is opened.
 
 use std::fmt;
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use leasehold_lua::Reply;
 use tokio::sync::{mpsc, oneshot};
@@ -19,12 +21,17 @@ use crate::ops::check_runtime;
 use crate::plan::Identity;
 use crate::worker;
 
+/// How long [`SessionBuilder::run`] waits for the shutdown.
+const SHUTDOWN: Duration = Duration::from_secs(5);
+
 /// Options of a [`Session`]. The defaults suit a Redis server in the same data centre.
 #[must_use]
 pub struct SessionBuilder {
     topology: Topology,
     commands: Option<Commands>,
     settings: Settings,
+    /// The user's choice. Without one, it depends on other settings.
+    check_every: Option<Duration>,
     events: Events,
     #[cfg(feature = "token-based-authentication")]
     providers: Providers,
@@ -56,6 +63,7 @@ impl SessionBuilder {
             topology,
             commands: None,
             settings,
+            check_every: None,
             events: Events::default(),
             #[cfg(feature = "token-based-authentication")]
             providers: Providers::default(),
@@ -95,10 +103,11 @@ impl SessionBuilder {
         self
     }
 
-    /// How often waiters ask the server, in case a message was lost. Default: every second. Allowed: 1 ms to 1 s, and
-    /// at most half the [`grant_lease`](Self::grant_lease). All waiters of the session for one lock ask together.
+    /// How often waiters ask the server, in case a message was lost. Allowed: 1 ms to 1 s, at most half the
+    /// [`grant_lease`](Self::grant_lease), and at most a third of the [`waiter_deadline`](Self::waiter_deadline).
+    /// Default: the longest pause that is allowed, usually a second. All waiters of the session for one lock ask together.
     pub fn check_every(mut self, pause: Duration) -> Self {
-        self.settings.check_every = pause;
+        self.check_every = Some(pause);
         self
     }
 
@@ -138,8 +147,9 @@ impl SessionBuilder {
     /// `ConnectionManager` or a `deadpool_redis::Pool`. It has to lead to the same server and database; clusters and
     /// sentinels are not supported. Renewals and messages keep connections of their own.
     ///
-    /// The session keeps one connection of a pool for as long as it works, however many tasks wait for locks. So make
-    /// the pool one larger.
+    /// The session keeps one connection of a pool for as long as it works, however many tasks wait for locks. If that was
+    /// the last free one, it no longer counts as part of the pool, so that your own code does not wait for it forever.
+    /// [`Event::PoolExhausted`] reports that; make the pool one larger.
     pub fn commands(mut self, commands: impl Into<Commands>) -> Self {
         self.commands = Some(commands.into());
         self
@@ -204,6 +214,38 @@ impl SessionBuilder {
         self
     }
 
+    /// Opens the session, runs `work` with it, and shuts it down again, whether the work succeeds, fails or panics. This
+    /// is [`Session::run`] for a session with options.
+    ///
+    /// # Errors
+    /// The errors of `work`, and those of [`connect`](Self::connect).
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the work, and releases its locks in the background.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// use leasehold_runtime::{ConnectError, Session};
+    ///
+    /// # async fn main_() -> Result<(), ConnectError> {
+    /// let builder = Session::cluster_builder(["redis://10.0.0.1/", "redis://10.0.0.2/"])?.prefix("shop:");
+    /// builder.run(async |session| {
+    ///     // … use locks; an early `?` or a panic releases them, too …
+    ///     Ok(())
+    /// })
+    /// .await
+    /// # }
+    /// ```
+    pub async fn run<T, E: From<ConnectError>>(
+        self,
+        work: impl AsyncFnOnce(Session) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let session = self.connect().await?;
+        let result = AssertUnwindSafe(work(session.clone())).catch_unwind().await;
+        drop(session.shutdown(SHUTDOWN).await); // `Session::run` says how to learn its result.
+        result.unwrap_or_else(|panic| resume_unwind(panic))
+    }
+
     /// Opens the session: connects, subscribes, and finds out what the server can do. Six round trips for each master, or
     /// seven if it has never seen a session. If no messages arrive, waiters poll, and [`Event::Polling`] reports that.
     ///
@@ -220,7 +262,11 @@ impl SessionBuilder {
     ///
     /// # Cancel safety
     /// Dropping the future closes everything again.
-    pub async fn connect(self) -> Result<Session, ConnectError> {
+    pub async fn connect(mut self) -> Result<Session, ConnectError> {
+        let Settings { check_every, grant_lease, waiter_deadline, .. } = self.settings;
+        let fitting = check_every.min(grant_lease / 2).min(waiter_deadline / 3);
+        self.settings.check_every =
+            self.check_every.unwrap_or(fitting.max(Duration::from_millis(1)));
         self.validate()?;
         check_runtime().map_err(|_| ConnectError::NoRuntime)?;
         self.topology.check()?;
@@ -263,7 +309,8 @@ impl SessionBuilder {
             random: Default::default(),
         };
         let given = self.commands.is_some();
-        let core = Core::new(self.settings, identity, self.topology, self.commands, self.events);
+        let commands = self.commands.map(|commands| commands.reporting_to(&self.events));
+        let core = Core::new(self.settings, identity, self.topology, commands, self.events);
         let core = Arc::new(core);
         let (tasks, taken) = mpsc::unbounded_channel();
         let (ready, opened) = oneshot::channel();

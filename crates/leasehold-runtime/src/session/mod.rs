@@ -5,21 +5,16 @@ mod preflight;
 mod server;
 
 use std::fmt;
-use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 pub use builder::SessionBuilder;
-use futures_util::FutureExt;
 pub use preflight::{Finding, Preflight, Severity, Subject};
 pub use server::Server;
 
 use crate::backend::Topology;
 use crate::error::{BackendError, ConnectError, ShutdownError};
 use crate::handle::SessionHandle;
-
-/// How long [`Session::run`] waits for the shutdown.
-const SHUTDOWN: Duration = Duration::from_secs(5);
 
 /// A connection to Redis that all locks of a process share. Open one when the process starts.
 ///
@@ -57,7 +52,7 @@ pub struct Session {
 
 impl Session {
     /// Opens a session, runs `work` with it, and shuts it down again, whether the work succeeds, fails or panics. So no
-    /// lock stays held after the process has ended.
+    /// lock stays held after the process has ended. For a session with options, use [`SessionBuilder::run`].
     ///
     /// The shutdown takes at most 5 seconds. Locks whose release Redis has not confirmed by then are free when their
     /// leases end. `run` does not report them. To learn how many there are, end `work` with
@@ -72,10 +67,7 @@ impl Session {
         url: &str,
         work: impl AsyncFnOnce(Self) -> Result<T, E>,
     ) -> Result<T, E> {
-        let session = Self::connect(url).await?;
-        let result = AssertUnwindSafe(work(session.clone())).catch_unwind().await;
-        drop(session.shutdown(SHUTDOWN).await); // The documentation says how to learn its result.
-        result.unwrap_or_else(|panic| resume_unwind(panic))
+        Self::builder(url)?.run(work).await
     }
 
     /// Opens a session with default options.
@@ -153,10 +145,12 @@ impl Session {
     /// Releases everything and stops the session, in at most `within`.
     ///
     /// Waiting calls end with [`Closed`](crate::AcquireError::Closed), and guards report
-    /// [`Shutdown`](crate::LostReason::Shutdown).
+    /// [`Shutdown`](crate::LostReason::Shutdown). The lock of a role or job stays held until its work has stopped, so keep
+    /// polling their futures, or drop them first.
     ///
     /// # Errors
-    /// [`ShutdownError`] if some releases were not confirmed in time. Those locks are free when their leases end.
+    /// [`ShutdownError`] if some releases were not confirmed in time, or such work has not stopped. Those
+    /// locks are free when their leases end.
     ///
     /// # Cancel safety
     /// Dropping the future does not stop the shutdown.

@@ -46,6 +46,8 @@ struct Tracked {
     in_flight: u32,
     /// The acquisition takes the place of a hold, so `hold_at_least` applies if one of its calls has run.
     replaces: bool,
+    /// A shutdown leaves it to its guard to end the hold.
+    is_spared: bool,
     standing: Standing,
     /// Its number among the waiters of its lock.
     number: Option<u64>,
@@ -115,6 +117,7 @@ impl Acquisitions {
             phase: Phase::Waiting(waiter),
             in_flight: 0,
             replaces,
+            is_spared: false,
             standing: Standing::default(),
             number: None,
         };
@@ -240,8 +243,25 @@ impl Acquisitions {
         }
     }
 
-    /// From now on nothing can begin. Ends all waits and holds in this process. Returns those that have to be ended on
-    /// the server: the plan, whether a call of it may still arrive there, and whether somebody may have held.
+    /// Lets [`close`](Self::close) spare this hold. Returns `false` if it is too late for that.
+    pub(crate) fn spare(&self, uuid: Uuid) -> bool {
+        let mut table = self.table.lock();
+        let is_open = !table.closed;
+        table.tracked.get_mut(&uuid).filter(|_| is_open).map(|it| it.is_spared = true).is_some()
+    }
+
+    /// Closes the table, and spares no hold. Nothing is ended on the server any more.
+    pub(crate) fn abandon(&self) {
+        let mut table = self.table.lock();
+        table.closed = true;
+        table.tracked.values_mut().for_each(|it| it.is_spared = false);
+        drop(table);
+        drop(self.close());
+    }
+
+    /// From now on nothing can begin. Ends all waits and holds in this process, except those that are spared. Returns
+    /// those that have to be ended on the server: the plan, whether a call of it may still arrive there, and whether
+    /// somebody may have held.
     pub(crate) fn close(&self) -> Vec<(Arc<Plan>, bool, bool)> {
         let mut table = self.table.lock();
         table.closed = true;
@@ -252,7 +272,8 @@ impl Acquisitions {
             let phase = std::mem::replace(&mut it.phase, Phase::Ending);
             (phase, it.plan.clone(), it.in_flight > 0, it.replaces)
         };
-        let ended: Vec<_> = table.tracked.values_mut().map(end).collect();
+        let ended: Vec<_> =
+            table.tracked.values_mut().filter(|it| !it.is_spared).map(end).collect();
         drop(table);
         self.closed.cancel();
         let notify = |(phase, plan, late, replaces): (Phase, Arc<Plan>, bool, bool)| match phase {

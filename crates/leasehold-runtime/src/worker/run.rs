@@ -126,6 +126,9 @@ impl Worker {
             Task::Run(task) => {
                 self.background.spawn(task);
             }
+            Task::Finish(task) => {
+                self.running.spawn(task);
+            }
             Task::Shutdown { done, .. } => return Some(done),
         }
         None
@@ -169,6 +172,7 @@ impl Worker {
         let mut waiting = vec![done];
         drop(tokio::time::timeout(within, self.finish(tasks, &mut waiting)).await);
         let unanswered = self.unconfirmed + core.acquisitions.len();
+        core.acquisitions.abandon(); // Work that has not stopped by now keeps its lock until the lease ends.
         while let Ok(task) = tasks.try_recv() {
             if let Task::Shutdown { done, .. } = task {
                 waiting.push(done);
@@ -200,6 +204,11 @@ impl Worker {
                 }
                 Some(_) = self.running.join_next() => continue,
                 () = core.acquisitions.all_ended(), if idle => return,
+                // Holds that the shutdown has spared are still renewed.
+                due = core.schedule.due() => {
+                    self.run_due(due);
+                    continue;
+                }
             };
             if !matches!(task, Task::Run(_) | Task::Confirm { .. }) {
                 waiting.extend(self.start(task));

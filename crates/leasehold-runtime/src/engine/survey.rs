@@ -1,0 +1,111 @@
+//! For operators: reads many locks with few calls.
+
+use std::collections::HashMap;
+
+use futures_util::{StreamExt, stream};
+use leasehold_lua::latch::State;
+use leasehold_lua::list::{Shown, list};
+use leasehold_lua::{Keys, ObjectName};
+
+use super::ask;
+use super::inspect::LISTED;
+use crate::error::{BackendError, BackendErrorKind};
+use crate::holder::{Holder, Queue};
+use crate::name::Name;
+use crate::session::Session;
+
+/// One call reads at most this many objects, which takes the server about a millisecond.
+const LARGEST_BATCH: usize = 100;
+
+/// In a cluster, nearly every object needs a call of its own.
+const CALLS_AT_A_TIME: usize = 32;
+
+/// The state of a lock or a latch.
+#[derive(Debug, Clone)]
+pub enum Surveyed {
+    /// A lock or a semaphore, perhaps a free one.
+    Lock {
+        /// At most 128 holders.
+        holders: Vec<Holder>,
+        /// Its queue.
+        queue: Queue,
+        /// How many permits are in use.
+        used: u32,
+        /// How many there are; 0 if the server knows no limit.
+        limit: u32,
+    },
+    /// How many counts a latch still waits for; `None` if it is not armed.
+    Latch(Option<u64>),
+}
+
+/// Reads these objects, each named by its kind as in its key. The results have the same order.
+///
+/// # Errors
+/// [`BackendError`] if Redis refused a call or did not answer, or if a kind is unknown.
+pub async fn survey(
+    session: &Session,
+    objects: &[(&str, &Name)],
+) -> Result<Vec<Surveyed>, BackendError> {
+    let (topology, prefix) = (&session.handle.core.topology, session.prefix());
+    let objects: Vec<_> = objects
+        .iter()
+        .map(|&(kind, name)| ObjectName {
+            prefix,
+            kind,
+            group: name.group(),
+            name: name.as_bytes(),
+        })
+        .collect();
+    let mut results = vec![None; objects.len()];
+    while results.iter().any(Option::is_none) {
+        let mixed_keys = topology.mixes_keys();
+        let mut companies: HashMap<_, Vec<usize>> = HashMap::new();
+        for at in (0..objects.len()).filter(|at| results[*at].is_none()) {
+            let company = (!mixed_keys).then(|| topology.company_of(&Keys::new(objects[at]).holds));
+            companies.entry(company).or_default().push(at);
+        }
+        let batches = companies.values().flat_map(|places| places.chunks(LARGEST_BATCH));
+        let calls = stream::iter(batches).map(|places| read(session, &objects, places));
+        // Whole batches go one at a time, so that other clients are served in between.
+        let mut replies = calls.buffer_unordered(if mixed_keys { 1 } else { CALLS_AT_A_TIME });
+        while let Some(reply) = replies.next().await {
+            let has_learned = mixed_keys && !topology.mixes_keys();
+            match reply {
+                Ok(found) => found.into_iter().for_each(|(at, it)| results[at] = Some(it)),
+                Err(error) if error.kind() == BackendErrorKind::CrossSlot && has_learned => break,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    Ok(results.into_iter().flatten().collect())
+}
+
+/// Reads the objects at these places with one call. Those that need another one are left out.
+async fn read(
+    session: &Session,
+    objects: &[ObjectName<'_>],
+    places: &[usize],
+) -> Result<Vec<(usize, Surveyed)>, BackendError> {
+    let batch: Vec<_> = places.iter().map(|at| objects[*at]).collect();
+    let call = list(&batch, LISTED).ok_or(BackendError::unexpected("an unknown kind of lock"))?;
+    let shown = Shown::decode_all(&ask(session, |_| call).await?, &batch)?;
+    Ok(places.iter().zip(shown).filter_map(|(at, it)| Some((*at, Surveyed::of(it)?))).collect())
+}
+
+impl Surveyed {
+    /// `None` if the script has not removed all expired holds yet.
+    fn of(shown: Shown) -> Option<Self> {
+        match shown {
+            Shown::Latch(look) => Some(Self::Latch(
+                matches!(look.state, State::Waits | State::Open).then_some(look.left),
+            )),
+            Shown::Lock(found, _) if found.again => None,
+            Shown::Lock(found, queue) => Some(Self::Lock {
+                holders: found.holds.into_iter().map(|it| Holder::new(it, found.now_us)).collect(),
+                queue: queue.map_or(Queue { length: 0, waiters: Vec::new() }, Queue::new),
+                used: found.used,
+                limit: found.limit,
+            }),
+        }
+    }
+}
