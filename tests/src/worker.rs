@@ -97,6 +97,12 @@ impl Worker {
         self.child.wait().expect("a child process");
     }
 
+    /// Asks the process to end (SIGTERM), and waits until it has.
+    pub fn terminate(&mut self) -> ExitStatus {
+        self.signal(Signal::TERM);
+        self.wait()
+    }
+
     /// Freezes the process (SIGSTOP), and returns when all its threads have stopped. Its connections stay open.
     pub fn freeze(&self) {
         self.signal(Signal::STOP);

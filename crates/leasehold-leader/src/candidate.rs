@@ -12,14 +12,14 @@ use tokio::time::timeout;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The longest that [`LockOptions::hold_at_most`] allows.
-const LONGEST_HOLD: Duration = Duration::from_secs(7 * 24 * 3600);
+pub(crate) const LONGEST_HOLD: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The pause after an error doubles from the first to the longest.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
 /// The session was shut down, so this process no longer takes part.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("\"{name}\" has ended in this process: the session is shut down")]
 pub struct Closed {
     /// The role or job.
@@ -56,19 +56,23 @@ impl Candidate {
 
     pub(crate) fn report(&self, error: &(dyn Error + 'static)) {
         #[cfg(feature = "tracing")]
-        tracing::warn!(name = %self.name, %error, "trying again");
+        tracing::warn!(name = %self.name, %error, "a role or job goes on after an error");
         if let Some(report) = &self.on_error {
             report(error);
         }
     }
 
-    /// Waits until this process holds the mutex. The mutex itself waits through outages, so an error means that Redis
-    /// refused the call. That may be over soon, and nobody would start this process again.
+    /// Waits until this process holds the mutex. A shutdown does not end the hold, so stop the work when the session is
+    /// [closed](Self::closed), and then drop the guard.
+    ///
+    /// The mutex itself waits through outages, so an error means that Redis refused the call. That may be over soon, and
+    /// nobody would start this process again.
     pub(crate) async fn acquire(&self) -> Result<MutexGuard, Closed> {
         let mut pause = FIRST_PAUSE;
         loop {
             match self.mutex.acquire().await {
-                Ok(guard) => return Ok(guard),
+                Ok(guard) if engine::outlast_shutdown(&guard) => return Ok(guard),
+                Ok(_) => return Err(Closed { name: self.name.clone() }),
                 Err(AcquireError::Closed { name }) => return Err(Closed { name }),
                 Err(error) => self.report(&error),
             }
@@ -82,6 +86,24 @@ impl Candidate {
         engine::pause(&self.session, span).await.map_err(|_| Closed { name: self.name.clone() })
     }
 
+    /// Returns when the session is shut down.
+    pub(crate) async fn closed(&self) -> Closed {
+        loop {
+            if let Err(closed) = self.pause(Duration::MAX).await {
+                return closed;
+            }
+        }
+    }
+
+    /// Runs `step`, unless the session is shut down.
+    pub(crate) async fn unless_closed<F: Future>(&self, step: F) -> Result<F::Output, Closed> {
+        tokio::select! {
+            biased;
+            closed = self.closed() => Err(closed),
+            output = step => Ok(output),
+        }
+    }
+
     /// Returns when the mutex is lost. No hold may last longer than a week, so every day another one of the same owner
     /// takes its place.
     pub(crate) async fn lost(&self, guard: &mut MutexGuard) {
@@ -91,6 +113,7 @@ impl Candidate {
             // With another token, the mutex was lost just now, and this is a new hold.
             if let Ok(Some(next)) = next
                 && next.fencing_token() == guard.fencing_token()
+                && engine::outlast_shutdown(&next)
             {
                 *guard = next;
             }
@@ -103,3 +126,5 @@ impl fmt::Debug for Candidate {
         f.debug_struct("Candidate").field("mutex", &self.mutex).finish_non_exhaustive()
     }
 }
+
+leasehold_runtime::debug_as_display!(Closed);

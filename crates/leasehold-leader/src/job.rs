@@ -1,23 +1,23 @@
 //! Periodic jobs: one run for each time they are due.
 
+mod ledger;
+mod report;
+mod rules;
+mod turn;
+mod watch;
+
 use std::error::Error;
 use std::time::{Duration, SystemTime};
 
-use leasehold_latch::{Latch, LatchError, LatchOptions};
-use leasehold_runtime::{ConfigError, FencingToken, LockOptions, Name, Session};
-use tokio::time::{Instant, sleep};
+use leasehold_runtime::{BackendError, ConfigError, LockOptions, Name, Session};
 
-use crate::candidate::{Candidate, Closed};
+use self::ledger::{Ledger, latch_name};
+pub use self::report::{Run, Tick, TickError};
+use self::rules::LONGEST_LATCH_MS;
+use self::turn::Turns;
+use self::watch::Watch;
+use crate::candidate::{Candidate, Closed, LONGEST_HOLD};
 use crate::schedule::Schedule;
-
-/// How long the record of a tick is kept at most: as long as a latch can last.
-const LONGEST_RECORD: Duration = Duration::from_secs(7 * 24 * 3600);
-
-/// How long the record of a tick outlives the tick.
-const MARGIN: Duration = Duration::from_secs(60);
-
-/// The pause after an error.
-const PAUSE: Duration = Duration::from_secs(1);
 
 /// A job that is due again and again, and that one process of all does each time.
 ///
@@ -25,24 +25,31 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// it, and the others find it done, however short the run was.
 ///
 /// # Guarantees
-/// * Exactly one run of each tick is completed. Ticks follow the clock of the Redis server, so the clocks of the
+/// * At most one run of each tick is completed. Ticks follow the clock of the Redis server, so the clocks of the
 ///   processes do not matter.
+/// * A tick runs if any process was there when it came, even if that one ends before its turn. Other ticks are left
+///   out, unless you set [`catch_up`](Self::catch_up).
 /// * Two runs never overlap. If a run takes longer than the schedule allows, the ticks that it covers have one run
 ///   together, directly after it.
-/// * If a process dies during a run, another one **starts the tick again** when the lease has ended: after 30 seconds,
-///   unless you set [`LockOptions::lease`]. The same happens if the lock is lost: then the run is dropped at its next
-///   await point. To run a tick at most once, return at once if it [is a repeat](Tick::is_repeat).
-/// * A tick at which no process was running is left out.
+/// * If a run is interrupted, another process **starts the tick again**, before any later one: at once after a
+///   shutdown, and after a crash when the lease has ended (30 seconds, unless you set [`LockOptions::lease`]). The same
+///   happens if the lock is lost: then the run is dropped at its next await point. To run a tick at most once, return at
+///   once if it [is a repeat](Tick::is_repeat).
+/// * A tick is begun at most ten times. [`on_error`](Self::on_error) reports each repeat, and each tick that is given up.
 ///
 /// # Not guaranteed
 /// A process that was frozen for longer than its lease may go on while another one repeats the tick. If that could
-/// damage data, let your database check the [fencing token](Tick::fencing_token). If Redis loses its data, it may have
-/// a tick run again that was done.
+/// damage data, let your database check the [fencing token](Tick::fencing_token). A tick that was done may run again if
+/// its process dies or is cut off before Redis has recorded that, if Redis loses its data, or if its clock is set back by
+/// more than a minute.
+///
+/// An interrupted tick is reported instead of repeated if no process took part for about as long as the latch below
+/// lasts.
 ///
 /// # Keys
-/// A job is a [`Mutex`](leasehold_mutex::Mutex) of the same name, so do not use the name for a role or a lock. For each
-/// tick, a [`Latch`] named `<name>@<milliseconds since 1970>` records that it was begun and done. It lasts for the
-/// time between two ticks and another minute, but at most for a week.
+/// A job is a [`Mutex`](leasehold_mutex::Mutex) of the same name, so do not use the name for a role or a lock. Its
+/// record lasts until 30 days after the next tick. For each tick, a latch named `<name>@<milliseconds since 1970>` also
+/// shows that it was begun and done. It lasts for the time between two ticks and another minute, but at most for a week.
 ///
 /// # Examples
 /// ```no_run
@@ -64,7 +71,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 pub struct Job {
     candidate: Candidate,
-    schedule: Schedule,
+    ledger: Ledger,
+    catch_up: Duration,
+    time_limit: Duration,
 }
 
 impl Job {
@@ -83,7 +92,7 @@ impl Job {
     /// The job with this name and these options. No round trip.
     ///
     /// [`max_wait`](LockOptions::max_wait) and [`hold_at_most`](LockOptions::hold_at_most) have no effect: a run can
-    /// take up to a week.
+    /// take up to a week, unless you set a [`time_limit`](Self::time_limit).
     ///
     /// # Errors
     /// [`ConfigError`] if the name, the schedule or an option is not valid.
@@ -95,13 +104,42 @@ impl Job {
     ) -> Result<Self, ConfigError> {
         let name = name.into();
         schedule.validate()?;
-        record_name(&name, u64::MAX).validate()?;
-        let candidate = Candidate::new(session, name, options)?;
-        Ok(Self { candidate, schedule })
+        Name::new(latch_name(&name, u64::MAX)).validate()?;
+        let candidate = Candidate::new(session, name.clone(), options)?;
+        let ledger = Ledger { session: session.clone(), name, schedule };
+        Ok(Self { candidate, ledger, catch_up: Duration::ZERO, time_limit: Duration::MAX })
     }
 
-    /// Calls `report` with every error after which [`run`](Self::run) tries again, for example because the Redis user
-    /// lacks a right. Without it, such errors are only logged, and only with the feature `tracing`.
+    /// Runs a tick that came while no process was there, if one starts less than `within` after it. By default, such a
+    /// tick is left out.
+    ///
+    /// Use this if a deployment stops the last old process before it starts a new one. If several ticks were missed,
+    /// only the latest one runs. A job that is deployed for the first time has missed nothing.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if `within` is longer than a week.
+    pub fn catch_up(self, within: Duration) -> Result<Self, ConfigError> {
+        if within > Duration::from_millis(LONGEST_LATCH_MS) {
+            return Err(ConfigError::new("catch_up", "at most 7 days", format!("{within:?}")));
+        }
+        Ok(Self { catch_up: within, ..self })
+    }
+
+    /// Drops a run that takes longer than `limit`, at its next await point, so that it does not block later ticks.
+    /// [`TickError::TimedOut`] reports that, and the tick is not repeated. By default, a run may take a week.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if `limit` is shorter than 1 ms or longer than a week.
+    pub fn time_limit(self, limit: Duration) -> Result<Self, ConfigError> {
+        if !(Duration::from_millis(1)..=LONGEST_HOLD).contains(&limit) {
+            return Err(ConfigError::new("time_limit", "1 ms to 7 days", format!("{limit:?}")));
+        }
+        Ok(Self { time_limit: limit, ..self })
+    }
+
+    /// Calls `report` with every error after which [`run`](Self::run) goes on: a [`TickError`], or an error of Redis, for
+    /// example because its user lacks a right. Without it, such errors are only logged, and only with the feature
+    /// `tracing`.
     #[must_use]
     pub fn on_error(self, report: impl Fn(&(dyn Error + 'static)) + Send + Sync + 'static) -> Self {
         Self { candidate: self.candidate.on_error(report), ..self }
@@ -109,121 +147,55 @@ impl Job {
 
     /// Runs `work` at each tick that falls to this process, until the session is shut down.
     ///
-    /// When `work` returns, the tick is done, so `work` handles its own errors. Each tick costs each process three round
-    /// trips, and the one that runs it three more.
+    /// When `work` returns, the tick is done, so `work` handles its own errors. Each tick costs each process about four
+    /// round trips, and the one that runs it ten more. Between ticks, it reads the server's clock once a minute, and
+    /// after each reconnection.
     ///
     /// # Errors
-    /// [`Closed`] if the session was shut down. It never returns `Ok`.
+    /// [`Closed`] if the session was shut down. That drops the work, and then releases the lock. It never returns `Ok`.
+    ///
+    /// # Panics
+    /// If `work` does. That tick is not repeated, so the job goes on in the other processes.
     ///
     /// # Cancel safety
-    /// Dropping the future drops the work. Then another process starts the tick again, at once.
+    /// Dropping the future drops the work. Then another process starts the tick again, at once. If the work had just
+    /// returned, the session records that in the background, and a [shutdown](Session::shutdown) waits for it.
     pub async fn run<F: Future<Output = ()>>(
         &self,
         mut work: impl FnMut(Tick) -> F,
     ) -> Result<(), Closed> {
-        #[expect(clippy::disallowed_methods, reason = "only the age of this call is of interest")]
-        let began = Instant::now();
-        loop {
-            let guard = self.candidate.acquire().await?;
-            let token = guard.fencing_token();
-            // I5: a token is the server's clock in microseconds, and never goes back.
-            let now_ms = token.get() / 1000;
-            let (tick_ms, next_ms) = self.schedule.around(now_ms);
-            let next_tick = began.elapsed() + Duration::from_millis(next_ms - now_ms);
-            let age = Duration::from_millis(now_ms - tick_ms);
-            let is_new = age < began.elapsed().min(LONGEST_RECORD);
-
-            let run_once = async {
-                let record = self.record(tick_ms, next_ms)?;
-                if let Some(is_repeat) = begin(&record, is_new).await? {
-                    work(Tick { at_ms: tick_ms, token, is_repeat }).await;
-                    self.finish(&record).await;
-                }
-                Ok::<_, LatchError>(())
-            };
-            let done = guard.while_held(run_once).await;
-            drop(guard.release().await); // If this fails, the lock is free when its lease ends.
-            match done {
-                Ok(Ok(())) => {
-                    self.candidate.pause(next_tick.saturating_sub(began.elapsed())).await?
-                }
-                Ok(Err(error)) => {
-                    self.candidate.report(&error);
-                    self.candidate.pause(PAUSE).await?;
-                }
-                Err(_lost) => {} // The next process that holds the lock starts the tick again.
+        let Self { candidate, ledger, catch_up, time_limit } = self;
+        let watch = candidate.unless_closed(Watch::begin(ledger, candidate, *catch_up)).await?;
+        let turns = Turns { ledger, candidate, watch: &watch, time_limit: *time_limit };
+        let taking_turns = async {
+            // The first turn needs no alarm: the record does not show a tick that an older process has left unfinished.
+            loop {
+                while turns.take(&mut work).await? {}
+                candidate.unless_closed(watch.alarm.notified()).await?;
             }
-        }
-    }
-
-    /// The record of a tick: not armed before it is begun, and open when it is done.
-    fn record(&self, tick_ms: u64, next_ms: u64) -> Result<Latch, ConfigError> {
-        let lasts = Duration::from_millis(next_ms - tick_ms).saturating_add(MARGIN);
-        let options = LatchOptions::default().expires_after(lasts.min(LONGEST_RECORD));
-        let Candidate { session, name, .. } = &self.candidate;
-        Latch::with_options(session, record_name(name, tick_ms), options)
-    }
-
-    /// Records that a tick is done. Without this record it would run again, so only the loss of the lock ends the
-    /// attempts.
-    async fn finish(&self, record: &Latch) {
-        let done = async || {
-            record.arm(1).await?; // It has expired if the run took very long.
-            record.count_down_as("done").await
         };
-        while let Err(error) = done().await {
-            self.candidate.report(&error);
-            sleep(PAUSE).await;
+        tokio::select! {
+            biased;
+            closed = taking_turns => closed,
+            never = watch.follow() => match never {},
         }
     }
-}
 
-/// Records that a tick is begun, and returns whether it was begun before; `None` if there is nothing to do.
-///
-/// The caller holds the lock. So a tick that is begun but not done belonged to a process that has lost the lock.
-async fn begin(record: &Latch, is_new: bool) -> Result<Option<bool>, LatchError> {
-    match record.count().await {
-        Ok(0) => Ok(None),
-        Ok(_) => Ok(Some(true)),
-        Err(LatchError::NotArmed { .. }) if is_new => {
-            record.arm(1).await?;
-            Ok(Some(false))
-        }
-        Err(LatchError::NotArmed { .. }) => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-fn record_name(job: &Name, tick_ms: u64) -> Name {
-    let name = [job.as_bytes(), format!("@{tick_ms}").as_bytes()].concat();
-    match job.group() {
-        Some(group) => Name::in_group(group, name),
-        None => Name::new(name),
-    }
-}
-
-/// A time at which a job is due, and its run by this process.
-#[derive(Debug, Clone)]
-pub struct Tick {
-    at_ms: u64,
-    token: FencingToken,
-    is_repeat: bool,
-}
-
-impl Tick {
-    /// When the job was due. The run may begin later.
-    pub fn time(&self) -> SystemTime {
-        SystemTime::UNIX_EPOCH + Duration::from_millis(self.at_ms)
+    /// The latest tick that any process has begun; `None` if there is none. One round trip.
+    ///
+    /// # Errors
+    /// [`BackendError`] if Redis refused the call or did not answer.
+    pub async fn last_run(&self) -> Result<Option<Run>, BackendError> {
+        let record = self.ledger.read().await?;
+        Ok(record.last.filter(|run| run.tick_ms <= record.now_ms).map(Run::of))
     }
 
-    /// A number larger than that of every earlier run. Store it with your data, and let the database reject smaller
-    /// ones: see [`FencingToken`].
-    pub fn fencing_token(&self) -> FencingToken {
-        self.token
-    }
-
-    /// Whether a run of this tick was begun before and did not end.
-    pub fn is_repeat(&self) -> bool {
-        self.is_repeat
+    /// When the job is due next, by its schedule and the server's clock; `None` if never. One round trip.
+    ///
+    /// # Errors
+    /// [`BackendError`] if Redis refused the call or did not answer.
+    pub async fn next_run(&self) -> Result<Option<SystemTime>, BackendError> {
+        let (_, next_ms) = self.ledger.schedule.around(self.ledger.read().await?.now_ms);
+        Ok((next_ms < u64::MAX).then(|| report::time(next_ms)))
     }
 }

@@ -18,7 +18,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// processes that wait, and can depose the leader.
 ///
 /// # Guarantees
-/// * If the leader's work ends, its session is shut down, or its future is dropped, the next process leads at once.
+/// * If the leader's work ends, its session is shut down, or its future is dropped, the next process leads at once, but
+///   only after the work has been dropped. If that takes longer than the shutdown may, the role ends with its lease.
 /// * If the leader dies, the next process leads when the lease has ended: after 30 seconds, unless you set
 ///   [`LockOptions::lease`].
 /// * If the leader cannot renew its lease in time, its work is dropped before the next process leads.
@@ -105,6 +106,7 @@ impl Role {
             let term = Term { token: guard.fencing_token() };
             let done = tokio::select! {
                 biased;
+                closed = self.candidate.closed() => return Err(closed),
                 () = self.candidate.lost(&mut guard) => None,
                 done = work(term) => Some(done),
             };

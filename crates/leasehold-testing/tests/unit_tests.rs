@@ -3,6 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
+use leasehold_leader::{Job, Schedule};
 use leasehold_mutex::{
     AcquireError, BackendErrorKind, Lost, LostReason, Mutex, ReleaseError, Session, Severity,
 };
@@ -147,4 +148,27 @@ async fn every_script_runs() {
     let session = Session::connect(server.url()).await.unwrap();
     let report = session.preflight().await.unwrap();
     assert!(report.worst() < Severity::Warning, "{report}");
+}
+
+#[tokio::test]
+async fn daily_job_runs_when_the_clock_moves_on() {
+    const DAY: Duration = Duration::from_secs(24 * 3600);
+    let server = TestServer::start();
+    let session = Session::connect(server.url()).await.unwrap();
+    let job = Job::new(&session, "report", Schedule::every(DAY)).unwrap();
+    let (sender, mut ticks) = tokio::sync::mpsc::unbounded_channel();
+    let running = job.run(async |tick| sender.send(tick.time()).unwrap());
+    let test = async {
+        for _ in 0..3 {
+            // The job is asleep, or at least has begun to take part, when this has its reply.
+            let next = job.next_run().await.unwrap();
+            server.advance(DAY);
+            assert_eq!(ticks.recv().await, next);
+        }
+    };
+    tokio::select! {
+        biased;
+        ended = running => panic!("{ended:?}"),
+        ended = tokio::time::timeout(LEASE, test) => ended.expect("no real time has to pass"),
+    }
 }

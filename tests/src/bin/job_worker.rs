@@ -5,14 +5,16 @@
 //! - `job`: a [`Job`]
 //! - `lock`: what a plain lock can do. Every two seconds by its own clock, the process does the job if the lock is
 //!   free.
+//! - `service`: a [`Job`] that is due every second, and takes 200 ms. The process ends at SIGTERM, as in the guide.
 
 use std::io::Write;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use leasehold::{LockOptions, Mutex, Session};
-use leasehold_leader::{Job, Schedule};
+use leasehold_leader::{Job, Schedule, Tick};
 use leasehold_tests::scene::session;
+use tokio::signal::unix::{SignalKind, signal};
 
 const PERIOD: Duration = Duration::from_secs(2);
 
@@ -32,8 +34,27 @@ async fn main() {
             let job = Job::with_options(&session, how, schedule, options).expect("legal options");
             job.run(async |tick| run(file, tick.time())).await.expect("an open session");
         }
+        "service" => serve(&session, options, file).await,
         _ => run_with_a_lock(&session, options, file).await,
     }
+}
+
+/// It prints the ticks that it begins, and writes those that it completes to the file.
+async fn serve(session: &Session, options: LockOptions, file: &Path) {
+    let schedule = Schedule::every(Duration::from_secs(1));
+    let job = Job::with_options(session, "service", schedule, options).expect("legal options");
+    let mut terminated = signal(SignalKind::terminate()).expect("a signal");
+    let work = async |tick: Tick| {
+        println!("{}", if tick.is_repeat() { "repeat" } else { "first" });
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        run(file, tick.time());
+    };
+    println!("serving");
+    tokio::select! {
+        ended = job.run(work) => ended.expect("an open session"),
+        _ = terminated.recv() => {}
+    }
+    session.shutdown(Duration::from_secs(10)).await.expect("a clean end");
 }
 
 async fn run_with_a_lock(session: &Session, options: LockOptions, file: &Path) {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use leasehold::{AcquireError, BackendErrorKind, LockOptions, LostReason};
+use leasehold_leader::{Job, Schedule};
 use leasehold_lua::Script;
 use leasehold_tests::rig::Monitor;
 use leasehold_tests::scenarios::Kind;
@@ -201,6 +202,7 @@ async fn scripts_touch_only_the_keys_they_declare() {
     assert_eq!(Everything::acquire(&grouping).await.use_all().await, Refusals::new());
     leasehold::Semaphore::new(&session, "reset", 1).unwrap().reset_limit().await.unwrap();
     release_together(&server).await;
+    run_a_job_and_list_it(&session).await;
     let mut declared: Vec<String> = Vec::new();
     for line in monitor.commands(&server).await {
         let (from, command) = line.split_once("] ").unwrap_or_default();
@@ -222,6 +224,20 @@ async fn scripts_touch_only_the_keys_they_declare() {
     }
     let missing: Vec<_> = scripts.values().filter(|it| !ran.contains(it.name())).collect();
     assert!(missing.is_empty(), "these never ran: {missing:?}");
+}
+
+async fn run_a_job_and_list_it(session: &leasehold::Session) {
+    let job = Job::new(session, "job", Schedule::every(SECOND)).expect("legal");
+    let has_run =
+        async || job.last_run().await.expect("a reply").is_some_and(|run| run.ended.is_some());
+    tokio::select! {
+        _ = job.run(async |_| ()) => {}
+        _ = eventually(TIMEOUT, "a run", has_run) => {}
+    }
+    let name = leasehold::Name::new("job");
+    let kinds = leasehold_lua::kinds().map(|verbs| verbs.kind).chain(["latch"]);
+    let objects: Vec<_> = kinds.map(|kind| (kind, &name)).collect();
+    leasehold_runtime::engine::survey(session, &objects).await.expect("a reply");
 }
 
 /// B145, I18: there are thousands of dead waiters before the first living one. A single call removes only a few hundred

@@ -1,12 +1,13 @@
-//! Jobs in several processes, whose clocks differ.
+//! Jobs in several processes, whose clocks differ, or which are replaced.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use futures_util::future::select_all;
 use leasehold_tests::{Server, Worker, eventually};
 use tokio::join;
 
-use crate::SECOND;
+use crate::{MS, SECOND};
 
 /// Runs the job in three processes for some ticks. Returns how often each tick was run.
 async fn runs(server: &Server, folder: &Path, how: &str) -> BTreeMap<u64, usize> {
@@ -42,4 +43,41 @@ async fn each_tick_is_run_once_by_all_processes_together() {
         join!(runs(&server, folder.path(), "job"), runs(&server, folder.path(), "lock"));
     assert!(job.values().all(|runs| *runs == 1), "{job:?}");
     assert!(lock.values().any(|runs| *runs > 1), "{lock:?}");
+}
+
+/// Each process is stopped while it runs a tick, or just when it completes one.
+#[tokio::test]
+async fn deployment_loses_no_tick_and_completes_none_twice() {
+    let (server, folder) = (Server::start(), tempfile::tempdir().expect("a folder"));
+    let file = folder.path().join("ticks");
+    let start = async || {
+        let (program, job) =
+            (env!("CARGO_BIN_EXE_job_worker"), format!("service:{}", file.display()));
+        let mut worker = Worker::start(program, &server.url(), &job, 30 * SECOND).await;
+        assert_eq!(worker.receive().await, "serving");
+        worker
+    };
+    let completed = || -> Vec<u64> {
+        let lines = std::fs::read_to_string(&file).unwrap_or_default();
+        lines.lines().map(|line| line.parse().expect("a tick")).collect()
+    };
+    let (mut workers, mut repeats) = (vec![start().await, start().await, start().await], 0);
+    for after in [0, 100, 199, 200, 201, 202] {
+        let runner = loop {
+            let (said, runner, _) =
+                select_all(workers.iter_mut().map(|it| Box::pin(it.receive()))).await;
+            if said == "first" {
+                break runner;
+            }
+            repeats += 1;
+        };
+        tokio::time::sleep(after * MS).await;
+        assert!(workers.swap_remove(runner).terminate().success());
+        workers.push(start().await);
+    }
+    let before = completed().len();
+    eventually(30 * SECOND, "two more ticks", async || completed().len() >= before + 2).await;
+    let ticks = completed();
+    assert!(ticks.windows(2).all(|pair| pair[0] + 1 == pair[1]), "{ticks:?}");
+    assert!(ticks.len() >= 6 && repeats > 0, "{} ticks, {repeats} repeats", ticks.len());
 }

@@ -45,6 +45,8 @@ fn documented_rights_are_those_that_scripts_use() {
     let mut needed = used(&[&mutex::scripts(), &fair::scripts(), &latch::scripts()]);
     needed.extend(["eval", "evalsha", "publish", "subscribe"].map(str::to_owned));
     assert_eq!(basic, needed);
+    let of_jobs = leasehold_lua::scripts().into_iter().filter(|it| it.name().starts_with("job/"));
+    assert!(used(&[&of_jobs.collect::<Vec<_>>()]).is_subset(&basic));
     let all = used(&[&rwlock::scripts(), &semaphore::scripts(), &multi::scripts()]);
     assert_eq!(special, all.difference(&needed).cloned().collect());
 }

@@ -1,10 +1,14 @@
 //! Each tick of a job has one run that ends.
 
+mod deployments;
+mod trouble;
+
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use leasehold_leader::{Job, Schedule};
+use leasehold_leader::{Closed, Job, LockOptions, Schedule, TickError};
 use leasehold_tests::scenarios::{Client, Kind, Rig};
+use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::client::{HAND_OVER, HOUR, MINUTE, MS, SECOND, spawn};
@@ -27,12 +31,18 @@ struct Run {
 struct Log {
     schedule: Schedule,
     takes: Duration,
+    options: LockOptions,
+    set: fn(Job) -> Job,
+    /// The run with this number panics.
+    panics: Option<usize>,
     runs: Arc<Mutex<Vec<Run>>>,
+    reports: Arc<Mutex<Vec<TickError>>>,
 }
 
 impl Log {
     fn new(schedule: Schedule, takes: Duration) -> Self {
-        Self { schedule, takes, runs: Arc::default() }
+        let (options, runs, reports) = Default::default();
+        Self { schedule, takes, options, set: |job| job, panics: None, runs, reports }
     }
 
     /// Starts processes that have the job.
@@ -40,14 +50,27 @@ impl Log {
         let mut clients = Vec::new();
         for _ in 0..processes {
             clients.push(rig.client().await);
-            self.start_in(rig, clients.last().unwrap(), clients.len() - 1);
+            drop(self.start_in(rig, clients.last().unwrap(), clients.len() - 1));
         }
         clients
     }
 
-    fn start_in(&self, rig: &Rig, client: &Client, process: usize) {
-        let (log, server) = (self.clone(), rig.simulation().1.clone());
-        let job = Job::new(client.session(), "job", self.schedule.clone()).unwrap();
+    fn job(&self, client: &Client) -> Job {
+        let job =
+            Job::with_options(client.session(), "job", self.schedule.clone(), self.options.clone());
+        let reports = self.reports.clone();
+        (self.set)(job.unwrap()).on_error(move |error| {
+            reports.lock().unwrap().extend(error.downcast_ref::<TickError>().cloned());
+        })
+    }
+
+    fn start_in(
+        &self,
+        rig: &Rig,
+        client: &Client,
+        process: usize,
+    ) -> JoinHandle<Result<(), Closed>> {
+        let (log, server, job) = (self.clone(), rig.simulation().1.clone(), self.job(client));
         let work = async move {
             job.run(async |tick| {
                 let due = tick.time().duration_since(SystemTime::UNIX_EPOCH).unwrap();
@@ -58,12 +81,24 @@ impl Log {
                     runs.push(run);
                     runs.len() - 1
                 };
+                assert_ne!(Some(number), log.panics, "this run panics on purpose");
                 sleep(log.takes).await;
                 log.runs.lock().unwrap()[number].ended = Some(server.time());
             })
             .await
         };
-        drop(spawn(client, work));
+        spawn(client, work)
+    }
+
+    fn reports(&self) -> Vec<TickError> {
+        self.reports.lock().unwrap().clone()
+    }
+
+    /// For each run: how many periods after the first one it was due, whether it was a repeat, and whether it ended.
+    fn story(&self, period: Duration) -> Vec<(u64, bool, bool)> {
+        let runs = self.runs();
+        let number = |run: &Run| (run.tick - runs[0].tick).as_secs() / period.as_secs();
+        runs.iter().map(|run| (number(run), run.is_repeat, run.ended.is_some())).collect()
     }
 
     fn runs(&self) -> Vec<Run> {

@@ -261,3 +261,39 @@ fn pauses_end_at_a_shutdown() {
         }
     });
 }
+
+/// The task of the leader is not polled, as if it were in a long step of its work.
+#[test]
+fn shutdown_waits_for_the_work_but_not_beyond_its_limit() {
+    for stops_in_time in [true, false] {
+        play(Kind::Mutex, async move |rig: &Rig| {
+            let (client, terms) = (rig.client().await, Terms::default());
+            let options = LockOptions::default().lease(3 * SECOND);
+            let role = Role::with_options(client.session(), "role", options).unwrap();
+            let mut leading = Box::pin(client.run(role.run(async |term| {
+                let _term = terms.begin("first", term.fencing_token().get());
+                sleep(DAY).await;
+            })));
+            timeout(SECOND, &mut leading).await.unwrap_err();
+            let _second = Candidate::new(rig, &terms, "second").await;
+
+            let (session, began) = (client.session().clone(), Instant::now());
+            let shutdown = spawn(&client, async move { session.shutdown(20 * SECOND).await });
+            sleep(19 * SECOND).await;
+            assert_eq!(terms.all().len(), 1, "the lease is still renewed");
+            if stops_in_time {
+                assert!(leading.await.is_err());
+                shutdown.await.unwrap().unwrap();
+                terms.reach(2).await;
+                assert_after(terms.all()[0].until.unwrap(), terms.last().from, Duration::ZERO);
+            } else {
+                assert_eq!(shutdown.await.unwrap().unwrap_err().unanswered, 1);
+                assert_after(began, Instant::now(), 20 * SECOND);
+                sleep(SECOND).await;
+                assert!(leading.await.is_err());
+                assert_eq!(terms.all().len(), 1, "the lock ends with its lease");
+                terms.reach(2).await;
+            }
+        });
+    }
+}

@@ -1,15 +1,12 @@
 //! A tick of a job has one first run, and no run follows one that was completed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use leasehold_leader::Tick;
 use tokio::time::Instant;
 
 use super::{Checker, State};
-
-/// How long a job may take to record a completed run while nothing disturbs it.
-const RECORDING: Duration = Duration::from_millis(50);
 
 /// The runs of a job, by the time of their tick.
 #[derive(Debug, Default)]
@@ -40,11 +37,5 @@ impl Checker {
 
     pub(crate) fn tick_completed(&self, label: &str, tick: &Tick) {
         self.state.lock().ticks.completed.insert(tick.time(), (label.to_owned(), Instant::now()));
-    }
-
-    /// The future of a job was dropped, perhaps before it had recorded its last run.
-    pub(crate) fn left_job(&self, label: &str) {
-        let completed = &mut self.state.lock().ticks.completed;
-        completed.retain(|_, (other, time)| other != label || time.elapsed() > RECORDING);
     }
 }

@@ -65,7 +65,6 @@ impl Client {
         };
         let ended = timeout(limit, job.run(run)).await;
         log!(world, "{label}: leaves the job: {ended:?}");
-        world.checker.left_job(label);
         world.checker.gave_up(label);
     }
 

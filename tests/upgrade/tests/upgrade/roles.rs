@@ -102,3 +102,29 @@ async fn interrupted_tick_is_repeated_once() {
     })
     .await;
 }
+
+/// The record of the job says that the tick is unfinished, and only its latch shows that the older process has done it.
+#[tokio::test]
+async fn tick_that_an_older_process_has_completed_is_not_repeated() {
+    both_ways(async |fleet| {
+        let (mut a, mut b) = (fleet.a("job").await, fleet.b("job").await);
+        let (midnight, mut gate) = tick_comes(fleet, &mut [&mut a, &mut b]).await;
+        next_tick(&mut a).await;
+        drop(a);
+        assert_eq!(gate.ask("force mutex").await, "1");
+        assert_eq!(next_tick(&mut b).await.attempt, format!("{midnight} repeat"));
+        b.run("finish").await;
+        gate.hold("acquire mutex").await;
+        drop(b);
+
+        // Two days later, the latch has expired too.
+        for _ in 0..2 {
+            fleet.approach_midnight(Duration::from_secs(600)).await;
+            fleet.approach_midnight(Duration::ZERO).await;
+        }
+        let mut late = fleet.current("job").await;
+        let (midnight, _gate) = tick_comes(fleet, &mut [&mut late]).await;
+        assert_eq!(next_tick(&mut late).await.attempt, format!("{midnight} first"));
+    })
+    .await;
+}

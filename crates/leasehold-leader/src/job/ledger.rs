@@ -1,0 +1,105 @@
+//! What a job keeps in Redis: its record, and a latch for each tick.
+//!
+//! The latch decides whether a tick was begun and done, because processes of the release 9957db0 know nothing else. So it
+//! is always written before the record.
+
+use futures_util::future::try_join_all;
+use leasehold_lua::job::{self, NEVER, Record, Run};
+use leasehold_lua::latch::{self, ArmReply, CountReply, Counter, LookReply};
+use leasehold_lua::{Call, LatchKeys, ObjectName, Reply};
+use leasehold_runtime::{BackendError, Name, Session, engine};
+use uuid::Uuid;
+
+use super::rules::latch_life_ms;
+use crate::schedule::Schedule;
+
+#[derive(Debug, Clone)]
+pub(super) struct Ledger {
+    pub(super) session: Session,
+    pub(super) name: Name,
+    pub(super) schedule: Schedule,
+}
+
+impl Ledger {
+    pub(super) async fn read(&self) -> Result<Record, BackendError> {
+        self.record(job::read(self.object())).await
+    }
+
+    /// Reads the record, and marks the tick `awaited_ms` as due if it has come.
+    pub(super) async fn look(&self, awaited_ms: u64) -> Result<Record, BackendError> {
+        let following_ms = self.schedule.around(awaited_ms).1;
+        self.record(job::look(self.object(), awaited_ms.min(NEVER), following_ms.min(NEVER))).await
+    }
+
+    /// Replaces the run that `before` has. Returns the present record, and whether that has worked.
+    pub(super) async fn write(
+        &self,
+        before: &Record,
+        run: Run,
+        ends: bool,
+    ) -> Result<(Record, bool), BackendError> {
+        let version = unique();
+        let after =
+            self.record(job::write(self.object(), &before.version, &version, run, ends)).await?;
+        let is_written = after.version == version.as_bytes();
+        Ok((after, is_written))
+    }
+
+    pub(super) async fn latches(&self, ticks: &[u64]) -> Result<Vec<LookReply>, BackendError> {
+        try_join_all(ticks.iter().copied().map(|tick_ms| self.latch(tick_ms))).await
+    }
+
+    /// Arms the latch of a tick, unless it is armed or open. Returns its generation.
+    pub(super) async fn arm(&self, tick_ms: u64) -> Result<u64, BackendError> {
+        let life_ms = latch_life_ms(tick_ms, self.schedule.around(tick_ms).1);
+        let call = latch::arm(&self.keys(tick_ms), &unique(), 1, life_ms);
+        Ok(ArmReply::decode(&self.ask(call).await?)?.generation)
+    }
+
+    /// Opens the latch of a tick, so that no process begins it again.
+    pub(super) async fn close_tick(&self, tick_ms: u64) -> Result<(), BackendError> {
+        loop {
+            let generation = self.arm(tick_ms).await?; // Redis may have lost it.
+            let call = latch::count_down(&self.keys(tick_ms), generation, Counter::Named(b"done"));
+            if let CountReply::Counted { .. } = CountReply::decode(&self.ask(call).await?)? {
+                return Ok(());
+            }
+        }
+    }
+
+    pub(super) async fn keep_alive(&self, tick_ms: u64) -> Result<(), BackendError> {
+        self.ask(latch::keep_alive(&self.keys(tick_ms))).await.map(drop)
+    }
+
+    async fn latch(&self, tick_ms: u64) -> Result<LookReply, BackendError> {
+        Ok(LookReply::decode(&self.ask(latch::look(&self.keys(tick_ms))).await?)?)
+    }
+
+    async fn record(&self, call: Call) -> Result<Record, BackendError> {
+        Ok(Record::decode(&self.ask(call).await?)?)
+    }
+
+    /// Unlike the methods of a `Latch`, this also works while the session is being shut down.
+    async fn ask(&self, call: Call) -> Result<Reply, BackendError> {
+        Box::pin(engine::ask(&self.session, |_| call)).await
+    }
+
+    fn object(&self) -> ObjectName<'_> {
+        let (prefix, group) = (self.session.prefix(), self.name.group());
+        ObjectName { prefix, kind: job::KIND, group, name: self.name.as_bytes() }
+    }
+
+    fn keys(&self, tick_ms: u64) -> LatchKeys {
+        let name = latch_name(&self.name, tick_ms);
+        LatchKeys::new(ObjectName { kind: "latch", name: &name, ..self.object() })
+    }
+}
+
+/// It is in the group of the job.
+pub(super) fn latch_name(job: &Name, tick_ms: u64) -> Vec<u8> {
+    [job.as_bytes(), format!("@{tick_ms}").as_bytes()].concat()
+}
+
+fn unique() -> String {
+    Uuid::new_v4().simple().to_string()
+}

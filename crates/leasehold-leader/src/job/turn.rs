@@ -1,0 +1,170 @@
+//! One turn with the lock of a job: find a tick to run, run it, and record how it has ended.
+
+use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use leasehold_lua::job::{Outcome, Record, Run};
+use leasehold_mutex::MutexGuard;
+use leasehold_runtime::{BackendError, engine};
+use tokio::time::timeout;
+
+use super::ledger::Ledger;
+use super::report::{Tick, TickError, time};
+use super::rules::{Step, decide, ticks_in_doubt};
+use super::watch::{PAUSE, Watch};
+use crate::candidate::{Candidate, Closed};
+
+pub(super) struct Turns<'a> {
+    pub(super) ledger: &'a Ledger,
+    pub(super) candidate: &'a Candidate,
+    pub(super) watch: &'a Watch<'a>,
+    pub(super) time_limit: Duration,
+}
+
+impl Turns<'_> {
+    /// Waits for the lock, and runs at most one tick. Returns whether there may be more to do.
+    pub(super) async fn take<F: Future<Output = ()>>(
+        &self,
+        work: &mut impl FnMut(Tick) -> F,
+    ) -> Result<bool, Closed> {
+        let guard = Box::pin(self.candidate.acquire()).await?;
+        let claiming = guard.while_held(Box::pin(self.claim()));
+        match self.candidate.unless_closed(claiming).await? {
+            Ok(Ok(Some((record, run)))) => self.run(guard, record, run, work).await?,
+            Ok(Ok(None)) => return self.release(guard).await.map(|()| false),
+            Ok(Err(error)) => {
+                self.release(guard).await?;
+                self.candidate.report(&error);
+                self.candidate.pause(PAUSE).await?;
+            }
+            Err(_lost) => {}
+        }
+        Ok(true)
+    }
+
+    /// Brings the record up to date, and records the attempt that is to begin, if there is one.
+    async fn claim(&self) -> Result<Option<(Record, Run)>, BackendError> {
+        let (ledger, name) = (self.ledger, || self.ledger.name.clone());
+        let mut record = self.watch.look().await?;
+        loop {
+            let ticks = ticks_in_doubt(&record, &ledger.schedule);
+            let latches = ledger.latches(&ticks).await?;
+            let latches: Vec<_> = ticks.into_iter().zip(latches).collect();
+            let step = decide(&record, &ledger.schedule, &latches);
+            let (run, news) = match step {
+                Step::Rest => return Ok(None),
+                Step::Begin(run) => {
+                    ledger.arm(run.tick_ms).await?;
+                    let (tick, attempt) = (time(run.tick_ms), run.attempts);
+                    (
+                        run,
+                        (attempt > 1).then(|| TickError::Repeated { name: name(), tick, attempt }),
+                    )
+                }
+                Step::Adopt(run) => (run, None),
+                Step::GiveUp(run) => {
+                    ledger.close_tick(run.tick_ms).await?;
+                    (run, Some(TickError::GivenUp { name: name(), tick: time(run.tick_ms) }))
+                }
+                Step::Forget(run) => {
+                    (run, Some(TickError::Forgotten { name: name(), tick: time(run.tick_ms) }))
+                }
+                Step::Ignore(run) => {
+                    let news = TickError::FromTheFuture { name: name(), tick: time(run.tick_ms) };
+                    (Run::default(), Some(news))
+                }
+            };
+            let is_written;
+            (record, is_written) = ledger.write(&record, run, false).await?;
+            if let Some(news) = news.filter(|_| is_written) {
+                self.candidate.report(&news);
+            }
+            if is_written && matches!(step, Step::Begin(_)) {
+                return Ok(Some((record, run)));
+            }
+        }
+    }
+
+    async fn run<F: Future<Output = ()>>(
+        &self,
+        guard: MutexGuard,
+        record: Record,
+        run: Run,
+        work: &mut impl FnMut(Tick) -> F,
+    ) -> Result<(), Closed> {
+        let tick =
+            Tick { at_ms: run.tick_ms, token: guard.fencing_token(), is_repeat: run.attempts > 1 };
+        // Dropping the work at its time limit may panic too.
+        let working = AssertUnwindSafe(timeout(self.time_limit, async { work(tick).await }));
+        // Unlike `while_held`, this keeps the result of work whose last step outlasted the lock: it must not run again.
+        let ended = tokio::select! {
+            biased;
+            closed = self.candidate.closed() => return Err(closed),
+            _ = guard.lost() => return Ok(()),
+            ended = Box::pin(working.catch_unwind()) => ended,
+        };
+        let outcome = match &ended {
+            Ok(Ok(())) => Outcome::Completed,
+            Ok(Err(_)) => Outcome::TimedOut,
+            Err(_) => Outcome::Panicked,
+        };
+        let result = Entry { ledger: self.ledger.clone(), record, run: Run { outcome, ..run } };
+        let mut ending = Ending(Some((guard, result)));
+        if outcome == Outcome::TimedOut {
+            let (name, tick) = (self.ledger.name.clone(), time(run.tick_ms));
+            self.candidate.report(&TickError::TimedOut { name, tick, limit: self.time_limit });
+        }
+        let guard = Box::pin(ending.record(self.candidate)).await;
+        if let Err(panic) = ended {
+            resume_unwind(panic);
+        }
+        let Some(guard) = guard else { return Ok(()) };
+        self.release(guard).await
+    }
+
+    /// If this fails, the lock is free when its lease ends. At a shutdown, the session goes on with it.
+    async fn release(&self, guard: MutexGuard) -> Result<(), Closed> {
+        self.candidate.unless_closed(Box::pin(guard.release())).await.map(drop)
+    }
+}
+
+/// How a run has ended, and the record with which it began.
+struct Entry {
+    ledger: Ledger,
+    record: Record,
+    run: Run,
+}
+
+impl Entry {
+    async fn write(&self) -> Result<(), BackendError> {
+        self.ledger.close_tick(self.run.tick_ms).await?;
+        self.ledger.write(&self.record, self.run, true).await.map(drop)
+    }
+}
+
+/// A run that has ended, until that is recorded. If the job's future is dropped in between, the session's thread takes
+/// over, because the tick would otherwise be completed twice.
+struct Ending(Option<(MutexGuard, Entry)>);
+
+impl Ending {
+    /// Tries until it has worked or the lock is lost, and returns the guard.
+    async fn record(&mut self, candidate: &Candidate) -> Option<MutexGuard> {
+        let (guard, entry) = self.0.as_ref()?;
+        while let Err(error) = entry.write().await {
+            candidate.report(&error);
+            if timeout(PAUSE, guard.lost()).await.is_ok() {
+                break;
+            }
+        }
+        self.0.take().map(|(guard, _)| guard)
+    }
+}
+
+impl Drop for Ending {
+    fn drop(&mut self) {
+        if let Some((guard, entry)) = self.0.take() {
+            engine::release_after(guard, async move { drop(entry.write().await) });
+        }
+    }
+}
