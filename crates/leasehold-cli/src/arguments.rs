@@ -6,9 +6,12 @@ use clap_complete::Shell;
 use crate::connect::Connection;
 use crate::doctor::Doctor;
 use crate::hold::{Lead, Lock, Semaphore};
+use crate::jobs::Job;
 use crate::latch::Latch;
-use crate::release::ForceRelease;
-use crate::show::{Inspect, Ls, Queue};
+use crate::limit::Limit;
+use crate::ls::Ls;
+use crate::release::{Cancel, ForceRelease};
+use crate::show::{Inspect, Queue};
 use crate::top::Top;
 
 /// Runs programs under distributed locks on Redis, and shows who holds them.
@@ -46,6 +49,12 @@ pub(crate) enum Verb {
     Queue(Queue),
     /// Take a lock away from its holder
     ForceRelease(ForceRelease),
+    /// Take a waiter out of the queue of a fair lock
+    Cancel(Cancel),
+    /// Show the limit of a semaphore, set it, or take it back
+    Limit(Limit),
+    /// Show the last and the next run of periodic jobs
+    Job(Job),
     /// Check whether the server is fit for locks
     Doctor(Doctor),
     /// Watch all locks live

@@ -12,6 +12,8 @@ use leasehold::{ConfigError, Event, Server, Session, SessionBuilder};
 use self::mapping::Rule;
 use self::tls::Tls;
 use crate::failure::Failure;
+use crate::messages::say;
+use crate::times;
 
 /// Where Redis is. The same settings as those of the library's sessions.
 #[derive(Args)]
@@ -61,7 +63,7 @@ pub(crate) struct Connection {
     )]
     mappings: Vec<Rule>,
     /// How long connecting may take
-    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = humantime::parse_duration, global = true)]
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = times::parse, global = true)]
     connect_timeout: Duration,
     #[command(flatten)]
     tls: Tls,
@@ -77,7 +79,7 @@ impl Connection {
         let builder = builder.map_addresses(move |host, port| mapping::apply(&rules, host, port));
         let builder = builder.on_event(|event| {
             if let Event::LimitDiffers { name, server, .. } = event {
-                eprintln!("leasehold: \"{name}\" keeps its limit of {server}");
+                say(format!("\"{name}\" keeps its limit of {server}"));
             }
         });
         Ok(Box::pin(builder.connect()).await?)

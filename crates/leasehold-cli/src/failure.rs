@@ -1,13 +1,14 @@
 //! Exit codes, and errors in words.
 
 use std::fmt;
-use std::io;
-use std::process::ExitCode;
+use std::io::{self, IsTerminal};
 
 use leasehold::latch::LatchError;
 use leasehold::{
     AcquireError, BackendError, BackendErrorKind, ConfigError, ConnectError, ExtendError,
 };
+
+use crate::messages::say;
 
 /// The arguments are wrong. Nothing was sent.
 pub(crate) const USAGE: u8 = 64;
@@ -43,6 +44,14 @@ impl Failure {
         Self::new(USAGE, text)
     }
 
+    /// I19: the argument is not repeated.
+    pub(crate) fn misplaced_address() -> Self {
+        Self::usage(
+            "an argument does not fit, and is not repeated because it may contain a password; \
+             an address belongs after --url, or in REDIS_URL",
+        )
+    }
+
     /// The command was not started.
     pub(crate) fn of_start(command: &str, error: &io::Error) -> Self {
         let code = if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
@@ -54,19 +63,27 @@ impl Failure {
         Self::new(by_signal(signal.as_raw()), "")
     }
 
-    /// The same failure with another exit code, if it is because the lock was busy.
-    pub(crate) fn with_busy_code(mut self, code: u8) -> Self {
-        if self.code == BUSY {
-            self.code = code;
+    /// The same failure with another exit code, if it is because the lock was busy. With 0, that is a success, and cron
+    /// must not send a mail about it.
+    pub(crate) fn with_busy_code(self, code: u8) -> Self {
+        match self.code {
+            BUSY if code == 0 && !io::stderr().is_terminal() => Self::new(code, ""),
+            BUSY => Self { code, ..self },
+            _ => self,
         }
-        self
     }
 
-    pub(crate) fn report(&self) -> ExitCode {
+    /// Whether it is the fault of the arguments.
+    pub(crate) fn is_usage(&self) -> bool {
+        [USAGE, CONFIG].contains(&self.code)
+    }
+
+    /// Says what has failed, and returns the exit code.
+    pub(crate) fn report(&self) -> u8 {
         if !self.text.is_empty() {
-            eprintln!("leasehold: {}", self.text);
+            say(&self.text);
         }
-        self.code.into()
+        self.code
     }
 }
 
@@ -81,9 +98,31 @@ impl fmt::Display for Failure {
     }
 }
 
+/// The options of the library, and the flags that set them.
+const FLAGS: [(&str, &str); 8] = [
+    ("connect_timeout", "--connect-timeout"),
+    ("expires_after", "--expires"),
+    ("hold_at_least", "--at-least"),
+    ("hold_at_most", "--max-hold"),
+    ("id", "--job"),
+    ("label", "--label"),
+    ("lease", "--ttl"),
+    ("prefix", "--prefix"),
+];
+
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
-        Self::usage(error.to_string())
+        let flag = |word: &str| FLAGS.iter().find(|(option, _)| *option == word).map(|it| it.1);
+        let text = error.to_string();
+        if flag(error.setting()).is_none() {
+            return Self::usage(text);
+        }
+        // The errors of these options contain no text of the user.
+        let words = text.split_inclusive([' ', ',']).map(|piece| {
+            let word = piece.trim_end_matches([' ', ',']);
+            piece.replace(word, flag(word).unwrap_or(word))
+        });
+        Self::usage(words.collect::<String>())
     }
 }
 
@@ -129,7 +168,7 @@ impl From<AcquireError> for Failure {
         let code = match &error {
             AcquireError::Backend { .. } => UNAVAILABLE,
             AcquireError::NeverFits { .. } => CONFIG,
-            AcquireError::Config(_) => USAGE,
+            AcquireError::Config(error) => return error.clone().into(),
             _ => BUSY,
         };
         Self::new(code, error.to_string())
@@ -141,7 +180,7 @@ impl From<ExtendError> for Failure {
     fn from(error: ExtendError) -> Self {
         let code = match &error {
             ExtendError::Lost(_) => BUSY,
-            ExtendError::Config(_) => USAGE,
+            ExtendError::Config(error) => return error.clone().into(),
             _ => UNAVAILABLE,
         };
         Self::new(code, format!("the command was not started: {error}"))
@@ -153,7 +192,13 @@ impl From<LatchError> for Failure {
     fn from(error: LatchError) -> Self {
         let code = match &error {
             LatchError::Backend { .. } | LatchError::Unknown { .. } => UNAVAILABLE,
-            LatchError::Config(_) => USAGE,
+            LatchError::Config(error) => return error.clone().into(),
+            LatchError::Expired { name } => {
+                return Self::new(
+                    BUSY,
+                    format!("the latch \"{name}\" expired before it opened (--expires)"),
+                );
+            }
             _ => BUSY,
         };
         Self::new(code, error.to_string())

@@ -8,9 +8,11 @@ use leasehold::{Latch as Handle, LatchOptions};
 
 use crate::connect::Connection;
 use crate::failure::{Failure, USAGE};
-use crate::hold::name;
-use crate::job::{self, Ended};
-use crate::signals::Signals;
+use crate::messages::say;
+use crate::pattern::name;
+use crate::program;
+use crate::supervisor::{End, GRACE, Patience, Supervisor, Terms};
+use crate::times;
 
 #[derive(Args)]
 pub(crate) struct Latch {
@@ -31,7 +33,7 @@ enum Verb {
         #[arg(long)]
         allow_empty: bool,
         /// The latch expires if no job is counted for this long
-        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = humantime::parse_duration)]
+        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = times::parse)]
         expires: Duration,
     },
     /// Count a job as finished. With a command, run it first, and count the job only if it succeeds
@@ -45,7 +47,7 @@ enum Verb {
         #[arg(long, requires = "command")]
         keep_alive: bool,
         /// The command and its arguments
-        #[arg(last = true)]
+        #[arg(trailing_var_arg = true)]
         command: Vec<OsString>,
     },
     /// Wait until the latch opens, and then run the command, if there is one
@@ -53,10 +55,10 @@ enum Verb {
         /// Name of the latch
         name: OsString,
         /// How long to wait [default: forever]
-        #[arg(short, long, value_name = "TIME", value_parser = humantime::parse_duration)]
+        #[arg(short, long, alias = "timeout", value_name = "TIME", value_parser = times::parse)]
         wait: Option<Duration>,
         /// The command and its arguments
-        #[arg(last = true)]
+        #[arg(trailing_var_arg = true)]
         command: Vec<OsString>,
     },
     /// Reset the latch, so that it can be armed again. Waiting processes get an error
@@ -78,16 +80,17 @@ pub(crate) async fn run(connection: &Connection, latch: Latch) -> Result<u8, Fai
             let options = options.expires_after(expires).allow_empty();
             let session = connection.open().await?;
             if !Handle::with_options(&session, name, options)?.arm(count).await? {
-                eprintln!("leasehold: the latch is already armed or open, and was not changed");
+                say("the latch is already armed or open, and was not changed");
             }
             Ok(0)
         }
         Verb::CountDown { name: given, job, keep_alive, command } => {
             let name = name(&given)?;
-            let mut signals = Signals::receive()?;
-            let session = connection.open().await?;
+            program::check(&command)?;
+            let mut supervisor = Supervisor::new(Patience::None)?;
+            let session = supervisor.wait_for(connection.open()).await?;
             let latch = Handle::new(&session, name)?;
-            let running = succeed(&command, &mut signals);
+            let running = succeed(&command, &mut supervisor);
             let code =
                 if keep_alive { latch.keep_alive_during(running).await? } else { running.await? };
             if code == 0 {
@@ -100,8 +103,9 @@ pub(crate) async fn run(connection: &Connection, latch: Latch) -> Result<u8, Fai
         }
         Verb::Wait { name: given, wait, command } => {
             let name = name(&given)?;
-            let mut signals = Signals::receive()?;
-            let session = connection.open().await?;
+            program::check(&command)?;
+            let mut supervisor = Supervisor::new(Patience::None)?;
+            let session = supervisor.wait_for(connection.open()).await?;
             let latch = Handle::with_options(&session, name, options)?;
             let opening = async {
                 match wait {
@@ -109,11 +113,8 @@ pub(crate) async fn run(connection: &Connection, latch: Latch) -> Result<u8, Fai
                     None => latch.wait().await,
                 }
             };
-            tokio::select! {
-                opened = opening => opened?,
-                signal = signals.next() => return Err(Failure::of_signal(signal)),
-            }
-            succeed(&command, &mut signals).await
+            supervisor.wait_for(opening).await?;
+            succeed(&command, &mut supervisor).await
         }
         Verb::Reset { name: given } => {
             let name = name(&given)?;
@@ -125,12 +126,13 @@ pub(crate) async fn run(connection: &Connection, latch: Latch) -> Result<u8, Fai
 }
 
 /// Runs the command and returns its exit code, or 0 if there is no command.
-async fn succeed(command: &[OsString], signals: &mut Signals) -> Result<u8, Failure> {
+async fn succeed(command: &[OsString], supervisor: &mut Supervisor) -> Result<u8, Failure> {
     if command.is_empty() {
         return Ok(0);
     }
-    match job::run(command, &[], None, signals).await? {
-        Ended::Itself(code) => Ok(code),
-        Ended::Stopped => unreachable!("a command without a lease is never stopped"),
+    let terms = Terms { environment: Vec::new(), grace: GRACE, lease: None };
+    match supervisor.run(command, terms).await? {
+        End::Exited(code) => Ok(code),
+        End::Lost => Err(std::io::Error::other("the command was killed with its warden").into()),
     }
 }

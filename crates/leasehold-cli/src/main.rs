@@ -2,26 +2,34 @@
 //!
 //! The contract of the commands that it runs is in the guide, `crates/leasehold/src/guide/command_line.md`. From the
 //! top:
-//! - `arguments` has all subcommands. `hold` and `latch` run commands; `show`, `release`, `doctor` and `top` are for
-//!   operators.
-//! - `job` runs a command for as long as a lock is held, with the help of `signals` and `warden`.
-//! - `inventory` asks Redis who holds and who waits, and `report` says it in JSON or tables.
-//! - `connect` opens the session, and `failure` has the exit codes.
+//! - `arguments` has all subcommands. `hold` and `latch` run commands; `ls`, `top`, `show`, `release`, `limit`, `jobs` and
+//!   `doctor` are for operators.
+//! - `supervisor` runs a command for as long as a lock is held, with the help of `signals`.
+//! - `inventory` asks Redis who holds and who waits, and `report` says it in JSON or, with `columns`, in tables.
+//! - `connect` opens the session, `failure` has the exit codes, and `messages` writes to standard error.
 
 mod arguments;
+mod columns;
 mod connect;
 mod doctor;
 mod failure;
 mod hold;
 mod inventory;
-mod job;
+mod jobs;
+mod kind;
 mod latch;
+mod limit;
+mod ls;
+mod messages;
+mod pattern;
+mod program;
 mod release;
 mod report;
 mod show;
 mod signals;
+mod supervisor;
+mod times;
 mod top;
-mod warden;
 
 use std::process::ExitCode;
 
@@ -34,26 +42,20 @@ use crate::failure::{Failure, USAGE};
 /// Everything happens on this thread, except for the renewals, for which the session has a thread of its own.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    if warden::is_called() {
-        return warden::guard().await;
+    if supervisor::is_warden() {
+        return supervisor::serve_as_warden().await;
     }
-    let arguments = match Arguments::try_parse() {
-        Ok(arguments) => arguments,
-        Err(error) if may_quote_a_password(&error) => {
-            let text = "an argument does not fit, and is not repeated because it may contain a password; \
-                        an address belongs after --url, or in REDIS_URL";
-            return Failure::usage(text).report();
-        }
+    let code = match Arguments::try_parse() {
+        Ok(arguments) => run(arguments).await.unwrap_or_else(|failure| failure.report()),
+        Err(error) if may_quote_a_password(&error) => Failure::misplaced_address().report(),
         Err(error) => {
-            let code = if error.use_stderr() { USAGE } else { 0 };
             drop(error.print()); // Nobody is left to read an error.
-            return code.into();
+            if error.use_stderr() { USAGE } else { 0 }
         }
     };
-    match run(arguments).await {
-        Ok(code) => code.into(),
-        Err(failure) => failure.report(),
-    }
+    messages::flush();
+    signals::die_after_ctrl_c(code);
+    code.into()
 }
 
 /// I19: whether the error repeats an argument that looks like an address, or like a piece of one.
@@ -76,12 +78,15 @@ async fn run(Arguments { connection, verb }: Arguments) -> Result<u8, Failure> {
         Verb::Semaphore(semaphore) => Box::pin(hold::semaphore(&connection, semaphore)).await,
         Verb::Lead(lead) => Box::pin(hold::lead(&connection, lead)).await,
         Verb::Latch(latch) => Box::pin(latch::run(&connection, latch)).await,
-        Verb::Ls(ls) => show::ls(&connection, ls).await,
+        Verb::Ls(ls) => ls::run(&connection, ls).await,
         Verb::Inspect(inspect) => show::inspect(&connection, inspect).await,
         Verb::Queue(queue) => show::queue(&connection, queue).await,
-        Verb::ForceRelease(force) => release::run(&connection, force).await,
+        Verb::ForceRelease(force) => release::force(&connection, force).await,
+        Verb::Cancel(cancel) => release::cancel(&connection, cancel).await,
+        Verb::Limit(limit) => limit::run(&connection, limit).await,
+        Verb::Job(job) => jobs::run(&connection, job).await,
         Verb::Doctor(doctor) => doctor::run(&connection, doctor).await,
-        Verb::Top(top) => top::run(&connection, top).await,
+        Verb::Top(top) => Box::pin(top::run(&connection, top)).await,
         Verb::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Arguments::command(), "leasehold", &mut script);

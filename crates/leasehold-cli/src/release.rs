@@ -1,15 +1,19 @@
-//! `force-release`: takes a lock away from its holder.
+//! `force-release` takes a lock away from its holder, and `cancel` ends a wait.
 
 use clap::{Args, ValueEnum};
+use leasehold::FairLock;
 
 use crate::connect::Connection;
 use crate::failure::Failure;
-use crate::inventory::{Kind, holds};
-use crate::report::{Holder, Lock, Locks, Output, table};
+use crate::inventory::holds;
+use crate::kind::Kind;
+use crate::messages::say;
+use crate::pattern::FullName;
+use crate::report::{Holder, Lock, Locks, Output, Waiter, table};
 use crate::show::Named;
 
-/// Nobody held the lock any more.
-const NOTHING_DONE: u8 = 1;
+/// There was nothing to end or to change.
+pub(crate) const NOTHING_DONE: u8 = 1;
 
 #[derive(Args)]
 pub(crate) struct ForceRelease {
@@ -25,8 +29,22 @@ pub(crate) struct ForceRelease {
     output: Output,
 }
 
+#[derive(Args)]
+pub(crate) struct Cancel {
+    #[command(flatten)]
+    lock: FullName,
+    /// The waiter to remove, as `queue` shows it. If it has got the lock meanwhile, it keeps it
+    #[arg(long, required_unless_present = "all")]
+    trace: Option<String>,
+    /// Remove all waiters
+    #[arg(long, conflicts_with = "trace")]
+    all: bool,
+    #[command(flatten)]
+    output: Output,
+}
+
 /// Ends holds, and prints them.
-pub(crate) async fn run(connection: &Connection, force: ForceRelease) -> Result<u8, Failure> {
+pub(crate) async fn force(connection: &Connection, force: ForceRelease) -> Result<u8, Failure> {
     let name = force.lock.name()?;
     let session = connection.open().await?;
     let kinds = force.lock.kind.map_or_else(|| Kind::value_variants().to_vec(), |it| vec![it]);
@@ -43,13 +61,46 @@ pub(crate) async fn run(connection: &Connection, force: ForceRelease) -> Result<
         }
     }
     if locks.is_empty() {
-        eprintln!("leasehold: nobody holds it like that (any more)");
+        say("nobody holds it like that (any more)");
     }
     let code = if locks.is_empty() { NOTHING_DONE } else { 0 };
     force.output.print(Locks { locks }, |ended| {
         let holders = ended.locks.iter().flat_map(|lock| &lock.holders);
         let holders = holders.map(|holder| [holder.title()]);
         table(["RELEASED; IT MAY STILL BE WORKING FOR A MOMENT"], holders)
+    })?;
+    Ok(code)
+}
+
+/// Removes waiters, and prints them.
+pub(crate) async fn cancel(connection: &Connection, cancel: Cancel) -> Result<u8, Failure> {
+    let name = cancel.lock.read()?;
+    let lock = FairLock::new(&connection.open().await?, name.clone())?;
+    let is_meant = |waiter: &leasehold::Waiter| {
+        cancel.trace.as_ref().is_none_or(|trace| *trace == waiter.trace.to_string())
+    };
+    // A call removes only the first waiters. New ones may keep coming, so this ends after as many as there are now.
+    let (wanted, mut waiters) =
+        (if cancel.all { lock.queue().await?.length } else { 1 }, Vec::new());
+    while (waiters.len() as u64) < wanted {
+        let removed = lock.cancel(is_meant).await?;
+        if removed.is_empty() {
+            break;
+        }
+        waiters.extend(removed.into_iter().map(Waiter::from));
+    }
+    let (code, locks) = if waiters.is_empty() {
+        say(format!(
+            "no such waiter of the fair lock \"{name}\"; other kinds cannot cancel a wait"
+        ));
+        (NOTHING_DONE, Vec::new())
+    } else {
+        let waiting = lock.queue().await?.length;
+        (0, vec![Lock { waiters, waiting, ..Lock::new(Kind::Fair, &name) }])
+    };
+    cancel.output.print(Locks { locks }, |ended| {
+        let waiters = ended.locks.iter().flat_map(|lock| &lock.waiters);
+        table(["CANCELLED"], waiters.map(|waiter| [waiter.title()]))
     })?;
     Ok(code)
 }

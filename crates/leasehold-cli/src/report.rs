@@ -3,7 +3,6 @@
 //! The guide documents the JSON, so its fields keep their names and meanings. Later versions may add some.
 
 use std::io::{Write, stdout};
-use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use comfy_table::{Table, presets};
@@ -11,7 +10,8 @@ use leasehold::Name;
 use serde::Serialize;
 
 use crate::failure::Failure;
-use crate::inventory::Kind;
+use crate::kind::Kind;
+use crate::times::{millis, short};
 
 #[derive(Args)]
 pub(crate) struct Output {
@@ -34,7 +34,7 @@ struct Document<T: Serialize> {
     content: T,
 }
 
-/// The JSON output of `ls`, `inspect`, `queue` and `force-release`.
+/// The JSON output of the commands that show or change a lock.
 #[derive(Serialize)]
 pub(crate) struct Locks {
     pub(crate) locks: Vec<Lock>,
@@ -81,6 +81,10 @@ pub(crate) struct Waiter {
 }
 
 impl Output {
+    pub(crate) fn is_json(&self) -> bool {
+        self.format == Format::Json
+    }
+
     /// Prints `content` as JSON or as a `table`, and returns the exit code 0.
     pub(crate) fn print<T: Serialize>(
         &self,
@@ -140,6 +144,11 @@ impl Lock {
         }
     }
 
+    /// A free semaphore is not, although it still has a limit.
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.kind == Kind::Latch || !self.holders.is_empty() || self.waiting > 0
+    }
+
     /// The name, as `group/name` if it is in a group, without control characters.
     pub(crate) fn title(&self) -> String {
         let group = self.group.iter().map(|group| format!("{group}/"));
@@ -150,7 +159,7 @@ impl Lock {
     pub(crate) fn summary(&self) -> [String; 7] {
         let time = |ms: Option<u64>| ms.map(short).unwrap_or_default();
         [
-            format!("{:?}", self.kind).to_lowercase(),
+            self.kind.as_str().to_owned(),
             self.title(),
             self.held_by(),
             time(self.longest_hold()),
@@ -202,12 +211,16 @@ impl Holder {
 }
 
 impl Waiter {
+    pub(crate) fn title(&self) -> String {
+        title(&self.label, &self.host, self.pid)
+    }
+
     /// The columns AHEAD, WAITER, TRACE and WAITING FOR, and one without a title that marks silent waiters.
     pub(crate) fn row(&self) -> [String; 5] {
         let state = if self.alive { "" } else { "silent" };
         [
             self.position.to_string(),
-            title(&self.label, &self.host, self.pid),
+            self.title(),
             self.trace.clone(),
             short(self.waiting_ms),
             state.into(),
@@ -269,7 +282,7 @@ fn is_control(it: char) -> bool {
 }
 
 /// JSON in which all control characters are escaped. The format requires that only for those below the space.
-fn json(content: &impl Serialize) -> std::io::Result<String> {
+pub(crate) fn json(content: &impl Serialize) -> std::io::Result<String> {
     let mut text = String::new();
     for it in serde_json::to_string_pretty(content)?.chars() {
         if it > ' ' && is_control(it) {
@@ -281,26 +294,9 @@ fn json(content: &impl Serialize) -> std::io::Result<String> {
     Ok(text)
 }
 
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// A duration in a short form, such as `9.9s` or `1m 1s`.
-fn short(ms: u64) -> String {
-    if ms < 10_000 {
-        return format!("{}.{}s", ms / 1000, ms % 1000 / 100);
-    }
-    humantime::format_duration(Duration::from_secs(ms / 1000)).to_string()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn times_are_short() {
-        assert_eq!([0, 999, 9_999, 61_500].map(short), ["0.0s", "0.9s", "9.9s", "1m 1s"]);
-    }
 
     #[test]
     fn control_characters_never_reach_the_terminal() {

@@ -1,25 +1,15 @@
-//! `ls`, `inspect` and `queue`: who holds, and who waits.
-
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStrExt;
+//! `inspect` and `queue`: who holds, and who waits.
 
 use clap::Args;
 use leasehold::Name;
 
 use crate::connect::Connection;
 use crate::failure::Failure;
-use crate::hold::name;
-use crate::inventory::{Kind, all, named};
+use crate::inventory::named;
+use crate::kind::Kind;
+use crate::messages::say;
+use crate::pattern::FullName;
 use crate::report::{Lock, Locks, Output, SUMMARY, table};
-
-#[derive(Args)]
-pub(crate) struct Ls {
-    /// Only names that contain this text
-    #[arg(default_value = "")]
-    text: String,
-    #[command(flatten)]
-    output: Output,
-}
 
 #[derive(Args)]
 pub(crate) struct Inspect {
@@ -40,11 +30,8 @@ pub(crate) struct Queue {
 /// The lock to show or release.
 #[derive(Args)]
 pub(crate) struct Named {
-    /// Name of the lock
-    name: OsString,
-    /// Its group, if it is in one
-    #[arg(long)]
-    group: Option<OsString>,
+    #[command(flatten)]
+    full: FullName,
     /// Only a lock of this kind
     #[arg(long)]
     pub(crate) kind: Option<Kind>,
@@ -52,23 +39,14 @@ pub(crate) struct Named {
 
 impl Named {
     pub(crate) fn name(&self) -> Result<Name, Failure> {
-        let Some(group) = &self.group else { return name(&self.name) };
-        let name = Name::in_group(group.as_bytes(), self.name.as_bytes());
-        name.validate()?;
-        Ok(name)
+        self.full.read()
     }
-}
-
-pub(crate) async fn ls(connection: &Connection, ls: Ls) -> Result<u8, Failure> {
-    let session = connection.open().await?;
-    let locks = all(&session, &ls.text).await?;
-    ls.output.print(Locks { locks }, |found| table(SUMMARY, found.locks.iter().map(Lock::summary)))
 }
 
 pub(crate) async fn inspect(connection: &Connection, it: Inspect) -> Result<u8, Failure> {
     let found = find(connection, &it.lock).await?;
     if found.locks.is_empty() {
-        eprintln!("leasehold: nobody holds or waits for \"{}\"", it.lock.name()?);
+        say(format!("nobody holds or waits for \"{}\"", it.lock.name()?));
     }
     it.output.print(found, |found| found.locks.iter().map(details).collect::<Vec<_>>().join("\n\n"))
 }
@@ -76,7 +54,7 @@ pub(crate) async fn inspect(connection: &Connection, it: Inspect) -> Result<u8, 
 pub(crate) async fn queue(connection: &Connection, it: Queue) -> Result<u8, Failure> {
     let found = find(connection, &it.lock).await?;
     if found.locks.iter().all(|lock| lock.waiting == 0) {
-        eprintln!("leasehold: nobody waits for \"{}\"", it.lock.name()?);
+        say(format!("nobody waits for \"{}\"", it.lock.name()?));
     }
     it.output.print(found, |found| {
         let queues = found.locks.iter().map(waiters).filter(|queue| !queue.is_empty());

@@ -1,18 +1,38 @@
-//! Signals that are for the command.
+//! The signals that this process receives.
 
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
-use std::task::Poll;
+use std::os::unix::net::UnixStream;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Poll, ready};
 
-use rustix::process::Signal;
-use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
+use rustix::process::{Signal, getpid};
+use signal_hook::iterator::backend::SignalDelivery;
+use signal_hook::iterator::exfiltrator::WithRawSiginfo;
+
+use crate::failure::by_signal;
 
 const FORWARDED: [Signal; 6] =
     [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM, Signal::USR1, Signal::USR2];
 
-/// The signals that this process receives. None of them ends it any more.
+static HAS_SEEN_CTRL_C: AtomicBool = AtomicBool::new(false);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Received {
+    pub(crate) signal: Signal,
+    /// It comes from a key, so the terminal has sent it to the whole process group.
+    pub(crate) is_typed: bool,
+}
+
+/// The signals that are for the command, and `SIGCHLD`. None of them ends this process any more.
 #[derive(Debug)]
-pub(crate) struct Signals(Vec<(Signal, Stream)>);
+pub(crate) struct Signals {
+    delivery: SignalDelivery<UnixStream, WithRawSiginfo>,
+    /// Becomes readable when a signal arrives.
+    alarm: tokio::net::UnixStream,
+    received: VecDeque<Received>,
+}
 
 impl Signals {
     /// Begins to receive the signals, except for those that the caller has switched off: `nohup` does that, and the
@@ -20,19 +40,56 @@ impl Signals {
     pub(crate) fn receive() -> io::Result<Self> {
         let ignored = ignored();
         let wanted = FORWARDED.into_iter().filter(|it| ignored & (1 << (it.as_raw() - 1)) == 0);
-        let streams = wanted.map(|it| Ok((it, signal(SignalKind::from_raw(it.as_raw()))?)));
-        streams.collect::<io::Result<_>>().map(Self)
+        let numbers = wanted.chain([Signal::CHILD]).map(Signal::as_raw);
+        let (reader, writer) = UnixStream::pair()?;
+        reader.set_nonblocking(true)?;
+        let alarm = tokio::net::UnixStream::from_std(reader.try_clone()?)?;
+        let delivery = SignalDelivery::with_pipe(reader, writer, WithRawSiginfo, numbers)?;
+        Ok(Self { delivery, alarm, received: VecDeque::new() })
     }
 
-    /// The next signal.
-    pub(crate) async fn next(&mut self) -> Signal {
+    /// The next signal that has arrived, even if the runtime has not noticed it yet.
+    pub(crate) fn take(&mut self) -> Option<Received> {
+        for info in self.delivery.pending() {
+            let Some(signal) = Signal::from_named_raw(info.si_signo) else { continue };
+            // On Linux, the code of a signal from a process is at most 0. Elsewhere, guess.
+            let is_from_terminal =
+                if cfg!(target_os = "linux") { info.si_code > 0 } else { has_terminal() };
+            let is_typed = [Signal::INT, Signal::QUIT].contains(&signal) && is_from_terminal;
+            HAS_SEEN_CTRL_C.fetch_or(is_typed && signal == Signal::INT, Ordering::Relaxed);
+            self.received.push_back(Received { signal, is_typed });
+        }
+        self.received.pop_front()
+    }
+
+    /// The next signal. Each poll finds one that has arrived, so a biased `select!` sees Ctrl-C before its effects.
+    pub(crate) async fn next(&mut self) -> Received {
         poll_fn(|context| {
-            let mut streams = self.0.iter_mut();
-            let received = streams
-                .find_map(|(signal, it)| it.poll_recv(context).is_ready().then_some(*signal));
-            received.map_or(Poll::Pending, Poll::Ready)
+            loop {
+                if let Some(received) = self.take() {
+                    return Poll::Ready(received);
+                }
+                if ready!(self.alarm.poll_read_ready(context)).is_err() {
+                    return Poll::Pending; // The runtime is ending.
+                }
+                drop(self.alarm.try_read(&mut [0; 64])); // Tells the runtime when it is empty.
+            }
         })
         .await
+    }
+}
+
+/// Whether this process has a controlling terminal, whatever its standard streams are.
+pub(crate) fn has_terminal() -> bool {
+    std::fs::File::open("/dev/tty").is_ok()
+}
+
+/// A shell ends its script after Ctrl-C only if the command has died of it. It shows the same exit code either way.
+pub(crate) fn die_after_ctrl_c(code: u8) {
+    let number = Signal::INT.as_raw();
+    // The first process of a container cannot die of its own signal.
+    if code == by_signal(number) && HAS_SEEN_CTRL_C.load(Ordering::Relaxed) && !getpid().is_init() {
+        drop(signal_hook::low_level::emulate_default_handler(number));
     }
 }
 

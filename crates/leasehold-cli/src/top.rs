@@ -1,66 +1,80 @@
-//! `top`: all locks, live.
+//! `top`: all locks, live. `tour` reads them at a pace that Redis hardly notices, and `board` keeps those worth showing.
 
-use std::cmp::Reverse;
+mod board;
+mod pace;
+mod screen;
+mod tour;
+
+use std::cell::RefCell;
 use std::pin::pin;
 use std::time::Duration;
 
 use clap::Args;
-use futures_util::{StreamExt, stream};
+use clap::builder::{OsStringValueParser, TypedValueParser};
 use leasehold::Session;
-use ratatui::crossterm::event::{self, Event, KeyCode, KeyModifiers};
-use ratatui::layout::{Constraint, Layout};
-use ratatui::style::{Style, Stylize};
-use ratatui::text::Line;
-use ratatui::widgets::{Row, Table, TableState};
-use ratatui::{DefaultTerminal, Frame};
+use ratatui::DefaultTerminal;
+use ratatui::crossterm::event::{self, Event};
+use rustix::process::Signal;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::time::{MissedTickBehavior, interval};
 
+use self::board::Board;
+use self::screen::Screen;
+use self::tour::Tour;
 use crate::connect::Connection;
 use crate::failure::Failure;
-use crate::inventory::all;
-use crate::report::{Lock, SUMMARY};
+use crate::pattern::Pattern;
+use crate::signals::Signals;
+use crate::times;
+
+const REDRAW: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub(crate) struct Top {
-    /// Only names that contain this text
-    #[arg(default_value = "")]
-    text: String,
-    /// How long to pause between updates. Each update reads the names of all keys on the server
-    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = humantime::parse_duration)]
+    /// Only names that contain this text, or that match it as a pattern with * and ?
+    #[arg(default_value = "", value_parser = OsStringValueParser::new().map(Pattern::from))]
+    text: Pattern,
+    /// How long to pause between updates. With many keys they take longer, so that Redis spends less than 5 % of its time
+    /// on them
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = times::parse)]
     every: Duration,
-}
-
-/// The contents of the screen.
-#[derive(Default)]
-struct Screen {
-    locks: Vec<Lock>,
-    /// The error of the last update, if it failed.
-    trouble: Option<String>,
-    selected: TableState,
+    /// How many locks to show: those with the longest waits, and then those that are held longest
+    #[arg(long, value_name = "N", default_value = "200", value_parser = clap::value_parser!(u16).range(1..=10_000))]
+    limit: u16,
 }
 
 /// Shows the locks until somebody presses `q`.
 pub(crate) async fn run(connection: &Connection, top: Top) -> Result<u8, Failure> {
     let session = connection.open().await?;
-    let mut terminal = ratatui::try_init()?;
-    let shown = show(&mut terminal, &session, &top).await;
-    ratatui::restore();
+    let mut signals = Signals::receive()?;
+    let no_terminal =
+        |_| Failure::usage("top needs a terminal; `leasehold ls` prints the locks once");
+    let mut terminal = ratatui::try_init().map_err(no_terminal)?;
+    let shown = show(&mut terminal, &session, &top, &mut signals).await;
+    drop(ratatui::try_restore()); // The terminal may be gone.
     shown.map(|()| 0)
 }
 
-async fn show(terminal: &mut DefaultTerminal, session: &Session, top: &Top) -> Result<(), Failure> {
-    // The pause begins when an update is complete. Otherwise, updates of a large server would follow without a pause.
-    let looks = stream::unfold(Duration::ZERO, |pause| async move {
-        tokio::time::sleep(pause).await;
-        Some((all(session, &top.text).await, top.every))
-    });
-    let (mut looks, mut events, mut screen) = (pin!(looks), events(), Screen::default());
+async fn show(
+    terminal: &mut DefaultTerminal,
+    session: &Session,
+    top: &Top,
+    signals: &mut Signals,
+) -> Result<(), Failure> {
+    let board = RefCell::new(Board::new(top.limit.into()));
+    let mut touring = pin!(Tour::new(session, &top.text, &board, top.every).run());
+    let (mut events, mut screen, mut redraw) = (events(), Screen::default(), interval(REDRAW));
+    redraw.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        terminal.draw(|frame| screen.draw(frame))?;
         tokio::select! {
-            Some(found) = looks.next() => screen.update(found),
+            never = &mut touring => match never {},
             event = events.recv() => if screen.is_left_by(event) { return Ok(()) },
+            received = signals.next() => if received.signal != Signal::CHILD {
+                return Err(Failure::of_signal(received.signal));
+            },
+            _ = redraw.tick() => if !board.borrow_mut().take_news() { continue },
         }
+        terminal.draw(|frame| screen.draw(&board.borrow(), frame))?;
     }
 }
 
@@ -72,99 +86,4 @@ fn events() -> UnboundedReceiver<Event> {
         move || while event::read().is_ok_and(|event| sender.send(event).is_ok()) {},
     );
     events
-}
-
-impl Screen {
-    /// Shows the locks that were found, those with the longest wait first, and then those that are held longest. After
-    /// an error, the old ones stay on the screen.
-    fn update(&mut self, found: Result<Vec<Lock>, Failure>) {
-        match found {
-            Ok(mut locks) => {
-                locks.sort_by_key(|lock| Reverse((lock.oldest_wait(), lock.longest_hold())));
-                (self.locks, self.trouble) = (locks, None);
-            }
-            Err(failure) => self.trouble = Some(failure.to_string()),
-        }
-    }
-
-    /// Handles an event, such as an arrow key. Returns whether to exit: the user wants to, or the terminal was closed.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "other keys do nothing")]
-    fn is_left_by(&mut self, event: Option<Event>) -> bool {
-        let Some(event) = event else { return true };
-        let Some(key) = event.as_key_press_event() else { return false };
-        match key.code {
-            KeyCode::Down => self.selected.select_next(),
-            KeyCode::Up => self.selected.select_previous(),
-            KeyCode::Char('c') => return key.modifiers.contains(KeyModifiers::CONTROL),
-            code => return [KeyCode::Char('q'), KeyCode::Esc].contains(&code),
-        }
-        false
-    }
-
-    fn draw(&mut self, frame: &mut Frame<'_>) {
-        let [top, rest] =
-            Layout::vertical([Constraint::Length(1), Constraint::Fill(1)]).areas(frame.area());
-        let waiting: u64 = self.locks.iter().map(|lock| lock.waiting).sum();
-        let locks = if self.locks.len() == 1 { "lock" } else { "locks" };
-        let title = format!("{} {locks}, {waiting} waiting. Press q to quit", self.locks.len());
-        let title = match &self.trouble {
-            Some(trouble) => Line::from(format!("out of date: {trouble}")).red(),
-            None => Line::from(title),
-        };
-        frame.render_widget(title, top);
-        let widths = [
-            Constraint::Length(9),
-            Constraint::Fill(2),
-            Constraint::Fill(3),
-            Constraint::Length(10),
-            Constraint::Length(7),
-            Constraint::Length(5),
-            Constraint::Length(11),
-        ];
-        let rows = self.locks.iter().map(|lock| {
-            let row = Row::new(lock.summary());
-            if lock.waiting > 0 { row.yellow() } else { row }
-        });
-        let table = Table::new(rows, widths)
-            .header(Row::new(SUMMARY).bold())
-            .row_highlight_style(Style::new().reversed());
-        frame.render_stateful_widget(table, rest, &mut self.selected);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use leasehold::Name;
-    use ratatui::Terminal;
-    use ratatui::backend::TestBackend;
-
-    use super::*;
-    use crate::inventory::Kind;
-    use crate::report::Waiter;
-
-    fn drawn(screen: &mut Screen) -> String {
-        let mut terminal = Terminal::new(TestBackend::new(100, 4)).unwrap();
-        terminal.draw(|frame| screen.draw(frame)).unwrap();
-        terminal.backend().to_string()
-    }
-
-    #[test]
-    fn awaited_locks_come_first_and_trouble_keeps_them() {
-        let lock = |name, waiting_ms: Option<u64>| {
-            let waiters = waiting_ms.map(Waiter::of_age).into_iter().collect();
-            Lock { waiters, ..Lock::new(Kind::Mutex, &Name::new(name)) }
-        };
-        let mut screen = Screen::default();
-        screen.update(Ok(vec![
-            lock("free", None),
-            lock("late", Some(9_000)),
-            lock("new", Some(7)),
-        ]));
-        let shown = drawn(&mut screen);
-        let places = ["3 locks", "OLDEST WAIT", "late", "new"].map(|text| shown.find(text));
-        assert!(places.is_sorted() && places[0].is_some(), "{shown}");
-        screen.update(Err(Failure::usage("no answer")));
-        let shown = drawn(&mut screen);
-        assert!(shown.contains("out of date: no answer") && shown.contains("late"), "{shown}");
-    }
 }

@@ -1,28 +1,21 @@
 //! No command runs without its lock, whatever happens to this program, the network or the lock.
 
-use std::fs::File;
-use std::io::{ErrorKind, Read};
-use std::process::Command;
-use std::time::Duration;
-
 use leasehold::{Any, Guard, LockOptions, Mutex};
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{mutex, session};
 use leasehold_tests::{FaultProxy, Server, eventually};
-use rustix::fs::{Mode, OFlags};
 use rustix::process::Signal;
-use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
-use crate::running::Running;
+use crate::pipe::Pipe;
+use crate::running::{PATIENCE, Running};
 use crate::{ended, leasehold};
 
-const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Its second process ignores warnings. Both have a pipe that nobody else has, and end when its file is gone.
+/// Its second process ignores warnings, and is an orphan in a session of its own. Both have a pipe that nobody else
+/// has, and end when its file is gone.
 const TWO_PROCESSES: &str = "exec >\"$0\"; trap \"echo warned; $1\" TERM
-    (trap '' TERM; while [ -p \"$0\" ]; do sleep 0.1; done) &
-    echo ready; while [ -p \"$0\" ]; do sleep 0.1; done";
+    (trap '' TERM; setsid sh -c 'echo ready; while [ -p \"$0\" ]; do sleep 0.1; done' \"$0\" &)
+    while [ -p \"$0\" ]; do sleep 0.1; done";
 
 /// A command under the lock `a`, and somebody else who waits for that lock.
 struct Scene {
@@ -36,8 +29,8 @@ struct Scene {
 /// The first process of the command does `when_warned`.
 async fn scene(server: Server, url: &str, when_warned: &str) -> Scene {
     let mut command = Pipe::new();
-    let path = command.folder.path().join("pipe");
-    let script = ["--", "sh", "-c", TWO_PROCESSES, path.to_str().expect("UTF-8"), when_warned];
+    let path = command.path();
+    let script = ["--", "sh", "-c", TWO_PROCESSES, &path, when_warned];
     let arguments = [&["lock", "a", "--ttl", "6s"], &script[..]].concat();
     let running = Running::start(&mut leasehold(url, &arguments));
     command.hear("ready").await;
@@ -45,38 +38,6 @@ async fn scene(server: Server, url: &str, when_warned: &str) -> Scene {
     let lock = mutex(&session, "a", LockOptions::default());
     let next = Kind::Mutex.lock(&session, "a", LockOptions::default()).waiter(1).await;
     Scene { server, running, command, lock, next }
-}
-
-/// The kernel knows at any moment whether a process is left that could write to it.
-struct Pipe {
-    folder: TempDir,
-    reader: File,
-    heard: String,
-}
-
-impl Pipe {
-    fn new() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("pipe");
-        assert!(Command::new("mkfifo").arg(&path).status().is_ok_and(|it| it.success()));
-        let flags = OFlags::RDONLY | OFlags::NONBLOCK;
-        let reader = rustix::fs::open(&path, flags, Mode::empty()).expect("the pipe").into();
-        Self { folder, reader, heard: String::new() }
-    }
-
-    async fn hear(&mut self, text: &str) {
-        eventually(PATIENCE, text, async || {
-            self.is_closed();
-            self.heard.contains(text)
-        })
-        .await;
-    }
-
-    /// Whether all processes of the command are dead.
-    fn is_closed(&mut self) -> bool {
-        let read = self.reader.read_to_string(&mut self.heard);
-        read.map_err(|error| assert_eq!(error.kind(), ErrorKind::WouldBlock)).is_ok()
-    }
 }
 
 #[tokio::test]
@@ -135,7 +96,7 @@ fn command_is_stopped_after_max_hold() {
     let server = Server::start();
     let limit = ["lock", "a", "--ttl", "2s", "--max-hold", "2s", "--lost-exit-code", "9"];
     let (code, _, said) = ended(&server, &[&limit[..], &["--", "sleep", "1000"]].concat());
-    assert!(code == 9 && said.contains("has to end"), "{said}");
+    assert!(code == 9 && said.contains("--max-hold is almost over"), "{said}");
 }
 
 #[tokio::test]

@@ -2,20 +2,27 @@
 
 mod child;
 mod connection;
+mod flock;
 mod held;
 mod lease;
+mod listing;
 mod operators;
 mod pasted;
+mod pipe;
 mod running;
+mod signals;
+mod supervision;
 mod terminal;
 
 use std::process::{Command, Output};
 
 use leasehold_tests::Server;
 
+const PROGRAM: &str = env!("CARGO_BIN_EXE_leasehold");
+
 /// The program, for this server. Nothing of the test's own environment reaches it.
 fn leasehold(url: &str, arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut command = Command::new(PROGRAM);
     for (variable, _) in std::env::vars_os() {
         if variable.to_string_lossy().starts_with("LEASEHOLD_") {
             command.env_remove(variable);

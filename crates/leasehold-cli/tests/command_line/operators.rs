@@ -1,13 +1,16 @@
 //! The commands for operators, which show and end holds.
 
-use leasehold_tests::Server;
-use leasehold_tests::scene::queued;
+use std::time::Duration;
+
+use leasehold::{Job, Schedule};
+use leasehold_tests::scene::{queued, session};
+use leasehold_tests::{Server, eventually};
 use serde_json::{Value, json};
 
-use crate::running::Running;
+use crate::running::{PATIENCE, Running};
 use crate::{ended, leasehold};
 
-fn document(server: &Server, arguments: &[&str]) -> Value {
+pub(crate) fn document(server: &Server, arguments: &[&str]) -> Value {
     let (code, out, said) = ended(server, &[arguments, &["-o", "json"]].concat());
     assert_eq!(code, 0, "{said}");
     serde_json::from_str(&out).expect("JSON")
@@ -107,6 +110,87 @@ async fn force_release_ends_exactly_the_hold_that_was_seen() {
     assert_eq!(second.hear().await.unwrap(), "ready");
     assert_eq!(ended(&server, &end).0, 1, "the next holder keeps the lock");
     assert!(ended(&server, &["inspect", "a"]).1.contains("second on "));
+}
+
+#[tokio::test]
+async fn limit_is_shown_set_and_taken_back() {
+    let server = Server::start();
+    let limit = |arguments: &[&str]| {
+        document(&server, &[&["limit", "gpu"], arguments].concat())["locks"][0]["limit"].take()
+    };
+    assert_eq!(ended(&server, &["limit", "gpu"]).0, 1, "it has none yet");
+    assert_eq!(ended(&server, &["limit", "gpu", "--reset"]).0, 1);
+    let service = ["semaphore", "gpu", "-N", "1", "--lowest-limit"];
+    let mut first = start(&server, &service).await;
+    assert_eq!(first.hear().await.unwrap(), "ready");
+    assert_eq!(limit(&[]), 1);
+    let mut second = start(&server, &service).await;
+    assert_eq!(limit(&["5"]), 5);
+    assert_eq!(second.hear().await.unwrap(), "ready");
+    let table = ended(&server, &["limit", "gpu"]).1;
+    assert_eq!(table.split_whitespace().skip(5).collect::<Vec<_>>(), ["gpu", "5", "2", "0"]);
+    assert_eq!(limit(&["--reset"]), 1, "the number of the services");
+
+    server.flushall().await;
+    drop((first, second));
+    assert_eq!([limit(&["5"]), limit(&["--reset"]), limit(&["3", "--reset"])], [5, 5, 3]);
+}
+
+#[tokio::test]
+async fn cancel_removes_exactly_the_waiter_that_was_seen() {
+    let server = Server::start();
+    let fair = |label| ["lock", "a", "--kind", "fair", "--label", label];
+    let mut holder = start(&server, &fair("holder")).await;
+    assert_eq!(holder.hear().await.unwrap(), "ready");
+    let queue = || document(&server, &["queue", "a"])["locks"][0].take();
+    let mut waiters = Vec::new();
+    for label in ["one", "two", "three"] {
+        waiters.push(start(&server, &fair(label)).await);
+        eventually(PATIENCE, "it waits", async || queue()["waiting"] == waiters.len()).await;
+    }
+    let trace = queue()["waiters"][1]["trace"].take();
+    let cancel = ["cancel", "a", "--trace", trace.as_str().unwrap()];
+    let (code, out, _) = ended(&server, &cancel);
+    assert!(code == 0 && out.contains("two on "), "{out}");
+    assert_eq!(waiters[1].end().await.code(), Some(75));
+    assert_eq!(ended(&server, &cancel).0, 1);
+    let all = document(&server, &["cancel", "a", "--all"])["locks"][0].take();
+    assert_eq!([&all["waiters"][0]["label"], &all["waiters"][1]["label"]], ["one", "three"]);
+    assert_eq!(queue()["holders"][0]["label"], "holder");
+}
+
+#[tokio::test]
+async fn job_shows_its_last_and_next_run() {
+    let server = Server::start();
+    assert_eq!(ended(&server, &["job", "report"]).0, 1);
+    let session = session(&server.url()).await;
+    let job = Job::new(&session, "report", Schedule::every(Duration::from_secs(1))).unwrap();
+    let status = || document(&server, &["job"])["jobs"][0].take();
+    let is = async |outcome: &str| {
+        eventually(PATIENCE, outcome, async || status()["last"]["outcome"] == outcome).await;
+    };
+    tokio::select! {
+        _ = job.run(|_| std::future::pending()) => {}
+        () = is("running") => {}
+    }
+    is("interrupted").await;
+    let interrupted = status();
+    let tick_ms = interrupted["last"]["tick_ms"].as_u64().unwrap();
+    assert!(
+        interrupted["next_ms"].as_u64().unwrap() > tick_ms && tick_ms % 1000 == 0,
+        "{interrupted}"
+    );
+    assert_eq!(
+        (&interrupted["name"], &interrupted["last"]["ended_ms"]),
+        (&json!("report"), &Value::Null)
+    );
+    tokio::select! {
+        _ = job.run(async |_| ()) => {}
+        () = is("completed") => {}
+    }
+    let table = ended(&server, &["job", "report"]).1;
+    assert!(table.contains("NEXT TICK") && table.contains("\nreport  20"), "{table}");
+    assert!(!ended(&server, &["ls"]).1.contains("job"), "a record is no lock");
 }
 
 #[test]

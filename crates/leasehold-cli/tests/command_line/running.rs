@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 /// Far above what anything takes, also on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A program, and what it and its command print. It is killed with this value.
 #[derive(Debug)]
@@ -37,6 +37,20 @@ impl Running {
 
     pub(crate) fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).expect("a child of our own");
+    }
+
+    pub(crate) fn pid(&self) -> Pid {
+        Pid::from_child(&self.child)
+    }
+
+    pub(crate) fn has_ended(&mut self) -> bool {
+        self.child.try_wait().expect("a child of our own").is_some()
+    }
+
+    /// Waits for the program's end, while other tasks go on.
+    pub(crate) async fn end(&mut self) -> ExitStatus {
+        leasehold_tests::eventually(PATIENCE, "the program ends", async || self.has_ended()).await;
+        self.wait()
     }
 
     /// Waits for the program's end.

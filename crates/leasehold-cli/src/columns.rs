@@ -1,0 +1,124 @@
+//! The layout of a table of locks. In a narrow terminal, the other columns make room for the names.
+
+use unicode_truncate::UnicodeTruncateStr;
+use unicode_width::UnicodeWidthStr;
+
+use crate::report::SUMMARY;
+
+type Row = [String; SUMMARY.len()];
+
+const NAME: usize = 1;
+const HOLDER: usize = 2;
+const HELD_FOR: usize = 3;
+const LEASE: usize = 4;
+const OLDEST_WAIT: usize = 6;
+const GAP: usize = 2;
+
+/// Other columns give way to names of up to this width.
+const USUAL_NAME: usize = 48;
+
+/// The columns that give way, in this order, and the width that each keeps at least.
+const GIVING_WAY: [(usize, usize); 6] =
+    [(LEASE, 0), (HOLDER, 12), (OLDEST_WAIT, 0), (HELD_FOR, 0), (HOLDER, 0), (NAME, 12)];
+
+/// The width of each column. One of width 0 is left out.
+pub(crate) struct Columns {
+    widths: [usize; SUMMARY.len()],
+    cuts_holders: bool,
+    cuts_names: bool,
+}
+
+impl Columns {
+    /// Wide enough for these rows. Nothing is cut, so a wider cell pushes its neighbours aside.
+    pub(crate) fn of(rows: &[Row]) -> Self {
+        let widest =
+            |at: usize| rows.iter().map(|row| row[at].width()).fold(SUMMARY[at].len(), usize::max);
+        Self { widths: std::array::from_fn(widest), cuts_holders: false, cuts_names: false }
+    }
+
+    /// Fits them into a terminal.
+    pub(crate) fn within(mut self, room: usize) -> Self {
+        let wanted = self.widths;
+        self.widths[NAME] = wanted[NAME].min(USUAL_NAME);
+        for (at, least) in GIVING_WAY {
+            let excess = self.total().saturating_sub(room);
+            if excess > 0 {
+                let narrower = if least == 0 { 0 } else { self.widths[at].saturating_sub(excess) };
+                self.widths[at] = self.widths[at].min(narrower.max(least));
+            }
+        }
+        for at in [NAME, HOLDER] {
+            if self.widths[at] > 0 {
+                self.widths[at] =
+                    wanted[at].min(self.widths[at] + room.saturating_sub(self.total()));
+            }
+        }
+        Self { cuts_holders: true, ..self }
+    }
+
+    /// A name that is too long loses its middle, because names differ most at their ends.
+    pub(crate) fn cutting_names(self) -> Self {
+        Self { cuts_names: true, ..self }
+    }
+
+    pub(crate) fn header(&self) -> String {
+        self.line(&SUMMARY.map(str::to_owned))
+    }
+
+    pub(crate) fn line(&self, row: &Row) -> String {
+        let mut line = String::new();
+        for (at, (cell, width)) in row.iter().zip(self.widths).enumerate().filter(|it| it.1.1 > 0) {
+            let cell = match at {
+                _ if cell.width() <= width => cell.clone(),
+                HOLDER if self.cuts_holders => format!("{}…", cell.unicode_truncate(width - 1).0),
+                NAME if self.cuts_names => {
+                    let end = cell.unicode_truncate_start(width / 2).0;
+                    format!("{}…{end}", cell.unicode_truncate((width - 1) / 2).0)
+                }
+                _ => cell.clone(),
+            };
+            line += &cell;
+            line += &" ".repeat(width.saturating_sub(cell.width()) + GAP);
+        }
+        line.trim_end().to_owned()
+    }
+
+    fn total(&self) -> usize {
+        self.widths.iter().filter(|width| **width > 0).map(|width| width + GAP).sum::<usize>() - GAP
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(name: &str) -> Row {
+        let holder = "import on worker-7f9c6bd8c4-x2x9k, pid 4711";
+        ["semaphore", name, holder, "59m 59s", "29s", "12", "1m 1s"].map(str::to_owned)
+    }
+
+    #[test]
+    fn names_of_48_characters_are_whole_at_80_columns() {
+        for length in 1..=USUAL_NAME {
+            let row = row(&"n".repeat(length));
+            let line =
+                Columns::of(std::slice::from_ref(&row)).within(80).cutting_names().line(&row);
+            assert!(line.contains(&row[NAME]) && line.contains("import on"), "{line}");
+            assert!(line.width() <= 80 && line.contains(" 12"), "{line}");
+        }
+    }
+
+    #[test]
+    fn long_names_keep_both_ends_in_any_terminal() {
+        let row = row(&format!("begin{}end", "日本".repeat(100)));
+        for room in 30..300 {
+            let columns = Columns::of(std::slice::from_ref(&row)).within(room);
+            assert!(columns.line(&row).contains(&row[NAME]));
+            let line = columns.cutting_names().line(&row);
+            assert!(
+                line.width() <= room && line.contains("begin") && line.contains("end"),
+                "{line}"
+            );
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Acquires the lock under which a command runs.
+
+use std::cell::Cell;
+use std::io::{IsTerminal, stderr};
+use std::pin::pin;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use leasehold::{
+    AcquireError, Any, BackendErrorKind, FairLock, Guard, LockOptions, Mutex, Name, Owner, Request,
+    RwLock, Semaphore, Session,
+};
+use leasehold_runtime::Mode;
+
+use crate::failure::{BUSY, Failure};
+use crate::messages::say;
+
+/// How long a standby pauses after Redis has refused it.
+const PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, ValueEnum)]
+pub(super) enum LockKind {
+    Mutex,
+    Fair,
+    Read,
+    Write,
+}
+
+/// The object to hold.
+#[derive(Clone, Copy)]
+pub(super) enum Wanted {
+    Lock(LockKind),
+    Permits { limit: u32, lowest_limit: bool, permits: u32 },
+}
+
+pub(super) struct Claim {
+    session: Session,
+    name: Name,
+    wanted: Wanted,
+    options: LockOptions,
+    ttl: Duration,
+    /// Redis has let this process wait or hold before.
+    was_accepted: Cell<bool>,
+}
+
+impl Claim {
+    pub(super) fn new(
+        session: &Session,
+        name: Name,
+        wanted: Wanted,
+        options: LockOptions,
+        ttl: Duration,
+    ) -> Self {
+        let (session, options) = (session.clone(), options.wait_forever());
+        Self { session, name, wanted, options, ttl, was_accepted: Cell::new(false) }
+    }
+
+    pub(super) fn is_exclusive(&self) -> bool {
+        matches!(self.wanted, Wanted::Lock(kind) if !matches!(kind, LockKind::Read))
+    }
+
+    /// Acquires the lock with its full lease, waiting up to `wait`, or forever.
+    pub(super) async fn within(&self, wait: Option<Duration>) -> Result<Guard<Any>, Failure> {
+        self.lengthen(self.acquire(wait).await.map_err(busy)?).await
+    }
+
+    /// The same for a standby, which goes on waiting whatever Redis says, as a leader would go on renewing. Only a
+    /// setup that has never worked is reported at once.
+    pub(super) async fn as_standby(&self) -> Result<Guard<Any>, Failure> {
+        let mut said = String::new();
+        loop {
+            let failure = match self.acquire(None).await {
+                Ok(guard) => match self.lengthen(guard).await {
+                    Ok(guard) => return Ok(guard),
+                    Err(failure) => failure,
+                },
+                Err(error) if is_bad_setup(&error) && !self.was_accepted.get() => {
+                    return Err(error.into());
+                }
+                Err(error) => error.into(),
+            };
+            if failure.is_usage() {
+                return Err(failure);
+            }
+            if std::mem::replace(&mut said, failure.to_string()) != said {
+                say(format!("{failure}; still waiting"));
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// A lock that was handed over has only a short lease at first.
+    async fn lengthen(&self, guard: Guard<Any>) -> Result<Guard<Any>, Failure> {
+        self.was_accepted.set(true);
+        guard.extend(self.ttl).await?;
+        Ok(guard)
+    }
+
+    async fn acquire(&self, wait: Option<Duration>) -> Result<Guard<Any>, AcquireError> {
+        let (session, name, options) = (&self.session, self.name.clone(), self.options.clone());
+        match self.wanted {
+            Wanted::Lock(LockKind::Mutex) => {
+                self.queue(&Mutex::with_options(session, name, options)?.by(&Owner::new()), wait)
+                    .await
+            }
+            Wanted::Lock(LockKind::Fair) => {
+                self.queue(&FairLock::with_options(session, name, options)?.by(&Owner::new()), wait)
+                    .await
+            }
+            Wanted::Lock(LockKind::Read) => {
+                self.queue(RwLock::with_options(session, name, options)?.read(), wait).await
+            }
+            Wanted::Lock(LockKind::Write) => {
+                self.queue(RwLock::with_options(session, name, options)?.write(), wait).await
+            }
+            Wanted::Permits { limit, lowest_limit, permits } => {
+                let semaphore = Semaphore::with_options(session, name, limit, options)?;
+                let semaphore =
+                    if lowest_limit { semaphore.with_lowest_limit() } else { semaphore };
+                self.queue(&semaphore.many(permits)?, wait).await
+            }
+        }
+    }
+
+    /// If somebody looks at the terminal, it shows how long the queue is.
+    async fn queue<M: Mode>(
+        &self,
+        request: &Request<M>,
+        wait: Option<Duration>,
+    ) -> Result<Guard<Any>, AcquireError> {
+        let (request, mut position) = request.with_position();
+        let mut acquiring = pin!(async {
+            match wait {
+                Some(wait) => request.acquire_within(wait).await,
+                None => request.acquire().await,
+            }
+        });
+        loop {
+            tokio::select! {
+                guard = &mut acquiring => return guard.map(Guard::into_any),
+                Some(ahead) = position.next() => {
+                    self.was_accepted.set(true);
+                    if stderr().is_terminal() {
+                        say(format!("waiting for the holder; {ahead} ahead in the queue"));
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Whether an error stays until somebody changes a user, a key, an address or a flag.
+fn is_bad_setup(error: &AcquireError) -> bool {
+    use BackendErrorKind::{Auth, CrossSlot, NoPermission, Tls, Unsupported, WrongType};
+    let AcquireError::Backend { source, .. } = error else {
+        return matches!(error, AcquireError::ValidityTooShort { .. });
+    };
+    matches!(source.kind(), Auth | CrossSlot | NoPermission | Tls | Unsupported | WrongType)
+}
+
+/// "After 0 s" would be a strange thing to say.
+fn busy(error: AcquireError) -> Failure {
+    if let AcquireError::TimedOut { name, waited: Duration::ZERO, .. } = &error {
+        return Failure::new(BUSY, format!("\"{name}\" is busy"));
+    }
+    error.into()
+}

@@ -1,0 +1,75 @@
+//! `limit`: shows the limit of a semaphore, sets it, or takes it back.
+
+use clap::Args;
+use leasehold::Semaphore;
+use leasehold::semaphore::LimitError;
+
+use crate::connect::Connection;
+use crate::failure::Failure;
+use crate::inventory::named;
+use crate::kind::Kind;
+use crate::messages::say;
+use crate::pattern::FullName;
+use crate::release::NOTHING_DONE;
+use crate::report::{Locks, Output, table};
+
+#[derive(Args)]
+pub(crate) struct Limit {
+    #[command(flatten)]
+    semaphore: FullName,
+    /// Set this limit for 30 days, whatever the services are configured with. Nobody loses a permit
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=999_999_999))]
+    limit: Option<u32>,
+    /// Take a limit back. The lowest number of the services that use `with_lowest_limit` applies again. Without such
+    /// services, LIMIT applies, or the present one, until the semaphore has been idle for a minute
+    #[arg(long)]
+    reset: bool,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Prints the semaphore as it is afterwards.
+pub(crate) async fn run(connection: &Connection, it: Limit) -> Result<u8, Failure> {
+    let name = it.semaphore.read()?;
+    let session = connection.open().await?;
+    let look = async || named(&session, Some(Kind::Semaphore), &name).await;
+    let present = look().await?.first().and_then(|semaphore| semaphore.limit);
+    match (it.limit.or(present), it.reset) {
+        (Some(number), true) => {
+            Semaphore::new(&session, name.clone(), number)?.reset_limit().await?;
+        }
+        (Some(number), false) if it.limit.is_some() => {
+            Semaphore::new(&session, name.clone(), number)?
+                .set_limit(number)
+                .await
+                .map_err(failure)?;
+        }
+        (Some(_) | None, _) => {}
+    }
+    let locks = look().await?;
+    let limit = locks.first().and_then(|semaphore| semaphore.limit);
+    if limit.is_none() {
+        say(format!("\"{name}\" has no limit at the moment; its next use sets one"));
+    } else if it.reset && it.limit.is_none() && limit == present {
+        say(
+            "the limit is the same as before; if the services want another one, name it with --reset",
+        );
+    }
+    it.output.print(Locks { locks }, |found| {
+        let rows = found.locks.iter().map(|semaphore| {
+            let [limit, used] =
+                [semaphore.limit, semaphore.used].map(|it| it.unwrap_or(0).to_string());
+            [semaphore.title(), limit, used, semaphore.waiting.to_string()]
+        });
+        table(["NAME", "LIMIT", "IN USE", "QUEUE"], rows)
+    })?;
+    Ok(if limit.is_none() { NOTHING_DONE } else { 0 })
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others are about the number")]
+fn failure(error: LimitError) -> Failure {
+    match error {
+        LimitError::Backend(error) => error.into(),
+        other => Failure::usage(other.to_string()),
+    }
+}

@@ -1,0 +1,213 @@
+//! Runs a command for as long as a lock is held. `machine` decides, and `family` acts.
+
+mod family;
+mod machine;
+mod processes;
+mod warden;
+
+use std::ffi::OsString;
+use std::future::pending;
+use std::pin::pin;
+use std::time::Duration;
+
+use leasehold::{Any, Guard};
+use rustix::process::Signal;
+use tokio::time::sleep;
+
+use self::family::Family;
+use self::machine::{Action, Event, Machine};
+pub(crate) use self::machine::{End, Patience};
+use self::warden::{KILL_AGAIN, NEVER};
+pub(crate) use self::warden::{is_warden, serve_as_warden};
+use crate::failure::Failure;
+use crate::messages::say;
+use crate::signals::{Received, Signals, has_terminal};
+use crate::times::uptime;
+
+/// The default of `--grace`, unless the lease is short.
+pub(crate) const GRACE: Duration = Duration::from_secs(5);
+
+/// How a command is run.
+pub(crate) struct Terms<'a> {
+    pub(crate) environment: Vec<(String, OsString)>,
+    /// The time between SIGTERM and SIGKILL.
+    pub(crate) grace: Duration,
+    pub(crate) lease: Option<Lease<'a>>,
+}
+
+/// The lock under which a command runs.
+pub(crate) struct Lease<'a> {
+    pub(crate) guard: &'a Guard<Any>,
+    /// How much of the lease is left when the command is killed.
+    pub(crate) reserve: Duration,
+    /// The uptime at which `--max-hold` is over.
+    pub(crate) limit: Duration,
+}
+
+pub(crate) struct Supervisor {
+    machine: Machine,
+    signals: Signals,
+    had_terminal: bool,
+}
+
+impl Supervisor {
+    /// From now on, no signal that can be forwarded ends this process by itself.
+    pub(crate) fn new(patience: Patience) -> Result<Self, Failure> {
+        processes::adopt_orphans();
+        let signals = Signals::receive()?;
+        Ok(Self { machine: Machine::new(patience), signals, had_terminal: has_terminal() })
+    }
+
+    /// Whether somebody has asked this process to stop.
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.machine.is_stopped()
+    }
+
+    /// Runs a step that comes before the command, unless a signal ends the wait.
+    pub(crate) async fn wait_for<T, E: Into<Failure>>(
+        &mut self,
+        step: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, Failure> {
+        let mut step = Box::pin(step);
+        loop {
+            let received = tokio::select! {
+                biased;
+                received = self.signals.next() => received,
+                done = &mut step => return done.map_err(Into::into),
+            };
+            // The first process of a container inherits orphans at any time.
+            processes::reap(|_, _| ());
+            let event = self.event_of(received);
+            if let Some(Action::GiveUp(signal)) = event.map(|event| self.machine.step(event)) {
+                return Err(Failure::of_signal(signal));
+            }
+        }
+    }
+
+    /// Runs a command until it ends. If it is stopped, this returns when all that it has started is gone.
+    pub(crate) async fn run(
+        &mut self,
+        command: &[OsString],
+        Terms { environment, grace, lease }: Terms<'_>,
+    ) -> Result<End, Failure> {
+        let until = lease.as_ref().map_or(NEVER, |lease| uptime() + lease.left());
+        let Some(mut family) = Family::start(command, environment, until).await? else {
+            return Ok(End::Lost);
+        };
+        self.machine.step(Event::Started);
+        // A key that was pressed before the command existed has not reached it.
+        let early: Vec<_> = std::iter::from_fn(|| self.signals.take()).collect();
+        let mut early = early.into_iter().map(|it| Received { is_typed: false, ..it });
+        let mut grace_ends = None;
+        loop {
+            let event = match early.next() {
+                Some(received) => self.event_of(received).or_else(|| family.reap()),
+                None => self.next_event(&mut family, lease.as_ref(), grace, grace_ends).await,
+            };
+            let was_ending = self.machine.is_ending();
+            match event.map_or(Action::Nothing, |event| self.machine.step(event)) {
+                Action::Nothing | Action::GiveUp(_) => {}
+                Action::Forward(received) => family.forward(received),
+                Action::Dismiss => {
+                    family.terminate(true);
+                    grace_ends.get_or_insert(uptime() + grace);
+                }
+                Action::Warn => {
+                    lease.iter().for_each(|lease| say(lease.warning()));
+                    family.terminate(false);
+                    grace_ends.get_or_insert(uptime() + grace);
+                }
+                Action::Kill => family.kill(),
+                Action::Finish(end) => {
+                    family.dismiss(was_ending);
+                    return Ok(end);
+                }
+            }
+        }
+    }
+
+    /// Waits until something happens. `None` if that is of no interest to the machine.
+    async fn next_event(
+        &mut self,
+        family: &mut Family,
+        lease: Option<&Lease<'_>>,
+        grace: Duration,
+        grace_ends: Option<Duration>,
+    ) -> Option<Event> {
+        let machine = self.machine;
+        if machine.is_ending() && family.is_gone() {
+            return Some(Event::AllGone);
+        }
+        if !machine.is_ending() && family.is_unguarded() && !family.sees_program() {
+            say("the warden was killed, so the command is killed too");
+            return Some(Event::LeaseOver);
+        }
+        let reserved = if machine.has_warned() { Duration::ZERO } else { grace };
+        let (alarm, pause) =
+            lease.map_or((None, NEVER), |lease| lease.check(family, reserved, &machine));
+        if alarm.is_some() {
+            return alarm;
+        }
+        let mut lost = pin!(async {
+            match lease {
+                Some(lease) => drop(lease.guard.lost().await),
+                None => pending().await,
+            }
+        });
+        let grace_left = grace_ends.map_or(NEVER, |end| end.saturating_sub(uptime()));
+        tokio::select! {
+            biased;
+            received = self.signals.next() => self.event_of(received).or_else(|| family.reap()),
+            event = family.report() => event,
+            () = sleep(KILL_AGAIN), if machine.is_killing() => {
+                family.kill();
+                None
+            }
+            () = &mut lost, if !machine.is_killing() => Some(Event::LeaseOver),
+            () = sleep(grace_left), if !machine.is_killing() => Some(Event::GraceOver),
+            () = sleep(pause) => None,
+        }
+    }
+
+    /// `None` if a child has ended.
+    fn event_of(&self, received: Received) -> Option<Event> {
+        match received.signal {
+            Signal::CHILD => None,
+            Signal::HUP if self.had_terminal && !has_terminal() => Some(Event::HangUp),
+            _ => Some(Event::Signal(received)),
+        }
+    }
+}
+
+impl Lease<'_> {
+    /// How long the command may run if the lease is never renewed again.
+    fn left(&self) -> Duration {
+        self.guard.remaining().saturating_sub(self.reserve)
+    }
+
+    /// Passes renewals on to the warden. Returns an event if no more than `reserved` is left, and when to check again.
+    fn check(
+        &self,
+        family: &Family,
+        reserved: Duration,
+        machine: &Machine,
+    ) -> (Option<Event>, Duration) {
+        if machine.is_killing() {
+            return (None, NEVER);
+        }
+        // The clock comes first: if this process is frozen in between, the time is too short and not too long.
+        let (now, left) = (uptime(), self.left());
+        family.allow(now + left);
+        let event = if left.is_zero() { Event::LeaseOver } else { Event::LeaseEnding };
+        // The warden has to learn of renewals long before its time is up.
+        ((left <= reserved).then_some(event), left.saturating_sub(reserved).min(left / 2))
+    }
+
+    fn warning(&self) -> &'static str {
+        if uptime() + self.guard.remaining() + self.reserve >= self.limit {
+            "--max-hold is almost over, so the command has to end"
+        } else {
+            "the lease cannot be renewed and is running out, so the command has to end"
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! The command, all that it has started, and their warden, as the first process sees them.
+
+use std::collections::HashSet;
+use std::ffi::OsString;
+use std::io::{self, IoSlice, IsTerminal, stdin};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::time::Duration;
+
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
+use rustix::process::{Pid, Signal, WaitOptions, getpgid, getpgrp, kill_process_group, waitpid};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::net::UnixStream;
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
+
+use super::machine::Event;
+use super::processes::{Process, are_visible, descendants, pid_of, reap, send};
+use super::warden::{NAME, Report, Start};
+use crate::failure::Failure;
+use crate::messages::say;
+use crate::signals::{Received, has_terminal};
+
+pub(super) struct Family {
+    /// `None` when it has ended.
+    warden: Option<Pid>,
+    orders: OwnedWriteHalf,
+    /// `None` after the last one.
+    reports: Option<Lines<BufReader<OwnedReadHalf>>>,
+    /// The command itself; `None` when it has ended.
+    program: Option<Pid>,
+    /// The process group in which it has started.
+    group: Pid,
+    /// Children that this process had before: a shell may have started them, and then replaced itself with this program.
+    strangers: Vec<Pid>,
+    /// The processes that have got SIGTERM.
+    asked: HashSet<Pid>,
+    has_complained: bool,
+}
+
+impl Family {
+    /// Starts the command, which may run until the uptime `until`. `None` if that has passed.
+    pub(super) async fn start(
+        command: &[OsString],
+        environment: Vec<(String, OsString)>,
+        until: Duration,
+    ) -> Result<Option<Self>, Failure> {
+        let others = if reap(|_, _| ()) { descendants(&[]) } else { Vec::new() };
+        let strangers = others.into_iter().map(|process| process.pid).collect();
+        // Only the foreground group can read from a terminal, and gets its Ctrl-C. Without a terminal, a group of its own
+        // keeps a signal to our group from reaching the command twice.
+        let shares_group = has_terminal();
+        let (warden, socket) = start_warden(shares_group)?;
+        let (reports, mut orders) = socket.into_split();
+        let mut reports = BufReader::new(reports).lines();
+        let start = Start { command: command.to_vec(), environment, until, shares_group };
+        let start = serde_json::to_string(&start).map_err(io::Error::from)? + "\n";
+        drop(orders.write_all(start.as_bytes()).await); // The missing report shows a failure.
+        let program = match next_report(&mut reports).await {
+            Some(Report::Started { pid }) => pid_of(pid),
+            Some(Report::Expired) => return Ok(None),
+            Some(Report::NotStarted { os_error }) => {
+                let error = os_error
+                    .map_or(io::ErrorKind::InvalidInput.into(), io::Error::from_raw_os_error);
+                let program = command.first().map(|it| it.to_string_lossy()).unwrap_or_default();
+                return Err(Failure::of_start(&program, &error));
+            }
+            // The warden was killed, perhaps after it had started the command.
+            Some(Report::Exited { .. }) | None => None,
+        };
+        Ok(Some(Self {
+            warden: Some(warden),
+            orders,
+            reports: Some(reports),
+            program,
+            group: if shares_group { getpgrp() } else { warden },
+            strangers,
+            asked: HashSet::new(),
+            has_complained: false,
+        }))
+    }
+
+    /// Lets the command run until this uptime, and no longer unless this is called again.
+    ///
+    /// If somebody has killed the warden, this process goes on alone.
+    pub(super) fn allow(&self, until: Duration) {
+        let order = serde_json::to_string(&until).unwrap_or_default() + "\n";
+        rustix::io::write(self.orders.as_ref(), order.as_bytes()).ok();
+    }
+
+    /// Waits for the next report of the warden.
+    pub(super) async fn report(&mut self) -> Option<Event> {
+        let Some(reports) = &mut self.reports else { return std::future::pending().await };
+        match next_report(reports).await {
+            Some(Report::Exited { code }) => self.program.take().map(|_| Event::Exited(code)),
+            Some(Report::Expired) => Some(Event::LeaseOver),
+            Some(Report::Started { .. } | Report::NotStarted { .. }) => None,
+            None => {
+                self.reports = None;
+                None
+            }
+        }
+    }
+
+    /// Collects the children of this process that have ended. The command is one of them if the warden was killed.
+    pub(super) fn reap(&mut self) -> Option<Event> {
+        let mut event = None;
+        reap(|pid, code| {
+            self.warden.take_if(|warden| *warden == pid);
+            self.strangers.retain(|stranger| *stranger != pid);
+            if self.program.take_if(|program| *program == pid).is_some() {
+                event = Some(Event::Exited(code));
+            }
+        });
+        event
+    }
+
+    /// Whether the warden has ended, and all of its reports are read.
+    pub(super) fn is_unguarded(&self) -> bool {
+        self.warden.is_none() && self.reports.is_none()
+    }
+
+    /// Whether the command is among the processes that this one can wait for.
+    pub(super) fn sees_program(&self) -> bool {
+        self.members().iter().any(|member| Some(member.pid) == self.program)
+    }
+
+    /// The answer is exact, because a child of this process stays in sight until it is reaped here.
+    pub(super) fn is_gone(&self) -> bool {
+        self.is_unguarded() && self.members().is_empty()
+    }
+
+    /// Sends a signal to the command and to those processes that are still in its group. At a terminal, the command gets
+    /// it alone, and after its end, everything does.
+    pub(super) fn forward(&mut self, Received { signal, is_typed }: Received) {
+        let is_for_group = !stdin().is_terminal();
+        let is_meant =
+            |it: &Process| self.program.is_none() || is_for_group && it.group == Some(self.group);
+        let mut targets: HashSet<_> =
+            self.members().into_iter().filter(is_meant).map(|it| it.pid).collect();
+        targets.extend(self.program);
+        if is_typed {
+            targets.retain(|pid| getpgid(Some(*pid)) != Ok(getpgrp()));
+        }
+        self.send(targets, signal);
+    }
+
+    /// Sends SIGTERM to every process that has not got it. With `spares_children`, those that have got it are left to end
+    /// their own children, as a database does.
+    pub(super) fn terminate(&mut self, spares_children: bool) {
+        let (mut cared_for, mut targets) = (HashSet::new(), HashSet::from_iter(self.program));
+        for Process { pid, parent, .. } in self.members() {
+            if self.asked.contains(&pid) || cared_for.contains(&parent) {
+                cared_for.extend(Some(pid).filter(|_| spares_children));
+            } else {
+                targets.insert(pid);
+            }
+        }
+        targets.retain(|pid| !self.asked.contains(pid));
+        self.send(targets, Signal::TERM);
+    }
+
+    /// Call it until all are gone.
+    pub(super) fn kill(&mut self) {
+        self.allow(Duration::ZERO);
+        self.warden.map(|warden| send(warden, Signal::CONT)); // It has to reap them.
+        let members = self.members().into_iter().map(|member| member.pid).chain(self.program);
+        let refused = members.filter(|pid| !send(*pid, Signal::KILL)).last();
+        if let Some(pid) = refused.filter(|_| !self.has_complained) {
+            say(format!(
+                "process {} belongs to another user and cannot be killed",
+                pid.as_raw_pid()
+            ));
+            self.has_complained = true;
+        }
+    }
+
+    /// Ends the warden. With `sweeps`, nothing of the command may be left.
+    pub(super) fn dismiss(self, sweeps: bool) {
+        if sweeps && self.has_only_its_group() {
+            kill_process_group(self.group, Signal::KILL).ok();
+        }
+        if let Some(warden) = self.warden {
+            send(warden, Signal::KILL);
+            // It must be dead before its socket closes, or it would kill what lives on.
+            while waitpid(Some(warden), WaitOptions::empty()).err() == Some(rustix::io::Errno::INTR)
+            {
+            }
+        }
+    }
+
+    fn send(&mut self, targets: HashSet<Pid>, signal: Signal) {
+        // A process that is stopped could not act on a request to end.
+        let wakes = [Signal::TERM, Signal::INT, Signal::HUP].contains(&signal);
+        for signal in [signal].into_iter().chain(wakes.then_some(Signal::CONT)) {
+            let is_sent =
+                self.has_only_its_group() && kill_process_group(self.group, signal).is_ok();
+            for &pid in
+                targets.iter().filter(|pid| !is_sent || getpgid(Some(**pid)) != Ok(self.group))
+            {
+                send(pid, signal);
+            }
+        }
+        self.asked.extend(targets.into_iter().filter(|_| signal == Signal::TERM));
+    }
+
+    /// Whether a process group of the command's own is all that this system offers.
+    fn has_only_its_group(&self) -> bool {
+        !are_visible() && self.group != getpgrp()
+    }
+
+    fn members(&self) -> Vec<Process> {
+        let mut members = descendants(&self.strangers);
+        members.retain(|member| Some(member.pid) != self.warden);
+        members
+    }
+}
+
+/// Starts the warden, and sends it the standard input.
+fn start_warden(shares_group: bool) -> io::Result<(Pid, UnixStream)> {
+    // The link leads to the program even if the file has been replaced meanwhile.
+    let link = std::path::Path::new("/proc/self/exe");
+    let mut command =
+        Command::new(if link.exists() { link.into() } else { std::env::current_exe()? });
+    if !shares_group {
+        command.process_group(0);
+    }
+    let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
+    let (input, mut space) = (stdin(), [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
+    let (mut control, sent) = (SendAncillaryBuffer::new(&mut space), [input.as_fd()]);
+    control.push(SendAncillaryMessage::ScmRights(&sent));
+    sendmsg(&ours, &[IoSlice::new(&[0])], &mut control, SendFlags::empty())?;
+    ours.set_nonblocking(true)?;
+    let ours = UnixStream::from_std(ours)?;
+    let warden = command.arg0(NAME).stdin(OwnedFd::from(theirs)).spawn()?;
+    Ok((Pid::from_child(&warden), ours))
+}
+
+async fn next_report(reports: &mut Lines<BufReader<OwnedReadHalf>>) -> Option<Report> {
+    serde_json::from_str(&reports.next_line().await.ok()??).ok()
+}

@@ -1,0 +1,80 @@
+//! Keeps the share of the server's time that `top` takes below 5 %.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::times::uptime;
+
+/// Each call is followed by so much rest that it has taken a 25th of the time.
+const TIME_PER_WORK: u32 = 25;
+
+/// Rest counts for this long in advance, so that a small server is read without a pause.
+const CREDIT: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Pace {
+    /// The shortest round trip of a call that hardly gives the server any work.
+    travel: Option<Duration>,
+    /// The uptime at which the earlier calls are paid for.
+    paid: Duration,
+}
+
+impl Pace {
+    /// Makes a call that shows how far away the server is.
+    pub(super) async fn probe<T, E>(
+        &mut self,
+        call: impl Future<Output = Result<T, E>>,
+    ) -> Result<(), E> {
+        let began = uptime();
+        self.run(call).await?;
+        let took = uptime() - began;
+        self.travel = Some(self.travel.map_or(took, |travel| travel.min(took)));
+        Ok(())
+    }
+
+    /// Makes a call when the earlier ones are paid for. All of its time counts as work of the server, except for the
+    /// travel, so this errs on the slow side.
+    pub(super) async fn run<T, E>(
+        &mut self,
+        call: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let rest = self.paid.saturating_sub(uptime());
+        if !rest.is_zero() {
+            sleep(rest).await;
+        }
+        let began = uptime();
+        let result = call.await?; // A call that has waited through an outage was no work.
+        self.charge(began, uptime());
+        Ok(result)
+    }
+
+    fn charge(&mut self, began: Duration, ended: Duration) {
+        // No call keeps the server busy for longer than the credit covers. A slower one has waited for something else.
+        let work = (ended - began)
+            .saturating_sub(self.travel.unwrap_or(Duration::MAX))
+            .min(CREDIT / TIME_PER_WORK);
+        self.paid = self.paid.max(began.saturating_sub(CREDIT)) + work * TIME_PER_WORK;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    #[test]
+    fn server_works_for_less_than_a_twentieth_of_the_time() {
+        for travel in [MS / 10, MS, 80 * MS] {
+            let mut pace = Pace { travel: Some(travel), ..Pace::default() };
+            let (start, mut now, mut work) = (10_000 * MS, 10_000 * MS, Duration::ZERO);
+            while now < start + 60_000 * MS {
+                let began = now.max(pace.paid);
+                (now, work) = (began + travel + 2 * MS, work + 2 * MS);
+                pace.charge(began, now);
+            }
+            assert!(work * 20 < now - start && work * 45 > now - start, "{work:?} at {travel:?}");
+        }
+    }
+}

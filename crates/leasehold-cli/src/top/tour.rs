@@ -1,0 +1,105 @@
+//! Reads all locks, round after round.
+//!
+//! With many locks, a round takes long. So it is interrupted to read the locks on the board again, and to look for
+//! queues, which are what an operator wants to see first.
+
+use std::cell::RefCell;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use leasehold::{Name, Session};
+use leasehold_runtime::engine::Scan;
+use tokio::time::sleep;
+
+use super::board::Board;
+use super::pace::Pace;
+use crate::failure::Failure;
+use crate::inventory::{Entry, Search, read};
+use crate::kind::Kind;
+use crate::pattern::Pattern;
+use crate::times::uptime;
+
+/// How many locks are read between two rests.
+const BATCH: usize = 100;
+
+/// How many steps the search for queues takes in each interruption.
+const QUEUE_STEPS: usize = 50;
+
+pub(super) struct Tour<'a> {
+    session: &'a Session,
+    pattern: &'a Pattern,
+    board: &'a RefCell<Board>,
+    every: Duration,
+    pace: Pace,
+    /// The search for queues, if one is under way.
+    queues: Option<Search<'a>>,
+}
+
+impl<'a> Tour<'a> {
+    pub(super) fn new(
+        session: &'a Session,
+        pattern: &'a Pattern,
+        board: &'a RefCell<Board>,
+        every: Duration,
+    ) -> Self {
+        Self { session, pattern, board, every, pace: Pace::default(), queues: None }
+    }
+
+    pub(super) async fn run(mut self) -> Infallible {
+        loop {
+            let began = uptime();
+            let trouble =
+                Box::pin(self.round(began)).await.err().map(|failure| failure.to_string());
+            // The pace does not see the fixed cost of a call, or one that fails, so there is always a pause.
+            let least = Duration::from_millis(if trouble.is_some() { 1000 } else { 20 });
+            self.board.borrow_mut().end_round(began, trouble);
+            sleep(self.every.max(least)).await;
+        }
+    }
+
+    async fn round(&mut self, began: Duration) -> Result<(), Failure> {
+        let nothing = [Entry { kind: Kind::Mutex, name: Name::new("leasehold top") }];
+        for _ in 0..2 {
+            self.pace.probe(read(self.session, &nothing)).await?;
+        }
+        let mut search = Search::new(Scan::begin(self.session).await?, self.pattern);
+        let mut interruption = began.saturating_add(self.every);
+        while let Some(found) = self.pace.run(search.step()).await? {
+            self.read(&found, true).await?;
+            let now = uptime();
+            if now >= interruption {
+                self.refresh(now).await?;
+                self.look_for_queues().await?;
+                // The round keeps at least two thirds of the time.
+                interruption = uptime().saturating_add(self.every.max((uptime() - now) * 2));
+            }
+        }
+        self.refresh(began).await // Those that the round has not found are gone.
+    }
+
+    async fn refresh(&mut self, read_before: Duration) -> Result<(), Failure> {
+        let entries = self.board.borrow().read_before(read_before);
+        self.read(&entries, false).await
+    }
+
+    async fn look_for_queues(&mut self) -> Result<(), Failure> {
+        let mut search = match self.queues.take() {
+            Some(search) => search,
+            None => Search::new(Scan::begin(self.session).await?.only_awaited(), self.pattern),
+        };
+        for _ in 0..QUEUE_STEPS {
+            let Some(found) = self.pace.run(search.step()).await? else { return Ok(()) };
+            self.read(&found, false).await?;
+        }
+        self.queues = Some(search);
+        Ok(())
+    }
+
+    async fn read(&mut self, entries: &[Entry], counts: bool) -> Result<(), Failure> {
+        for batch in entries.chunks(BATCH) {
+            let locks = self.pace.run(read(self.session, batch)).await?;
+            self.board.borrow_mut().update(batch, locks, counts);
+        }
+        Ok(())
+    }
+}

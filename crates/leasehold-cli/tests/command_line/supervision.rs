@@ -1,0 +1,180 @@
+//! The supervisor beside its command: other process groups, orphans, lost wardens, and readers that don't read.
+
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use leasehold::{LockOptions, Mutex};
+use leasehold_tests::scene::{mutex, queued, run_command, session};
+use leasehold_tests::{Server, eventually};
+use rustix::fs::{OFlags, fcntl_setfl};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+
+use crate::pipe::Pipe;
+use crate::running::{PATIENCE, Running};
+use crate::terminal::Setting;
+use crate::{PROGRAM, ended, leasehold};
+
+async fn lock(server: &Server) -> Mutex {
+    mutex(&session(&server.url()).await, "a", LockOptions::default())
+}
+
+/// A column of `ps` for each child of a process.
+fn children(parent: Pid, column: &str) -> Vec<String> {
+    let arguments = ["-o", &format!("{column}="), "--ppid", &parent.as_raw_pid().to_string()];
+    let listed = Command::new("ps").args(arguments).output().expect("ps").stdout;
+    String::from_utf8_lossy(&listed).split_whitespace().map(str::to_owned).collect()
+}
+
+fn only_child(parent: Pid) -> Pid {
+    Pid::from_raw(children(parent, "pid")[0].parse().expect("a number")).expect("a process")
+}
+
+#[tokio::test]
+async fn other_groups_die_when_the_whole_job_is_killed() {
+    for setting in Setting::ALL {
+        let server = Server::start();
+        let words =
+            [PROGRAM, "lock", "a", "timeout", "60", "sh", "-c", "trap '' HUP; echo; sleep 60"];
+        let (mut running, _keys) = setting.start(&server.url(), &words);
+        running.hear().await.unwrap();
+        let warden = only_child(running.pid());
+        let has_left = async || rustix::process::getpgid(Some(warden)) != Ok(running.pid());
+        eventually(PATIENCE, "the warden has its own group", has_left).await;
+        kill_process_group(running.pid(), Signal::KILL).unwrap();
+        assert_eq!(running.hear().await, None);
+        assert!(lock(&server).await.is_locked().await.unwrap(), "long before the lease ends");
+    }
+}
+
+#[tokio::test]
+async fn service_behind_a_start_script_ends_in_good_order() {
+    for setting in Setting::ALL {
+        let (server, mut pipe) = (Server::start(), Pipe::new());
+        let service =
+            "trap 'sleep 0.3 && echo stopped; exit' TERM; (echo ready; exec sleep 60) & wait";
+        let script = "sh -c \"$1\" >\"$0\"; echo the script goes on";
+        let words =
+            [PROGRAM, "lead", "a", "--grace", "2", "sh", "-c", script, &pipe.path(), service];
+        let (mut running, _keys) = setting.start(&server.url(), &words);
+        pipe.hear("ready").await;
+        running.signal(Signal::TERM);
+        let _next = lock(&server).await.acquire_within(PATIENCE).await.unwrap();
+        assert!(
+            pipe.is_closed() && pipe.heard == "ready\nstopped\n",
+            "{setting:?}: {}",
+            pipe.heard
+        );
+        assert_eq!(running.end().await.code(), Some(128 + 15));
+    }
+}
+
+#[tokio::test]
+async fn stopped_command_can_still_be_ended() {
+    let server = Server::start();
+    let mut running =
+        Running::start(&mut leasehold(&server.url(), &["lock", "a", "-c", "echo; exec sleep 60"]));
+    running.hear().await.unwrap();
+    kill_process(only_child(only_child(running.pid())), Signal::STOP).unwrap();
+    running.signal(Signal::TERM);
+    assert_eq!(running.end().await.code(), Some(128 + 15));
+}
+
+/// The shell leaves a child of its own to this program, which is none of the command's.
+#[tokio::test]
+async fn supervision_goes_on_without_the_warden() {
+    let (server, mut stranger) = (Server::start(), Pipe::new());
+    let outer = "(echo ready; while [ -p \"$0\" ]; do sleep 0.1; done) >\"$0\" & exec \"$@\"";
+    let inner = "(setsid sleep 60 &); echo; exec sleep 60";
+    let words = ["sh", "-c", outer, &stranger.path(), PROGRAM, "lock", "a", "sh", "-c", inner];
+    let (mut running, _keys) = Setting::NoTerminal.start(&server.url(), &words);
+    running.hear().await.unwrap();
+    stranger.hear("ready").await;
+    let mut named = children(running.pid(), "pid").into_iter().zip(children(running.pid(), "comm"));
+    let (warden, _) = named.find(|(_, name)| name == "lock-warden").unwrap();
+    kill_process(Pid::from_raw(warden.parse().unwrap()).unwrap(), Signal::KILL).unwrap();
+    let adopted =
+        async || children(running.pid(), "comm").iter().filter(|it| *it == "sleep").count() == 2;
+    eventually(PATIENCE, "it has adopted both", adopted).await;
+    running.signal(Signal::TERM);
+    assert_eq!(running.hear().await, None, "all of its processes are dead");
+    assert_eq!(running.end().await.code(), Some(128 + 15));
+    assert!(!stranger.is_closed());
+}
+
+#[tokio::test]
+async fn orphans_are_reaped() {
+    let server = Server::start();
+    let script = "for i in 1 2 3 4 5 6 7 8; do (true &); done; echo; exec sleep 60";
+    let mut running =
+        Running::start(&mut leasehold(&server.url(), &["lead", "a", "sh", "-c", script]));
+    running.hear().await.unwrap();
+    let warden = only_child(running.pid());
+    eventually(PATIENCE, "only the command is left", async || {
+        children(warden, "comm") == ["sleep"]
+    })
+    .await;
+    assert_eq!(children(running.pid(), "comm"), ["lock-warden"]);
+}
+
+#[tokio::test]
+async fn command_is_stopped_although_nobody_reads_the_messages() {
+    for is_closed in [true, false] {
+        let server = Server::start();
+        let (reader, mut writer) = std::io::pipe().unwrap();
+        fcntl_setfl(&writer, OFlags::NONBLOCK).unwrap();
+        while writer.write(&[0; 4096]).is_ok() {}
+        fcntl_setfl(&writer, OFlags::empty()).unwrap();
+        let _reader = (!is_closed).then_some(reader);
+        let script = "trap 'echo warned; exit' TERM; sleep 60 & wait";
+        let mut command = leasehold(
+            &server.url(),
+            &["lock", "a", "--max-hold", "3", "--grace", "1.5", "sh", "-c", script],
+        );
+        let mut running = Running::start(command.stdin(Stdio::null()).stderr(writer));
+        assert_eq!(running.hear().await.unwrap(), "warned");
+        assert_eq!(running.end().await.code(), Some(79));
+    }
+}
+
+#[tokio::test]
+async fn standby_outlasts_every_refusal() {
+    let refusals: [(&[&str], &[&str]); 3] = [
+        (&["CONFIG", "SET", "maxmemory", "1"], &["CONFIG", "SET", "maxmemory", "0"]),
+        (
+            &["CONFIG", "SET", "min-replicas-to-write", "1"],
+            &["CONFIG", "SET", "min-replicas-to-write", "0"],
+        ),
+        (&["ACL", "SETUSER", "default", "-evalsha"], &["ACL", "SETUSER", "default", "+evalsha"]),
+    ];
+    let outlast = async |(begin, end): (&[&str], &[&str])| {
+        let server = Server::start();
+        let holder = lock(&server).await.acquire().await.unwrap();
+        let mut standby =
+            Running::start(&mut leasehold(&server.url(), &["lead", "a", "echo", "leads"]));
+        queued(&server, "a", 1).await;
+        run_command(&server, begin).await;
+        drop(holder.detach());
+        // Nothing shows that it has been refused, except that time passes.
+        tokio::time::sleep(std::time::Duration::from_secs(4)).await;
+        assert!(!standby.has_ended(), "{begin:?}");
+        run_command(&server, end).await;
+        server.flushall().await;
+        assert_eq!(standby.hear().await.unwrap(), "leads");
+    };
+    futures_util::future::join_all(refusals.map(outlast)).await;
+
+    let server = Server::start();
+    run_command(&server, &["SET", "lh1:mutex:{a}", "foreign"]).await;
+    assert_eq!(ended(&server, &["lead", "a", "true"]).0, 69, "a setup that has never worked");
+}
+
+#[tokio::test]
+async fn standby_ends_with_its_terminal() {
+    let server = Server::start();
+    let _holder = lock(&server).await.acquire().await.unwrap();
+    let (mut standby, keys) =
+        Setting::Terminal.start(&server.url(), &[PROGRAM, "lead", "a", "true"]);
+    queued(&server, "a", 1).await;
+    drop(keys);
+    assert_eq!(standby.end().await.code(), Some(128 + 1));
+}
