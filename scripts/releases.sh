@@ -63,3 +63,10 @@ build_peers_against() {
     tests/peers/Cargo.toml >"$project/Cargo.toml"
   cargo build --manifest-path "$project/Cargo.toml" "${@:2}"
 }
+
+# build_command WORKSPACE TARGET FILE: builds the command of a workspace with optimisations, and copies it to FILE. Each
+# workspace needs a TARGET of its own, or cargo would take the crates of one for those of the other.
+build_command() {
+  CARGO_PROFILE_RELEASE_DEBUG=false cargo build --manifest-path "$1/Cargo.toml" --target-dir "$2" --release -p leasehold-cli
+  cp "$2/release/leasehold" "$3"
+}

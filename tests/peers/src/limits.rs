@@ -11,7 +11,7 @@ use crate::plan::{
     BYTES_LEFT, FEW, FREE, GROWTH, HAND_OVER, KEYS_LEFT, LEFT, MANY, PRIMITIVES, SERVER_TIME,
 };
 use crate::table::{Table, quantile, readable};
-use crate::{compare, count};
+use crate::{command, compare, count};
 use Bound::{AtLeast, AtMost};
 
 #[derive(Debug, Clone, Copy)]
@@ -56,6 +56,9 @@ const GAINS: [(&str, f64); 7] = [
     (compare::BUSY, 1.4),
 ];
 
+/// How many times less processor time of Redis `ls` takes than in that release.
+const LS_GAIN: f64 = 5.0;
+
 /// Later releases contain these gains, so beside them the limit is [`NO_SLOWER`].
 const GAINS_OVER: &str = "9957db0";
 const NO_SLOWER: f64 = 0.95;
@@ -63,7 +66,10 @@ const LAST_RELEASE: &str = include_str!("../../upgrade/last_release");
 
 /// Limits on single figures: the section, a word for it, the row, the column and the largest value. The instructions
 /// are those of x86-64, with Redis 7.0.
-const LARGEST: [(&str, &str, &str, &str, f64); 5] = [
+const LARGEST: [(&str, &str, &str, &str, f64); 8] = [
+    (command::SECTION, "the command", command::LS_FIRST, TREE, 1000.0),
+    (command::SECTION, "the command", command::TOP_FIRST, TREE, 1000.0),
+    (command::SECTION, "the command", command::TOP_SERVER, TREE, 5.0),
     (count::REDIS, "instructions of Redis", count::GROUPS, TREE, 80_000.0),
     (count::CLIENT, "instructions of the client", count::GROUPS, TREE, 35_000.0),
     (count::REDIS, "instructions of Redis", count::HAND_OVER, TREE, 400_000.0),
@@ -111,18 +117,20 @@ fn in_any_round(table: &Table) -> Vec<Verdict> {
 
 /// Limits on ratios that have many rounds.
 fn in_the_median(table: &Table) -> Vec<Verdict> {
-    let verdict = |row, below, bound: Bound| {
-        let ratios =
-            table.ratios(compare::SECTION, row, TREE, below).filter(|all| !all.is_empty())?;
+    let verdict = |section, row, below, bound: Bound| {
+        let ratios = table.ratios(section, row, TREE, below).filter(|all| !all.is_empty())?;
         let [low, median, high] = [0.25, 0.5, 0.75].map(|share| quantile(&ratios, share));
         let figures = format!("{median:.2} (half of the rounds: {low:.2} to {high:.2})");
         let text = format!("{row} ({TREE} / {below}): {figures}; {bound}");
         Some(Verdict { is_met: bound.allows(median), text })
     };
     let least = |gain| if LAST_RELEASE.starts_with(GAINS_OVER) { gain } else { NO_SLOWER };
-    let gains = GAINS.map(|(row, gain)| verdict(row, RELEASE, AtLeast(least(gain))));
-    let shares = SHARE_OF_RSLOCK.map(|(row, share)| verdict(row, RSLOCK, AtLeast(share)));
-    gains.into_iter().chain(shares).flatten().collect()
+    let gains =
+        GAINS.map(|(row, gain)| verdict(compare::SECTION, row, RELEASE, AtLeast(least(gain))));
+    let shares =
+        SHARE_OF_RSLOCK.map(|(row, share)| verdict(compare::SECTION, row, RSLOCK, AtLeast(share)));
+    let ls = verdict(command::SECTION, command::LS_SERVER, RELEASE, AtMost(1.0 / least(LS_GAIN)));
+    gains.into_iter().chain(shares).chain([ls]).flatten().collect()
 }
 
 fn largest(table: &Table) -> Vec<Verdict> {

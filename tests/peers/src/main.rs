@@ -1,14 +1,15 @@
 //! Compares the locks of leasehold with bare commands, with other crates and with the last release. `scripts/bench`
 //! runs it.
 //!
-//! It has three parts: `plan.rs` lists what is timed beside other crates, `compare.rs` what is timed beside the last
-//! release, and `count.rs` whose instructions are counted. `limits.rs` says how fast leasehold has to be. This process
-//! starts the servers, and another copy of itself for each load. To compare one more crate, implement `Lock` for it in
-//! `locks.rs`, and add its name there.
+//! It has four parts: `plan.rs` lists what is timed beside other crates, `compare.rs` what is timed beside the last
+//! release, `count.rs` whose instructions are counted, and `command.rs` measures the command. `limits.rs` says how fast
+//! leasehold has to be. This process starts the servers, and another copy of itself for each load. To compare one more
+//! crate, implement `Lock` for it in `locks.rs`, and add its name there.
 
 #![cfg_attr(not(feature = "timed"), expect(dead_code, reason = "the timed loads are left out"))]
 
 mod build;
+mod command;
 mod compare;
 mod count;
 mod guide;
@@ -35,6 +36,7 @@ const ROUNDS: usize = 3;
 const PEERS: &str = "results";
 const COMPARE: &str = "compare";
 const COUNT: &str = "count";
+const COMMAND: &str = "command";
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -74,6 +76,7 @@ async fn run(arguments: &[&str]) -> Result<()> {
         }
         (["--compare"], _) => report(COMPARE, &compare::measure(text).await?, text)? == Passed::All,
         (["--count"], _) => report(COUNT, &count::measure(text).await?, text)? == Passed::All,
+        (["--command"], "") => report(COMMAND, &command::measure().await?, "")? == Passed::All,
         (["--update"], "") => return guide::update(),
         #[cfg(feature = "timed")]
         (["load", lock], _) => return rounds::put_load(lock).await,
@@ -87,6 +90,7 @@ async fn run(arguments: &[&str]) -> Result<()> {
 async fn everything() -> Result<bool> {
     let mut passed = report(PEERS, &plan::measure("", ROUNDS).await?, "")?;
     passed = passed.min(report(COMPARE, &compare::measure("").await?, "")?);
+    passed = passed.min(report(COMMAND, &command::measure().await?, "")?);
     if count::has_valgrind() {
         passed = passed.min(report(COUNT, &count::measure("").await?, "")?);
     } else {
