@@ -53,6 +53,7 @@ macro_rules! pages {
         /// [leases]: leases
         /// [limits]: limits
         /// [loss_and_fencing]: loss_and_fencing
+        /// [measurements]: measurements
         /// [metrics]: metrics
         /// [operations]: operations
         /// [other_services]: other_services
@@ -100,6 +101,7 @@ pages! {
     testing
     migration
     operations
+    #[doc = include_str!("guide/plots/top.md")] // its picture, like the plots below
     command_line
     #[cfg(not(doctest))] // like `limits`
     metrics
