@@ -78,6 +78,9 @@ impl Dialect {
                 lenient.dom_and_dow(day.starts_with('*') || weekday.starts_with('*'))
             }
             (Self::Crontab, _) => return Err(format!("it has {} fields", fields.len())),
+            (Self::Quartz, [_, _, _, _, _, weekday, ..]) if has_day_zero(weekday) => {
+                return Err("its weekdays count from Sunday as 1".into());
+            }
             (Self::Quartz, [_, _, _, day, _, weekday, ..]) if is_any(day) || is_any(weekday) => {
                 if weekday.eq_ignore_ascii_case("L") {
                     *weekday = "SAT";
@@ -97,6 +100,10 @@ impl Dialect {
 fn has_numbered_day(field: &str) -> bool {
     let mut days = field.split(',').filter_map(|part| part.split(['/', '#']).next());
     days.any(|day| day.contains(|it: char| it.is_ascii_digit()))
+}
+
+fn has_day_zero(field: &str) -> bool {
+    field.split([',', '-']).any(|day| day.split(['/', '#']).next() == Some("0"))
 }
 
 /// Programs differ in whether `1/2` ends on Saturday or on Sunday.

@@ -89,7 +89,7 @@ fn refusals_name_their_cause() {
         (Schedule::crontab, "", "0 fields"),
         (Schedule::quartz, "0 9 * * *", "six or seven"),
         (Schedule::quartz, "0 0 9 1 * MON", "must be ?"),
-        (Schedule::quartz, "0 0 9 ? * 0", "bounds"),
+        (Schedule::quartz, "0 0 9 ? * 0", "from Sunday as 1"),
     ];
     for (parse, text, cause) in cases {
         let error = parse(text).unwrap_err().to_string();
