@@ -261,8 +261,8 @@ impl Rig {
             .await;
     }
 
-    /// The keys of holds and queues. Fencing tokens, marks of acquires and sessions, limits and their origins may remain
-    /// until they expire.
+    /// The keys of holds and queues. Fencing tokens, marks of acquires and sessions, limits and their origins, and the
+    /// records of jobs may remain until they expire.
     async fn leftovers(&self) -> Vec<String> {
         let keys = match &self.server {
             AnyServer::Simulated(_, server) => {
@@ -279,6 +279,7 @@ impl Rig {
         let is_permits = matches!(self.kind, Kind::OnePermit | Kind::AllPermits);
         let may_remain = |key: &String| {
             key.contains(":mark:")
+                || key.starts_with("lh1:job:")
                 || key.ends_with(":token")
                 || key.ends_with(":gone")
                 || (is_permits && key.ends_with('}'))

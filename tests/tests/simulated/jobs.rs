@@ -115,7 +115,7 @@ impl Log {
 fn play(scenario: impl AsyncFn(&Rig) + Copy + Send + Sync + 'static) {
     crate::client::play(Kind::Mutex, async move |rig: &Rig| {
         scenario(rig).await;
-        rig.lose_data().await; // The record of the last tick would stay until the next one.
+        rig.lose_data().await; // The latch of the last tick would stay until the next one.
     });
 }
 
