@@ -39,9 +39,10 @@ async fn locks_are_read_in_batches_and_only_if_they_are_wanted() {
         let calls = server.command_calls().await;
         (out, said, calls.of(&["evalsha"]), calls.of(&["hgetall"]))
     };
+    let (_, _, to_connect, _) = list(&["nothing"]).await;
     let (out, _, scripts, read) = list(&[]).await;
     assert_eq!(names(&out), orders(2500).map(|name| name.to_string()).collect::<Vec<_>>());
-    assert!(scripts <= 30 && read == 2500, "{scripts} scripts read {read} locks");
+    assert_eq!((scripts - to_connect, read), (25, 2500));
 
     let (out, _, _, read) = list(&["order:?77?"]).await;
     assert_eq!((names(&out).len(), read), (20, 20));

@@ -165,7 +165,7 @@ async fn job_shows_its_last_and_next_run() {
     assert_eq!(ended(&server, &["job", "report"]).0, 1);
     let session = session(&server.url()).await;
     let job = Job::new(&session, "report", Schedule::every(Duration::from_secs(1))).unwrap();
-    let status = || document(&server, &["job"])["jobs"][0].take();
+    let status = || document(&server, &["job"])["jobs"][0].clone();
     let is = async |outcome: &str| {
         eventually(PATIENCE, outcome, async || status()["last"]["outcome"] == outcome).await;
     };
