@@ -1,7 +1,7 @@
 //! Code that must not compile. Each example follows a similar one that compiles, to show that it fails for the right
 //! reason.
 
-/// B132: if the lock is busy, there is no guard, so work that needs one cannot run.
+/// If the lock is busy, there is no guard, so work that needs one cannot run.
 ///
 /// ```no_run
 /// # async fn run(lock: leasehold_mutex::Mutex) -> Result<(), Box<dyn std::error::Error>> {
@@ -18,7 +18,7 @@
 /// ```
 pub mod busy_lock_has_no_guard {}
 
-/// B129: a guard cannot be released twice, because `release` consumes it.
+/// A guard cannot be released twice, because `release` consumes it.
 ///
 /// ```no_run
 /// # async fn run(guard: leasehold_mutex::Guard) -> Result<(), Box<dyn std::error::Error>> {

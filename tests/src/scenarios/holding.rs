@@ -11,7 +11,7 @@ use super::{LEASE, Rig};
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// C1, C2, C4, C5
+/// Every client sees the lock as locked only while it is held.
 pub async fn lock_is_held_until_its_release(rig: &Rig) {
     let (lock, other) = (rig.lock().await, rig.lock().await);
     for _ in 0..3 {
@@ -26,7 +26,7 @@ pub async fn lock_is_held_until_its_release(rig: &Rig) {
     assert!(!lock.is_locked().await, "nobody holds it after");
 }
 
-/// C10
+/// The server reports how long a hold lasts.
 pub async fn remaining_time_is_the_lease(rig: &Rig) {
     let client = rig.client().await;
     for options in [LockOptions::default(), LockOptions::default().fixed(3600 * SECOND)] {
@@ -40,7 +40,7 @@ pub async fn remaining_time_is_the_lease(rig: &Rig) {
     }
 }
 
-/// B20, C7: the late release does not affect the next holder (I8).
+/// The late release does not affect the next holder (I8).
 pub async fn release_of_a_lost_lock_fails(rig: &Rig) {
     let (lock, other) = (rig.lock().await, rig.lock().await);
     let stale = lock.acquire().await;
@@ -52,7 +52,7 @@ pub async fn release_of_a_lost_lock_fails(rig: &Rig) {
     next.release().await;
 }
 
-/// B20: the lease has ended, but nobody else has acquired the lock yet.
+/// The lease has ended, but nobody else has acquired the lock yet.
 pub async fn release_after_the_lease_fails(rig: &Rig) {
     let lock = rig.lock_with(LockOptions::default().fixed(LEASE)).await;
     let hold = lock.acquire().await;
@@ -62,7 +62,7 @@ pub async fn release_after_the_lease_fails(rig: &Rig) {
     assert!(matches!(released, Err(ReleaseError::Lost(_))), "{released:?}");
 }
 
-/// B44: the lock is held for much longer than its lease, until its client shuts down.
+/// The lock is held for much longer than its lease, until its client shuts down.
 pub async fn watchdog_renews_until_the_shutdown(rig: &Rig) {
     let (lock, other) =
         (rig.lock_with(LockOptions::default().lease(LEASE)).await, rig.lock().await);
@@ -77,7 +77,7 @@ pub async fn watchdog_renews_until_the_shutdown(rig: &Rig) {
     assert!(!hold.is_held() && !other.is_locked().await);
 }
 
-/// C14
+/// An operator ends a hold, and its holder is notified.
 pub async fn force_release_frees_the_lock(rig: &Rig) {
     let (lock, operator) = (rig.lock().await, rig.lock().await);
     let hold = lock.acquire().await;
@@ -92,7 +92,7 @@ pub async fn force_release_frees_the_lock(rig: &Rig) {
     operator.acquire().await.release().await;
 }
 
-/// B16, C28: the next hold is renewed as usual.
+/// The next hold is renewed as usual.
 pub async fn lost_data_ends_only_the_present_hold(rig: &Rig) {
     let lock = rig.lock_with(LockOptions::default().lease(LEASE)).await;
     let hold = lock.acquire().await;
@@ -106,7 +106,7 @@ pub async fn lost_data_ends_only_the_present_hold(rig: &Rig) {
     next.release().await;
 }
 
-/// B136, C17
+/// Calls to a server that is down end within their time limits.
 pub async fn stopped_server_is_an_error_in_time(rig: &Rig) {
     let client = rig.client_with(|builder| builder.response_timeout(SECOND)).await;
     let lock = client.lock();
@@ -122,7 +122,7 @@ pub async fn stopped_server_is_an_error_in_time(rig: &Rig) {
     lock.acquire().await.release().await;
 }
 
-/// B39, B40, C16: the call is dropped at each of its await points (I9).
+/// The call is dropped at each of its await points (I9).
 pub async fn dropped_try_leaves_nothing_behind(rig: &Rig) {
     let lock = rig.lock().await;
     let mut polls = 1;

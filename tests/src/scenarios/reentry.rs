@@ -10,7 +10,7 @@ use super::{Kind, LEASE, Rig};
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// C5: the two entries can be released in any order.
+/// The two entries can be released in any order.
 pub async fn owner_acquires_the_lock_again(rig: &Rig) {
     let lock = rig.lock().await;
     for outer_first in [false, true] {
@@ -28,7 +28,7 @@ pub async fn owner_acquires_the_lock_again(rig: &Rig) {
     }
 }
 
-/// C4: adopting fails while another owner holds the lock, and after the owner's own release.
+/// Adopting fails while another owner holds the lock, and after the owner's own release.
 pub async fn owner_without_a_hold_cannot_adopt(rig: &Rig) {
     let (lock, other) = (rig.lock().await, rig.lock().await);
     let hold = lock.acquire().await;
@@ -41,7 +41,7 @@ pub async fn owner_without_a_hold_cannot_adopt(rig: &Rig) {
     assert!(!lock.is_locked().await, "adopting never acquires");
 }
 
-/// B135, C7: the first guard can no longer release it (I8).
+/// The first guard can no longer release it (I8).
 pub async fn adopted_hold_belongs_to_its_new_client(rig: &Rig) {
     let (lock, other) = (rig.lock().await, rig.lock().await);
     let first = lock.acquire().await;
@@ -54,7 +54,7 @@ pub async fn adopted_hold_belongs_to_its_new_client(rig: &Rig) {
     adopted.release().await;
 }
 
-/// C11
+/// The release of an inner hold does not change the lease of the outer one.
 pub async fn release_of_one_entry_keeps_the_lease(rig: &Rig) {
     let lease = 10 * SECOND;
     let lock = rig.lock_with(LockOptions::default().fixed(lease)).await;
@@ -69,7 +69,7 @@ pub async fn release_of_one_entry_keeps_the_lease(rig: &Rig) {
     outer.release().await;
 }
 
-/// C29
+/// After nested holds have ended, the next hold is renewed as usual.
 pub async fn lock_is_renewed_after_nested_holds(rig: &Rig) {
     let lock = rig.lock_with(LockOptions::default().lease(LEASE)).await;
     let outer = lock.acquire().await;

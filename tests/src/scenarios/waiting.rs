@@ -68,7 +68,7 @@ impl Line {
     }
 }
 
-/// C8: the holder never releases the lock.
+/// The holder never releases the lock.
 pub async fn waiter_acquires_when_the_lease_ends(rig: &Rig) {
     let (holder, lock) =
         (rig.lock_with(LockOptions::default().fixed(LEASE)).await, rig.lock().await);
@@ -81,7 +81,7 @@ pub async fn waiter_acquires_when_the_lease_ends(rig: &Rig) {
     hold.release().await;
 }
 
-/// C47, C49, C112: the release wakes a waiter in the same client or in another one.
+/// The release wakes a waiter in the same client or in another one.
 pub async fn waiter_acquires_after_the_release(rig: &Rig) {
     let (lock, other) = (rig.lock().await, rig.lock().await);
     for next in [lock.clone(), lock.client().lock(), other] {
@@ -98,7 +98,7 @@ pub async fn waiter_acquires_after_the_release(rig: &Rig) {
     }
 }
 
-/// C13: the wait is not polled for a while, as in a `select!` loop.
+/// The wait is not polled for a while, as in a `select!` loop.
 pub async fn interrupted_wait_keeps_its_place(rig: &Rig) {
     let (holder, lock) = (rig.lock().await, rig.lock().await);
     let hold = holder.acquire().await;
@@ -112,7 +112,7 @@ pub async fn interrupted_wait_keeps_its_place(rig: &Rig) {
     waiting.await.unwrap().release().await;
 }
 
-/// C41
+/// A try on a busy lock returns no guard, and leaves no waiter.
 pub async fn tries_never_queue(rig: &Rig) {
     let (holder, lock) = (rig.lock().await, rig.lock().await);
     let hold = holder.acquire().await;
@@ -123,7 +123,7 @@ pub async fn tries_never_queue(rig: &Rig) {
     hold.release().await;
 }
 
-/// B134, C43, C112: the waiter leaves the queue, and its error names the holder.
+/// The waiter leaves the queue, and its error names the holder.
 pub async fn wait_ends_in_time(rig: &Rig) {
     let (holder, lock) = (rig.lock().await, rig.lock().await);
     let hold = holder.acquire().await;
@@ -147,7 +147,7 @@ pub async fn wait_ends_in_time(rig: &Rig) {
     lock.try_acquire().await.unwrap().expect("it is free").release().await;
 }
 
-/// C22, C23: one subscription serves all names and tasks of a client.
+/// One subscription serves all names and tasks of a client.
 pub async fn client_waits_for_many_locks_at_once(rig: &Rig) {
     let (holder, client) = (rig.client().await, rig.client().await);
     let names = ["a", "b", "c", "d", "e"];
@@ -174,7 +174,7 @@ pub async fn client_waits_for_many_locks_at_once(rig: &Rig) {
     timeout(rig.slack(), waiting.join_all()).await.expect("all are woken");
 }
 
-/// C34: the holders never release, so each waiter waits for the lease before it.
+/// The holders never release, so each waiter waits for the lease before it.
 pub async fn silent_holders_follow_in_order_of_arrival(rig: &Rig) {
     let first = rig.lock().await;
     let hold = first.acquire().await;
@@ -197,7 +197,7 @@ pub async fn silent_holders_follow_in_order_of_arrival(rig: &Rig) {
     }
 }
 
-/// B54, C35
+/// Each release hands the lock to the waiter that came first.
 pub async fn waiters_acquire_in_order_of_arrival(rig: &Rig) {
     let locks = [rig.lock().await, rig.lock().await, rig.lock().await];
     let hold = locks[0].acquire().await;
@@ -244,7 +244,7 @@ pub async fn full_queue_refuses_newcomers(rig: &Rig) {
     line.served_in_order().await;
 }
 
-/// C19, C20, B151: only one task holds the lock at a time, every task gets it, and the tokens grow.
+/// Only one task holds the lock at a time, every task gets it, and the tokens grow.
 pub async fn hundred_tasks_take_turns(rig: &Rig) {
     let mut tasks = JoinSet::new();
     let last = Arc::new(Mutex::new((None, false)));

@@ -246,7 +246,7 @@ fn script_cost_does_not_grow_with_the_crowd() {
     assert_same_costs("waiting for a latch", &few, &many);
 }
 
-/// W31: Lua's `unpack` fails with about 8,000 values, so a script must not handle all expired entries at once.
+/// Lua's `unpack` fails with about 8,000 values, so a script must not handle all expired entries at once.
 #[test]
 fn expired_holds_are_removed_in_steps() {
     /// How many expired entries a script removes at once.

@@ -34,7 +34,6 @@ async fn multi_lock_holds_all_or_nothing() {
     all.try_acquire().await.unwrap().expect("all members are free").release().await.unwrap();
 }
 
-/// C97, C100
 #[tokio::test]
 async fn latch_opens_for_all_waiters() {
     let server = Server::start();

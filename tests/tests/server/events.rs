@@ -172,7 +172,7 @@ async fn provoke_events(scene: &Scene) -> String {
     texts
 }
 
-/// B16, I19: the callback panics each time, which does not affect the session.
+/// I19: the callback panics each time, which does not affect the session.
 #[tokio::test]
 async fn every_event_is_reported_and_logged() {
     let scene = Scene::new().await;

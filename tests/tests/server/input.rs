@@ -24,7 +24,7 @@ fn keys_of(lock: &Lock) -> Vec<Vec<u8>> {
         .into()
 }
 
-/// B124: this is tested for each key, with a free lock and a held one.
+/// This is tested for each key, with a free lock and a held one.
 #[tokio::test]
 async fn foreign_data_is_reported_and_left_alone() {
     async fn scenario(kind: Kind, session: Session, mut connection: MultiplexedConnection) {
@@ -67,7 +67,6 @@ async fn foreign_data_is_reported_and_left_alone() {
     .await;
 }
 
-/// B124
 #[tokio::test]
 async fn hold_that_was_overwritten_is_lost() {
     async fn scenario(kind: Kind, session: Session, mut connection: MultiplexedConnection) {
@@ -86,7 +85,7 @@ async fn hold_that_was_overwritten_is_lost() {
     for_each(Kind::ALL, |kind| scenario(kind, session.clone(), connection.clone())).await;
 }
 
-/// B127, W14: entries of another version, or written by hand, count as holders. Nothing changes them.
+/// Entries of another version, or written by hand, count as holders. Nothing changes them.
 #[tokio::test]
 async fn unreadable_holder_is_busy() {
     let server = Server::start();
@@ -114,7 +113,7 @@ async fn unreadable_holder_is_busy() {
     }
 }
 
-/// B127: one waiter has expired, one has an unreadable deadline, and one is alive but has no inbox. Unknown messages
+/// One waiter has expired, one has an unreadable deadline, and one is alive but has no inbox. Unknown messages
 /// are ignored too.
 #[tokio::test]
 async fn unreadable_waiters_and_messages_are_skipped() {
@@ -138,7 +137,6 @@ async fn unreadable_waiters_and_messages_are_skipped() {
     }
 }
 
-/// B125
 #[tokio::test]
 async fn names_that_look_alike_are_different_locks() {
     let server = Server::start();

@@ -81,7 +81,6 @@ async fn request(session: &Session, options: LockOptions) {
     service.oneshot(()).await.expect("it is served");
 }
 
-/// B171
 #[tokio::test]
 async fn acquires_are_counted_by_outcome() {
     let (server, class) = (Server::start(), "outcomes");

@@ -15,7 +15,7 @@ fn worst(found: &Preflight, subject: Subject) -> Severity {
     found.about(subject).map(|finding| finding.severity).max().expect("a finding")
 }
 
-/// B108: eviction is one of these settings.
+/// Eviction is one of these settings.
 #[tokio::test]
 async fn settings_of_a_server_are_judged() {
     let memory = [("--maxmemory", "100mb"), ("--maxmemory-policy", "volatile-lru")];

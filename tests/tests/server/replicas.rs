@@ -53,7 +53,7 @@ async fn replica_refuses_all_calls() {
     }
 }
 
-/// B105, B117: locks that the new master does not know are lost. New ones work there, and have higher tokens.
+/// Locks that the new master does not know are lost. New ones work there, and have higher tokens.
 #[tokio::test]
 async fn session_follows_its_address_to_the_new_master() {
     let (old, new) = (Server::start(), Server::start());
@@ -90,7 +90,7 @@ async fn session_follows_its_address_to_the_new_master() {
     eventually(TIMEOUT, "messages come from the new master", pushed).await;
 }
 
-/// B105, I1: a replica forwards messages to its subscribers, but the master does not count them. So the master
+/// I1: a replica forwards messages to its subscribers, but the master does not count them. So the master
 /// considers the grant undelivered, and grants the lock to somebody else. The first waiter must not use its grant.
 #[tokio::test]
 async fn grant_delivered_by_a_replica_is_refused() {

@@ -29,7 +29,7 @@ fn refusal(error: &AcquireError) -> BackendErrorKind {
     }
 }
 
-/// B112: the guide lists neither too few commands nor too many.
+/// The guide lists neither too few commands nor too many.
 #[test]
 fn documented_rights_are_those_that_scripts_use() {
     fn used(scripts: &[&[&'static Script]]) -> BTreeSet<String> {
@@ -51,7 +51,6 @@ fn documented_rights_are_those_that_scripts_use() {
     assert_eq!(special, all.difference(&needed).cloned().collect());
 }
 
-/// B111, B112
 #[tokio::test]
 async fn documented_rights_are_enough() {
     let server = Server::start();
@@ -65,7 +64,6 @@ async fn documented_rights_are_enough() {
     assert!(server.keys().await.iter().all(|key| key.starts_with(b"app:lh1:")));
 }
 
-/// B111
 #[tokio::test]
 async fn other_prefixes_are_out_of_reach() {
     let server = Server::start();
@@ -83,7 +81,7 @@ async fn other_prefixes_are_out_of_reach() {
     assert_eq!(server.dbsize().await, 0);
 }
 
-/// B111: calls that are made at the same time travel together, but each gets its own answer.
+/// Calls that are made at the same time travel together, but each gets its own answer.
 #[tokio::test]
 async fn forbidden_name_does_not_affect_other_calls() {
     let server = Server::start();
@@ -108,7 +106,7 @@ async fn forbidden_name_does_not_affect_other_calls() {
     }
 }
 
-/// B113: the error contains the server's message. The server may refuse the script itself, or a command in it.
+/// The error contains the server's message. The server may refuse the script itself, or a command in it.
 #[tokio::test]
 async fn first_call_names_the_missing_right() {
     let server = Server::start();
@@ -125,7 +123,7 @@ async fn first_call_names_the_missing_right() {
     }
 }
 
-/// B130, I19
+/// I19
 #[tokio::test]
 async fn session_without_rights_or_password_is_refused() {
     let server = Server::builder().password("correct-horse").start();

@@ -133,7 +133,6 @@ fn idle_runtime_does_not_block_connecting() {
     assert!(!task.is_finished());
 }
 
-/// B10
 #[test]
 fn holds_outlast_blocked_runtimes() {
     for runtime in [current_thread(), multi_thread(2)] {
@@ -155,7 +154,6 @@ fn holds_outlast_blocked_runtimes() {
     }
 }
 
-/// B34, B36, B140
 #[test]
 fn guard_can_end_anywhere() {
     let (runtime, server) = (multi_thread(2), Server::start());
@@ -212,7 +210,7 @@ fn guard_can_end_anywhere() {
     assert_eq!(runtime.block_on(keys_left(&server)), [""; 0]);
 }
 
-/// B34: the runtime of the connection is blocked immediately after the first poll of the release.
+/// The runtime of the connection is blocked immediately after the first poll of the release.
 #[test]
 fn dropped_release_works_beside_a_blocked_runtime() {
     let (control, blocked, server) = (multi_thread(1), current_thread(), Server::start());

@@ -22,7 +22,7 @@ async fn interrupted<F: Future>(moment: u32, future: F) -> Option<F::Output> {
     }
 }
 
-/// B40, C16: this tries a free lock, and one that its holder is just releasing. Another client can then acquire it at
+/// This tries a free lock, and one that its holder is just releasing. Another client can then acquire it at
 /// once.
 #[test]
 fn acquire_can_be_dropped_at_any_moment() {
@@ -54,7 +54,6 @@ fn acquire_can_be_dropped_at_any_moment() {
     });
 }
 
-/// B34
 #[test]
 fn release_can_be_dropped_at_any_moment() {
     simulated(Kind::ALL, async |rig| {
@@ -70,7 +69,7 @@ fn release_can_be_dropped_at_any_moment() {
     });
 }
 
-/// B40: afterwards, the hold is either released, or still available to its owner.
+/// Afterwards, the hold is either released, or still available to its owner.
 #[test]
 fn adoption_can_be_dropped_at_any_moment() {
     simulated(Kind::ALL, async |rig| {
@@ -90,7 +89,7 @@ fn adoption_can_be_dropped_at_any_moment() {
     });
 }
 
-/// B39: the acquire and its cancellation reach the server after the outage.
+/// The acquire and its cancellation reach the server after the outage.
 #[test]
 fn acquire_dropped_in_an_outage_is_undone() {
     simulated(Kind::EXCLUSIVE, async |rig| {
@@ -107,7 +106,7 @@ fn acquire_dropped_in_an_outage_is_undone() {
     });
 }
 
-/// B42: the session holds a lock, waits for another one, and has just dropped a third guard.
+/// The session holds a lock, waits for another one, and has just dropped a third guard.
 #[test]
 fn shutdown_releases_everything() {
     simulated(Kind::EXCLUSIVE, async |rig| {
@@ -137,7 +136,6 @@ fn shutdown_releases_everything() {
     });
 }
 
-/// B42
 #[test]
 fn shutdown_ends_acquires_under_way() {
     simulated(Kind::ALL, async |rig| {
@@ -168,7 +166,7 @@ fn shutdown_ends_acquires_under_way() {
     });
 }
 
-/// B42: the error contains the number of unconfirmed releases.
+/// The error contains the number of unconfirmed releases.
 #[test]
 fn shutdown_ends_in_time() {
     simulated(Kind::ALL, async |rig| {
@@ -187,7 +185,7 @@ fn shutdown_ends_in_time() {
     });
 }
 
-/// B42: the future of a release is dropped during the shutdown, so the session's worker has to finish the release.
+/// The future of a release is dropped during the shutdown, so the session's worker has to finish the release.
 #[test]
 fn shutdown_waits_for_releases_under_way() {
     simulated(Kind::ALL, async |rig| {

@@ -7,7 +7,6 @@ use tokio::time::sleep;
 
 use crate::client::{HOUR, MINUTE, SECOND};
 
-/// B151, W34, W35
 #[test]
 fn acquire_and_release_are_two_commands() {
     simulated(Kind::ALL, async |rig| {
@@ -26,7 +25,7 @@ fn checks(clients: &[Client]) -> u64 {
     clients.iter().map(|client| client.session().statistics().checks).sum()
 }
 
-/// B151: the number of waiters and processes does not matter. There can be fewer commands, because calls that are made
+/// The number of waiters and processes does not matter. There can be fewer commands, because calls that are made
 /// at the same time travel together. Each process also sends about one check per second, which is not counted here.
 #[test]
 fn acquire_and_release_are_two_commands_in_a_crowd() {
@@ -50,7 +49,7 @@ fn acquire_and_release_are_two_commands_in_a_crowd() {
     });
 }
 
-/// W4: this includes the holder's renewals.
+/// This includes the holder's renewals.
 #[test]
 fn idle_waiters_send_two_commands_a_second() {
     simulated(Kind::EXCLUSIVE, async |rig| {
@@ -72,7 +71,7 @@ fn idle_waiters_send_two_commands_a_second() {
     });
 }
 
-/// B09, B49, W8, W17: a few calls renew all locks.
+/// A few calls renew all locks.
 #[test]
 fn thousands_of_locks_share_three_connections() {
     simulated(&[Kind::Mutex], async |rig| {

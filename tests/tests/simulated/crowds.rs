@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// B04, B09, B49, B166, W8: a few calls renew hundreds of locks over three connections, while others are acquired and
+/// A few calls renew hundreds of locks over three connections, while others are acquired and
 /// released.
 #[test]
 fn client_holds_hundreds_of_locks() {
@@ -90,7 +90,7 @@ fn burst_of_cancellations_delays_no_renewal() {
     });
 }
 
-/// W4: the first waiters are frozen and do not take the free lock. The waiters behind them still check only once a
+/// The first waiters are frozen and do not take the free lock. The waiters behind them still check only once a
 /// second.
 #[test]
 fn frozen_waiters_cause_no_extra_checks() {
@@ -114,7 +114,7 @@ fn frozen_waiters_cause_no_extra_checks() {
     });
 }
 
-/// B22, B65: the keys of a dead client are deleted by their expiry alone.
+/// The keys of a dead client are deleted by their expiry alone.
 #[test]
 fn keys_of_a_killed_client_expire() {
     simulated(Kind::EXCLUSIVE, async |rig| {

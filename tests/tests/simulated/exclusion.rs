@@ -107,7 +107,6 @@ async fn runs(rig: &Rig, hold_at_least: Duration) -> u32 {
     processes.join_all().await.into_iter().sum()
 }
 
-/// B157
 #[test]
 fn hold_at_least_runs_a_job_once_per_tick() {
     simulated(Kind::EXCLUSIVE, async |rig| {
@@ -117,7 +116,7 @@ fn hold_at_least_runs_a_job_once_per_tick() {
     });
 }
 
-/// B161: the entry of a dead process ends with its lease, and the other entry remains.
+/// The entry of a dead process ends with its lease, and the other entry remains.
 #[test]
 fn processes_with_the_same_owner_share_a_lock() {
     simulated(Kind::REENTRANT, async |rig| {

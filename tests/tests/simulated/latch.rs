@@ -77,7 +77,7 @@ fn play(scenario: impl AsyncFn(&Rig) + Copy + Send + Sync + 'static) {
     });
 }
 
-/// B91, C97, C100: one call wakes more than a hundred processes, although one of them is dead. Then the latch stays
+/// One call wakes more than a hundred processes, although one of them is dead. Then the latch stays
 /// open.
 #[test]
 fn open_latch_wakes_all_waiters() {
@@ -111,7 +111,6 @@ fn open_latch_wakes_all_waiters() {
     });
 }
 
-/// C98, C101
 #[test]
 fn unarmed_latch_is_an_error() {
     play(async |rig| {
@@ -180,7 +179,7 @@ fn reset_ends_only_earlier_waits() {
     });
 }
 
-/// B92: the clients that should count down have died. Each count restarts the expiry time.
+/// The clients that should count down have died. Each count restarts the expiry time.
 #[test]
 fn abandoned_latch_expires() {
     play(async |rig| {
@@ -202,7 +201,7 @@ fn abandoned_latch_expires() {
     });
 }
 
-/// B16, B90: a lost latch does not count as open, and the next latch with this name works.
+/// A lost latch does not count as open, and the next latch with this name works.
 #[test]
 fn latch_without_a_key_stays_closed() {
     play(async |rig| {
@@ -325,7 +324,6 @@ fn late_copy_ignores_the_next_generation() {
     });
 }
 
-/// B130
 #[test]
 fn failed_count_down_reports_its_possible_effect() {
     play(async |rig| {

@@ -23,7 +23,7 @@ const FAULTS: [fn(&Rig, &Client); 3] = [
     |rig, client| rig.silence(client, 5 * SECOND),
 ];
 
-/// B25, W37: one release frees the lock.
+/// One release frees the lock.
 #[test]
 fn acquire_without_a_reply_counts_once() {
     simulated(Kind::ALL, async |rig| {
@@ -61,7 +61,6 @@ fn try_without_a_reply_finds_its_hold() {
     });
 }
 
-/// B33
 #[test]
 fn waiter_queues_once() {
     simulated(Kind::EXCLUSIVE, async |rig| {
@@ -79,7 +78,7 @@ fn waiter_queues_once() {
     });
 }
 
-/// B33: an adoption replaces all entries of the owner with a single one.
+/// An adoption replaces all entries of the owner with a single one.
 #[test]
 fn adoption_counts_once() {
     simulated(Kind::ALL, async |rig| {
@@ -94,7 +93,7 @@ fn adoption_counts_once() {
     });
 }
 
-/// B27, B129: if an earlier copy of the release may have run, the answer "not held" does not show whether the lock was
+/// If an earlier copy of the release may have run, the answer "not held" does not show whether the lock was
 /// lost before.
 #[test]
 fn release_without_a_reply_is_unknown() {
@@ -125,7 +124,7 @@ fn release_without_a_reply_is_unknown() {
     });
 }
 
-/// B154: the connection was idle and then closed. The release is the first call after that.
+/// The connection was idle and then closed. The release is the first call after that.
 #[test]
 fn release_over_a_broken_connection_is_sent_again() {
     simulated(Kind::ALL, async |rig| {
@@ -138,7 +137,7 @@ fn release_over_a_broken_connection_is_sent_again() {
     });
 }
 
-/// B27, B28: a release or an acquire without a reply can leave a hold on the server. It is never renewed, and it
+/// A release or an acquire without a reply can leave a hold on the server. It is never renewed, and it
 /// excludes others until its lease ends.
 #[test]
 fn unconfirmed_hold_ends_with_its_lease() {
@@ -213,7 +212,7 @@ fn extended_hold_is_released_after_a_long_outage() {
     });
 }
 
-/// B28, W20: it does not take until the end of the lease.
+/// It does not take until the end of the lease.
 #[test]
 fn acquire_without_a_reply_is_undone() {
     simulated(Kind::ALL, async |rig| {
@@ -254,7 +253,7 @@ fn extension_without_a_reply_is_repeated_or_unknown() {
     });
 }
 
-/// B30: the call that leaves the queue is repeated until it is confirmed.
+/// The call that leaves the queue is repeated until it is confirmed.
 #[test]
 fn leaving_waiter_does_not_affect_others() {
     simulated(Kind::EXCLUSIVE, async |rig| {
@@ -285,7 +284,7 @@ fn leaving_waiter_does_not_affect_others() {
     });
 }
 
-/// W1, W2 (I11): the client's next check finds the grant. A lease without renewals then begins again with its full
+/// I11: the client's next check finds the grant. A lease without renewals then begins again with its full
 /// length.
 #[test]
 fn lost_message_delays_a_waiter_by_one_second() {
@@ -328,7 +327,7 @@ fn hold_is_released_after_a_stale_loss() {
     });
 }
 
-/// C44: the waiter's calls get no replies, but it continues to wait.
+/// The waiter's calls get no replies, but it continues to wait.
 #[test]
 fn waiter_outlasts_a_silent_network() {
     simulated(Kind::EXCLUSIVE, async |rig| {

@@ -19,7 +19,7 @@ const WAITER_DEADLINE: Duration = Duration::from_secs(10);
 /// How long a grant lasts if the waiter does not use it.
 const GRANT_LEASE: Duration = Duration::from_secs(2);
 
-/// B45, C112: the hold ends at various moments of another client's acquire, and in various ways.
+/// The hold ends at various moments of another client's acquire, and in various ways.
 #[test]
 fn end_of_a_hold_is_never_missed() {
     simulated(Kind::EXCLUSIVE, async |rig| {
@@ -64,7 +64,7 @@ fn holder_enters_again_before_waiters() {
     });
 }
 
-/// B52, B90: the clients remember the places of their waiters. If the key of the hold is lost too, the first waiter
+/// The clients remember the places of their waiters. If the key of the hold is lost too, the first waiter
 /// gets the lock within a second.
 #[test]
 fn order_survives_lost_keys() {
@@ -91,7 +91,7 @@ fn order_survives_lost_keys() {
     });
 }
 
-/// B63, W3: their connections are closed, so the server knows that their messages cannot be delivered.
+/// Their connections are closed, so the server knows that their messages cannot be delivered.
 #[test]
 fn crashed_waiters_are_skipped_at_once() {
     simulated(Kind::EXCLUSIVE, async |rig| {
@@ -116,7 +116,7 @@ fn crashed_waiters_are_skipped_at_once() {
     });
 }
 
-/// B63, W3 (I12): their connections are open, so the server grants them the lock in vain until their deadlines have
+/// I12: their connections are open, so the server grants them the lock in vain until their deadlines have
 /// passed. All of them have the same deadline.
 #[test]
 fn frozen_waiters_cost_one_deadline_together() {
@@ -142,7 +142,7 @@ fn frozen_waiters_cost_one_deadline_together() {
     });
 }
 
-/// B63: the frozen client holds the lock, and also has the first places in the queue.
+/// The frozen client holds the lock, and also has the first places in the queue.
 #[test]
 fn frozen_client_stops_newcomers_until_its_lease_ends() {
     simulated(Kind::EXCLUSIVE, async |rig| {
@@ -160,7 +160,7 @@ fn frozen_client_stops_newcomers_until_its_lease_ends() {
     });
 }
 
-/// B50, W9: all connections break, or the server restarts, shortly before the release.
+/// All connections break, or the server restarts, shortly before the release.
 #[test]
 fn broken_connections_do_not_delay_waiters() {
     simulated(Kind::EXCLUSIVE, async |rig| {
@@ -185,7 +185,7 @@ fn broken_connections_do_not_delay_waiters() {
     });
 }
 
-/// B50, B149, C113: the waiter cannot subscribe, so it polls after 10 ms, and later at intervals of up to 200 ms.
+/// The waiter cannot subscribe, so it polls after 10 ms, and later at intervals of up to 200 ms.
 #[test]
 fn unsubscribed_waiter_polls_more_often() {
     simulated(Kind::EXCLUSIVE, async |rig| {
@@ -212,7 +212,7 @@ fn unsubscribed_waiter_polls_more_often() {
     });
 }
 
-/// B149, C113: they poll at random intervals, and compete with waiters that receive messages.
+/// They poll at random intervals, and compete with waiters that receive messages.
 #[test]
 fn clients_without_subscriptions_get_their_turns() {
     async fn use_lock(lock: &Lock) {
@@ -244,7 +244,7 @@ fn clients_without_subscriptions_get_their_turns() {
     });
 }
 
-/// B111: the release works without sending a message, and the waiter's next check finds the free lock.
+/// The release works without sending a message, and the waiter's next check finds the free lock.
 #[test]
 fn waiters_are_served_without_the_right_to_publish() {
     simulated(Kind::EXCLUSIVE, async |rig| {
@@ -261,7 +261,7 @@ fn waiters_are_served_without_the_right_to_publish() {
     });
 }
 
-/// W5: others can overtake it while it is silent. When it returns, it is before them again.
+/// Others can overtake it while it is silent. When it returns, it is before them again.
 #[test]
 fn silent_waiter_returns_to_its_place() {
     simulated(Kind::EXCLUSIVE, async |rig| {
@@ -342,7 +342,7 @@ fn deadlines(rig: &Rig) -> BTreeMap<Bytes, u64> {
     found
 }
 
-/// B57, C37, C38, C40, W6 (I12): the first waiter dies, or gets the lock. The others are frozen, so they cannot extend
+/// I12: the first waiter dies, or gets the lock. The others are frozen, so they cannot extend
 /// their own deadlines.
 #[test]
 fn deadlines_of_waiters_are_independent() {

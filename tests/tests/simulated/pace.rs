@@ -123,7 +123,7 @@ fn keep_busy(rig: &Rig, count: u32) {
     rig.simulation().1.slow_down(SECOND / 2 / (count * BYTES_PER_CALL));
 }
 
-/// B09, B166: the session checks on each of its waiters once a second. The renewals share a connection with these
+/// The session checks on each of its waiters once a second. The renewals share a connection with these
 /// checks.
 #[test]
 fn renewals_keep_up_with_thousands_of_waiters() {
@@ -142,7 +142,7 @@ fn renewals_keep_up_with_thousands_of_waiters() {
     });
 }
 
-/// B09, B166: the renewals share a connection with thousands of acquires and releases, for longer than a lease.
+/// The renewals share a connection with thousands of acquires and releases, for longer than a lease.
 #[test]
 fn renewals_keep_up_with_thousands_of_releases() {
     simulated(&[Kind::Mutex], async |rig| {

@@ -19,7 +19,7 @@ fn acquire_and_release(lock: &Lock) -> tokio::task::JoinHandle<()> {
     tokio::spawn(async move { lock.acquire().await.release().await })
 }
 
-/// B136: each call has its own limit. A reply may take up to 2 s, and a try or a release waits for two.
+/// Each call has its own limit. A reply may take up to 2 s, and a try or a release waits for two.
 #[test]
 fn silent_server_delays_no_call_beyond_its_limit() {
     simulated(Kind::ALL, async |rig: &Rig| {
@@ -60,7 +60,7 @@ fn lease_ends_although_its_key_never_expires() {
     });
 }
 
-/// B90: this is tested for each key, with a held lock and a free one.
+/// This is tested for each key, with a held lock and a free one.
 #[test]
 fn lock_works_again_after_losing_any_key() {
     async fn lose_key(rig: &Rig, number: usize, is_held: bool) -> bool {

@@ -90,7 +90,6 @@ fn kind_of(error: &AcquireError) -> BackendErrorKind {
     }
 }
 
-/// B107
 #[test]
 fn temporary_errors_are_retried() {
     simulate(1, || async {
@@ -105,7 +104,7 @@ fn temporary_errors_are_retried() {
     });
 }
 
-/// B107, B118, B130: the result is an error, and not "busy".
+/// The result is an error, and not "busy".
 #[test]
 fn temporary_error_is_reported_after_the_wait() {
     simulate(1, || async {
@@ -147,7 +146,6 @@ fn replica_is_asked_again_until_the_deadline() {
     });
 }
 
-/// B113, B118
 #[test]
 fn permanent_errors_are_reported_at_once() {
     simulate(1, || async {
@@ -190,7 +188,7 @@ async fn without_right(right: &'static str) -> Refusals {
     Process::new("client", &network).run(Box::pin(using)).await
 }
 
-/// B112, B113: if a right is missing, no lock stays held for longer than its lease.
+/// If a right is missing, no lock stays held for longer than its lease.
 #[test]
 fn missing_right_is_reported_and_blocks_no_lock() {
     let mut unnoticed = Vec::new();
@@ -263,7 +261,7 @@ fn script_that_fails_is_cancelled() {
     });
 }
 
-/// B103: if the server does not know a script that it has just received, the call fails instead of trying forever.
+/// If the server does not know a script that it has just received, the call fails instead of trying forever.
 #[test]
 fn script_is_sent_in_full_once() {
     simulate(1, || async {

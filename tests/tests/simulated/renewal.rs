@@ -21,7 +21,7 @@ fn is_loss(event: &Event) -> bool {
     matches!(event, Event::Lost { .. })
 }
 
-/// B163: renewals do not depend on the task that holds the lock.
+/// Renewals do not depend on the task that holds the lock.
 #[test]
 fn hold_outlasts_a_task_that_rarely_runs() {
     simulated(Kind::ALL, async |rig| {
@@ -36,7 +36,7 @@ fn hold_outlasts_a_task_that_rarely_runs() {
     });
 }
 
-/// B05: some replies to renewals are lost, and the event callback panics each time.
+/// Some replies to renewals are lost, and the event callback panics each time.
 #[test]
 fn hold_outlasts_lost_renewals() {
     simulated(Kind::ALL, async |rig| {
@@ -72,7 +72,7 @@ fn short_lease_outlasts_a_silent_connection() {
     });
 }
 
-/// B01, B07, W16 (I3): the network delays renewals by up to 40 ms, so that releases overtake some of them.
+/// I3: the network delays renewals by up to 40 ms, so that releases overtake some of them.
 #[test]
 fn renewal_may_meet_a_release() {
     simulated(Kind::ALL, async |rig| {
@@ -97,7 +97,7 @@ fn renewal_may_meet_a_release() {
     });
 }
 
-/// B02, B16, B138, C28, W10: `while_held` and the release report the same reason, and the next hold is renewed as
+/// `while_held` and the release report the same reason, and the next hold is renewed as
 /// usual.
 #[test]
 fn every_loss_is_reported_with_its_reason() {
@@ -142,7 +142,7 @@ fn every_loss_is_reported_with_its_reason() {
     });
 }
 
-/// B08, W11: an extension does not change this.
+/// An extension does not change this.
 #[test]
 fn longest_hold_ends_for_the_next_waiter() {
     simulated(Kind::EXCLUSIVE, async |rig| {
@@ -167,7 +167,7 @@ fn longest_hold_ends_for_the_next_waiter() {
     });
 }
 
-/// B13, B18 (I4): the lease has ended by the holder's clock, or only by the server's clock, which was set forward.
+/// I4: the lease has ended by the holder's clock, or only by the server's clock, which was set forward.
 #[test]
 fn late_extension_does_not_revive_a_hold() {
     simulated(Kind::EXCLUSIVE, async |rig| {
@@ -196,7 +196,7 @@ fn late_extension_does_not_revive_a_hold() {
     });
 }
 
-/// B04: one call renews twenty locks, but the keys of three of them were overwritten.
+/// One call renews twenty locks, but the keys of three of them were overwritten.
 #[test]
 fn failed_renewal_affects_no_other_hold() {
     simulated(Kind::ALL, async |rig| {

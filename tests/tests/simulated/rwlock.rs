@@ -69,7 +69,6 @@ impl Deref for Lock {
     }
 }
 
-/// C52, C53, C55, C56, C65
 #[test]
 fn writer_excludes_everybody_but_its_owner() {
     play(Kind::Write, async |rig| {
@@ -103,7 +102,7 @@ fn writer_excludes_everybody_but_its_owner() {
     });
 }
 
-/// B77: a writer that also wants to read, without naming its owner, waits for itself. Two readers that both want to
+/// A writer that also wants to read, without naming its owner, waits for itself. Two readers that both want to
 /// write wait for each other.
 #[test]
 fn waiting_for_own_lock_times_out() {
@@ -133,7 +132,6 @@ fn waited_for_own_session(error: &AcquireError) -> bool {
     matches!(error, AcquireError::TimedOut { held_by_this_session: true, .. })
 }
 
-/// B67, C58, C59
 #[test]
 fn writer_waits_for_the_longest_read_lease() {
     play(Kind::Write, async |rig| {
@@ -153,7 +151,6 @@ fn writer_waits_for_the_longest_read_lease() {
     });
 }
 
-/// C62
 #[test]
 fn writer_that_enters_again_keeps_the_longer_lease() {
     play(Kind::Write, async |rig| {
@@ -172,7 +169,7 @@ fn writer_that_enters_again_keeps_the_longer_lease() {
     });
 }
 
-/// B69, C31: this needs several calls, because each renews up to 128 holds.
+/// This needs several calls, because each renews up to 128 holds.
 #[test]
 fn hundreds_of_readers_are_renewed() {
     play(Kind::Read, async |rig| {
@@ -190,7 +187,6 @@ fn hundreds_of_readers_are_renewed() {
     });
 }
 
-/// C32
 #[test]
 fn both_holds_of_an_owner_are_renewed() {
     play(Kind::Write, async |rig| {
@@ -204,7 +200,7 @@ fn both_holds_of_an_owner_are_renewed() {
     });
 }
 
-/// C61: the first writer releases the lock, or its lease ends. Readers behind the second writer have to wait.
+/// The first writer releases the lock, or its lease ends. Readers behind the second writer have to wait.
 #[test]
 fn readers_before_the_next_writer_enter_together() {
     play(Kind::Write, async |rig| {
@@ -244,7 +240,7 @@ fn readers_before_the_next_writer_enter_together() {
     });
 }
 
-/// B74, W25: at any time, somebody is reading.
+/// At any time, somebody is reading.
 #[test]
 fn stream_of_readers_does_not_starve_a_writer() {
     play(Kind::Write, async |rig| {
@@ -273,7 +269,7 @@ fn stream_of_readers_does_not_starve_a_writer() {
     });
 }
 
-/// B74: the next release skips the dead writer. Without a release, the server skips it after 10 s without a check.
+/// The next release skips the dead writer. Without a release, the server skips it after 10 s without a check.
 #[test]
 fn dead_writer_does_not_keep_readers_out() {
     play(Kind::Write, async |rig| {
@@ -324,7 +320,7 @@ fn writer_that_gives_up_admits_readers() {
     });
 }
 
-/// C67, W27: other readers are not affected.
+/// Other readers are not affected.
 #[test]
 fn dead_readers_are_gone_after_their_lease() {
     play(Kind::Write, async |rig| {
@@ -353,7 +349,6 @@ fn dead_readers_are_gone_after_their_lease() {
     });
 }
 
-/// C64
 #[test]
 fn force_release_ends_one_side_only() {
     play(Kind::Write, async |rig| {

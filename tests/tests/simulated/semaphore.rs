@@ -90,7 +90,7 @@ async fn release_all(permits: impl IntoIterator<Item = Permit>) {
     assert!(released.iter().all(Result::is_ok), "{released:?}");
 }
 
-/// B78, C73, C74, C79: smaller requests wait behind it.
+/// Smaller requests wait behind it.
 #[test]
 fn request_waits_until_all_permits_are_free() {
     play(Kind::AllPermits, async |rig| {
@@ -113,7 +113,6 @@ fn request_waits_until_all_permits_are_free() {
     });
 }
 
-/// C94
 #[test]
 fn requests_that_do_not_fit_together_take_turns() {
     play(Kind::AllPermits, async |rig| {
@@ -129,7 +128,7 @@ fn requests_that_do_not_fit_together_take_turns() {
     });
 }
 
-/// W32: at any time, somebody holds a permit.
+/// At any time, somebody holds a permit.
 #[test]
 fn small_requests_do_not_starve_a_large_one() {
     play(Kind::AllPermits, async |rig| {
@@ -197,7 +196,7 @@ fn one_call_grants_to_all_that_fit() {
     });
 }
 
-/// B81, W30: before the kill, the permits are renewed.
+/// Before the kill, the permits are renewed.
 #[test]
 fn permits_of_a_dead_process_return_after_their_lease() {
     play(Kind::AllPermits, async |rig| {
@@ -221,7 +220,6 @@ fn permits_of_a_dead_process_return_after_their_lease() {
     });
 }
 
-/// C85, C86
 #[test]
 fn expired_permits_are_free_unless_they_were_extended() {
     play(Kind::AllPermits, async |rig| {
@@ -242,7 +240,7 @@ fn expired_permits_are_free_unless_they_were_extended() {
     });
 }
 
-/// B83, C76, C80, C83, C91, C92: the permits are released by their guards, or by another process that knows their IDs.
+/// The permits are released by their guards, or by another process that knows their IDs.
 #[test]
 fn release_of_many_reports_each() {
     play(Kind::AllPermits, async |rig| {

@@ -32,7 +32,7 @@ fn documented_rule() -> Vec<&'static str> {
     rule.split_whitespace().collect()
 }
 
-/// B111, B112, C68, I17: no node refuses a command or redirects a call to another node.
+/// I17: no node refuses a command or redirects a call to another node.
 #[tokio::test]
 async fn every_primitive_works_with_the_documented_rights() {
     let cluster = shared_cluster().await;
@@ -69,7 +69,7 @@ async fn every_primitive_works_with_the_documented_rights() {
     }
 }
 
-/// C14, C22, C23, B103: the session has an inbox on every master, and sends scripts again that a master has forgotten.
+/// The session has an inbox on every master, and sends scripts again that a master has forgotten.
 #[tokio::test]
 async fn grants_and_losses_are_pushed_from_every_master() {
     let cluster = shared_cluster().await;
@@ -98,7 +98,6 @@ async fn grants_and_losses_are_pushed_from_every_master() {
     }
 }
 
-/// C28, C29
 #[tokio::test]
 async fn locks_in_a_hundred_slots_are_renewed() {
     let session = session(shared_cluster().await).await;
@@ -114,7 +113,7 @@ async fn locks_in_a_hundred_slots_are_renewed() {
     eventually(TIMEOUT, "all are renewed", are_renewed).await;
 }
 
-/// B102, I16: one script acquires all members in the same slot, and they get the same token. Members in different slots
+/// I16: one script acquires all members in the same slot, and they get the same token. Members in different slots
 /// are acquired one after the other.
 #[tokio::test]
 async fn multi_lock_members_can_be_on_several_masters() {

@@ -30,7 +30,6 @@ const LAG_NS: u64 = 100_000_000;
 /// server after 2 s.
 const LONGEST: Duration = Duration::from_secs(8);
 
-/// B56, C115
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_locks_survive_every_change_of_master() {
     let cluster = Cluster::start(3, 1).await;
@@ -39,7 +38,6 @@ async fn cluster_locks_survive_every_change_of_master() {
     survive(&Topology::Cluster(cluster), &groups, &changes).await;
 }
 
-/// C115
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_survive_the_death_of_a_sentinel_master() {
     let topology = Topology::Sentinels(Sentinels::start().await);
@@ -128,7 +126,7 @@ async fn token_reveals_a_lossy_sentinel_failover() {
     lossy_failover(&Topology::Sentinels(Sentinels::start().await)).await;
 }
 
-/// B117: the master dies before a replica has received a new lock. Another client then gets the lock, although the
+/// The master dies before a replica has received a new lock. Another client then gets the lock, although the
 /// first holder has not released it. The fencing token of the second holder is larger.
 ///
 /// With `wait_replicas`, there is only one holder. Either the new master already knows the lock, because it is the

@@ -1,17 +1,17 @@
 //! Tests that need real clusters, sentinels, replicas and failovers.
 //!
 //! With several servers, a session uses the same scripts as with one, and only finds its server in another way. So most
-//! behaviors are not tested again here. These depend on the topology (`tests/README.md` explains the numbers):
+//! behaviors are not tested again here. These depend on the topology:
 //!
-//! | Number | What is different | Where |
-//! |---|---|---|
-//! | C13, C34, C35 | a queue has to survive a change of its master | `failover` |
-//! | C14 | a loss is reported by the master of the lock | `cluster`, `sentinel` |
-//! | C17 | a dead server is replaced, so it is worth waiting | `failover` |
-//! | C22, C23 | a session has an inbox on every master | `cluster` |
-//! | C28, C29 | renewals go to the master of each slot | `cluster` |
-//! | C68 | hash tags choose the slot | `cluster` |
-//! | C115 | a failover happens under load | `failover`, `sentinel` |
+//! | What is different | Where |
+//! |---|---|
+//! | a queue has to survive a change of its master | `failover` |
+//! | a loss is reported by the master of the lock | `cluster`, `sentinel` |
+//! | a dead server is replaced, so it is worth waiting | `failover` |
+//! | a session has an inbox on every master | `cluster` |
+//! | renewals go to the master of each slot | `cluster` |
+//! | hash tags choose the slot | `cluster` |
+//! | a failover happens under load | `failover`, `sentinel` |
 
 #![expect(clippy::unwrap_used, reason = "an error in a helper also fails the test")]
 

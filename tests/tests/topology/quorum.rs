@@ -52,7 +52,6 @@ async fn every_topology_has_one_vote() {
     assert_eq!(guard.nodes_held(), 2);
 }
 
-/// B112
 #[tokio::test]
 async fn quorum_lock_needs_the_rights_of_a_mutex() {
     let servers = start_together(3, Server::start);

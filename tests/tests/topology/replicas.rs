@@ -293,7 +293,7 @@ async fn interrupted_wait_leaves_nothing() {
     assert_eq!(keys_left(&all.master).await, [""; 0]);
 }
 
-/// B107: the master refuses `WAIT` for longer than the replicas may take. Then it becomes a replica for a moment.
+/// The master refuses `WAIT` for longer than the replicas may take. Then it becomes a replica for a moment.
 #[tokio::test]
 async fn replica_wait_retries_temporary_errors() {
     let all = Replicated::start(1).await;

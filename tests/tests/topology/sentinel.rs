@@ -41,7 +41,7 @@ async fn session_finds_the_master_by_one_sentinel() {
     }
 }
 
-/// C115, B105: for a few seconds, the old master still accepts writes, which are then lost. Each task uses its own
+/// For a few seconds, the old master still accepts writes, which are then lost. Each task uses its own
 /// names, so it can lose at most one lock or one release.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn manual_failover_fails_no_acquire() {

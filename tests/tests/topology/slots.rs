@@ -51,7 +51,7 @@ async fn moved_slot_is_found_once(cluster: &Cluster, [one, two]: &[Session; 2]) 
     assert_eq!(cluster.nodes()[from].keys().await, [[0; 0]; 0], "the old master has no keys");
 }
 
-/// B107: while a slot is moving, the cluster refuses calls with several of its keys.
+/// While a slot is moving, the cluster refuses calls with several of its keys.
 async fn moving_slot_makes_calls_wait(cluster: &Cluster, [one, _]: &[Session; 2]) {
     let lock = mutex(one, "b", LockOptions::default());
     let held = lock.acquire().await.unwrap();
@@ -71,7 +71,7 @@ async fn moving_slot_makes_calls_wait(cluster: &Cluster, [one, _]: &[Session; 2]
     next.unwrap().release().await.unwrap();
 }
 
-/// B56: the new master cannot send messages to the waiter yet, so it considers the waiter dead. The next check brings
+/// The new master cannot send messages to the waiter yet, so it considers the waiter dead. The next check brings
 /// the waiter back.
 async fn waiter_gets_the_lock_from_a_new_master(
     cluster: &Cluster,
@@ -96,7 +96,7 @@ async fn waiter_gets_the_lock_from_a_new_master(
     eventually(TIMEOUT, "both have subscribed there", async || inboxes(node).await == 2).await;
 }
 
-/// B102: the session was created for a single server, but the server belongs to a cluster.
+/// The session was created for a single server, but the server belongs to a cluster.
 #[tokio::test]
 async fn keys_of_two_slots_are_acquired_at_one_node() {
     let cluster = Cluster::start(1, 0).await;

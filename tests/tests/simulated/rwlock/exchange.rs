@@ -21,7 +21,6 @@ fn refused(upgraded: Result<WriteGuard, UpgradeError>) -> ReadGuard {
     }
 }
 
-/// B71, W26
 #[test]
 fn downgrade_admits_waiting_readers() {
     play(Kind::Write, async |rig| {
@@ -45,7 +44,7 @@ fn downgrade_admits_waiting_readers() {
     });
 }
 
-/// B73: if two readers want to upgrade, both are refused. They never wait for each other.
+/// If two readers want to upgrade, both are refused. They never wait for each other.
 #[test]
 fn only_a_sole_reader_becomes_the_writer() {
     play(Kind::Write, async |rig| {

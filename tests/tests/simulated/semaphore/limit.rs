@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::{Pool, release_all};
 use crate::client::{HOUR, MINUTE, SECOND, assert_after, play, silence_inbox, spawn};
 
-/// B80, B84, C71, C89: the limit is forgotten one minute after the last use.
+/// The limit is forgotten one minute after the last use.
 #[test]
 fn first_use_sets_the_limit() {
     play(Kind::AllPermits, async |rig| {
@@ -28,7 +28,7 @@ fn first_use_sets_the_limit() {
     });
 }
 
-/// B168: semaphores that were created with another limit report the difference.
+/// Semaphores that were created with another limit report the difference.
 #[test]
 fn set_limit_holds_for_all_processes() {
     play(Kind::AllPermits, async |rig| {
@@ -52,7 +52,6 @@ fn set_limit_holds_for_all_processes() {
     });
 }
 
-/// B85, C77, C88
 #[test]
 fn limit_changes_while_permits_are_held() {
     play(Kind::AllPermits, async |rig| {
@@ -130,7 +129,7 @@ fn late_refusal_leaves_no_waiter_in_the_queue() {
     });
 }
 
-/// C95: the limit is kept for a minute, or for 30 days if it was set with `set_limit`.
+/// The limit is kept for a minute, or for 30 days if it was set with `set_limit`.
 #[test]
 fn unused_semaphore_leaves_nothing() {
     play(Kind::AllPermits, async |rig| {

@@ -106,7 +106,6 @@ fn wait_does_not_grow_with_the_members() {
     });
 }
 
-/// B95
 #[test]
 fn opposite_orders_never_deadlock() {
     with_servers(1, async |servers| {
@@ -131,7 +130,6 @@ fn opposite_orders_never_deadlock() {
     });
 }
 
-/// C104
 #[test]
 fn one_of_ten_simultaneous_tries_succeeds() {
     with_servers(1, async |servers| {
@@ -145,7 +143,6 @@ fn one_of_ten_simultaneous_tries_succeeds() {
     });
 }
 
-/// C106, B97, W22
 #[test]
 fn members_on_three_servers_are_held_together() {
     with_servers(3, async |servers| {
@@ -171,7 +168,6 @@ fn members_on_three_servers_are_held_together() {
     });
 }
 
-/// C103
 #[test]
 fn loss_of_one_member_ends_all() {
     with_servers(1, async |servers| {
@@ -190,7 +186,6 @@ fn loss_of_one_member_ends_all() {
     });
 }
 
-/// C107
 #[test]
 fn owner_acquires_a_group_again() {
     with_servers(1, async |servers| {
@@ -264,7 +259,6 @@ fn invalid_members_are_refused_before_sending() {
     });
 }
 
-/// B168
 #[test]
 fn differing_limit_is_reported() {
     with_servers(1, async |servers| {
@@ -284,7 +278,7 @@ fn differing_limit_is_reported() {
     });
 }
 
-/// W22: the first member is free at once. `hold_at_least` applies only if the whole group was acquired.
+/// The first member is free at once. `hold_at_least` applies only if the whole group was acquired.
 #[test]
 fn error_of_one_member_releases_the_others() {
     with_servers(1, async |servers| {
@@ -325,7 +319,6 @@ fn error_of_one_member_releases_the_others() {
     });
 }
 
-/// W22
 #[test]
 fn member_that_expires_during_the_wait_ends_it() {
     with_servers(1, async |servers| {

@@ -79,7 +79,6 @@ fn invalid_servers_are_refused() {
     });
 }
 
-/// B99, C109
 #[test]
 fn one_dead_server_is_reported_without_delay() {
     with_servers(3, async |servers| {
@@ -100,7 +99,7 @@ fn one_dead_server_is_reported_without_delay() {
     });
 }
 
-/// B100: the first call waits until the node timeout of 50 ms is over. Later calls do not wait for the silent server.
+/// The first call waits until the node timeout of 50 ms is over. Later calls do not wait for the silent server.
 #[test]
 fn silent_server_does_not_delay_the_lock() {
     with_servers(3, async |servers| {
@@ -266,7 +265,6 @@ fn loss_of_the_majority_is_final() {
     });
 }
 
-/// B15
 #[test]
 fn disconnected_holder_notices_the_loss_first() {
     with_servers(3, async |servers| {
