@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::call::Reply;
-use crate::reply::{DecodeError, Fields};
+use crate::fields::{DecodeError, Fields};
 
 /// The holds of an object, and how full it is. A lock counts as one permit.
 #[derive(Debug, Clone, PartialEq, Eq)]

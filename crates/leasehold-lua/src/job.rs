@@ -3,8 +3,8 @@
 use std::fmt;
 
 use crate::call::{Call, Reply, Words};
+use crate::fields::{DecodeError, Fields};
 use crate::keys::{Keys, ObjectName};
-use crate::reply::{DecodeError, Fields};
 use crate::script::Script;
 
 static LOOK: Script = Script::new("job/look", include_str!("../lua/job/look.lua"));

@@ -1,8 +1,8 @@
 //! The countdown latch: its scripts, calls and replies.
 
 use crate::call::{Call, Reply, Words};
+use crate::fields::{DecodeError, Fields};
 use crate::keys::LatchKeys;
-use crate::reply::{DecodeError, Fields};
 use crate::script::Script;
 
 static ARM: Script = Script::new("latch/arm", include_str!("../lua/latch/arm.lua"));

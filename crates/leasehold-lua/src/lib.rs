@@ -2,6 +2,7 @@
 
 pub mod call;
 pub mod fair;
+mod fields;
 pub mod group;
 pub mod inspect;
 pub mod job;

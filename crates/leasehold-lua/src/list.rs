@@ -1,11 +1,11 @@
 //! Shows many objects with one call.
 
 use crate::call::{Call, Reply, Words};
+use crate::fields::{DecodeError, Fields};
 use crate::inspect::{Inspection, QueueReply};
 use crate::keys::{Keys, LatchKeys, ObjectName};
 use crate::kinds::kinds;
 use crate::latch::LookReply;
-use crate::reply::{DecodeError, Fields};
 use crate::script::Script;
 
 static LIST: Script = Script::new("operator/list", include_str!("../lua/operator/list.lua"));

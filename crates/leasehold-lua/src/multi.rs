@@ -1,9 +1,9 @@
 //! Several objects acquired at once, and one object at several servers.
 
 use crate::call::{Call, Reply, Words};
+use crate::fields::{DecodeError, Fields};
 use crate::keys::Keys;
 use crate::mutex;
-use crate::reply::{DecodeError, Fields};
 use crate::script::Script;
 use crate::terms::{Acquisition, Terms};
 use crate::verbs::Verbs;

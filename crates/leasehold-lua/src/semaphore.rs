@@ -1,9 +1,9 @@
 //! The semaphore: its scripts, and what only a semaphore has.
 
 use crate::call::{Call, Reply, Words};
+use crate::fields::{DecodeError, Fields};
 use crate::keys::Keys;
 use crate::mutex;
-use crate::reply::{DecodeError, Fields};
 use crate::script::Script;
 use crate::terms::{Acquisition, Share, Terms};
 use crate::verbs::{TrialPlan, Verbs};

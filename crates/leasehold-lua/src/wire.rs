@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::call::Word;
-use crate::reply::DecodeError;
+use crate::fields::DecodeError;
 use crate::terms::Share;
 
 /// The id of an acquisition in Redis: `uuid|lease_ms|share|inbox`. It contains all that a grant needs, never changes,
