@@ -16,8 +16,8 @@ const RETRIES: u32 = 5;
 const NODE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// A lock that is held while a majority of several independent Redis servers agree (Redlock). By default,
-/// [`acquire`](Self::acquire) gives up after 5 seconds, and a lock that is held for 10 minutes is lost. Both can be
-/// changed with [`QuorumOptions`].
+/// [`acquire`](Self::acquire) gives up after five retries, which take about 1.5 seconds, and a lock that is held for 10
+/// minutes is lost. Both can be changed with [`QuorumOptions`].
 ///
 /// **You will rarely need it.** It survives the crash of a server, but costs at least three times as much as a mutex.
 /// It does not help against paused processes, wrong clocks or servers that forget a lock. A mutex on one server, with a
@@ -103,7 +103,8 @@ impl QuorumLock {
         Ok(Self { nodes, options })
     }
 
-    /// Acquires the lock, trying for up to [`QuorumOptions::max_wait`]: 5 seconds by default.
+    /// Acquires the lock, trying until its retries are used up or [`QuorumOptions::max_wait`] is over: about 1.5 seconds
+    /// by default.
     ///
     /// Each attempt takes one round trip, to all servers at the same time. [`QuorumOptions::retries`] limits the number
     /// of attempts.

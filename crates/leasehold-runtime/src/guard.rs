@@ -38,8 +38,8 @@ impl Mode for Any {}
 /// It is `Send`, `Sync` and `'static`: move it into a task, a struct or another thread.
 ///
 /// # On loss
-/// A lock can be lost while you still have its guard: Redis was unreachable for a whole lease, the process was paused,
-/// an operator released the lock by force, or it was held for as long as
+/// A lock can be lost while you still have its guard: Redis was unreachable or the process was paused until the lease
+/// ended (two thirds of a lease can be enough), an operator released the lock by force, or it was held for as long as
 /// [`hold_at_most`](crate::LockOptions::hold_at_most) allows. Then [`is_held`](Self::is_held) returns `false`,
 /// [`lost`](Self::lost) resolves, and [`release`](Self::release) returns an error.
 ///

@@ -13,11 +13,7 @@ use crate::config_error::ConfigError;
 ///
 /// If you read, decide and then write, store the token **when you read**. Otherwise a late write of the former holder
 /// can arrive between your read and your write, and you would overwrite it.
-///
-/// ```sql
-/// UPDATE stock SET fence = :token WHERE product = :product AND fence <= :token RETURNING units   -- the read
-/// UPDATE stock SET units = :units WHERE product = :product AND fence =  :token                   -- the write
-/// ```
+/// The page *Loss and fencing* in the guide of the crate `leasehold` has the SQL for both cases.
 ///
 /// To pass a token on, print it and [`parse`](str::parse) it again. With the feature `serde`, it is a number.
 ///

@@ -5,9 +5,8 @@
 //!
 //! # Decide
 //!
-//! * [When to lock](when_to_lock), and when a transaction or a script is better
-//! * [Efficiency or correctness](efficiency_or_correctness): what you have to build around the lock
-//! * [Redis, ZooKeeper, etcd or your database](other_services)
+//! * [When to lock](when_to_lock): what you have to build around a lock, and when a transaction, a script or another
+//!   service is better
 //! * [Choosing a primitive](primitives), with an example of each
 //!
 //! # Write your program
@@ -15,7 +14,7 @@
 //! * [Leases, waits and limits](leases): options for each kind of work
 //! * [Loss and fencing](loss_and_fencing): how a lock can be lost, and how your database stays correct
 //! * [Cancel safety](cancel_safety): what happens to a lock if you drop a future or a guard
-//! * [Owners](owners): acquire a lock again, or hand it over to another process
+//! * [Owners](owners): reentrant locks, and how to hand a lock over to another process
 //! * [Leaders and periodic jobs](leader): only one of your replicas does it
 //! * [Limits in a web service](limits): how many requests of each tenant are served at a time
 //! * [Unit tests without Redis](testing): acquire and lose locks within milliseconds
@@ -35,19 +34,20 @@
 //!
 //! # Check our claims
 //!
-//! * [Fourteen rules of a sound Redis lock](rules), each with a test
+//! * [Fourteen rules of a sound Redis lock](rules), and the tests that check our part
 //! * [Tested servers and measurements](measurements)
 
 /// Makes a module of each page.
 ///
 /// In the repository, the pages link to each other's files. In rustdoc, the definitions below come first and therefore
-/// win. The examples need every primitive and TLS, so they are doc tests only where all of these are turned on.
+/// win. A page that others link to needs one, or `scripts/check-links` fails.
+///
+/// The examples need every primitive and TLS, so they are doc tests only where all of these are turned on.
 macro_rules! pages {
     ($($(#[$attribute:meta])* $page:ident)*) => {$(
         $(#[$attribute])*
         /// [cancel_safety]: cancel_safety
         /// [command_line]: command_line
-        /// [efficiency_or_correctness]: efficiency_or_correctness
         /// [hosted]: hosted
         /// [hot_keys]: hot_keys
         /// [leases]: leases
@@ -56,7 +56,6 @@ macro_rules! pages {
         /// [measurements]: measurements
         /// [metrics]: metrics
         /// [operations]: operations
-        /// [other_services]: other_services
         /// [owners]: owners
         /// [quorum_lock]: quorum_lock
         /// [tls]: tls
@@ -87,8 +86,6 @@ macro_rules! pages {
 
 pages! {
     when_to_lock
-    efficiency_or_correctness
-    other_services
     primitives
     leases
     loss_and_fencing
@@ -116,3 +113,9 @@ pages! {
     #[doc = include_str!("guide/plots/embedded.md")]
     measurements
 }
+
+/// This is part of [When to lock](when_to_lock), in the section "A lock".
+pub mod efficiency_or_correctness {}
+
+/// This is part of [When to lock](when_to_lock), whose last section compares Redis with other lock services.
+pub mod other_services {}
