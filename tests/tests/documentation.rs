@@ -1,6 +1,5 @@
-//! Checks that links and test names in the documentation are valid, and that every known behavior has a test.
+//! Checks that links and test names in the documentation are valid, and that every promise names a test.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -34,9 +33,15 @@ fn between<'a>(text: &'a str, before: &str, after: char) -> Vec<&'a str> {
 #[test]
 fn links_lead_to_existing_files() {
     let mut pages = files_below(&repository().join("crates"), "md");
-    pages.extend(
-        ["README.md", "examples/README.md", "tests/README.md"].map(|page| repository().join(page)),
-    );
+    let others = [
+        "README.md",
+        ".github/CONTRIBUTING.md",
+        "examples/README.md",
+        "tests/README.md",
+        "tests/simulation/README.md",
+        "tests/upgrade/README.md",
+    ];
+    pages.extend(others.map(|page| repository().join(page)));
     let mut checked = 0;
     for page in pages {
         let text = read(&page);
@@ -64,15 +69,6 @@ fn tests_named_by_the_rules_exist() {
     }
 }
 
-/// The numbers of the faults that users of other lock libraries have reported. `tests/README.md` lists them with a B.
-const REPORTED: [u32; 100] = [
-    1, 2, 4, 5, 7, 8, 9, 10, 13, 15, 16, 18, 20, 22, 24, 25, 27, 28, 30, 33, 34, 36, 39, 40, 42,
-    44, 45, 47, 49, 50, 52, 54, 56, 57, 59, 61, 63, 64, 65, 67, 69, 71, 73, 74, 75, 77, 78, 80, 81,
-    83, 84, 85, 87, 90, 91, 92, 95, 97, 99, 100, 102, 103, 105, 107, 108, 111, 112, 113, 115, 117,
-    118, 119, 120, 123, 124, 125, 127, 129, 130, 132, 134, 135, 136, 138, 140, 142, 143, 145, 147,
-    149, 151, 152, 154, 155, 157, 161, 163, 166, 168, 171,
-];
-
 /// Whether the sources contain this test. `tests/README.md` names tests as `file::function`.
 fn exists(test: &str) -> bool {
     let (file, function) = test.rsplit_once("::").expect("a file and a function");
@@ -95,10 +91,35 @@ fn every_behavior_has_an_existing_test() {
     let missing: Vec<_> = tests.into_iter().filter(|test| !exists(test)).collect();
     assert!(missing.is_empty(), "tests/README.md names tests that do not exist: {missing:#?}");
 
-    let reported = REPORTED.iter().map(|number| format!("B{number:02}"));
-    let asserted = (1..=115).filter(|number| number % 3 != 0).map(|number| format!("C{number}"));
-    let weaknesses = (1..=37).map(|number| format!("W{number}"));
-    let known: BTreeSet<_> = table.split(|c: char| !c.is_alphanumeric()).collect();
-    let mut numbers = reported.chain(asserted).chain(weaknesses);
-    assert_eq!(numbers.find(|number| !known.contains(&**number)), None, "not in tests/README.md");
+    let (_, promises) = table.split_once("## Behaviours").expect("the tables of promises");
+    for row in promises.lines().filter(|line| line.starts_with("| ")) {
+        let cells: Vec<_> = row.trim_matches('|').split('|').map(str::trim).collect();
+        let has_test = matches!(cells[..], [_, last] if last == "Test" || last.contains("::"));
+        assert!(has_test, "this is not a promise with its tests: {row}");
+    }
+}
+
+#[test]
+fn tests_named_by_the_guide_exist() {
+    let suites = ["cost", "hosted", "scenarios", "scripts", "server", "simulated", "topology"];
+    let is_test = |word: &&str| word.split_once("::").is_some_and(|it| suites.contains(&it.0));
+    let mut checked = 0;
+    for page in files_below(&repository().join("crates/leasehold/src/guide"), "md") {
+        let text = read(&page);
+        for test in text.split('`').filter(is_test) {
+            assert!(exists(test), "{} names {test}", page.display());
+            checked += 1;
+        }
+    }
+    assert!(checked > 10, "only {checked} tests found");
+}
+
+#[test]
+fn readme_lists_every_page_of_the_guide() {
+    let readme = read(&repository().join("README.md"));
+    let guide = repository().join("crates/leasehold/src/guide");
+    for page in files_below(&guide, "md").iter().filter(|page| page.parent() == Some(&*guide)) {
+        let name = page.file_name().expect("a name").to_string_lossy();
+        assert!(readme.contains(&format!("/guide/{name}) |")), "the README lacks {name}");
+    }
 }
