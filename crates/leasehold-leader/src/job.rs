@@ -138,7 +138,7 @@ impl Job {
     }
 
     /// Calls `report` with every error after which [`run`](Self::run) goes on: a [`TickError`], or an error of Redis, for
-    /// example because its user lacks a right. Without it, such errors are only logged, and only with the feature
+    /// example because its user lacks a permission. Without it, such errors are only logged, and only with the feature
     /// `tracing`.
     #[must_use]
     pub fn on_error(self, report: impl Fn(&(dyn Error + 'static)) + Send + Sync + 'static) -> Self {

@@ -78,7 +78,7 @@ impl Role {
     }
 
     /// Calls `report` with every error after which [`run`](Self::run) tries again, for example because the Redis user
-    /// lacks a right. Without it, such errors are only logged, and only with the feature `tracing`.
+    /// lacks a permission. Without it, such errors are only logged, and only with the feature `tracing`.
     #[must_use]
     pub fn on_error(self, report: impl Fn(&(dyn Error + 'static)) + Send + Sync + 'static) -> Self {
         Self { candidate: self.candidate.on_error(report) }

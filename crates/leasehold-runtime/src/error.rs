@@ -331,7 +331,7 @@ pub enum BackendErrorKind {
     Auth,
     /// The TLS handshake failed: a certificate is not trusted, or the two sides have no TLS version in common.
     Tls,
-    /// The user lacks a right; the message names it.
+    /// The user lacks a permission; the message names it.
     NoPermission,
     /// A key of ours contains something else.
     WrongType,

@@ -181,7 +181,7 @@ impl LockOptions {
     /// The confirmation costs two further round trips and may take up to `within` (100 ms if it is `None`; allowed are
     /// 1 ms to half the lease), beyond `max_wait` if necessary. Locks acquired at the same time share it. If too few
     /// replicas confirm, the lock is released and the error is
-    /// [`AcquireError::NotReplicated`](crate::AcquireError::NotReplicated). The Redis user needs the right to `wait`.
+    /// [`AcquireError::NotReplicated`](crate::AcquireError::NotReplicated). The Redis user needs `+wait`.
     /// Each combination of `count` and `within` keeps one more connection to each master open.
     pub fn wait_replicas(mut self, count: u32, within: impl Into<Option<Duration>>) -> Self {
         let within = within.into();

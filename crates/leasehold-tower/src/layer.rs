@@ -41,8 +41,8 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// waits, unless you set [`reserve_nothing`](Self::reserve_nothing).
 ///
 /// # Not guaranteed
-/// A permit can be lost while the request is served, for example if Redis is unreachable for a whole lease. The request
-/// goes on, and more requests than the limit allows may be in work for a moment.
+/// A permit can be lost while the request is served, for example if Redis is unreachable until its lease ends. The request
+/// goes on, and more requests than the limit allows may be served for a moment.
 ///
 /// # Errors
 /// A service with this layer returns boxed errors, as those of tower do: a [`LimitError`], or the error of the inner
@@ -106,7 +106,7 @@ impl<F> PermitLayer<F> {
     ///
     /// Unreachable means that there is no connection or no reply, or that the server is loading its data or reports its
     /// cluster or master as down. A request still fails if the semaphore is busy, if Redis refuses the call for another
-    /// reason, such as a missing right or a full memory, or if the session is shut down.
+    /// reason, such as a missing permission or a full memory, or if the session is shut down.
     ///
     /// # Delay
     /// Only the first requests of an outage wait, each for at most [`max_wait`](crate::LockOptions::max_wait). The session

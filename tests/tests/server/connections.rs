@@ -44,7 +44,7 @@ async fn acquire_and_release(lock: &Lock) {
     lock.acquire().await.expect("granted").release().await.expect("still held");
 }
 
-/// B147: the session uses one connection of the pool for all its callers. Waiting callers need none.
+/// The session uses one connection of the pool for all its callers. Waiting callers need none.
 #[tokio::test]
 async fn pool_lends_one_connection_for_all_calls() {
     let server = Server::start();
@@ -116,7 +116,7 @@ async fn small_pool_is_reported_and_still_serves_others() {
     }
 }
 
-/// B155: connections break because they are killed, or because the server restarts.
+/// Connections break because they are killed, or because the server restarts.
 #[tokio::test]
 async fn broken_connections_are_replaced() {
     let server = Server::start();
@@ -171,7 +171,7 @@ async fn connecting_ends_with_its_timeout() {
     }
 }
 
-/// B152: calls are dropped at various moments, on a connection that other tasks use too.
+/// Calls are dropped at various moments, on a connection that other tasks use too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropped_calls_shift_no_replies() {
     let server = Server::start();

@@ -81,7 +81,6 @@ async fn full_server_ends_waits_with_an_error() {
     waiting.await.unwrap().release().await.unwrap();
 }
 
-/// B108
 #[tokio::test]
 async fn evicted_hold_is_lost_at_its_next_renewal() {
     let policy = ["--maxmemory-policy", "volatile-lru"];
@@ -134,7 +133,6 @@ async fn waiter_outlasts_a_server_full_of_clients() {
     waiting.await.unwrap().release().await.unwrap();
 }
 
-/// B103
 #[tokio::test]
 async fn forgotten_scripts_are_sent_again() {
     let server = Server::start();
@@ -185,7 +183,7 @@ async fn release_together(server: &Server) {
     assert_eq!(replies, [[0, 0, 0]; 2]);
 }
 
-/// B115, I17: this runs every script, and compares the keys in its commands with its declared keys.
+/// I17: this runs every script, and compares the keys in its commands with its declared keys.
 #[tokio::test]
 async fn scripts_touch_only_the_keys_they_declare() {
     let server = Server::start();
@@ -240,7 +238,7 @@ async fn run_a_job_and_list_it(session: &leasehold::Session) {
     leasehold_runtime::engine::survey(session, &objects).await.expect("a reply");
 }
 
-/// B145, I18: there are thousands of dead waiters before the first living one. A single call removes only a few hundred
+/// I18: there are thousands of dead waiters before the first living one. A single call removes only a few hundred
 /// of them, so it does not block the server for long.
 #[tokio::test]
 async fn dead_waiters_are_removed_in_small_steps() {

@@ -16,7 +16,7 @@ const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// B118, B119: Redis cannot store such a lease, or would delete the lock immediately.
+/// Redis cannot store such a lease, or would delete the lock immediately.
 #[test]
 fn invalid_settings_are_refused_before_anything_is_sent() {
     simulated(&[Kind::Mutex], async |rig: &Rig| {
@@ -158,7 +158,6 @@ fn fractions_of_a_millisecond_are_rounded_safely() {
     });
 }
 
-/// B120
 #[test]
 fn largest_settings_work_together() {
     simulated(Kind::ALL, async |rig: &Rig| {
@@ -188,7 +187,7 @@ fn largest_settings_work_together() {
     });
 }
 
-/// B123: these leases are shorter than a network round trip.
+/// These leases are shorter than a network round trip.
 #[test]
 fn smallest_settings_end_in_errors() {
     simulated(Kind::ALL, async |rig: &Rig| {

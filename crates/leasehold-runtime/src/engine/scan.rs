@@ -24,7 +24,7 @@ pub struct Found {
 /// Finds the locks that are held, the semaphores that are or were just in use, the armed latches and the records of
 /// jobs, with the prefix of the session.
 ///
-/// It looks at every key of every master, in small steps that block nobody. The Redis user needs the right to `scan`.
+/// It looks at every key of every master, in small steps that block nobody. The Redis user needs `+scan`.
 #[derive(Debug)]
 pub struct Scan {
     session: Session,

@@ -106,11 +106,11 @@ impl Session {
     /// User, password and TLS settings of the first address are used for every node.
     ///
     /// Each lock lives on the master of its slot. The session keeps its connections open to every master, and follows
-    /// the cluster when masters come, go or change. While Redis moves a slot to another node, it refuses the calls of
-    /// locks in that slot: waits go on, and a lock is lost if the move takes longer than its lease.
+    /// the cluster when masters come, go or change. While Redis moves a slot to another node, its locks are still
+    /// renewed, and other calls wait until the move has ended.
     ///
     /// A failover can forget a grant, and then two may hold the lock until the first one's next renewal. Let your
-    /// database check the [fencing token](crate::FencingToken). The Redis user needs the right to `cluster|slots`. With
+    /// database check the [fencing token](crate::FencingToken). The Redis user needs `+cluster|slots`. With
     /// TLS, each certificate has to be valid for the host that the cluster announces: an IP address, unless the nodes
     /// run with `cluster-preferred-endpoint-type hostname`. If it is not, use
     /// [`map_addresses`](SessionBuilder::map_addresses).
@@ -158,7 +158,7 @@ impl Session {
         self.handle.shutdown(within).await
     }
 
-    /// Checks whether the server is fit for locks: version, role, eviction, persistence, replicas, rights, clock and
+    /// Checks whether the server is fit for locks: version, role, eviction, persistence, replicas, permissions, clock and
     /// memory. It also hands a lock over, and renews several. Each finding says what it means. Run this when a service
     /// starts, or by hand. It takes about seventy round trips for each master.
     ///

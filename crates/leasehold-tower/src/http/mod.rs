@@ -39,7 +39,7 @@ impl<F> PermitLayer<F> {
 /// | Redis is unreachable, full or failing over, or the session is shut down | 503 | 1 s |
 /// | the semaphore's name, which usually comes from the request, is empty or too long | 400 | |
 /// | an option, a weight or the limit is not valid, or the weight exceeds the limit | 500 | |
-/// | Redis needs another setup: a right is missing, say, or the password is wrong | 500 | |
+/// | Redis needs another setup: a permission is missing, say, or the password is wrong | 500 | |
 ///
 /// The body is one line of text, without names, addresses or replies of Redis. The layer logs no refusals. The whole
 /// error is in the response's extensions, as an `Arc<`[`LimitError`](crate::LimitError)`>`, so an outer layer can log

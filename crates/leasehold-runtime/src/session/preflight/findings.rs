@@ -16,7 +16,7 @@ pub enum Subject {
     Persistence,
     /// The data that a failover loses.
     Replicas,
-    /// The rights of the user.
+    /// The permissions of the user.
     Rights,
     /// The server's clock.
     Clock,
