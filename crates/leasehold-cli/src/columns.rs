@@ -17,6 +17,9 @@ const GAP: usize = 2;
 /// Other columns give way to names of up to this width.
 const USUAL_NAME: usize = 48;
 
+/// They give this much to a name that is longer, and does not fit anyway.
+const LONG_NAME: usize = 32;
+
 /// The columns that give way, in this order, and the width that each keeps at least.
 const GIVING_WAY: [(usize, usize); 6] =
     [(LEASE, 0), (HOLDER, 12), (OLDEST_WAIT, 0), (HELD_FOR, 0), (HOLDER, 0), (NAME, 12)];
@@ -24,6 +27,8 @@ const GIVING_WAY: [(usize, usize); 6] =
 /// The width of each column. One of width 0 is left out.
 pub(crate) struct Columns {
     widths: [usize; SUMMARY.len()],
+    /// The width for names to which the other columns give way.
+    name_claims: usize,
     cuts_holders: bool,
     cuts_names: bool,
 }
@@ -33,13 +38,21 @@ impl Columns {
     pub(crate) fn of(rows: &[Row]) -> Self {
         let widest =
             |at: usize| rows.iter().map(|row| row[at].width()).fold(SUMMARY[at].len(), usize::max);
-        Self { widths: std::array::from_fn(widest), cuts_holders: false, cuts_names: false }
+        let claims = rows.iter().map(|row| row[NAME].width());
+        let claims = claims.map(|width| if width <= USUAL_NAME { width } else { LONG_NAME });
+        let name_claims = claims.fold(SUMMARY[NAME].len(), usize::max);
+        Self {
+            widths: std::array::from_fn(widest),
+            name_claims,
+            cuts_holders: false,
+            cuts_names: false,
+        }
     }
 
     /// Fits them into a terminal.
     pub(crate) fn within(mut self, room: usize) -> Self {
         let wanted = self.widths;
-        self.widths[NAME] = wanted[NAME].min(USUAL_NAME);
+        self.widths[NAME] = self.name_claims;
         for (at, least) in GIVING_WAY {
             let excess = self.total().saturating_sub(room);
             if excess > 0 {
@@ -106,6 +119,13 @@ mod tests {
             assert!(line.contains(&row[NAME]) && line.contains("import on"), "{line}");
             assert!(line.width() <= 80 && line.contains(" 12"), "{line}");
         }
+    }
+
+    #[test]
+    fn one_long_name_leaves_room_for_the_times() {
+        let rows = [row("short"), row(&"n".repeat(200))];
+        let line = Columns::of(&rows).within(80).cutting_names().line(&rows[0]);
+        assert!(line.contains("59m 59s"), "{line}");
     }
 
     #[test]

@@ -33,11 +33,18 @@ pub(crate) struct Failure {
     code: u8,
     /// For people. Empty if there is nothing to say.
     text: String,
+    /// Somebody else holds the lock, and nothing is wrong.
+    is_routine: bool,
 }
 
 impl Failure {
     pub(crate) fn new(code: u8, text: impl Into<String>) -> Self {
-        Self { code, text: text.into() }
+        Self { code, text: text.into(), is_routine: false }
+    }
+
+    /// Somebody else has held the lock for the whole wait.
+    pub(crate) fn busy(text: String) -> Self {
+        Self { code: BUSY, text, is_routine: true }
     }
 
     pub(crate) fn usage(text: impl Into<String>) -> Self {
@@ -67,7 +74,9 @@ impl Failure {
     /// must not send a mail about it.
     pub(crate) fn with_busy_code(self, code: u8) -> Self {
         match self.code {
-            BUSY if code == 0 && !io::stderr().is_terminal() => Self::new(code, ""),
+            BUSY if code == 0 && self.is_routine && !io::stderr().is_terminal() => {
+                Self::new(code, "")
+            }
             BUSY => Self { code, ..self },
             _ => self,
         }

@@ -6,23 +6,27 @@ use std::io;
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, ready};
+use std::time::Duration;
 
 use rustix::process::{Signal, getpid};
 use signal_hook::iterator::backend::SignalDelivery;
 use signal_hook::iterator::exfiltrator::WithRawSiginfo;
+use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use crate::failure::by_signal;
 
 const FORWARDED: [Signal; 6] =
     [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM, Signal::USR1, Signal::USR2];
 
+const TERMINAL_LOOKS: u8 = 2;
+
 static HAS_SEEN_CTRL_C: AtomicBool = AtomicBool::new(false);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Received {
     pub(crate) signal: Signal,
-    /// It comes from a key, so the terminal has sent it to the whole process group.
-    pub(crate) is_typed: bool,
+    /// The terminal or the shell has sent it to the whole process group.
+    pub(crate) has_reached_group: bool,
 }
 
 /// The signals that are for the command, and `SIGCHLD`. None of them ends this process any more.
@@ -32,6 +36,9 @@ pub(crate) struct Signals {
     /// Becomes readable when a signal arrives.
     alarm: tokio::net::UnixStream,
     received: VecDeque<Received>,
+    /// How many more looks may find no terminal, before its SIGHUP is no longer expected.
+    terminal_looks: u8,
+    each_second: Interval,
 }
 
 impl Signals {
@@ -45,7 +52,15 @@ impl Signals {
         reader.set_nonblocking(true)?;
         let alarm = tokio::net::UnixStream::from_std(reader.try_clone()?)?;
         let delivery = SignalDelivery::with_pipe(reader, writer, WithRawSiginfo, numbers)?;
-        Ok(Self { delivery, alarm, received: VecDeque::new() })
+        let mut each_second = interval(Duration::from_secs(1));
+        each_second.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let terminal_looks = if has_terminal() { TERMINAL_LOOKS } else { 0 };
+        Ok(Self { delivery, alarm, received: VecDeque::new(), terminal_looks, each_second })
+    }
+
+    /// Whether the terminal has just gone. A process that has outlived it gets SIGHUP for other reasons.
+    pub(crate) fn has_lost_terminal(&self) -> bool {
+        self.terminal_looks > 0 && !has_terminal()
     }
 
     /// The next signal that has arrived, even if the runtime has not noticed it yet.
@@ -57,7 +72,7 @@ impl Signals {
                 if cfg!(target_os = "linux") { info.si_code > 0 } else { has_terminal() };
             let is_typed = [Signal::INT, Signal::QUIT].contains(&signal) && is_from_terminal;
             HAS_SEEN_CTRL_C.fetch_or(is_typed && signal == Signal::INT, Ordering::Relaxed);
-            self.received.push_back(Received { signal, is_typed });
+            self.received.push_back(Received { signal, has_reached_group: is_typed });
         }
         self.received.pop_front()
     }
@@ -68,6 +83,10 @@ impl Signals {
             loop {
                 if let Some(received) = self.take() {
                     return Poll::Ready(received);
+                }
+                while self.terminal_looks > 0 && self.each_second.poll_tick(context).is_ready() {
+                    self.terminal_looks =
+                        if has_terminal() { TERMINAL_LOOKS } else { self.terminal_looks - 1 };
                 }
                 if ready!(self.alarm.poll_read_ready(context)).is_err() {
                     return Poll::Pending; // The runtime is ending.

@@ -21,7 +21,7 @@ use self::warden::{KILL_AGAIN, NEVER};
 pub(crate) use self::warden::{is_warden, serve_as_warden};
 use crate::failure::Failure;
 use crate::messages::say;
-use crate::signals::{Received, Signals, has_terminal};
+use crate::signals::{Received, Signals};
 use crate::times::uptime;
 
 /// The default of `--grace`, unless the lease is short.
@@ -47,7 +47,6 @@ pub(crate) struct Lease<'a> {
 pub(crate) struct Supervisor {
     machine: Machine,
     signals: Signals,
-    had_terminal: bool,
 }
 
 impl Supervisor {
@@ -55,7 +54,7 @@ impl Supervisor {
     pub(crate) fn new(patience: Patience) -> Result<Self, Failure> {
         processes::adopt_orphans();
         let signals = Signals::receive()?;
-        Ok(Self { machine: Machine::new(patience), signals, had_terminal: has_terminal() })
+        Ok(Self { machine: Machine::new(patience), signals })
     }
 
     /// Whether somebody has asked this process to stop.
@@ -97,14 +96,14 @@ impl Supervisor {
         self.machine.step(Event::Started);
         // A key that was pressed before the command existed has not reached it.
         let early: Vec<_> = std::iter::from_fn(|| self.signals.take()).collect();
-        let mut early = early.into_iter().map(|it| Received { is_typed: false, ..it });
+        let mut early = early.into_iter().map(|it| Received { has_reached_group: false, ..it });
         let mut grace_ends = None;
         loop {
             let event = match early.next() {
                 Some(received) => self.event_of(received).or_else(|| family.reap()),
                 None => self.next_event(&mut family, lease.as_ref(), grace, grace_ends).await,
             };
-            let was_ending = self.machine.is_ending();
+            let (was_ending, has_warned) = (self.machine.is_ending(), self.machine.has_warned());
             match event.map_or(Action::Nothing, |event| self.machine.step(event)) {
                 Action::Nothing | Action::GiveUp(_) => {}
                 Action::Forward(received) => family.forward(received),
@@ -117,7 +116,14 @@ impl Supervisor {
                     family.terminate(false);
                     grace_ends.get_or_insert(uptime() + grace);
                 }
-                Action::Kill => family.kill(),
+                Action::Kill => {
+                    family.kill();
+                    if event == Some(Event::Overdue) && !has_warned {
+                        say(
+                            "this process was paused for too much of the lease (--ttl), so the command was killed",
+                        );
+                    }
+                }
                 Action::Finish(end) => {
                     family.dismiss(was_ending);
                     return Ok(end);
@@ -173,7 +179,10 @@ impl Supervisor {
     fn event_of(&self, received: Received) -> Option<Event> {
         match received.signal {
             Signal::CHILD => None,
-            Signal::HUP if self.had_terminal && !has_terminal() => Some(Event::HangUp),
+            Signal::HUP if self.signals.has_lost_terminal() => Some(Event::HangUp(Received {
+                has_reached_group: !processes::leads_session(),
+                ..received
+            })),
             _ => Some(Event::Signal(received)),
         }
     }
@@ -200,7 +209,7 @@ impl Lease<'_> {
         family.allow(now + left);
         let event = if left.is_zero() { Event::LeaseOver } else { Event::LeaseEnding };
         // The warden has to learn of renewals long before its time is up.
-        ((left <= reserved).then_some(event), left.saturating_sub(reserved).min(left / 2))
+        ((left <= reserved).then_some(event), left.saturating_sub(reserved).min(left / 8))
     }
 
     fn warning(&self) -> &'static str {

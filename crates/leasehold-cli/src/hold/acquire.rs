@@ -12,7 +12,7 @@ use leasehold::{
 };
 use leasehold_runtime::Mode;
 
-use crate::failure::{BUSY, Failure};
+use crate::failure::Failure;
 use crate::messages::say;
 
 /// How long a standby pauses after Redis has refused it.
@@ -160,8 +160,12 @@ fn is_bad_setup(error: &AcquireError) -> bool {
 
 /// "After 0 s" would be a strange thing to say.
 fn busy(error: AcquireError) -> Failure {
-    if let AcquireError::TimedOut { name, waited: Duration::ZERO, .. } = &error {
-        return Failure::new(BUSY, format!("\"{name}\" is busy"));
+    if let AcquireError::TimedOut { name, waited, .. } = &error {
+        return Failure::busy(if waited.is_zero() {
+            format!("\"{name}\" is busy")
+        } else {
+            error.to_string()
+        });
     }
     error.into()
 }

@@ -1,6 +1,6 @@
 //! The command, all that it has started, and their warden, as the first process sees them.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::ffi::OsString;
 use std::io::{self, IoSlice, IsTerminal, stdin};
 use std::mem::MaybeUninit;
@@ -10,13 +10,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
-use rustix::process::{Pid, Signal, WaitOptions, getpgid, getpgrp, kill_process_group, waitpid};
+use rustix::process::{Pid, Signal, WaitOptions, getpgid, getpid, kill_process_group, waitpid};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
 use super::machine::Event;
-use super::processes::{Process, are_visible, descendants, pid_of, reap, send};
+use super::processes::{Process, are_visible, descendants, is_in_our_group, pid_of, reap, send};
 use super::warden::{NAME, Report, Start};
 use crate::failure::Failure;
 use crate::messages::say;
@@ -25,13 +25,15 @@ use crate::signals::{Received, has_terminal};
 pub(super) struct Family {
     /// `None` when it has ended.
     warden: Option<Pid>,
+    /// Then the processes of the command have become those of this one.
+    was_warden_killed: bool,
     orders: OwnedWriteHalf,
     /// `None` after the last one.
     reports: Option<Lines<BufReader<OwnedReadHalf>>>,
     /// The command itself; `None` when it has ended.
     program: Option<Pid>,
-    /// The process group in which it has started.
-    group: Pid,
+    /// The process group in which it has started; `None` if that is ours.
+    own_group: Option<Pid>,
     /// Children that this process had before: a shell may have started them, and then replaced itself with this program.
     strangers: Vec<Pid>,
     /// The processes that have got SIGTERM.
@@ -46,7 +48,7 @@ impl Family {
         environment: Vec<(String, OsString)>,
         until: Duration,
     ) -> Result<Option<Self>, Failure> {
-        let others = if reap(|_, _| ()) { descendants(&[]) } else { Vec::new() };
+        let others = if reap(|_, _| ()) { descendants(getpid(), &[]) } else { Vec::new() };
         let strangers = others.into_iter().map(|process| process.pid).collect();
         // Only the foreground group can read from a terminal, and gets its Ctrl-C. Without a terminal, a group of its own
         // keeps a signal to our group from reaching the command twice.
@@ -71,10 +73,11 @@ impl Family {
         };
         Ok(Some(Self {
             warden: Some(warden),
+            was_warden_killed: false,
             orders,
             reports: Some(reports),
             program,
-            group: if shares_group { getpgrp() } else { warden },
+            own_group: (!shares_group).then_some(warden),
             strangers,
             asked: HashSet::new(),
             has_complained: false,
@@ -94,7 +97,7 @@ impl Family {
         let Some(reports) = &mut self.reports else { return std::future::pending().await };
         match next_report(reports).await {
             Some(Report::Exited { code }) => self.program.take().map(|_| Event::Exited(code)),
-            Some(Report::Expired) => Some(Event::LeaseOver),
+            Some(Report::Expired) => Some(Event::Overdue),
             Some(Report::Started { .. } | Report::NotStarted { .. }) => None,
             None => {
                 self.reports = None;
@@ -107,7 +110,7 @@ impl Family {
     pub(super) fn reap(&mut self) -> Option<Event> {
         let mut event = None;
         reap(|pid, code| {
-            self.warden.take_if(|warden| *warden == pid);
+            self.was_warden_killed |= self.warden.take_if(|it| *it == pid).is_some() && code != 0;
             self.strangers.retain(|stranger| *stranger != pid);
             if self.program.take_if(|program| *program == pid).is_some() {
                 event = Some(Event::Exited(code));
@@ -133,32 +136,37 @@ impl Family {
 
     /// Sends a signal to the command and to those processes that are still in its group. At a terminal, the command gets
     /// it alone, and after its end, everything does.
-    pub(super) fn forward(&mut self, Received { signal, is_typed }: Received) {
-        let is_for_group = !stdin().is_terminal();
-        let is_meant =
-            |it: &Process| self.program.is_none() || is_for_group && it.group == Some(self.group);
-        let mut targets: HashSet<_> =
-            self.members().into_iter().filter(is_meant).map(|it| it.pid).collect();
-        targets.extend(self.program);
-        if is_typed {
-            targets.retain(|pid| getpgid(Some(*pid)) != Ok(getpgrp()));
+    pub(super) fn forward(&mut self, Received { signal, has_reached_group }: Received) {
+        let is_for_group = self.program.is_some() && !stdin().is_terminal();
+        let mut targets = Vec::from_iter(self.program);
+        // The group is followed no further than to another warden, which has a supervisor of its own.
+        let mut parents: HashSet<_> = self.warden.into_iter().chain([getpid()]).collect();
+        for Process { pid, parent, group, .. } in self.members() {
+            let is_in_group = match self.own_group {
+                Some(_) => group == self.own_group,
+                None => parents.contains(&parent) && is_in_our_group(pid) && parents.insert(pid),
+            };
+            if self.program.is_none() || is_for_group && is_in_group && self.program != Some(pid) {
+                targets.push(pid);
+            }
         }
-        self.send(targets, signal);
+        targets.retain(|pid| !(has_reached_group && is_in_our_group(*pid)));
+        self.send(&targets, is_for_group, signal);
     }
 
     /// Sends SIGTERM to every process that has not got it. With `spares_children`, those that have got it are left to end
-    /// their own children, as a database does.
+    /// the children in their own group, as a service does with its workers.
     pub(super) fn terminate(&mut self, spares_children: bool) {
-        let (mut cared_for, mut targets) = (HashSet::new(), HashSet::from_iter(self.program));
-        for Process { pid, parent, .. } in self.members() {
-            if self.asked.contains(&pid) || cared_for.contains(&parent) {
-                cared_for.extend(Some(pid).filter(|_| spares_children));
-            } else {
-                targets.insert(pid);
+        let (mut carers, mut targets) = (HashMap::new(), Vec::from_iter(self.program));
+        for Process { pid, parent, group, .. } in self.members() {
+            if self.asked.contains(&pid) || carers.get(&parent) == Some(&group) {
+                carers.extend(spares_children.then_some((pid, group)));
+            } else if self.program != Some(pid) {
+                targets.push(pid);
             }
         }
         targets.retain(|pid| !self.asked.contains(pid));
-        self.send(targets, Signal::TERM);
+        self.send(&targets, false, Signal::TERM);
     }
 
     /// Call it until all are gone.
@@ -178,8 +186,8 @@ impl Family {
 
     /// Ends the warden. With `sweeps`, nothing of the command may be left.
     pub(super) fn dismiss(self, sweeps: bool) {
-        if sweeps && self.has_only_its_group() {
-            kill_process_group(self.group, Signal::KILL).ok();
+        if let Some(group) = self.own_group.filter(|_| sweeps && !are_visible()) {
+            kill_process_group(group, Signal::KILL).ok();
         }
         if let Some(warden) = self.warden {
             send(warden, Signal::KILL);
@@ -190,30 +198,29 @@ impl Family {
         }
     }
 
-    fn send(&mut self, targets: HashSet<Pid>, signal: Signal) {
+    /// A shell has to get the signal no later than its child, or it would go on with its next step. So `targets` begins
+    /// with the parents, and a whole group gets it at once.
+    fn send(&mut self, targets: &[Pid], is_for_group: bool, signal: Signal) {
+        let whole = self.own_group.filter(|_| is_for_group || !are_visible());
+        let is_outside = |pid: &&Pid| whole.is_none_or(|group| getpgid(Some(**pid)) != Ok(group));
         // A process that is stopped could not act on a request to end.
         let wakes = [Signal::TERM, Signal::INT, Signal::HUP].contains(&signal);
         for signal in [signal].into_iter().chain(wakes.then_some(Signal::CONT)) {
-            let is_sent =
-                self.has_only_its_group() && kill_process_group(self.group, signal).is_ok();
-            for &pid in
-                targets.iter().filter(|pid| !is_sent || getpgid(Some(**pid)) != Ok(self.group))
-            {
+            whole.map(|group| kill_process_group(group, signal));
+            for &pid in targets.iter().filter(is_outside) {
                 send(pid, signal);
             }
         }
-        self.asked.extend(targets.into_iter().filter(|_| signal == Signal::TERM));
+        self.asked.extend(targets.iter().filter(|_| signal == Signal::TERM));
     }
 
-    /// Whether a process group of the command's own is all that this system offers.
-    fn has_only_its_group(&self) -> bool {
-        !are_visible() && self.group != getpgrp()
-    }
-
+    /// The first process of a container also adopts orphans that have nothing to do with the command.
     fn members(&self) -> Vec<Process> {
-        let mut members = descendants(&self.strangers);
-        members.retain(|member| Some(member.pid) != self.warden);
-        members
+        match self.warden {
+            Some(warden) => descendants(warden, &[]),
+            None if self.was_warden_killed => descendants(getpid(), &self.strangers),
+            None => Vec::new(),
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! What the supervisor does, as a state machine without I/O.
 //!
 //! ```text
-//!            Started             TERM, INT              AllGone
+//!            Started         TERM, INT, HangUp          AllGone
 //!  Waiting ───────────► Running ───────────► Draining ───────────► Over
 //!     ▲                    │                    │  GraceOver        ▲
 //!     │                    │ LeaseEnding        ▼                   │
@@ -39,8 +39,8 @@ enum State {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Event {
     Signal(Received),
-    /// The terminal is gone.
-    HangUp,
+    /// The terminal is gone, which is a request to stop.
+    HangUp(Received),
     Started,
     /// The command itself has ended with this code. What it has started may go on.
     Exited(u8),
@@ -49,6 +49,8 @@ pub(super) enum Event {
     /// Only the grace is left of the lease.
     LeaseEnding,
     LeaseOver,
+    /// The warden has not heard of a renewal in time.
+    Overdue,
     GraceOver,
 }
 
@@ -112,27 +114,24 @@ impl Machine {
 
     pub(super) fn step(&mut self, event: Event) -> Action {
         use State::{Draining, Killing, Losing, Over, Running, Waiting};
-        let is_stop =
-            matches!(event, Event::Signal(it) if [Signal::TERM, Signal::INT].contains(&it.signal));
-        self.is_stopped |= is_stop || event == Event::HangUp;
-        let hang_up = Received { signal: Signal::HUP, is_typed: false };
+        let is_stop = matches!(event, Event::HangUp(_))
+            || matches!(event, Event::Signal(it) if [Signal::TERM, Signal::INT].contains(&it.signal));
+        self.is_stopped |= is_stop;
         let (state, action) = match (self.state, event) {
             (Waiting, Event::Signal(_)) if self.patience == Patience::Standby && !is_stop => {
                 (Waiting, Action::Nothing)
             }
-            (Waiting, Event::Signal(it)) => (Over, Action::GiveUp(it.signal)),
-            (Waiting, Event::HangUp) => (Over, Action::GiveUp(Signal::HUP)),
+            (Waiting, Event::Signal(it) | Event::HangUp(it)) => (Over, Action::GiveUp(it.signal)),
             (Waiting, Event::Started) => {
                 self.end = None;
                 (Running, Action::Nothing)
             }
 
-            (Running, Event::Signal(it)) if is_stop => (Draining, Action::Forward(it)),
-            (state @ (Running | Draining | Losing), Event::Signal(it)) => {
-                (state, Action::Forward(it))
+            (Running, Event::Signal(it) | Event::HangUp(it)) if is_stop => {
+                (Draining, Action::Forward(it))
             }
-            (state @ (Running | Draining | Losing), Event::HangUp) => {
-                (state, Action::Forward(hang_up))
+            (state @ (Running | Draining | Losing), Event::Signal(it) | Event::HangUp(it)) => {
+                (state, Action::Forward(it))
             }
 
             // What it has left in the background lives on.
@@ -146,7 +145,7 @@ impl Machine {
                 self.end = Some(End::Lost);
                 (Losing, Action::Warn)
             }
-            (Running | Draining | Losing, Event::LeaseOver) => {
+            (Running | Draining | Losing, Event::LeaseOver | Event::Overdue) => {
                 self.end = Some(End::Lost);
                 (Killing, Action::Kill)
             }
@@ -166,7 +165,7 @@ mod tests {
     use super::*;
 
     fn signal(signal: Signal) -> Event {
-        Event::Signal(Received { signal, is_typed: false })
+        Event::Signal(Received { signal, has_reached_group: false })
     }
 
     /// Tries every order of up to six events.
@@ -174,7 +173,7 @@ mod tests {
         let events = [
             signal(Signal::TERM),
             signal(Signal::USR1),
-            Event::HangUp,
+            Event::HangUp(Received { signal: Signal::HUP, has_reached_group: false }),
             Event::Started,
             Event::Exited(3),
             Event::AllGone,
@@ -186,12 +185,15 @@ mod tests {
             let mut next = machine;
             let action = next.step(event);
             history.push(event);
-            let was_stopped = history.iter().any(|it| events[0] == *it || *it == Event::HangUp);
+            let was_stopped = history.iter().any(|it| events[0] == *it || events[2] == *it);
             let runs = !matches!(machine.state, State::Waiting | State::Over);
             assert!(!(was_stopped && next.state == State::Waiting), "a stop is final: {history:?}");
             if let Action::Finish(end) = action {
                 let is_normal = machine.state == State::Running && end == End::Exited(3);
-                assert!(is_normal || event == Event::AllGone, "something is left: {history:?}");
+                assert!(
+                    is_normal && !was_stopped || event == Event::AllGone,
+                    "something is left: {history:?}"
+                );
             }
             assert!(!(runs && event == Event::LeaseOver) || next.is_killing(), "{history:?}");
             assert!(!(runs && matches!(action, Action::GiveUp(_))), "{history:?}");

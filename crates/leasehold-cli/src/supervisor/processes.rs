@@ -6,7 +6,9 @@
 use std::collections::HashMap;
 use std::fs;
 
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, wait};
+use rustix::process::{
+    Pid, Signal, WaitOptions, WaitStatus, getpgid, getpid, getsid, kill_process, wait,
+};
 
 use crate::failure::by_signal;
 
@@ -14,7 +16,9 @@ use crate::failure::by_signal;
 pub(super) struct Process {
     pub(super) pid: Pid,
     pub(super) parent: Pid,
+    /// `None` if it began outside of this namespace.
     pub(super) group: Option<Pid>,
+    session: Option<Pid>,
 }
 
 pub(super) fn adopt_orphans() {
@@ -44,17 +48,36 @@ pub(super) fn are_visible() -> bool {
     cfg!(target_os = "linux") && fs::read_link("/proc/self").is_ok_and(|it| it.as_os_str() == &*own)
 }
 
-/// All descendants, each after its parent, except for `strangers` and theirs. Those that have ended count until they are
-/// reaped.
-pub(super) fn descendants(strangers: &[Pid]) -> Vec<Process> {
+/// Whether a process is in the group of this one. If that cannot be found out, it probably is.
+pub(super) fn is_in_our_group(pid: Pid) -> bool {
+    if cfg!(target_os = "linux") {
+        // In a container, the system calls may answer 0, which rustix does not expect.
+        let group = |pid: Pid| read(pid.as_raw_pid())?.group;
+        return !are_visible() || group(pid) == group(getpid());
+    }
+    getpgid(Some(pid)) == getpgid(None)
+}
+
+/// When a terminal is closed, the kernel tells only the leader of its session.
+pub(super) fn leads_session() -> bool {
+    let own = getpid();
+    if cfg!(target_os = "linux") {
+        return !are_visible() || read(own.as_raw_pid()).is_some_and(|it| it.session == Some(own));
+    }
+    getsid(None) == Ok(own)
+}
+
+/// All descendants of `root`, each after its parent, except for `strangers` and theirs. Those that have ended count until
+/// they are reaped.
+pub(super) fn descendants(root: Pid, strangers: &[Pid]) -> Vec<Process> {
     let mut children: HashMap<Pid, Vec<Process>> = HashMap::new();
     let entries = fs::read_dir("/proc").into_iter().filter(|_| are_visible()).flatten().flatten();
     for process in entries.filter_map(|entry| read(entry.file_name().to_str()?.parse().ok()?)) {
-        if !strangers.contains(&process.pid) {
+        if process.pid != root && !strangers.contains(&process.pid) {
             children.entry(process.parent).or_default().push(process);
         }
     }
-    let (mut found, mut next) = (children.remove(&getpid()).unwrap_or_default(), 0);
+    let (mut found, mut next) = (children.remove(&root).unwrap_or_default(), 0);
     while let Some(process) = found.get(next) {
         found.extend(children.remove(&process.pid).unwrap_or_default());
         next += 1;
@@ -67,7 +90,14 @@ fn read(pid: i32) -> Option<Process> {
     // The name before these fields may contain anything, even brackets.
     let fields = str::from_utf8(line.rsplit(|byte| *byte == b')').next()?).ok()?;
     let mut numbers = fields.split_whitespace().skip(1).map(|it| it.parse().ok().and_then(pid_of));
-    Some(Process { pid: pid_of(pid)?, parent: numbers.next()??, group: numbers.next()? })
+    // The first process of a namespace has no parent in it.
+    let (pid, parent) = (pid_of(pid)?, numbers.next()?);
+    Some(Process {
+        pid,
+        parent: parent.unwrap_or(pid),
+        group: numbers.next()?,
+        session: numbers.next()?,
+    })
 }
 
 pub(super) fn pid_of(number: i32) -> Option<Pid> {

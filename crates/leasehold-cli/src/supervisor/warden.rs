@@ -15,7 +15,7 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
-use rustix::process::{Pid, Signal, kill_current_process_group, setsid};
+use rustix::process::{Pid, Signal, getpid, kill_current_process_group, setsid};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::UnixStream;
@@ -151,7 +151,7 @@ async fn report(reports: &mut WriteHalf<'_>, report: Report) -> io::Result<()> {
 
 /// Returns whether it is worth another round.
 fn kill_all(program: Option<Pid>, shares_group: bool) -> bool {
-    let others = descendants(&[]).into_iter().map(|process| process.pid);
+    let others = descendants(getpid(), &[]).into_iter().map(|process| process.pid);
     for pid in program.into_iter().chain(others) {
         send(pid, Signal::KILL);
     }

@@ -178,3 +178,60 @@ async fn standby_ends_with_its_terminal() {
     drop(keys);
     assert_eq!(standby.end().await.code(), Some(128 + 1));
 }
+
+/// The shell would take its next step if its child got the signal first.
+#[tokio::test]
+async fn script_takes_no_step_after_a_stop() {
+    let server = Server::start();
+    let children = "for i in 1 2 3 4 5 6 7 8; do sleep 60 & done; echo; wait $!; echo next step";
+    for setting in [Setting::NoTerminal, Setting::Redirected].repeat(15) {
+        let (mut running, _keys) =
+            setting.start(&server.url(), &[PROGRAM, "lock", "a", "-c", children]);
+        running.hear().await.unwrap();
+        running.signal(Signal::TERM);
+        assert_eq!(running.hear().await, None, "{setting:?}");
+        running.end().await;
+    }
+}
+
+#[tokio::test]
+async fn closed_terminal_leaves_nothing_of_the_command() {
+    let (server, mut pipe) = (Server::start(), Pipe::new());
+    let script = "timeout 60 sh -c 'echo ready; exec sleep 60' >\"$0\"; true";
+    let words = [PROGRAM, "lock", "a", "sh", "-c", script, &pipe.path()];
+    let (_running, keys) = Setting::Terminal.start(&server.url(), &words);
+    pipe.hear("ready").await;
+    drop(keys);
+    let _next = lock(&server).await.acquire_within(PATIENCE).await.unwrap();
+    assert!(pipe.is_closed());
+}
+
+/// The shell leads the session, and survives its terminal. So the kernel tells nobody else.
+#[tokio::test]
+async fn standby_that_has_outlived_its_terminal_survives_a_reload() {
+    let server = Server::start();
+    let holder = lock(&server).await.acquire().await.unwrap();
+    let words =
+        ["sh", "-c", "trap : HUP; \"$@\"; true", "sh", PROGRAM, "lead", "a", "echo", "leads"];
+    let (mut shell, keys) = Setting::Terminal.start(&server.url(), &words);
+    queued(&server, "a", 1).await;
+    drop(keys);
+    tokio::time::sleep(std::time::Duration::from_secs(4)).await;
+    kill_process(only_child(shell.pid()), Signal::HUP).unwrap();
+    holder.release().await.unwrap();
+    assert_eq!(shell.hear().await.unwrap(), "leads");
+}
+
+/// `timeout` has a group of its own, so the subshell cannot be expected to end it.
+#[tokio::test]
+async fn other_group_below_a_waiting_shell_is_asked_to_end() {
+    let (server, mut pipe) = (Server::start(), Pipe::new());
+    let service = "trap 'echo stopped; exit' TERM; echo ready; sleep 60 & wait";
+    let script = "(trap : TERM; timeout 60 sh -c \"$1\" >\"$0\"; true); true";
+    let words = [PROGRAM, "lock", "a", "sh", "-c", script, &pipe.path(), service];
+    let (mut running, _keys) = Setting::NoTerminal.start(&server.url(), &words);
+    pipe.hear("ready").await;
+    running.signal(Signal::TERM);
+    running.end().await;
+    assert!(pipe.count("stopped") > 0 && pipe.is_closed(), "{}", pipe.heard);
+}
