@@ -59,7 +59,11 @@ impl Dialect {
     }
 
     fn parse(self, mut fields: Vec<&str>) -> Result<Cron, String> {
-        let strict = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard);
+        // The parser would take `0/1` for a list of fixed times.
+        let time = &fields[..fields.len().saturating_sub(3).min(3)];
+        let has_step = time.iter().any(|field| field.contains('/'));
+        let rule = if has_step { FixedTimeRule::SingleValue } else { FixedTimeRule::NoWildcard };
+        let strict = CronParser::builder().fixed_time_rule(rule);
         let lenient = strict.sloppy_ranges(true);
         let is_any = |field: &str| field == "*" || field == "?";
         let parser = match (self, &mut *fields) {
@@ -70,7 +74,10 @@ impl Dialect {
                     lenient.build().parse(&text).map_or(error.to_string(), |_| why.to_owned())
                 });
             }
-            (Self::Usual | Self::Crontab, [_, _, _, _, weekday]) if has_open_step(weekday) => {
+            (Self::Usual | Self::Crontab, [_, _, _, _, weekday])
+            | (Self::Usual, [_, _, _, _, _, weekday, ..])
+                if has_open_step(weekday) =>
+            {
                 return Err("a step of weekdays needs a range, such as 1-5/2".into());
             }
             (Self::Usual, _) | (Self::Crontab, [_]) => lenient,

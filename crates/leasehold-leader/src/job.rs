@@ -27,10 +27,10 @@ use crate::schedule::Schedule;
 /// # Guarantees
 /// * At most one run of each tick is completed. Ticks follow the clock of the Redis server, so the clocks of the
 ///   processes do not matter.
-/// * A tick runs if any process was there when it came, even if that one ends before its turn. Other ticks are left
-///   out, unless you set [`catch_up`](Self::catch_up).
-/// * Two runs never overlap. If a run takes longer than the schedule allows, the ticks that it covers have one run
-///   together, directly after it.
+/// * A tick runs if any process has seen it come, even if that one ends before its turn. Other ticks are left out,
+///   unless you set [`catch_up`](Self::catch_up).
+/// * Two runs never overlap. Ticks that come while none can begin have one run together, afterwards: during a long run,
+///   an outage, or the lease of a process that has crashed.
 /// * If a run is interrupted, another process **starts the tick again**, before any later one: at once after a
 ///   shutdown, and after a crash when the lease has ended (30 seconds, unless you set [`LockOptions::lease`]). The same
 ///   happens if the lock is lost: then the run is dropped at its next await point. To run a tick at most once, return at
@@ -43,8 +43,8 @@ use crate::schedule::Schedule;
 /// its process dies or is cut off before Redis has recorded that, if Redis loses its data, or if its clock is set back by
 /// more than a minute.
 ///
-/// An interrupted tick is reported instead of repeated if no process took part for about as long as the latch below
-/// lasts.
+/// A tick that was due or interrupted is reported instead of run if no process took part for about as long as the latch
+/// below lasts.
 ///
 /// # Keys
 /// A job is a [`Mutex`](leasehold_mutex::Mutex) of the same name, so do not use the name for a role or a lock. Its
@@ -137,9 +137,9 @@ impl Job {
         Ok(Self { time_limit: limit, ..self })
     }
 
-    /// Calls `report` with every error after which [`run`](Self::run) goes on: a [`TickError`], or an error of Redis, for
-    /// example because its user lacks a permission. Without it, such errors are only logged, and only with the feature
-    /// `tracing`.
+    /// Calls `report` with the errors after which [`run`](Self::run) goes on: each [`TickError`], and errors of Redis, for
+    /// example because its user lacks a permission. It does not get every error of an outage. Without it, such errors are
+    /// only logged, and only with the feature `tracing`.
     #[must_use]
     pub fn on_error(self, report: impl Fn(&(dyn Error + 'static)) + Send + Sync + 'static) -> Self {
         Self { candidate: self.candidate.on_error(report), ..self }
@@ -147,15 +147,18 @@ impl Job {
 
     /// Runs `work` at each tick that falls to this process, until the session is shut down.
     ///
-    /// When `work` returns, the tick is done, so `work` handles its own errors. Each tick costs each process about four
-    /// round trips, and the one that runs it ten more. Between ticks, it reads the server's clock once a minute, and
-    /// after each reconnection.
+    /// When `work` returns, the tick is done, so `work` handles its own errors. But if it returns after a shutdown has
+    /// begun, the tick counts as interrupted, because the session may have refused a call of the work.
+    ///
+    /// Each tick costs each process about seven round trips, and the one that runs it five more. Between ticks, it reads
+    /// the server's clock once a minute, and after each reconnection.
     ///
     /// # Errors
     /// [`Closed`] if the session was shut down. That drops the work, and then releases the lock. It never returns `Ok`.
     ///
     /// # Panics
-    /// If `work` does. That tick is not repeated, so the job goes on in the other processes.
+    /// If `work` does. That tick is not repeated, so the job goes on in the other processes. With `panic = "abort"`, a
+    /// panic is a crash like any other, and each repeat can end another process.
     ///
     /// # Cancel safety
     /// Dropping the future drops the work. Then another process starts the tick again, at once. If the work had just
@@ -171,7 +174,7 @@ impl Job {
             // The first turn needs no alarm: the record does not show a tick that an older process has left unfinished.
             loop {
                 while turns.take(&mut work).await? {}
-                candidate.unless_closed(watch.alarm.notified()).await?;
+                candidate.unless_closed(Box::pin(watch.holder_needed())).await?;
             }
         };
         tokio::select! {

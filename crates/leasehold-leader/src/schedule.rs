@@ -14,7 +14,8 @@ use crate::cron::{Dialect, Expression, Parsed};
 ///
 /// | It comes from | Use | Weekdays | If both day fields are restricted |
 /// |---|---|---|---|
-/// | Kubernetes, Spring, Go, or you | `cron` | 0 and 7 are Sunday | either may match |
+/// | Kubernetes, Go, or you | `cron` | 0 and 7 are Sunday | either may match |
+/// | Spring | `cron` | 0 and 7 are Sunday | Spring needs both to match, so add a `+`: `0 0 9 1-7 * +MON` |
 /// | a crontab | `crontab` | 0 and 7 are Sunday | the same, but both must match if one begins with `*` |
 /// | Quartz | `quartz` | 1 is Sunday | it is refused |
 #[derive(Debug, Clone)]

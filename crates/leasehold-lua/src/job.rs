@@ -85,7 +85,7 @@ pub enum Outcome {
     Panicked = 2,
     /// The work was dropped at its time limit.
     TimedOut = 3,
-    /// It was interrupted, and is not repeated.
+    /// It was interrupted or never begun, and is given up.
     Abandoned = 4,
 }
 

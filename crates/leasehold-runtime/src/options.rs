@@ -96,7 +96,8 @@ impl LockOptions {
     /// does not.
     ///
     /// The session renews the lock after each third of the lease. With a short lease, the lock of a crashed process is
-    /// free sooner. With a long one, it survives longer outages and pauses.
+    /// free sooner. With a long one, it survives longer outages and pauses. No renewal goes beyond `hold_at_most`, so set
+    /// that too if the work may outlast a long lease.
     pub fn lease(mut self, lease: Duration) -> Self {
         (self.lease, self.given.lease, self.renewed) = (lease, true, true);
         self.with_fitting_defaults()

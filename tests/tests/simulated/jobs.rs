@@ -217,6 +217,22 @@ fn runs_never_overlap() {
 }
 
 #[test]
+fn cool_down_of_one_run_does_not_delay_the_next() {
+    play(async |rig| {
+        let mut log = Log::new(Schedule::every(MINUTE), SECOND);
+        log.options = log.options.hold_at_least(50 * SECOND);
+        after_the_hour(rig, SECOND).await;
+        let _process = log.start(rig, 1).await;
+        sleep(10 * MINUTE).await;
+        let runs = log.runs();
+        assert!(
+            runs.len() == 10 && runs.iter().all(|run| run.began < run.tick + SECOND),
+            "{runs:?}"
+        );
+    });
+}
+
+#[test]
 fn earlier_ticks_are_left_out() {
     play(async |rig| {
         let log = Log::new(Schedule::every(HOUR), SECOND);

@@ -74,9 +74,10 @@ fn star_joins_the_day_fields_of_a_crontab() {
 
 #[test]
 fn refusals_name_their_cause() {
-    let cases: [(Constructor, &str, &str); 14] = [
+    let cases: [(Constructor, &str, &str); 15] = [
         (Schedule::cron, "0 0/5 9 ? * 2-6", "Schedule::quartz"),
         (Schedule::cron, "0 0 * * 1/2", "needs a range"),
+        (Schedule::cron, "0 0 5 ? * MON/2", "needs a range"),
         // These two begin with the minute, as those of AWS do.
         (Schedule::cron, "0/10 * * * ? *", "'?'"),
         (Schedule::cron, "0 3 ? * SUN#1 *", "'?'"),
@@ -126,6 +127,9 @@ fn intervals_follow_the_wall_clock() {
     };
     assert_eq!(next("30 * * * *", "2040-03-24T23:00"), ["24 23:30", "25 00:30", "25 01:30"]);
     assert_eq!(next("30 * * * *", "2040-10-28T00:00"), ["28 00:30", "28 01:30", "28 02:30"]);
+    for hourly in ["0 30 0/1 * * ?", "30 0-23/1 * * *"] {
+        assert_eq!(next(hourly, "2040-10-28T00:00"), ["28 00:30", "28 01:30", "28 02:30"]);
+    }
     assert_eq!(next("*/30 2 * * *", "2040-03-24T01:00"), ["24 01:30", "26 00:00", "26 00:30"]);
     assert_eq!(next("*/30 2 * * *", "2040-10-28T00:00"), ["28 00:30", "28 01:00", "28 01:30"]);
 }

@@ -26,7 +26,7 @@ impl Tick {
         self.token
     }
 
-    /// Whether a run of this tick was begun before and did not end.
+    /// Whether a run of this tick may have begun before, and is not known to have ended.
     pub fn is_repeat(&self) -> bool {
         self.is_repeat
     }
@@ -79,9 +79,9 @@ pub enum TickError {
         /// When it was due.
         tick: SystemTime,
     },
-    /// A run was interrupted so long ago that Redis no longer shows whether a process of an older release has completed
-    /// the tick. It is not begun again.
-    #[error("the run of \"{name}\" for {} was interrupted too long ago to be repeated", utc(*.tick))]
+    /// A tick was due or interrupted so long ago that Redis no longer shows whether a process of an older release has
+    /// completed it. It is left out.
+    #[error("the run of \"{name}\" for {} may not have been completed, but it is too late for another", utc(*.tick))]
     Forgotten {
         /// The job.
         name: Name,

@@ -27,7 +27,7 @@ pub(super) enum Step {
     Adopt(Run),
     /// The tick was interrupted too often.
     GiveUp(Run),
-    /// The tick was interrupted, and its latch is gone. An older process may have completed it.
+    /// The tick was interrupted or never begun, and its latch is or may be gone. An older process may have completed it.
     Forget(Run),
     /// The clock was set back to before this tick.
     Ignore(Run),
@@ -41,7 +41,17 @@ pub(super) fn latch_life_ms(tick_ms: u64, next_ms: u64) -> u64 {
 /// Whether the record shows something to do for a holder of the lock.
 pub(super) fn needs_holder(record: &Record, schedule: &Schedule) -> bool {
     let is_open = |run: Run| run.outcome == Outcome::Unfinished || run.tick_ms > record.now_ms;
-    record.last.is_some_and(is_open) || due_tick(record, schedule).is_some()
+    record.last.is_some_and(is_open)
+        || due_tick(record, schedule).is_some()
+        || is_owed(record, schedule)
+}
+
+/// Whether a process has seen a tick of this schedule come that the record has no run of.
+fn is_owed(record: &Record, schedule: &Schedule) -> bool {
+    let Record { due_ms, now_ms, last, .. } = *record;
+    last.map_or(0, |run| run.tick_ms) < due_ms
+        && due_ms <= now_ms
+        && schedule.around(due_ms).0 == due_ms
 }
 
 /// The ticks whose latches [`decide`] needs, the latest first.
@@ -76,9 +86,13 @@ pub(super) fn decide(record: &Record, schedule: &Schedule, latches: &[(u64, Look
             began_ms: latch.generation / 1000, // A generation is the time when the latch was armed.
             ..attempt(*tick_ms, 1)
         }),
-        (_, None) => {
-            due_tick(record, schedule).map_or(Step::Rest, |it| Step::Begin(attempt(it, 1)))
-        }
+        (_, None) => match due_tick(record, schedule) {
+            Some(tick_ms) => Step::Begin(attempt(tick_ms, 1)),
+            None if is_owed(record, schedule) => {
+                Step::Forget(Run { outcome: Outcome::Abandoned, ..attempt(record.due_ms, 0) })
+            }
+            None => Step::Rest,
+        },
     }
 }
 

@@ -1,6 +1,7 @@
 //! One turn with the lock of a job: find a tick to run, run it, and record how it has ended.
 
 use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -23,7 +24,7 @@ pub(super) struct Turns<'a> {
 }
 
 impl Turns<'_> {
-    /// Waits for the lock, and runs at most one tick. Returns whether there may be more to do.
+    /// Waits for the lock, and runs at most one tick. Returns whether there may be more to do than the record shows.
     pub(super) async fn take<F: Future<Output = ()>>(
         &self,
         work: &mut impl FnMut(Tick) -> F,
@@ -31,7 +32,10 @@ impl Turns<'_> {
         let guard = Box::pin(self.candidate.acquire()).await?;
         let claiming = guard.while_held(Box::pin(self.claim()));
         match self.candidate.unless_closed(claiming).await? {
-            Ok(Ok(Some((record, run)))) => self.run(guard, record, run, work).await?,
+            Ok(Ok(Some((record, run)))) => {
+                // After an unfinished tick, the latches of later ones have yet to be read.
+                return self.run(guard, record, run, work).await.map(|()| run.attempts > 1);
+            }
             Ok(Ok(None)) => return self.release(guard).await.map(|()| false),
             Ok(Err(error)) => {
                 self.release(guard).await?;
@@ -105,6 +109,8 @@ impl Turns<'_> {
             ended = Box::pin(working.catch_unwind()) => ended,
         };
         let outcome = match &ended {
+            // The shutdown began during its last step, and may have refused a call of the work.
+            Ok(Ok(())) if self.candidate.closed().now_or_never().is_some() => return Ok(()),
             Ok(Ok(())) => Outcome::Completed,
             Ok(Err(_)) => Outcome::TimedOut,
             Err(_) => Outcome::Panicked,
@@ -141,6 +147,17 @@ impl Entry {
         self.ledger.close_tick(self.run.tick_ms).await?;
         self.ledger.write(&self.record, self.run, true).await.map(drop)
     }
+
+    /// Tries at least once, and then until it has worked or `end` has come.
+    async fn write_until(&self, end: impl Future, report: impl Fn(&BackendError)) {
+        let mut end = pin!(end);
+        while let Err(error) = self.write().await {
+            report(&error);
+            if timeout(PAUSE, &mut end).await.is_ok() {
+                break;
+            }
+        }
+    }
 }
 
 /// A run that has ended, until that is recorded. If the job's future is dropped in between, the session's thread takes
@@ -151,12 +168,7 @@ impl Ending {
     /// Tries until it has worked or the lock is lost, and returns the guard.
     async fn record(&mut self, candidate: &Candidate) -> Option<MutexGuard> {
         let (guard, entry) = self.0.as_ref()?;
-        while let Err(error) = entry.write().await {
-            candidate.report(&error);
-            if timeout(PAUSE, guard.lost()).await.is_ok() {
-                break;
-            }
-        }
+        entry.write_until(guard.lost(), |error| candidate.report(error)).await;
         self.0.take().map(|(guard, _)| guard)
     }
 }
@@ -164,7 +176,10 @@ impl Ending {
 impl Drop for Ending {
     fn drop(&mut self) {
         if let Some((guard, entry)) = self.0.take() {
-            engine::release_after(guard, async move { drop(entry.write().await) });
+            // Nobody hears of a refusal any more, so it must not keep the lock for good.
+            let (lost, left) = (guard.lost(), guard.remaining());
+            let last = async move { entry.write_until(timeout(left, lost), |_| ()).await };
+            engine::release_after(guard, last);
         }
     }
 }

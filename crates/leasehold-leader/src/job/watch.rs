@@ -28,7 +28,7 @@ pub(super) struct Watch<'a> {
     /// The tick that this process waits for.
     awaited_ms: AtomicU64,
     /// The record shows something to do for a holder of the lock.
-    pub(super) alarm: Notify,
+    alarm: Notify,
 }
 
 impl<'a> Watch<'a> {
@@ -69,6 +69,13 @@ impl<'a> Watch<'a> {
         }
         self.awaited_ms.store(next_ms, Ordering::Relaxed);
         Ok(record)
+    }
+
+    /// Returns when the record shows something to do for a holder of the lock, or cannot be read.
+    pub(super) async fn holder_needed(&self) {
+        while self.look().await.is_ok_and(|record| !needs_holder(&record, &self.ledger.schedule)) {
+            self.alarm.notified().await;
+        }
     }
 
     /// Looks at every tick, and in between.

@@ -141,3 +141,40 @@ fn last_and_next_run_can_be_asked_for() {
         assert_eq!(asker.run(job.next_run()).await.unwrap(), Some(first + HOUR));
     });
 }
+
+/// The outage begins before the end of the work, and lasts until long after its future was dropped.
+#[test]
+fn dropped_job_records_its_run_after_an_outage() {
+    play(async |rig| {
+        let (log, client) = (Log::new(Schedule::every(HOUR), 2 * SECOND), rig.client().await);
+        let running = log.start_in(rig, &client, 0);
+        after_the_hour(rig, SECOND).await;
+        let _next = log.start(rig, 1).await;
+        rig.silence(&client, 12 * SECOND);
+        sleep(2 * SECOND).await;
+        running.abort();
+        sleep(2 * MINUTE).await;
+        assert_eq!(log.story(HOUR), [(0, false, true)]);
+    });
+}
+
+#[test]
+fn due_tick_that_is_too_old_to_begin_is_reported() {
+    play(async |rig| {
+        let slow = Log::new(Schedule::every(MINUTE), HOUR);
+        after_the_hour(rig, SECOND).await;
+        let old = slow.start(rig, 1).await;
+        sleep(2 * MINUTE).await;
+        shut_down(&old[0]).await;
+        sleep(100 * SECOND).await;
+        let _new = Log { takes: SECOND, ..slow.clone() }.start(rig, 1).await;
+        sleep(30 * SECOND).await;
+        assert_eq!(slow.story(MINUTE), [(0, false, false), (0, true, true), (3, false, true)]);
+        let (reports, due) =
+            (slow.reports(), SystemTime::UNIX_EPOCH + slow.runs()[0].tick + MINUTE);
+        assert!(
+            matches!(*reports, [_, TickError::Forgotten { tick, .. }] if tick == due),
+            "{reports:?}"
+        );
+    });
+}
