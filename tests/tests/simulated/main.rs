@@ -28,6 +28,8 @@ mod scenarios;
 mod semaphore;
 mod settings;
 mod several;
+mod spans;
 mod stories;
 mod submission;
 mod suspends;
+mod take_over;

@@ -18,6 +18,7 @@
 mod cluster;
 mod crowd;
 mod failover;
+mod hand_over;
 mod load;
 mod primitives;
 mod quorum;

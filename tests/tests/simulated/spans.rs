@@ -1,0 +1,102 @@
+//! The spans that the feature `tracing` records.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::{Arc, Mutex};
+
+use leasehold_tests::scenarios::Kind;
+use tokio::time::sleep;
+use tracing::field::{Field, Visit};
+use tracing::{Dispatch, Instrument, Metadata, Subscriber, info_span, span};
+
+use crate::client::{SECOND, play};
+
+#[derive(Clone, Debug, Default)]
+struct Span {
+    name: &'static str,
+    parent: Option<&'static str>,
+    fields: BTreeMap<&'static str, String>,
+}
+
+impl Visit for Span {
+    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        self.fields.insert(field.name(), format!("{value:?}"));
+    }
+}
+
+/// Records the spans of one thread. The id of a span is its position, from 1.
+#[derive(Clone, Default)]
+struct Recorder {
+    spans: Arc<Mutex<Vec<Span>>>,
+    entered: Arc<Mutex<Vec<&'static str>>>,
+}
+
+fn index(id: &span::Id) -> usize {
+    usize::try_from(id.into_u64()).unwrap() - 1
+}
+
+impl Subscriber for Recorder {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.is_span()
+    }
+
+    fn new_span(&self, attributes: &span::Attributes<'_>) -> span::Id {
+        let current = self.entered.lock().unwrap().last().copied();
+        let parent = current.filter(|_| attributes.is_contextual());
+        let mut span = Span { name: attributes.metadata().name(), parent, ..Span::default() };
+        attributes.record(&mut span);
+        let mut spans = self.spans.lock().unwrap();
+        spans.push(span);
+        span::Id::from_u64(spans.len() as u64)
+    }
+
+    fn record(&self, id: &span::Id, values: &span::Record<'_>) {
+        values.record(&mut self.spans.lock().unwrap()[index(id)]);
+    }
+
+    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+
+    fn event(&self, _: &tracing::Event<'_>) {}
+
+    fn enter(&self, id: &span::Id) {
+        let name = self.spans.lock().unwrap()[index(id)].name;
+        self.entered.lock().unwrap().push(name);
+    }
+
+    fn exit(&self, _: &span::Id) {
+        self.entered.lock().unwrap().pop();
+    }
+}
+
+#[test]
+fn spans_show_where_a_request_waited() {
+    play(Kind::Mutex, async |rig| {
+        let (ours, theirs) = (rig.client().await, rig.client().await);
+        let [lock, other] =
+            [&ours, &theirs].map(|it| leasehold::Mutex::new(it.session(), "stock").unwrap());
+        let held = other.acquire().await.unwrap();
+
+        let recorder = Recorder::default();
+        // While there is only one subscriber, a thread of another test can switch spans off for all threads.
+        let _second = Dispatch::new(recorder.clone());
+        let _installed = tracing::subscriber::set_default(recorder.clone());
+        let request = async { lock.acquire().await.unwrap() }.instrument(info_span!("request"));
+        let release = async {
+            sleep(2 * SECOND).await;
+            held.release().await.unwrap();
+        };
+        let (guard, ()) = tokio::join!(request, release);
+        let token = guard.fencing_token().to_string();
+        guard.release().await.unwrap();
+
+        let spans = recorder.spans.lock().unwrap().clone();
+        let [_, acquire, hold] = &spans[..] else { panic!("{spans:?}") };
+        for (span, name) in [(acquire, "acquire"), (hold, "hold")] {
+            assert_eq!((span.name, span.parent), (name, Some("request")));
+            assert_eq!([&span.fields["lock"], &span.fields["token"]], ["stock", &token]);
+        }
+        assert_eq!(acquire.fields["outcome"], "\"acquired\"");
+        let waited: f64 = acquire.fields["waited"].trim_end_matches('s').parse().unwrap();
+        assert!((2.0..2.1).contains(&waited), "{waited}");
+    });
+}
