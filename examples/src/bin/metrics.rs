@@ -1,24 +1,27 @@
-//! Puts locks under load and serves their metrics to Prometheus.
+//! Puts locks under load and serves their metrics to Prometheus: customers who wait for a product and sometimes give up,
+//! reports that share two permits, readers and a writer of a catalogue, and two jobs that keep losing their locks.
 //!
-//! ```text
-//! scripts/with-redis cargo run -p leasehold-examples --bin metrics [127.0.0.1:9464]
-//! prometheus --config.file=examples/metrics/prometheus.yml --storage.tsdb.path=/tmp/prometheus
+//! ```toml
+//! [dependencies]
+//! leasehold = { path = "../leasehold/crates/leasehold", features = ["metrics", "mutex", "rwlock", "semaphore"] }
+//! metrics-exporter-prometheus = { version = "0.19", default-features = false, features = ["http-listener"] }
+//! tokio = { version = "1", features = ["full"] }
 //! ```
 //!
-//! The alert rules (`alerts.yml`) and the Grafana dashboard (`dashboard.json`) are also in `examples/metrics/`. Import
-//! the dashboard into Grafana to watch the load: customers who wait for a product and sometimes give up, reports that
-//! share two permits, readers and a writer of a catalogue, and two jobs that keep losing their locks.
+//! Run it with `REDIS_URL=redis://127.0.0.1/ cargo run`, and stop it with Ctrl-C or SIGTERM. It listens on 127.0.0.1:9464,
+//! or on the address in its argument. The folder `examples/metrics` of the repository has a configuration for Prometheus,
+//! alert rules and a Grafana dashboard.
 
 use std::net::SocketAddr;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use leasehold::{LockOptions, Mutex, RwLock, Semaphore, Session};
-use leasehold_examples::Failure;
-use leasehold_examples::program::{exit, session_builder, until_interrupted, with_session};
 use metrics_exporter_prometheus::PrometheusBuilder;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -28,23 +31,27 @@ const BUCKETS: [f64; 12] =
     [0.001, 0.005, 0.025, 0.1, 0.25, 1.0, 2.5, 5.0, 10.0, 30.0, 120.0, 600.0];
 
 #[tokio::main]
-async fn main() -> ExitCode {
-    exit("metrics", run().await)
-}
-
-async fn run() -> Result<(), Failure> {
+async fn main() -> Result<(), Error> {
+    let url = std::env::var("REDIS_URL").map_err(|_| "REDIS_URL is not set")?;
     let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:9464".to_owned());
     let address: SocketAddr = address.parse().map_err(|_| "usage: metrics [ADDRESS:PORT]")?;
     // Install the exporter before the first session. Earlier values would be missing.
     PrometheusBuilder::new().set_buckets(&BUCKETS)?.with_http_listener(address).install()?;
-    with_session(session_builder()?, async |session| {
-        println!("metrics at http://{address}/metrics; stop with Ctrl-C");
-        until_interrupted(load(session)).await
+    let mut terminated = signal(SignalKind::terminate())?;
+    let mut interrupted = signal(SignalKind::interrupt())?;
+    Session::run(&url, async |session| {
+        println!("metrics at http://{address}/metrics");
+        tokio::select! {
+            () = load(&session) => {}
+            _ = terminated.recv() => {}
+            _ = interrupted.recv() => {}
+        }
+        Ok(())
     })
     .await
 }
 
-async fn load(session: &Session) -> Result<(), Failure> {
+async fn load(session: &Session) {
     let mut tasks = JoinSet::new();
     start(&mut tasks, session, 8, buy_a_product);
     start(&mut tasks, session, 4, write_a_report);
@@ -53,13 +60,12 @@ async fn load(session: &Session) -> Result<(), Failure> {
     start(&mut tasks, session, 1, export_until_the_operator_intervenes);
     start(&mut tasks, session, 1, hang_in_an_import);
     tasks.join_all().await;
-    Ok(())
 }
 
 /// Repeats a job in several tasks. Errors are not printed, because the metrics count them. Stop Redis to see that.
 fn start<F>(tasks: &mut JoinSet<()>, session: &Session, count: u64, job: fn(Session, u64) -> F)
 where
-    F: Future<Output = Result<(), Failure>> + Send + 'static,
+    F: Future<Output = Result<(), Error>> + Send + 'static,
 {
     for first in 0..count {
         let session = session.clone();
@@ -74,7 +80,7 @@ where
 }
 
 /// Uses many locks of one class. The metrics show the class `checkout`, not the single products.
-async fn buy_a_product(session: Session, round: u64) -> Result<(), Failure> {
+async fn buy_a_product(session: Session, round: u64) -> Result<(), Error> {
     let options = LockOptions::default().class("checkout").max_wait(100 * MS);
     let product = Mutex::with_options(&session, format!("product:{}", round % 3), options)?;
     let guard = product.acquire().await?;
@@ -82,7 +88,7 @@ async fn buy_a_product(session: Session, round: u64) -> Result<(), Failure> {
     Ok(guard.release().await?)
 }
 
-async fn write_a_report(session: Session, round: u64) -> Result<(), Failure> {
+async fn write_a_report(session: Session, round: u64) -> Result<(), Error> {
     let printers =
         Semaphore::with_options(&session, "printers", 2, LockOptions::default().class("reports"))?
             .with_lowest_limit();
@@ -91,7 +97,7 @@ async fn write_a_report(session: Session, round: u64) -> Result<(), Failure> {
     Ok(permit.release().await?)
 }
 
-async fn read_the_catalogue(session: Session, round: u64) -> Result<(), Failure> {
+async fn read_the_catalogue(session: Session, round: u64) -> Result<(), Error> {
     let catalogue =
         RwLock::with_options(&session, "catalogue", LockOptions::default().class("catalogue"))?;
     let guard = catalogue.read().acquire().await?;
@@ -99,7 +105,7 @@ async fn read_the_catalogue(session: Session, round: u64) -> Result<(), Failure>
     Ok(guard.release().await?)
 }
 
-async fn update_the_catalogue(session: Session, round: u64) -> Result<(), Failure> {
+async fn update_the_catalogue(session: Session, round: u64) -> Result<(), Error> {
     sleep(SECOND / 2).await;
     let catalogue =
         RwLock::with_options(&session, "catalogue", LockOptions::default().class("catalogue"))?;
@@ -109,7 +115,7 @@ async fn update_the_catalogue(session: Session, round: u64) -> Result<(), Failur
 }
 
 /// Loses its lock after a second, because an operator releases it by force.
-async fn export_until_the_operator_intervenes(session: Session, _: u64) -> Result<(), Failure> {
+async fn export_until_the_operator_intervenes(session: Session, _: u64) -> Result<(), Error> {
     let lock = Mutex::with_options(&session, "export", LockOptions::default().class("export"))?;
     let guard = lock.acquire().await?;
     let operator = async {
@@ -122,7 +128,7 @@ async fn export_until_the_operator_intervenes(session: Session, _: u64) -> Resul
 }
 
 /// Loses its lock after three seconds, because it reaches `hold_at_most`.
-async fn hang_in_an_import(session: Session, _: u64) -> Result<(), Failure> {
+async fn hang_in_an_import(session: Session, _: u64) -> Result<(), Error> {
     let options = LockOptions::default().class("import").lease(SECOND).hold_at_most(3 * SECOND);
     let guard = Mutex::with_options(&session, "import", options)?.acquire().await?;
     Ok(guard.while_held(std::future::pending()).await?)

@@ -1,17 +1,23 @@
 //! A web service that works on at most four requests of each tenant at a time, in all of its processes together.
 //!
+//! ```toml
+//! [dependencies]
+//! axum = "0.8"
+//! futures-util = "0.3"
+//! leasehold = { path = "../leasehold/crates/leasehold", features = ["http"] }
+//! tokio = { version = "1", features = ["full"] }
+//! ```
+//!
+//! Run it with `REDIS_URL=redis://127.0.0.1/ cargo run`, and stop it with Ctrl-C or SIGTERM. A second process needs another
+//! address: `cargo run -- 127.0.0.1:8082`.
+//!
 //! ```sh
-//! scripts/with-redis bash # a shell with a Redis server
-//! cargo build -p leasehold-examples --bin tenant_limit
-//! target/debug/tenant_limit 127.0.0.1:8081 &
-//! target/debug/tenant_limit 127.0.0.1:8082 &
 //! curl -Zsi -H 'X-Tenant: a' 'http://127.0.0.1:8081/?[1-20]' # some are refused with 503
-//! curl -i -H 'X-Tenant: b' http://127.0.0.1:8082/ # another tenant is served
-//! curl -N -H 'X-Tenant: c' http://127.0.0.1:8081/ticks # a stream counts until it ends
+//! curl -i -H 'X-Tenant: b' http://127.0.0.1:8081/            # another tenant is served
+//! curl -N -H 'X-Tenant: c' http://127.0.0.1:8081/ticks       # a stream counts until it ends
 //! ```
 
 use std::convert::Infallible;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use axum::Router;
@@ -20,21 +26,26 @@ use axum::extract::Request;
 use axum::routing::get;
 use futures_util::{StreamExt, stream};
 use leasehold::{LockOptions, PermitLayer, Semaphore, Session};
-use leasehold_examples::Failure;
-use leasehold_examples::program::{exit, session_builder, until_interrupted, with_session};
 use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
 
 #[tokio::main]
-async fn main() -> ExitCode {
-    exit("tenant_limit", run().await)
-}
-
-async fn run() -> Result<(), Failure> {
-    let address = std::env::args().nth(1).ok_or("usage: tenant_limit ADDRESS")?;
-    with_session(session_builder()?, async |session| {
+async fn main() -> Result<(), Error> {
+    let url = std::env::var("REDIS_URL").map_err(|_| "REDIS_URL is not set")?;
+    let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:8081".to_owned());
+    let mut terminated = signal(SignalKind::terminate())?;
+    let mut interrupted = signal(SignalKind::interrupt())?;
+    Session::run(&url, async |session| {
         let listener = TcpListener::bind(&address).await?;
         println!("listening on {}", listener.local_addr()?);
-        until_interrupted(async { Ok(axum::serve(listener, service(session)).await?) }).await
+        tokio::select! {
+            served = axum::serve(listener, service(&session)) => served?,
+            _ = terminated.recv() => {}
+            _ = interrupted.recv() => {}
+        }
+        Ok(())
     })
     .await
 }

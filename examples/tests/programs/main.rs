@@ -1,17 +1,10 @@
-//! Runs the examples on real servers and checks their output.
+//! Runs the examples on real servers and checks their results.
 
-mod adopt;
-mod api_limit;
-mod cluster_tour;
-mod common;
-mod config_reload;
-mod fan_in;
-mod flash_sale;
-mod job_queue;
-mod long_job;
+#![expect(clippy::unwrap_used, reason = "an error in a helper also fails the test")]
+
+mod headers;
 mod metrics;
-mod shop;
+mod program;
+mod services;
+mod short_runs;
 mod tenant_limit;
-mod tls;
-mod traced_order;
-mod transfer;

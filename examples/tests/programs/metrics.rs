@@ -8,8 +8,11 @@ use std::process::Output;
 use std::time::Duration;
 
 use leasehold_tests::{Server, eventually, free_port};
+use rustix::process::Signal;
 use serde_json::Value;
 use tokio::process::Command;
+
+use crate::program::Program;
 
 /// Prometheus needs two scrapes to compute a rate, and the example loses its first locks after a few seconds.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -48,12 +51,7 @@ async fn alert_rules_pass_their_tests() {
 async fn prometheus_answers_every_query_of_the_dashboard() {
     let (redis, folder) = (Server::start(), tempfile::tempdir().expect("a temporary folder"));
     let exporter = format!("127.0.0.1:{}", free_port());
-    let _example = Command::new(env!("CARGO_BIN_EXE_metrics"))
-        .arg(&exporter)
-        .env("REDIS_URL", redis.url())
-        .kill_on_drop(true)
-        .spawn()
-        .expect("the example starts");
+    let example = Program::start(env!("CARGO_BIN_EXE_metrics"), &redis, &[&exporter]);
     let prometheus = format!("127.0.0.1:{}", free_port());
     let log = std::fs::File::create(folder.path().join("log")).expect("a log");
     let _prometheus = tool("prometheus")
@@ -72,6 +70,7 @@ async fn prometheus_answers_every_query_of_the_dashboard() {
         let answered = async || has_data(&prometheus, &query).await;
         eventually(TIMEOUT, &format!("{panel}: data for {query}"), answered).await;
     }
+    example.stop(Signal::INT).await;
 }
 
 /// Writes a copy of the example's configuration, with this exporter's address and a shorter interval.

@@ -1,38 +1,23 @@
 //! Two processes of the web service under the load of `ab`, from Debian's package apache2-utils.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
 use leasehold_tests::scene::TIMEOUT;
 use leasehold_tests::{Server, eventually};
+use rustix::process::Signal;
+
+use crate::program::{Program, head, send};
 
 const TENANT_LIMIT: &str = env!("CARGO_BIN_EXE_tenant_limit");
 
 /// A process of the service, and its address.
-struct Service(Child, String);
+struct Service(Program, String);
 
 impl Service {
-    fn start(redis: &Server) -> Self {
-        let mut command = Command::new(TENANT_LIMIT);
-        command.arg("127.0.0.1:0").env("REDIS_URL", redis.url()).stdout(Stdio::piped());
-        let mut child = command.spawn().expect("a program that runs");
-        let mut line = String::new();
-        let output = child.stdout.take().expect("a pipe");
-        BufReader::new(output).read_line(&mut line).expect("UTF-8");
-        let address = line.trim().strip_prefix("listening on ").expect("an address");
-        Self(child, address.to_owned())
-    }
-
-    /// Sends a request. Returns the head of the response in lower case, and the connection, which stays open.
-    fn get(&self, tenant: &str, path: &str) -> (String, TcpStream) {
-        let mut stream = TcpStream::connect(&self.1).expect("a connection");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
-        let request = format!("GET {path} HTTP/1.1\r\nhost: test\r\nx-tenant: {tenant}\r\n\r\n");
-        stream.write_all(request.as_bytes()).expect("it is sent");
-        let lines = BufReader::new(&stream).lines().map(|line| line.expect("a line"));
-        let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
-        (head.join("\n").to_lowercase(), stream)
+    async fn start(redis: &Server) -> Self {
+        let program = Program::start(TENANT_LIMIT, redis, &["127.0.0.1:0"]);
+        let address = program.line("listening on ").await;
+        Self(program, address)
     }
 
     /// Begins to send requests of a tenant, `at_a_time` until there were `count`.
@@ -42,13 +27,6 @@ impl Service {
         ab.args(["-H", &format!("X-Tenant: {tenant}"), &format!("http://{}/", self.1)]);
         let started = ab.stdout(Stdio::piped()).spawn();
         started.expect("ab; scripts/test installs it (apt-get install apache2-utils)")
-    }
-}
-
-impl Drop for Service {
-    fn drop(&mut self) {
-        self.0.kill().ok();
-        self.0.wait().ok();
     }
 }
 
@@ -76,10 +54,10 @@ fn result(ab: Child) -> Load {
     }
 }
 
-#[test]
-fn two_processes_keep_the_limit_of_each_tenant() {
+#[tokio::test]
+async fn two_processes_keep_the_limit_of_each_tenant() {
     let redis = Server::start();
-    let services = [Service::start(&redis), Service::start(&redis)];
+    let services = [Service::start(&redis).await, Service::start(&redis).await];
     let greedy = [&services[0], &services[1]].map(|service| service.load("greedy", 300, 30));
     let modest = services[0].load("modest", 20, 2);
     let modest = result(modest);
@@ -93,14 +71,18 @@ fn two_processes_keep_the_limit_of_each_tenant() {
     let most = 40.0 * one.seconds.max(other.seconds) + 4.0;
     let served = one.served + other.served;
     assert!(served > 8 && (served as f64) <= most, "{served} of {most}: {one:?} {other:?}");
+    for service in services {
+        service.0.stop(Signal::TERM).await;
+    }
 }
 
 #[tokio::test]
 async fn streams_count_until_their_clients_leave() {
     let redis = Server::start();
-    let service = Service::start(&redis);
+    let service = Service::start(&redis).await;
     let expect = |tenant: &str, path: &str, parts: &[&str]| {
-        let (head, stream) = service.get(tenant, path);
+        let stream = send(&service.1, &format!("GET {path}"), tenant);
+        let head = head(&stream);
         assert!(parts.iter().all(|part| head.contains(part)), "{parts:?} in {head}");
         stream
     };
@@ -109,7 +91,7 @@ async fn streams_count_until_their_clients_leave() {
     expect("b", "/", &["200 ok", "content-length: 5"]);
     expect(&"b".repeat(600), "/", &["400 bad request"]);
     streams.pop();
-    let served = async || service.get("a", "/").0.contains("200 ok");
+    let served = async || head(&send(&service.1, "GET /", "a")).contains("200 ok");
     eventually(TIMEOUT, "the permit of the closed stream is free", served).await;
 
     redis.kill();

@@ -1,0 +1,4 @@
+//! Tests the demo on real servers.
+
+mod flash_sale;
+mod shop;

@@ -1,0 +1,82 @@
+//! A job queue on the fair lock: the jobs of one account run one at a time, in the order in which they were submitted by
+//! any process. Different accounts run side by side.
+//!
+//! Redis keeps the order, not the jobs. If a process dies, its places are skipped, so store jobs that must survive a crash.
+//!
+//! ```toml
+//! [dependencies]
+//! leasehold = { path = "../leasehold/crates/leasehold", features = ["fair-lock"] }
+//! tokio = { version = "1", features = ["full"] }
+//! ```
+//!
+//! Run it with `REDIS_URL=redis://127.0.0.1/ cargo run`, also in several terminals at once.
+
+use std::time::Duration;
+
+use leasehold::{FairLock, FencingToken, LockOptions, Session};
+use tokio::task::JoinSet;
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+struct Job {
+    account: &'static str,
+    action: &'static str,
+    millis: u64,
+}
+
+/// Without the queue, the short jobs would overtake the long ones.
+const JOBS: [Job; 6] = [
+    Job { account: "account:1", action: "open", millis: 300 },
+    Job { account: "account:2", action: "open", millis: 200 },
+    Job { account: "account:1", action: "deposit", millis: 100 },
+    Job { account: "account:2", action: "deposit", millis: 100 },
+    Job { account: "account:1", action: "withdraw", millis: 10 },
+    Job { account: "account:2", action: "withdraw", millis: 10 },
+];
+
+#[tokio::main]
+async fn main() -> Result<(), Error> {
+    let url = std::env::var("REDIS_URL").map_err(|_| "REDIS_URL is not set")?;
+    Session::run(&url, async |session| {
+        let mut tasks = JoinSet::new();
+        for job in JOBS {
+            submit(&session, &mut tasks, job).await?;
+        }
+        while let Some(done) = tasks.join_next().await {
+            done??;
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Returns as soon as the job has its place in the queue.
+async fn submit(
+    session: &Session,
+    tasks: &mut JoinSet<Result<(), Error>>,
+    job: Job,
+) -> Result<(), Error> {
+    // The default wait of 5 s is too short for a queue. If 100 jobs wait already, `enqueue` fails at once.
+    let options = LockOptions::default().wait_forever().max_waiters(100);
+    // Take the place before spawning, because tasks start in any order.
+    let place = FairLock::with_options(session, job.account, options)?.enqueue().await?;
+    match place.position().now() {
+        Some(ahead) => {
+            println!("{}: {} is queued, with {ahead} waiting ahead", job.account, job.action)
+        }
+        None => println!("{}: {} starts at once", job.account, job.action),
+    }
+    tasks.spawn(async move {
+        let guard = place.acquire().await?;
+        guard.while_held(run(&job, guard.fencing_token())).await?; // cancels the job if the lock is lost
+        guard.release().await?; // hands the lock to the next job
+        Ok(())
+    });
+    Ok(())
+}
+
+/// Stands for your work. Pass the token to your database with each write.
+async fn run(job: &Job, token: FencingToken) {
+    tokio::time::sleep(Duration::from_millis(job.millis)).await;
+    println!("{}: {} is done, under token {token}", job.account, job.action);
+}
