@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use futures_util::FutureExt;
 use futures_util::future::select_all;
+use leasehold::{AcquireError, Job, Mutex, Schedule, Session};
+use leasehold_tests::scene::session;
 use leasehold_tests::{Server, Worker, eventually};
 use tokio::join;
 
@@ -80,4 +83,29 @@ async fn deployment_loses_no_tick_and_completes_none_twice() {
     let ticks = completed();
     assert!(ticks.windows(2).all(|pair| pair[0] + 1 == pair[1]), "{ticks:?}");
     assert!(ticks.len() >= 6 && repeats > 0, "{} ticks, {repeats} repeats", ticks.len());
+}
+
+/// Only real threads let a shutdown begin within one step of the work.
+#[tokio::test]
+async fn run_that_the_shutdown_has_refused_is_repeated() {
+    let server = Server::start();
+    let job = |session: &Session| Job::new(session, "job", Schedule::every(SECOND)).unwrap();
+    let old = session(&server.url()).await;
+    let inner = Mutex::new(&old, "inner").unwrap();
+    let is_refused =
+        || matches!(inner.try_acquire().now_or_never(), Some(Err(AcquireError::Closed { .. })));
+    let work = async |_| {
+        assert!(old.shutdown(30 * SECOND).now_or_never().is_none());
+        while !is_refused() {
+            std::thread::sleep(MS);
+        }
+    };
+    job(&old).run(work).await.unwrap_err();
+
+    let (job, (ticks, mut seen)) =
+        (job(&session(&server.url()).await), tokio::sync::mpsc::unbounded_channel());
+    tokio::select! {
+        closed = job.run(async |tick| ticks.send(tick).unwrap()) => panic!("{closed:?}"),
+        first = seen.recv() => assert!(first.unwrap().is_repeat()),
+    }
 }
