@@ -159,6 +159,6 @@ fn session_without_its_worker_is_closed() {
             assert!(matches!(lock.try_acquire().await, Err(AcquireError::Closed { .. })));
             assert_eq!(session.shutdown(SECOND).await.unwrap_err().unanswered, 3);
         };
-        Process::new("client", &network).run(scenario).await;
+        Box::pin(Process::new("client", &network).run(scenario)).await;
     });
 }
