@@ -174,8 +174,8 @@ impl Family {
         self.allow(Duration::ZERO);
         self.warden.map(|warden| send(warden, Signal::CONT)); // It has to reap them.
         let members = self.members().into_iter().map(|member| member.pid).chain(self.program);
-        let refused = members.filter(|pid| !send(*pid, Signal::KILL)).last();
-        if let Some(pid) = refused.filter(|_| !self.has_complained) {
+        let refused = members.filter(|pid| !send(*pid, Signal::KILL)).collect::<Vec<_>>();
+        if let Some(pid) = refused.first().filter(|_| !self.has_complained) {
             say(format!(
                 "process {} belongs to another user and cannot be killed",
                 pid.as_raw_pid()
