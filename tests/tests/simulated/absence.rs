@@ -291,7 +291,15 @@ fn long_grant_keeps_the_cool_down_short() {
 #[test]
 fn absence_longer_than_the_lease_is_refused() {
     simulated(FAIR, async |rig| {
-        let refused = rig.lock().await.fair().clone().wait_for_absent(MINUTE).unwrap_err();
-        assert_eq!(refused.setting(), "wait_for_absent");
+        let client = rig.client().await;
+        let lock = |options| {
+            leasehold_fair_lock::FairLock::with_options(client.session(), "lock", options).unwrap()
+        };
+        let refused = lock(LockOptions::default().lease(MINUTE / 2)).wait_for_absent(MINUTE);
+        assert_eq!(refused.unwrap_err().setting(), "wait_for_absent");
+        assert!(
+            lock(LockOptions::default()).wait_for_absent(MINUTE).is_ok(),
+            "a default gives way"
+        );
     });
 }

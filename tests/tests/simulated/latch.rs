@@ -357,7 +357,7 @@ fn latch_settings_have_limits() {
     play(async |rig| {
         let (gate, (_, server)) = (Gate::new(rig).await, rig.simulation());
         let before = server.commands();
-        for after in [Duration::ZERO, MS * 3 / 2, Duration::MAX] {
+        for after in [Duration::ZERO, MS / 2, Duration::MAX] {
             let options = LatchOptions::default().expires_after(after);
             let made = Latch::with_options(gate.client.session(), "gate", options);
             assert!(made.is_err_and(|error| error.setting() == "expires_after"));

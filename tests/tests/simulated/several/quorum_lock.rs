@@ -63,10 +63,12 @@ fn invalid_servers_are_refused() {
         }
         let twice = new(&[a, b, a], plain());
         assert!(twice.is_err_and(|error| error.to_string().contains("sessions 0 and 2")));
-        let brief = new(&[a, b, c], plain().each(LockOptions::default().lease(499 * MS)));
+        let brief = plain().each(LockOptions::default().lease(499 * MS));
+        assert!(new(&[a, b, c], brief.clone()).is_ok(), "a default gives way");
+        let slow = new(&[a, b, c], brief.node_timeout(50 * MS));
         assert!(
-            brief.is_err_and(|error| error.setting() == "node_timeout"),
-            "the node timeout of 50 ms is more than a tenth of this lease"
+            slow.is_err_and(|error| error.setting() == "node_timeout"),
+            "more than a tenth of the lease"
         );
 
         let other_session = new(&[a, b, &two.sessions[1]], plain()).unwrap();
