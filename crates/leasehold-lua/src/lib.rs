@@ -12,6 +12,8 @@ pub mod latch;
 pub mod list;
 pub mod multi;
 pub mod mutex;
+#[doc(hidden)]
+pub mod quarantine;
 pub mod reply;
 pub mod rwlock;
 pub mod script;
@@ -43,6 +45,7 @@ pub fn scripts() -> Vec<&'static Script> {
         &latch::scripts(),
         &job::scripts(),
         &list::scripts(),
+        &quarantine::scripts(),
         &multi::scripts(),
         &together::scripts(),
     ]

@@ -26,7 +26,7 @@ fn touched(line: &str) -> Vec<&str> {
     let keys = calls.flat_map(|call| {
         let words = call.split([',', ')']).map(str::trim);
         let count = match call.split('\'').nth(1) {
-            Some("TIME" | "PUBLISH" | "PUBSUB") => 0,
+            Some("TIME" | "INFO" | "PUBLISH" | "PUBSUB") => 0,
             Some("EXISTS" | "DEL") if !call.contains("', unpack(") => {
                 call.split(')').next().unwrap_or_default().matches(',').count()
             }

@@ -21,6 +21,19 @@ pub(crate) struct Database {
     pub(crate) is_full: bool,
     /// Whether the present command or script has written. A full server lets such a script finish.
     pub(crate) has_written: bool,
+    pub(crate) history: History,
+}
+
+/// What `INFO` says about the past and the replicas of a server.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct History {
+    /// Differs for each server, and after each restart.
+    pub(crate) run: u64,
+    pub(crate) promotions: u64,
+    pub(crate) evictions: u64,
+    /// How often a replica has connected, and how many are connected now.
+    pub(crate) attached: u64,
+    pub(crate) replicas: usize,
 }
 
 impl Database {

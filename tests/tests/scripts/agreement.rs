@@ -21,6 +21,7 @@ fn scripts_behave_as_in_redis() {
         story.play(steps, log)
     });
     play(50, |_, steps, _| records::play(&mut servers, steps));
+    crate::marker::play_refusals(&mut servers);
     let all: Vec<String> = scripts().into_iter().map(|script| sha1(script).to_owned()).collect();
     let loaded = servers.ask(cmd("SCRIPT").arg("EXISTS").arg(&all)).expect("a reply").reply;
     assert_eq!(loaded, Value::Array(vec![Value::Int(1); all.len()]), "every script was called");

@@ -3,6 +3,7 @@
 mod arguments;
 mod channels;
 mod hashes;
+mod info;
 mod keys;
 mod sorted_sets;
 mod strings;
@@ -42,6 +43,7 @@ static COMMANDS: &[Command] = &[
     command("HLEN", (1, 1), hashes::hlen),
     command("HMGET", (2, ANY), hashes::hmget),
     add("HSET", (3, ANY), hashes::hset),
+    command("INFO", (0, ANY), info::info),
     write("PERSIST", (1, 1), keys::persist),
     write("PEXPIRE", (2, 2), keys::pexpire),
     write("PEXPIREAT", (2, 2), keys::pexpireat),

@@ -8,13 +8,6 @@ use crate::reply::{Protocol, Reply};
 /// The version that the server says it has.
 const VERSION: &str = "7.0.15";
 
-/// The reply to `INFO`: a master that keeps everything in memory and has no replicas.
-const INFO: &str = "\
-    # Server\r\nredis_version:7.0.15\r\nredis_mode:standalone\r\n\
-    # Memory\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction\r\n\
-    # Persistence\r\naof_enabled:0\r\n\
-    # Replication\r\nrole:master\r\nconnected_slaves:0\r\n";
-
 impl Server {
     /// Runs a command. Returns its reply, unless the command has sent it already.
     pub(super) fn execute(&mut self, connection: ConnectionId, words: &[&[u8]]) -> Option<Reply> {
@@ -54,7 +47,6 @@ impl Server {
             (b"CLIENT", [_, ..]) | (b"SELECT", [b"0"]) => Reply::OK,
             (b"SELECT", [_]) => Reply::Error("ERR DB index is out of range".into()),
             (b"WAIT", [_, _]) => Reply::Int(0),
-            (b"INFO", _) => Reply::bulk(INFO),
             (b"ROLE", []) => {
                 Reply::List(vec![Reply::bulk("master"), Reply::Int(0), Reply::List(vec![])])
             }

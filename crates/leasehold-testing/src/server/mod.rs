@@ -208,7 +208,10 @@ impl Server {
 
     /// Deletes a key, as an eviction does. Returns whether it existed.
     pub fn remove(&mut self, key: &Bytes) -> bool {
-        self.database.lock().store.remove(&key.0)
+        let mut database = self.database.lock();
+        let has_existed = database.store.remove(&key.0);
+        database.history.evictions += u64::from(has_existed);
+        has_existed
     }
 
     /// Forgets all scripts, as `SCRIPT FLUSH` and a restart do.

@@ -26,7 +26,21 @@ impl Server {
 
     /// Makes every write fail with `READONLY`, also in a script.
     pub fn set_read_only(&mut self, is_read_only: bool) {
-        self.database.lock().is_read_only = is_read_only;
+        let mut database = self.database.lock();
+        database.history.promotions += u64::from(database.is_read_only && !is_read_only);
+        database.is_read_only = is_read_only;
+    }
+
+    /// Changes the `run_id` of `INFO`, as a restart does.
+    pub fn set_run_id(&mut self, run: u64) {
+        self.database.lock().history.run = run;
+    }
+
+    /// Sets how many replicas are connected. If there are more than before, one has attached.
+    pub fn set_replicas(&mut self, replicas: usize) {
+        let history = &mut self.database.lock().history;
+        history.attached += u64::from(replicas > history.replicas);
+        history.replicas = replicas;
     }
 
     /// Makes commands that need memory fail with `OOM`. As in Redis, a script that has written already may go on.

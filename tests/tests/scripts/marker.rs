@@ -1,0 +1,54 @@
+//! The marker of a quarantine. The suite `topology` changes the history of real servers.
+
+use leasehold_lua::quarantine::{self, Marker, Unfit};
+use redis::cmd;
+
+use crate::server::{InMemory, Redis, evaluate, reply};
+use crate::story::START_US;
+
+const KEY: &[u8] = b"lh1:quarantine";
+
+fn read(server: &mut impl Redis, servers: u32, lease_ms: u64) -> Result<Marker, Unfit> {
+    let answer = server.ask(&evaluate(&quarantine::read(KEY, servers, lease_ms))).expect("a reply");
+    Marker::decode(&reply(&answer.reply).expect("no error")).expect("a marker")
+}
+
+/// Each server has a history of its own, so two can agree only on their refusals.
+pub(crate) fn play_refusals(server: &mut impl Redis) {
+    server.ask(&cmd("FLUSHALL")).expect("a reply");
+    assert_eq!(read(server, 0, 500), Err(Unfit::Crowded(0)));
+    server.ask(cmd("HSET").arg(KEY).arg(&["servers", "3", "lease", "500"])).expect("a reply");
+    for (servers, lease_ms) in [(1, 500), (3, 501)] {
+        assert_eq!(read(server, servers, lease_ms), Err(Unfit::OtherNumbers(3, 500)));
+    }
+}
+
+#[test]
+fn marker_keeps_its_beginning_unless_that_is_in_the_future() {
+    let mut server = InMemory::start(&[]);
+    for (now_us, since_us) in [(10, 10), (500, 10), (20, 10), (5, 5), (500, 5)] {
+        server.set_time(START_US + now_us);
+        assert_eq!(
+            read(&mut server, 1, 500).map(|marker| marker.since_us),
+            Ok(START_US + since_us)
+        );
+    }
+}
+
+#[test]
+fn server_that_hides_a_field_gets_no_marker() {
+    for field in [
+        "role",
+        "run_id",
+        "master_replid",
+        "evicted_keys",
+        "sync_full",
+        "sync_partial_ok",
+        "connected_slaves",
+    ] {
+        let hiding =
+            format!("info = string.gsub(info, '{field}:', 'hidden:')\nlocal function field(");
+        let mut server = InMemory::start(&[("local function field(", &hiding)]);
+        assert_eq!(read(&mut server, 1, 500), Err(Unfit::Hidden(field.into())));
+    }
+}
