@@ -111,7 +111,7 @@ impl FairLock {
         name: impl Into<Name>,
         options: LockOptions,
     ) -> Result<Self, ConfigError> {
-        let spec = Spec::new(&fair::VERBS, session.prefix(), name.into(), options)?;
+        let spec = Spec::new(&fair::VERBS, session.prefix(), name.into(), session.fit(options))?;
         Ok(Self { request: Request::new(session, Arc::new(spec)) })
     }
 

@@ -96,7 +96,7 @@ impl QuorumLock {
         name: impl Into<Name>,
         options: QuorumOptions,
     ) -> Result<Self, ConfigError> {
-        let mut each = options.each.clone();
+        let mut each = sessions.iter().fold(options.each.clone(), |each, it| it.fit(each));
         let lease = each.fit_lease_to(options.node_timeout.unwrap_or_default().saturating_mul(10));
         let timeout = options.node_timeout.unwrap_or(NODE_TIMEOUT.min(lease / 10));
         let nodes = Nodes::new(sessions, name.into(), each, timeout)?;

@@ -90,7 +90,7 @@ impl Mutex {
         name: impl Into<Name>,
         options: LockOptions,
     ) -> Result<Self, ConfigError> {
-        let spec = Spec::new(&scripts::VERBS, session.prefix(), name.into(), options)?;
+        let spec = Spec::new(&scripts::VERBS, session.prefix(), name.into(), session.fit(options))?;
         Ok(Self { request: Request::new(session, Arc::new(spec)) })
     }
 

@@ -100,9 +100,10 @@ pub enum AcquireError {
         remaining: Duration,
     },
     /// The lock was granted, but too few replicas confirmed it in time
-    /// ([`LockOptions::wait_replicas`](crate::LockOptions::wait_replicas)), so it was released again.
+    /// ([`LockOptions::wait_replicas`](crate::LockOptions::wait_replicas) or a
+    /// [`quarantine`](crate::SessionBuilder::quarantine)), so it was released again.
     #[error(
-        "\"{name}\" was granted, but only {acknowledged} of {wanted} replicas confirmed it (wait_replicas)"
+        "\"{name}\" was granted, but only {acknowledged} of {wanted} replicas confirmed it (wait_replicas or quarantine)"
     )]
     NotReplicated {
         /// The lock.
@@ -111,6 +112,15 @@ pub enum AcquireError {
         wanted: u32,
         /// How many confirmed it.
         acknowledged: u64,
+    },
+    /// The lock seems free, but Redis may have forgotten a holder that still relies on it. Only a session with a
+    /// [`quarantine`](crate::SessionBuilder::quarantine) reports this.
+    #[error("\"{name}\" was not acquired: {}; try again in {:?}", BackendErrorKind::Quarantined, rounded(*.retry_after))]
+    Quarantined {
+        /// The lock.
+        name: Name,
+        /// When the quarantine ends, unless the server has more trouble.
+        retry_after: Duration,
     },
     /// An operator took this waiter out of the queue.
     #[error("an operator cancelled the wait for \"{name}\"")]
@@ -143,7 +153,7 @@ impl AcquireError {
         if let Self::Backend { source, .. } = self {
             return source.is_transient();
         }
-        matches!(self, Self::ValidityTooShort { .. })
+        matches!(self, Self::ValidityTooShort { .. } | Self::Quarantined { .. })
     }
 
     /// The lock was busy, and the server was not asked for details.
@@ -273,7 +283,7 @@ pub enum ExtendError {
         /// The last thing that went wrong.
         source: BackendError,
     },
-    /// The extension is shorter than 1 ms, or longer than 24 h. Nothing was sent.
+    /// The extension is shorter than 1 ms, or longer than 24 h or than a quarantine allows. Nothing was sent.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// The extension did not reach the server, or was refused.
@@ -349,6 +359,9 @@ pub enum BackendErrorKind {
     Server,
     /// The session was shut down during the wait.
     Closed,
+    /// An adoption or an upgrade has to wait for the end of a [`quarantine`](crate::SessionBuilder::quarantine). Nothing
+    /// has changed.
+    Quarantined,
 }
 
 impl fmt::Display for BackendErrorKind {
@@ -367,6 +380,7 @@ impl fmt::Display for BackendErrorKind {
             Self::NoRuntime => "no tokio runtime: call this from a task of one",
             Self::Server => "redis replied with an error",
             Self::Closed => "the session is shut down",
+            Self::Quarantined => "redis is in quarantine, because it may have forgotten a holder",
         })
     }
 }

@@ -81,6 +81,13 @@ pub enum Event {
         /// The `max_size` of the pool.
         size: usize,
     },
+    /// The server is new, has restarted or failed over, has evicted a key, or has gained a replica. So a session with a
+    /// [`quarantine`](crate::SessionBuilder::quarantine) hands out no new guards for a while. Reported once for each such
+    /// period that the session notices.
+    Quarantined {
+        /// How long it still lasts.
+        left: Duration,
+    },
 }
 
 impl Event {
@@ -94,9 +101,11 @@ impl Event {
             | Self::LimitDiffers { name, .. }
             | Self::Bypassed { name, .. }
             | Self::ReleaseUnknown { name } => Some(name),
-            Self::InboxDown | Self::InboxUp | Self::Polling { .. } | Self::PoolExhausted { .. } => {
-                None
-            }
+            Self::InboxDown
+            | Self::InboxUp
+            | Self::Polling { .. }
+            | Self::PoolExhausted { .. }
+            | Self::Quarantined { .. } => None,
         }
     }
 }
@@ -134,6 +143,7 @@ fn trace(event: &Event) {
         Event::InboxUp => tracing::warn!("receiving messages again"),
         Event::Polling { reason } => tracing::warn!(reason, "redis sends no messages, polling"),
         Event::PoolExhausted { size } => tracing::warn!(size, "the connection pool is too small"),
+        Event::Quarantined { left } => tracing::warn!(?left, "redis is in quarantine"),
         Event::Bypassed { requests, .. } => {
             tracing::warn!(lock, requests, "redis is unreachable, serving without a permit");
         }

@@ -15,10 +15,10 @@ use crate::clock::{Drift, Moment, Sample, ServerClock};
 use crate::error::{BackendErrorKind, ShutdownError};
 use crate::event::{Event, Events};
 use crate::mutex::Mutex;
-use crate::options::{LockOptions, whole_ms};
+use crate::options::{LockOptions, Quarantine, whole_ms};
 use crate::plan::{Identity, Plan, Spec};
 use crate::state::{
-    Acquisitions, Outages, Registration, Replication, Schedule, Topics, Turn, Turns,
+    Acquisitions, Gate, Outages, Registration, Replication, Schedule, Topics, Turn, Turns,
 };
 
 /// A session that has reported this many differing limits forgets them.
@@ -40,9 +40,15 @@ pub(crate) struct Settings {
     pub(crate) grant_lease: Duration,
     pub(crate) fence_memory: Duration,
     pub(crate) held_long_after: Option<Duration>,
+    pub(crate) quarantine: Option<Quarantine>,
 }
 
 impl Settings {
+    /// The longest lease that a quarantine allows, if there is one.
+    pub(crate) fn ceiling(&self) -> Option<Duration> {
+        self.quarantine.map(|quarantine| quarantine.lease)
+    }
+
     /// The lease that a hold has at first: a lock that is handed over begins with the short grant lease.
     pub(crate) fn first_lease(&self, options: &LockOptions) -> Duration {
         options.lease.min(self.grant_lease)
@@ -62,6 +68,8 @@ pub(crate) struct Core {
     pub(crate) acquisitions: Acquisitions,
     pub(crate) topics: Topics,
     pub(crate) replication: Replication,
+    /// `None` without a quarantine.
+    pub(crate) gate: Option<Gate>,
     pub(crate) outages: Outages,
     inboxes: Mutex<Inboxes>,
     /// Messages may not arrive any more, although no connection has ended.
@@ -104,6 +112,9 @@ impl Core {
         Self {
             commands: Router::new(&topology, commands, timeouts),
             background: Router::new(&topology, None, timeouts),
+            gate: settings
+                .quarantine
+                .map(|it| Gate::new(it, Router::new(&topology, None, timeouts))),
             acquisitions: Acquisitions::new(schedule.clone()),
             topics: Topics::new(schedule.clone()),
             schedule,

@@ -56,6 +56,8 @@ pub(crate) struct Given {
     pub(crate) lease: bool,
     pub(crate) hold_at_most: bool,
     pub(crate) replicas_within: bool,
+    /// The longest lease of the session's quarantine.
+    pub(crate) ceiling: Option<Duration>,
 }
 
 /// Options with the same values are equal, wherever the values come from.
@@ -70,6 +72,20 @@ impl PartialEq for Given {
 pub(crate) struct Replicas {
     pub(crate) count: u32,
     pub(crate) within: Duration,
+}
+
+/// The two numbers of [`SessionBuilder::quarantine`](crate::SessionBuilder::quarantine).
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Quarantine {
+    pub(crate) servers: u32,
+    pub(crate) lease: Duration,
+}
+
+impl Quarantine {
+    /// This many replicas and their primary are a majority.
+    pub(crate) fn replicas(self) -> u32 {
+        self.servers / 2
+    }
 }
 
 impl Default for LockOptions {
@@ -177,7 +193,8 @@ impl LockOptions {
     /// while the first holder still works. Waiting for a majority of the replicas closes most of that gap, because
     /// Sentinel and Cluster promote the replica that has received most. It is no consensus: a master that is cut off
     /// still renews what it granted, unless its setting `min-replicas-to-write` prevents that. Only the fencing token
-    /// protects your data in every case.
+    /// protects your data in every case. To rule out a second holder, use a
+    /// [`quarantine`](crate::SessionBuilder::quarantine) instead.
     ///
     /// The confirmation costs two further round trips and may take up to `within` (100 ms if it is `None`; allowed are
     /// 1 ms to half the lease), beyond `max_wait` if necessary. Locks acquired at the same time share it. If too few
@@ -203,12 +220,12 @@ impl LockOptions {
 
     /// Moves each default just as far as the given options need it.
     pub(crate) fn with_fitting_defaults(mut self) -> Self {
-        let Given { lease, hold_at_most, replicas_within } = self.given;
+        let Given { lease, hold_at_most, replicas_within, ceiling } = self.given;
         if !lease {
             let confirming = self.replicas.filter(|_| replicas_within).map(|it| it.within);
             let least = self.absence.max(confirming.unwrap_or_default().saturating_mul(2));
             let most = if hold_at_most { self.hold_at_most.clamp(MS, DAY) } else { DAY };
-            self.lease = LEASE.max(least).min(most);
+            self.lease = LEASE.max(least).min(most).min(ceiling.unwrap_or(DAY));
         }
         if !hold_at_most {
             self.hold_at_most = HOLD_AT_MOST.max(self.lease).max(self.hold_at_least).min(DAY * 7);
@@ -226,7 +243,7 @@ impl LockOptions {
 
     /// Checks every bound, before anything is sent.
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
-        validate_lease(self.lease)?;
+        validate_lease(self.lease, self.given.ceiling)?;
         let none = Duration::ZERO;
         let (shortest, longest) = (if self.renewed { MS } else { none }, self.longest_lease());
         let within = self.replicas.map_or(MS, |replicas| replicas.within);
@@ -246,9 +263,20 @@ impl LockOptions {
     }
 }
 
-/// A lease of 0 would delete the key.
-pub(crate) fn validate_lease(lease: Duration) -> Result<(), ConfigError> {
-    ConfigError::check([("lease", lease, MS..=DAY, "1 ms to 24 h")])
+/// A lease of 0 would delete the key. `ceiling` is the longest lease of a quarantine.
+pub(crate) fn validate_lease(
+    lease: Duration,
+    ceiling: Option<Duration>,
+) -> Result<(), ConfigError> {
+    ConfigError::check([
+        ("lease", lease, MS..=DAY, "1 ms to 24 h"),
+        (
+            "lease",
+            lease,
+            MS..=ceiling.unwrap_or(DAY),
+            "at most the longest lease of the quarantine",
+        ),
+    ])
 }
 
 /// Milliseconds for the server. I2: they are rounded up, so that a lease never ends there before it does here.

@@ -106,7 +106,7 @@ impl RwLock {
         name: impl Into<Name>,
         options: LockOptions,
     ) -> Result<Self, ConfigError> {
-        let spec = Spec::new(&scripts::VERBS, session.prefix(), name.into(), options)?;
+        let spec = Spec::new(&scripts::VERBS, session.prefix(), name.into(), session.fit(options))?;
         Ok(Self {
             read: Request::new(session, Arc::new(spec.sharing(Share::Read))),
             write: Request::new(session, Arc::new(spec)),

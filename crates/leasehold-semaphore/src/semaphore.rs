@@ -100,7 +100,7 @@ impl Semaphore {
         options: LockOptions,
     ) -> Result<Self, ConfigError> {
         let limit = valid("limit", limit)?;
-        let spec = Spec::new(&scripts::VERBS, session.prefix(), name.into(), options)?;
+        let spec = Spec::new(&scripts::VERBS, session.prefix(), name.into(), session.fit(options))?;
         Ok(Self::of(session, spec.limited(limit), limit))
     }
 

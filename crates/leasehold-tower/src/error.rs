@@ -24,7 +24,9 @@ pub enum LimitError {
 
 impl From<AcquireError> for LimitError {
     fn from(error: AcquireError) -> Self {
-        if let AcquireError::Saturated { name, retry_after } = error {
+        if let AcquireError::Saturated { name, retry_after }
+        | AcquireError::Quarantined { name, retry_after } = error
+        {
             return Self::Overloaded { name, retry_after };
         }
         if let AcquireError::TimedOut { name, remaining, waited, .. } = error {

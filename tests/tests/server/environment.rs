@@ -201,6 +201,7 @@ async fn scripts_touch_only_the_keys_they_declare() {
     leasehold::Semaphore::new(&session, "reset", 1).unwrap().reset_limit().await.unwrap();
     release_together(&server).await;
     run_a_job_and_list_it(&session).await;
+    quick_session(&server.url()).quarantine(1, SECOND).connect().await.unwrap();
     let mut declared: Vec<String> = Vec::new();
     for line in monitor.commands(&server).await {
         let (from, command) = line.split_once("] ").unwrap_or_default();
@@ -214,7 +215,7 @@ async fn scripts_touch_only_the_keys_they_declare() {
             continue;
         }
         let touched = match words[0].to_uppercase().as_str() {
-            "TIME" | "PUBLISH" | "PUBSUB" => &[],
+            "TIME" | "INFO" | "PUBLISH" | "PUBSUB" => &[],
             "EXISTS" | "DEL" => &words[1..],
             _ => &words[1..2],
         };

@@ -88,6 +88,11 @@ impl Failure {
         Self::new(BackendError::new(Kind::Unsupported, why))
     }
 
+    /// A script has caught this error for one of its elements.
+    pub(crate) fn caught_by_script(text: &str) -> Self {
+        Self { is_refusal: true, ..Self::new(BackendError::caught_by_script(text)) }
+    }
+
     /// Messages do not reach the session.
     pub(crate) fn mute(why: &str) -> Self {
         Self { lack: Some(Lack::Messages), ..Self::unfit(why) }

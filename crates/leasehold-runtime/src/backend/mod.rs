@@ -38,5 +38,6 @@ pub(crate) use connect::Timeouts;
 pub(crate) use credentials::Credentials;
 pub(crate) use failure::Failure;
 pub(crate) use router::{Router, key_of};
+pub(crate) use script::Step;
 pub(crate) use subscription::{Subscription, SubscriptionEvent};
 pub(crate) use topology::Topology;

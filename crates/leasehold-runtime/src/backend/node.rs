@@ -16,7 +16,7 @@ use super::connect::Timeouts;
 use super::connections::{Connections, Line, Open};
 use super::endpoint::Endpoint;
 use super::failure::Failure;
-use super::script;
+use super::script::{self, Step};
 use crate::clock::{Moment, now};
 use crate::eager::eagerly;
 use crate::mutex::Mutex;
@@ -123,6 +123,20 @@ impl Node {
             }
         };
         self.exchange(&self.connections.line(), self.full_time(), exchange).await
+    }
+
+    /// Sends steps over one connection, and returns their replies, or the first failure. Takes one round trip, or two if
+    /// the server has forgotten a script.
+    pub(super) async fn in_order(
+        &self,
+        steps: &[Step],
+        within: Duration,
+    ) -> Result<Vec<Reply>, Failure> {
+        let exchange = async |open: &Open| {
+            let results = script::run_in_order(&mut open.connection.clone(), steps).await;
+            results.into_iter().map(|result| result.and_then(script::read)).collect()
+        };
+        self.exchange(&self.connections.line(), now()..now().plus(within), exchange).await
     }
 
     fn full_time(&self) -> Range<Moment> {

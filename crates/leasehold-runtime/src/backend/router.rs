@@ -19,6 +19,7 @@ use super::commands::Commands;
 use super::connect::Timeouts;
 use super::failure::{Failure, Lack};
 use super::node::Node;
+use super::script::Step;
 use super::slots::Slots;
 use super::subscription::{Receive, Subscription, SubscriptionEvent};
 use super::topology::Topology;
@@ -204,6 +205,19 @@ impl Router {
             }
         }
         Ok((replies, have))
+    }
+
+    /// Sends steps to the only master, over one connection. See [`Node::in_order`].
+    pub(crate) async fn in_order(
+        &self,
+        steps: &[Step],
+        within: Duration,
+    ) -> Result<Vec<Reply>, Failure> {
+        let server = self.topology.master_of(b"");
+        let send = |node: Arc<Node>| async move { node.in_order(steps, within).await };
+        Box::pin(self.at(&server, send)).await.inspect_err(|failure| {
+            self.topology.learn_from(failure, &server, 0);
+        })
     }
 
     /// Forgets the connections to a server. The next call opens a new one.

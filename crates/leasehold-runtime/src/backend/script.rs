@@ -1,6 +1,6 @@
 //! Sends script calls over a connection.
 
-use leasehold_lua::{Call, Reply};
+use leasehold_lua::{Call, Reply, Words};
 use redis::{Cmd, RedisResult, Value};
 
 use super::commands::Connection;
@@ -36,6 +36,37 @@ pub(super) async fn run_all(
     if !again.is_empty() {
         let repeated = send_all(connection, again).await;
         forgotten.into_iter().zip(repeated).for_each(|(result, repeated)| *result = repeated);
+    }
+    results
+}
+
+/// A part of a pipeline.
+pub(crate) enum Step {
+    Script(Call),
+    Command(Words),
+}
+
+/// Runs steps in their order, in one pipeline. If the server has forgotten a script, all of them run again.
+pub(super) async fn run_in_order(
+    connection: &mut Connection,
+    steps: &[Step],
+) -> Vec<Result<Value, Failure>> {
+    let commands = |script: fn(&Call) -> Cmd| {
+        steps
+            .iter()
+            .map(move |step| match step {
+                Step::Script(call) => script(call),
+                Step::Command(words) => {
+                    let mut command = Cmd::new();
+                    command.arg(words.iter().collect::<Vec<_>>());
+                    command
+                }
+            })
+            .collect::<Vec<_>>()
+    };
+    let results = send_all(connection, commands(by_hash)).await;
+    if results.iter().any(|result| result.as_ref().is_err_and(Failure::is_unknown_script)) {
+        return send_all(connection, commands(by_source)).await;
     }
     results
 }

@@ -16,7 +16,9 @@ use crate::config_error::ConfigError;
 use crate::error::{AcquireError, BackendErrorKind, LostReason};
 use crate::guard::{Any, LostFuture, Mode};
 use crate::handle::SessionHandle;
-use crate::ops::{Answer, Hold, InFlight, Reply, SHORTEST_WAIT, Wait, attending, replicated};
+use crate::ops::{
+    Answer, Hold, InFlight, Reply, SHORTEST_WAIT, Wait, admit, attending, pause_after, replicated,
+};
 use crate::plan::{Plan, Spec};
 use crate::session::Session;
 use crate::telemetry::Acquiring;
@@ -156,7 +158,12 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
     if let Some(first) = first_of_one_call(members) {
         let wait = Wait::up_to(wait, &first.handle().core);
         let acquired = at_once(first, members, wait).await;
+        // Each member can wait for the end of a quarantine.
+        let is_held_back = |error: &AcquireError| {
+            wait.queues && pause_after(&first.handle().core, error).is_some()
+        };
         if !needs_separate_calls(&acquired, members)
+            && !acquired.as_ref().is_err_and(is_held_back)
             && let Some(holds) = acquired?
         {
             restart_leases(&holds, until.left().max(OVERTIME)).await?;
@@ -303,7 +310,10 @@ async fn one_call(
     if let MultiReply::Taken { now_us, holds } = &reply
         && holds.len() == flights.len()
     {
-        return held(session, flights, &answer, *now_us, holds).await.map(Some);
+        let holds = held(session, flights, &answer, *now_us, holds)?;
+        try_join_all(holds.iter().map(|hold| admit(hold, wait.until))).await?;
+        try_join_all(holds.iter().map(replicated)).await?;
+        return Ok(Some(holds));
     }
     // An earlier copy may have acquired some of them. Those are released when the flights are dropped.
     if !matches!(reply, MultiReply::Taken { .. } | MultiReply::Torn { .. }) {
@@ -341,7 +351,7 @@ async fn ask(
     }
 }
 
-async fn held(
+fn held(
     session: &SessionHandle,
     flights: Vec<InFlight>,
     answer: &Answer,
@@ -360,7 +370,6 @@ async fn held(
         let closed = |_| AcquireError::Closed { name: plan.name().clone() };
         holds.push(flight.into_hold(taken.token, deadline).map_err(closed)?);
     }
-    try_join_all(holds.iter().map(replicated)).await?;
     Ok(holds)
 }
 

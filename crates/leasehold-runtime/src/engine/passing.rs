@@ -18,7 +18,7 @@ use super::request::Request;
 use crate::clock::{Moment, now, sleep_until};
 use crate::error::{AcquireError, BackendError, Lost, ReleaseError};
 use crate::guard::{Exclusive, Guard, while_held};
-use crate::ops::{SHORTEST_WAIT, check_runtime};
+use crate::ops::{SHORTEST_WAIT, check_runtime, not_admitted};
 use crate::state::HoldState;
 use crate::token::FencingToken;
 
@@ -86,6 +86,12 @@ impl<M: Exclusive> Passing<M> {
             None => self.acquire_until(Moment::NEVER).await?,
         };
         acquired.ok_or_else(|| {
+            // The worker goes on waiting, so its errors don't arrive here.
+            if let Some(gate) = &self.process.core().gate
+                && let Some(why) = gate.hindrance()
+            {
+                return not_admitted(gate, name.clone(), why);
+            }
             let mut error = AcquireError::busy(name.clone(), now().since(began));
             if let AcquireError::TimedOut { option: shown, .. } = &mut error {
                 *shown = option;

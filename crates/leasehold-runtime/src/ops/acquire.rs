@@ -6,6 +6,7 @@ use std::time::Duration;
 use leasehold_lua::Mode;
 use leasehold_lua::reply::{AcquireReply, ReleaseReply};
 
+use super::confirm::{admit, pause_after, sit_out};
 use super::hold::Hold;
 use super::in_flight::{Granted, InFlight, Reply};
 use super::replicate::replicated;
@@ -101,14 +102,21 @@ pub(crate) async fn acquire(
             Some(state) => flight.decide(Outcome::Granted(state))?,
             None => Box::pin(queued(flight, wait, position)).await?,
         };
-        match check_usable(&hold, wait).await {
-            Ok(()) => return Ok(Some(hold)),
-            // The grant was gone before anybody could use it, perhaps with its server.
-            Err(error) if wait.queues && error.may_pass() && wait.until.left() >= SHORTEST_WAIT => {
-                earlier = Some(error);
-            }
-            Err(error) => return Err(error),
+        let Err(mut error) = check_usable(&hold, wait).await else { return Ok(Some(hold)) };
+        let pause = pause_after(&session.core, &error);
+        // The grant was gone before anybody could use it, perhaps with its server, or the gate has refused it.
+        if !wait.queues || pause.is_none() && !error.may_pass() {
+            return Err(error);
         }
+        if let Some(pause) = pause {
+            let name = hold.state.plan.name().clone();
+            drop(hold);
+            error = Box::pin(sit_out(&session.core, &name, error, pause, wait.until)).await;
+        }
+        if wait.until.left() < SHORTEST_WAIT {
+            return Err(error);
+        }
+        earlier = Some(error);
     }
 }
 
@@ -251,10 +259,12 @@ fn timed_out(
     }
 }
 
-/// Checks that a grant is of use: enough of its lease is left, and enough replicas have it.
+/// Checks that a grant is of use: it passes the gate, enough of its lease is left, and enough replicas have it.
 async fn check_usable(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
     // These steps are boxed, because few locks need them and every caller's future would contain them.
-    if hold.is_short(Duration::ZERO) {
+    if hold.session.core.gate.is_some() {
+        Box::pin(admit(hold, wait.until)).await?;
+    } else if hold.is_short(Duration::ZERO) {
         // Nobody renews a fixed lease, so a grant with the short grant lease gets its full length here.
         Box::pin(hold.lengthen(wait.until.left().max(LEAVING))).await?;
     }

@@ -6,12 +6,15 @@ use std::time::Duration;
 use leasehold_lua::reply::AdoptReply;
 use leasehold_lua::{Acquisition, Call, Keys, Terms};
 
+use super::confirm::admit_successor;
 use super::hold::Hold;
 use super::in_flight::{InFlight, Reply};
+use super::marker::check_gate;
 use crate::clock::now;
 use crate::error::{AdoptError, BackendError, Lost, LostReason};
 use crate::handle::SessionHandle;
 use crate::plan::Plan;
+use crate::state::Unconfirmed;
 
 /// Continues the hold of the plan's owner. It never acquires anything.
 pub(crate) async fn adopt(
@@ -23,6 +26,7 @@ pub(crate) async fn adopt(
     let closed = || AdoptError::Closed { name: name.clone() };
     let failed = |source| AdoptError::Backend { name: name.clone(), source };
     let lost = |reason| AdoptError::Lost(Lost { name: name.clone(), reason });
+    Box::pin(check_gate(core)).await.map_err(|why| failed(why.into_error()))?;
     let mut flight = InFlight::begin(session, plan.clone(), true).ok_or_else(closed)?;
     let call = call(plan.spec.keys(), plan.acquisition.wire(), core.terms());
     let until = now().plus(core.settings.timeouts.response);
@@ -40,7 +44,12 @@ pub(crate) async fn adopt(
             if let Some(permits) = permits {
                 hold.state.set_weight(permits);
             }
-            Ok(hold)
+            match (admit_successor(&hold).await, hold.state.known_loss()) {
+                (Ok(()), _) => Ok(hold),
+                (Err(_), Some(LostReason::Shutdown)) => Err(closed()),
+                (Err(Unconfirmed::Failed(failure)), None) => Err(failed(failure.error)),
+                (Err(_), reason) => Err(lost(reason.unwrap_or(LostReason::Unreachable))),
+            }
         }
         AdoptReply::NotHeld { why } => {
             flight.nothing_left();

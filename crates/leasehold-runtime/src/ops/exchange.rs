@@ -6,11 +6,14 @@ use std::sync::Arc;
 use leasehold_lua::reply::{ExchangeReply, ReleaseReply};
 use leasehold_lua::{Acquisition, Call, Keys, Terms};
 
+use super::confirm::admit_successor;
 use super::extend::extend;
 use super::hold::Hold;
 use super::in_flight::{InFlight, Reply};
+use super::marker::check_gate;
 use crate::error::{BackendError, Lost, LostReason};
 use crate::plan::Plan;
+use crate::state::Evidence;
 
 /// The reason why a hold was not exchanged. The hold stays, or is lost.
 pub(crate) enum NotExchanged {
@@ -34,6 +37,11 @@ pub(crate) async fn exchange(
     if options.renewed && old.state.deadline().left() < options.lease / 2 {
         // If this fails, the exchange will report why.
         drop(extend(&session, &old.state, options.lease).await);
+    }
+    if !old.state.is_exclusive()
+        && let Err(why) = Box::pin(check_gate(&session.core)).await
+    {
+        return Err(NotExchanged::Backend(old, why.into_error()));
     }
     if let Err(reason) = old.suspend() {
         return Err(NotExchanged::Lost(old.lost(reason)));
@@ -69,11 +77,18 @@ pub(crate) async fn exchange(
                 };
                 // `hold_at_most` counts from the first guard.
                 hold.state.limit_to(old.state.limit());
+                if !Box::pin(is_admitted(&hold, &old)).await {
+                    return lost(old, hold.state.known_loss().unwrap_or(LostReason::Unreachable));
+                }
                 old.replaced();
                 return Ok(hold.continues());
             }
             // Perhaps only expired holds prevent it. The next call clears away more of them.
             Ok(ExchangeReply::Refused { again: true }) => {}
+            // I24: the earlier copy may have run at another primary, where its withdrawal would end the hold.
+            Ok(ExchangeReply::Refused { again: false }) if doubtful && core.gate.is_some() => {
+                return lost(old, LostReason::Unreachable);
+            }
             Ok(ExchangeReply::Refused { again: false }) => {
                 // A copy that arrives later might not be refused, so it must find that it is too late.
                 if doubtful {
@@ -88,5 +103,16 @@ pub(crate) async fn exchange(
             Ok(ExchangeReply::Cancelled) => return lost(old, LostReason::Shutdown),
             Err(_) => return lost(old, LostReason::Unreachable),
         }
+    }
+}
+
+/// I24: a hold that follows an exclusive one excludes nobody new, so it only takes over the confirmed deadline.
+async fn is_admitted(new: &Hold, old: &Hold) -> bool {
+    match new.session.core.gate {
+        None => true,
+        Some(_) if old.state.is_exclusive() => {
+            new.state.move_deadline(0, old.state.deadline(), Evidence::Gate)
+        }
+        Some(_) => admit_successor(new).await.is_ok(),
     }
 }

@@ -25,9 +25,19 @@ impl Hold {
     /// The first renewal is due after a third of the lease, or of what a short grant has left.
     pub(crate) fn new(session: SessionHandle, state: Arc<HoldState>) -> Self {
         let hold = Self { session, state, guarded: false, finished: false };
-        let now = now();
-        hold.renew_at(now.plus(hold.lease().min(hold.state.deadline().since(now)) / 3));
+        hold.schedule();
         hold
+    }
+
+    fn schedule(&self) {
+        let now = now();
+        self.renew_at(now.plus(self.lease().min(self.state.deadline().since(now)) / 3));
+    }
+
+    /// The gate has replaced the deadline, perhaps by an earlier one.
+    pub(super) fn reschedule(&self) {
+        self.session.core.schedule.remove(&self.job());
+        self.schedule();
     }
 
     /// Brings the first renewal forward, for a hold that continues an earlier one: it is due when that one's was.
@@ -94,6 +104,9 @@ impl Hold {
     pub(crate) fn hand_out(mut self) -> Self {
         if !std::mem::replace(&mut self.guarded, true) {
             let (plan, now) = (&self.state.plan, now());
+            if self.session.core.gate.is_some() && !self.state.is_admitted() {
+                self.state.lose(LostReason::Expired); // I24: every guard is made here
+            }
             plan.handed_out(now);
             if plan.options().renewed {
                 self.state.limit_to(now.plus(plan.options().hold_at_most));

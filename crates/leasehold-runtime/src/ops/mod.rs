@@ -3,10 +3,12 @@
 
 mod acquire;
 mod adopt;
+mod confirm;
 mod exchange;
 mod extend;
 mod hold;
 mod in_flight;
+mod marker;
 mod release;
 mod replicate;
 mod send;
@@ -14,10 +16,12 @@ mod unawaited;
 
 pub(crate) use acquire::{Entered, SHORTEST_WAIT, Wait, acquire, enter};
 pub(crate) use adopt::adopt;
+pub(crate) use confirm::{admit, not_admitted, pause_after};
 pub(crate) use exchange::{NotExchanged, exchange};
 pub(crate) use extend::{extend, read_renewal};
 pub(crate) use hold::{Hold, attending};
 pub(crate) use in_flight::{InFlight, Reply};
+pub(crate) use marker::{Shown, left_at, read_marker, show};
 pub(crate) use release::{loss_in, release};
 pub(crate) use replicate::replicated;
 pub use send::Answer;

@@ -17,7 +17,8 @@ use crate::config_error::ConfigError;
 use crate::error::{BackendError, BackendErrorKind, ConnectError};
 use crate::event::{Event, Events};
 use crate::handle::{Core, SessionHandle, Settings};
-use crate::ops::check_runtime;
+use crate::ops::{check_runtime, read_marker};
+use crate::options::Quarantine;
 use crate::plan::Identity;
 use crate::worker;
 
@@ -58,6 +59,7 @@ impl SessionBuilder {
             grant_lease: second * 2,
             fence_memory: second * 3600,
             held_long_after: None,
+            quarantine: None,
         };
         Self {
             topology,
@@ -140,6 +142,40 @@ impl SessionBuilder {
     /// Reports locks that are held for longer than this, as [`Event::HeldLong`]. Default: never.
     pub fn held_long_after(mut self, age: Duration) -> Self {
         self.settings.held_long_after = Some(age);
+        self
+    }
+
+    /// Keeps a lock from having two holders after a failover, a restart or an eviction. Default: off.
+    ///
+    /// `servers` counts the primary and all its replicas, even those that are down: 1 for a single server. No lease may
+    /// be longer than `longest_lease` (10 ms to 24 h), and a default one is shortened to it. **Every process with the
+    /// same prefix needs this option, with the same numbers.**
+    ///
+    /// * A guard lasts only while a majority of the servers confirms its renewals. So with two servers, nothing is
+    ///   granted or renewed unless both are up. With three, a hold can outlast a failover.
+    /// * After anything that could have made Redis forget a hold, no new guard is handed out for `longest_lease`. That
+    ///   includes the first use of a server, and every replica that connects. An acquire waits for the end, or returns
+    ///   [`AcquireError::Quarantined`](crate::AcquireError::Quarantined).
+    /// * Each grant takes one more round trip. The Redis user needs `+info`, and with several servers `+wait`.
+    ///
+    /// [`connect`](Self::connect) refuses a cluster, a server that hides its history or has more replicas than
+    /// declared, and numbers that differ from those of other processes. A paused process, a clock that is set forward, a
+    /// key that is changed by hand, a forced release, and the adoption of a hold that is still in use can all give two
+    /// holders even so. Only the [fencing token](crate::FencingToken) protects against those.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use leasehold_runtime::{ConnectError, Session};
+    /// # async fn open() -> Result<Session, ConnectError> {
+    /// Session::sentinel_builder(["redis://10.0.0.1:26379/", "redis://10.0.0.2:26379/"], "mymaster")?
+    ///     .quarantine(3, Duration::from_secs(15))
+    ///     .connect()
+    ///     .await
+    /// # }
+    /// ```
+    pub fn quarantine(mut self, servers: u32, longest_lease: Duration) -> Self {
+        self.settings.quarantine = Some(Quarantine { servers, lease: longest_lease });
         self
     }
 
@@ -255,7 +291,8 @@ impl SessionBuilder {
     /// * [`Connect`](ConnectError::Connect): the server is unreachable, does not accept the user or password, or has a
     ///   certificate that is not trusted; or no node of the cluster knows the slots, or no sentinel knows the master;
     ///   or the provider of credentials gave none.
-    ///   The kind is [`Unsupported`](BackendErrorKind::Unsupported) if the server is older than Redis 6.2 or runs no scripts.
+    ///   The kind is [`Unsupported`](BackendErrorKind::Unsupported) if the server is older than Redis 6.2 or runs no scripts,
+    ///   or is not fit for the [`quarantine`](Self::quarantine).
     /// * [`OtherServer`](ConnectError::OtherServer): [`commands`](Self::commands) got a connection to another server or
     ///   database.
     /// * [`Inbox`](ConnectError::Inbox): the user may not subscribe or publish.
@@ -323,6 +360,13 @@ impl SessionBuilder {
         if given && !Box::pin(leads_to_same_database(&core)).await.map_err(connect)? {
             return Err(ConnectError::OtherServer);
         }
+        // This also begins the quarantine of a new server. Trouble that passes is left to the acquires.
+        if let Some(gate) = &core.gate
+            && let Err(failure) = Box::pin(read_marker(&core, gate)).await
+            && !failure.transient
+        {
+            return Err(connect(failure));
+        }
         Ok(Session { handle })
     }
 
@@ -350,11 +394,25 @@ impl SessionBuilder {
                 "three times check_every to 24 h",
             ),
             ("fence_memory", settings.fence_memory, Duration::ZERO..=day * 30, "at most 30 days"),
+            (
+                "quarantine",
+                settings.ceiling().unwrap_or(day),
+                ms * 10..=day,
+                "for a lease of 10 ms to 24 h",
+            ),
             ("clock_drift", margin, Duration::ZERO..=second * 60, "at most a minute"),
         ])?;
         let braces = settings.prefix.iter().any(|byte| matches!(byte, b'{' | b'}'));
         let one_server = self.commands.is_none() || self.topology.is_one_server();
+        let servers = settings.quarantine.map(|quarantine| quarantine.servers);
         let others = [
+            (servers != Some(0), "quarantine", "for at least one server", "for none"),
+            (
+                servers.is_none() || !self.topology.is_cluster(),
+                "quarantine",
+                "used with a single primary",
+                "a cluster, whose slots move without their history",
+            ),
             (rate_ppm <= 500_000, "clock_drift", "at most 500 000 millionths", "more"),
             (settings.prefix.len() <= 256, "prefix", "at most 256 bytes", "longer"),
             (!braces, "prefix", "free of braces", "a text with braces"),

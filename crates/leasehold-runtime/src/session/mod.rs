@@ -200,6 +200,14 @@ impl Session {
     pub fn is_same(&self, other: &Self) -> bool {
         self.handle.is_same(&other.handle)
     }
+
+    /// For authors of primitives: the options, limited to the longest lease of this session's quarantine.
+    #[doc(hidden)]
+    pub fn fit(&self, mut options: crate::LockOptions) -> crate::LockOptions {
+        let Some(ceiling) = self.handle.core.settings.ceiling() else { return options };
+        options.given.ceiling = Some(options.given.ceiling.map_or(ceiling, |it| it.min(ceiling)));
+        options.with_fitting_defaults()
+    }
 }
 
 impl fmt::Debug for Session {

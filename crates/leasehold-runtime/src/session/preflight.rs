@@ -3,6 +3,7 @@
 mod examined;
 mod findings;
 mod memory;
+mod quarantine;
 mod settings;
 mod trials;
 
@@ -45,5 +46,6 @@ async fn check(examined: Examined<'_>) -> Result<Vec<(Subject, Verdict)>, Backen
     found.push((Subject::Messages, trials::hand_over(examined).await?));
     found.push((Subject::Renewals, trials::renewals(examined).await?));
     found.push((Subject::Memory, memory::tokens(examined, &info).await?));
+    found.extend(quarantine::verdict(examined.core).await?.map(|it| (Subject::Quarantine, it)));
     Ok(found)
 }

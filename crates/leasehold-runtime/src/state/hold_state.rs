@@ -31,6 +31,8 @@ struct Inner {
     phase: Phase,
     /// I2: the hold counts as lost from this moment on, which is never later than the end of the lease on the server.
     deadline: Moment,
+    /// I24: it has passed the gate of a quarantine, so only a majority moves its deadline.
+    is_admitted: bool,
     /// The end of `hold_at_most`, which counts from when the guard is handed out.
     limit: Moment,
     /// The last lease was shortened so that it ends with `hold_at_most`.
@@ -56,6 +58,17 @@ enum Phase {
     Lost(LostReason),
 }
 
+/// What shows that a hold lasts until a new deadline.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Evidence {
+    /// One server has said so.
+    Reply,
+    /// A majority of the servers has confirmed it.
+    Majority,
+    /// The same, at a server that is out of quarantine.
+    Gate,
+}
+
 impl HoldState {
     pub(crate) fn new(plan: Arc<Plan>, token: u64, deadline: Moment, events: Events) -> Self {
         let since = now();
@@ -66,6 +79,7 @@ impl HoldState {
         let inner = Inner {
             phase: Phase::Held,
             deadline,
+            is_admitted: false,
             limit: Moment::NEVER,
             last_lease: false,
             failed_renewals: 0,
@@ -111,19 +125,43 @@ impl HoldState {
         inner.limit = inner.limit.min(limit);
     }
 
-    /// The server has renewed the hold with this token until `deadline`. A larger token than ours belongs to a later
-    /// hold: the server lost this one, and a delayed copy of its acquire took the lock again. Returns whether this hold
-    /// goes on.
+    /// The server has renewed the hold with this token until `deadline`. Returns whether this hold goes on.
     #[must_use]
     pub(crate) fn renewed(&self, token: u64, deadline: Moment) -> bool {
+        self.move_deadline(token, deadline, Evidence::Reply)
+    }
+
+    /// The only place where a deadline moves. A larger token than ours belongs to a later hold: the server lost this
+    /// one, and a delayed copy of its acquire took the lock again. Returns whether this hold goes on.
+    #[must_use]
+    pub(crate) fn move_deadline(&self, token: u64, deadline: Moment, evidence: Evidence) -> bool {
         if token > self.token.get() {
             self.lose(LostReason::Expired);
             return false;
         }
         let mut inner = self.inner.lock();
-        inner.deadline = inner.deadline.max(deadline);
+        match evidence {
+            Evidence::Reply if inner.is_admitted => return true,
+            // I24: in the gap, another server may have let somebody else in.
+            Evidence::Majority | Evidence::Gate if inner.deadline().passed() => {
+                let reason = inner.why_expired();
+                drop(inner);
+                self.lose(reason);
+                return false;
+            }
+            Evidence::Gate if !inner.is_admitted => {
+                (inner.deadline, inner.is_admitted) = (deadline, true)
+            }
+            Evidence::Reply | Evidence::Majority | Evidence::Gate => {
+                inner.deadline = inner.deadline.max(deadline)
+            }
+        }
         inner.failed_renewals = 0;
         true
+    }
+
+    pub(crate) fn is_admitted(&self) -> bool {
+        self.inner.lock().is_admitted
     }
 
     /// A renewal failed. Returns how many have failed in a row.

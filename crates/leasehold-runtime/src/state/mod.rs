@@ -1,6 +1,7 @@
 //! The tables that callers and the worker of a session share. No I/O.
 
 mod acquisitions;
+mod gate;
 mod hold_state;
 mod outages;
 mod replication;
@@ -9,7 +10,8 @@ mod topics;
 mod turns;
 
 pub(crate) use acquisitions::{Acquisitions, Outcome, Standing};
-pub(crate) use hold_state::HoldState;
+pub(crate) use gate::{Ask, Gate, Unconfirmed};
+pub(crate) use hold_state::{Evidence, HoldState};
 pub(crate) use outages::Outages;
 pub(crate) use replication::{Confirmations, Confirmed, Replication, Request};
 pub(crate) use schedule::{Job, Run, Schedule};

@@ -24,6 +24,7 @@ const LOSSES: &str = "leasehold_losses_total";
 const RENEWAL_LAG: &str = "leasehold_renewal_lag_seconds";
 const RENEWAL_FAILURES: &str = "leasehold_renewal_failures_total";
 const BYPASSED: &str = "leasehold_bypassed_total";
+const QUARANTINED: &str = "leasehold_quarantined_total";
 
 /// Gives the installed recorder the help text of every metric.
 pub(crate) fn describe() {
@@ -37,6 +38,7 @@ pub(crate) fn describe() {
     let lag = "How long after its due time a renewal was answered.";
     describe_histogram!(RENEWAL_LAG, Unit::Seconds, lag);
     describe_counter!(RENEWAL_FAILURES, "Renewals that got no answer or were refused.");
+    describe_counter!(QUARANTINED, "Grants that were given back because Redis was in quarantine.");
     describe_counter!(
         BYPASSED,
         "Requests let through without a permit while Redis was unreachable."
@@ -135,4 +137,8 @@ pub(crate) fn renewal_failed(spec: &Spec) {
 
 pub(crate) fn bypassed(spec: &Spec, requests: u64) {
     counter!(BYPASSED, &labels_of(spec)).increment(requests);
+}
+
+pub(crate) fn quarantined(spec: &Spec, grants: u64) {
+    counter!(QUARANTINED, &labels_of(spec)).increment(grants);
 }

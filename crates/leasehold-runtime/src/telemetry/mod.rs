@@ -63,6 +63,7 @@ fn outcome(acquired: Result<bool, &AcquireError>) -> &'static str {
         Ok(false) => BUSY,
         Err(AcquireError::TimedOut { .. }) => "timed_out",
         Err(AcquireError::Saturated { .. }) => "saturated",
+        Err(AcquireError::Quarantined { .. }) => "quarantined",
         Err(AcquireError::Cancelled { .. }) => "cancelled",
         Err(AcquireError::ValidityTooShort { .. } | AcquireError::NotReplicated { .. }) => {
             "discarded"
@@ -125,4 +126,9 @@ pub(crate) fn may_bypass(spec: &Spec) {
 /// A caller goes on without this lock.
 pub(crate) fn bypassed(spec: &Spec) {
     shielded(|| metrics::bypassed(spec, 1));
+}
+
+/// A grant has come to the gate of a quarantine. An alert needs a counter that was zero before the first refusal.
+pub(crate) fn at_gate(spec: &Spec, is_refused: bool) {
+    shielded(|| metrics::quarantined(spec, is_refused.into()));
 }

@@ -3,6 +3,7 @@
 
 mod checks;
 mod cleanup;
+mod confirmations;
 mod grants;
 mod inbox;
 mod inboxes;

@@ -18,11 +18,11 @@ use crate::event::Event;
 use crate::handle::Core;
 use crate::options::whole_ms;
 use crate::plan::Plan;
-use crate::state::{HoldState, Run};
+use crate::state::{Gate, HoldState, Run, Unconfirmed};
 use crate::telemetry;
 
 /// One call renews at most this many holds, which takes the server about a quarter of a millisecond.
-const LARGEST_BATCH: usize = 128;
+pub(super) const LARGEST_BATCH: usize = 128;
 
 /// With no more than this left, a hold does not wait for its turn: it needs time for two attempts.
 const URGENT: Duration = Duration::from_secs(4);
@@ -85,6 +85,9 @@ pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
         }
         is_held
     });
+    if let Some(gate) = &core.gate {
+        return drop(join_all(batch.iter().map(|renewal| confirm(&core, gate, renewal))).await);
+    }
     match send(&core, &batch, Plan::renew).await {
         Ok(()) => {}
         // A move may take longer than a lease. Some holds may be at the new node already, so each has to ask alone.
@@ -98,6 +101,27 @@ pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
         // The session has just learned that these holds need separate calls.
         Err(_) if is_mixed(&core, &batch) => batch.iter().for_each(|it| it.run.next_at(now())),
         Err(_) => batch.iter().for_each(|renewal| failed(&core, renewal)),
+    }
+}
+
+/// I24: with a quarantine, only a confirmation counts as a renewal.
+async fn confirm(core: &Core, gate: &Gate, renewal: &Renewal) {
+    let Renewal { state, run } = renewal;
+    let (asked, lease) = (now(), state.plan.options().lease);
+    let confirmed = tokio::select! {
+        biased;
+        confirmed = gate.ask(state, state.allowed(lease), false) => confirmed,
+        () = first_expiry(slice::from_ref(renewal)) => Err(Unconfirmed::Failed(Failure::timed_out())),
+    };
+    match confirmed {
+        Ok(()) => {
+            run.next_at(state.next_look(asked.plus(lease / 3)));
+            report(core, renewal);
+        }
+        Err(Unconfirmed::Gone) if state.known_loss().is_some() => core.schedule.remove(&run.job),
+        // It was released or is being exchanged, which has ended its job.
+        Err(Unconfirmed::Gone) => {}
+        Err(_) => failed(core, renewal),
     }
 }
 

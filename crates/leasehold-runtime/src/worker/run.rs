@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{JoinSet, checks, cleanup, grants, inboxes, looks, renewals};
+use super::{JoinSet, checks, cleanup, confirmations, grants, inboxes, looks, renewals};
 use crate::error::{ConnectError, ShutdownError};
 use crate::handle::{Cleanup, Core, Task};
 use crate::state::{Job, Run};
@@ -70,6 +70,9 @@ async fn work(
     let grants = grants::Grants { core: core.clone(), tasks: tasks_of_own, pace: Arc::default() };
     let mut receiving = JoinSet::new();
     receiving.spawn(inboxes::keep(grants.clone(), ready));
+    if core.gate.is_some() {
+        receiving.spawn(confirmations::serve(core.clone()));
+    }
     let mut worker = Worker {
         core,
         own,

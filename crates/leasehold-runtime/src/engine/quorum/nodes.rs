@@ -64,12 +64,21 @@ impl Nodes {
                 return Err(same_server(first, first + 1 + after));
             }
         }
+        let has_gate = |session: &Session| session.handle.core.gate.is_some();
+        if sessions.iter().any(has_gate) && !sessions.iter().all(has_gate) {
+            return Err(ConfigError::new("quarantine", "set for all sessions or none", "for some"));
+        }
         if timeout > options.lease / 10 || timeout < Duration::from_millis(1) {
             let given = format!("{timeout:?}");
             return Err(ConfigError::new("node_timeout", "1 ms to a tenth of the lease", given));
         }
         let node = |session: &Session| {
-            let spec = Spec::new(&multi::QUORUM, session.prefix(), name.clone(), options.clone())?;
+            let spec = Spec::new(
+                &multi::QUORUM,
+                session.prefix(),
+                name.clone(),
+                session.fit(options.clone()),
+            )?;
             let request = Request::new(session, Arc::new(spec));
             Ok(Node { request, distinct: false.into(), silent: false.into() })
         };

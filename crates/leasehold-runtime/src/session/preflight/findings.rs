@@ -26,6 +26,8 @@ pub enum Subject {
     Renewals,
     /// The memory that the fencing tokens of unused locks take.
     Memory,
+    /// Whether the server is fit for the session's [`quarantine`](crate::SessionBuilder::quarantine), if it has one.
+    Quarantine,
 }
 
 /// How bad a finding is.

@@ -1,0 +1,114 @@
+//! The holds of a session with a quarantine that wait for their confirmation (I24).
+//!
+//! The worker asks for all of them at once, over a connection for nothing else, because `WAIT` blocks it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Notify, oneshot};
+
+use super::hold_state::HoldState;
+use crate::backend::{Failure, Router};
+use crate::clock::{Moment, now};
+use crate::error::{BackendError, BackendErrorKind, rounded};
+use crate::mutex::Mutex;
+use crate::options::Quarantine;
+
+pub(crate) struct Gate {
+    pub(crate) quarantine: Quarantine,
+    pub(crate) router: Router,
+    /// Wakes the worker.
+    pub(crate) knocked: Notify,
+    waiting: Mutex<Vec<Ask>>,
+    seen: Mutex<Seen>,
+}
+
+/// What the last replies have shown. It explains errors, and decides nothing.
+#[derive(Default)]
+struct Seen {
+    /// The beginning of the marker on the server's clock, and the end of its quarantine on ours.
+    marker: Option<(u64, Moment)>,
+    /// How many replicas confirmed the last write, if they were too few.
+    too_few: Option<u64>,
+}
+
+/// A renewal that has to be confirmed.
+pub(crate) struct Ask {
+    pub(crate) state: Arc<HoldState>,
+    pub(crate) lease: Duration,
+    /// The hold is about to get its guard, so the marker has to be old enough.
+    pub(crate) is_new: bool,
+    pub(crate) reply: oneshot::Sender<Result<(), Unconfirmed>>,
+}
+
+/// Why the deadline of a hold has not moved.
+pub(crate) enum Unconfirmed {
+    /// The hold has ended.
+    Gone,
+    /// The quarantine lasts this much longer.
+    Young(Duration),
+    /// Only this many replicas have the renewal.
+    TooFew(u64),
+    Failed(Failure),
+}
+
+impl Unconfirmed {
+    /// For errors that have no variant for each cause.
+    pub(crate) fn into_error(self) -> BackendError {
+        use BackendErrorKind::{Quarantined, Server, Unreachable};
+        match self {
+            Self::Gone => BackendError::new(Server, "the hold ended before it was confirmed"),
+            Self::Young(left) => {
+                BackendError::new(Quarantined, format!("try again in {:?}", rounded(left)))
+            }
+            Self::TooFew(_) => {
+                BackendError::new(Unreachable, "no majority of the servers has confirmed it")
+            }
+            Self::Failed(failure) => failure.error,
+        }
+    }
+}
+
+impl Gate {
+    pub(crate) fn new(quarantine: Quarantine, router: Router) -> Self {
+        let (knocked, waiting, seen) = Default::default();
+        Self { quarantine, router, knocked, waiting, seen }
+    }
+
+    /// Has the worker renew and confirm a hold, once. The worker moves its deadline.
+    pub(crate) async fn ask(
+        &self,
+        state: &Arc<HoldState>,
+        lease: Duration,
+        is_new: bool,
+    ) -> Result<(), Unconfirmed> {
+        let (reply, answer) = oneshot::channel();
+        self.waiting.lock().push(Ask { state: state.clone(), lease, is_new, reply });
+        self.knocked.notify_one();
+        answer.await.unwrap_or(Err(Unconfirmed::Gone))
+    }
+
+    /// Everybody who waits now. I3: a hold that is being released is not renewed.
+    pub(crate) fn take_waiting(&self) -> Vec<Ask> {
+        let mut waiting = std::mem::take(&mut *self.waiting.lock());
+        waiting.retain(|ask| !ask.reply.is_closed() && ask.state.is_held());
+        waiting
+    }
+
+    /// Returns whether this marker is news.
+    pub(crate) fn saw_marker(&self, since_us: u64, left: Duration) -> bool {
+        let before = self.seen.lock().marker.replace((since_us, now().plus(left)));
+        before.is_none_or(|(known_us, _)| known_us != since_us)
+    }
+
+    pub(crate) fn saw_replicas(&self, too_few: Option<u64>) {
+        self.seen.lock().too_few = too_few;
+    }
+
+    /// The known reason why nothing is granted at present, if there is one.
+    pub(crate) fn hindrance(&self) -> Option<Unconfirmed> {
+        let seen = self.seen.lock();
+        let left = seen.marker.map(|(_, end)| end.left()).filter(|left| !left.is_zero());
+        left.map(Unconfirmed::Young).or(seen.too_few.map(Unconfirmed::TooFew))
+    }
+}

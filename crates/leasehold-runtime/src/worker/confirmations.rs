@@ -1,0 +1,142 @@
+//! Confirms the renewals of a session with a quarantine, all that wait in one pipeline (I24).
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use leasehold_lua::reply::RenewReply;
+use leasehold_lua::{Call, Reply};
+
+use super::renewals::LARGEST_BATCH;
+use crate::backend::Failure;
+use crate::clock::{Moment, now};
+use crate::error::{BackendError, LostReason};
+use crate::handle::Core;
+use crate::ops::{Shown, left_at, show};
+use crate::options::whole_ms;
+use crate::state::{Ask, Evidence, Gate, Unconfirmed};
+
+/// One hold that is about to end must not cut the confirmation of all others short.
+const LEAST_PATIENCE: Duration = Duration::from_millis(50);
+
+/// Serves the gate for as long as the session lasts. After a reconnection it reads the marker unasked, so that a
+/// quarantine begins with the failover, and not with the next acquire.
+pub(super) async fn serve(core: Arc<Core>) {
+    let Some(gate) = &core.gate else { return };
+    loop {
+        let is_back = tokio::select! {
+            biased;
+            () = gate.knocked.notified() => false,
+            () = core.came_back.notified() => true,
+        };
+        let asks = gate.take_waiting();
+        if is_back || !asks.is_empty() {
+            confirm(&core, gate, asks).await;
+        }
+    }
+}
+
+async fn confirm(core: &Core, gate: &Gate, asks: Vec<Ask>) {
+    // Half of what the most urgent hold has left, so that another attempt is possible.
+    let left = asks.iter().map(|ask| ask.state.deadline().left()).min().unwrap_or(Duration::MAX);
+    let within = (left / 2).max(LEAST_PATIENCE).min(core.settings.timeouts.response);
+    let (calls, groups) = sort_into_calls(gate, asks);
+    core.counters.renewals.fetch_add(calls.len() as u64, Ordering::Relaxed);
+    let sent = now();
+    let shown = show(core, gate, &gate.router, calls, within).await;
+    let acknowledged =
+        shown.as_ref().ok().and_then(|shown| shown.replicas).filter(|_| !groups.is_empty());
+    let too_few = acknowledged.filter(|count| *count < gate.quarantine.replicas().into());
+    gate.saw_replicas(too_few);
+    if too_few.is_some() {
+        core.topology.doubt(); // The replicas may follow another server by now.
+    }
+    for (at, group) in groups.into_iter().enumerate() {
+        let read = shown
+            .as_ref()
+            .map_err(Failure::clone)
+            .and_then(|it| Ok((it, decode(it.renewals.get(at), group.len())?)));
+        for (place, ask) in group.into_iter().enumerate() {
+            let verdict = match &read {
+                Ok((shown, (at_us, answers))) => {
+                    Confirmation { core, gate, shown, sent, at_us: *at_us }
+                        .settle(&ask, &answers[place])
+                }
+                Err(failure) => Err(Unconfirmed::Failed(failure.clone())),
+            };
+            drop(ask.reply.send(verdict)); // Its caller may have given up.
+        }
+    }
+}
+
+/// Returns the calls, and the holds that each of them renews.
+fn sort_into_calls(gate: &Gate, mut asks: Vec<Ask>) -> (Vec<Call>, Vec<Vec<Ask>>) {
+    asks.sort_by_cached_key(|ask| ask.state.plan.renew(1).script.name());
+    let (mut calls, mut groups): (Vec<Call>, Vec<Vec<Ask>>) = (Vec::new(), Vec::new());
+    for ask in asks {
+        let call = ask.state.plan.renew(whole_ms(ask.lease.min(gate.quarantine.lease)).max(1));
+        match calls.last_mut().zip(groups.last_mut()) {
+            Some((last, group))
+                if last.script.name() == call.script.name() && group.len() < LARGEST_BATCH =>
+            {
+                last.join(&call);
+                group.push(ask);
+            }
+            Some(_) | None => {
+                calls.push(call);
+                groups.push(vec![ask]);
+            }
+        }
+    }
+    (calls, groups)
+}
+
+fn decode(reply: Option<&Reply>, count: usize) -> Result<(u64, Vec<RenewReply>), Failure> {
+    let decoded = reply.and_then(|reply| RenewReply::decode(reply).ok());
+    let decoded = decoded.filter(|(_, answers)| answers.len() == count);
+    decoded.ok_or_else(|| {
+        Failure::unreadable(BackendError::unexpected("its reply has an unknown layout"))
+    })
+}
+
+/// A pipeline that was answered, and the server's time when one of its calls ran.
+struct Confirmation<'a> {
+    core: &'a Core,
+    gate: &'a Gate,
+    shown: &'a Shown,
+    sent: Moment,
+    at_us: u64,
+}
+
+impl Confirmation<'_> {
+    fn settle(&self, ask: &Ask, answer: &RenewReply) -> Result<(), Unconfirmed> {
+        let quarantine = self.gate.quarantine;
+        let lost = |reason| {
+            ask.state.lose(reason);
+            Err(Unconfirmed::Gone)
+        };
+        let (token, left_ms) = match answer {
+            RenewReply::Renewed { token, left_ms } => (*token, *left_ms),
+            RenewReply::NotHeld { why } => return lost(LostReason::of(*why)),
+            RenewReply::Refused { error } if error.contains("WRONGTYPE") => {
+                return lost(LostReason::NotOwner);
+            }
+            RenewReply::Refused { error } => {
+                return Err(Unconfirmed::Failed(Failure::caught_by_script(error)));
+            }
+        };
+        let left = left_at(quarantine, self.shown.marker, self.at_us);
+        if ask.is_new && !left.is_zero() {
+            return Err(Unconfirmed::Young(left));
+        }
+        // Without a marker nothing was written, but now there is one.
+        let replicas =
+            self.shown.replicas.ok_or_else(|| Unconfirmed::Failed(Failure::timed_out()))?;
+        if replicas < quarantine.replicas().into() {
+            return Err(Unconfirmed::TooFew(replicas));
+        }
+        let deadline = self.core.deadline(self.sent, left_ms, ask.lease.min(quarantine.lease));
+        let evidence = if ask.is_new { Evidence::Gate } else { Evidence::Majority };
+        ask.state.move_deadline(token, deadline, evidence).then_some(()).ok_or(Unconfirmed::Gone)
+    }
+}
