@@ -1,6 +1,7 @@
 //! Opens the session.
 
 mod mapping;
+mod quarantine;
 mod tls;
 
 use std::time::Duration;
@@ -10,6 +11,7 @@ use clap::builder::FalseyValueParser;
 use leasehold::{ConfigError, Event, Server, Session, SessionBuilder};
 
 use self::mapping::Rule;
+use self::quarantine::Quarantine;
 use self::tls::Tls;
 use crate::failure::Failure;
 use crate::messages::say;
@@ -62,6 +64,10 @@ pub(crate) struct Connection {
         global = true
     )]
     mappings: Vec<Rule>,
+    /// Allow no second holder after a failover, a restart or an eviction: the number of servers (the primary and all
+    /// replicas) and the longest lease, such as 3,15s. Every process needs the same numbers
+    #[arg(long, value_name = "SERVERS,TIME", env = "LEASEHOLD_QUARANTINE", global = true)]
+    quarantine: Option<Quarantine>,
     /// How long connecting may take
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = times::parse, global = true)]
     connect_timeout: Duration,
@@ -77,12 +83,21 @@ impl Connection {
         let builder = self.builder()?.prefix(&self.prefix).connect_timeout(self.connect_timeout);
         let rules = self.mappings.clone();
         let builder = builder.map_addresses(move |host, port| mapping::apply(&rules, host, port));
+        let builder = match self.quarantine.and_then(|it| it.0) {
+            Some((servers, lease)) => builder.quarantine(servers, lease),
+            None => builder,
+        };
         let builder = builder.on_event(|event| {
             if let Event::LimitDiffers { name, server, .. } = event {
                 say(format!("\"{name}\" keeps its limit of {server}"));
             }
         });
         Ok(Box::pin(builder.connect()).await?)
+    }
+
+    /// The longest lease that `--quarantine` allows.
+    pub(crate) fn longest_lease(&self) -> Duration {
+        self.quarantine.and_then(|it| it.0).map_or(Duration::MAX, |(_, lease)| lease)
     }
 
     fn builder(&self) -> Result<SessionBuilder, Failure> {

@@ -108,7 +108,7 @@ impl fmt::Display for Failure {
 }
 
 /// The options of the library, and the flags that set them.
-const FLAGS: [(&str, &str); 8] = [
+const FLAGS: [(&str, &str); 9] = [
     ("connect_timeout", "--connect-timeout"),
     ("expires_after", "--expires"),
     ("hold_at_least", "--at-least"),
@@ -117,6 +117,7 @@ const FLAGS: [(&str, &str); 8] = [
     ("label", "--label"),
     ("lease", "--ttl"),
     ("prefix", "--prefix"),
+    ("quarantine", "--quarantine"),
 ];
 
 impl From<ConfigError> for Failure {

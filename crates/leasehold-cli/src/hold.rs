@@ -128,7 +128,7 @@ pub(crate) async fn semaphore(connection: &Connection, it: Semaphore) -> Result<
 
 /// Runs a command in each term as the leader, and returns its exit code as soon as it ends by itself.
 pub(crate) async fn lead(connection: &Connection, lead: Lead) -> Result<u8, Failure> {
-    let mut work = Work::new(&lead.common, Duration::ZERO, Patience::Standby)?;
+    let mut work = Work::new(connection, &lead.common, Duration::ZERO, Patience::Standby)?;
     let session = work.supervisor.wait_for(connection.open()).await?;
     let claim = work.claim(&session, Wanted::Lock(LockKind::Mutex))?;
     let ended = loop {
@@ -146,7 +146,7 @@ async fn once(
     wait: &Wait,
     wanted: Wanted,
 ) -> Result<u8, Failure> {
-    let mut work = Work::new(common, wait.at_least, Patience::None)?;
+    let mut work = Work::new(connection, common, wait.at_least, Patience::None)?;
     let session = work.supervisor.wait_for(connection.open()).await?;
     let claim = work.claim(&session, wanted)?;
     let limit = if wait.nonblock { Some(Duration::ZERO) } else { wait.wait };
@@ -176,18 +176,31 @@ struct Work<'a> {
 
 impl<'a> Work<'a> {
     /// Checks everything. Nothing is sent yet.
-    fn new(common: &'a Common, at_least: Duration, patience: Patience) -> Result<Self, Failure> {
+    fn new(
+        connection: &Connection,
+        common: &'a Common,
+        at_least: Duration,
+        patience: Patience,
+    ) -> Result<Self, Failure> {
         let command = common.program.words()?;
         let fitting =
             TTL.max(common.grace.unwrap_or_default().saturating_mul(2)).min(common.max_hold);
-        let ttl = common.ttl.unwrap_or(fitting.max(Duration::from_millis(1)));
+        let longest = connection.longest_lease();
+        let ttl = common.ttl.unwrap_or(fitting.min(longest).max(Duration::from_millis(1)));
+        if common.ttl.is_some_and(|ttl| ttl > longest) {
+            return Err(Failure::usage("--ttl is longer than the lease of --quarantine"));
+        }
         let label = common.label.clone().unwrap_or_else(|| program::label(&command));
         let options = LockOptions::default().lease(ttl).hold_at_most(common.max_hold);
         let options = options.hold_at_least(at_least).label(label);
         Spec::new(&VERBS, b"", name(&common.name)?, options.clone())?;
         let grace = common.grace.unwrap_or(GRACE.min(ttl / 4));
         if grace > ttl / 2 {
-            let flag = if common.ttl.is_some() { "--ttl" } else { "--max-hold" };
+            let flag = match common.ttl {
+                Some(_) => "--ttl",
+                None if ttl == longest => "the lease of --quarantine",
+                None => "--max-hold",
+            };
             return Err(Failure::usage(format!("--grace is longer than half of {flag}")));
         }
         Ok(Self { supervisor: Supervisor::new(patience)?, common, command, options, ttl, grace })

@@ -75,3 +75,33 @@ fn errors_and_help_contain_no_password() {
         assert!(!out.is_empty() || !said.is_empty());
     }
 }
+
+#[test]
+fn quarantine_delays_only_the_first_run() {
+    let server = Server::start();
+    let run = |quarantine, flags: &[&str]| {
+        let script = ["-c", "echo $LEASEHOLD_TTL_MS"];
+        crate::ended(
+            &server,
+            &[&["lock", "a", "--quarantine", quarantine], flags, &script].concat(),
+        )
+    };
+    let (code, _, said) = run("1,3s", &["-n"]);
+    assert!(
+        code == 75 && said.contains("in quarantine") && said.contains("try again in"),
+        "{said}"
+    );
+    for flags in [&[][..], &["-n"]] {
+        let (code, printed, said) = run("1,3s", flags);
+        assert_eq!((code, printed.trim()), (0, "3000"), "{said}");
+    }
+    for (quarantine, flags, expected, cause) in [
+        ("1,3s", &["--ttl", "4"][..], 64, "--ttl is longer than the lease of --quarantine"),
+        ("3s", &[], 64, "such as 3,15s"),
+        ("0,3s", &[], 64, "--quarantine must be for at least one server"),
+        ("1,4s", &[], 69, "use these numbers"),
+    ] {
+        let (code, _, said) = run(quarantine, flags);
+        assert!(code == expected && said.contains(cause), "{said}");
+    }
+}
