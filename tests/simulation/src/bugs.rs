@@ -15,6 +15,8 @@ pub struct ScriptBug {
     pub primitive: Primitive,
     /// The servers that they have to use.
     pub topology: Topology,
+    /// Whether they need a quarantine.
+    pub needs_quarantine: bool,
     pub(crate) from: &'static str,
     pub(crate) to: &'static str,
 }
@@ -25,7 +27,23 @@ const fn bug(
     from: &'static str,
     to: &'static str,
 ) -> ScriptBug {
-    ScriptBug { name, primitive, topology: Topology::simplest_for(primitive), from, to }
+    ScriptBug {
+        name,
+        primitive,
+        topology: Topology::simplest_for(primitive),
+        needs_quarantine: false,
+        from,
+        to,
+    }
+}
+
+const fn marker_bug(
+    topology: Topology,
+    name: &'static str,
+    from: &'static str,
+    to: &'static str,
+) -> ScriptBug {
+    ScriptBug { topology, needs_quarantine: true, ..bug(Mutex, name, from, to) }
 }
 
 /// All bugs in scripts.
@@ -190,6 +208,14 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
              if is_notified then announce('PUBLISH',",
         )
     },
+    marker_bug(Topology::Single, "marker-overlooks-evictions", " evicted_keys", ""),
+    marker_bug(
+        Topology::Sentinel,
+        "marker-overlooks-new-replicas",
+        " sync_full sync_partial_ok",
+        "",
+    ),
+    marker_bug(Topology::Single, "marker-is-born-old", "'since', now_text", "'since', '1'"),
 ];
 
 impl ScriptBug {

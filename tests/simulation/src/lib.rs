@@ -28,7 +28,7 @@ pub use marks::RARE;
 pub use network::{Delays, Network};
 pub use primitive::Primitive;
 pub use process::Process;
-pub use run::{Report, run, run_with};
+pub use run::{Report, SEEDS_PER_QUARANTINE, run, run_with};
 pub use server::{Loss, Server};
 pub use simulate::simulate;
 pub use topology::Topology;

@@ -2,7 +2,7 @@
 //! it.
 
 /// All situations that `leasehold-runtime`, the checker or a server reports.
-pub const RARE: [&str; 8] = [
+pub const RARE: [&str; 9] = [
     "a push arrived for nobody",
     "a cancel met a grant",
     "a grant ran out before its waiter heard of it",
@@ -11,4 +11,5 @@ pub const RARE: [&str; 8] = [
     "a call followed ASK",
     "a promotion lost a grant or a renewal",
     "a former primary had a hold",
+    "a wait ended in a quarantine",
 ];

@@ -32,6 +32,9 @@ const TIME_LIMIT: Duration = Duration::from_secs(200);
 /// One of this many runs also has a client that is far away from the servers.
 const RUNS_PER_DISTANT_CLIENT: u32 = 10;
 
+/// In the runs of seeds that are multiples of this, the clients have a quarantine.
+pub const SEEDS_PER_QUARANTINE: u64 = 5;
+
 /// The result of a run.
 #[derive(Debug)]
 pub struct Report {
@@ -77,12 +80,19 @@ fn run_one(
     simulate(seed, move || async move {
         let start = Instant::now();
         let mut seeds = fastrand::Rng::with_seed(seed);
-        let drawn = Primitive::draw(&mut seeds);
-        let (primitive, topology) = given.unwrap_or((drawn, Topology::draw(drawn, &mut seeds)));
+        let wants_quarantine = seed.is_multiple_of(SEEDS_PER_QUARANTINE);
+        let drawn = draw_setting(wants_quarantine, &mut seeds);
+        let (primitive, topology) = given.unwrap_or(drawn);
         let clients = seeds.usize(2..=max_clients(primitive));
+        let is_busy = seeds.bool();
+        let quarantine = (wants_quarantine && allows_quarantine((primitive, topology)))
+            .then(|| Duration::from_secs(if is_busy || seeds.bool() { 1 } else { 5 }));
         let world =
-            World { is_busy: seeds.bool(), ..World::new(primitive, topology, seed, with_log) };
-        log!(world, "{clients} clients use the {primitive:?}, topology {topology:?}");
+            World { is_busy, quarantine, ..World::new(primitive, topology, seed, with_log) };
+        log!(
+            world,
+            "{clients} clients use the {primitive:?}, topology {topology:?}, quarantine {quarantine:?}"
+        );
         let _log = tracing::subscriber::set_default(world.user_log.clone());
         let servers = world.deployment.servers();
         if let Some(bug) = bug {
@@ -107,7 +117,39 @@ fn run_one(
     })
 }
 
+fn allows_quarantine((primitive, topology): (Primitive, Topology)) -> bool {
+    primitive != Primitive::Latch && topology != Topology::Cluster
+}
+
+fn draw_setting(for_quarantine: bool, seeds: &mut fastrand::Rng) -> (Primitive, Topology) {
+    loop {
+        let primitive = Primitive::draw(seeds);
+        let drawn = (primitive, Topology::draw(primitive, seeds));
+        // A quarantine has more to prove with replicas.
+        if !for_quarantine
+            || allows_quarantine(drawn) && (drawn.1 != Topology::Single || seeds.bool())
+        {
+            return drawn;
+        }
+    }
+}
+
+/// Lets the first quarantine of each server pass.
+async fn sit_out(world: &World, longest: Duration) {
+    world.checker.expect_quarantine();
+    let connect = async {
+        for number in 0..world.deployment.sessions() {
+            drop(world.session(number).connect().await.expect("a healthy server"));
+        }
+    };
+    Box::pin(Process::new("first client", &world.network).run(connect)).await;
+    sleep(longest * 2).await;
+}
+
 async fn run_clients(world: &World, count: usize, mut seeds: fastrand::Rng) {
+    if let Some(longest) = world.quarantine {
+        sit_out(world, longest).await;
+    }
     let start = Instant::now();
     let work = Duration::from_secs(*seeds.choice(&WORK).expect("the list is not empty"));
     let mut clients = JoinSet::new();

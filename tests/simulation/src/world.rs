@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_runtime::simulation;
+use leasehold_runtime::{SessionBuilder, simulation};
 
 use crate::checker::Checker;
 use crate::lock_state::{LOCKS, LockState};
@@ -25,6 +25,8 @@ pub(crate) struct World {
     pub(crate) is_busy: bool,
     /// Whether most processes have a `fence_memory` of zero.
     pub(crate) forgets_tokens: bool,
+    /// The longest lease, if the clients have a quarantine.
+    pub(crate) quarantine: Option<Duration>,
     pub(crate) network: Network,
     pub(crate) deployment: Arc<Deployment>,
     /// For the faults, the server that the next fault affects. Of independent servers, the checker reads this one.
@@ -48,6 +50,7 @@ impl World {
             primitive,
             is_busy: false,
             forgets_tokens: seed.is_multiple_of(7),
+            quarantine: None,
             network,
             server: deployment.servers()[0].clone(),
             deployment,
@@ -66,6 +69,21 @@ impl World {
             server.after_each_change(move |time| world.check_change(&changed, time));
         }
         world
+    }
+
+    /// Prepares one of the sessions that use the lock.
+    pub(crate) fn session(&self, number: usize) -> SessionBuilder {
+        let builder = self.deployment.session(number);
+        let servers = if self.replicated().is_some() { 3 } else { 1 };
+        match self.quarantine {
+            Some(longest) => builder.quarantine(servers, longest),
+            None => builder,
+        }
+    }
+
+    /// This lease, or the longest one that is allowed.
+    pub(crate) fn allowed(&self, lease: Duration) -> Duration {
+        self.quarantine.map_or(lease, |longest| lease.min(longest))
     }
 
     pub(crate) fn cluster(&self) -> Option<&Cluster> {

@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use leasehold_simulation::{Primitive, SCRIPT_BUGS, ScriptBug, Topology, run_with};
+use leasehold_simulation::{
+    Primitive, SCRIPT_BUGS, SEEDS_PER_QUARANTINE, ScriptBug, Topology, run_with,
+};
 
 /// The number of seeds to try for each bug. They take one to three minutes on two cores.
 const SEEDS: u64 = 2000;
@@ -17,17 +19,18 @@ fn main() -> ExitCode {
     let missed = match *arguments {
         [] => SCRIPT_BUGS.iter().filter(|bug| !catch_script_bug(bug)).count(),
         ["--patched", name, setting] => {
-            let setting = read_setting(setting);
+            let plain = setting.strip_suffix(", Quarantine");
+            let setting = read_setting(plain.unwrap_or(setting));
             let setting =
                 setting.unwrap_or_else(|| panic!("{name}: unknown primitive or topology"));
-            usize::from(!catch(name, setting, None))
+            usize::from(!catch(name, setting, plain.is_some(), None))
         }
         [name] => {
             let bug = SCRIPT_BUGS.iter().find(|bug| bug.name == name);
             let bug = bug.unwrap_or_else(|| panic!("unknown bug: {name}"));
             usize::from(!catch_script_bug(bug))
         }
-        _ => panic!("usage: bugs [NAME | --patched NAME PRIMITIVE[, TOPOLOGY]]"),
+        _ => panic!("usage: bugs [NAME | --patched NAME PRIMITIVE[, TOPOLOGY][, Quarantine]]"),
     };
     if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -42,7 +45,7 @@ fn read_setting(text: &str) -> Option<(Primitive, Topology)> {
 
 fn catch_script_bug(bug: &'static ScriptBug) -> bool {
     assert!(bug.fits(), "{}: no script contains the text to replace", bug.name);
-    catch(bug.name, (bug.primitive, bug.topology), Some(bug))
+    catch(bug.name, (bug.primitive, bug.topology), bug.needs_quarantine, Some(bug))
 }
 
 /// Runs seeds until the checker finds a broken promise, and prints it. Without a [`ScriptBug`], the clients of this
@@ -50,6 +53,7 @@ fn catch_script_bug(bug: &'static ScriptBug) -> bool {
 fn catch(
     name: &str,
     (primitive, topology): (Primitive, Topology),
+    needs_quarantine: bool,
     bug: Option<&'static ScriptBug>,
 ) -> bool {
     let start = Instant::now();
@@ -61,6 +65,7 @@ fn catch(
             if seed > SEEDS {
                 return;
             }
+            let seed = if needs_quarantine { seed * SEEDS_PER_QUARANTINE } else { seed };
             if let Some(problem) = run_with(primitive, topology, bug, seed).problem {
                 caught.lock().expect("nobody panics").get_or_insert((seed, problem));
             }

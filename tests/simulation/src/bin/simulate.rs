@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-use leasehold_simulation::{Primitive, RARE, Report, Topology, report_if_asked, run, run_isolated};
+use leasehold_simulation::{
+    Primitive, RARE, Report, SEEDS_PER_QUARANTINE, Topology, report_if_asked, run, run_isolated,
+};
 
 /// The number of log lines to print after a search that found a problem.
 const LAST_LINES: usize = 40;
@@ -23,13 +25,16 @@ fn main() -> ExitCode {
     }
     let number = |text: &str| text.parse::<u64>().ok();
     match *arguments {
-        [] => search(Duration::from_secs(60)),
+        [] => search(Duration::from_secs(60), 1),
         ["--seconds", text] if number(text).is_some() => {
-            search(Duration::from_secs(number(text).unwrap_or_default()))
+            search(Duration::from_secs(number(text).unwrap_or_default()), 1)
+        }
+        ["--seconds", text, "--quarantine"] if number(text).is_some() => {
+            search(Duration::from_secs(number(text).unwrap_or_default()), SEEDS_PER_QUARANTINE)
         }
         ["--seed", text] if number(text).is_some() => replay(number(text).unwrap_or_default()),
         _ => {
-            eprintln!("usage: simulate [--seconds N | --seed S]");
+            eprintln!("usage: simulate [--seconds N [--quarantine] | --seed S]");
             ExitCode::from(64)
         }
     }
@@ -64,8 +69,8 @@ struct Summary {
     topologies: BTreeMap<Topology, u64>,
 }
 
-/// Runs new seeds on every core. If some of them break a promise, prints the end of the shortest log.
-fn search(time: Duration) -> ExitCode {
+/// Runs new seeds on every core, those that are multiples of `step`. If some of them break a promise, prints the end of the shortest log.
+fn search(time: Duration, step: u64) -> ExitCode {
     let start = Instant::now();
     let next = AtomicU64::new(new_seed());
     let summary = Mutex::new(Summary::default());
@@ -74,7 +79,7 @@ fn search(time: Duration) -> ExitCode {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
                 while start.elapsed() < time {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
+                    let seed = next.fetch_add(step, Ordering::Relaxed);
                     let report = run_isolated(&program, seed);
                     summary.lock().expect("no thread panics").add(seed, report);
                 }

@@ -38,6 +38,10 @@ impl Checker {
         if !lock.holds.is_empty() {
             mark("a former primary had a hold");
         }
+        self.note_taken_away(&lock);
+        for (_, hold) in &lock.holds {
+            self.state.lock().limits.entry(hold.owner.clone()).or_insert(lock.limit);
+        }
         let labels = lock.holds.into_iter().map(|(label, _)| label);
         self.excuse_overlap(labels.clone());
         self.state.lock().excuses.deposed.extend(labels);

@@ -71,6 +71,9 @@ impl Checker {
         if matches!(error, AcquireError::Closed { .. }) {
             return self.fail(format_args!("the session of {label} is closed before its shutdown"));
         }
+        if matches!(error, AcquireError::Quarantined { .. }) {
+            return self.quarantined(label);
+        }
         let AcquireError::Backend { source, .. } = error else { return };
         let lacks_right = self.state.lock().excuses.lacks_right;
         let is_excused = (source.kind() == BackendErrorKind::NoPermission && lacks_right)

@@ -68,7 +68,7 @@ impl Checker {
     fn check_together(&self, mut grants: BTreeMap<(String, String), Grant>) {
         let limit = {
             let state = self.state.lock();
-            grants.retain(|(label, _), _| !state.excuses.forgotten.contains(label));
+            grants.retain(|(label, _), _| !state.may_overlap(label));
             let limits = grants.values().filter_map(|grant| state.limits.get(&grant.owner));
             limits.max().copied().unwrap_or_default()
         };

@@ -14,6 +14,7 @@ mod latch;
 mod leftovers;
 mod limit;
 mod order;
+mod quarantine;
 mod release;
 mod session;
 mod suspend;
@@ -71,6 +72,7 @@ struct State {
     stalling: BTreeSet<String>,
     latch: Latch,
     ticks: Ticks,
+    quarantine: quarantine::Quarantine,
     excuses: Excuses,
     free_since: Option<Instant>,
 }
@@ -156,6 +158,7 @@ impl Checker {
             stalling: BTreeSet::new(),
             latch: Latch::default(),
             ticks: Ticks::default(),
+            quarantine: quarantine::Quarantine::default(),
             excuses,
             free_since: None,
         };
@@ -174,6 +177,7 @@ impl Checker {
         self.holds_exist(&lock);
         self.check_given_up(&lock);
         self.check_limit(&lock);
+        self.note_taken_away(&lock);
         let State { lock: known, limits, excuses, .. } = &mut *self.state.lock();
         // A hold that was taken away may overlap with the next one, because its client learns of the end later.
         let taken = before.holds.iter().filter(|(_, hold)| lock.taken_away.contains(&hold.id));

@@ -20,7 +20,7 @@ impl Checker {
             // A full server needs an operator, so its refusal is final.
             source.kind() != BackendErrorKind::OutOfMemory
         } else {
-            matches!(error, AcquireError::TimedOut { .. })
+            matches!(error, AcquireError::TimedOut { .. } | AcquireError::Quarantined { .. })
         };
         // A suspend counts towards the wait.
         let suspended = self.suspended_since(Instant::now() + left - LONGEST_WAIT);

@@ -81,7 +81,7 @@ impl Client {
         let request = self.draw_request();
         let (options, absence) = match self.one_in(4) {
             true if !request.is_fixed => {
-                let absence = self.one_of(&[300, 3_000]);
+                let absence = self.lease_of(&[300, 3_000]);
                 (request.options.clone().lease(absence), absence)
             }
             true | false => (request.options.clone(), Duration::ZERO),

@@ -113,7 +113,8 @@ impl Client {
     }
 
     async fn extend<M: Mode>(&mut self, held: &Held<M>) {
-        let (label, by, since) = (&held.label, self.one_of(&[100, 2_000, 10_000]), Instant::now());
+        let (label, by, since) =
+            (&held.label, self.lease_of(&[100, 2_000, 10_000]), Instant::now());
         let extended = self.run_or_drop(held.guard.extend(by)).await;
         log!(self.world, "{label}: extends its hold by {by:?}: {extended:?}");
         // Guards end one percent and some milliseconds early, in case the clocks differ.

@@ -201,6 +201,12 @@ impl Client {
         Duration::from_millis(*self.random.choice(all_ms).expect("the list is not empty"))
     }
 
+    /// Picks one of these leases, as far as it is allowed.
+    fn lease_of(&mut self, all_ms: &[u64]) -> Duration {
+        let lease = self.one_of(all_ms);
+        self.world.allowed(lease)
+    }
+
     /// Picks one of these numbers of milliseconds. In a busy run it is always `busy_ms`.
     fn one_of_or_busy(&mut self, all_ms: &[u64], busy_ms: u64) -> Duration {
         self.one_of(if self.world.is_busy { std::slice::from_ref(&busy_ms) } else { all_ms })
@@ -237,7 +243,7 @@ pub async fn drop_after<F: Future>(mut polls: u32, future: F) -> Option<F::Outpu
 async fn connect(world: &World, process: &Process, number: usize) -> Session {
     loop {
         let (listener, name) = (world.clone(), process.name().to_owned());
-        let mut builder = world.deployment.session(number);
+        let mut builder = world.session(number);
         if world.forgets_tokens && name != "client 2" {
             builder = builder.fence_memory(Duration::ZERO);
         }

@@ -33,7 +33,7 @@ impl Client {
         let request = self.draw_request();
         let label = &request.label;
         let options = QuorumOptions::default()
-            .each(request.options.clone().lease(self.one_of(&[300, 1_000, 5_000, 30_000])))
+            .each(request.options.clone().lease(self.lease_of(&[300, 1_000, 5_000, 30_000])))
             .node_timeout(Duration::from_millis(30));
         let lock = QuorumLock::with_options(&self.sessions, LOCK, options).expect("legal options");
         let Some(guard) = self.acquire(&request, "the quorum lock", &lock).await else { return };

@@ -75,6 +75,7 @@ impl Client {
     pub(super) fn draw_request(&mut self) -> Request {
         let label = self.next_label();
         let lease = self.one_of_or_busy(&[300, 1_000, 5_000, 30_000], 300);
+        let lease = self.world.allowed(lease);
         let mut options = LockOptions::default().label(&label).lease(lease);
         let is_fixed = self.one_in(10);
         if is_fixed {

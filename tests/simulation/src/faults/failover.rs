@@ -21,7 +21,8 @@ struct Failover {
     outage: Duration,
     /// The time from the failure to the promotion.
     detection: Duration,
-    /// The times from the promotion until the former primary, the address and each sentinel follow it.
+    /// The times from the promotion until the other replica, the former primary, the address and each sentinel follow it.
+    straggler: Duration,
     demotion: Duration,
     address: Duration,
     sentinels: Vec<Duration>,
@@ -36,12 +37,15 @@ enum Failure {
 }
 
 impl Faults {
-    /// Excuses nothing by itself.
+    /// Excuses nothing by itself, unless a quarantine needs the replicas.
     pub(super) fn lag(&mut self, span: Duration) {
         let Some(group) = self.world.replicated() else { return };
         for replica in group.replicas().iter().filter(|_| self.random.u32(0..3) > 0) {
             log!(self.world, "FAULT: the replica {} lags for {span:?}", replica.host());
             group.lag(replica, span);
+            if self.world.quarantine.is_some() {
+                self.world.checker.disturbed_for(span);
+            }
         }
     }
 
@@ -52,12 +56,16 @@ impl Faults {
         let Some(group) = world.replicated().filter(|_| self.is_in_place()) else { return };
         let failure = [Failure::None, Failure::Dies, Failure::Freezes][self.random.usize(0..3)];
         let lag = if self.random.u32(0..4) == 0 { self.part_of(span / 4) } else { Duration::ZERO };
+        // Two primaries excuse much, but not with a quarantine.
+        let is_split = self.random.u32(0..4) < if world.quarantine.is_some() { 3 } else { 1 };
+        let demotion = if is_split { span / 2 } else { Duration::ZERO };
         let failover = Failover {
+            straggler: if self.random.bool() { self.part_of(demotion) } else { Duration::ZERO },
             lag,
             failure,
             outage: self.part_of(span / 2),
             detection: self.part_of(span / 4),
-            demotion: if self.random.u32(0..4) == 0 { span / 2 } else { Duration::ZERO },
+            demotion,
             address: self.part_of(span / 2),
             sentinels: group.sentinels.iter().map(|_| self.part_of(span / 2)).collect(),
         };
@@ -88,6 +96,7 @@ impl Failover {
         } else {
             world.checker.two_primaries_until(Instant::now() + self.demotion);
             world.check_deposed();
+            steps.spawn(after(self.straggler, world.clone(), gather));
             steps.spawn(after(self.demotion, world.clone(), demote));
         }
         if self.sentinels.is_empty() {
@@ -120,6 +129,11 @@ fn promote(world: &World) {
         let now = world.lock_state();
         world.read(|data, _| world.checker.rolled_back(&before, now, data));
     }
+}
+
+fn gather(world: &World) {
+    log!(world, "the other replica follows the new primary");
+    group(world).gather();
 }
 
 fn demote(world: &World) {

@@ -143,7 +143,10 @@ impl Faults {
     fn draw_common_kinds(&mut self) -> Vec<(&'static str, Fault)> {
         let delays =
             *self.random.choice(&[0, 1, 2, 4, 8, DELAYS.len()]).expect("the list is not empty");
-        let losses = *self.random.choice(&[0, 0, 0, 0, 1, 2]).expect("the list is not empty");
+        // With a quarantine, they excuse no overlap.
+        let counts: &[_] =
+            if self.world.quarantine.is_some() { &[0, 1, 2] } else { &[0, 0, 0, 0, 1, 2] };
+        let losses = *self.random.choice(counts).expect("the list is not empty");
         let mut kinds = self.random.choose_multiple(DELAYS, delays);
         kinds.extend(self.random.choose_multiple(LOSSES, losses));
         kinds

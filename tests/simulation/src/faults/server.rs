@@ -108,6 +108,7 @@ impl Faults {
         let lock = self.world.lock_state();
         let all = lock.holds.into_iter().chain(lock.waiters);
         self.world.checker.excuse_overlap(all.map(|(label, _)| label));
+        self.world.checker.clock_set_forward();
         self.world.checker.lost_marks();
         self.world.checker.disturbed_for(Duration::ZERO);
         self.world.server.set_time(self.world.server.time() + span);

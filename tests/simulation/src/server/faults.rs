@@ -26,6 +26,9 @@ impl Server {
             state.cut(id);
         }
         state.redis.forget_scripts();
+        let run_id = state.run_id + 1;
+        state.run_id = run_id;
+        state.redis.set_run_id(run_id);
         state.down_until = Instant::now() + down;
     }
 

@@ -20,8 +20,8 @@ use crate::bugs::ScriptBug;
 use crate::network::{Connection, Link};
 use crate::shared::Shared;
 use clock::Clock;
-use role::Membership;
 pub(crate) use role::Role;
+use role::{Membership, Wait};
 pub(crate) use slots::{Slots, slot_of};
 pub(crate) use view::View;
 
@@ -44,6 +44,7 @@ pub struct Server(Shared<State>);
 #[derive(Debug)]
 struct State {
     redis: leasehold_testing::Server,
+    run_id: u64,
     clock: Shared<Clock>,
     membership: Membership,
     links: BTreeMap<ConnectionId, Link>,
@@ -85,8 +86,12 @@ impl std::fmt::Debug for Observer {
 
 impl Server {
     pub(crate) fn new(host: &str, seed: u64) -> Self {
+        let mut redis = leasehold_testing::Server::with_seed(seed);
+        let run_id = host.bytes().map(u64::from).sum::<u64>() << 32;
+        redis.set_run_id(run_id);
         Self(Shared::new(State {
-            redis: leasehold_testing::Server::with_seed(seed),
+            redis,
+            run_id,
             clock: Shared::new(Clock::new()),
             membership: Membership::new(host),
             links: BTreeMap::new(),
@@ -140,9 +145,28 @@ impl Server {
             self.0.lock().receive(id, &bytes);
             while self.0.lock().run_next(id) {
                 self.show_changes();
+                self.unblock(id).await;
             }
         }
         self.0.lock().disconnect(id);
+    }
+
+    /// The commands after a `WAIT` run only when it has replied.
+    async fn unblock(&self, id: ConnectionId) {
+        loop {
+            let wait = self.0.lock().membership.wait(id);
+            match wait {
+                None => return,
+                Some(Wait::Until(next)) => sleep_until(next).await,
+                Some(Wait::Over(reply)) => {
+                    let mut state = self.0.lock();
+                    state.record(id, '<', reply.as_bytes());
+                    state.links.get(&id).inspect(|link| link.to_process.write(reply.as_bytes()));
+                    return;
+                }
+            }
+            self.work(0).await;
+        }
     }
 
     /// Adds work for this many bytes, and waits until it is done.
@@ -237,11 +261,9 @@ impl State {
         let time = self.clock.lock().tick();
         self.redis.set_time(time);
         self.redis.set_full(Instant::now() < self.full_until);
-        let (membership, link) = (&mut self.membership, self.links.get(&id));
+        let membership = &mut self.membership;
         let has_run = self.redis.run_next_or(id, |words, data| {
-            let (reply, time) = membership.answer(id, words, data)?;
-            link.inspect(|link| link.to_process.silence_until(time));
-            Some(reply.into_bytes())
+            membership.answer(id, words, data).map(String::into_bytes)
         });
         if !has_run {
             return false;
@@ -264,6 +286,9 @@ impl State {
     /// Sends messages, and the reply to the connection that has called.
     fn send_outputs(&mut self, caller: Option<ConnectionId>) {
         while let Some(output) = self.redis.next_output() {
+            if output.bytes.is_empty() {
+                continue;
+            }
             self.record(output.connection, '<', &output.bytes);
             if let Some(id) = caller {
                 self.lose_reply(id, &output);

@@ -25,6 +25,15 @@ impl Server {
         state.redis.set_read_only(matches!(role, Role::Replica { .. }));
         state.membership.role = role;
         state.membership.relays.clear();
+        state.redis.set_replicas(0);
+    }
+
+    /// A replica no longer follows this server.
+    pub(crate) fn lose_replica(&self, replica: &Self) {
+        let (host, mut state) = (replica.host(), self.0.lock());
+        state.membership.relays.remove(&host);
+        let replicas = state.membership.relays.len();
+        state.redis.set_replicas(replicas);
     }
 
     /// From now on, the subscribers at `peer` also get the messages that are published here.
@@ -55,6 +64,11 @@ impl Server {
     pub(crate) fn follow(&self, primary: &Self) {
         self.set_role(Role::Replica { primary: primary.clone(), lags_until: Instant::now() });
         primary.relay_to(self);
+        self.0.lock().membership.is_replicated = true;
+        let mut state = primary.0.lock();
+        state.membership.is_replicated = true;
+        let replicas = state.membership.relays.len();
+        state.redis.set_replicas(replicas);
     }
 
     /// A replica gets nothing from its primary for a while.

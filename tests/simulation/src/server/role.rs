@@ -30,30 +30,52 @@ pub(super) struct Membership {
     pub(super) role: Role,
     /// The servers that get the messages of this one, by host: its replicas, or the other nodes of its cluster.
     pub(super) relays: BTreeMap<String, Relay>,
+    /// It has, or had, a primary or replicas.
+    pub(super) is_replicated: bool,
     /// The connections whose last command was `ASKING`.
     asking: BTreeSet<ConnectionId>,
+    /// The connections that `WAIT` blocks: for how many replicas, and until when.
+    waiting: BTreeMap<ConnectionId, (usize, Instant)>,
 }
 
-/// A reply in RESP, and the time when it is sent.
-pub(super) type Answer = (String, Instant);
+/// The state of a `WAIT`.
+pub(super) enum Wait {
+    /// Its reply, in RESP.
+    Over(String),
+    /// Ask again at this time.
+    Until(Instant),
+}
+
+/// A `WAIT` notices this soon that the replicas or the role have changed.
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
 impl Membership {
     pub(super) fn new(host: &str) -> Self {
-        let (relays, asking) = Default::default();
-        Self { host: host.to_owned(), role: Role::Primary, relays, asking }
+        let (relays, asking, waiting) = Default::default();
+        Self {
+            host: host.to_owned(),
+            role: Role::Primary,
+            is_replicated: false,
+            relays,
+            asking,
+            waiting,
+        }
     }
 
-    /// Answers a command if the reply depends on the role. Otherwise the server has to run it.
+    /// Answers a command if the reply depends on the role. Otherwise the server has to run it. The answer to a `WAIT` is
+    /// empty: see [`wait`](Self::wait).
     pub(super) fn answer(
         &mut self,
         connection: ConnectionId,
         words: &[&[u8]],
         data: &Data<'_>,
-    ) -> Option<Answer> {
+    ) -> Option<String> {
         let is_asking = self.asking.remove(&connection);
         let reply = match (&self.role, words) {
-            (Role::Primary, [b"WAIT", count, limit_ms]) if !self.relays.is_empty() => {
-                return Some(self.wait(number(count)?, Duration::from_millis(number(limit_ms)?)));
+            (Role::Primary, [b"WAIT", count, limit_ms]) if self.is_replicated => {
+                let until = Instant::now() + Duration::from_millis(number(limit_ms)?);
+                self.waiting.insert(connection, (number(count)?, until));
+                String::new()
             }
             (Role::Replica { .. }, [b"WAIT", ..]) => {
                 "-ERR WAIT cannot be used with replica instances.\r\n".to_owned()
@@ -73,16 +95,26 @@ impl Membership {
             }
             _ => return None,
         };
-        Some((reply, Instant::now()))
+        Some(reply)
     }
 
-    /// `WAIT` replies as soon as enough replicas have caught up, or at its limit.
-    fn wait(&self, count: usize, limit: Duration) -> Answer {
-        let mut caught_up: Vec<_> = self.relays.values().map(|relay| relay.held_until).collect();
-        caught_up.sort();
-        let (now, enough) = (Instant::now(), caught_up.get(count.saturating_sub(1)));
-        let time = enough.map_or(now + limit, |time| (*time).clamp(now, now + limit));
-        (format!(":{}\r\n", caught_up.partition_point(|replica| *replica <= time)), time)
+    /// `WAIT` replies as soon as enough replicas have caught up, or at its limit. `None` if the connection is not blocked.
+    pub(super) fn wait(&mut self, connection: ConnectionId) -> Option<Wait> {
+        let (now, (count, until)) = (Instant::now(), *self.waiting.get(&connection)?);
+        let lagging = self.relays.values().map(|relay| relay.held_until).filter(|end| *end > now);
+        let caught_up = self.relays.len() - lagging.clone().count();
+        let reply = match self.role {
+            Role::Primary if caught_up < count && now < until => {
+                return Some(Wait::Until(lagging.fold(until.min(now + LOOK_AGAIN), Instant::min)));
+            }
+            Role::Primary => format!(":{caught_up}\r\n"),
+            Role::Replica { .. } | Role::Shard(_) | Role::Sentinel { .. } => {
+                "-UNBLOCKED force unblock from blocking operation, instance state changed\r\n"
+                    .into()
+            }
+        };
+        self.waiting.remove(&connection);
+        Some(Wait::Over(reply))
     }
 }
 

@@ -27,11 +27,18 @@ struct State {
     replicas: Vec<(Server, Instant, Instant)>,
     /// A former primary that does not know yet that it was replaced.
     deposed: Option<Server>,
+    /// A replica that still follows it.
+    straggler: Option<Server>,
 }
 
 impl Replicated {
     pub(super) fn new(network: &Network, servers: Vec<Server>, sentinels: Vec<Server>) -> Self {
-        let state = State { primary: servers[0].clone(), replicas: Vec::new(), deposed: None };
+        let state = State {
+            primary: servers[0].clone(),
+            replicas: Vec::new(),
+            deposed: None,
+            straggler: None,
+        };
         let group =
             Self { servers, sentinels, network: network.clone(), state: Shared::new(state) };
         group.servers[1..].iter().for_each(|replica| group.add_replica(replica));
@@ -64,8 +71,8 @@ impl Replicated {
         }
     }
 
-    /// Promotes the replica that has received the most. The other one follows it. The former primary goes on by itself
-    /// until it is [demoted](Self::demote).
+    /// Promotes the replica that has received the most. The other one stays with the former primary until it is
+    /// [gathered](Self::gather), and that goes on until it is [demoted](Self::demote).
     pub(crate) fn promote(&self) {
         let (now, mut state) = (Instant::now(), self.state.lock());
         let mut replicas = std::mem::take(&mut state.replicas);
@@ -73,14 +80,21 @@ impl Replicated {
         let (promoted, ..) = replicas.pop().expect("there are replicas");
         promoted.catch_up();
         promoted.set_role(Role::Primary);
-        state.primary.set_role(Role::Primary);
+        state.primary.lose_replica(&promoted);
         state.deposed = Some(std::mem::replace(&mut state.primary, promoted));
-        drop(state);
-        replicas.iter().for_each(|(replica, ..)| self.add_replica(replica));
+        state.straggler = replicas.pop().map(|(replica, ..)| replica);
+    }
+
+    /// The other replica follows the new primary.
+    pub(crate) fn gather(&self) {
+        let Some(straggler) = self.state.lock().straggler.take() else { return };
+        self.deposed().inspect(|deposed| deposed.lose_replica(&straggler));
+        self.add_replica(&straggler);
     }
 
     /// Makes the former primary a replica. Sentinels also close its connections; a managed service leaves them open.
     pub(crate) fn demote(&self) {
+        self.gather();
         let Some(deposed) = self.state.lock().deposed.take() else { return };
         self.add_replica(&deposed);
         if !self.sentinels.is_empty() {
