@@ -21,6 +21,7 @@ mod failover;
 mod hand_over;
 mod load;
 mod primitives;
+mod quarantine;
 mod quorum;
 mod replicas;
 mod sentinel;

@@ -1,0 +1,85 @@
+//! With a quarantine, a lock has one holder whatever becomes of its servers (I24).
+
+mod histories;
+mod refusals;
+mod sentinel;
+
+use std::time::Duration;
+
+use leasehold::{AcquireError, Mutex, MutexGuard, Session, SessionBuilder};
+use leasehold_tests::scene::{TIMEOUT, run_command};
+use leasehold_tests::{Server, eventually};
+
+use crate::{SECOND, info};
+
+/// The longest lease.
+const LEASE: Duration = Duration::from_secs(2);
+
+fn builder(server: &Server, servers: u32) -> SessionBuilder {
+    Session::builder(server.url()).unwrap().connect_timeout(5 * SECOND).quarantine(servers, LEASE)
+}
+
+async fn lock_at(server: &Server, servers: u32) -> Mutex {
+    Mutex::new(&builder(server, servers).connect().await.unwrap(), "a").unwrap()
+}
+
+/// Waits for the end of the quarantine.
+async fn hold(lock: &Mutex) -> MutexGuard {
+    lock.acquire_within(TIMEOUT).await.unwrap()
+}
+
+fn start() -> Server {
+    Server::builder().arg("--repl-diskless-sync-delay", "0").start()
+}
+
+async fn attach(replica: &Server, port: u16) {
+    run_command(replica, &["REPLICAOF", "127.0.0.1", &port.to_string()]).await;
+}
+
+async fn follow(replica: &Server, port: u16) {
+    attach(replica, port).await;
+    let is_up = async || info(replica, "replication").await.contains("master_link_status:up");
+    eventually(TIMEOUT, "the replica follows", is_up).await;
+}
+
+async fn promote(replica: &Server) {
+    run_command(replica, &["REPLICAOF", "NO", "ONE"]).await;
+}
+
+#[tokio::test]
+async fn forgotten_holder_ends_before_the_next_one_begins() {
+    let forget = async |how: &str| {
+        let server = start();
+        let (one, two) = (lock_at(&server, 1).await, lock_at(&server, 1).await);
+        let first = hold(&one).await;
+        match how {
+            "restart" => server.restart(),
+            "flush" => server.flushall().await,
+            _ => {
+                run_command(&server, &["CONFIG", "SET", "maxmemory-policy", "volatile-ttl"]).await;
+                run_command(&server, &["CONFIG", "SET", "maxmemory", "1"]).await;
+                run_command(&server, &["CONFIG", "SET", "maxmemory", "0"]).await;
+            }
+        }
+        let refused = two.try_acquire().await.unwrap_err();
+        let AcquireError::Quarantined { retry_after, .. } = refused else {
+            panic!("{how}: {refused}")
+        };
+        assert!(!retry_after.is_zero() && retry_after <= LEASE, "{how}: {refused}");
+        let second = hold(&two).await;
+        assert!(second.is_held() && !first.is_held(), "{how}");
+    };
+    tokio::join!(forget("restart"), forget("flush"), forget("eviction"));
+}
+
+/// Each run is a new process, and none runs in between.
+#[tokio::test]
+async fn nightly_job_waits_only_once() {
+    let server = start();
+    hold(&lock_at(&server, 1).await).await.release().await.unwrap();
+    assert!(lock_at(&server, 1).await.try_acquire().await.unwrap().is_some());
+    let mut life = redis::cmd("TTL");
+    let life: u64 =
+        life.arg("lh1:quarantine").query_async(&mut server.connection().await).await.unwrap();
+    assert!(life > 31 * 24 * 3600, "{life}");
+}

@@ -1,0 +1,104 @@
+//! Where a quarantine could not keep its promise, it is refused with the remedy.
+
+use leasehold::rwlock::UpgradeError;
+use leasehold::{
+    AdoptError, BackendErrorKind, ConnectError, Event, Mutex, QuorumLock, RwLock, Session,
+    Severity, Subject,
+};
+use leasehold_tests::scene::{EventLog, TIMEOUT, run_command, session};
+use leasehold_tests::topology::start_together;
+
+use super::{LEASE, builder, follow, hold, start};
+use crate::shared_cluster;
+
+async fn finding(session: &Session) -> (Severity, String) {
+    let preflight = session.preflight().await.unwrap();
+    let finding = preflight.about(Subject::Quarantine).next().unwrap();
+    (finding.severity, finding.text.clone())
+}
+
+#[tokio::test]
+async fn sessions_acquires_and_the_preflight_name_the_remedy() {
+    let [server, replica] = &*start_together(2, start) else { unreachable!() };
+    let session = builder(server, 1).connect().await.unwrap();
+    let lock = Mutex::new(&session, "a").unwrap();
+    let is_refused = async |remedy: &str| {
+        let (severity, found) = finding(&session).await;
+        assert_eq!(severity, Severity::Problem, "{found}");
+        let connect = builder(server, 1).connect().await.unwrap_err().to_string();
+        let acquire = lock.acquire_within(TIMEOUT).await.unwrap_err().to_string();
+        for text in [found, connect, acquire] {
+            assert!(text.contains(remedy), "{text}");
+        }
+    };
+    assert_eq!(finding(&session).await.0, Severity::Note);
+    hold(&lock).await.release().await.unwrap();
+    assert_eq!(finding(&session).await.0, Severity::Good);
+
+    run_command(server, &["ACL", "SETUSER", "default", "-info"]).await;
+    is_refused("needs INFO").await;
+    run_command(server, &["ACL", "SETUSER", "default", "+info"]).await;
+
+    server.flushall().await;
+    let two = builder(server, 2).connect().await.unwrap();
+    is_refused("have declared 2 servers and a lease of 2s").await;
+    assert!(finding(&two).await.1.contains("1 of 2 servers"));
+
+    server.flushall().await;
+    follow(replica, server.addr().port()).await;
+    is_refused("declare all of them").await;
+}
+
+#[tokio::test]
+async fn cluster_is_refused_by_any_address() {
+    let node = &shared_cluster().await.nodes()[0];
+    let as_cluster = Session::cluster_builder([node.url()]).unwrap().quarantine(1, LEASE);
+    assert!(matches!(as_cluster.connect().await, Err(ConnectError::Config(_))));
+    let error = builder(node, 1).connect().await.unwrap_err().to_string();
+    assert!(error.contains("cluster"), "{error}");
+}
+
+#[tokio::test]
+async fn adoption_and_upgrade_are_refused_before_they_change_anything() {
+    let (server, events) = (start(), EventLog::default());
+    let session = events.record(builder(&server, 1)).connect().await.unwrap();
+    let (mutex, lock) = (Mutex::new(&session, "a").unwrap(), RwLock::new(&session, "b").unwrap());
+    let owner = hold(&mutex).await.detach();
+    let (reading, writing) =
+        (lock.read().acquire().await.unwrap(), RwLock::new(&session, "c").unwrap());
+    let writer = writing.write().acquire().await.unwrap();
+    run_command(&server, &["DEL", "lh1:quarantine"]).await;
+
+    let Err(AdoptError::Backend { source, .. }) = mutex.adopt(&owner).await else {
+        panic!("adopted")
+    };
+    assert_eq!(source.kind(), BackendErrorKind::Quarantined);
+    assert!(mutex.is_locked().await.unwrap());
+    let Err(UpgradeError::Backend { guard, source }) = lock.try_upgrade(reading).await else {
+        panic!("upgraded")
+    };
+    assert_eq!(source.kind(), BackendErrorKind::Quarantined);
+    let downgraded = writing.downgrade(writer).await.unwrap();
+
+    let owner = hold(&mutex).await.detach();
+    assert!(mutex.adopt(&owner).await.unwrap().is_held() && downgraded.is_held());
+    assert!(lock.try_upgrade(guard).await.unwrap().is_held());
+    assert_eq!(events.count(|event| matches!(event, Event::Quarantined { .. })), 2);
+}
+
+#[tokio::test]
+async fn quorum_lock_does_not_count_a_restarted_server() {
+    let servers = start_together(3, start);
+    let mut sessions = Vec::new();
+    for server in &servers {
+        sessions.push(builder(server, 1).connect().await.unwrap());
+    }
+    let lock = QuorumLock::new(&sessions, "a").unwrap();
+    let first = lock.acquire_within(TIMEOUT).await.unwrap();
+    servers[1..].iter().for_each(leasehold_tests::Server::restart);
+    let second = lock.acquire_within(TIMEOUT).await.unwrap();
+    assert!(second.is_held() && !first.is_held());
+
+    sessions[0] = session(&servers[0].url()).await;
+    assert_eq!(QuorumLock::new(&sessions, "a").unwrap_err().setting(), "quarantine");
+}
