@@ -27,6 +27,7 @@
 //! * [Metrics](metrics): what to watch in Prometheus, with alert rules and a dashboard
 //! * [Upgrades](upgrades): what stays the same, and how old and new processes share a server
 //! * [Cluster, Sentinel and replicas](topologies)
+//! * [One holder, even after a failover](quarantine): the option `quarantine`
 //! * [Hosted services and proxies](hosted): what to configure, and what is guaranteed
 //! * [Addresses, TLS and credentials](tls)
 //! * [Hot keys](hot_keys), and why not to share one hash tag
@@ -57,6 +58,7 @@ macro_rules! pages {
         /// [metrics]: metrics
         /// [operations]: operations
         /// [owners]: owners
+        /// [quarantine]: quarantine
         /// [quorum_lock]: quorum_lock
         /// [tls]: tls
         /// [topologies]: topologies
@@ -104,6 +106,7 @@ pages! {
     metrics
     upgrades
     topologies
+    quarantine
     hosted
     tls
     hot_keys
