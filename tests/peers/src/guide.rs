@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::table::Table;
-use crate::{COMMAND, COMPARE, COUNT, PEERS, Result, plots};
+use crate::{COMMAND, COMPARE, COUNT, PEERS, QUARANTINE, Result, plots};
 
 /// The tables of a part end before this line.
 const END: &str = "<!-- End of the measurements -->\n";
@@ -13,7 +13,7 @@ const END: &str = "<!-- End of the measurements -->\n";
 pub fn update() -> Result<()> {
     let guide = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/leasehold/src/guide");
     let mut updated = false;
-    for part in [PEERS, COMPARE, COUNT, COMMAND] {
+    for part in [PEERS, COMPARE, COUNT, COMMAND, QUARANTINE] {
         let Ok(json) = fs::read(format!("{part}.json")) else {
             eprintln!("There is no {part}.json, so these tables stay as they are.");
             continue;

@@ -78,6 +78,18 @@ const LARGEST: [(&str, &str, &str, &str, f64); 8] = [
     (LEFT, "released names", BYTES_LEFT, FORGETFUL, 1.0),
 ];
 
+/// The names in the table of `quarantine.rs`, which not every build has.
+pub mod quarantine {
+    pub const SECTION: &str = "Three servers: acquired and released per second";
+    pub const FREE: &str = "free locks, 64 tasks";
+    pub const BUSY: &str = "one busy lock, 8 tasks";
+    pub const QUARANTINE: &str = "quarantine";
+    pub const ETCD: &str = "etcd";
+}
+
+/// The bound for the speed with a quarantine / that of etcd.
+const BESIDE_ETCD: Bound = AtLeast(3.0);
+
 #[derive(Debug)]
 pub struct Verdict {
     pub is_met: bool,
@@ -117,20 +129,28 @@ fn in_any_round(table: &Table) -> Vec<Verdict> {
 
 /// Limits on ratios that have many rounds.
 fn in_the_median(table: &Table) -> Vec<Verdict> {
-    let verdict = |section, row, below, bound: Bound| {
-        let ratios = table.ratios(section, row, TREE, below).filter(|all| !all.is_empty())?;
+    let verdict = |section, row, [above, below]: [&str; 2], bound: Bound| {
+        let ratios = table.ratios(section, row, above, below).filter(|all| !all.is_empty())?;
         let [low, median, high] = [0.25, 0.5, 0.75].map(|share| quantile(&ratios, share));
         let figures = format!("{median:.2} (half of the rounds: {low:.2} to {high:.2})");
-        let text = format!("{row} ({TREE} / {below}): {figures}; {bound}");
+        let text = format!("{row} ({above} / {below}): {figures}; {bound}");
         Some(Verdict { is_met: bound.allows(median), text })
     };
     let least = |gain| if LAST_RELEASE.starts_with(GAINS_OVER) { gain } else { NO_SLOWER };
-    let gains =
-        GAINS.map(|(row, gain)| verdict(compare::SECTION, row, RELEASE, AtLeast(least(gain))));
-    let shares =
-        SHARE_OF_RSLOCK.map(|(row, share)| verdict(compare::SECTION, row, RSLOCK, AtLeast(share)));
-    let ls = verdict(command::SECTION, command::LS_SERVER, RELEASE, AtMost(1.0 / least(LS_GAIN)));
-    gains.into_iter().chain(shares).chain([ls]).flatten().collect()
+    let gains = GAINS
+        .map(|(row, gain)| verdict(compare::SECTION, row, [TREE, RELEASE], AtLeast(least(gain))));
+    let shares = SHARE_OF_RSLOCK
+        .map(|(row, share)| verdict(compare::SECTION, row, [TREE, RSLOCK], AtLeast(share)));
+    let ls = verdict(
+        command::SECTION,
+        command::LS_SERVER,
+        [TREE, RELEASE],
+        AtMost(1.0 / least(LS_GAIN)),
+    );
+    let pair = [quarantine::QUARANTINE, quarantine::ETCD];
+    let etcd = [quarantine::FREE, quarantine::BUSY]
+        .map(|row| verdict(quarantine::SECTION, row, pair, BESIDE_ETCD));
+    gains.into_iter().chain(shares).chain([ls]).chain(etcd).flatten().collect()
 }
 
 fn largest(table: &Table) -> Vec<Verdict> {

@@ -1,8 +1,9 @@
 //! Compares the locks of leasehold with bare commands, with other crates and with the last release. `scripts/bench`
 //! runs it.
 //!
-//! It has four parts: `plan.rs` lists what is timed beside other crates, `compare.rs` what is timed beside the last
-//! release, `count.rs` whose instructions are counted, and `command.rs` measures the command. `limits.rs` says how fast
+//! It has five parts: `plan.rs` lists what is timed beside other crates, `compare.rs` what is timed beside the last
+//! release, `count.rs` whose instructions are counted, `command.rs` measures the command, and `quarantine.rs` that
+//! option. `limits.rs` says how fast
 //! leasehold has to be. This process starts the servers, and another copy of itself for each load. To compare one more
 //! crate, implement `Lock` for it in `locks.rs`, and add its name there.
 
@@ -19,6 +20,8 @@ mod locks;
 mod plan;
 mod plots;
 mod python;
+#[cfg(feature = "quarantine")]
+mod quarantine;
 mod rounds;
 mod server;
 mod table;
@@ -37,6 +40,7 @@ const PEERS: &str = "results";
 const COMPARE: &str = "compare";
 const COUNT: &str = "count";
 const COMMAND: &str = "command";
+const QUARANTINE: &str = "quarantine";
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -77,6 +81,10 @@ async fn run(arguments: &[&str]) -> Result<()> {
         (["--compare"], _) => report(COMPARE, &compare::measure(text).await?, text)? == Passed::All,
         (["--count"], _) => report(COUNT, &count::measure(text).await?, text)? == Passed::All,
         (["--command"], "") => report(COMMAND, &command::measure().await?, "")? == Passed::All,
+        #[cfg(feature = "quarantine")]
+        (["--quarantine"], "") => {
+            report(QUARANTINE, &quarantine::measure().await?, "")? == Passed::All
+        }
         (["--update"], "") => return guide::update(),
         #[cfg(feature = "timed")]
         (["load", lock], _) => return rounds::put_load(lock).await,
@@ -91,6 +99,10 @@ async fn everything() -> Result<bool> {
     let mut passed = report(PEERS, &plan::measure("", ROUNDS).await?, "")?;
     passed = passed.min(report(COMPARE, &compare::measure("").await?, "")?);
     passed = passed.min(report(COMMAND, &command::measure().await?, "")?);
+    #[cfg(feature = "quarantine")]
+    {
+        passed = passed.min(report(QUARANTINE, &quarantine::measure().await?, "")?);
+    }
     if count::has_valgrind() {
         passed = passed.min(report(COUNT, &count::measure("").await?, "")?);
     } else {

@@ -25,6 +25,13 @@ const RUN: &str = r#"
     kill -KILL $! || cat log >&2
     rm -r "$folder""#;
 
+/// Add a program and its arguments. It ends when the shell's value is dropped.
+pub fn in_own_folder() -> Command {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", RUN, "sh"]).stdin(Stdio::piped());
+    shell
+}
+
 fn binary() -> String {
     std::env::var("REDIS_SERVER_BIN").unwrap_or_else(|_| "redis-server".into())
 }
@@ -76,13 +83,11 @@ impl Server {
         // Runs that start at the same time have similar process ids, and must not pick the same ports.
         let first = 10_000 + (std::process::id() % 1000 * 10) as u16;
         let port = (first..).find(is_free).expect("a free port");
-        let shell = Command::new("sh")
-            .args(["-c", RUN, "sh"])
+        let shell = in_own_folder()
             .args(program)
             .args([&binary, "--port", &port.to_string(), "--bind", "127.0.0.1"])
             .args(["--save", "", "--appendonly", "no", "--maxclients", "5000"])
             .args(options)
-            .stdin(Stdio::piped())
             .spawn()
             .expect("a shell");
         let server = Self { shell, port };
@@ -93,6 +98,23 @@ impl Server {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         panic!("{binary} does not listen on port {port}");
+    }
+
+    /// Starts a master and its replicas, and waits until they follow it.
+    #[cfg(feature = "quarantine")]
+    pub async fn replicated(replicas: usize) -> Vec<Self> {
+        let mut servers = vec![Self::start(&["--repl-diskless-sync-delay", "0"]).await];
+        let port = servers[0].port.to_string();
+        for _ in 0..replicas {
+            servers.push(Self::start(&["--replicaof", "127.0.0.1", &port]).await);
+        }
+        let (mut master, mut confirmed) = (connect(&servers[0].url()).await, 0);
+        while confirmed < replicas {
+            let mut probe = redis::pipe();
+            probe.set("probe", 1).ignore().cmd("WAIT").arg(replicas).arg(100);
+            (confirmed,) = probe.query_async(&mut master).await.expect("a reply");
+        }
+        servers
     }
 
     /// Starts the masters of a cluster.
