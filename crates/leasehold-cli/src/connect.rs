@@ -76,14 +76,23 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Opens a session.
+    /// Opens a session that holds no locks. It leaves `--quarantine` out, because the first numbers are binding.
     pub(crate) async fn open(&self) -> Result<Session, Failure> {
+        self.open_with(None).await
+    }
+
+    /// Opens a session for holding locks.
+    pub(crate) async fn open_for_locks(&self) -> Result<Session, Failure> {
+        self.open_with(self.quarantine.and_then(|it| it.0)).await
+    }
+
+    async fn open_with(&self, quarantine: Option<(u32, Duration)>) -> Result<Session, Failure> {
         // An error means that there is a provider already.
         drop(rustls::crypto::ring::default_provider().install_default());
         let builder = self.builder()?.prefix(&self.prefix).connect_timeout(self.connect_timeout);
         let rules = self.mappings.clone();
         let builder = builder.map_addresses(move |host, port| mapping::apply(&rules, host, port));
-        let builder = match self.quarantine.and_then(|it| it.0) {
+        let builder = match quarantine {
             Some((servers, lease)) => builder.quarantine(servers, lease),
             None => builder,
         };

@@ -31,7 +31,7 @@ struct Row {
 
 /// Prints what the library's preflight finds.
 pub(crate) async fn run(connection: &Connection, doctor: Doctor) -> Result<u8, Failure> {
-    let (code, findings) = match connection.open().await {
+    let (code, findings) = match connection.open_for_locks().await {
         Ok(session) => {
             let report = session.preflight().await?;
             let code = if report.worst() == Severity::Problem { UNFIT } else { 0 };

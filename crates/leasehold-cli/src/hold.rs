@@ -129,7 +129,7 @@ pub(crate) async fn semaphore(connection: &Connection, it: Semaphore) -> Result<
 /// Runs a command in each term as the leader, and returns its exit code as soon as it ends by itself.
 pub(crate) async fn lead(connection: &Connection, lead: Lead) -> Result<u8, Failure> {
     let mut work = Work::new(connection, &lead.common, Duration::ZERO, Patience::Standby)?;
-    let session = work.supervisor.wait_for(connection.open()).await?;
+    let session = work.supervisor.wait_for(connection.open_for_locks()).await?;
     let claim = work.claim(&session, Wanted::Lock(LockKind::Mutex))?;
     let ended = loop {
         match work.run(claim.as_standby(), &claim).await {
@@ -147,7 +147,7 @@ async fn once(
     wanted: Wanted,
 ) -> Result<u8, Failure> {
     let mut work = Work::new(connection, common, wait.at_least, Patience::None)?;
-    let session = work.supervisor.wait_for(connection.open()).await?;
+    let session = work.supervisor.wait_for(connection.open_for_locks()).await?;
     let claim = work.claim(&session, wanted)?;
     let limit = if wait.nonblock { Some(Duration::ZERO) } else { wait.wait };
     let ended = work.run(claim.within(limit), &claim).await;

@@ -359,8 +359,8 @@ pub enum BackendErrorKind {
     Server,
     /// The session was shut down during the wait.
     Closed,
-    /// An adoption or an upgrade has to wait for the end of a [`quarantine`](crate::SessionBuilder::quarantine). Nothing
-    /// has changed.
+    /// An adoption or an upgrade was refused during a [`quarantine`](crate::SessionBuilder::quarantine). Nothing has
+    /// changed, but a detached hold may expire before the quarantine ends.
     Quarantined,
 }
 

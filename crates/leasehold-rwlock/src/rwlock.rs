@@ -143,7 +143,7 @@ impl RwLock {
     }
 
     /// Turns a reader into the writer if nobody else reads. It passes waiting writers, and never waits itself, so two
-    /// readers that try it don't block each other. One round trip.
+    /// readers that try it don't block each other. One round trip, or three with a quarantine.
     ///
     /// If Redis does not reply, the call is repeated until the lease ends.
     ///
@@ -152,7 +152,7 @@ impl RwLock {
     /// * [`Foreign`](UpgradeError::Foreign): the guard belongs to another lock or another session.
     /// * [`Lost`](UpgradeError::Lost): the lock had been lost, or Redis did not reply until its lease had ended.
     /// * [`NotReplicated`](UpgradeError::NotReplicated): too few replicas confirmed the writer.
-    /// * [`Backend`](UpgradeError::Backend): Redis was unreachable, or refused the call.
+    /// * [`Backend`](UpgradeError::Backend): Redis was unreachable, refused the call, or is in quarantine.
     ///
     /// # Cancel safety
     /// Dropping the future releases the lock.

@@ -52,3 +52,16 @@ fn server_that_hides_a_field_gets_no_marker() {
         assert_eq!(read(&mut server, 1, 500), Err(Unfit::Hidden(field.into())));
     }
 }
+
+#[test]
+fn replica_with_a_dead_link_counts_once() {
+    for (ports, counted) in [([1, 2, 1], Ok(2)), ([1, 2, 3], Err(Unfit::Crowded(3)))] {
+        let lines = ports
+            .map(|port| format!("\\nslave{port}:ip=127.0.0.1,port={port},state=online"))
+            .concat();
+        let listing =
+            format!("info = '\\nconnected_slaves:3{lines}\\n' .. info\nlocal function field(");
+        let mut server = InMemory::start(&[("local function field(", &listing)]);
+        assert_eq!(read(&mut server, 3, 500).map(|marker| marker.replicas), counted);
+    }
+}

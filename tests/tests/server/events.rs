@@ -77,6 +77,8 @@ fn log_of(event: &Event) -> (Level, &'static str) {
         Event::InboxUp => (Level::WARN, "receiving messages again"),
         Event::Polling { .. } => (Level::WARN, "polling"),
         Event::Bypassed { .. } => (Level::WARN, "serving without a permit"),
+        Event::PoolExhausted { .. } => (Level::WARN, "pool is too small"),
+        Event::Quarantined { .. } => (Level::WARN, "in quarantine"),
         other => panic!("a new event: {other:?}"),
     }
 }

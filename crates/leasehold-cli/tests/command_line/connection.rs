@@ -86,6 +86,7 @@ fn quarantine_delays_only_the_first_run() {
             &[&["lock", "a", "--quarantine", quarantine], flags, &script].concat(),
         )
     };
+    assert_eq!(crate::ended(&server, &["ls", "--quarantine", "5,9s"]).0, 0, "and binds nobody");
     let (code, _, said) = run("1,3s", &["-n"]);
     assert!(
         code == 75 && said.contains("in quarantine") && said.contains("try again in"),
@@ -98,7 +99,7 @@ fn quarantine_delays_only_the_first_run() {
     for (quarantine, flags, expected, cause) in [
         ("1,3s", &["--ttl", "4"][..], 64, "--ttl is longer than the lease of --quarantine"),
         ("3s", &[], 64, "such as 3,15s"),
-        ("0,3s", &[], 64, "--quarantine must be for at least one server"),
+        ("0,3s", &[], 64, "--quarantine must be given at least one server"),
         ("1,4s", &[], 69, "use these numbers"),
     ] {
         let (code, _, said) = run(quarantine, flags);

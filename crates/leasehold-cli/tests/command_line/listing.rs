@@ -105,6 +105,7 @@ async fn top_shows_the_awaited_lock_and_needs_a_terminal() {
     let (session, name) =
         (session(&server.url()).await, "tenant:4711:invoices:2040-01:export-to-archive");
     let _held = hold(&session, orders(300).chain([Name::new(name)])).await;
+    #[expect(clippy::disallowed_methods, reason = "a waiter of the test")]
     let _waiter =
         tokio::spawn(mutex(&session, name, LockOptions::default()).acquire_within(PATIENCE));
     queued(&server, name, 1).await;

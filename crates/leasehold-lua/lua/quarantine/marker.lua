@@ -33,6 +33,12 @@ for name in string.gmatch('role run_id master_replid evicted_keys sync_full sync
 end
 local replicas = tonumber(field('connected_slaves') or '')
 if not replicas then return { now_text, HIDDEN, 'connected_slaves' } end
+-- A replica that has connected again is listed twice until its dead link times out.
+local seen = {}
+for address in string.gmatch(info, '\nslave%d+:(ip=[^,]*,port=%d+)') do
+  if seen[address] then replicas = replicas - 1 end
+  seen[address] = true
+end
 
 if field('role') ~= 'master' then return { err = 'READONLY a replica confirms no lock' } end
 if (field('redis_mode') or field('server_mode')) == 'cluster' then return { now_text, CLUSTER } end

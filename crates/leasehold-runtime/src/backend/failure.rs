@@ -283,11 +283,11 @@ fn kind_of(text: &str) -> Kind {
 }
 
 /// Whether a server's error has this code. Servers before 7.0 wrap an error that a script met in an `ERR`, with the code
-/// inside.
+/// inside. If the script has caught and returned it, even the `ERR` is missing.
 fn has_code(text: &str, code: &str) -> bool {
     let mut words = text.split(' ');
     match words.next() {
-        Some("ERR") if text.contains("user_script") => {
+        Some("ERR" | "@user_script:") if text.contains("user_script") => {
             words.any(|word| word.trim_start_matches('-') == code)
         }
         first => first == Some(code),
@@ -303,6 +303,7 @@ mod tests {
         let wrapped = "Error running script (call to f_1): @user_script:3: @user_script: 3: -READONLY You can't write";
         assert_eq!(kind_of(&format!("ERR {wrapped}")), Kind::ReadOnly);
         assert_eq!(kind_of("ERR user_script:9: WRONGTYPE the fencing token key"), Kind::WrongType);
+        assert_eq!(kind_of("@user_script: 25: -READONLY You can't write"), Kind::ReadOnly);
         assert_eq!(kind_of("ERR a user named READONLY"), Kind::Server);
         let denied = "The user executing the script can't run this command or subcommand script: 1, on @user_script:2.";
         assert_eq!(kind_of(&format!("ERR {denied}")), Kind::NoPermission);

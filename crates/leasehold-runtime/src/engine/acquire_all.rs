@@ -311,7 +311,7 @@ async fn one_call(
         && holds.len() == flights.len()
     {
         let holds = held(session, flights, &answer, *now_us, holds)?;
-        try_join_all(holds.iter().map(|hold| admit(hold, wait.until))).await?;
+        try_join_all(holds.iter().map(|hold| admit(hold, wait))).await?;
         try_join_all(holds.iter().map(replicated)).await?;
         return Ok(Some(holds));
     }

@@ -10,55 +10,14 @@ use super::confirm::{admit, pause_after, sit_out};
 use super::hold::Hold;
 use super::in_flight::{Granted, InFlight, Reply};
 use super::replicate::replicated;
-use super::send::{Answer, Caller};
-use crate::clock::{Moment, Sample, now, sleep_until};
+use super::send::Answer;
+use super::wait::{SHORTEST_WAIT, Wait};
+use crate::clock::{Sample, now, sleep_until};
 use crate::error::AcquireError;
 use crate::handle::{Core, SessionHandle};
 use crate::holder::Holder;
 use crate::plan::Plan;
 use crate::state::{HoldState, Outcome, Standing};
-
-/// How long an acquire may take.
-#[derive(Clone, Copy)]
-pub(crate) struct Wait {
-    /// It joins the queue if the lock is busy.
-    pub(crate) queues: bool,
-    pub(crate) began: Moment,
-    pub(crate) until: Moment,
-    /// The option that set this limit.
-    pub(crate) option: Option<&'static str>,
-    pub(crate) caller: Caller,
-}
-
-/// Timers count whole milliseconds. In less time no server could reply, and a free lock would seem to be unreachable.
-pub(crate) const SHORTEST_WAIT: Duration = Duration::from_millis(1);
-
-impl Wait {
-    /// Asks once, for at most `timeout`.
-    pub(crate) fn once(timeout: Duration) -> Self {
-        let began = now();
-        Self {
-            queues: false,
-            began,
-            until: began.plus(timeout),
-            option: None,
-            caller: Caller::User,
-        }
-    }
-
-    /// Asks once, and once more if the reply is lost.
-    pub(crate) fn trying(core: &Core) -> Self {
-        Self { caller: Caller::Trying, ..Self::once(core.settings.timeouts.response) }
-    }
-
-    /// Waits for up to `wait`. Less than a millisecond is one full attempt.
-    pub(crate) fn up_to(wait: Duration, core: &Core) -> Self {
-        if wait < SHORTEST_WAIT {
-            return Self::trying(core);
-        }
-        Self { queues: true, ..Self::once(wait) }
-    }
-}
 
 /// When the time is up, a waiter still asks who holds the lock, for at most this long.
 const LEAVING: Duration = Duration::from_millis(250);
@@ -263,7 +222,7 @@ fn timed_out(
 async fn check_usable(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
     // These steps are boxed, because few locks need them and every caller's future would contain them.
     if hold.session.core.gate.is_some() {
-        Box::pin(admit(hold, wait.until)).await?;
+        Box::pin(admit(hold, wait)).await?;
     } else if hold.is_short(Duration::ZERO) {
         // Nobody renews a fixed lease, so a grant with the short grant lease gets its full length here.
         Box::pin(hold.lengthen(wait.until.left().max(LEAVING))).await?;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::hold::Hold;
+use super::wait::Wait;
 use crate::backend::Failure;
 use crate::clock::{Backoff, Moment, jittered, now, sleep_until};
 use crate::error::{AcquireError, LostReason};
@@ -19,13 +20,15 @@ const OVERTIME: Duration = Duration::from_millis(250);
 /// The pause before another acquire, if no majority has confirmed the last one.
 const WITHOUT_MAJORITY: Duration = Duration::from_millis(100);
 
-/// Lets a grant pass the gate, if the session has one, and gives it the full lease. The caller's wait ends at `until`.
-pub(crate) async fn admit(hold: &Hold, until: Moment) -> Result<(), AcquireError> {
+/// Lets a grant pass the gate, if the session has one, and gives it the full lease.
+pub(crate) async fn admit(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
     let (core, plan) = (&hold.session.core, &hold.state.plan);
     let Some(gate) = &core.gate else { return Ok(()) };
     validate_lease(plan.options().lease, core.settings.ceiling())?;
-    let passed =
-        Box::pin(pass(hold, gate, plan.options().lease, until.max(now().plus(OVERTIME)))).await;
+    // A single attempt with a short limit, as in a quorum lock, gets that limit once more.
+    let overtime = if wait.queues { OVERTIME } else { OVERTIME.min(wait.until.since(wait.began)) };
+    let until = wait.until.max(now().plus(overtime));
+    let passed = Box::pin(pass(hold, gate, plan.options().lease, until)).await;
     passed.map_err(|why| match hold.state.known_loss() {
         Some(LostReason::Shutdown) => AcquireError::Closed { name: plan.name().clone() },
         Some(_) | None => not_admitted(gate, plan.name().clone(), why),
@@ -61,7 +64,7 @@ pub(super) async fn confirm(
     let mut last = Failure::timed_out();
     let asking = async {
         loop {
-            match gate.ask(state, lease, is_new).await {
+            match gate.ask(state, lease, is_new, until).await {
                 Err(Unconfirmed::Failed(failure)) if failure.transient => last = failure,
                 answer => return answer,
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_lua::quarantine::{self, LIFE_MS, Marker, Unfit};
 use leasehold_lua::{Call, Reply, Words};
 
-use crate::backend::{Failure, Router, Step};
+use crate::backend::{Failure, Step};
 use crate::error::BackendErrorKind::{NoPermission, Unsupported};
 use crate::event::Event;
 use crate::handle::Core;
@@ -21,13 +21,13 @@ pub(crate) struct Shown {
     pub(crate) marker: Marker,
 }
 
-/// Sends the pipeline once. Without renewals, it waits for no replicas.
+/// Sends the pipeline once. It has to be answered `within` this time, and may use `wait` of that for the replicas.
 pub(crate) async fn show(
     core: &Core,
     gate: &Gate,
-    router: &Router,
     renewals: Vec<Call>,
     within: Duration,
+    wait: Duration,
 ) -> Result<Shown, Failure> {
     let Quarantine { servers, lease } = gate.quarantine;
     let (key, count) = (quarantine::key(&core.settings.prefix), renewals.len());
@@ -38,15 +38,15 @@ pub(crate) async fn show(
     // The renewal of an extended hold writes nothing, and then `WAIT` would count replicas that have left long ago.
     steps.push(Step::Command(Words::new().with("PEXPIRE").with(&*key).with_all([LIFE_MS])));
     if servers > 1 {
-        let wanted = if count == 0 { 0 } else { gate.quarantine.replicas().into() };
+        let wanted = if wait.is_zero() { 0 } else { gate.quarantine.replicas().into() };
         steps.push(Step::Command(
-            Words::new().with("WAIT").with_all([wanted, whole_ms(within / 2).max(1)]),
+            Words::new().with("WAIT").with_all([wanted, whole_ms(wait).max(1)]),
         ));
     }
     // It comes last, so that it shows a replica that has attached during the wait.
     steps.push(Step::Script(quarantine::read(&key, servers, whole_ms(lease))));
     let mut renewals =
-        router.in_order(&steps, within).await.map_err(|failure| explained(core, failure))?;
+        gate.router.in_order(&steps, within).await.map_err(|failure| explained(core, failure))?;
     let marker = Marker::decode(&renewals.pop().unwrap_or(Reply::Nil));
     let marker = marker.map_err(|error| Failure::unreadable(error.into()))?;
     let marker = marker.map_err(|unfit| refusal(&unfit, &key))?;
@@ -62,23 +62,37 @@ pub(crate) async fn show(
     Ok(Shown { renewals, replicas, marker })
 }
 
-/// Reads the marker for a caller. This proves nothing about any hold.
-pub(crate) async fn read_marker(core: &Core, gate: &Gate) -> Result<Marker, Failure> {
-    let showing = show(core, gate, &core.commands, Vec::new(), core.settings.timeouts.response);
-    Ok(Box::pin(showing).await?.marker)
+/// Sends the pipeline without renewals, which proves nothing about any hold. Without `waits`, it asks no replicas.
+pub(crate) async fn look(core: &Core, gate: &Gate, waits: bool) -> Result<Shown, Failure> {
+    let within = core.settings.timeouts.response;
+    let once = || {
+        Box::pin(show(
+            core,
+            gate,
+            Vec::new(),
+            within,
+            if waits { within / 2 } else { Duration::ZERO },
+        ))
+    };
+    match once().await {
+        // Servers close idle connections.
+        Err(failure) if failure.needs_new_connection() => once().await,
+        shown => shown,
+    }
 }
 
 /// Whether a new guard could pass the gate. For calls that can't be undone if it does not.
 pub(crate) async fn check_gate(core: &Core) -> Result<(), Unconfirmed> {
     let Some(gate) = &core.gate else { return Ok(()) };
-    let marker = match read_marker(core, gate).await {
-        // Servers close idle connections.
-        Err(failure) if failure.needs_new_connection() => read_marker(core, gate).await,
-        read => read,
-    };
-    let marker = marker.map_err(Unconfirmed::Failed)?;
-    let left = left_at(gate.quarantine, marker, marker.now_us);
-    if left.is_zero() { Ok(()) } else { Err(Unconfirmed::Young(left)) }
+    let Shown { marker, replicas, .. } =
+        look(core, gate, true).await.map_err(Unconfirmed::Failed)?;
+    match (left_at(gate.quarantine, marker, marker.now_us), replicas.unwrap_or_default()) {
+        (left, _) if !left.is_zero() => Err(Unconfirmed::Young(left)),
+        (_, replicas) if replicas < gate.quarantine.replicas().into() => {
+            Err(Unconfirmed::TooFew(replicas))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// How much of the quarantine was left at this time of the server's clock.

@@ -17,7 +17,7 @@ use crate::config_error::ConfigError;
 use crate::error::{BackendError, BackendErrorKind, ConnectError};
 use crate::event::{Event, Events};
 use crate::handle::{Core, SessionHandle, Settings};
-use crate::ops::{check_runtime, read_marker};
+use crate::ops::{check_runtime, look};
 use crate::options::Quarantine;
 use crate::plan::Identity;
 use crate::worker;
@@ -362,7 +362,7 @@ impl SessionBuilder {
         }
         // This also begins the quarantine of a new server. Trouble that passes is left to the acquires.
         if let Some(gate) = &core.gate
-            && let Err(failure) = Box::pin(read_marker(&core, gate)).await
+            && let Err(failure) = Box::pin(look(&core, gate, false)).await
             && !failure.transient
         {
             return Err(connect(failure));
@@ -394,19 +394,14 @@ impl SessionBuilder {
                 "three times check_every to 24 h",
             ),
             ("fence_memory", settings.fence_memory, Duration::ZERO..=day * 30, "at most 30 days"),
-            (
-                "quarantine",
-                settings.ceiling().unwrap_or(day),
-                ms * 10..=day,
-                "for a lease of 10 ms to 24 h",
-            ),
+            ("quarantine", settings.ceiling().unwrap_or(day), ms * 10..=day, "10 ms to 24 h long"),
             ("clock_drift", margin, Duration::ZERO..=second * 60, "at most a minute"),
         ])?;
         let braces = settings.prefix.iter().any(|byte| matches!(byte, b'{' | b'}'));
         let one_server = self.commands.is_none() || self.topology.is_one_server();
         let servers = settings.quarantine.map(|quarantine| quarantine.servers);
         let others = [
-            (servers != Some(0), "quarantine", "for at least one server", "for none"),
+            (servers != Some(0), "quarantine", "given at least one server", "0"),
             (
                 servers.is_none() || !self.topology.is_cluster(),
                 "quarantine",

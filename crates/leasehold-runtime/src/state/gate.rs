@@ -38,6 +38,8 @@ pub(crate) struct Ask {
     pub(crate) lease: Duration,
     /// The hold is about to get its guard, so the marker has to be old enough.
     pub(crate) is_new: bool,
+    /// When its caller gives up.
+    pub(crate) until: Moment,
     pub(crate) reply: oneshot::Sender<Result<(), Unconfirmed>>,
 }
 
@@ -81,9 +83,10 @@ impl Gate {
         state: &Arc<HoldState>,
         lease: Duration,
         is_new: bool,
+        until: Moment,
     ) -> Result<(), Unconfirmed> {
         let (reply, answer) = oneshot::channel();
-        self.waiting.lock().push(Ask { state: state.clone(), lease, is_new, reply });
+        self.waiting.lock().push(Ask { state: state.clone(), lease, is_new, until, reply });
         self.knocked.notify_one();
         answer.await.unwrap_or(Err(Unconfirmed::Gone))
     }

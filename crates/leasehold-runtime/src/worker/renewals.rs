@@ -110,7 +110,7 @@ async fn confirm(core: &Core, gate: &Gate, renewal: &Renewal) {
     let (asked, lease) = (now(), state.plan.options().lease);
     let confirmed = tokio::select! {
         biased;
-        confirmed = gate.ask(state, state.allowed(lease), false) => confirmed,
+        confirmed = gate.ask(state, state.allowed(lease), false, Moment::NEVER) => confirmed,
         () = first_expiry(slice::from_ref(renewal)) => Err(Unconfirmed::Failed(Failure::timed_out())),
     };
     match confirmed {

@@ -102,3 +102,23 @@ async fn quorum_lock_does_not_count_a_restarted_server() {
     sessions[0] = session(&servers[0].url()).await;
     assert_eq!(QuorumLock::new(&sessions, "a").unwrap_err().setting(), "quarantine");
 }
+
+/// The master still lists its replica.
+#[tokio::test]
+async fn missing_majority_is_named_and_costs_no_detached_hold() {
+    let [server, replica] = &*start_together(2, start) else { unreachable!() };
+    follow(replica, server.addr().port()).await;
+    let open = async || builder(server, 2).quarantine(2, 3 * LEASE).connect().await.unwrap();
+    let (session, fresh) = (open().await, open().await);
+    let mutex = Mutex::new(&session, "a").unwrap();
+    let owner = hold(&mutex).await.detach();
+    replica.freeze();
+    let refused = mutex.adopt(&owner).await.unwrap_err();
+    assert!(
+        refused.to_string().contains("no majority") && mutex.is_locked().await.unwrap(),
+        "{refused}"
+    );
+    let refused = Mutex::new(&fresh, "b").unwrap().acquire_within(LEASE / 3).await.unwrap_err();
+    assert!(matches!(refused, leasehold::AcquireError::NotReplicated { .. }), "{refused}");
+    assert_eq!(finding(&session).await.0, Severity::Problem);
+}

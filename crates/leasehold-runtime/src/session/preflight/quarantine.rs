@@ -1,28 +1,34 @@
 //! Whether the server is fit for the session's quarantine.
 
-use super::examined::{refusal, twice};
+use super::examined::refusal;
 use super::findings::Severity::{Good, Note, Problem};
 use super::findings::Verdict;
 use crate::error::{BackendError, rounded};
 use crate::handle::Core;
-use crate::ops::{left_at, read_marker};
+use crate::ops::{Shown, left_at, look};
 
 /// `None` if the session has no quarantine.
 pub(super) async fn verdict(core: &Core) -> Result<Option<Verdict>, BackendError> {
     let Some(gate) = &core.gate else { return Ok(None) };
-    let marker = match twice(|| read_marker(core, gate)).await {
-        Ok(marker) => marker,
+    let Shown { marker, replicas, .. } = match look(core, gate, true).await.map_err(|it| it.error) {
+        Ok(shown) => shown,
         Err(error) => return Ok(Some((Problem, refusal(error)?.to_string()))),
     };
     let (quarantine, left) = (gate.quarantine, left_at(gate.quarantine, marker, marker.now_us));
-    let present = format!("{} of {} servers are there", marker.replicas + 1, quarantine.servers);
-    Ok(Some(if marker.replicas < quarantine.replicas().into() {
-        (Problem, format!("{present}, and nothing is granted or renewed without a majority"))
+    let present =
+        format!("{} of {} servers are connected", marker.replicas + 1, quarantine.servers);
+    Ok(Some(if replicas.unwrap_or(marker.replicas) < quarantine.replicas().into() {
+        (
+            Problem,
+            format!(
+                "{present}, but no majority confirms a write, so nothing is granted or renewed"
+            ),
+        )
     } else if left.is_zero() {
         (
             Good,
             format!(
-                "{present}; after a failover, a restart or an eviction, new holders wait for {:?}",
+                "{present}; a failover, a restart or an eviction gives no second holder, but new ones wait for {:?}",
                 quarantine.lease
             ),
         )

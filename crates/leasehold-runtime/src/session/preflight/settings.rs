@@ -83,7 +83,10 @@ impl Info {
         let policy = self.get("maxmemory_policy")?;
         let (severity, text) = match policy {
             "noeviction" => (Good, "acquires fail while renewals and releases work"),
-            _ => (Warning, "redis may evict a held lock, and somebody else can acquire it"),
+            _ => (
+                Warning,
+                "redis may evict a held lock, and without a quarantine somebody else can acquire it",
+            ),
         };
         Some((severity, format!("{policy}: at maxmemory, {text}")))
     }
@@ -93,7 +96,7 @@ impl Info {
             let text = "append-only file: a crash forgets only what was not yet written (one second by default)";
             return Some((Good, text.into()));
         }
-        let text = "no append-only file: a restart forgets locks, and until the old leases end two may hold the same one";
+        let text = "no append-only file: a restart forgets locks, and without a quarantine two may hold the same one until the old leases end";
         Some((Note, text.into()))
     }
 
@@ -107,7 +110,7 @@ impl Info {
         }
         let limited = self.get("min_slaves_good_slaves").is_some();
         let setting = if limited { "is set, which shortens that time" } else { "is not set" };
-        let text = "a failover forgets the newest locks, and two may hold the same one for a while";
+        let text = "a failover forgets the newest locks, and without a quarantine two may hold the same one for a while";
         Some((Note, format!("{count} replicas: {text}; min-replicas-to-write {setting}")))
     }
 }
