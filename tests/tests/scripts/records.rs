@@ -3,7 +3,7 @@
 use leasehold_lua::inspect::{Inspection, QueueReply};
 use leasehold_lua::job::{self, NEVER, Record, Run};
 use leasehold_lua::latch::{self, LookReply};
-use leasehold_lua::list::{Shown, list};
+use leasehold_lua::list::{Shown, glance, is_like_mutex, list};
 use leasehold_lua::{Acquisition, Call, Keys, LatchKeys, Mode, ObjectName, Reply, Terms, kinds};
 use redis::{Value, cmd};
 
@@ -28,6 +28,7 @@ fn mistakes_in_records_and_listings_are_noticed() {
         ("if awaited == '0' then return fields end", ""),
         ("...)\n  redis.call('PEXPIRE', record, lasts_ms)", "...)"),
         ("Semaphore.key_count, 4 }", "Semaphore.key_count, 5 }"),
+        ("has_queues and redis.call", "false and redis.call"),
         ("shown[5] > 0 and", "shown[5] > 1 and"),
     ] {
         let mut server = InMemory::start(&[mistake]);
@@ -117,6 +118,13 @@ fn list_locks(server: &mut impl Redis, steps: &[u64]) -> Outcome {
     let listed = ask(server, &list(&objects, 128).ok_or("an unknown kind")?)?;
     let listed = Shown::decode_all(&listed, &objects).map_err(|error| error.to_string())?;
     same(&listed.len(), &objects.len())?;
+    let (mutexes, expected): (Vec<_>, Vec<_>) = (objects.iter().zip(&listed))
+        .filter(|(object, _)| is_like_mutex(object.kind))
+        .map(|(object, it)| {
+            (*object, matches!(it, Shown::Lock(found, None) if found.used == 1).then(|| it.clone()))
+        })
+        .unzip();
+    same(&Shown::decode_glance(&ask(server, &glance(&mutexes))?), &Ok(expected))?;
     for (object, listed) in objects.into_iter().zip(listed) {
         let alone = match verbs_of(object) {
             Some(verbs) => {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use futures_util::{StreamExt, stream};
 use leasehold_lua::latch::State;
-use leasehold_lua::list::{Shown, list};
+use leasehold_lua::list::{Shown, glance, is_like_mutex, list};
 use leasehold_lua::{Keys, ObjectName};
 
 use super::ask;
@@ -80,16 +80,36 @@ pub async fn survey(
     Ok(results.into_iter().flatten().collect())
 }
 
-/// Reads the objects at these places with one call. Those that need another one are left out.
+/// Reads the objects at these places with one or two calls. Those that need another one are left out.
 async fn read(
     session: &Session,
     objects: &[ObjectName<'_>],
     places: &[usize],
 ) -> Result<Vec<(usize, Surveyed)>, BackendError> {
-    let batch: Vec<_> = places.iter().map(|at| objects[*at]).collect();
-    let call = list(&batch, LISTED).ok_or(BackendError::unexpected("an unknown kind of lock"))?;
-    let shown = Shown::decode_all(&ask(session, |_| call).await?, &batch)?;
-    Ok(places.iter().zip(shown).filter_map(|(at, it)| Some((*at, Surveyed::of(it)?))).collect())
+    let batch_of = |places: &[usize]| places.iter().map(|at| objects[*at]).collect::<Vec<_>>();
+    let (mutexes, mut others): (Vec<_>, Vec<_>) =
+        places.iter().partition(|at| is_like_mutex(objects[**at].kind));
+    let mut found = Vec::with_capacity(places.len());
+    if !mutexes.is_empty() {
+        let mut shown =
+            Shown::decode_glance(&ask(session, |_| glance(&batch_of(&mutexes))).await?)?
+                .into_iter();
+        for at in mutexes {
+            match shown.next().flatten() {
+                Some(shown) => found.push((at, shown)),
+                None => others.push(at),
+            }
+        }
+    }
+    if !others.is_empty() {
+        let batch = batch_of(&others);
+        let call =
+            list(&batch, LISTED).ok_or(BackendError::unexpected("an unknown kind of lock"))?;
+        found.extend(
+            others.into_iter().zip(Shown::decode_all(&ask(session, |_| call).await?, &batch)?),
+        );
+    }
+    Ok(found.into_iter().filter_map(|(at, it)| Some((at, Surveyed::of(it)?))).collect())
 }
 
 impl Surveyed {
