@@ -84,9 +84,10 @@ fn run_one(
         let drawn = draw_setting(wants_quarantine, &mut seeds);
         let (primitive, topology) = given.unwrap_or(drawn);
         let clients = seeds.usize(2..=max_clients(primitive));
-        let is_busy = seeds.bool();
         let quarantine = (wants_quarantine && allows_quarantine((primitive, topology)))
-            .then(|| Duration::from_secs(if is_busy || seeds.bool() { 1 } else { 5 }));
+            .then(|| Duration::from_secs(if seeds.u32(0..4) > 0 { 1 } else { 5 }));
+        // A quarantine matters only to holds that outlast a fault.
+        let is_busy = seeds.bool() && (quarantine.is_none() || seeds.bool());
         let world =
             World { is_busy, quarantine, ..World::new(primitive, topology, seed, with_log) };
         log!(
@@ -137,12 +138,13 @@ fn draw_setting(for_quarantine: bool, seeds: &mut fastrand::Rng) -> (Primitive, 
 /// Lets the first quarantine of each server pass.
 async fn sit_out(world: &World, longest: Duration) {
     world.checker.expect_quarantine();
+    let process = Process::new("first client", &world.network);
     let connect = async {
         for number in 0..world.deployment.sessions() {
-            drop(world.session(number).connect().await.expect("a healthy server"));
+            drop(world.session(&process, number).connect().await.expect("a healthy server"));
         }
     };
-    Box::pin(Process::new("first client", &world.network).run(connect)).await;
+    Box::pin(process.run(connect)).await;
     sleep(longest * 2).await;
 }
 

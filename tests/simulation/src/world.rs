@@ -72,12 +72,15 @@ impl World {
     }
 
     /// Prepares one of the sessions that use the lock.
-    pub(crate) fn session(&self, number: usize) -> SessionBuilder {
-        let builder = self.deployment.session(number);
-        let servers = if self.replicated().is_some() { 3 } else { 1 };
-        match self.quarantine {
-            Some(longest) => builder.quarantine(servers, longest),
-            None => builder,
+    pub(crate) fn session(&self, process: &Process, number: usize) -> SessionBuilder {
+        match (self.quarantine, self.replicated()) {
+            (None, _) => self.deployment.session(number),
+            (Some(longest), None) => self.deployment.session(number).quarantine(1, longest),
+            // Clients that ask different sentinels are at different primaries for a while.
+            (Some(longest), Some(_)) => {
+                let own = self.processes.lock().iter().position(|it| it.name() == process.name());
+                self.deployment.session(own.unwrap_or_default()).quarantine(3, longest)
+            }
         }
     }
 

@@ -122,6 +122,32 @@ fn late_renewal_revives_no_hold_that_was_seen_lost() {
     });
 }
 
+/// I24
+#[test]
+fn late_confirmation_revives_no_hold() {
+    loom::model(|| {
+        let (hold, losses) = hold_until(now());
+        hold.hand_out();
+        let confirm =
+            |it: &Arc<HoldState>| it.move_deadline(1, Moment::NEVER, super::Evidence::Majority);
+        let (_, goes_on) = race(&hold, |it| it.lost(), confirm);
+        assert!(!goes_on);
+        assert_lost(&hold, &losses, Some(Expired));
+    });
+}
+
+/// I24
+#[test]
+fn gate_replaces_the_deadline_and_a_reply_no_longer_moves_it() {
+    loom::model(|| {
+        let (hold, _) = hold_until(Moment::NEVER);
+        let confirmed = now().plus(std::time::Duration::from_secs(3600));
+        let admit = |it: &Arc<HoldState>| it.move_deadline(1, confirmed, super::Evidence::Gate);
+        assert_eq!(race(&hold, admit, |it| it.renewed(1, Moment::NEVER)), (true, true));
+        assert!(hold.deadline() == confirmed);
+    });
+}
+
 #[test]
 fn callback_never_misses_a_loss() {
     loom::model(|| {

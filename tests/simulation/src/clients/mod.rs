@@ -243,7 +243,7 @@ pub async fn drop_after<F: Future>(mut polls: u32, future: F) -> Option<F::Outpu
 async fn connect(world: &World, process: &Process, number: usize) -> Session {
     loop {
         let (listener, name) = (world.clone(), process.name().to_owned());
-        let mut builder = world.session(number);
+        let mut builder = world.session(process, number);
         if world.forgets_tokens && name != "client 2" {
             builder = builder.fence_memory(Duration::ZERO);
         }

@@ -54,6 +54,11 @@ impl Faults {
     pub(super) fn fail_over(&mut self, span: Duration) {
         let world = self.world.clone();
         let Some(group) = world.replicated().filter(|_| self.is_in_place()) else { return };
+        // Two primaries have to last for longer than a quarantine.
+        let span = match world.quarantine {
+            Some(longest) => span.max(self.part_of(longest * 16)).min(self.until - Instant::now()),
+            None => span,
+        };
         let failure = [Failure::None, Failure::Dies, Failure::Freezes][self.random.usize(0..3)];
         let lag = if self.random.u32(0..4) == 0 { self.part_of(span / 4) } else { Duration::ZERO };
         // Two primaries excuse much, but not with a quarantine.

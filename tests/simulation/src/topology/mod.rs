@@ -101,7 +101,7 @@ impl Deployment {
         if let Self::Independent(servers) = self { servers.len() } else { 1 }
     }
 
-    /// Prepares one of these sessions.
+    /// Prepares one of these sessions. With sentinels, `number` picks the one that it asks first.
     pub(crate) fn session(&self, number: usize) -> SessionBuilder {
         let url = |server: &Server| format!("redis://{}/", server.host());
         let builder = match self {
@@ -112,7 +112,8 @@ impl Deployment {
                 Session::builder(format!("redis://{}/", replicated::ADDRESS))
             }
             Self::Replicated(group) => {
-                Session::sentinel_builder(group.sentinels.iter().map(url), "primary")
+                let sentinels = group.sentinels.iter().cycle().skip(number);
+                Session::sentinel_builder(sentinels.take(group.sentinels.len()).map(url), "primary")
             }
         };
         builder.expect("legal addresses")
