@@ -1,7 +1,7 @@
 //! A read-write lock: many tasks read a configuration in two parts, while a writer replaces one part after the other.
 //!
-//! No reader sees parts of two versions. Although somebody is always reading, the writer gets its turn, because new readers
-//! wait behind it. The parts are keys in Redis here; they could be files on a shared disk, or objects in a bucket.
+//! Unless a writer dies halfway, no reader sees parts of two versions. Although somebody is always reading, the writer gets
+//! its turn, because new readers wait behind it. The parts are keys in Redis here; they could be files on a shared disk.
 //!
 //! ```toml
 //! [dependencies]

@@ -43,7 +43,9 @@ async fn main() -> Result<(), Error> {
             submit(&session, &mut tasks, job).await?;
         }
         while let Some(done) = tasks.join_next().await {
-            done??;
+            if let Err(error) = done? {
+                eprintln!("a job has failed: {error}"); // the others go on
+            }
         }
         Ok(())
     })

@@ -56,6 +56,7 @@ fn service(session: &Session) -> Router {
         .lease(Duration::from_secs(3)); // the permits of a killed process are free after this time
     let session = session.clone();
     let limit = PermitLayer::new(move |request: &Request| {
+        // Use the authenticated tenant here: a client can send any header, and each name keeps two keys for an hour.
         let tenant = request.headers().get("x-tenant").map_or(&b"none"[..], |it| it.as_bytes());
         let name = [b"tenant:", tenant].concat();
         Semaphore::with_options(&session, name, 4, options.clone())?.with_lowest_limit().many(1)

@@ -54,6 +54,9 @@ async fn transfer(
     to: &str,
     amount: i64,
 ) -> Result<String, Error> {
+    if from == to || amount <= 0 {
+        return Err("a transfer needs two accounts and a positive amount".into());
+    }
     let both = MultiLock::of(&Mutex::new(&session, from)?).and(&Mutex::new(&session, to)?);
     let guard = both.acquire().await?; // waits up to 5 s for both together
     // This stops the work if either lock is lost. To refuse the write of a frozen process too, let the store check

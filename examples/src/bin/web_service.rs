@@ -29,6 +29,7 @@ use leasehold::{AcquireError, LockOptions, Mutex, Session};
 use serde::Deserialize;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -52,6 +53,8 @@ struct App {
     session: Session,
     pool: Pool,
     order_lock: LockOptions,
+    /// Its channel closes when the last payment has ended.
+    _in_use: mpsc::Sender<()>,
 }
 
 #[tokio::main]
@@ -73,12 +76,15 @@ async fn main() -> Result<(), Error> {
     let builder = Session::builder(&url)?.prefix("example:").commands(pool.clone());
     builder
         .run(async |session| {
-            let app = App { session, pool, order_lock };
+            let (_in_use, mut unused) = mpsc::channel(1);
+            let app = App { session, pool, order_lock, _in_use };
             let router = Router::new().route("/orders/{id}/pay", post(pay)).with_state(app);
             let listener = TcpListener::bind(listen).await?;
             println!("listening on {}", listener.local_addr()?);
-            // The requests in progress finish first. Then `run` shuts the session down.
-            Ok(axum::serve(listener, router).with_graceful_shutdown(stop).await?)
+            axum::serve(listener, router).with_graceful_shutdown(stop).await?;
+            // Payments whose clients have left finish too. Then `run` shuts the session down.
+            unused.recv().await;
+            Ok(())
         })
         .await
 }

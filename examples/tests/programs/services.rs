@@ -82,3 +82,19 @@ async fn web_service_follows_its_configuration() {
     let (success, printed) = misspelt.exit().await;
     assert!(!success && printed.contains("unknown field `leese`"), "{printed}");
 }
+
+#[tokio::test]
+async fn web_service_finishes_a_payment_whose_client_has_left() {
+    let server = Server::start();
+    let (service, _file) = web_service(&server, "{}");
+    let session =
+        Session::builder(server.url()).unwrap().prefix("example:").connect().await.unwrap();
+    let mutex = Mutex::new(&session, "order:42").unwrap();
+    let ahead = mutex.acquire().await.unwrap();
+    let request = send(&service.line("listening on ").await, "POST /orders/42/pay", "a");
+    let waits = async || mutex.queue().await.unwrap().length == 1;
+    leasehold_tests::eventually(leasehold_tests::scene::TIMEOUT, "the payment waits", waits).await;
+    drop(request);
+    ahead.release().await.unwrap();
+    assert_eq!(after(&service.stop(Signal::TERM).await, "order "), ["42 is charged"]);
+}
