@@ -64,7 +64,7 @@ pub(crate) struct Connection {
         global = true
     )]
     mappings: Vec<Rule>,
-    /// Allow no second holder after a failover, a restart or an eviction: the number of servers (the primary and all
+    /// Allow no second holder after a failover, a restart or an eviction: the number of servers (the master and all
     /// replicas) and the longest lease, such as 3,15s. Every process needs the same numbers
     #[arg(long, value_name = "SERVERS,TIME", env = "LEASEHOLD_QUARANTINE", global = true)]
     quarantine: Option<Quarantine>,

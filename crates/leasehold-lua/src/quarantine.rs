@@ -26,7 +26,7 @@ pub fn read(key: &[u8], servers: u32, lease_ms: u64) -> Call {
     Call { script: &MARKER, keys: Words::from([key]), args }
 }
 
-/// What a primary says about its history. Times are those of its clock.
+/// What a master says about its history. Times are those of its clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marker {
     /// When the script ran.

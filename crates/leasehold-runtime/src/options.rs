@@ -82,7 +82,7 @@ pub(crate) struct Quarantine {
 }
 
 impl Quarantine {
-    /// This many replicas and their primary are a majority.
+    /// This many replicas and their master are a majority.
     pub(crate) fn replicas(self) -> u32 {
         self.servers / 2
     }

@@ -1,9 +1,9 @@
 --[[
-Returns since when this server has been a primary that has lost nothing and gained no replica (I24). Its history is made
+Returns since when this server has been a master that has lost nothing and gained no replica (I24). Its history is made
 of the fields of INFO that such an event changes. The marker remembers it, and when it was first seen.
 
 KEYS[1]  marker    hash: history, since (µs), and the two numbers below
-ARGV[1]  servers   number: the primary and all its replicas
+ARGV[1]  servers   number: the master and all its replicas
 ARGV[2]  lease_ms  number: the longest lease
 ARGV[3]  life_ms   number: how long a new marker lasts
 

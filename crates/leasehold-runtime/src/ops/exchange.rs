@@ -85,7 +85,7 @@ pub(crate) async fn exchange(
             }
             // Perhaps only expired holds prevent it. The next call clears away more of them.
             Ok(ExchangeReply::Refused { again: true }) => {}
-            // I24: the earlier copy may have run at another primary, where its withdrawal would end the hold.
+            // I24: the earlier copy may have run at another master, where its withdrawal would end the hold.
             Ok(ExchangeReply::Refused { again: false }) if doubtful && core.gate.is_some() => {
                 return lost(old, LostReason::Unreachable);
             }

@@ -115,7 +115,7 @@ fn explained(core: &Core, mut failure: Failure) -> Failure {
 fn refusal(unfit: &Unfit, key: &[u8]) -> Failure {
     let why = match unfit {
         Unfit::Hidden(field) => format!("INFO does not show {field}, so a loss could go unnoticed; use another server"),
-        Unfit::Cluster => "this address leads to a cluster, or to a proxy that may hide several servers; use a single primary".into(),
+        Unfit::Cluster => "this address leads to a cluster, or to a proxy that may hide several servers; use a single master".into(),
         Unfit::Crowded(replicas) => format!("there are {} servers, which is more than were declared; declare all of them, or detach a replica", replicas + 1),
         Unfit::OtherNumbers(servers, lease_ms) => format!(
             "other processes have declared {servers} servers and a lease of {:?}; use these numbers, or stop those processes and delete the key {}",

@@ -147,7 +147,7 @@ impl SessionBuilder {
 
     /// Keeps a lock from having two holders after a failover, a restart or an eviction. Default: off.
     ///
-    /// `servers` counts the primary and all its replicas, even those that are down: 1 for a single server. No lease may
+    /// `servers` counts the master and all its replicas, even those that are down: 1 for a single server. No lease may
     /// be longer than `longest_lease` (10 ms to 24 h), and a default one is shortened to it. **Every process with the
     /// same prefix needs this option, with the same numbers.**
     ///
@@ -405,7 +405,7 @@ impl SessionBuilder {
             (
                 servers.is_none() || !self.topology.is_cluster(),
                 "quarantine",
-                "used with a single primary",
+                "used with a single master",
                 "a cluster, whose slots move without their history",
             ),
             (rate_ppm <= 500_000, "clock_drift", "at most 500 000 millionths", "more"),
