@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold_lua::Mode;
 use leasehold_lua::reply::{AcquireReply, ReleaseReply};
 
-use super::confirm::{admit, pause_after, sit_out};
+use super::admit::{admit, pause_after, sit_out};
 use super::hold::Hold;
 use super::in_flight::{Granted, InFlight, Reply};
 use super::replicate::replicated;

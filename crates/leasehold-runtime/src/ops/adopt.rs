@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold_lua::reply::AdoptReply;
 use leasehold_lua::{Acquisition, Call, Keys, Terms};
 
-use super::confirm::admit_successor;
+use super::admit::admit_successor;
 use super::hold::Hold;
 use super::in_flight::{InFlight, Reply};
 use super::marker::check_gate;

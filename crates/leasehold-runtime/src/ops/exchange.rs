@@ -6,7 +6,7 @@ use std::sync::Arc;
 use leasehold_lua::reply::{ExchangeReply, ReleaseReply};
 use leasehold_lua::{Acquisition, Call, Keys, Terms};
 
-use super::confirm::admit_successor;
+use super::admit::admit_successor;
 use super::extend::extend;
 use super::hold::Hold;
 use super::in_flight::{InFlight, Reply};

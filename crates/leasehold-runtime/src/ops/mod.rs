@@ -2,6 +2,7 @@
 //! in flight, a hold, and the operations built on these.
 
 mod acquire;
+mod admit;
 mod adopt;
 mod confirm;
 mod exchange;
@@ -16,8 +17,8 @@ mod unawaited;
 mod wait;
 
 pub(crate) use acquire::{Entered, acquire, enter};
+pub(crate) use admit::{admit, not_admitted, pause_after};
 pub(crate) use adopt::adopt;
-pub(crate) use confirm::{admit, not_admitted, pause_after};
 pub(crate) use exchange::{NotExchanged, exchange};
 pub(crate) use extend::{extend, read_renewal};
 pub(crate) use hold::{Hold, attending};
