@@ -3,8 +3,10 @@
 use leasehold_lua::scripts;
 
 /// The names of keys, the same in every script and every shared piece.
-const KEYS: [&str; 10] =
-    ["holds", "queue", "timeouts", "token", "gone", "notes", "latch", "ids", "waiters", "record"];
+const KEYS: [&str; 11] = [
+    "holds", "queue", "timeouts", "token", "gone", "notes", "latch", "ids", "waiters", "record",
+    "marker",
+];
 
 /// The lines of a script and its pieces, without comments.
 fn code(source: &str) -> impl Iterator<Item = &str> {

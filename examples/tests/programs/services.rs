@@ -93,7 +93,7 @@ async fn web_service_finishes_a_payment_whose_client_has_left() {
     let ahead = mutex.acquire().await.unwrap();
     let request = send(&service.line("listening on ").await, "POST /orders/42/pay", "a");
     let waits = async || mutex.queue().await.unwrap().length == 1;
-    leasehold_tests::eventually(leasehold_tests::scene::TIMEOUT, "the payment waits", waits).await;
+    eventually(TIMEOUT, "the payment waits", waits).await;
     drop(request);
     ahead.release().await.unwrap();
     assert_eq!(after(&service.stop(Signal::TERM).await, "order "), ["42 is charged"]);

@@ -9,7 +9,9 @@ use crate::story::START_US;
 const KEY: &[u8] = b"lh1:quarantine";
 
 fn read(server: &mut impl Redis, servers: u32, lease_ms: u64) -> Result<Marker, Unfit> {
-    let answer = server.ask(&evaluate(&quarantine::read(KEY, servers, lease_ms))).expect("a reply");
+    let call = quarantine::read(KEY, servers, lease_ms);
+    server.ask(cmd("SCRIPT").arg("LOAD").arg(call.script.source())).expect("a reply");
+    let answer = server.ask(&evaluate(&call)).expect("a reply");
     Marker::decode(&reply(&answer.reply).expect("no error")).expect("a marker")
 }
 

@@ -195,13 +195,14 @@ async fn scripts_touch_only_the_keys_they_declare() {
     let session = quick_session(&server.url()).commands(server.connection().await);
     let session = session.connect().await.unwrap();
     let grouping = quick_session(&server.url()).connect().await.unwrap();
+    let gated = quick_session(&server.url()).quarantine(1, 3600 * SECOND).connect().await.unwrap();
     let monitor = Monitor::of(&server);
     assert_eq!(Everything::acquire(&session).await.use_all().await, Refusals::new());
     assert_eq!(Everything::acquire(&grouping).await.use_all().await, Refusals::new());
     leasehold::Semaphore::new(&session, "reset", 1).unwrap().reset_limit().await.unwrap();
     release_together(&server).await;
     run_a_job_and_list_it(&session).await;
-    quick_session(&server.url()).quarantine(1, SECOND).connect().await.unwrap();
+    leasehold::Mutex::new(&gated, "gated").unwrap().try_acquire().await.unwrap_err();
     let mut declared: Vec<String> = Vec::new();
     for line in monitor.commands(&server).await {
         let (from, command) = line.split_once("] ").unwrap_or_default();
