@@ -220,6 +220,8 @@ async fn losses_are_counted_by_reason_and_without_names() {
     let losses =
         |reason: &str| sum("leasehold_losses_total", &[("class", class), ("reason", reason)]);
     request(&session, options("every_metric")).await;
+    let gated = crate::quick_session(&server.url()).quarantine(1, 3600 * SECOND).connect().await;
+    mutex(&gated.unwrap(), options("every_metric")).try_acquire().await.unwrap_err();
     let lock = mutex(&session, options(class));
     let guard = lock.acquire().await.unwrap();
     let zero = format!("class=\"{class}\",primitive=\"mutex\",reason=\"unreachable\"}} 0");
@@ -254,5 +256,31 @@ async fn losses_are_counted_by_reason_and_without_names() {
     let rendered = rendered();
     assert!(!rendered.contains(PRIVATE), "{rendered}");
     let help = rendered.lines().filter(|line| line.starts_with("# HELP leasehold_"));
-    assert_eq!(help.count(), 9, "every metric has a help text: {rendered}");
+    assert_eq!(help.count(), 10, "every metric has a help text: {rendered}");
+}
+
+#[tokio::test]
+async fn quarantine_is_counted_and_every_caller_learns_when_it_ends() {
+    rendered();
+    let (server, hour) = (Server::start(), 3600 * SECOND);
+    let session = crate::quick_session(&server.url()).quarantine(1, hour).connect().await.unwrap();
+    let lock = mutex(&session, options("quarantine"));
+    let refused = lock.try_acquire().await.unwrap_err();
+    assert_eq!(acquires("quarantine", "quarantined"), 1.0);
+    assert_eq!(sum("leasehold_quarantined_total", &[("class", "quarantine")]), 1.0);
+    let layers = leasehold_tower::LimitError::from(refused);
+    assert!(
+        matches!(layers, leasehold_tower::LimitError::Overloaded { retry_after, .. } if retry_after > hour / 2)
+    );
+
+    let named = |name| Mutex::new(&session, name).unwrap();
+    let (passing, both) = (named("a").passing(), MultiLock::of(&named("b")).and(&named("c")));
+    let (one, other) =
+        tokio::join!(passing.acquire_within(2 * SECOND), both.acquire_within(2 * SECOND));
+    for refused in [one.unwrap_err(), other.unwrap_err()] {
+        assert!(
+            matches!(refused, AcquireError::Quarantined { retry_after, .. } if retry_after > hour / 2),
+            "{refused}"
+        );
+    }
 }
