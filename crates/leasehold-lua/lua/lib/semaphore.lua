@@ -1,7 +1,7 @@
 -- The kind of a semaphore.
 -- One key has everything that must agree (I14). #u is the number of permits in use, and changes only together with a
--- hold. #l is the limit in force; lib/limit can change it. =id is the number of permits of a hold that adopted others;
--- for any other hold it is part of the id.
+-- hold; it goes with the last one. #l is the limit in force; lib/limit can change it. =id is the number of permits of a
+-- hold that adopted others; for any other hold it is part of the id.
 --#include clock
 --#include ids
 --#include shares
@@ -40,8 +40,10 @@ function Semaphore.forget(lock, ids)
   for i, id in ipairs(ids) do changed[i] = '=' .. id end
   local weights = redis.call('ZMSCORE', lock.holds, unpack(changed))
   for i, id in ipairs(ids) do freed = freed + (tonumber(weights[i] or share_of(id)) or 0) end
+  local used = use(lock, -freed)
+  if used == '0' then changed[#changed + 1] = '#u' end
   redis.call('ZREM', lock.holds, unpack(changed))
-  redis.call('ZADD', lock.holds, use(lock, -freed))
+  if used ~= '0' then redis.call('ZADD', lock.holds, used, '#u') end
 end
 
 function Semaphore.cool(lock, id, cool_until)

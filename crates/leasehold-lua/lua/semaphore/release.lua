@@ -42,8 +42,12 @@ end
 
 -- ZREM comes first: Redis refuses it on a replica, as it should, but not for lack of memory, and then it allows the ZADD.
 local function end_hold(id, holds, notes, field, used)
-  redis.call('ZREM', holds, id)
-  redis.call('ZADD', holds, text(used), '#u')
+  if used == 0 then
+    redis.call('ZREM', holds, id, '#u')
+  else
+    redis.call('ZREM', holds, id)
+    redis.call('ZADD', holds, text(used), '#u')
+  end
   redis.call('HDEL', notes, id, field)
   return RELEASED_TEXT
 end

@@ -180,6 +180,8 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "weights[i] or share_of(id)" => "share_of(id)";
     "redis.call('ZREM', lock.holds, unpack(changed))" => "";
     "use(lock, -freed)" => "use(lock, 0)";
+    "if used == '0' then changed[#changed + 1] = '#u' end" => "";
+    "if used ~= '0' then redis.call('ZADD', lock.holds, used, '#u') end" => "";
     "redis.call('ZADD', lock.holds, text(lock:weight_of(id)), '=-' .. id)"
         => "redis.call('ZADD', lock.holds, '0', '=-' .. id)";
     "redis.call('ZADD', lock.holds, text(lock:weight_of(id)), '=-' .. id)" => "";
@@ -455,6 +457,8 @@ pub(crate) const IN_SCRIPTS: &[(&str, &str)] = mistakes! {
     " or string.byte(list or '') ~= 0x91" => "";
     "<= now_ms or found[2] then return nil" => "<= now_ms then return nil";
     "redis.call('ZADD', holds, text(used), '#u')" => "";
+    "redis.call('ZREM', holds, id, '#u')" => "redis.call('ZREM', holds, id)";
+    "if used == 0 then" => "if true then";
     " and next_id ~= id then" => " then";
     // semaphore/reset_limit.lua
     "review(origin)\norigin.bound" => "origin.bound";
