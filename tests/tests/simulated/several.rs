@@ -81,12 +81,12 @@ impl Servers {
         self.all.iter().map(Server::commands).sum()
     }
 
-    /// The keys of holds and queues. The limits of semaphores, fencing tokens and marks of cancelled calls may remain
-    /// until they expire.
+    /// The keys of holds and queues. The limits of semaphores, fencing tokens, marks of cancelled calls and the marker of
+    /// a quarantine may remain until they expire.
     fn keys(&self) -> Vec<String> {
         let keys = self.all.iter().flat_map(|server| server.snapshot().into_keys());
         let mut keys: Vec<_> = keys.map(|key| key.0.escape_ascii().to_string()).collect();
-        let may_remain = ["lh1:semaphore:{s}", ":token", ":gone"];
+        let may_remain = ["lh1:semaphore:{s}", ":token", ":gone", ":quarantine"];
         keys.retain(|key| !may_remain.iter().any(|end| key.ends_with(end)));
         keys
     }

@@ -125,7 +125,7 @@ pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, Acqui
     if let Some(first) = first_of_one_call(members) {
         let wait = Wait::trying(&first.handle().core);
         let acquired = at_once(first, members, wait).await;
-        if !needs_separate_calls(&acquired, members) {
+        if !acquired.as_ref().is_err_and(|error| needs_separate_calls(error, members)) {
             let Some(holds) = acquired? else { return Ok(None) };
             restart_leases(&holds, Duration::MAX).await?;
             return bundle(holds).map(Some);
@@ -154,25 +154,27 @@ pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, Acqui
 /// # Cancel safety
 /// Dropping the future releases what was acquired. If it is not polled for a lease, that is no longer renewed.
 pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, AcquireError> {
-    let (began, until) = (now(), now().plus(wait));
+    let (began, mut wait) = (now(), SharedWait::begin(wait, members));
+    // Why a quarantine has refused the call for all members. It stays the answer if there is no time to get another.
+    let mut refusal = None;
     if let Some(first) = first_of_one_call(members) {
-        let wait = Wait::up_to(wait, &first.handle().core);
-        let acquired = at_once(first, members, wait).await;
-        // Each member can wait for the end of a quarantine.
-        let is_held_back = |error: &AcquireError| {
-            wait.queues && pause_after(&first.handle().core, error).is_some()
-        };
-        if !needs_separate_calls(&acquired, members)
-            && !acquired.as_ref().is_err_and(is_held_back)
-            && let Some(holds) = acquired?
-        {
-            restart_leases(&holds, until.left().max(OVERTIME)).await?;
-            return bundle(holds);
+        let (core, whole) = (&first.handle().core, Wait::up_to(wait.wait, &first.handle().core));
+        match at_once(first, members, whole).await {
+            Ok(Some(holds)) => {
+                wait.restart_leases(&holds).await?;
+                return bundle(holds);
+            }
+            Ok(None) => {}
+            // Each member can wait for the end of a quarantine.
+            Err(error) if whole.queues && pause_after(core, &error).is_some() => {
+                refusal = Some(error);
+            }
+            Err(error) if needs_separate_calls(&error, members) => {}
+            Err(error) => return Err(error),
         }
     }
     let mut holds: Vec<Hold> = Vec::with_capacity(members.len());
-    let has_asked = first_of_one_call(members).is_some();
-    let mut wait = SharedWait { wait, until, overtime: None, has_asked };
+    wait.has_asked = first_of_one_call(members).is_some();
     for member in members {
         let name = member.spec().name();
         let acquiring = wait.acquire(member);
@@ -185,8 +187,10 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
             acquired = attending(&holds, acquiring) => acquired,
             reason = lost => return Err(lost_meanwhile(name.clone(), reason)),
         };
-        let mut acquired = acquired
-            .and_then(|hold| hold.ok_or_else(|| AcquireError::busy(name.clone(), Duration::ZERO)));
+        let refusal = refusal.take();
+        let too_late =
+            || refusal.unwrap_or_else(|| AcquireError::busy(name.clone(), Duration::ZERO));
+        let mut acquired = acquired.and_then(|hold| hold.ok_or_else(too_late));
         if let Err(AcquireError::TimedOut { waited, .. }) = &mut acquired {
             *waited = now().since(began);
         }
@@ -200,13 +204,21 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
 struct SharedWait {
     wait: Duration,
     until: Moment,
-    /// When the overtime ends, once it has begun.
+    /// When the overtime ends, once that is known.
     overtime: Option<Moment>,
     /// Whether a call has been answered.
     has_asked: bool,
 }
 
 impl SharedWait {
+    fn begin(wait: Duration, members: &[Member]) -> Self {
+        let until = now().plus(wait);
+        // With a quarantine, the confirmation of a late grant uses up overtime too.
+        let confirms = members.iter().any(|member| member.handle().core.gate.is_some());
+        let overtime = (confirms && wait >= SHORTEST_WAIT).then(|| until.plus(OVERTIME));
+        Self { wait, until, overtime, has_asked: false }
+    }
+
     /// Acquires the next member; `None` if it is busy, or if earlier calls have used up the time.
     async fn acquire(&mut self, member: &Member) -> Result<Option<Hold>, AcquireError> {
         let mut left = self.until.left();
@@ -216,7 +228,7 @@ impl SharedWait {
             // The time is up, but only its server can say that a member is busy. A full attempt might take much longer.
             left = self.overtime.map_or(OVERTIME, Moment::left);
             self.overtime.get_or_insert(now().plus(OVERTIME));
-            Wait::once(left)
+            Wait { to_confirm: Duration::ZERO, ..Wait::once(left) }
         };
         // What earlier calls have left may be less than a round trip. Then silence says nothing about the server.
         let has_asked = std::mem::replace(&mut self.has_asked, true);
@@ -262,8 +274,8 @@ fn first_of_one_call(members: &[Member]) -> Option<&Member> {
 }
 
 /// Whether the server has refused one call for all members because of their slots, which is news to the session.
-fn needs_separate_calls<T>(acquired: &Result<T, AcquireError>, members: &[Member]) -> bool {
-    let Err(AcquireError::Backend { source, .. }) = acquired else { return false };
+fn needs_separate_calls(error: &AcquireError, members: &[Member]) -> bool {
+    let AcquireError::Backend { source, .. } = error else { return false };
     source.kind() == BackendErrorKind::CrossSlot && first_of_one_call(members).is_none()
 }
 

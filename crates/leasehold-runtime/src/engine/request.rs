@@ -308,7 +308,7 @@ impl<M: Mode> Place<M> {
         let Self { request, acquiring, entered, .. } = self;
         let entered = entered.take();
         let wait = match entered {
-            Some(_) => Wait { queues: true, ..Wait::once(limit) },
+            Some(_) => Wait::queued(limit),
             None => Wait::up_to(limit, &request.session.handle.core), // It has missed its turn.
         };
         let hold = request.finish(acquiring, entered, Wait { option, ..wait }, None).await?;

@@ -13,9 +13,6 @@ use crate::options::validate_lease;
 use crate::state::{Gate, Unconfirmed};
 use crate::telemetry;
 
-/// A grant that comes at the end of a wait still has this long for its confirmation.
-const OVERTIME: Duration = Duration::from_millis(250);
-
 /// The pause before another acquire, if no majority has confirmed the last one.
 const WITHOUT_MAJORITY: Duration = Duration::from_millis(100);
 
@@ -24,9 +21,7 @@ pub(crate) async fn admit(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
     let (core, plan) = (&hold.session.core, &hold.state.plan);
     let Some(gate) = &core.gate else { return Ok(()) };
     validate_lease(plan.options().lease, core.settings.ceiling())?;
-    // A single attempt with a short limit, as in a quorum lock, gets that limit once more.
-    let overtime = if wait.queues { OVERTIME } else { OVERTIME.min(wait.until.since(wait.began)) };
-    let until = wait.until.max(now().plus(overtime));
+    let until = wait.until.max(now().plus(wait.to_confirm));
     let passed = Box::pin(pass(hold, gate, plan.options().lease, until)).await;
     passed.map_err(|why| match hold.state.known_loss() {
         Some(LostReason::Shutdown) => AcquireError::Closed { name: plan.name().clone() },

@@ -13,6 +13,8 @@ pub(crate) struct Wait {
     pub(crate) queues: bool,
     pub(crate) began: Moment,
     pub(crate) until: Moment,
+    /// With a quarantine, a grant has at least this long for its confirmation, even if that ends after `until`.
+    pub(crate) to_confirm: Duration,
     /// The option that set this limit.
     pub(crate) option: Option<&'static str>,
     pub(crate) caller: Caller,
@@ -21,14 +23,17 @@ pub(crate) struct Wait {
 /// Timers count whole milliseconds. In less time no server could reply, and a free lock would seem to be unreachable.
 pub(crate) const SHORTEST_WAIT: Duration = Duration::from_millis(1);
 
+const TO_CONFIRM: Duration = Duration::from_millis(250);
+
 impl Wait {
-    /// Asks once, for at most `timeout`.
+    /// Asks once, for at most `timeout`. If that is short, as in a quorum lock, a confirmation gets it once more.
     pub(crate) fn once(timeout: Duration) -> Self {
         let began = now();
         Self {
             queues: false,
             began,
             until: began.plus(timeout),
+            to_confirm: TO_CONFIRM.min(timeout),
             option: None,
             caller: Caller::User,
         }
@@ -44,6 +49,11 @@ impl Wait {
         if wait < SHORTEST_WAIT {
             return Self::trying(core);
         }
-        Self { queues: true, ..Self::once(wait) }
+        Self::queued(wait)
+    }
+
+    /// Waits in the queue for up to `wait`, however short that is.
+    pub(crate) fn queued(wait: Duration) -> Self {
+        Self { queues: true, to_confirm: TO_CONFIRM, ..Self::once(wait) }
     }
 }
