@@ -2,6 +2,7 @@
 
 mod member_options;
 mod multi_lock;
+mod quarantine;
 mod quorum_assumptions;
 mod quorum_lock;
 mod unpolled;

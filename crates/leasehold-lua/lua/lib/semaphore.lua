@@ -1,7 +1,7 @@
 -- The kind of a semaphore.
 -- One key has everything that must agree (I14). #u is the number of permits in use, and changes only together with a
--- hold; it goes with the last one. #l is the limit in force; lib/limit can change it. =id is the number of permits of a
--- hold that adopted others; for any other hold it is part of the id.
+-- hold; it is removed with the last one. #l is the limit in force; lib/limit can change it. =id is the number of permits
+-- of a hold that adopted others; for any other hold it is part of the id.
 --#include clock
 --#include ids
 --#include shares

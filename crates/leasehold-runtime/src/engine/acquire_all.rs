@@ -17,7 +17,8 @@ use crate::error::{AcquireError, BackendErrorKind, LostReason};
 use crate::guard::{Any, LostFuture, Mode};
 use crate::handle::SessionHandle;
 use crate::ops::{
-    Answer, Hold, InFlight, Reply, SHORTEST_WAIT, Wait, admit, attending, pause_after, replicated,
+    Answer, Hold, InFlight, Reply, SHORTEST_WAIT, TO_CONFIRM, Wait, admit, attending, pause_after,
+    replicated,
 };
 use crate::plan::{Plan, Spec};
 use crate::session::Session;
@@ -145,7 +146,8 @@ pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, Acqui
 
 /// Acquires all members, waiting up to `wait` for all of them together. One call, if that can acquire them and they are
 /// free. Otherwise they are acquired in their order, so all callers have to sort them in the same way. Members
-/// that are left when the time is up are still asked for once, which takes at most 200 ms for all of them.
+/// that are left when the time is up are still asked for once, which takes at most 200 ms for all of them. With a
+/// quarantine, they share 250 ms with the confirmations.
 ///
 /// # Errors
 /// As [`Request::acquire_within`]. The error names the member. If a member is lost while another one is waited for, the
@@ -155,20 +157,23 @@ pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, Acqui
 /// Dropping the future releases what was acquired. If it is not polled for a lease, that is no longer renewed.
 pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, AcquireError> {
     let (began, mut wait) = (now(), SharedWait::begin(wait, members));
-    // Why a quarantine has refused the call for all members. It stays the answer if there is no time to get another.
+    // Why the gate has refused the call for all members. That is the answer if the first one gets none in time.
     let mut refusal = None;
     if let Some(first) = first_of_one_call(members) {
         let (core, whole) = (&first.handle().core, Wait::up_to(wait.wait, &first.handle().core));
+        // Each member can wait for the end of a quarantine, or for a server that confirms it.
+        let can_wait = |error: &AcquireError| {
+            whole.queues
+                && core.gate.is_some()
+                && (error.may_pass() || pause_after(core, error).is_some())
+        };
         match at_once(first, members, whole).await {
             Ok(Some(holds)) => {
                 wait.restart_leases(&holds).await?;
                 return bundle(holds);
             }
             Ok(None) => {}
-            // Each member can wait for the end of a quarantine.
-            Err(error) if whole.queues && pause_after(core, &error).is_some() => {
-                refusal = Some(error);
-            }
+            Err(error) if can_wait(&error) => refusal = Some(error),
             Err(error) if needs_separate_calls(&error, members) => {}
             Err(error) => return Err(error),
         }
@@ -204,7 +209,9 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
 struct SharedWait {
     wait: Duration,
     until: Moment,
-    /// When the overtime ends, once that is known.
+    /// Whether grants have to pass the gate of a quarantine.
+    confirms: bool,
+    /// When the overtime ends, once it has begun.
     overtime: Option<Moment>,
     /// Whether a call has been answered.
     has_asked: bool,
@@ -212,11 +219,24 @@ struct SharedWait {
 
 impl SharedWait {
     fn begin(wait: Duration, members: &[Member]) -> Self {
-        let until = now().plus(wait);
-        // With a quarantine, the confirmation of a late grant uses up overtime too.
-        let confirms = members.iter().any(|member| member.handle().core.gate.is_some());
-        let overtime = (confirms && wait >= SHORTEST_WAIT).then(|| until.plus(OVERTIME));
-        Self { wait, until, overtime, has_asked: false }
+        let confirms = wait >= SHORTEST_WAIT
+            && members.iter().any(|member| member.handle().core.gate.is_some());
+        Self { wait, until: now().plus(wait), confirms, overtime: None, has_asked: false }
+    }
+
+    /// What is left of the overtime, which begins now at the latest. The confirmation of a late grant has begun it
+    /// already, unless the future is later than any confirmation could make it, because it was not polled.
+    fn overtime(&mut self) -> Duration {
+        let late = now().since(self.until);
+        let left = match self.overtime {
+            Some(end) => return end.left(),
+            None if self.confirms && late <= TO_CONFIRM + SHORTEST_WAIT => {
+                TO_CONFIRM.saturating_sub(late)
+            }
+            None => OVERTIME,
+        };
+        self.overtime = Some(now().plus(left));
+        left
     }
 
     /// Acquires the next member; `None` if it is busy, or if earlier calls have used up the time.
@@ -226,8 +246,7 @@ impl SharedWait {
             Wait::up_to(left, &member.handle().core)
         } else {
             // The time is up, but only its server can say that a member is busy. A full attempt might take much longer.
-            left = self.overtime.map_or(OVERTIME, Moment::left);
-            self.overtime.get_or_insert(now().plus(OVERTIME));
+            left = self.overtime();
             Wait { to_confirm: Duration::ZERO, ..Wait::once(left) }
         };
         // What earlier calls have left may be less than a round trip. Then silence says nothing about the server.
@@ -240,8 +259,9 @@ impl SharedWait {
     }
 
     /// Restarts the fixed leases. In overtime, a lease whose restart gets no reply keeps its present length.
-    async fn restart_leases(&self, holds: &[Hold]) -> Result<(), AcquireError> {
-        let left = self.overtime.map_or_else(|| self.until.left().max(OVERTIME), Moment::left);
+    async fn restart_leases(&mut self, holds: &[Hold]) -> Result<(), AcquireError> {
+        let is_over = self.until.left() < SHORTEST_WAIT;
+        let left = if is_over { self.overtime() } else { self.until.left().max(OVERTIME) };
         match restart_leases(holds, left).await {
             Err(error) if left < OVERTIME && is_silence(&error) => Ok(()),
             restarted => restarted,

@@ -29,4 +29,4 @@ pub(crate) use replicate::replicated;
 pub use send::Answer;
 pub(crate) use send::{Caller, NoAnswer, check_runtime, send};
 pub(crate) use unawaited::Unawaited;
-pub(crate) use wait::{SHORTEST_WAIT, Wait};
+pub(crate) use wait::{SHORTEST_WAIT, TO_CONFIRM, Wait};

@@ -23,7 +23,8 @@ pub(crate) struct Wait {
 /// Timers count whole milliseconds. In less time no server could reply, and a free lock would seem to be unreachable.
 pub(crate) const SHORTEST_WAIT: Duration = Duration::from_millis(1);
 
-const TO_CONFIRM: Duration = Duration::from_millis(250);
+/// A grant that comes at the end of a wait still has this long for its confirmation.
+pub(crate) const TO_CONFIRM: Duration = Duration::from_millis(250);
 
 impl Wait {
     /// Asks once, for at most `timeout`. If that is short, as in a quorum lock, a confirmation gets it once more.

@@ -40,9 +40,9 @@ async fn confirm(core: &Core, gate: &Gate, asks: Vec<Ask>) {
     // Half of what the most urgent hold has left, so that another attempt is possible.
     let left = asks.iter().map(|ask| ask.state.deadline().left()).min().unwrap_or(Duration::MAX);
     let within = (left / 2).max(LEAST_PATIENCE).min(core.settings.timeouts.response);
-    // A caller that is about to give up should still learn that replicas are missing.
+    // A caller that is about to give up should still learn that replicas are missing. But healthy ones need some time.
     let longest = asks.iter().map(|ask| ask.until.left()).max().unwrap_or_default();
-    let wait = (within / 2).min(longest - longest / 4);
+    let wait = (within / 2).min((longest - longest / 4).max(LEAST_PATIENCE / 2));
     let (calls, groups) = sort_into_calls(gate, asks);
     core.counters.renewals.fetch_add(calls.len() as u64, Ordering::Relaxed);
     let sent = now();

@@ -501,26 +501,3 @@ fn short_wait_calls_no_free_member_busy() {
         assert!(start.elapsed() <= 301 * MS, "{:?}", start.elapsed());
     });
 }
-
-/// The calls and confirmations of all members share one overtime, in a quarantine and after it.
-#[test]
-fn confirmations_do_not_add_up() {
-    with_servers(1, async |servers| {
-        let builder = Session::builder("redis://server-0/").unwrap();
-        let session = builder.quarantine(1, 20 * SECOND).connect().await.unwrap();
-        let all = MultiLock::all(["a", "b", "c"].map(|name| Mutex::new(&session, name).unwrap()));
-        let first = all.acquire_within(50 * MS).await;
-        assert!(matches!(first, Err(AcquireError::Quarantined { .. })), "{first:?}");
-        let (mut refused, mut granted) = (0, 0);
-        for round in 0..300 {
-            servers.network.slow_down(1000, round % 10 * 10 * MS);
-            let start = Instant::now();
-            let acquired = all.acquire_within(50 * MS).await;
-            assert!(start.elapsed() <= 302 * MS, "{:?}: {acquired:?}", start.elapsed());
-            refused += u32::from(matches!(acquired, Err(AcquireError::Quarantined { .. })));
-            granted += u32::from(acquired.is_ok());
-        }
-        assert!(refused > 0 && granted > 0, "{refused} refused, {granted} granted");
-        servers.sessions.borrow_mut().push(session);
-    });
-}
