@@ -1,6 +1,7 @@
 //! Acquiring several locks, all or none (I16).
 
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use leasehold_lua::{Call, Share};
 use super::bundle::Bundle;
 use super::fixed::restart_lease;
 use super::request::Request;
-use crate::clock::{Moment, Sample, now};
+use crate::clock::{Moment, Sample, now, sleep_until};
 use crate::config_error::ConfigError;
 use crate::error::{AcquireError, BackendErrorKind, LostReason};
 use crate::guard::{Any, LostFuture, Mode};
@@ -167,7 +168,7 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
                 && core.gate.is_some()
                 && (error.may_pass() || pause_after(core, error).is_some())
         };
-        match at_once(first, members, whole).await {
+        match wait.watch(at_once(first, members, whole)).await {
             Ok(Some(holds)) => {
                 wait.restart_leases(&holds).await?;
                 return bundle(holds);
@@ -224,19 +225,23 @@ impl SharedWait {
         Self { wait, until: now().plus(wait), confirms, overtime: None, has_asked: false }
     }
 
-    /// What is left of the overtime, which begins now at the latest. The confirmation of a late grant has begun it
-    /// already, unless the future is later than any confirmation could make it, because it was not polled.
+    /// What is left of the overtime, which begins now at the latest.
     fn overtime(&mut self) -> Duration {
-        let late = now().since(self.until);
-        let left = match self.overtime {
-            Some(end) => return end.left(),
-            None if self.confirms && late <= TO_CONFIRM + SHORTEST_WAIT => {
-                TO_CONFIRM.saturating_sub(late)
-            }
-            None => OVERTIME,
-        };
-        self.overtime = Some(now().plus(left));
+        let left = self.overtime.map_or(OVERTIME, Moment::left);
+        self.overtime.get_or_insert(now().plus(OVERTIME));
         left
+    }
+
+    /// Runs a step. Its confirmation may outlast the wait, and then the overtime begins meanwhile.
+    async fn watch<T>(&mut self, step: impl Future<Output = T>) -> T {
+        let mut step = pin!(step);
+        tokio::select! {
+            biased;
+            () = sleep_until(self.until), if self.confirms && self.overtime.is_none() => {}
+            done = &mut step => return done,
+        }
+        self.overtime = Some(now().plus(TO_CONFIRM));
+        step.await
     }
 
     /// Acquires the next member; `None` if it is busy, or if earlier calls have used up the time.
@@ -252,7 +257,7 @@ impl SharedWait {
         // What earlier calls have left may be less than a round trip. Then silence says nothing about the server.
         let has_asked = std::mem::replace(&mut self.has_asked, true);
         let is_cut_short = has_asked && left < OVERTIME && self.wait >= SHORTEST_WAIT;
-        match member.0.hold(wait, None).await {
+        match self.watch(member.0.hold(wait, None)).await {
             Err(error) if is_cut_short && is_silence(&error) => Ok(None),
             acquired => acquired,
         }
