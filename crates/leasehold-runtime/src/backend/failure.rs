@@ -136,7 +136,7 @@ impl Failure {
     }
 
     /// No server is known that could run the call.
-    pub(super) fn no_master(why: &str) -> Self {
+    pub(crate) fn no_master(why: &str) -> Self {
         Self::new(BackendError::new(Kind::Unreachable, why))
     }
 

@@ -26,12 +26,22 @@ pub(super) async fn confirm(
             sleep_until(now().plus(pauses.pause())).await;
         }
     };
-    tokio::select! {
+    let answer = tokio::select! {
         biased;
-        answer = asking => return answer,
-        () = state.ended.cancelled() => return Err(Unconfirmed::Gone),
-        () = sleep_until(until) => {}
+        answer = asking => Some(answer),
+        () = state.ended.cancelled() => Some(Err(Unconfirmed::Gone)),
+        () = sleep_until(until) => None,
+    };
+    match answer {
+        // The caller needs to know why its grant has run out.
+        Some(Err(Unconfirmed::Gone)) if is_new && !last.timed_out && state.deadline().passed() => {
+            Err(Unconfirmed::Failed(last))
+        }
+        Some(answer) => answer,
+        // The worker may be waiting for replicas that are known to be missing.
+        None => {
+            let hindrance = gate.hindrance().filter(|_| is_new && last.timed_out);
+            Err(hindrance.unwrap_or(Unconfirmed::Failed(last)))
+        }
     }
-    // The worker may be waiting for replicas that are known to be missing.
-    Err(gate.hindrance().filter(|_| is_new && last.timed_out).unwrap_or(Unconfirmed::Failed(last)))
 }

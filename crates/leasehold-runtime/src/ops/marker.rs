@@ -31,6 +31,10 @@ pub(crate) async fn show(
 ) -> Result<Shown, Failure> {
     let Quarantine { servers, lease } = gate.quarantine;
     let (key, count) = (quarantine::key(&core.settings.prefix), renewals.len());
+    if core.topology.is_mute_at(&key) && gate.was_fit() {
+        // Lost messages look the same, and the inbox tests the server again soon.
+        return Err(Failure::no_master("no messages arrive, so a proxy may hide several servers"));
+    }
     if !core.topology.mixes_keys() {
         return Err(refusal(&Unfit::Cluster, &key));
     }

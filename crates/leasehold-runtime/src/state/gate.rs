@@ -104,6 +104,11 @@ impl Gate {
         before.is_none_or(|(known_us, _)| known_us != since_us)
     }
 
+    /// Whether the server has shown a marker before.
+    pub(crate) fn was_fit(&self) -> bool {
+        self.seen.lock().marker.is_some()
+    }
+
     pub(crate) fn saw_replicas(&self, too_few: Option<u64>) {
         self.seen.lock().too_few = too_few;
     }

@@ -78,6 +78,7 @@ impl Inboxes {
         for (server, task) in self.tasks.extract_if(|server, _| !servers.contains(server)) {
             task.abort();
             core.inbox_is_up(&server, None);
+            core.topology.abilities.set_mute(&server, None); // Nobody would test it again.
         }
         for server in servers {
             if !self.tasks.contains_key(&server) {

@@ -2,10 +2,11 @@
 
 use std::sync::{Arc, Mutex as Shared, Weak};
 
-use leasehold::{LockOptions, Mutex, MutexGuard, Session};
-use leasehold_tests::scene::{TIMEOUT, run_command};
+use leasehold::{Event, LockOptions, Mutex, MutexGuard, Session};
+use leasehold_tests::proxy::Profile;
+use leasehold_tests::scene::{EventLog, TIMEOUT, run_command};
 use leasehold_tests::topology::{Sentinels, wait_for_replicas};
-use leasehold_tests::{eventually, is_soak};
+use leasehold_tests::{FaultProxy, eventually, is_soak};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -120,4 +121,33 @@ async fn failovers_give_two_holders_only_without_the_option() {
         assert_eq!(unsafely, 0);
     }
     assert!(counts(&plain).1 > 0, "these faults prove nothing");
+}
+
+/// A primary that sends no messages may be a proxy, or just in trouble. Either way it says nothing about its successor.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wait_outlasts_a_primary_that_seems_mute() {
+    let (group, events) = (Sentinels::start().await, EventLog::default());
+    let old = &group.servers()[0];
+    let proxy = FaultProxy::to(old);
+    let (real, proxied) = (old.addr().port(), proxy.addr().port());
+    let builder = Session::sentinel_builder(group.urls(), group.service()).unwrap();
+    let builder = builder.connect_timeout(5 * SECOND).quarantine(3, LEASE).map_addresses(
+        move |host, port| (host.to_owned(), if port == real { proxied } else { port }),
+    );
+    let lock = Mutex::new(&events.record(builder).connect().await.unwrap(), "a").unwrap();
+    super::hold(&lock).await.release().await.unwrap();
+
+    proxy.imitate(Profile::NoPubSub);
+    proxy.cut();
+    let polls = async || events.count(|event| matches!(event, Event::Polling { .. })) > 0;
+    eventually(TIMEOUT, "the session polls", polls).await;
+    let refused = lock.try_acquire().await.unwrap_err();
+    assert!(refused.to_string().contains("no messages arrive"), "{refused}");
+
+    let kill = async {
+        sleep(3 * SECOND).await;
+        old.kill();
+    };
+    let (acquired, ()) = tokio::join!(lock.acquire_within(4 * TIMEOUT), kill);
+    acquired.unwrap().release().await.unwrap();
 }
