@@ -1,7 +1,7 @@
 //! Acquiring several locks, all or none (I16).
 
 use std::fmt;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -168,7 +168,7 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
                 && core.gate.is_some()
                 && (error.may_pass() || pause_after(core, error).is_some())
         };
-        match wait.watch(at_once(first, members, whole)).await {
+        match wait.watch(pin!(at_once(first, members, whole))).await {
             Ok(Some(holds)) => {
                 wait.restart_leases(&holds).await?;
                 return bundle(holds);
@@ -233,8 +233,7 @@ impl SharedWait {
     }
 
     /// Runs a step. Its confirmation may outlast the wait, and then the overtime begins meanwhile.
-    async fn watch<T>(&mut self, step: impl Future<Output = T>) -> T {
-        let mut step = pin!(step);
+    async fn watch<T>(&mut self, mut step: Pin<&mut impl Future<Output = T>>) -> T {
         tokio::select! {
             biased;
             () = sleep_until(self.until), if self.confirms && self.overtime.is_none() => {}
@@ -257,7 +256,7 @@ impl SharedWait {
         // What earlier calls have left may be less than a round trip. Then silence says nothing about the server.
         let has_asked = std::mem::replace(&mut self.has_asked, true);
         let is_cut_short = has_asked && left < OVERTIME && self.wait >= SHORTEST_WAIT;
-        match self.watch(member.0.hold(wait, None)).await {
+        match self.watch(pin!(member.0.hold(wait, None))).await {
             Err(error) if is_cut_short && is_silence(&error) => Ok(None),
             acquired => acquired,
         }
