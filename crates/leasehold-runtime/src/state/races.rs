@@ -223,3 +223,21 @@ fn new_job_wakes_a_worker_that_falls_asleep() {
         assert!(matches!(polled, Poll::Ready(runs) if runs.len() == 1));
     });
 }
+
+#[test]
+fn only_the_first_of_many_short_holds_wakes_the_worker() {
+    loom::model(|| {
+        let (schedule, wakes) = (Arc::new(Schedule::default()), Arc::new(Counter::default()));
+        let waker = Waker::from(wakes.clone());
+        let (mut context, mut due) = (Context::from_waker(&waker), pin!(schedule.due()));
+        let timers = tokio::runtime::Builder::new_current_thread().enable_time().build();
+        let timers = timers.expect("a runtime");
+        let _entered = timers.enter();
+        for _ in 0..3 {
+            assert!(due.as_mut().poll(&mut context).is_pending());
+            schedule.add(JOB, now().plus(HOUR), || Backoff::new(HOUR, HOUR));
+            schedule.remove(&JOB);
+        }
+        assert_eq!(wakes.get(), 1);
+    });
+}

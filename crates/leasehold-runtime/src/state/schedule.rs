@@ -153,6 +153,7 @@ impl Schedule {
     fn enter(&self, mut table: MutexGuard<'_, Table>, job: Job, at: Moment) {
         table.due.insert((at, job));
         if at < table.sleeps_until {
+            table.sleeps_until = at;
             drop(table);
             self.earlier.notify_one();
         }
@@ -191,7 +192,9 @@ impl Schedule {
         if !taken.is_empty() {
             return Ok(taken);
         }
-        table.sleeps_until = table.due.first().map_or(Moment::NEVER, |(at, _)| *at);
+        // The worker keeps a time even if its job is gone. Otherwise each short hold would wake it for its first renewal.
+        let kept = if table.sleeps_until > at { table.sleeps_until } else { Moment::NEVER };
+        table.sleeps_until = table.due.first().map_or(kept, |(first, _)| kept.min(*first));
         Err(table.sleeps_until)
     }
 
