@@ -230,6 +230,34 @@ fn dropped_release_works_beside_a_blocked_runtime() {
     busy.join().unwrap();
 }
 
+/// The calls of a group wait until their thread has run its other tasks. Here the next one blocks it.
+#[test]
+fn blocked_thread_does_not_keep_the_calls_of_other_tasks() {
+    let (runtime, server) = (multi_thread(2), Server::start());
+    // A second copy of a call would wake the group too.
+    let (session, _) = runtime.block_on(session_with_timeout(&server.url(), 2 * TIMEOUT));
+    runtime.block_on(use_lock(&session, "scripts"));
+    let [(occupied, is_occupied), (blocked, is_blocked), (done, is_done)] =
+        [(); 3].map(|()| std::sync::mpsc::channel::<()>());
+    // Until the first thread is blocked, the other one must not take over any of its tasks.
+    runtime.spawn(async move {
+        occupied.send(()).unwrap();
+        is_blocked.recv().unwrap();
+    });
+    is_occupied.recv().unwrap();
+    let calling = runtime.spawn(async move {
+        let blocking = tokio::spawn(async move {
+            blocked.send(()).unwrap();
+            is_done.recv_timeout(TIMEOUT)
+        });
+        let (a, b) = (lock(&session, "a"), lock(&session, "b"));
+        let guards = tokio::try_join!(a.acquire(), b.acquire());
+        let was_blocked = done.send(()).is_ok() && blocking.await.unwrap().is_ok();
+        (guards.is_ok(), was_blocked)
+    });
+    assert_eq!(runtime.block_on(calling).unwrap(), (true, true));
+}
+
 /// Waits in other runtimes continue.
 #[test]
 fn latch_waits_end_with_their_runtime() {

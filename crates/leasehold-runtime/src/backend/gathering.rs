@@ -4,20 +4,23 @@
 //! a task sends all calls that are made until it runs as one batch. So nobody waits for a timer or for another caller,
 //! and both client and server have less to do.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::task::Waker;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use leasehold_lua::{Call, Reply};
 use rustc_hash::FxHashMap;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio::{runtime, task};
 
 use super::batch::{Answer, Batch, Waiting};
 use super::commands::Connection;
 use super::failure::Failure;
+use super::lull::{in_lull, lull};
+use super::queue::Queue;
 use super::script;
 use crate::eager::eagerly;
 use crate::mutex::Mutex;
@@ -41,8 +44,9 @@ pub(super) struct Gathering {
 
 #[derive(Default)]
 struct State {
-    /// A runtime has a queue until all of its calls are answered.
-    queues: FxHashMap<runtime::Id, mpsc::UnboundedSender<Waiting>>,
+    /// A runtime has a queue until all of its calls are answered. The queue belongs to its task. If that ends early,
+    /// because connecting has failed or the runtime has ended, its callers learn that.
+    queues: FxHashMap<runtime::Id, Weak<Queue>>,
     /// The scripts that have run on this connection. The server may not have the others, and then their calls are
     /// sent again. So nothing follows such a call until it is answered.
     known: Vec<&'static str>,
@@ -68,22 +72,23 @@ impl Gathering {
         F: Future<Output = Option<Connection>> + Send + 'static,
     {
         let (runtime, mut state) = (runtime::Handle::current().id(), self.state.lock());
-        let queue = state.queues.get(&runtime);
+        let queue = state.queues.get(&runtime).and_then(Weak::upgrade);
         let is_idle = queue.is_none() && Arc::strong_count(&self.alone) == 1;
         if is_idle && state.known.contains(&call.script.name()) {
             return Way::Alone(self.alone.clone());
         }
         let (caller, answer) = oneshot::channel();
         let waiting = Waiting { call: call.clone(), task: task::try_id(), caller };
-        // If the task of a queue has ended, connecting has failed, and the caller learns that too.
         if let Some(queue) = queue {
-            drop(queue.send(waiting));
+            let sender = queue.push(waiting);
+            drop(state);
+            sender.into_iter().for_each(Waker::wake);
             return Way::Queued(answer);
         }
-        let (queue, calls) = mpsc::unbounded_channel();
-        drop(queue.send(waiting));
-        state.queues.retain(|_, queue| !queue.is_closed());
-        state.queues.insert(runtime, queue);
+        let calls = Arc::new(Queue::default());
+        drop(calls.push(waiting));
+        state.queues.retain(|_, queue| queue.strong_count() > 0);
+        state.queues.insert(runtime, Arc::downgrade(&calls));
         drop(state);
         let sending = crate::simulation::here(self.clone().send_all(runtime, calls, connection()));
         #[expect(
@@ -98,19 +103,18 @@ impl Gathering {
     async fn send_all(
         self: Arc<Self>,
         runtime: runtime::Id,
-        mut calls: mpsc::UnboundedReceiver<Waiting>,
+        calls: Arc<Queue>,
         connection: impl Future<Output = Option<Connection>>,
     ) {
         let Some(connection) = connection.await else { return };
         let mut batches = FuturesUnordered::new();
         while !(batches.is_empty() && self.retire(runtime, &calls)) {
-            let first = tokio::select! {
+            tokio::select! {
                 biased;
                 Some(()) = batches.next() => continue,
-                Some(first) = calls.recv(), if batches.len() < MOST_BATCHES => first,
-            };
-            gather(&calls).await;
-            let batch = self.next_calls(first, &mut calls);
+                () = calls.has(1), if batches.len() < MOST_BATCHES => gather(&calls).await,
+            }
+            let batch = self.next_calls(&calls);
             let Some(script) = batch.last().map(|last| last.call.script.name()) else { continue };
             batches.push(eagerly(Box::pin(self.send(batch, script, connection.clone()))));
             if !self.knows(script) {
@@ -120,9 +124,9 @@ impl Gathering {
     }
 
     /// Removes a queue if it is empty.
-    fn retire(&self, runtime: runtime::Id, calls: &mpsc::UnboundedReceiver<Waiting>) -> bool {
+    fn retire(&self, runtime: runtime::Id, calls: &Queue) -> bool {
         let mut state = self.state.lock();
-        calls.is_empty() && state.queues.remove(&runtime).is_some()
+        calls.len() == 0 && state.queues.remove(&runtime).is_some()
     }
 
     fn knows(&self, script: &'static str) -> bool {
@@ -130,28 +134,25 @@ impl Gathering {
     }
 
     /// Takes the next calls. One whose script is unknown is the last.
-    fn next_calls(
-        &self,
-        first: Waiting,
-        calls: &mut mpsc::UnboundedReceiver<Waiting>,
-    ) -> Vec<Waiting> {
-        let mut next = Vec::with_capacity(LARGEST_BATCH.min(1 + calls.len()));
-        let waiting = std::iter::once(first).chain(std::iter::from_fn(|| calls.try_recv().ok()));
-        let mut known = None;
+    fn next_calls(&self, calls: &Queue) -> Vec<Waiting> {
+        let state = self.state.lock();
+        let mut next =
+            calls.take(LARGEST_BATCH, |it| !state.known.contains(&it.call.script.name()));
+        drop(state);
         // I9: leave out the calls whose callers are gone. If the runtime was blocked for more than a minute, the server
         // has forgotten their cancellation.
-        for waiting in waiting.filter(|it| !it.caller.is_closed()).take(LARGEST_BATCH) {
-            let script = waiting.call.script.name();
-            next.push(waiting);
-            if known.replace(script) != Some(script) && !self.knows(script) {
-                break;
-            }
-        }
+        next.retain(|it| !it.caller.is_closed());
         next
     }
 
     /// `script` is that of the last call.
-    async fn send(&self, calls: Vec<Waiting>, script: &'static str, mut connection: Connection) {
+    async fn send(
+        self: &Arc<Self>,
+        calls: Vec<Waiting>,
+        script: &'static str,
+        mut connection: Connection,
+    ) {
+        let has_one_caller = calls.len() == 1;
         let batch = Batch::new(calls, self.may_group.load(Ordering::Relaxed));
         let running = script::run_all(&mut connection, batch.commands());
         let replies = tokio::time::timeout(self.response_timeout, running).await;
@@ -160,17 +161,25 @@ impl Gathering {
         if !self.knows(script) && replies.last().is_some_and(is_final) {
             self.state.lock().known.push(script);
         }
-        batch.answer(replies, || self.may_group.store(false, Ordering::Relaxed));
+        let this = self.clone();
+        let answer =
+            move || batch.answer(replies, || this.may_group.store(false, Ordering::Relaxed));
+        if has_one_caller { answer() } else { in_lull(answer).await }
     }
 }
 
 /// Lets the tasks that are ready add their calls. It goes on while many do, because the server needs less time for a
-/// few large groups than for many small ones.
-async fn gather(calls: &mpsc::UnboundedReceiver<Waiting>) {
+/// few large groups than for many small ones. A full batch leaves at once, so the server works on it while the other
+/// tasks fill the next one.
+async fn gather(calls: &Queue) {
     const MANY: usize = 4;
     let mut before = calls.len();
-    while before < LARGEST_BATCH {
-        task::yield_now().await;
+    loop {
+        tokio::select! {
+            biased;
+            () = calls.has(LARGEST_BATCH) => break,
+            () = lull() => {}
+        }
         if calls.len() < before + MANY {
             break;
         }

@@ -6,7 +6,8 @@
 //! - `topology` knows the masters: the only server, the one that sentinels name, or the nodes of a cluster (`slots`).
 //!   It also keeps what the session has learned about their `abilities`.
 //! - `node` sends calls to one server over its `connections`, of which each runtime has its own. Acquires and releases
-//!   keep their order, and travel together if they are made at the same time (`gathering`). `script` sends them.
+//!   keep their order, and travel together if they are made at the same time (`gathering`): they wait in a `queue`,
+//!   leave as a `batch`, and are answered in a `lull`. `script` sends them.
 //! - `connect` opens a connection to an `endpoint`, whose `credentials` may rotate. `commands` is a connection or a pool
 //!   that the user has opened.
 //! - `failure` says what an error means for the caller, `tls` what the client library does not say, `address` where a
@@ -23,7 +24,9 @@ mod credentials;
 mod endpoint;
 mod failure;
 mod gathering;
+mod lull;
 mod node;
+mod queue;
 mod router;
 mod script;
 mod slots;

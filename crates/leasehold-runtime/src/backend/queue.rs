@@ -1,0 +1,52 @@
+//! The calls that wait for the task that sends them.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::task::{Poll, Waker};
+
+use super::batch::Waiting;
+use crate::mutex::Mutex;
+
+/// Like a channel, but its only receiver can wait for several calls without being woken by each of them.
+#[derive(Default)]
+pub(super) struct Queue(Mutex<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    calls: VecDeque<Waiting>,
+    /// How many calls the receiver waits for.
+    wanted: Option<(usize, Waker)>,
+}
+
+impl Queue {
+    /// Returns the receiver if it has to be woken. That can take long, so the caller does it without holding a lock.
+    #[must_use]
+    pub(super) fn push(&self, call: Waiting) -> Option<Waker> {
+        let Inner { calls, wanted } = &mut *self.0.lock();
+        calls.push_back(call);
+        wanted.take_if(|(wanted, _)| calls.len() >= *wanted).map(|(_, receiver)| receiver)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.lock().calls.len()
+    }
+
+    /// Waits until there are at least this many calls.
+    pub(super) fn has(&self, least: usize) -> impl Future<Output = ()> {
+        poll_fn(move |context| {
+            let mut inner = self.0.lock();
+            if inner.calls.len() >= least {
+                return Poll::Ready(());
+            }
+            inner.wanted = Some((least, context.waker().clone()));
+            Poll::Pending
+        })
+    }
+
+    /// Takes the first calls: at most this many, and none after one that `is_last`.
+    pub(super) fn take(&self, most: usize, is_last: impl Fn(&Waiting) -> bool) -> Vec<Waiting> {
+        let calls = &mut self.0.lock().calls;
+        let last = calls.iter().take(most).position(is_last);
+        calls.drain(..last.map_or(most.min(calls.len()), |last| last + 1)).collect()
+    }
+}
