@@ -110,7 +110,8 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
     ),
     bug(Mutex, "hand-over-never-expires", "redis.call('PEXPIREAT', holds, ends)", ""),
     bug(FairLock, "newcomers-share-a-ticket", "ticket = ticket + 1", "ticket = now_us"),
-    bug(Semaphore, "group-of-releases-grants-nobody", "(next_field or is_calm)", "true"),
+    bug(Semaphore, "group-of-releases-grants-nobody", "if not grants then", "if false then"),
+    bug(Semaphore, "passed-permits-are-not-counted", "text(grants.used), '#u', ", ""),
     bug(Mutex, "cancel-leaves-no-mark", "if late == '1' then", "if false then"),
     bug(
         Mutex,

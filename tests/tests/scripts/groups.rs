@@ -18,6 +18,7 @@ const WITHOUT_SHORT_PATHS: &[(&str, &str)] = &[
     ("if are_free or locks > 1 or unstored then", "if false then"),
     ("if mode == 'wait' ", "if false "),
     ("local function take_quickly(", "local function take_quickly() end\nlocal function unused("),
+    ("if not (limit and used) then return 0 end", "if true then return 0 end"),
     (
         "replies = #sizes, #words - 4, {}\nlocal is_plain = ",
         "replies = #sizes, #words - 4, {}\nlocal is_plain = false and ",
@@ -69,6 +70,10 @@ impl Twins {
                     let (inbox, is_on) = (INBOXES[crowd.random.usize(0..3)], crowd.random.bool());
                     self.both().into_iter().for_each(|server| server.listen(inbox, is_on));
                 }
+                1 if crowd.verbs.kind == "semaphore" && crowd.sets_limits => {
+                    let call = crowd.new_limit();
+                    self.both().into_iter().try_for_each(|server| server.call(&call).map(drop))?;
+                }
                 1..=8 => self.compare(&crowd.acquires())?,
                 _ => self.compare(&crowd.releases())?,
             }
@@ -95,7 +100,7 @@ impl Twins {
             texts
         };
         same(&sorted(&found.messages), &sorted(&messages))?;
-        same(&comparable(found.data), &comparable(data))
+        same(&without_slack(found.data, &data), &data)
     }
 }
 
@@ -118,14 +123,16 @@ fn decoded(call: &Call, value: &Value) -> Result<String, String> {
     })
 }
 
-/// The keys of a semaphore last for at least a minute, and its short path adds some slack on purpose.
-fn comparable(mut data: Snapshot) -> Snapshot {
+/// The short path of a semaphore keeps its keys up to 15 s longer on purpose.
+fn without_slack(mut data: Snapshot, general: &Snapshot) -> Snapshot {
     for (key, item) in &mut data {
-        if key.0.starts_with(b"lh1:semaphore")
-            && (key.0.ends_with(b":notes") || key.0.ends_with(b"}"))
+        let has_slack = key.0.starts_with(b"lh1:semaphore")
+            && (key.0.ends_with(b":notes") || key.0.ends_with(b"}"));
+        let expected = general.get(key).and_then(|it| it.expires_ms).filter(|_| has_slack);
+        if let (Some(ms), Some(expected)) = (&mut item.expires_ms, expected)
+            && (expected..=expected + 15_000).contains(ms)
         {
-            item.expires_ms =
-                item.expires_ms.map(|ms| ms.min((START_US + LONGEST_US).cast_signed() / 1_000));
+            *ms = expected;
         }
     }
     data
@@ -136,6 +143,9 @@ struct Crowd {
     random: Rng,
     verbs: &'static Verbs,
     locks: usize,
+    /// One client in this many has one of two shared owners.
+    sharing: u32,
+    sets_limits: bool,
     /// Those that have called and were not released, each with its lock. The oldest ones probably hold it.
     active: Vec<(usize, Client)>,
     ended: Vec<(usize, Client)>,
@@ -147,7 +157,8 @@ impl Crowd {
         let kinds =
             [&mutex::VERBS, &fair::VERBS, &rwlock::VERBS, &semaphore::VERBS, &semaphore::VERBS];
         let (verbs, locks) = (kinds[random.usize(0..kinds.len())], random.usize(1..=3));
-        Self { random, verbs, locks, active: vec![], ended: vec![] }
+        let (sharing, sets_limits) = ([2, 6, 6][random.usize(0..3)], random.bool());
+        Self { random, verbs, locks, sharing, sets_limits, active: vec![], ended: vec![] }
     }
 
     fn keys(&self, lock: usize) -> Keys {
@@ -172,11 +183,16 @@ impl Crowd {
             ("mutex", 0) => Share::Passing,
             _ => Share::Exclusive,
         };
-        let owner = if self.one_in(6) { self.random.u32(0..2) } else { number };
+        let owner = if self.one_in(self.sharing) { self.random.u32(0..2) } else { number };
         let client = Client { number, owner, lease_ms, inbox: self.random.usize(0..3), share };
         let newcomer = (self.random.usize(0..self.locks), client);
         self.active.push(newcomer);
         newcomer
+    }
+
+    fn new_limit(&mut self) -> Call {
+        let (lock, limit) = (self.random.usize(0..self.locks), self.random.u32(1..6));
+        semaphore::set_limit(&self.keys(lock), limit, terms_above(0))
     }
 
     fn acquires(&mut self) -> Vec<Call> {

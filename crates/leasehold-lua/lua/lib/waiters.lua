@@ -10,7 +10,8 @@
 -- Returns the deadline of a waiter and for how much longer it is expected. Then its owner and note.
 local function read_waiter(value)
   local deadline, expected, owner, note = string.match(value or '', '^(%d+)!?(%d*)|([^|]*)|(.*)')
-  return tonumber(deadline or 0), (tonumber(expected) or 0) - now_ms, owner, note
+  if not deadline then return 0, -now_ms end
+  return deadline + 0, (expected == '' and 0 or expected) - now_ms, owner, note
 end
 
 -- Whether a message to this inbox may arrive. If the user may not ask, the answer is yes.

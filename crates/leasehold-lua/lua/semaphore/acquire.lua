@@ -43,7 +43,8 @@ local function take_quickly(id, owner, note, holds, queue, gone, _, notes)
   if not (are_calm or (#sizes > 1 and redis.call('EXISTS', queue, gone) == 0)) then return nil end
   local found = redis.call('ZMSCORE', holds, '#u', '#l')
   local used, in_force, field = (found[1] or 0) + 0, (found[2] or 0) + 0, '=' .. owner
-  local sum = used + string.match(id, '^[^|]*|%d+|(%d+)|')
+  local weight = string.match(id, '^[^|]*|%d+|(%d+)|')
+  local sum = used + weight
   if sum > in_force then return nil end
   -- Without permits in use, there are no holds at all.
   if used > 0 then
@@ -60,7 +61,7 @@ local function take_quickly(id, owner, note, holds, queue, gone, _, notes)
     redis.call('PEXPIREAT', holds, text(now_ms + left_ms))
   end
   redis.call('PEXPIREAT', notes, text(now_ms + left_ms))
-  redis.call('ZADD', holds, ends, id, text(sum), '#u')
+  redis.call('ZADD', holds, ends, id, used == 0 and weight or text(sum), '#u')
   return with_limit(granted, in_force)
 end
 

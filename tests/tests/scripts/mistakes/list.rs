@@ -129,6 +129,30 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "if lock:is_crowded() then return false end" => "";
     "or lock:may_reenter(id, owners[i]) end" => "end";
     "if is_unstored then" => "if false then";
+    // lib/pass_permits.lua
+    "math.min(limit - used, MOST_PASSED)" => "limit - used - 1";
+    "math.max(0, math.min(limit - used, MOST_PASSED))" => "0";
+    "if deadline <= now_ms or expected_ms > 0 or not listening(inbox) or" => "if expected_ms > 0 or not listening(inbox) or";
+    "expected_ms > 0 or not listening(inbox) or weight" => "expected_ms > 0 or weight";
+    " or weight > limit then return nil end" => " then return nil end";
+    "if used + weight > limit then break end" => "if used + weight > limit + 1 then break end";
+    " or fields[field] then return nil end" => " then return nil end";
+    "if lease ~= last_lease then" => "if not last_lease then";
+    "math.min(lease, lock.terms.grant_ms)" => "lease";
+    "if list then return nil end" => "";
+    "are_all = #ids == #first" => "are_all = true";
+    "are_all = #ids == #first" => "are_all = false";
+    "    redis.call('HDEL', lock.timeouts, unpack(grants.ids))\n" => "";
+    "text(grants.used), '#u', unpack(grants.holds)" => "unpack(grants.holds)";
+    "ipairs({ lock.holds, lock.notes })" => "ipairs({ lock.holds })";
+    "ipairs({ lock.holds, lock.notes })" => "ipairs({ lock.notes })";
+    "for i = 1, #grants.messages, 2 do" => "for i = 1, 1 do";
+    "#low == 4 and" => "#low >= 4 and";
+    "deadlines[i] and not seen[id] and" => "deadlines[i] and";
+    "if not grants then count, used = count - 1, used + weights[count] end" => "";
+    "count - 1, used + weights[count]" => "count - 1, used";
+    "  redis.call('HDEL', lock.notes, unpack(ids, 1, count))\n" => "";
+    "  redis.call('HDEL', lock.notes, unpack(fields, 1, count))\n" => "";
     // lib/queue.lua
     "if not lock.lives_on then" => "if redis.call('ZCARD', lock.queue) == 1 then";
     "if ticket == 0 or ticket > math.max(last, now_us) then" => "if true then";
@@ -244,6 +268,11 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or ABSENT\nend" => "return marks[1] and 2 or 0\nend";
     "  if not owner then return end\n  local mates" => "  local mates";
     "if until_ms > lock.lasts_ms then" => "if lock.lasts_ms == 0 then";
+    // lib/sole_hold.lua
+    " and string.byte(list) == 0x91" => "";
+    "redis.call('ZADD', holds, text(used), '#u')" => "";
+    "redis.call('ZREM', holds, '#u', ...)" => "redis.call('ZREM', holds, ...)";
+    "if used == 0 then return" => "if true then return";
     // lib/tell.lua
     "'^([^|]*)|(.*)$'" => "'^(.*)|(.*)$'";
     "if inbox and tonumber(found[i + 1]) > now_ms then" => "if inbox then";
@@ -261,7 +290,7 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "unstored_us = now_us - PASSED" => "unstored_us = now_us";
     "text((least - now_us) / 1000 + BRIEF_MS)" => "BRIEF_MS";
     // lib/waiters.lua
-    "(tonumber(expected) or 0) - now_ms" => "expected ~= '' and 1 or 0";
+    "(expected == '' and 0 or expected) - now_ms" => "expected ~= '' and 1 or 0";
     "if redis.call('PTTL', lock.queue) < wait_ms then redis.call('PEXPIREAT', lock.queue, deadline) end" => "";
     "if redis.call('PTTL', lock.queue) < wait_ms then" => "if redis.call('PTTL', lock.queue) == -1 then";
     "return deadline > now_ms and (" => "return (";
@@ -431,6 +460,7 @@ pub(crate) const IN_SCRIPTS: &[(&str, &str)] = mistakes! {
     " or redis.call('ZCOUNT', holds, '1000000000', since_text) > 0" => "";
     "if redis.call('HEXISTS', notes, field) == 1 then return nil end" => "";
     "if left_ms < least_ms then" => "if false then";
+    "used == 0 and weight or text(sum)" => "weight";
     "redis.call('PEXPIREAT', notes, text(now_ms + left_ms))" => "";
     "with_limit(granted, in_force)" => "granted";
     "return with_limit(reply, (permits(lock)))" => "return reply";
@@ -452,14 +482,10 @@ pub(crate) const IN_SCRIPTS: &[(&str, &str)] = mistakes! {
     "latest, text(weight), '=' .. id, unpack(moved))" => "latest)";
     // semaphore/release.lua
     "redis.call('HDEL', notes, id, field)" => "";
-    "if not (field and (next_field or is_calm)) then return end" => "if not field then return end";
+    "if not are_calm and redis.call('EXISTS', queue) == 1 then return end" => "";
+    "    if not group.replies[call] then return end\n" => "";
     "if (found[1] or 0) + 0 <= now_ms or" => "if not found[1] or";
-    " or string.byte(list or '') ~= 0x91" => "";
     "<= now_ms or found[2] then return nil" => "<= now_ms then return nil";
-    "redis.call('ZADD', holds, text(used), '#u')" => "";
-    "redis.call('ZREM', holds, id, '#u')" => "redis.call('ZREM', holds, id)";
-    "if used == 0 then" => "if true then";
-    " and next_id ~= id then" => " then";
     // semaphore/reset_limit.lua
     "review(origin)\norigin.bound" => "origin.bound";
     "origin.bound, origin.is_set = 0, false" => "origin.is_set = false";

@@ -133,6 +133,19 @@ pub(crate) const CASES: &[Case] = &[
         Acquire(permits(3, 10, 1, 30)), Acquire(permits(1, 11, 2, 30)), Acquire(permits(3, 12, 3, 30)),
         SetLimit(2), Check(permits(3, 12, 3, 30)),
     ]),
+    ("a release refuses a waiter that can never fit", SEMAPHORE, false, &[
+        Acquire(permits(2, 10, 1, 30)), Acquire(permits(2, 11, 2, 30)), Acquire(permits(3, 12, 3, 30)),
+        SetLimit(2), Release(permits(2, 10, 1, 30), 0), Inspect,
+    ]),
+    ("a permit passes a dead waiter whose process listens", SEMAPHORE, false, &[
+        Acquire(permits(3, 10, 1, 30)), Acquire(permits(1, 11, 2, 30)), Pass(6_000), Acquire(permits(1, 12, 3, 30)),
+        Pass(5_000), Release(permits(3, 10, 1, 30), 0), Inspect,
+    ]),
+    ("one release grants to several waiters, also of one owner", SEMAPHORE, false, &[
+        Acquire(permits(3, 10, 1, 30)), Acquire(permits(1, 11, 2, 30)), Acquire(permits(2, 12, 3, 1)),
+        Acquire(permits(1, 13, 4, 30)), Acquire(permits(1, 14, 4, 30)), Release(permits(3, 10, 1, 30), 0), Inspect,
+        Release(permits(2, 12, 3, 1), 0), Adopt(permits(1, 15, 4, 30)), Inspect,
+    ]),
     ("copies of calls do not revive expired permits", SEMAPHORE, false, &[
         SetLimit(5), Acquire(permits(2, 10, 1, 30)), Acquire(permits(1, 12, 2, 1)), Adopt(permits(1, 13, 2, 1)),
         Do(late_copies),
