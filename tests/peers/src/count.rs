@@ -26,7 +26,7 @@ pub const CLIENT: &str = "Instructions of the client for the same";
 pub const GROUPS: &str = "free mutexes, groups of 16";
 pub const HAND_OVER: &str = "hand-over of a mutex, 1 waiter";
 
-const LOADS: [(&str, Kind, Step); 12] = [
+const LOADS: [(&str, Kind, Step); 13] = [
     (GROUPS, Kind::Mutex, Step::Group),
     ("free permits, groups of 16", Kind::Permit, Step::Group),
     ("free read locks, groups of 16", Kind::Read, Step::Group),
@@ -39,6 +39,7 @@ const LOADS: [(&str, Kind, Step); 12] = [
     ("hand-over of a mutex, 7 waiters", Kind::Mutex, Step::HandOver(7)),
     ("hand-over of a permit, 1 waiter", Kind::Permit, Step::HandOver(1)),
     ("hand-over of a permit, 7 waiters", Kind::Permit, Step::HandOver(7)),
+    ("hand-over of permits, groups of 16", Kind::Pool, Step::GroupHandOver),
 ];
 
 /// In the working directory.

@@ -24,6 +24,8 @@ pub enum Kind {
     Mutex,
     /// Of a semaphore with one permit.
     Permit,
+    /// Of a semaphore with a permit for each member of a group.
+    Pool,
     Read,
     Write,
 }
@@ -36,6 +38,8 @@ pub enum Step {
     Group,
     /// Releases a lock to the first of this many waiters. Then a new one joins the queue.
     HandOver(usize),
+    /// Releases 16 permits at once to as many waiters. Then 16 new ones join the queue at once.
+    GroupHandOver,
 }
 
 impl Step {
@@ -44,7 +48,7 @@ impl Step {
     pub fn locks(self) -> usize {
         match self {
             Self::Alone => 100,
-            Self::Group => 25 * GROUP,
+            Self::Group | Self::GroupHandOver => 25 * GROUP,
             Self::HandOver(_) => 50,
         }
     }
@@ -60,12 +64,15 @@ pub async fn run(kind: Kind, step: Step, url: &str) -> f64 {
     let options = || LockOptions::default().wait_forever();
     let name = |number| format!("order:{number}");
     let mutex = |number| Mutex::with_options(&session, name(number), options());
-    let semaphore = |number| Semaphore::with_options(&session, name(number), 1, options());
+    let limit = if matches!(kind, Kind::Pool) { GROUP as u32 } else { 1 };
+    let semaphore = |number| Semaphore::with_options(&session, name(number), limit, options());
     let rwlock = |number| RwLock::with_options(&session, name(number), options());
     // Boxed futures shorten the build.
     let slices: LocalBoxFuture<'_, f64> = match kind {
         Kind::Mutex => Box::pin(slices(step, url, create(mutex), |lock| lock.acquire())),
-        Kind::Permit => Box::pin(slices(step, url, create(semaphore), |lock| lock.acquire())),
+        Kind::Permit | Kind::Pool => {
+            Box::pin(slices(step, url, create(semaphore), |lock| lock.acquire()))
+        }
         Kind::Read => Box::pin(slices(step, url, create(rwlock), |lock| lock.read().acquire())),
         Kind::Write => Box::pin(slices(step, url, create(rwlock), |lock| lock.write().acquire())),
     };
@@ -92,13 +99,19 @@ where
     // The first use loads the scripts.
     release(acquire(spare).await).await;
 
-    let (mut holder, mut waiters) = (None, VecDeque::new());
+    let (mut holders, mut waiters, mut _on_its_way) = (Vec::new(), VecDeque::new(), None);
+    let join_group = || join_all((0..GROUP).map(|_| join_queue(acquire(spare))));
     match step {
         Step::Alone => {}
         // A call that finds no other one on its way does not wait for a group. This one stays on its way.
-        Step::Group => waiters.push_back(send(acquire(spare)).await),
+        Step::Group => _on_its_way = Some(send(acquire(spare)).await),
+        Step::GroupHandOver => {
+            holders = join_all((0..GROUP).map(|_| acquire(spare))).await;
+            _on_its_way = Some(send(acquire(&locks[0])).await);
+            waiters.extend(join_group().await);
+        }
         Step::HandOver(count) => {
-            holder = Some(acquire(spare).await);
+            holders.push(acquire(spare).await);
             for _ in 0..count {
                 waiters.push_back(join_queue(acquire(spare)).await);
             }
@@ -114,12 +127,17 @@ where
                     join_all(guards.into_iter().map(release)).await;
                 }
                 Step::HandOver(_) => {
-                    release(holder.take().expect("a holder")).await;
-                    holder = Some(waiters.pop_front().expect("a waiter").await);
+                    release(holders.pop().expect("a holder")).await;
+                    holders.push(waiters.pop_front().expect("a waiter").await);
                     waiters.push_back(join_queue(acquire(spare)).await);
                 }
+                Step::GroupHandOver => {
+                    join_all(holders.into_iter().map(release)).await;
+                    holders = join_all(waiters.drain(..)).await;
+                    waiters.extend(join_group().await);
+                }
             }
-            left -= if matches!(step, Step::Group) { GROUP } else { 1 };
+            left -= if matches!(step, Step::Group | Step::GroupHandOver) { GROUP } else { 1 };
         }
         if slice == 0 {
             meter.end_phase().await;
