@@ -42,7 +42,7 @@ pub enum Network {
 pub const FREE: &str = "Free locks: acquired and released per second";
 pub const HAND_OVER: &str =
     "Busy locks: time from a release until the next task has the lock, in ms";
-const BUSY: &str = "One busy lock, released as soon as it is acquired";
+pub const BUSY: &str = "One busy lock, released as soon as it is acquired";
 pub const COMMANDS: &str = "Commands that are sent to Redis";
 pub const PRIMITIVES: &str = "The primitives of leasehold";
 pub const LEFT: &str = "What released names leave in Redis";
