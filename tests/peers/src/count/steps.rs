@@ -106,8 +106,8 @@ where
         // A call that finds no other one on its way does not wait for a group. This one stays on its way.
         Step::Group => _on_its_way = Some(send(acquire(spare)).await),
         Step::GroupHandOver => {
-            holders = join_all((0..GROUP).map(|_| acquire(spare))).await;
             _on_its_way = Some(send(acquire(&locks[0])).await);
+            holders = join_all((0..GROUP).map(|_| acquire(spare))).await;
             waiters.extend(join_group().await);
         }
         Step::HandOver(count) => {
