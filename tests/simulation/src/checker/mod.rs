@@ -178,7 +178,9 @@ impl Checker {
         self.check_given_up(&lock);
         self.check_limit(&lock);
         self.note_taken_away(&lock);
-        let State { lock: known, limits, excuses, .. } = &mut *self.state.lock();
+        let State { lock: known, limits, excuses, free_since, .. } = &mut *self.state.lock();
+        // `check_idle` looks only now and then, so it may miss a short hold between two times when the lock was free.
+        free_since.take_if(|_| lock.stuck_waiter().is_none());
         // A hold that was taken away may overlap with the next one, because its client learns of the end later.
         let taken = before.holds.iter().filter(|(_, hold)| lock.taken_away.contains(&hold.id));
         excuses.forgotten.extend(taken.map(|(label, _)| label.clone()));
