@@ -9,7 +9,7 @@ ARGV[1]  meant    text: the generation that this call is meant for
 ARGV[2]  id       text: the id that counts
 ARGV[3]  arrival  text: names this call and its copies, if the caller asks who has opened the latch; else empty
 
-returns {1, left, again}   counted, by this call or an earlier copy of it; left: how many counts were missing after it
+returns {1, left, again}   counted, now or before, or it was open already; left: how many counts were missing after it
 returns {0, generation}    not counted: another generation is armed
 returns {2, generation}    not counted: it was reset
 returns {3}                not counted: it is not armed

@@ -1,5 +1,5 @@
 --[[
-Acquires several objects at once: all of them, if each is free and nobody waits for it, or none (I16).
+Acquires several objects at once: all of them, if each has room and no waiters or can be re-entered, or none (I16).
 
 KEYS[1…]   keys      for each element, those that its kind takes in `acquire`
 ARGV[1]    terms     text: settings of the session, see lib/terms

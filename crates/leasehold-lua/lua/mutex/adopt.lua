@@ -3,7 +3,7 @@ Replaces all holds of an owner by one of the caller, with the same token, and no
 acquires a lock that the owner does not hold.
 
 KEYS[1]  holds     hash: the hold
-KEYS[2]  gone      zset: what has ended -> how long that is remembered, ms
+KEYS[2]  gone      zset: what has ended -> until when that is remembered, ms
 KEYS[3]  queue     zset: waiting id -> ticket
 ARGV[1]  id        text: uuid|lease_ms|share|inbox of the new entry
 ARGV[2]  owner     text: whose hold is adopted

@@ -2,7 +2,7 @@
 Ends acquisitions: a hold is released, a waiter leaves the queue. Then grants the lock to the waiters that now fit. To
 release and to cancel is the same call, because a client may not know yet that it was granted the lock.
 
-KEYS[1…]  keys      for each lock: holds, queue, gone, token, timeouts
+KEYS[1…]  keys      a column for each of: holds, queue, gone, token, timeouts
 ARGV[1]   terms     text: settings of the session, see lib/terms
 ARGV[2]   sizes     text: how many calls each lock has, see lib/group
 ARGV[3]   late      number: 1 if an acquire of such an id may still arrive
@@ -11,7 +11,7 @@ ARGV[5…]  words     for each call: id
 
 For each call, it
 returns {RELEASED, again}                                it held
-returns {LEFT, again, position, left_ms, now_us, hold}   it waited; the hold is one of a holder, as in `inspect`
+returns {LEFT, again, position, left_ms, now_us, hold}   it waited; the hold is one as in `inspect`, if there is any
 returns {NOT_HELD, again, why}                           it did neither
 A short path returns the same values as one text, with spaces between them.
 ]]

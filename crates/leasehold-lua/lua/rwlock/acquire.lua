@@ -1,12 +1,12 @@
 --[[
 Acquires one side of locks or joins their queues. A repeated call returns the present state of its id.
 
-KEYS[1…]  keys   for each lock: holds, queue, gone, token, timeouts, notes
+KEYS[1…]  keys   a column for each of: holds, queue, gone, token, timeouts, notes
 ARGV[1]   terms  text: settings of the session, see lib/terms
 ARGV[2]   sizes  text: how many calls each lock has, see lib/group
 ARGV[3]   lease  number: length of the lease, ms
 ARGV[4]   mode   text: wait, try, or the length of the longest queue to join
-ARGV[5…]  words  for each call: id, owner, note
+ARGV[5…]  words  a column for each of: id, owner, note
 
 For each call, it
 returns {TAKEN, token, left_ms, now_us}                       it holds; a reader is given the last writer's token

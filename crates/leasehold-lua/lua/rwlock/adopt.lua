@@ -4,7 +4,7 @@ its token. Never acquires what the owner does not hold.
 
 KEYS[1]  holds     zset: id -> deadline, ms
 KEYS[2]  token     string: the last fencing token
-KEYS[3]  gone      zset: what has ended -> how long that is remembered, ms
+KEYS[3]  gone      zset: what has ended -> until when that is remembered, ms
 KEYS[4]  notes     hash: id -> since, token, owner, note
 KEYS[5]  queue     zset: waiting id -> ticket
 ARGV[1]  id        text: uuid|lease_ms|share|inbox of the new hold; its share says which side

@@ -4,7 +4,7 @@ removed as dead, and grants the lock if it has become free. So no waiter depends
 
 KEYS[1]  holds     zset: id -> deadline, ms
 KEYS[2]  queue     zset: waiting id -> ticket
-KEYS[3]  gone      zset: what has ended -> how long that is remembered, ms
+KEYS[3]  gone      zset: what has ended -> until when that is remembered, ms
 KEYS[4]  token     string: the last fencing token
 KEYS[5]  timeouts  hash: waiting id -> deadline, owner, note
 KEYS[6]  notes     hash: id -> since, token, owner, note

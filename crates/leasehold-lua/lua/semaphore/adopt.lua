@@ -3,7 +3,7 @@ Replaces all holds of an owner by one of the caller, with their permits added up
 acquires permits that the owner does not hold.
 
 KEYS[1]  holds     zset: id -> deadline, ms; limit and used
-KEYS[2]  gone      zset: what has ended -> how long that is remembered, ms
+KEYS[2]  gone      zset: what has ended -> until when that is remembered, ms
 KEYS[3]  notes     hash: id -> since, token, owner, note
 KEYS[4]  queue     zset: waiting id -> ticket
 ARGV[1]  id        text: uuid|lease_ms|share|inbox of the new hold; its share is not used

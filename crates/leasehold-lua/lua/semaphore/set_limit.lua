@@ -4,7 +4,7 @@ until those in use fit it. The numbers of processes change nothing until the lim
 
 KEYS[1]  holds     zset: id -> deadline, ms; limit and used
 KEYS[2]  queue     zset: waiting id -> ticket
-KEYS[3]  gone      zset: what has ended -> how long that is remembered, ms
+KEYS[3]  gone      zset: what has ended -> until when that is remembered, ms
 KEYS[4]  timeouts  hash: waiting id -> deadline, owner, note
 KEYS[5]  notes     hash: id -> since, token, owner, note; origin of the limit
 ARGV[1]  limit     number: the new limit
