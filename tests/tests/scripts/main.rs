@@ -9,6 +9,7 @@ mod agreement;
 mod client;
 mod commands;
 mod groups;
+mod halfway;
 mod marker;
 mod mistakes;
 mod real;

@@ -1,7 +1,8 @@
--- A short path: permits are released, and the first waiters get them. It leaves the same data as lib/release, but one
--- command serves all releases or all grants.
+-- A short path: permits are released, and the first waiters get them. It leaves the same data as lib/release, but each
+-- of its commands, except PUBLISH, serves all releases or all grants.
 --#include codes
 --#include clock
+--#include failure
 --#include ids
 --#include waiters
 --#include sole_hold
@@ -12,7 +13,7 @@ local MOST_PASSED = 64
 local function plan_grants(lock, used, limit)
   local first = redis.call('ZRANGE', lock.queue, '0', text(math.max(0, math.min(limit - used, MOST_PASSED))))
   local found = redis.call('HMGET', lock.timeouts, unpack(first))
-  local ids, fields, notes, holds, messages = {}, {}, {}, {}, {}
+  local granted, fields, entries, members, messages = {}, {}, {}, {}, {}
   local longest_ms, last_lease, ends, news = 0, nil, nil, nil
   for i, id in ipairs(first) do
     local deadline, expected_ms, owner, note = read_waiter(found[i])
@@ -27,55 +28,61 @@ local function plan_grants(lock, used, limit)
       last_lease, longest_ms, ends = lease, math.max(longest_ms, ms), text(now_ms + ms)
       news = ' ' .. WAS_GRANTED .. ' 0 ' .. text(ms) .. ' ' .. now_text
     end
-    used, ids[i], fields[i], fields[field] = used + weight, id, field, true
-    notes[4 * i - 3], notes[4 * i - 2] = id, since_text .. '|0|' .. owner .. '|' .. note
-    notes[4 * i - 1], notes[4 * i] = field, cmsgpack.pack({ id })
-    holds[2 * i - 1], holds[2 * i], messages[2 * i - 1], messages[2 * i] = ends, id, inbox, uuid .. news
+    used, granted[i], fields[i], fields[field] = used + weight, id, field, true
+    entries[4 * i - 3], entries[4 * i - 2] = id, since_text .. '|0|' .. owner .. '|' .. note
+    entries[4 * i - 1], entries[4 * i] = field, cmsgpack.pack({ id })
+    members[2 * i - 1], members[2 * i], messages[2 * i - 1], messages[2 * i] = ends, id, inbox, uuid .. news
   end
-  for _, list in ipairs(ids[1] and redis.call('HMGET', lock.notes, unpack(fields)) or {}) do
+  for _, list in ipairs(granted[1] and redis.call('HMGET', lock.notes, unpack(fields)) or {}) do
     if list then return nil end -- the owner has other holds
   end
   return {
-    ids = ids, notes = notes, holds = holds, messages = messages,
-    used = used, longest_ms = longest_ms, are_all = #ids == #first,
+    granted = granted, entries = entries, members = members, messages = messages,
+    used = used, longest_ms = longest_ms, are_all = #granted == #first,
   }
 end
 
+-- The waiters leave the queue only when they hold, so an error leaves them where they are.
 local function make_grants(lock, grants)
-  if grants.are_all then
-    redis.call('DEL', lock.queue, lock.timeouts)
-  else
-    redis.call('HDEL', lock.timeouts, unpack(grants.ids))
-    redis.call('ZREM', lock.queue, unpack(grants.ids))
-  end
-  redis.call('HSET', lock.notes, unpack(grants.notes))
-  redis.call('ZADD', lock.holds, text(grants.used), '#u', unpack(grants.holds))
+  redis.call('HSET', lock.notes, unpack(grants.entries))
+  redis.call('ZADD', lock.holds, text(grants.used), '#u', unpack(grants.members))
+  redis.call('HDEL', lock.timeouts, unpack(grants.granted))
+  redis.call('ZREM', lock.queue, unpack(grants.granted))
   local least_ms = math.max(grants.longest_ms, 60000) -- I17
-  for _, key in ipairs({ lock.holds, lock.notes }) do
-    if redis.call('PTTL', key) < least_ms then redis.call('PEXPIREAT', key, text(now_ms + least_ms)) end
-  end
+  if redis.call('PTTL', lock.holds) < least_ms then redis.call('PEXPIREAT', lock.holds, text(now_ms + least_ms)) end
+  if redis.call('PTTL', lock.notes) < least_ms then redis.call('PEXPIREAT', lock.notes, text(now_ms + least_ms)) end
   -- After an error, the waiter's next check finds the grant.
   for i = 1, #grants.messages, 2 do redis.pcall('PUBLISH', grants.messages[i], grants.messages[i + 1]) end
+  if grants.are_all then redis.call('DEL', lock.timeouts) end
 end
 
--- Releases the first of these ids, as long as each is the sole hold of its owner. Returns how many.
+-- Returns the owners' fields and the permits of the first ids, as long as each is the sole hold of its owner.
+local function sole_holds(lock, ids)
+  local deadlines, guessed, weights, seen = redis.call('ZMSCORE', lock.holds, unpack(ids)), {}, {}, {}
+  for i, id in ipairs(ids) do
+    if not deadlines[i] or seen[id] then break end
+    seen[id], guessed[i], weights[i] = true, guess_field(id)
+  end
+  local fields = {}
+  for i, list in ipairs(guessed[1] and redis.call('HMGET', lock.notes, unpack(guessed)) or {}) do
+    local field = sole_field(lock.notes, ids[i], guessed[i], list)
+    if not field then break end
+    fields[i] = field
+  end
+  return fields, weights
+end
+
+-- Releases the first of these ids, as long as they are usual. Returns how many, and the reply to each.
 local function pass_permits(lock, ids)
-  -- Anything beside these two is a hold that has expired, or the weight of one that has adopted others or cools down.
+  -- Any member beside #l and #u is a hold that has expired, or the weight of one that has adopted others or cools down.
   local low = redis.call('ZRANGEBYSCORE', lock.holds, '-inf', since_text, 'WITHSCORES', 'LIMIT', '0', '3')
   local values = #low == 4 and { [low[1]] = low[2] + 0, [low[3]] = low[4] + 0 } or {}
-  local limit, used, fields, weights = values['#l'], values['#u'], {}, {}
+  local limit, used = values['#l'], values['#u']
   if not (limit and used) then return 0 end
-
-  for i, id in ipairs(ids) do fields[i], weights[i] = guess_field(id) end
-  local deadlines = redis.call('ZMSCORE', lock.holds, unpack(ids))
-  local lists = redis.call('HMGET', lock.notes, unpack(fields))
-  local count, seen = 0, {}
-  for i, id in ipairs(ids) do
-    fields[i] = deadlines[i] and not seen[id] and sole_field(lock.notes, id, fields[i], lists[i])
-    if not fields[i] then break end
-    count, used, seen[id] = i, used - weights[i], true
-  end
+  local fields, weights = sole_holds(lock, ids)
+  local count = #fields
   if count == 0 then return 0 end
+  for i = 1, count do used = used - weights[i] end
 
   -- I7: nothing that is wrong with the queue prevents a release. If the waiters are unusual, the last of these holds is
   -- left to the general path, which grants the permits of all.
@@ -83,9 +90,13 @@ local function pass_permits(lock, ids)
   grants = is_read and grants
   if not grants then count, used = count - 1, used + weights[count] end
   if count == 0 then return 0 end
-  end_holds(lock.holds, used, unpack(ids, 1, count))
-  redis.call('HDEL', lock.notes, unpack(ids, 1, count))
-  redis.call('HDEL', lock.notes, unpack(fields, 1, count))
-  if grants and grants.ids[1] then pcall(make_grants, lock, grants) end
-  return count
+  -- I7: an error is the reply to all of them. Their holds may have ended, so the general path would find none.
+  local have_ended, caught = pcall(function()
+    end_holds(lock.holds, used, unpack(ids, 1, count))
+    redis.call('HDEL', lock.notes, unpack(ids, 1, count))
+    redis.call('HDEL', lock.notes, unpack(fields, 1, count))
+  end)
+  if not have_ended then return count, failure(caught) end
+  if grants and grants.granted[1] then pcall(make_grants, lock, grants) end
+  return count, RELEASED_TEXT
 end

@@ -2,7 +2,7 @@
 -- removed. lib/shares and lib/semaphore describe the keys.
 --#include clock
 
--- Returns the field of the notes that probably lists the id, and its permits. Usually the owner is the first part of it.
+-- Returns the field of the notes that probably lists the id, and its permits. Usually an id begins with its owner.
 local function guess_field(id)
   local uuid, weight = string.match(id, '^([^|]*)|%d+|(%d+)|')
   return '=' .. uuid, weight
@@ -18,8 +18,8 @@ local function sole_field(notes, id, field, list)
   return list and string.byte(list) == 0x91 and string.find(list, id, 1, true) and field -- msgpack for a list of one
 end
 
--- Removes these ids, and leaves `used` permits in use. It has to be the first write: Redis refuses ZREM on a replica, as
--- it should, but not for lack of memory, and then it allows the other writes too.
+-- Removes these ids, and leaves `used` permits in use. It has to be the first write: a replica refuses ZREM, while a
+-- full server accepts it, and then the later writes too.
 local function end_holds(holds, used, ...)
   if used == 0 then return redis.call('ZREM', holds, '#u', ...) end
   redis.call('ZREM', holds, ...)
