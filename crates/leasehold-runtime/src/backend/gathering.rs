@@ -1,8 +1,8 @@
 //! Acquires and releases on one connection: they keep their order, and travel together.
 //!
 //! A call that finds no other one on its way is sent by itself, at once. Any other joins the queue of its runtime, and
-//! a task sends all calls that are made until it runs as one batch. So nobody waits for a timer or for another caller,
-//! and both client and server have less to do.
+//! a task sends them in batches: when one is full, or when the tasks that were ready have run. So nobody waits for a
+//! caller that has yet to come, and both client and server have less to do.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
