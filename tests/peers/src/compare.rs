@@ -24,7 +24,8 @@ pub const SEMAPHORE: &str = "one semaphore, 256 tasks";
 const IN_USE: &str = "one semaphore, permits in use in %";
 pub const BUSY: &str = "32 busy mutexes, 64 tasks";
 
-const ROUNDS: usize = 17;
+/// Half of the ratios of a row lie within about 10 % of their median. With this many, that median varies by about 3 %.
+const ROUNDS: usize = 41;
 
 /// Times the loads whose names contain the text.
 pub async fn measure(text: &str) -> Result<Table> {
