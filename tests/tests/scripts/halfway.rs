@@ -21,29 +21,30 @@ fn release(keys: &Keys, number: u32) -> Call {
 }
 
 fn run(connection: &mut Connection, call: &Call) -> Value {
-    cmd("SCRIPT").arg("LOAD").arg(call.script.source()).exec(connection).unwrap();
-    connection.req_command(&evaluate(call)).unwrap()
+    cmd("SCRIPT").arg("LOAD").arg(call.script.source()).exec(connection).expect("a script");
+    connection.req_command(&evaluate(call)).expect("a reply")
 }
 
 /// Returns a connection, and one that listens for the waiters.
 fn fill(server: &Server, keys: &Keys) -> [Connection; 2] {
-    let [mut connection, mut inbox] = [(); 2].map(|()| server.client().get_connection().unwrap());
+    let [mut connection, mut inbox] =
+        [(); 2].map(|()| server.client().get_connection().expect("a connection"));
     let mut subscription = inbox.as_pubsub();
-    subscription.subscribe(INBOXES[0]).unwrap();
+    subscription.subscribe(INBOXES[0]).expect("a subscription");
     std::mem::forget(subscription); // Dropping it would unsubscribe.
-    cmd("FLUSHALL").exec(&mut connection).unwrap();
+    cmd("FLUSHALL").exec(&mut connection).expect("FLUSHALL");
     for number in 0..6 {
         let (words, mode) = (client(number).words(), Mode::Wait { max_waiters: None });
         let terms = leasehold_lua::Terms { wait_ms: 600_000, ..terms_above(0) };
         let acquire = semaphore::VERBS.acquire(keys, Some(3), words.acquisition(), mode, terms);
-        reply(&run(&mut connection, &acquire)).unwrap();
+        reply(&run(&mut connection, &acquire)).expect("no error");
     }
     [connection, inbox]
 }
 
 fn is_in(connection: &mut Connection, key: &[u8], number: u32) -> bool {
     let score = cmd("ZSCORE").arg(key).arg(client(number).id()).query::<Option<f64>>(connection);
-    score.unwrap().is_some()
+    score.expect("a zset").is_some()
 }
 
 #[test]
