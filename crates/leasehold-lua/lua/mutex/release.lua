@@ -11,7 +11,7 @@ ARGV[5…]  words     for each call: id
 
 For each call, it
 returns {RELEASED, again}                                it held
-returns {LEFT, again, position, left_ms, now_us, hold}   it waited; the hold is one as in `inspect`, if there is any
+returns {LEFT, again, position, left_ms, now_us, hold}   it waited; `hold` describes a holder, if any, as `inspect` does
 returns {NOT_HELD, again, why}                           it did neither
 A short path returns the same values as one text, with spaces between them.
 ]]
