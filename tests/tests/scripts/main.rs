@@ -2,8 +2,8 @@
 //!
 //! Random sequences of calls run on a server in memory, and each reply is compared with a simple model (`rules`). The
 //! same sequences run on a real server, to show that the one in memory behaves like Redis (`agreement`). `groups`
-//! compares groups and short paths with the general path. `records` has the scripts of jobs and of listings. `mistakes`
-//! breaks the scripts on purpose, to show that the tests notice it.
+//! compares groups and short paths with the general path. `halfway` refuses their commands one by one. `records` has
+//! the scripts of jobs and of listings. `mistakes` breaks the scripts on purpose, to show that the tests notice it.
 
 mod agreement;
 mod client;

@@ -17,21 +17,20 @@ local function hand_over(terms, id, holds, queue, _, token, timeouts)
   if deadline <= now_ms or expected_ms > 0 or not listening(inbox) then return false end
   if second and not is_present(second, read_waiter(found[2])) then return false end -- I21
 
+  -- The waiter leaves the queue only when it holds, so an error leaves it where it is.
   local function grant_it()
     local minted, ms = mint(token, head, terms.floor, terms.fence_ms), math.min(lease, terms.grant_ms)
-    if second then
-      redis.call('HDEL', timeouts, head)
-      redis.call('ZREM', queue, head)
-    else
-      redis.call('DEL', queue, timeouts)
-    end
     local ends = text(now_ms + ms)
     redis.call('HSET', holds, 'owner', owner, 'token', minted, head, ends .. '|' .. since_text .. '|' .. note)
     redis.call('PEXPIREAT', holds, ends)
-    redis.call('PUBLISH', inbox, uuid .. ' ' .. WAS_GRANTED .. ' ' .. minted .. ' ' .. text(ms) .. ' ' .. now_text)
+    if second then redis.call('ZREM', queue, head) else redis.call('DEL', queue, timeouts) end
+    -- Now the grant stays. If the message is refused, the waiter's next check finds it.
+    if second then redis.pcall('HDEL', timeouts, head) end
+    redis.pcall('PUBLISH', inbox, uuid .. ' ' .. WAS_GRANTED .. ' ' .. minted .. ' ' .. text(ms) .. ' ' .. now_text)
   end
   -- Redis refuses DEL on a replica, as it should, but not for lack of memory, and then it allows the other writes too.
   redis.call('DEL', holds)
-  pcall(grant_it) -- I7: the hold has ended, whatever goes wrong
+  -- I7: the hold has ended, whatever goes wrong. I17: an unfinished grant is removed, because it may have no expiry.
+  if not pcall(grant_it) then redis.pcall('DEL', holds) end
   return true
 end

@@ -2,6 +2,7 @@
 -- cost of defining that. It stops at the first call that is unusual in any way.
 --#include codes
 --#include clock
+--#include failure
 --#include ids
 --#include group
 --#include waiters
@@ -16,13 +17,8 @@ local function join(group, lock, first, last, left_ms, has_to_wait, is_newcomer)
 
   local ticket, deadline = math.max(tonumber(found[1] or 0), now_us - 1), text(now_ms + lock.terms.wait_ms)
   local check_ms = math.min(lock.terms.check_ms, left_ms)
-  for call = first, last do
-    local id, owner, note = words_of(group, call)
-    if not (is_newcomer(id, owner) and listening(inbox_of(id))) or redis.call('ZSCORE', lock.gone, id) then return end
-    ticket = ticket + 1
-    local place = ticket == now_us and now_text or text(ticket)
-    if redis.call('ZADD', lock.queue, 'NX', place, id) == 0 then return end
-    redis.call('HSET', lock.timeouts, '#', place, id, deadline .. '|' .. owner .. '|' .. note)
+  local function enrol(call, id, place, entry)
+    redis.call('HSET', lock.timeouts, '#', place, id, entry)
     if call == first and (head or found[1]) then
       keep_queue(lock, deadline)
     elseif call == first then -- both keys are new
@@ -31,5 +27,20 @@ local function join(group, lock, first, last, left_ms, has_to_wait, is_newcomer)
     end
     local position = head and redis.call('ZRANK', lock.queue, id) or call - first
     group.replies[call] = QUEUED_TEXT .. string.format('%d %d ', position, check_ms) .. place .. ' 0 ' .. now_text
+  end
+  for call = first, last do
+    local id, owner, note = words_of(group, call)
+    if not (is_newcomer(id, owner) and listening(inbox_of(id))) or redis.call('ZSCORE', lock.gone, id) then return end
+    ticket = ticket + 1
+    local place = ticket == now_us and now_text or text(ticket)
+    if redis.call('ZADD', lock.queue, 'NX', place, id) == 0 then return end
+    local has_joined, caught = pcall(enrol, call, id, place, deadline .. '|' .. owner .. '|' .. note)
+    if not has_joined then
+      -- I17: a new key may have no expiry yet, so the waiter is removed. The later calls would meet the same error.
+      for later = call, last do group.replies[later] = failure(caught) end
+      redis.pcall('ZREM', lock.queue, id)
+      if head or call > first then redis.pcall('HDEL', lock.timeouts, id) else redis.pcall('DEL', lock.timeouts) end
+      return
+    end
   end
 end

@@ -51,7 +51,7 @@ if are_free or locks > 1 or unstored then
         local refused = redis.pcall('PEXPIREAT', holds, ends)
         if refused ~= 1 then
           redis.call('DEL', holds)
-          return refused
+          return next(replies) and failure(refused) or refused -- the bare error would say that no call has run
         end
       end
       if minted == usual then

@@ -60,7 +60,7 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "if second and not is_present(second, read_waiter(found[2])) then return false end" => "";
     "math.min(lease, terms.grant_ms)" => "lease";
     "redis.call('DEL', queue, timeouts)" => "redis.call('DEL', queue)";
-    "      redis.call('HDEL', timeouts, head)\n" => "";
+    "if second then redis.pcall('HDEL', timeouts, head) end" => "";
     // lib/inspect.lua
     "text(ends_ms > now_ms and ends_ms or 0)" => "text(ends_ms)";
     "if string.find(found[i], '|', 1, true) then" => "if true then";
