@@ -65,12 +65,19 @@ pub(crate) struct Servers([InMemory; 2]);
 
 const SMALL_BOUNDS: &[(&str, &str)] = &[
     ("MOST_DEAD, MOST_GRANTS = 32, 128", "MOST_DEAD, MOST_GRANTS = 2, 2"),
-    ("MOST_EXPIRED = '1000000000', 256", "MOST_EXPIRED = '1000000000', 2"),
+    ("local MOST_EXPIRED = 256", "local MOST_EXPIRED = 2"),
     ("local MOST_ENTRIES = 64", "local MOST_ENTRIES = 3"),
     ("local MOST_PROCESSES = 32", "local MOST_PROCESSES = 2"),
     ("local MOST_TOLD = 100", "local MOST_TOLD = 2"),
     ("local MOST_SWEPT = 8", "local MOST_SWEPT = 2"),
 ];
+
+#[test]
+fn small_bounds_replace_texts_of_the_scripts() {
+    for (text, _) in SMALL_BOUNDS {
+        assert!(leasehold_lua::scripts().iter().any(|it| it.source().contains(text)), "{text}");
+    }
+}
 
 impl Servers {
     /// Starts both servers, with these changes in the scripts.

@@ -1,4 +1,4 @@
--- The codes in replies and messages. All kinds use the same ones, and `reply.rs` and `wire.rs` read them.
+-- Shared constants. All kinds use the same codes in replies and messages, and `reply.rs` and `wire.rs` read them.
 local QUEUED, TAKEN, BUSY, QUEUE_FULL, CANCELLED, NEVER_FITS, TOO_MANY_ENTRIES = 0, 1, 2, 3, 4, 5, 6
 local NOT_HELD, RELEASED, LEFT = 0, 1, 4
 local RENEWED, FAILED = 1, 3
@@ -11,3 +11,5 @@ local WAS_GRANTED, WAS_FORCED, WAS_ADOPTED, WAS_REFUSED, WAS_REMOVED = '1', '2',
 
 -- An owner with this many holds of one lock gets TOO_MANY_ENTRIES.
 local MOST_ENTRIES = 64
+-- In a zset of holds, smaller scores are no deadlines. And a semaphore's keys last at least IDLE_MS after a grant.
+local LEAST_DEADLINE, IDLE_MS = '1000000000', 60000

@@ -48,7 +48,7 @@ local function make_grants(lock, grants)
   redis.call('ZADD', lock.holds, text(grants.used), '#u', unpack(grants.members))
   redis.call('HDEL', lock.timeouts, unpack(grants.granted))
   redis.call('ZREM', lock.queue, unpack(grants.granted))
-  local least_ms = math.max(grants.longest_ms, 60000) -- I17
+  local least_ms = math.max(grants.longest_ms, IDLE_MS) -- I17
   if redis.call('PTTL', lock.holds) < least_ms then redis.call('PEXPIREAT', lock.holds, text(now_ms + least_ms)) end
   if redis.call('PTTL', lock.notes) < least_ms then redis.call('PEXPIREAT', lock.notes, text(now_ms + least_ms)) end
   -- After an error, the waiter's next check finds the grant.

@@ -2,10 +2,11 @@
 -- One key has everything that must agree (I14). #u is the number of permits in use, and changes only together with a
 -- hold; it is removed with the last one. #l is the limit in force; lib/limit can change it. =id is the number of permits
 -- of a hold that adopted others; for any other hold it is part of the id.
+--#include codes
 --#include clock
 --#include ids
 --#include shares
-local Semaphore = setmetatable({ key_count = 5, idle_ms = 60000 }, Shares)
+local Semaphore = setmetatable({ key_count = 5, idle_ms = IDLE_MS }, Shares)
 Semaphore.__index = Semaphore
 
 function Semaphore.open(terms, holds, queue, gone, timeouts, notes)

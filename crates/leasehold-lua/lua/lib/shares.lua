@@ -1,7 +1,6 @@
 -- What read-write locks and semaphores have in common: several can hold them. PROTOCOL.md lists the methods of a kind.
 -- `lock.holds` is a zset: id -> deadline_ms, so each hold has a deadline of its own (I13). In a cool-down the member is
--- `-id`: it takes room, but nobody holds it. Members without a | are values of the kind. Scores below LOWEST are not
--- deadlines.
+-- `-id`: it takes room, but nobody holds it. Members without a | are values of the kind.
 -- `lock.notes` is a hash: id -> since_ms|token|owner|note, and =owner -> the ids of that owner, packed. A hold that has
 -- lost its note is still held.
 -- The kind defines the rest: `idle_ms` (how long the keys stay at least), `weight_of` (the permits of a hold), `forget`
@@ -11,7 +10,7 @@
 --#include codes
 --#include clock
 --#include ids
-local LOWEST, MOST_EXPIRED = '1000000000', 256
+local MOST_EXPIRED = 256
 local Shares = { unswept = 0, lasts_ms = 0 }
 Shares.__index = Shares
 
@@ -99,7 +98,7 @@ end
 -- Removes expired holds before anything is granted, a limited number in each call. Otherwise they would come back to
 -- life beside later ones if the clock is set back.
 function Shares.read_hold(lock)
-  local ended = redis.call('ZRANGEBYSCORE', lock.holds, LOWEST, text(now_ms), 'LIMIT', '0', text(MOST_EXPIRED))
+  local ended = redis.call('ZRANGEBYSCORE', lock.holds, LEAST_DEADLINE, text(now_ms), 'LIMIT', '0', text(MOST_EXPIRED))
   if #ended > 0 then remove(lock, ended) end
   lock.unswept = #ended == MOST_EXPIRED and 1 or 0
 end

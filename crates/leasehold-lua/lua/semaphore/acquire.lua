@@ -49,13 +49,13 @@ local function take_quickly(id, owner, note, holds, queue, gone, _, notes)
   -- Without permits in use, there are no holds at all.
   if used > 0 then
     local known = redis.call('ZMSCORE', holds, id, '-' .. id)
-    if known[1] or known[2] or redis.call('ZCOUNT', holds, '1000000000', since_text) > 0 then return nil end
+    if known[1] or known[2] or redis.call('ZCOUNT', holds, LEAST_DEADLINE, since_text) > 0 then return nil end
     if redis.call('HEXISTS', notes, field) == 1 then return nil end
   end
   redis.call('HSET', notes, id, since_text .. '|0|' .. owner .. '|' .. note, field, cmsgpack.pack({ id }))
   -- I17: both keys last as long as the hold and at least a minute, with some slack so that this seldom runs. It comes
   -- before the hold, so that a user who may not set an expiry gets no permit.
-  local least_ms, left_ms = lease_ms > 60000 and lease_ms or 60000, redis.call('PTTL', holds)
+  local least_ms, left_ms = lease_ms > IDLE_MS and lease_ms or IDLE_MS, redis.call('PTTL', holds)
   if left_ms < least_ms then
     left_ms = least_ms + 15000
     redis.call('PEXPIREAT', holds, text(now_ms + left_ms))
@@ -97,7 +97,7 @@ if mode == 'wait' then
     local holds, queue, gone, timeouts = keys_of(group, at)
     local found = redis.call('ZMSCORE', holds, '#u', '#l')
     local used, in_force = tonumber(found[1] or 0), tonumber(found[2] or 0)
-    local first_end = redis.call('ZRANGEBYSCORE', holds, '1000000000', '+inf', 'WITHSCORES', 'LIMIT', '0', '1')[2]
+    local first_end = redis.call('ZRANGEBYSCORE', holds, LEAST_DEADLINE, '+inf', 'WITHSCORES', 'LIMIT', '0', '1')[2]
     local left_ms = tonumber(first_end or 0) - now_ms
     if left_ms <= 0 or in_force ~= limit then return end
     local function has_to_wait(id)

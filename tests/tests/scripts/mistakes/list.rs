@@ -457,7 +457,7 @@ pub(crate) const IN_SCRIPTS: &[(&str, &str)] = mistakes! {
     "if sum > in_force then" => "if sum > in_force + 1 then";
     "unpack(keys, #sizes + 1, 3 * #sizes)" => "unpack(keys, 2 * #sizes + 1, 3 * #sizes)";
     "#sizes + 1, 3 * #sizes)" => "#sizes + 1, 2 * #sizes)";
-    " or redis.call('ZCOUNT', holds, '1000000000', since_text) > 0" => "";
+    " or redis.call('ZCOUNT', holds, LEAST_DEADLINE, since_text) > 0" => "";
     "if redis.call('HEXISTS', notes, field) == 1 then return nil end" => "";
     "if left_ms < least_ms then" => "if false then";
     "used == 0 and weight or text(sum)" => "weight";
