@@ -25,7 +25,7 @@ pub fn read(job: ObjectName<'_>) -> Call {
     look(job, 0, 0)
 }
 
-/// The same for a process that waits for the tick `awaited_ms`. If that has come, it is recorded as due.
+/// A *look*: the same for a process that waits for the tick `awaited_ms`. If that has come, it is recorded as due.
 pub fn look(job: ObjectName<'_>, awaited_ms: u64, following_ms: u64) -> Call {
     Call { script: &LOOK, keys: key(job), args: Words::from([awaited_ms, following_ms]) }
 }

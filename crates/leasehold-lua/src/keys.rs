@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn first_key_tells_the_name() {
+    fn first_key_contains_the_name() {
         for (group, name) in [
             (None, &b"orders"[..]),
             (None, b"a:{b}=%\xff"),

@@ -61,7 +61,7 @@ pub fn arrive(keys: &LatchKeys, generation: u64, counter: Counter<'_>, call: &st
     Call { script: &COUNT_DOWN, keys: keys.all(), args }
 }
 
-/// Asks for the state.
+/// A *look*: asks for the state, and changes nothing.
 pub fn look(keys: &LatchKeys) -> Call {
     Call { script: &LOOK, keys: keys.state(), args: Words::new().with("0") }
 }

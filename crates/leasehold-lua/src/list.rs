@@ -38,7 +38,7 @@ pub fn is_like_mutex(kind: &str) -> bool {
     [mutex::VERBS.kind, fair::VERBS.kind, multi::QUORUM.kind].contains(&kind)
 }
 
-/// Shows those of these mutexes that have one hold and no waiter, for less than half of the work of [`list`].
+/// The short path of [`list`]: shows those of these mutexes that have one hold and no waiter, for less than half the work.
 #[doc(hidden)]
 pub fn glance(mutexes: &[ObjectName<'_>]) -> Call {
     let all: Vec<_> = mutexes.iter().map(|mutex| Keys::new(*mutex)).collect();

@@ -57,7 +57,7 @@ pub enum MultiReply {
     Busy {
         /// Which, from 0.
         which: u64,
-        /// How long the present hold lasts.
+        /// How long the current hold lasts.
         left_ms: u64,
         /// Call again at once.
         again: bool,

@@ -33,7 +33,7 @@ pub enum AcquireReply {
     },
     /// A try failed: somebody holds or waits.
     Busy {
-        /// How long the present hold lasts.
+        /// How long the current hold lasts.
         left_ms: u64,
         /// Call again at once.
         again: bool,
@@ -42,7 +42,7 @@ pub enum AcquireReply {
     },
     /// The queue is full.
     Saturated {
-        /// How long the present hold lasts.
+        /// How long the current hold lasts.
         retry_ms: u64,
         /// Call again at once.
         again: bool,
@@ -128,11 +128,11 @@ pub enum ReleaseReply {
         again: bool,
         /// How many waited before it.
         position: u64,
-        /// How long the present hold lasts.
+        /// How long the current hold lasts.
         left_ms: u64,
         /// Server clock.
         now_us: u64,
-        /// One of the present holds.
+        /// One of the current holds.
         holder: Option<Listed>,
     },
     /// The acquisition neither held nor waited.

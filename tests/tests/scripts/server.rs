@@ -68,7 +68,7 @@ const SMALL_BOUNDS: &[(&str, &str)] = &[
     ("local MOST_EXPIRED = 256", "local MOST_EXPIRED = 2"),
     ("local MOST_ENTRIES = 64", "local MOST_ENTRIES = 3"),
     ("local MOST_PROCESSES = 32", "local MOST_PROCESSES = 2"),
-    ("local MOST_TOLD = 100", "local MOST_TOLD = 2"),
+    ("local MOST_NOTIFIED = 100", "local MOST_NOTIFIED = 2"),
     ("local MOST_SWEPT = 8", "local MOST_SWEPT = 2"),
 ];
 

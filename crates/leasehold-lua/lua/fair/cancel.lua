@@ -28,7 +28,7 @@ local FIRST = 3
 local function dismiss(lock, id)
   if leave(lock, id) == 0 then return false end
   mark(lock, id)
-  tell(id, WAS_REMOVED)
+  notify_id(id, WAS_REMOVED)
   return true
 end
 

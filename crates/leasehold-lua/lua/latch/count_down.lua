@@ -20,7 +20,7 @@ local meant, id, arrival = ARGV[1], ARGV[2], ARGV[3]
 
 --#include clock
 --#include latch
---#include tell
+--#include notify_latch
 
 local function reply(fields)
   if arrival ~= '' then fields[#fields + 1] = outcomes() end
@@ -32,7 +32,7 @@ end
 redis.call('ZREMRANGEBYRANK', ids, 0, -1000001)
 read_latch()
 local now_is = state()
-if now_is == ABSENT then return reply({ 3 }) end
+if now_is == UNARMED then return reply({ 3 }) end
 if now_is == RESET then return reply({ 2, text(generation) }) end
 if text(generation) ~= meant then return reply({ 0, text(generation) }) end
 
@@ -56,4 +56,4 @@ elseif left > 0 then
   if arrival ~= '' then record_outcome(arrival) end
   sweep()
 end
-return reply({ 1, answer, left == 0 and tell('1') or 0 })
+return reply({ 1, answer, left == 0 and notify_latch('1') or 0 })

@@ -21,6 +21,6 @@ redis.call('ZREMRANGEBYRANK', ids, 0, -1000001)
 read_latch()
 local now_is = state()
 if now_is == RESET then return { 2, text(generation), 0, 0, outcomes() } end
-if now_is == ABSENT then return { 3, 0, 0, 0, outcomes() } end
+if now_is == UNARMED then return { 3, 0, 0, 0, outcomes() } end
 local refused = keeps == '1' and end_in(expires_ms)
 return refused or { now_is, text(generation), left, expires_ms, outcomes() }

@@ -16,19 +16,19 @@ local meant = ARGV[1]
 
 --#include clock
 --#include latch
---#include tell
+--#include notify_latch
 
 -- A write that changes nothing: see count_down.
 redis.call('ZREMRANGEBYRANK', ids, 0, -1000001)
 read_latch()
 local now_is = state()
-if now_is == ABSENT or text(generation) ~= meant then return { 0, 0 } end
+if now_is == UNARMED or text(generation) ~= meant then return { 0, 0 } end
 local code = 2
 if now_is ~= RESET then
   code = 1
   redis.call('HSET', latch, 'over', '1')
-  -- Until then it recognises late copies of calls. If this is refused, the keys keep their present expiry.
+  -- Until then it recognises late copies of calls. If this is refused, the keys keep their current expiry.
   end_in(KEPT_MS)
 end
 -- If it has opened, the call that opened it may not have notified all sessions yet.
-return { code, tell(left == 0 and '1' or '2') }
+return { code, notify_latch(left == 0 and '1' or '2') }

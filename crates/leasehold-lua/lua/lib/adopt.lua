@@ -8,6 +8,6 @@ local function replaced(lock, ids)
   for _, id in ipairs(ids) do
     mark(lock, id)
     mark(lock, 'adopted|' .. id)
-    tell(id, WAS_ADOPTED)
+    notify_id(id, WAS_ADOPTED)
   end
 end

@@ -41,13 +41,13 @@ local function attend(lock, id, known, ticket, owner, note)
     if known then leave(lock, id) end
     return nil
   elseif lock:fits(id) < 0 then
-    leave(lock, id) -- now, without waiting for its turn
+    leave(lock, id) -- now, not only at the head of the queue
     return nil, { NEVER_FITS }
   elseif known and ticket ~= 0 then
     refresh(lock, id, owner, note)
     return known
   end
-  -- It is not in the queue, or it missed its turn and goes to the tail (ticket 0).
+  -- It is not in the queue, or it missed its grant and goes to the tail (ticket 0).
   return enter(lock, id, owner, note, ticket)
 end
 

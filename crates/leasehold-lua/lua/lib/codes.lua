@@ -6,7 +6,7 @@ local TORN = 3
 -- The same for short paths, which reply with a text. The first two are its beginning.
 local QUEUED_TEXT, TAKEN_TEXT, RELEASED_TEXT = '0 ', '1 ', '1 0'
 -- Why an acquisition is not held. OTHER_HOLDER includes a process that has adopted the hold.
-local ABSENT, OTHER_HOLDER, FORCED = 0, 1, 2
+local NO_HOLD, OTHER_HOLDER, FORCED = 0, 1, 2
 local WAS_GRANTED, WAS_FORCED, WAS_ADOPTED, WAS_REFUSED, WAS_REMOVED = '1', '2', '3', '5', '6'
 
 -- An owner with this many holds of one lock gets TOO_MANY_ENTRIES.

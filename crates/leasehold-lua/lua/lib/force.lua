@@ -19,11 +19,11 @@ local function force(lock, caller, named, first, finish)
   return reply
 end
 
--- Tells the holder's next renewal or release why the hold is gone.
+-- Ends a hold. From the mark, the holder's next renewal or release learns why.
 local function force_out(lock, id)
   if not (lock:holds_id(id) or lock:cools(id)) then return false end
   mark(lock, 'forced|' .. id)
   lock:end_now(id)
-  tell(id, WAS_FORCED)
+  notify_id(id, WAS_FORCED)
   return true
 end

@@ -1,7 +1,7 @@
 -- Runs a group of calls, each as if it had been sent by itself. A lone call is a group of one.
--- The calls of a lock follow each other, in their order. `sizes` has a character for each lock, which counts its calls
--- up from 0. The keys come in columns: the first key of every lock, then the second one, and so on. The arguments that
--- all calls share come first, and then the columns of those that each call has.
+-- The calls of a lock follow each other, in their order. `sizes` has a byte for each lock: 48 plus the number of its
+-- calls. So '21' means two calls for the first lock, and one for the second. The keys come in columns: the first key of
+-- every lock, then the second one, and so on. The arguments that all calls share come first, then the others in columns.
 -- Defining functions takes a noticeable part of a script's time. So scripts first try their most usual case without this
 -- piece, and may pass the `replies` that they have by then.
 --#include failure

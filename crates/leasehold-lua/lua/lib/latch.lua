@@ -1,7 +1,7 @@
 -- The state of a countdown latch. Needs: clock; locals latch, ids.
 -- A generation begins when the latch is armed. Its number is larger than all earlier scores in `ids`.
 -- `latch` is a hash:
---   generation  the number of the present generation
+--   generation  the number of the current generation
 --   count       how many counts open the latch
 --   left        how many of them are still missing
 --   expires_ms  how long the latch lasts after the last count
@@ -15,7 +15,7 @@
 local KEPT_MS = 60000 -- all copies of a call arrive within this time
 local MOST_SWEPT = 8
 local MOST_OUTCOMES = 32
-local WAITS, OPEN, RESET, ABSENT = 0, 1, 2, 3
+local WAITS, OPEN, RESET, UNARMED = 0, 1, 2, 3
 
 local generation, count, left, expires_ms, over, past
 
@@ -31,10 +31,10 @@ end
 -- I15: if Redis has lost `ids`, a repeated call could count twice and open the latch too early. So the latch is then
 -- reported as not armed.
 local function state()
-  if not generation then return ABSENT end
+  if not generation then return UNARMED end
   if over then return RESET end
   if left == 0 then return OPEN end
-  return redis.call('EXISTS', ids) == 1 and WAITS or ABSENT
+  return redis.call('EXISTS', ids) == 1 and WAITS or UNARMED
 end
 
 -- How the last generations have ended, the newest first: `<generation>=1<opener>;` if it opened, even if it was reset
@@ -48,7 +48,7 @@ local function outcomes(opener)
   return string.match(all, '^' .. string.rep('[^;]*;', MOST_OUTCOMES)) or all
 end
 
--- Stores the outcome of the present generation. A very short expiry may just have deleted the hash, which must not come
+-- Stores the outcome of the current generation. A very short expiry may just have deleted the hash, which must not come
 -- back without one (I17).
 local function record_outcome(opener)
   local all = outcomes(opener)

@@ -7,7 +7,7 @@
 -- expiry of `holds` as this code left them, so it notices when other code has stored a limit.
 --#include clock
 --#include ids
-local ABSENT_MS, REVIEW_MS, UNUSED_MS = 60000, 10000, 3600000
+local KEPT_MS, REVIEW_MS, UNUSED_MS = 60000, 10000, 3600000
 local MOST_PROCESSES = 32
 local LONGEST_HOLD_MS = 8 * 86400000
 
@@ -44,7 +44,7 @@ local function review(origin)
       -- It was there at the last review. That may be long ago, and it may have lost its connection only a moment ago.
       process.seen_ms = math.max(process.seen_ms, now_ms - REVIEW_MS)
     end
-    if process.seen_ms + ABSENT_MS > now_ms then live[#live + 1] = process end
+    if process.seen_ms + KEPT_MS > now_ms then live[#live + 1] = process end
   end
   origin.processes, origin.review_ms = live, now_ms + REVIEW_MS
 end
@@ -87,7 +87,7 @@ local function store(lock, origin, fallback, least_ms)
   -- without them.
   local is_lowest = lowest and not origin.is_set and (origin.bound == 0 or lowest <= origin.bound)
   local limit = (is_lowest and lowest) or (origin.bound > 0 and origin.bound) or fallback
-  local ends_ms = math.max(least_ms, now_ms + (is_lowest and UNUSED_MS or ABSENT_MS))
+  local ends_ms = math.max(least_ms, now_ms + (is_lowest and UNUSED_MS or KEPT_MS))
   -- As in `set_up`: without a limit, the notes are those of permits that Redis has lost.
   if origin.limit == 0 and redis.call('HLEN', lock.notes) > 0 then redis.call('DEL', lock.notes) end
   local head = { text(limit), text(origin.bound), origin.is_set and '1' or '0', text(ends_ms), text(origin.review_ms) }

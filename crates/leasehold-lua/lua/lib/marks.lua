@@ -25,7 +25,7 @@ end
 local function is_new(lock, id) return not is_gone(lock, id) and not redis.call('ZSCORE', lock.queue, id) end
 
 -- Sends an acquisition the message that it has ended. If that is lost or refused, its next renewal or check finds out.
-local function tell(id, what)
+local function notify_id(id, what)
   local uuid, _, _, inbox = split_id(id)
   if inbox then redis.pcall('PUBLISH', inbox, uuid .. ' ' .. what) end
 end

@@ -155,7 +155,7 @@ end
 function Mutex.why_not_held(lock, id)
   if not lock.hold.cooling then drop_expired(lock) end
   if redis.call('ZSCORE', lock.gone, 'forced|' .. id) then return FORCED end
-  return (lock.hold.exists and not lock.hold.cooling) and OTHER_HOLDER or ABSENT
+  return (lock.hold.exists and not lock.hold.cooling) and OTHER_HOLDER or NO_HOLD
 end
 
 -- `read_hold` and `mint` read all keys that a grant writes, and there is no limit.

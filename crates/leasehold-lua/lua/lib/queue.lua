@@ -16,11 +16,11 @@ end
 
 -- Moves the deadlines of waiters. Takes three values for each: id, owner, note.
 local function refresh(lock, ...)
-  local deadline, written = text(now_ms + lock.terms.wait_ms), { ... }
+  local deadline, values = text(now_ms + lock.terms.wait_ms), { ... }
   local begin = deadline .. lock.expecting .. '|'
   local fields = {}
-  for i = 1, #written, 3 do
-    fields[#fields + 1], fields[#fields + 2] = written[i], begin .. written[i + 1] .. '|' .. written[i + 2]
+  for i = 1, #values, 3 do
+    fields[#fields + 1], fields[#fields + 2] = values[i], begin .. values[i + 1] .. '|' .. values[i + 2]
   end
   redis.call('HSET', lock.timeouts, unpack(fields))
   -- Once in a call is enough: all its deadlines are the same, and the first waiter that it refreshes stays until the

@@ -5,7 +5,7 @@
 
 local function why(lock, id)
   local marks = redis.pcall('ZMSCORE', lock.gone, 'forced|' .. id, 'adopted|' .. id)
-  return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or ABSENT -- an error table has neither mark
+  return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or NO_HOLD -- an error table has neither mark
 end
 
 local function renew(lock, id, lease_ms)

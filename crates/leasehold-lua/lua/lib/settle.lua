@@ -24,7 +24,7 @@ end
 
 -- I21: afterwards the queue is empty, or its head is present and does not fit. Otherwise `settle` has reached a limit
 -- and returns 1: the client repeats the call at once (I18).
--- `callers` maps the ids of the present call to true. They learn of the grant from the reply, and get their full lease.
+-- `callers` maps the ids of the current call to true. They learn of the grant from the reply, and get their full lease.
 -- One that never fits is changed to false. All others get one message, and the short grant lease, or a lease for as
 -- long as they are expected.
 local function settle(lock, callers)
@@ -46,7 +46,7 @@ local function settle(lock, callers)
       return 0
     elseif room < 0 then
       leave(lock, head)
-      if not callers[head] then tell(head, WAS_REFUSED) end
+      if not callers[head] then notify_id(head, WAS_REFUSED) end
       callers[head], dead = false, dead + 1
     else
       grant(lock, head, owner, note, callers, expected_ms)

@@ -165,5 +165,5 @@ end
 
 function Shares.why_not_held(lock, id)
   local marks = redis.call('ZMSCORE', lock.gone, 'forced|' .. id, 'adopted|' .. id)
-  return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or ABSENT
+  return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or NO_HOLD
 end

@@ -22,7 +22,7 @@ local function listening(inbox)
   return listeners[inbox]
 end
 
--- Whether a waiter is alive, and would learn of a grant. All others are passed, whether they fit or not. If one is
+-- Whether a waiter is alive, and would learn of a grant. All others are skipped, whether they fit or not. If one is
 -- alive after all, its next check brings it back to its old place.
 local function is_present(id, deadline, expected_ms)
   return deadline > now_ms and (expected_ms > 0 or listening(inbox_of(id)))

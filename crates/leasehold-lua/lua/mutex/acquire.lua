@@ -1,5 +1,5 @@
 --[[
-Acquires locks or joins their queues. A repeated call returns the present state of its id.
+Acquires locks or joins their queues. A repeated call returns the current state of its id.
 
 KEYS[1…]  keys   a column for each of: holds, queue, gone, token, timeouts
 ARGV[1]   terms  text: settings of the session, see lib/terms

@@ -30,7 +30,7 @@ local hold = lock.hold
 if not lock:holds_id(id) then
   if not is_new(lock, id) then return { CANCELLED, now_text } end
   if not lock:may_reenter(id, owner) then
-    return { NOT_HELD, (hold.exists and not hold.cooling) and OTHER_HOLDER or ABSENT, now_text }
+    return { NOT_HELD, (hold.exists and not hold.cooling) and OTHER_HOLDER or NO_HOLD, now_text }
   end
   local earlier, latest, first = {}, hold.latest, now_ms
   for entry, _ in pairs(hold.entries) do

@@ -5,7 +5,7 @@ creates a hold and never shortens one (I4).
 KEYS[1…]  keys      two for each element: holds (hash), gone (zset)
 ARGV[1…]  elements  two for each element: id, lease_ms
 
-returns {now_us, code, value, …}   for each element: 1, left_ms, token renewed; 0, why not held (0 absent, 1 another holder, 2 forced away); 3, error text
+returns {now_us, code, value, …}   for each element: 1, left_ms, token renewed; 0, why not held (0 no hold, 1 another holder, 2 forced away); 3, error text
 ]]
 local keys, elements = KEYS, ARGV
 

@@ -1,5 +1,5 @@
 --[[
-The short path of operator/list, for the usual lock: a mutex with one hold and no waiter. Reads only.
+Lists mutexes that have one hold and no waiter. This *glance* is the short path of operator/list. Reads only.
 
 KEYS[1…]  keys  holds (hash) of each mutex, and then queue (zset) of each
 

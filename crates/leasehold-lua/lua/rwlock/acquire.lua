@@ -1,5 +1,5 @@
 --[[
-Acquires one side of locks or joins their queues. A repeated call returns the present state of its id.
+Acquires one side of locks or joins their queues. A repeated call returns the current state of its id.
 
 KEYS[1…]  keys   a column for each of: holds, queue, gone, token, timeouts, notes
 ARGV[1]   terms  text: settings of the session, see lib/terms
@@ -71,10 +71,10 @@ local quick = is_alone and take_quickly(words[5], words[6], words[7], unpack(key
 if quick then return quick end
 
 --#include group
---#include each_usual
+--#include each_short_path
 
 local group = read_group(keys, words, sizes, 4, 3)
-quick = not is_alone and each_usual(group, take_quickly)
+quick = not is_alone and each_short_path(group, take_quickly)
 if quick then return quick end
 
 --#include terms

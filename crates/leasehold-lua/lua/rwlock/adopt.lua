@@ -43,7 +43,7 @@ if not lock:holds_id(id) then
       minted = tonumber(lock:token_of(entry)) > tonumber(minted) and lock:token_of(entry) or minted
     end
   end
-  if #earlier == 0 then return { NOT_HELD, ABSENT, now_text } end
+  if #earlier == 0 then return { NOT_HELD, NO_HOLD, now_text } end
   remove(lock, earlier)
   add(lock, id, first, minted, owner, note, latest)
   replaced(lock, earlier)

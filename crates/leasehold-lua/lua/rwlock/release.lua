@@ -31,7 +31,7 @@ local function end_quickly(id, _, _, holds, queue, _, _, _, notes)
   local deadline = (are_calm or redis.call('EXISTS', queue) == 0) and redis.call('ZSCORE', holds, id)
   if not deadline or tonumber(deadline) <= now_ms then return nil end
   local share = string.match(id, '^[^|]*|%d+|(%w+)|')
-  local alone = share == 'r' and 1 or 2 -- the writer's deadline stands beside it
+  local alone = share == 'r' and 1 or 2 -- a writer also has the member ~w
   if redis.call('ZCARD', holds) == alone and redis.call('HLEN', notes) == 2
     and (share == 'r' or redis.call('ZSCORE', holds, '~w')) then
     redis.call('DEL', holds, notes)
@@ -50,10 +50,10 @@ local quick = is_alone and are_calm and end_quickly(words[5], nil, nil, unpack(k
 if quick then return quick end
 
 --#include group
---#include each_usual
+--#include each_short_path
 
 local group = read_group(keys, words, sizes, 4, 1)
-quick = is_plain and not is_alone and each_usual(group, end_quickly)
+quick = is_plain and not is_alone and each_short_path(group, end_quickly)
 if quick then return quick end
 
 --#include terms

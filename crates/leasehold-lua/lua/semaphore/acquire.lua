@@ -1,5 +1,5 @@
 --[[
-Acquires permits or joins the queues. A repeated call returns the present state of its id.
+Acquires permits or joins the queues. A repeated call returns the current state of its id.
 
 KEYS[1…]  keys   a column for each of: holds, queue, gone, timeouts, notes
 ARGV[1]   terms  text: settings of the session, see lib/terms
@@ -70,7 +70,7 @@ local quick = is_simple and take_quickly(words[6], words[7], words[8], unpack(ke
 if quick then return quick end
 
 --#include group
---#include each_usual
+--#include each_short_path
 
 -- The calls of a group come from one process. `new_limits` has the locks whose limit its number has changed.
 local group, new_limits = read_group(keys, words, sizes, 5, 3), {}
@@ -82,7 +82,7 @@ if follows then
   end)
 end
 
-quick = not is_simple and each_usual(group, take_quickly)
+quick = not is_simple and each_short_path(group, take_quickly)
 if quick then return quick end
 
 --#include ids
@@ -123,7 +123,7 @@ return each_acquire(group, function(at, call)
   local lock = Semaphore.open(terms, keys_of(group, at))
   set_up(lock, limit)
   local reply = acquire(lock, lease_ms, mode, words_of(group, call))
-  -- I21: a new limit may have made room, and these replies can come without a look at the queue.
+  -- I21: a new limit may have made room, and these replies can come without reading the queue.
   if new_limits[at] and (reply[1] == TAKEN or reply[1] >= CANCELLED) then settle(lock, {}) end
   return with_limit(reply, (permits(lock)))
 end)

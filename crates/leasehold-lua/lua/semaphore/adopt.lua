@@ -31,7 +31,7 @@ if not lock:holds_id(id) then
   -- An expired copy of this hold is still counted in #u, so the hold must not be created again.
   if not is_new(lock, id) or lock:cools(id) or redis.call('ZSCORE', holds, id) then return { CANCELLED, now_text } end
   local earlier = entries_of(lock, owner)
-  if #earlier == 0 then return { NOT_HELD, ABSENT, now_text } end
+  if #earlier == 0 then return { NOT_HELD, NO_HOLD, now_text } end
   local weight, first, latest, moved = 0, now_ms, now_ms + lease_ms, {}
   for _, entry in ipairs(earlier) do
     local since = note_of(lock, entry)

@@ -56,7 +56,7 @@ end)
 if quick then return quick end
 
 --#include terms
---#include pass_permits
+--#include hand_over_permits
 
 terms = read_terms(terms)
 
@@ -64,7 +64,7 @@ terms = read_terms(terms)
 quick = is_plain and each_lock(group, function(at, first, last)
   local holds, queue, _, timeouts, notes = keys_of(group, at)
   local lock = { terms = terms, holds = holds, queue = queue, timeouts = timeouts, notes = notes }
-  local count, reply = pass_permits(lock, { unpack(words, group.shared + first, group.shared + last) })
+  local count, reply = hand_over_permits(lock, { unpack(words, group.shared + first, group.shared + last) })
   for call = first, first + count - 1 do group.replies[call] = reply end
 end)
 if quick then return quick end

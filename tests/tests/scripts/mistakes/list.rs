@@ -26,7 +26,7 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     // lib/adopt.lua
     "    mark(lock, id)\n    mark(lock, 'adopted" => "    mark(lock, 'adopted";
     "    mark(lock, 'adopted|' .. id)\n" => "";
-    "tell(id, WAS_ADOPTED)" => "";
+    "notify_id(id, WAS_ADOPTED)" => "";
     // lib/check.lua
     "elseif lock:fits(id) < 0 then" => "elseif false then";
     "if known and ticket ~= 0 and not" => "if known and not";
@@ -34,7 +34,7 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "if #usual > 0 then refresh(lock, unpack(usual)) end" => "";
     "refresh(lock, unpack(usual))" => "refresh(lock, usual[1], usual[2], usual[3])";
     "local heard = expect(lock, waiting[first])" => "local heard = listening(select(4, split_id(waiting[first])))";
-    // lib/each_usual.lua
+    // lib/each_short_path.lua
     "if not reply then return end\n      group.replies[call] = is_done and reply or failure(reply)"
         => "group.replies[call] = reply";
     // lib/force.lua
@@ -45,8 +45,8 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "reply[1] = settle(lock, {})" => "";
     "not (lock:holds_id(id) or lock:cools(id))" => "not lock:holds_id(id)";
     "  mark(lock, 'forced|' .. id)\n" => "";
-    "  lock:end_now(id)\n  tell(id, WAS_FORCED)" => "  tell(id, WAS_FORCED)";
-    "tell(id, WAS_FORCED)" => "";
+    "  lock:end_now(id)\n  notify_id(id, WAS_FORCED)" => "  notify_id(id, WAS_FORCED)";
+    "notify_id(id, WAS_FORCED)" => "";
     // lib/group.lua
     "if replies[call] ~= replies[1] then return replies end" => "";
     "is_one_each and first or last + string.byte(group.sizes, at) - 48"
@@ -77,10 +77,10 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "      redis.call('PEXPIREAT', lock.timeouts, deadline)\n" => "";
     "or call - first" => "or 0";
     // lib/latch.lua
-    "if not generation then return ABSENT end" => "if not generation then return OPEN end";
+    "if not generation then return UNARMED end" => "if not generation then return OPEN end";
     "if over then return RESET end" => "";
     "if left == 0 then return OPEN end" => "if left <= 1 then return OPEN end";
-    "return redis.call('EXISTS', ids) == 1 and WAITS or ABSENT" => "return WAITS";
+    "return redis.call('EXISTS', ids) == 1 and WAITS or UNARMED" => "return WAITS";
     "text(now_ms + math.max(ms, KEPT_MS))" => "text(now_ms + ms)";
     "refused = redis.pcall('PEXPIREAT', latch, text(now_ms + ms))" => "refused = 1";
     "math.min(generation, now_us - KEPT_MS * 1000)" => "generation";
@@ -100,8 +100,8 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "math.max(left_ends_ms + 1000, now_ms + LONGEST_HOLD_MS)" => "left_ends_ms + 1000";
     "if process.is_current and (redis" => "if (redis";
     "if process.is_current and (redis" => "if false and (redis";
-    "process.seen_ms + ABSENT_MS > now_ms" => "true";
-    "process.seen_ms + ABSENT_MS > now_ms" => "process.seen_ms == now_ms";
+    "process.seen_ms + KEPT_MS > now_ms" => "true";
+    "process.seen_ms + KEPT_MS > now_ms" => "process.seen_ms == now_ms";
     "has_news = has_news or process.is_current ~= is_current" => "";
     " and own.seen_ms + REVIEW_MS > now_ms" => "";
     "process.number > least.number" => "process.number < least.number";
@@ -109,7 +109,7 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "math.min(lowest or process.number, process.number)" => "process.number";
     "(origin.bound == 0 or lowest <= origin.bound)" => "true";
     "lowest <= origin.bound" => "lowest < origin.bound";
-    "is_lowest and UNUSED_MS or ABSENT_MS" => "ABSENT_MS";
+    "is_lowest and UNUSED_MS or KEPT_MS" => "KEPT_MS";
     "if origin.limit == 0 and redis.call('HLEN', lock.notes) > 0 then redis.call('DEL', lock.notes) end" => "";
     " or origin.review_ms > now_ms + REVIEW_MS" => "";
     "elseif process.is_current and process.seen_ms >= origin.review_ms - REVIEW_MS then" => "elseif false then";
@@ -129,9 +129,9 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "if lock:is_crowded() then return false end" => "";
     "or lock:may_reenter(id, owners[i]) end" => "end";
     "if is_unstored then" => "if false then";
-    // lib/pass_permits.lua
-    "math.min(limit - used, MOST_PASSED)" => "limit - used - 1";
-    "math.max(0, math.min(limit - used, MOST_PASSED))" => "0";
+    // lib/hand_over_permits.lua
+    "math.min(limit - used, MOST_HANDED_OVER)" => "limit - used - 1";
+    "math.max(0, math.min(limit - used, MOST_HANDED_OVER))" => "0";
     "if deadline <= now_ms or expected_ms > 0 or not listening(inbox) or" => "if expected_ms > 0 or not listening(inbox) or";
     "expected_ms > 0 or not listening(inbox) or weight" => "expected_ms > 0 or weight";
     " or weight > limit then return nil end" => " then return nil end";
@@ -168,8 +168,8 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "local has_settled, again = pcall(settle, lock, {})"
         => "if reply[1] == LEFT then return reply end\nlocal has_settled, again = pcall(settle, lock, {})";
     // lib/renew.lua
-    "return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or ABSENT --" => "return marks[2] and 1 or 0 --";
-    "return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or ABSENT --" => "return marks[1] and 2 or 0 --";
+    "return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or NO_HOLD --" => "return marks[2] and 1 or 0 --";
+    "return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or NO_HOLD --" => "return marks[1] and 2 or 0 --";
     "if not deadline or tonumber(deadline) <= now_ms then" => "if not deadline then";
     "if not deadline or tonumber(deadline) <= now_ms then return NOT_HELD, why(lock, id) end" => "";
     // lib/rwlock.lua
@@ -264,8 +264,8 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "    remove(lock, { id })\n  end\n  lock:ended(id)\n" => "    remove(lock, { id })\n  end\n";
     "first_to_end(lock, 1)[2]" => "first_to_end(lock, 2)[4]";
     "if other and (other == inbox or not which) then" => "if other and not which then";
-    "return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or ABSENT\nend" => "return marks[2] and 1 or 0\nend";
-    "return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or ABSENT\nend" => "return marks[1] and 2 or 0\nend";
+    "return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or NO_HOLD\nend" => "return marks[2] and 1 or 0\nend";
+    "return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or NO_HOLD\nend" => "return marks[1] and 2 or 0\nend";
     "  if not owner then return end\n  local mates" => "  local mates";
     "if until_ms > lock.lasts_ms then" => "if lock.lasts_ms == 0 then";
     // lib/sole_hold.lua
@@ -273,7 +273,7 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "redis.call('ZADD', holds, text(used), '#u')" => "";
     "redis.call('ZREM', holds, '#u', ...)" => "redis.call('ZREM', holds, ...)";
     "if used == 0 then return" => "if true then return";
-    // lib/tell.lua
+    // lib/notify_latch.lua
     "'^([^|]*)|(.*)$'" => "'^(.*)|(.*)$'";
     "if inbox and tonumber(found[i + 1]) > now_ms then" => "if inbox then";
     "'ZREMRANGEBYRANK', waiters, 0, #found / 2 - 1" => "'ZREMRANGEBYRANK', waiters, 0, -1000";
@@ -302,12 +302,12 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
 pub(crate) const IN_SCRIPTS: &[(&str, &str)] = mistakes! {
     // fair/cancel.lua
     "if leave(lock, id) == 0 then return false end" => "leave(lock, id)";
-    "  mark(lock, id)\n  tell(id, WAS_REMOVED)" => "  tell(id, WAS_REMOVED)";
-    "tell(id, WAS_REMOVED)" => "";
+    "  mark(lock, id)\n  notify_id(id, WAS_REMOVED)" => "  notify_id(id, WAS_REMOVED)";
+    "notify_id(id, WAS_REMOVED)" => "";
     // latch/arm.lua
     "if armed_as or state() < RESET then" => "if armed_as and tonumber(armed_as) == generation or state() < RESET then";
     "state() < RESET then" => "state() < OPEN then";
-    "state() < RESET then" => "state() < ABSENT then";
+    "state() < RESET then" => "state() < UNARMED then";
     "if armed_as then return { 1, text(tonumber(armed_as)) } end\n  return { 0" => "return { 0";
     "generation = math.max(now_us, (generation or 0) + 1, tonumber(last[2] or 0) + 1)" => "generation = now_us";
     ", tonumber(last[2] or 0) + 1)" => ")";
@@ -325,8 +325,8 @@ pub(crate) const IN_SCRIPTS: &[(&str, &str)] = mistakes! {
     "local refused = type(set) == 'table' and set or end_in(expires_ms)" => "local refused";
     "if arrival ~= '' then record_outcome(arrival) end" => "";
     "fields[#fields + 1] = outcomes()" => "fields[#fields + 1] = outcomes(arrival)";
-    "left == 0 and tell('1') or 0" => "0";
-    "left == 0 and tell('1')" => "left <= 1 and tell('1')";
+    "left == 0 and notify_latch('1') or 0" => "0";
+    "left == 0 and notify_latch('1')" => "left <= 1 and notify_latch('1')";
     // latch/leave.lua
     "if redis.call('ZREM', waiters, listener) == 1" => "if redis.call('ZSCORE', waiters, listener)";
     // latch/look.lua
@@ -339,9 +339,9 @@ pub(crate) const IN_SCRIPTS: &[(&str, &str)] = mistakes! {
     "local code = 2" => "local code = 1";
     "redis.call('HSET', latch, 'over', '1')" => "redis.call('DEL', latch)";
     "  end_in(KEPT_MS)" => "";
-    "tell(left == 0 and '1' or '2')" => "0";
-    "tell(left == 0 and '1' or '2')" => "tell('1')";
-    "tell(left == 0 and '1' or '2')" => "tell('2')";
+    "notify_latch(left == 0 and '1' or '2')" => "0";
+    "notify_latch(left == 0 and '1' or '2')" => "notify_latch('1')";
+    "notify_latch(left == 0 and '1' or '2')" => "notify_latch('2')";
     // latch/wait.lua
     "  redis.call('ZREM', waiters, listener)\n  if now_is == OPEN" => "  if now_is == OPEN";
     "redis.call('ZADD', waiters, text(now_ms + wait_ms), listener)" => "";
@@ -427,7 +427,7 @@ pub(crate) const IN_SCRIPTS: &[(&str, &str)] = mistakes! {
     "first = math.min(first, (note_of(lock, entry)))" => "";
     "minted = tonumber(lock:token_of(entry)) > tonumber(minted) and lock:token_of(entry) or minted"
         => "minted = new_token(lock, id)";
-    "if #earlier == 0 then return { NOT_HELD, ABSENT, now_text } end" => "";
+    "if #earlier == 0 then return { NOT_HELD, NO_HOLD, now_text } end" => "";
     "  remove(lock, earlier)\n" => "";
     // rwlock/exchange.lua
     "or (lock.unswept == 0 and count_live(lock) == 1)" => "";

@@ -6,12 +6,12 @@
 --#include ids
 --#include waiters
 --#include sole_hold
-local MOST_PASSED = 64
+local MOST_HANDED_OVER = 64
 
 -- Works out the grants to the waiters that fit beside `used` permits, as the arguments of the commands that make them.
 -- Returns nil if anything is unusual, and changes nothing.
 local function plan_grants(lock, used, limit)
-  local first = redis.call('ZRANGE', lock.queue, '0', text(math.max(0, math.min(limit - used, MOST_PASSED))))
+  local first = redis.call('ZRANGE', lock.queue, '0', text(math.max(0, math.min(limit - used, MOST_HANDED_OVER))))
   local found = redis.call('HMGET', lock.timeouts, unpack(first))
   local granted, fields, entries, members, messages = {}, {}, {}, {}, {}
   local longest_ms, last_lease, ends, news = 0, nil, nil, nil
@@ -22,7 +22,7 @@ local function plan_grants(lock, used, limit)
     if deadline <= now_ms or expected_ms > 0 or not listening(inbox) or weight > limit then return nil end -- I21
     if used + weight > limit then break end
     local field = '=' .. owner
-    if i > MOST_PASSED or fields[field] then return nil end
+    if i > MOST_HANDED_OVER or fields[field] then return nil end
     if lease ~= last_lease then
       local ms = math.min(lease, lock.terms.grant_ms)
       last_lease, longest_ms, ends = lease, math.max(longest_ms, ms), text(now_ms + ms)
@@ -73,7 +73,7 @@ local function sole_holds(lock, ids)
 end
 
 -- Releases the first of these ids, as long as they are usual. Returns how many, and the reply to each.
-local function pass_permits(lock, ids)
+local function hand_over_permits(lock, ids)
   -- Any member beside #l and #u is a hold that has expired, or the weight of one that has adopted others or cools down.
   local low = redis.call('ZRANGEBYSCORE', lock.holds, '-inf', since_text, 'WITHSCORES', 'LIMIT', '0', '3')
   local values = #low == 4 and { [low[1]] = low[2] + 0, [low[3]] = low[4] + 0 } or {}

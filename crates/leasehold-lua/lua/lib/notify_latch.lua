@@ -2,10 +2,10 @@
 -- `waiters` is a zset: uuid|inbox -> until when that session listens, ms. Each session gets one message, at most a
 -- hundred in one call (I18). Returns 1 if there are more: the client repeats the call at once. A session that gets no
 -- message asks within a second (I11). Errors are ignored, because the change that this call is for has been made.
-local MOST_TOLD = 100
+local MOST_NOTIFIED = 100
 
-local function tell(what)
-  local found = redis.pcall('ZRANGE', waiters, 0, MOST_TOLD - 1, 'WITHSCORES')
+local function notify_latch(what)
+  local found = redis.pcall('ZRANGE', waiters, 0, MOST_NOTIFIED - 1, 'WITHSCORES')
   if found.err or #found == 0 then return 0 end
   local news = ' 4 ' .. text(generation) .. ' ' .. what
   for i = 1, #found, 2 do

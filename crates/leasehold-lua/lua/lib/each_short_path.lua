@@ -4,7 +4,7 @@
 --#include failure
 --#include group
 
-local function each_usual(group, answer)
+local function each_short_path(group, answer)
   return each_lock(group, function(at, first, last)
     for call = first, last do
       local id, owner, note = words_of(group, call)
