@@ -4,11 +4,11 @@
 use crate::call::{Call, Word, Words};
 use crate::keys::Keys;
 use crate::mutex;
-use crate::script::Script;
+use crate::script::{Script, script};
 use crate::terms::{Acquisition, Mode, Terms};
 use crate::verbs::Verbs;
 
-static CANCEL: Script = Script::new("fair/cancel", include_str!("../lua/fair/cancel.lua"));
+static CANCEL: Script = script!("fair/cancel");
 
 /// The scripts that the mutex does not have.
 pub fn scripts() -> [&'static Script; 1] {

@@ -5,10 +5,10 @@ use std::fmt;
 use crate::call::{Call, Reply, Words};
 use crate::fields::{DecodeError, Fields};
 use crate::keys::{Keys, ObjectName};
-use crate::script::Script;
+use crate::script::{Script, script};
 
-static LOOK: Script = Script::new("job/look", include_str!("../lua/job/look.lua"));
-static WRITE: Script = Script::new("job/write", include_str!("../lua/job/write.lua"));
+static LOOK: Script = script!("job/look");
+static WRITE: Script = script!("job/write");
 
 /// The kind in the key of a record.
 pub const KIND: &str = "job";

@@ -3,15 +3,14 @@
 use crate::call::{Call, Reply, Words};
 use crate::fields::{DecodeError, Fields};
 use crate::keys::LatchKeys;
-use crate::script::Script;
+use crate::script::{Script, script};
 
-static ARM: Script = Script::new("latch/arm", include_str!("../lua/latch/arm.lua"));
-static COUNT_DOWN: Script =
-    Script::new("latch/count_down", include_str!("../lua/latch/count_down.lua"));
-static LOOK: Script = Script::new("latch/look", include_str!("../lua/latch/look.lua"));
-static WAIT: Script = Script::new("latch/wait", include_str!("../lua/latch/wait.lua"));
-static LEAVE: Script = Script::new("latch/leave", include_str!("../lua/latch/leave.lua"));
-static RESET: Script = Script::new("latch/reset", include_str!("../lua/latch/reset.lua"));
+static ARM: Script = script!("latch/arm");
+static COUNT_DOWN: Script = script!("latch/count_down");
+static LOOK: Script = script!("latch/look");
+static WAIT: Script = script!("latch/wait");
+static LEAVE: Script = script!("latch/leave");
+static RESET: Script = script!("latch/reset");
 
 /// All scripts of the latch.
 pub fn scripts() -> [&'static Script; 6] {

@@ -6,11 +6,11 @@ use crate::inspect::{Inspection, Listed, QueueReply};
 use crate::keys::{Keys, LatchKeys, ObjectName};
 use crate::kinds::kinds;
 use crate::latch::LookReply;
-use crate::script::Script;
+use crate::script::{Script, script};
 use crate::{fair, multi, mutex};
 
-static LIST: Script = Script::new("operator/list", include_str!("../lua/operator/list.lua"));
-static GLANCE: Script = Script::new("operator/glance", include_str!("../lua/operator/glance.lua"));
+static LIST: Script = script!("operator/list");
+static GLANCE: Script = script!("operator/glance");
 
 const LATCH: &str = "latch";
 

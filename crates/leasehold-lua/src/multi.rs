@@ -4,11 +4,11 @@ use crate::call::{Call, Reply, Words};
 use crate::fields::{DecodeError, Fields};
 use crate::keys::Keys;
 use crate::mutex;
-use crate::script::Script;
+use crate::script::{Script, script};
 use crate::terms::{Acquisition, Terms};
 use crate::verbs::Verbs;
 
-static ACQUIRE: Script = Script::new("multi/acquire", include_str!("../lua/multi/acquire.lua"));
+static ACQUIRE: Script = script!("multi/acquire");
 
 /// All its scripts.
 pub fn scripts() -> [&'static Script; 1] {

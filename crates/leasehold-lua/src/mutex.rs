@@ -2,19 +2,18 @@
 
 use crate::call::{Call, Words};
 use crate::keys::Keys;
-use crate::script::Script;
+use crate::script::{Script, script};
 use crate::terms::{Acquisition, Share};
 use crate::verbs::{TrialPlan, Verbs};
 
-static ACQUIRE: Script = Script::new("mutex/acquire", include_str!("../lua/mutex/acquire.lua"));
-static CHECK: Script = Script::new("mutex/check", include_str!("../lua/mutex/check.lua"));
-static RELEASE: Script = Script::new("mutex/release", include_str!("../lua/mutex/release.lua"));
-static RENEW: Script = Script::new("mutex/renew", include_str!("../lua/mutex/renew.lua"));
-static ADOPT: Script = Script::new("mutex/adopt", include_str!("../lua/mutex/adopt.lua"));
-static FORCE_RELEASE: Script =
-    Script::new("mutex/force_release", include_str!("../lua/mutex/force_release.lua"));
-static INSPECT: Script = Script::new("mutex/inspect", include_str!("../lua/mutex/inspect.lua"));
-static QUEUE: Script = Script::new("mutex/queue", include_str!("../lua/mutex/queue.lua"));
+static ACQUIRE: Script = script!("mutex/acquire");
+static CHECK: Script = script!("mutex/check");
+static RELEASE: Script = script!("mutex/release");
+static RENEW: Script = script!("mutex/renew");
+static ADOPT: Script = script!("mutex/adopt");
+static FORCE_RELEASE: Script = script!("mutex/force_release");
+static INSPECT: Script = script!("mutex/inspect");
+static QUEUE: Script = script!("mutex/queue");
 
 /// All its scripts.
 pub fn scripts() -> [&'static Script; 8] {

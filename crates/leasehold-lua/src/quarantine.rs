@@ -3,10 +3,9 @@
 use crate::call::{Call, Reply, Words};
 use crate::fields::{DecodeError, Fields};
 use crate::keys::LAYOUT;
-use crate::script::Script;
+use crate::script::{Script, script};
 
-static MARKER: Script =
-    Script::new("quarantine/marker", include_str!("../lua/quarantine/marker.lua"));
+static MARKER: Script = script!("quarantine/marker");
 
 /// How long a marker outlasts its last use, so that a job that runs once a month finds it.
 pub const LIFE_MS: u64 = 32 * 24 * 3_600_000;

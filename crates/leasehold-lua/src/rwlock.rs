@@ -3,20 +3,18 @@
 use crate::call::{Call, Words};
 use crate::keys::Keys;
 use crate::mutex;
-use crate::script::Script;
+use crate::script::{Script, script};
 use crate::terms::{Acquisition, Share, Terms};
 use crate::verbs::{TrialPlan, Verbs};
 
-static ACQUIRE: Script = Script::new("rwlock/acquire", include_str!("../lua/rwlock/acquire.lua"));
-static CHECK: Script = Script::new("rwlock/check", include_str!("../lua/rwlock/check.lua"));
-static RELEASE: Script = Script::new("rwlock/release", include_str!("../lua/rwlock/release.lua"));
-static FORCE_RELEASE: Script =
-    Script::new("rwlock/force_release", include_str!("../lua/rwlock/force_release.lua"));
-static INSPECT: Script = Script::new("rwlock/inspect", include_str!("../lua/rwlock/inspect.lua"));
-static RENEW: Script = Script::new("rwlock/renew", include_str!("../lua/rwlock/renew.lua"));
-static EXCHANGE: Script =
-    Script::new("rwlock/exchange", include_str!("../lua/rwlock/exchange.lua"));
-static ADOPT: Script = Script::new("rwlock/adopt", include_str!("../lua/rwlock/adopt.lua"));
+static ACQUIRE: Script = script!("rwlock/acquire");
+static CHECK: Script = script!("rwlock/check");
+static RELEASE: Script = script!("rwlock/release");
+static FORCE_RELEASE: Script = script!("rwlock/force_release");
+static INSPECT: Script = script!("rwlock/inspect");
+static RENEW: Script = script!("rwlock/renew");
+static EXCHANGE: Script = script!("rwlock/exchange");
+static ADOPT: Script = script!("rwlock/adopt");
 
 /// All its scripts.
 pub fn scripts() -> [&'static Script; 8] {

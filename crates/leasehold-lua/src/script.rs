@@ -3,52 +3,34 @@
 use std::fmt;
 use std::sync::OnceLock;
 
-/// What scripts include: the shared pieces of `lua/lib`, and the scripts that `together` and `list` run.
-const LIBRARY: &[(&str, &str)] = &[
-    ("acquire", include_str!("../lua/lib/acquire.lua")),
-    ("adopt", include_str!("../lua/lib/adopt.lua")),
-    ("check", include_str!("../lua/lib/check.lua")),
-    ("clock", include_str!("../lua/lib/clock.lua")),
-    ("codes", include_str!("../lua/lib/codes.lua")),
-    ("each_call", include_str!("../lua/lib/each_call.lua")),
-    ("each_short_path", include_str!("../lua/lib/each_short_path.lua")),
-    ("failure", include_str!("../lua/lib/failure.lua")),
-    ("force", include_str!("../lua/lib/force.lua")),
-    ("group", include_str!("../lua/lib/group.lua")),
-    ("hand_over", include_str!("../lua/lib/hand_over.lua")),
-    ("ids", include_str!("../lua/lib/ids.lua")),
-    ("inspect", include_str!("../lua/lib/inspect.lua")),
-    ("job", include_str!("../lua/lib/job.lua")),
-    ("join", include_str!("../lua/lib/join.lua")),
-    ("latch", include_str!("../lua/lib/latch.lua")),
-    ("limit", include_str!("../lua/lib/limit.lua")),
-    ("marks", include_str!("../lua/lib/marks.lua")),
-    ("mutex", include_str!("../lua/lib/mutex.lua")),
-    ("hand_over_permits", include_str!("../lua/lib/hand_over_permits.lua")),
-    ("queue", include_str!("../lua/lib/queue.lua")),
-    ("release", include_str!("../lua/lib/release.lua")),
-    ("renew", include_str!("../lua/lib/renew.lua")),
-    ("rwlock", include_str!("../lua/lib/rwlock.lua")),
-    ("semaphore", include_str!("../lua/lib/semaphore.lua")),
-    ("settle", include_str!("../lua/lib/settle.lua")),
-    ("shares", include_str!("../lua/lib/shares.lua")),
-    ("sole_hold", include_str!("../lua/lib/sole_hold.lua")),
-    ("notify_latch", include_str!("../lua/lib/notify_latch.lua")),
-    ("terms", include_str!("../lua/lib/terms.lua")),
-    ("token", include_str!("../lua/lib/token.lua")),
-    ("waiters", include_str!("../lua/lib/waiters.lua")),
-    ("latch/look", include_str!("../lua/latch/look.lua")),
-    ("mutex/acquire", include_str!("../lua/mutex/acquire.lua")),
-    ("mutex/inspect", include_str!("../lua/mutex/inspect.lua")),
-    ("mutex/queue", include_str!("../lua/mutex/queue.lua")),
-    ("mutex/release", include_str!("../lua/mutex/release.lua")),
-    ("rwlock/acquire", include_str!("../lua/rwlock/acquire.lua")),
-    ("rwlock/inspect", include_str!("../lua/rwlock/inspect.lua")),
-    ("rwlock/release", include_str!("../lua/rwlock/release.lua")),
-    ("semaphore/acquire", include_str!("../lua/semaphore/acquire.lua")),
-    ("semaphore/inspect", include_str!("../lua/semaphore/inspect.lua")),
-    ("semaphore/release", include_str!("../lua/semaphore/release.lua")),
-];
+/// The script in `lua/<name>.lua`.
+macro_rules! script {
+    ($name:literal) => {
+        Script::new($name, include_str!(concat!("../lua/", $name, ".lua")))
+    };
+}
+pub(crate) use script;
+
+/// The names and the texts of these files in a folder.
+macro_rules! files {
+    ($folder:literal: $($name:literal)*) => {
+        &[$(($name, include_str!(concat!($folder, $name, ".lua")))),*]
+    };
+}
+
+/// The pieces that scripts include.
+const PIECES: &[(&str, &str)] = files! { "../lua/lib/":
+    "acquire" "adopt" "check" "clock" "codes" "each_call" "each_short_path" "failure" "force"
+    "group" "hand_over" "hand_over_permits" "ids" "inspect" "job" "join" "latch" "limit" "marks"
+    "mutex" "notify_latch" "queue" "release" "renew" "rwlock" "semaphore" "settle" "shares"
+    "sole_hold" "terms" "token" "waiters"
+};
+
+/// The scripts that `together` and `operator/list` include.
+const NESTED: &[(&str, &str)] = files! { "../lua/":
+    "latch/look" "mutex/acquire" "mutex/inspect" "mutex/queue" "mutex/release" "rwlock/acquire"
+    "rwlock/inspect" "rwlock/release" "semaphore/acquire" "semaphore/inspect" "semaphore/release"
+};
 
 /// The line that names a shared piece, and is replaced by it. So a script can handle its usual case before it pays for
 /// the pieces that only other cases need.
@@ -121,7 +103,7 @@ fn expand<'a>(body: &'a str, known: &mut Vec<&'a str>) -> String {
 }
 
 fn piece(name: &str) -> Option<&'static str> {
-    LIBRARY.iter().find(|(known, _)| *known == name).map(|(_, text)| *text)
+    PIECES.iter().chain(NESTED).find(|(known, _)| *known == name).map(|(_, text)| *text)
 }
 
 #[cfg(test)]

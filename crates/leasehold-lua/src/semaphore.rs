@@ -4,25 +4,19 @@ use crate::call::{Call, Reply, Words};
 use crate::fields::{DecodeError, Fields};
 use crate::keys::Keys;
 use crate::mutex;
-use crate::script::Script;
+use crate::script::{Script, script};
 use crate::terms::{Acquisition, Share, Terms};
 use crate::verbs::{TrialPlan, Verbs};
 
-static ACQUIRE: Script =
-    Script::new("semaphore/acquire", include_str!("../lua/semaphore/acquire.lua"));
-static CHECK: Script = Script::new("semaphore/check", include_str!("../lua/semaphore/check.lua"));
-static RELEASE: Script =
-    Script::new("semaphore/release", include_str!("../lua/semaphore/release.lua"));
-static RENEW: Script = Script::new("semaphore/renew", include_str!("../lua/semaphore/renew.lua"));
-static FORCE_RELEASE: Script =
-    Script::new("semaphore/force_release", include_str!("../lua/semaphore/force_release.lua"));
-static INSPECT: Script =
-    Script::new("semaphore/inspect", include_str!("../lua/semaphore/inspect.lua"));
-static SET_LIMIT: Script =
-    Script::new("semaphore/set_limit", include_str!("../lua/semaphore/set_limit.lua"));
-static RESET_LIMIT: Script =
-    Script::new("semaphore/reset_limit", include_str!("../lua/semaphore/reset_limit.lua"));
-static ADOPT: Script = Script::new("semaphore/adopt", include_str!("../lua/semaphore/adopt.lua"));
+static ACQUIRE: Script = script!("semaphore/acquire");
+static CHECK: Script = script!("semaphore/check");
+static RELEASE: Script = script!("semaphore/release");
+static RENEW: Script = script!("semaphore/renew");
+static FORCE_RELEASE: Script = script!("semaphore/force_release");
+static INSPECT: Script = script!("semaphore/inspect");
+static SET_LIMIT: Script = script!("semaphore/set_limit");
+static RESET_LIMIT: Script = script!("semaphore/reset_limit");
+static ADOPT: Script = script!("semaphore/adopt");
 
 /// The largest limit and the largest number of permits. In the same key, larger numbers would look like deadlines.
 pub const LARGEST: u32 = 999_999_999;

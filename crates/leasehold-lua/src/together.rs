@@ -2,10 +2,10 @@
 #![expect(deprecated, reason = "this module implements it")]
 
 use crate::call::{Call, Words};
-use crate::script::Script;
+use crate::script::{Script, script};
 use crate::{mutex, rwlock, semaphore};
 
-static TOGETHER: Script = Script::new("together", include_str!("../lua/together.lua"));
+static TOGETHER: Script = script!("together");
 
 /// All its scripts.
 pub fn scripts() -> [&'static Script; 1] {

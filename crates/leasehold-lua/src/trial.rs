@@ -3,15 +3,15 @@
 use crate::call::{Call, Reply, Words};
 use crate::keys::Keys;
 use crate::kinds::kinds;
-use crate::script::Script;
+use crate::script::{Script, script};
 use crate::terms::{Acquisition, Mode, Share, Terms};
 use crate::verbs::{TrialPlan, Verbs};
 use crate::wire::acquisition_id;
 
 const LEASE_MS: u64 = 1_000;
 
-static PROBE: Script = Script::new("trial/probe", include_str!("../lua/trial/probe.lua"));
-static COMMANDS: Script = Script::new("trial/commands", include_str!("../lua/trial/commands.lua"));
+static PROBE: Script = script!("trial/probe");
+static COMMANDS: Script = script!("trial/commands");
 
 /// A primitive that is tried: one acquisition holds, and another one waits and is granted by the release.
 #[derive(Debug)]
