@@ -4,14 +4,9 @@
 
 -- Answers them with `run(at, call)`, and returns the reply of the script.
 local function each_call(group, run)
-  local function run_all(at, first, last)
+  return each_lock(group, function(at, first, last)
     for call = first, last do group.replies[call] = run(at, call) end
-  end
-  -- An error ends a round for its lock, but each round answers at least one call.
-  for _ = 1, group.calls do
-    local reply = each_lock(group, run_all)
-    if reply then return reply end
-  end
+  end)
 end
 
 -- The same for acquires. Redis checks `maxmemory` only until a script's first write, and the general path may begin with

@@ -23,7 +23,7 @@ local function words_of(group, call)
 end
 
 -- Calls `run(at, first, last)` for each lock whose calls from `first` to `last` have no reply yet. It may answer some of
--- them, beginning with the first, in `group.replies`. An error ends only the call that it was about to answer.
+-- them, beginning with the first, in `group.replies`. After an error, which is the reply to one call, it gets the others.
 -- Returns the reply of the script as soon as all calls have theirs: a list, or only one if that is the same for all.
 local function each_lock(group, run)
   local replies, last = group.replies, 0
@@ -35,15 +35,14 @@ local function each_lock(group, run)
   for at = 1, group.locks do
     local first = last + 1
     last = is_one_each and first or last + string.byte(group.sizes, at) - 48
-    if not replies[last] then
+    while not replies[last] do
       while replies[first] do first = first + 1 end
       local is_done, caught = pcall(run, at, first, last)
-      if not is_done then
-        while replies[first] do first = first + 1 end
-        replies[first] = failure(caught)
-      end
-      is_complete = is_complete and replies[last]
+      if is_done then break end
+      while replies[first] do first = first + 1 end
+      replies[first] = failure(caught)
     end
+    is_complete = is_complete and replies[last]
   end
   if not is_complete then return nil end
   for call = 2, last do

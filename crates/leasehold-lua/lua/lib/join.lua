@@ -2,7 +2,6 @@
 -- cost of defining that. It stops at the first call that is unusual in any way.
 --#include codes
 --#include clock
---#include failure
 --#include ids
 --#include group
 --#include waiters
@@ -36,11 +35,10 @@ local function join(group, lock, first, last, left_ms, has_to_wait, is_newcomer)
     if redis.call('ZADD', lock.queue, 'NX', place, id) == 0 then return end
     local has_joined, caught = pcall(enrol, call, id, place, deadline .. '|' .. owner .. '|' .. note)
     if not has_joined then
-      -- I17: a new key may have no expiry yet, so the waiter is removed. The later calls would meet the same error.
-      for later = call, last do group.replies[later] = failure(caught) end
+      -- I17: a new key may have no expiry yet, so the waiter is removed.
       redis.pcall('ZREM', lock.queue, id)
       if head or call > first then redis.pcall('HDEL', lock.timeouts, id) else redis.pcall('DEL', lock.timeouts) end
-      return
+      error(caught, 0)
     end
   end
 end

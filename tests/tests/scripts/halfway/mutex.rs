@@ -16,7 +16,7 @@ use crate::story::{START_US, terms_above};
 
 /// A client by its number. Its tens are the number of its lock.
 fn client(number: u32) -> Client {
-    Client { number, owner: number, lease_ms: 30_000, inbox: 0, share: Share::Exclusive }
+    Client { number, owner: number, lease_ms: 30_000, inbox: 1, share: Share::Exclusive }
 }
 
 fn keys(number: u32) -> Keys {
@@ -85,7 +85,7 @@ impl Case {
     /// Refuses each command alone, and then all that have the same name, as a missing right does.
     fn refuse_each(&self) {
         let mut server = InMemory::start(&[]);
-        server.listen(INBOXES[0], true);
+        server.listen(INBOXES[1], true);
         let names: BTreeSet<_> = self.commands.split(' ').map(str::to_owned).collect();
         let numbers = (1..=self.commands.split(' ').count()).map(|number| number.to_string());
         for refused in numbers.chain(names) {

@@ -35,7 +35,7 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "refresh(lock, unpack(usual))" => "refresh(lock, usual[1], usual[2], usual[3])";
     "local heard = expect(lock, waiting[first])" => "local heard = listening(select(4, split_id(waiting[first])))";
     // lib/each_short_path.lua
-    "if not reply then return end\n      group.replies[call] = is_done and reply or failure(reply)"
+    "if not reply then return end\n      group.replies[call] = reply"
         => "group.replies[call] = reply";
     // lib/force.lua
     "if finish(lock, named[i]) then mark(lock, by_caller) end" => "finish(lock, named[i])";
