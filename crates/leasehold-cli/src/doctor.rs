@@ -49,9 +49,8 @@ pub(crate) async fn run(connection: &Connection, doctor: Doctor) -> Result<u8, F
 
 /// No session opens on a server that lacks a feature, but that is a finding too.
 fn unfit_server(failure: &Failure) -> Option<Row> {
-    let text = failure.to_string();
-    let (_, why) = text.split_once(&format!("{}: ", BackendErrorKind::Unsupported))?;
-    Some(Row { severity: "problem".into(), subject: "server".into(), text: why.into() })
+    let cause = failure.cause.as_ref().filter(|it| it.kind() == BackendErrorKind::Unsupported)?;
+    Some(Row { severity: "problem".into(), subject: "server".into(), text: cause.to_string() })
 }
 
 impl From<Finding> for Row {

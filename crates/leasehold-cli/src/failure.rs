@@ -1,12 +1,15 @@
 //! Exit codes, and errors in words.
 
+use std::error::Error;
 use std::fmt;
 use std::io::{self, IsTerminal};
+use std::sync::Arc;
 
 use leasehold::latch::LatchError;
-use leasehold::{
-    AcquireError, BackendError, BackendErrorKind, ConfigError, ConnectError, ExtendError,
-};
+use leasehold::{AcquireError, BackendError, ConfigError, ConnectError, ExtendError};
+use rustls::AlertDescription::CertificateRequired;
+use rustls::CertificateError::{NotValidForName, NotValidForNameContext};
+use rustls::Error::{AlertReceived, InvalidCertificate};
 
 use crate::messages::say;
 
@@ -35,16 +38,18 @@ pub(crate) struct Failure {
     text: String,
     /// Somebody else holds the lock, and nothing is wrong.
     is_routine: bool,
+    /// The error of Redis, if it kept the session from opening.
+    pub(crate) cause: Option<BackendError>,
 }
 
 impl Failure {
     pub(crate) fn new(code: u8, text: impl Into<String>) -> Self {
-        Self { code, text: text.into(), is_routine: false }
+        Self { code, text: text.into(), is_routine: false, cause: None }
     }
 
     /// Somebody else has held the lock for the whole wait.
     pub(crate) fn busy(text: String) -> Self {
-        Self { code: BUSY, text, is_routine: true }
+        Self { is_routine: true, ..Self::new(BUSY, text) }
     }
 
     pub(crate) fn usage(text: impl Into<String>) -> Self {
@@ -107,32 +112,25 @@ impl fmt::Display for Failure {
     }
 }
 
-/// The options of the library, and the flags that set them.
-const FLAGS: [(&str, &str); 9] = [
-    ("connect_timeout", "--connect-timeout"),
-    ("expires_after", "--expires"),
-    ("hold_at_least", "--at-least"),
-    ("hold_at_most", "--max-hold"),
-    ("id", "--job"),
-    ("label", "--label"),
-    ("lease", "--ttl"),
-    ("prefix", "--prefix"),
-    ("quarantine", "--quarantine"),
-];
+/// The flag that sets an option of the library.
+fn flag(option: &str) -> &str {
+    match option {
+        "connect_timeout" => "--connect-timeout",
+        "expires_after" => "--expires",
+        "hold_at_least" => "--at-least",
+        "hold_at_most" => "--max-hold",
+        "id" => "--job",
+        "label" => "--label",
+        "lease" => "--ttl",
+        "prefix" => "--prefix",
+        "quarantine" => "--quarantine",
+        other => other,
+    }
+}
 
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
-        let flag = |word: &str| FLAGS.iter().find(|(option, _)| *option == word).map(|it| it.1);
-        let text = error.to_string();
-        if flag(error.setting()).is_none() {
-            return Self::usage(text);
-        }
-        // The errors of these options contain no text of the user.
-        let words = text.split_inclusive([' ', ',']).map(|piece| {
-            let word = piece.trim_end_matches([' ', ',']);
-            piece.replace(word, flag(word).unwrap_or(word))
-        });
-        Self::usage(words.collect::<String>())
+        Self::usage(error.message_with(flag))
     }
 }
 
@@ -143,8 +141,9 @@ impl From<ConnectError> for Failure {
             ConnectError::Url => {
                 Self::usage("--cluster and --sentinel need addresses with a host, not Unix sockets")
             }
-            ConnectError::Connect(ref cause) if cause.kind() == BackendErrorKind::Tls => {
-                Self::new(UNAVAILABLE, format!("{error}{}", remedy(&cause.to_string())))
+            ConnectError::Connect(ref cause) | ConnectError::Inbox(ref cause) => {
+                let text = format!("{error}{}", remedy(cause).unwrap_or_default());
+                Self { cause: Some(cause.clone()), ..Self::new(UNAVAILABLE, text) }
             }
             ConnectError::Config(error) => error.into(),
             other => Self::new(UNAVAILABLE, other.to_string()),
@@ -152,18 +151,22 @@ impl From<ConnectError> for Failure {
     }
 }
 
-/// The options that help against this failure of a TLS handshake.
-fn remedy(cause: &str) -> &'static str {
-    if cause.contains("not valid for name") {
-        "; use a host that it is valid for (--map-address, if a cluster or a sentinel has announced this one), or \
-         accept any certificate with --tls-insecure"
-    } else if cause.contains("invalid peer certificate") {
-        "; name its authority with --tls-ca, or accept any certificate with --tls-insecure"
-    } else if cause.contains("CertificateRequired") {
-        "; the server wants --tls-cert and --tls-key"
-    } else {
-        ""
-    }
+/// The options that help, if a TLS handshake has failed.
+#[expect(clippy::wildcard_enum_match_arm, reason = "no option helps against the others")]
+fn remedy(error: &BackendError) -> Option<&'static str> {
+    // The client library wraps the error of rustls twice.
+    let cause = error.source()?.source()?.downcast_ref::<Arc<dyn Error + Send + Sync>>()?;
+    Some(match cause.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref()? {
+        InvalidCertificate(NotValidForName | NotValidForNameContext { .. }) => {
+            "; use a host that it is valid for (--map-address, if a cluster or a sentinel has announced this one), or \
+             accept any certificate with --tls-insecure"
+        }
+        InvalidCertificate(_) => {
+            "; name its authority with --tls-ca, or accept any certificate with --tls-insecure"
+        }
+        AlertReceived(CertificateRequired) => "; the server wants --tls-cert and --tls-key",
+        _ => return None,
+    })
 }
 
 impl From<BackendError> for Failure {

@@ -249,11 +249,16 @@ impl LockOptions {
         let within = self.replicas.map_or(MS, |replicas| replicas.within);
         ConfigError::check([
             ("hold_at_most", self.hold_at_most, shortest..=DAY * 7, "1 ms to 7 days"),
-            ("lease", self.lease, none..=longest, "at most hold_at_most"),
+            ("lease", self.lease, none..=longest, "at most `hold_at_most`"),
             ("hold_at_least", self.hold_at_least, none..=DAY * 7, "at most 7 days"),
-            ("hold_at_least", self.hold_at_least, none..=self.hold_at_most, "at most hold_at_most"),
-            ("wait_for_absent", self.absence, none..=self.lease, "at most the lease"),
-            ("wait_replicas", within, MS..=MS.max(self.lease / 2), "1 ms to half the lease"),
+            (
+                "hold_at_least",
+                self.hold_at_least,
+                none..=self.hold_at_most,
+                "at most `hold_at_most`",
+            ),
+            ("wait_for_absent", self.absence, none..=self.lease, "at most the `lease`"),
+            ("wait_replicas", within, MS..=MS.max(self.lease / 2), "1 ms to half the `lease`"),
         ])?;
         if self.label.len() > 128 {
             let given = format!("{} bytes", self.label.len());
@@ -274,7 +279,7 @@ pub(crate) fn validate_lease(
             "lease",
             lease,
             MS..=ceiling.unwrap_or(DAY),
-            "at most the longest lease of the quarantine",
+            "at most the longest lease of the `quarantine`",
         ),
     ])
 }

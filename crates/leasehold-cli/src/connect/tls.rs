@@ -90,7 +90,7 @@ impl Tls {
         };
         let file = file.clone().unwrap_or_default();
         let named = format!("{option} {}", file.display());
-        Failure::new(CONFIG, error.to_string().replacen(error.setting(), &named, 1))
+        Failure::new(CONFIG, error.message_with(|_| &named))
     }
 }
 

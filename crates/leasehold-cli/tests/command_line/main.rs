@@ -10,6 +10,7 @@ mod operators;
 mod pasted;
 mod pipe;
 mod running;
+mod settings;
 mod signals;
 mod supervision;
 mod terminal;

@@ -60,6 +60,25 @@ fn unverified_certificate_needs_an_explicit_option() {
 }
 
 #[test]
+fn failed_handshake_names_the_options_that_help() {
+    let (authority, file) = (Authority::new(), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&file, authority.root_pem()).unwrap();
+    let trusting = ["--tls-ca", file.path().to_str().unwrap()];
+    let demanding = Server::builder().arg("--tls-auth-clients", "yes");
+    for (server, remedy) in [
+        (Server::builder().tls(&Authority::new()), "; name its authority with --tls-ca"),
+        (
+            Server::builder().tls_as(&authority, "other.invalid"),
+            "; use a host that it is valid for",
+        ),
+        (demanding.tls(&authority), "; the server wants --tls-cert and --tls-key"),
+    ] {
+        let server = server.start();
+        assert_ends(lock(&server.url(), &trusting), 69, remedy);
+    }
+}
+
+#[test]
 fn errors_about_certificates_name_the_file() {
     let authority = Authority::new();
     let (server, folder) =

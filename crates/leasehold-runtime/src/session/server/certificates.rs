@@ -23,7 +23,7 @@ pub(super) fn add(
     let client_tls = given.client_tls.as_ref().map(identity).transpose()?;
     let client = Client::build_with_tls(settings, TlsCertificates { client_tls, root_cert });
     // Native TLS, if it is built in as well, reads fewer kinds of keys.
-    let client = client.map_err(|_| invalid("client_key", "is not supported"))?;
+    let client = client.map_err(|_| ConfigError::because("client_key", "is not supported"))?;
     Ok(client.get_connection_info().clone())
 }
 
@@ -31,7 +31,7 @@ fn authorities(given: &[u8]) -> Result<Vec<u8>, ConfigError> {
     let (_, unusable) =
         RootCertStore::empty().add_parsable_certificates(certificates("root_cert", given)?);
     if unusable > 0 {
-        return Err(invalid("root_cert", "contains a damaged certificate"));
+        return Err(ConfigError::because("root_cert", "contains a damaged certificate"));
     }
     Ok(repaired(given).into())
 }
@@ -45,7 +45,7 @@ fn identity(given: &ClientTlsConfig) -> Result<ClientTlsConfig, ConfigError> {
         } else {
             "contains no private key in PEM format"
         };
-        return Err(invalid("client_key", cause));
+        return Err(ConfigError::because("client_key", cause));
     }
     Ok(ClientTlsConfig { client_cert: repaired(&given.client_cert).into(), client_key: key.into() })
 }
@@ -64,7 +64,7 @@ fn certificates(
         Ok(_) => "contains no PEM certificate",
         Err(_) => "contains a damaged certificate",
     };
-    Err(invalid(setting, cause))
+    Err(ConfigError::because(setting, cause))
 }
 
 /// PEM is ASCII, so dropping all other bytes removes byte order marks and decodes UTF-16. Line breaks are restored
@@ -75,8 +75,4 @@ fn repaired(pem: &[u8]) -> String {
     let text = text.replace("\\r", "").replace("\\n", "\n");
     let text = text.replace("----------BEGIN", "-----\n-----BEGIN");
     text.lines().flat_map(|line| [line.trim(), "\n"]).collect()
-}
-
-fn invalid(setting: &'static str, cause: &str) -> ConfigError {
-    ConfigError::because(setting, format!("{setting} {cause}"))
 }
