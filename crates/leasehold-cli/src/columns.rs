@@ -28,7 +28,7 @@ const GIVING_WAY: [(usize, usize); 6] =
 pub(crate) struct Columns {
     widths: [usize; SUMMARY.len()],
     /// The width for names to which the other columns give way.
-    name_claims: usize,
+    name_needs: usize,
     cuts_holders: bool,
     cuts_names: bool,
 }
@@ -38,12 +38,12 @@ impl Columns {
     pub(crate) fn of(rows: &[Row]) -> Self {
         let widest =
             |at: usize| rows.iter().map(|row| row[at].width()).fold(SUMMARY[at].len(), usize::max);
-        let claims = rows.iter().map(|row| row[NAME].width());
-        let claims = claims.map(|width| if width <= USUAL_NAME { width } else { LONG_NAME });
-        let name_claims = claims.fold(SUMMARY[NAME].len(), usize::max);
+        let needs = rows.iter().map(|row| row[NAME].width());
+        let needs = needs.map(|width| if width <= USUAL_NAME { width } else { LONG_NAME });
+        let name_needs = needs.fold(SUMMARY[NAME].len(), usize::max);
         Self {
             widths: std::array::from_fn(widest),
-            name_claims,
+            name_needs,
             cuts_holders: false,
             cuts_names: false,
         }
@@ -52,7 +52,7 @@ impl Columns {
     /// Fits them into a terminal.
     pub(crate) fn within(mut self, room: usize) -> Self {
         let wanted = self.widths;
-        self.widths[NAME] = self.name_claims;
+        self.widths[NAME] = self.name_needs;
         for (at, least) in GIVING_WAY {
             let excess = self.total().saturating_sub(room);
             if excess > 0 {

@@ -10,13 +10,13 @@ use leasehold::{Any, Guard, LockOptions, LostReason, ReleaseError, Session};
 use leasehold_lua::mutex::VERBS;
 use leasehold_runtime::engine::{Spec, seen_token};
 
-use self::acquire::{Claim, LockKind, Wanted};
+use self::acquire::{Acquirer, LockKind, Wanted};
 use crate::connect::Connection;
 use crate::failure::{BUSY, CONFIG, Failure, LOST};
 use crate::messages::say;
 use crate::pattern::name;
 use crate::program::{self, Program};
-use crate::supervisor::{End, GRACE, Lease, Patience, Supervisor, Terms};
+use crate::supervisor::{End, GRACE, Lease, Patience, Setup, Supervisor};
 use crate::times::{self, uptime};
 
 /// The default of `--ttl`, unless another flag needs a shorter or a longer one.
@@ -130,9 +130,9 @@ pub(crate) async fn semaphore(connection: &Connection, it: Semaphore) -> Result<
 pub(crate) async fn lead(connection: &Connection, lead: Lead) -> Result<u8, Failure> {
     let mut work = Work::new(connection, &lead.common, Duration::ZERO, Patience::Standby)?;
     let session = work.supervisor.wait_for(connection.open_for_locks()).await?;
-    let claim = work.claim(&session, Wanted::Lock(LockKind::Mutex))?;
+    let acquirer = work.acquirer(&session, Wanted::Lock(LockKind::Mutex))?;
     let ended = loop {
-        match work.run(claim.as_standby(), &claim).await {
+        match work.run(acquirer.as_standby(), &acquirer).await {
             Ok(End::Lost) if !work.supervisor.is_stopped() => say("no longer the leader"),
             ended => break ended,
         }
@@ -148,16 +148,16 @@ async fn once(
 ) -> Result<u8, Failure> {
     let mut work = Work::new(connection, common, wait.at_least, Patience::None)?;
     let session = work.supervisor.wait_for(connection.open_for_locks()).await?;
-    let claim = work.claim(&session, wanted)?;
+    let acquirer = work.acquirer(&session, wanted)?;
     let limit = if wait.nonblock { Some(Duration::ZERO) } else { wait.wait };
-    let ended = work.run(claim.within(limit), &claim).await;
+    let ended = work.run(acquirer.within(limit), &acquirer).await;
     let ended = ended.map_err(|failure| failure.with_busy_code(wait.conflict_exit_code));
     finish(&session, ended, wait.lost_exit_code).await
 }
 
 /// Closes the session, and returns the exit code.
 async fn finish(session: &Session, ended: Result<End, Failure>, lost: u8) -> Result<u8, Failure> {
-    drop(session.shutdown(SHUTDOWN).await); // What is not confirmed ends with its lease.
+    drop(session.shutdown(SHUTDOWN).await); // A hold whose release gets no reply ends with its lease.
     Ok(match ended? {
         End::Exited(code) => code,
         End::Lost => lost,
@@ -206,22 +206,22 @@ impl<'a> Work<'a> {
         Ok(Self { supervisor: Supervisor::new(patience)?, common, command, options, ttl, grace })
     }
 
-    fn claim(&self, session: &Session, wanted: Wanted) -> Result<Claim, Failure> {
-        Ok(Claim::new(session, name(&self.common.name)?, wanted, self.options.clone(), self.ttl))
+    fn acquirer(&self, session: &Session, wanted: Wanted) -> Result<Acquirer, Failure> {
+        Ok(Acquirer::new(session, name(&self.common.name)?, wanted, self.options.clone(), self.ttl))
     }
 
     /// Acquires, runs the command, and releases.
     async fn run(
         &mut self,
         acquiring: impl Future<Output = Result<Guard<Any>, Failure>>,
-        claim: &Claim,
+        acquirer: &Acquirer,
     ) -> Result<End, Failure> {
         let guard = self.supervisor.wait_for(acquiring).await?;
         let lease =
             Lease { guard: &guard, reserve: self.ttl / 20, limit: uptime() + self.common.max_hold };
-        let environment = self.environment(&guard, claim);
-        let terms = Terms { environment, grace: self.grace, lease: Some(lease) };
-        let ended = self.supervisor.run(&self.command, terms).await;
+        let environment = self.environment(&guard, acquirer);
+        let setup = Setup { environment, grace: self.grace, lease: Some(lease) };
+        let ended = self.supervisor.run(&self.command, setup).await;
         match guard.release().await {
             Err(ReleaseError::Lost(lost)) if lost.reason == LostReason::HoldLimit => {
                 say(format!("\"{}\" was held for as long as --max-hold allows", lost.name));
@@ -235,9 +235,9 @@ impl<'a> Work<'a> {
         ended.map(|_| End::Lost)
     }
 
-    fn environment(&self, guard: &Guard<Any>, claim: &Claim) -> Vec<(String, OsString)> {
+    fn environment(&self, guard: &Guard<Any>, acquirer: &Acquirer) -> Vec<(String, OsString)> {
         // A reader would get the token of the last writer.
-        let fence = seen_token(guard).filter(|_| claim.is_exclusive());
+        let fence = seen_token(guard).filter(|_| acquirer.is_exclusive());
         let variables = [
             ("LEASEHOLD_KEY", Some(self.common.name.clone())),
             ("LEASEHOLD_TOKEN", Some(guard.owner().as_str().into())),

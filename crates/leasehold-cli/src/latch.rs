@@ -11,7 +11,7 @@ use crate::failure::{Failure, USAGE};
 use crate::messages::say;
 use crate::pattern::name;
 use crate::program;
-use crate::supervisor::{End, GRACE, Patience, Supervisor, Terms};
+use crate::supervisor::{End, GRACE, Patience, Setup, Supervisor};
 use crate::times;
 
 #[derive(Args)]
@@ -130,8 +130,8 @@ async fn succeed(command: &[OsString], supervisor: &mut Supervisor) -> Result<u8
     if command.is_empty() {
         return Ok(0);
     }
-    let terms = Terms { environment: Vec::new(), grace: GRACE, lease: None };
-    match supervisor.run(command, terms).await? {
+    let setup = Setup { environment: Vec::new(), grace: GRACE, lease: None };
+    match supervisor.run(command, setup).await? {
         End::Exited(code) => Ok(code),
         End::Lost => Err(std::io::Error::other("the command was killed with its warden").into()),
     }

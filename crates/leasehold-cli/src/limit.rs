@@ -21,7 +21,7 @@ pub(crate) struct Limit {
     #[arg(value_parser = clap::value_parser!(u32).range(1..=999_999_999))]
     limit: Option<u32>,
     /// Take a limit back. The lowest number of the services that use `with_lowest_limit` applies again. Without such
-    /// services, LIMIT applies, or the present one, until the semaphore has been idle for a minute
+    /// services, LIMIT applies, or the before one, until the semaphore has been idle for a minute
     #[arg(long)]
     reset: bool,
     #[command(flatten)]
@@ -32,9 +32,9 @@ pub(crate) struct Limit {
 pub(crate) async fn run(connection: &Connection, it: Limit) -> Result<u8, Failure> {
     let name = it.semaphore.read()?;
     let session = connection.open().await?;
-    let look = async || named(&session, Some(Kind::Semaphore), &name).await;
-    let present = look().await?.first().and_then(|semaphore| semaphore.limit);
-    match (it.limit.or(present), it.reset) {
+    let read = async || named(&session, Some(Kind::Semaphore), &name).await;
+    let before = read().await?.first().and_then(|semaphore| semaphore.limit);
+    match (it.limit.or(before), it.reset) {
         (Some(number), true) => {
             Semaphore::new(&session, name.clone(), number)?.reset_limit().await?;
         }
@@ -46,11 +46,11 @@ pub(crate) async fn run(connection: &Connection, it: Limit) -> Result<u8, Failur
         }
         (Some(_) | None, _) => {}
     }
-    let locks = look().await?;
+    let locks = read().await?;
     let limit = locks.first().and_then(|semaphore| semaphore.limit);
     if limit.is_none() {
         say(format!("\"{name}\" has no limit at the moment; its next use sets one"));
-    } else if it.reset && it.limit.is_none() && limit == present {
+    } else if it.reset && it.limit.is_none() && limit == before {
         say(
             "the limit is the same as before; if the services want another one, name it with --reset",
         );

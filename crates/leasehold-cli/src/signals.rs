@@ -18,7 +18,7 @@ use crate::failure::by_signal;
 const FORWARDED: [Signal; 6] =
     [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM, Signal::USR1, Signal::USR2];
 
-const TERMINAL_LOOKS: u8 = 2;
+const TERMINAL_POLLS: u8 = 2;
 
 static HAS_SEEN_CTRL_C: AtomicBool = AtomicBool::new(false);
 
@@ -36,8 +36,8 @@ pub(crate) struct Signals {
     /// Becomes readable when a signal arrives.
     alarm: tokio::net::UnixStream,
     received: VecDeque<Received>,
-    /// How many more looks may find no terminal, before its SIGHUP is no longer expected.
-    terminal_looks: u8,
+    /// How many more polls may find no terminal, before its SIGHUP is no longer expected.
+    terminal_polls: u8,
     each_second: Interval,
 }
 
@@ -54,13 +54,13 @@ impl Signals {
         let delivery = SignalDelivery::with_pipe(reader, writer, WithRawSiginfo, numbers)?;
         let mut each_second = interval(Duration::from_secs(1));
         each_second.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let terminal_looks = if has_terminal() { TERMINAL_LOOKS } else { 0 };
-        Ok(Self { delivery, alarm, received: VecDeque::new(), terminal_looks, each_second })
+        let terminal_polls = if has_terminal() { TERMINAL_POLLS } else { 0 };
+        Ok(Self { delivery, alarm, received: VecDeque::new(), terminal_polls, each_second })
     }
 
     /// Whether the terminal has just gone. A process that has outlived it gets SIGHUP for other reasons.
     pub(crate) fn has_lost_terminal(&self) -> bool {
-        self.terminal_looks > 0 && !has_terminal()
+        self.terminal_polls > 0 && !has_terminal()
     }
 
     /// The next signal that has arrived, even if the runtime has not noticed it yet.
@@ -84,14 +84,14 @@ impl Signals {
                 if let Some(received) = self.take() {
                     return Poll::Ready(received);
                 }
-                while self.terminal_looks > 0 && self.each_second.poll_tick(context).is_ready() {
-                    self.terminal_looks =
-                        if has_terminal() { TERMINAL_LOOKS } else { self.terminal_looks - 1 };
+                while self.terminal_polls > 0 && self.each_second.poll_tick(context).is_ready() {
+                    self.terminal_polls =
+                        if has_terminal() { TERMINAL_POLLS } else { self.terminal_polls - 1 };
                 }
                 if ready!(self.alarm.poll_read_ready(context)).is_err() {
                     return Poll::Pending; // The runtime is ending.
                 }
-                drop(self.alarm.try_read(&mut [0; 64])); // Tells the runtime when it is empty.
+                drop(self.alarm.try_read(&mut [0; 64])); // So the runtime learns that it is empty.
             }
         })
         .await

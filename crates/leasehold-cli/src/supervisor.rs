@@ -28,7 +28,7 @@ use crate::times::uptime;
 pub(crate) const GRACE: Duration = Duration::from_secs(5);
 
 /// How a command is run.
-pub(crate) struct Terms<'a> {
+pub(crate) struct Setup<'a> {
     pub(crate) environment: Vec<(String, OsString)>,
     /// The time between SIGTERM and SIGKILL.
     pub(crate) grace: Duration,
@@ -87,7 +87,7 @@ impl Supervisor {
     pub(crate) async fn run(
         &mut self,
         command: &[OsString],
-        Terms { environment, grace, lease }: Terms<'_>,
+        Setup { environment, grace, lease }: Setup<'_>,
     ) -> Result<End, Failure> {
         let until = lease.as_ref().map_or(NEVER, |lease| uptime() + lease.left());
         let Some(mut family) = Family::start(command, environment, until).await? else {

@@ -102,7 +102,7 @@ fn write_pairs(pairs: &[(Reply, Reply)], out: &mut Vec<u8>, protocol: Protocol) 
 mod tests {
     use super::*;
 
-    fn written(reply: &Reply, protocol: Protocol) -> String {
+    fn encoded(reply: &Reply, protocol: Protocol) -> String {
         let mut out = Vec::new();
         reply.write_to(&mut out, protocol);
         String::from_utf8(out).unwrap()
@@ -111,19 +111,19 @@ mod tests {
     #[test]
     fn maps_are_flat_lists_in_resp2() {
         let map = Reply::Map(vec![(Reply::bulk("a"), Reply::Nil)]);
-        assert_eq!(written(&map, Protocol::Resp2), "*2\r\n$1\r\na\r\n$-1\r\n");
-        assert_eq!(written(&map, Protocol::Resp3), "%1\r\n$1\r\na\r\n_\r\n");
+        assert_eq!(encoded(&map, Protocol::Resp2), "*2\r\n$1\r\na\r\n$-1\r\n");
+        assert_eq!(encoded(&map, Protocol::Resp3), "%1\r\n$1\r\na\r\n_\r\n");
     }
 
     #[test]
     fn scores_are_pairs_in_resp3() {
         let scored = Reply::Scored(vec![(Reply::bulk("a"), Reply::Double(1.5))]);
-        assert_eq!(written(&scored, Protocol::Resp2), "*2\r\n$1\r\na\r\n$3\r\n1.5\r\n");
-        assert_eq!(written(&scored, Protocol::Resp3), "*1\r\n*2\r\n$1\r\na\r\n,1.5\r\n");
+        assert_eq!(encoded(&scored, Protocol::Resp2), "*2\r\n$1\r\na\r\n$3\r\n1.5\r\n");
+        assert_eq!(encoded(&scored, Protocol::Resp3), "*1\r\n*2\r\n$1\r\na\r\n,1.5\r\n");
     }
 
     #[test]
     fn errors_stay_on_one_line() {
-        assert_eq!(written(&Reply::Error("ERR a\nb".into()), Protocol::Resp3), "-ERR a b\r\n");
+        assert_eq!(encoded(&Reply::Error("ERR a\nb".into()), Protocol::Resp3), "-ERR a b\r\n");
     }
 }

@@ -33,7 +33,8 @@ pub(super) enum Wanted {
     Permits { limit: u32, lowest_limit: bool, permits: u32 },
 }
 
-pub(super) struct Claim {
+/// Acquires the object that a command needs.
+pub(super) struct Acquirer {
     session: Session,
     name: Name,
     wanted: Wanted,
@@ -43,7 +44,7 @@ pub(super) struct Claim {
     was_accepted: Cell<bool>,
 }
 
-impl Claim {
+impl Acquirer {
     pub(super) fn new(
         session: &Session,
         name: Name,

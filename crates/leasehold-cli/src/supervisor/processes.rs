@@ -58,7 +58,7 @@ pub(super) fn is_in_our_group(pid: Pid) -> bool {
     getpgid(Some(pid)) == getpgid(None)
 }
 
-/// When a terminal is closed, the kernel tells only the leader of its session.
+/// When a terminal is closed, the kernel signals only the leader of its session.
 pub(super) fn leads_session() -> bool {
     let own = getpid();
     if cfg!(target_os = "linux") {

@@ -32,7 +32,7 @@ pub(super) const NAME: &str = "lock-warden";
 /// No command runs until this [`uptime`].
 pub(super) const NEVER: Duration = Duration::from_secs(1 << 32);
 
-/// Timers stand still while the machine is suspended, so the warden looks at the clock at least this often.
+/// Timers stand still while the machine is suspended, so the warden reads the clock at least this often.
 const LONGEST_SLEEP: Duration = Duration::from_millis(100);
 
 /// A process may start another one while it is being killed, so killing is repeated.

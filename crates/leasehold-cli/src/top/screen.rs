@@ -56,7 +56,7 @@ impl Screen {
     }
 }
 
-/// It never claims more than is known.
+/// It never shows more than is known.
 fn title(board: &Board) -> String {
     let say = |Count { locks, waiting }| {
         format!("{locks} {}, {waiting} waiting", if locks == 1 { "lock" } else { "locks" })

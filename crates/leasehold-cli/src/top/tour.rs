@@ -1,6 +1,6 @@
 //! Reads all locks, round after round.
 //!
-//! With many locks, a round takes long. So it is interrupted to read the locks on the board again, and to look for
+//! With many locks, a round takes long. So it is interrupted to read the locks on the board again, and to search for
 //! queues, which are what an operator wants to see first.
 
 use std::cell::RefCell;
@@ -69,7 +69,7 @@ impl<'a> Tour<'a> {
             let now = uptime();
             if now >= interruption {
                 self.refresh(now).await?;
-                self.look_for_queues().await?;
+                self.search_queues().await?;
                 // The round keeps at least two thirds of the time.
                 interruption = uptime().saturating_add(self.every.max((uptime() - now) * 2));
             }
@@ -82,7 +82,7 @@ impl<'a> Tour<'a> {
         self.read(&entries, false).await
     }
 
-    async fn look_for_queues(&mut self) -> Result<(), Failure> {
+    async fn search_queues(&mut self) -> Result<(), Failure> {
         let mut search = match self.queues.take() {
             Some(search) => search,
             None => Search::new(Scan::begin(self.session).await?.only_awaited(), self.pattern),

@@ -1,6 +1,6 @@
 --[[
 Returns the clock and the record of a job. If the tick that the caller waits for has come, it is recorded as due, so that
-it runs even if the caller ends before its turn.
+it runs even if the caller ends before it gets the mutex.
 
 KEYS[1]  record     hash: see lib/job
 ARGV[1]  awaited    number: the tick that the caller waits for, ms; 0 to change nothing

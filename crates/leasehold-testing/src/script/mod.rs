@@ -94,33 +94,25 @@ impl Engine {
         let Some(script) = self.find(digest) else {
             return Reply::Error("NOSCRIPT No matching script.".into());
         };
-        match self.call(&script.function, keys, arguments) {
-            // Redis adds the line too.
-            Ok((Reply::Error(text), true)) => {
-                let digest = String::from_utf8_lossy(digest);
-                Reply::Error(format!("{text} script: {digest}, on @user_script"))
-            }
-            Ok((reply, _)) => reply,
-            Err(error) => Reply::Error(format!("ERR {error}")),
-        }
+        let call = || -> mlua::Result<Reply> {
+            let (reply, has_failed): (Value, bool) =
+                self.run.call((&script.function, self.list(keys)?, self.list(arguments)?))?;
+            Ok(match convert::from_lua(&reply)? {
+                // An error that has ended the script names it. Redis adds the line too.
+                Reply::Error(text) if has_failed => Reply::Error(format!(
+                    "{text} script: {}, on @user_script",
+                    digest.escape_ascii()
+                )),
+                reply => reply,
+            })
+        };
+        call().unwrap_or_else(|error| Reply::Error(format!("ERR {error}")))
     }
 
     fn find(&self, digest: &[u8]) -> Option<&Script> {
         let mut digest = Digest::try_from(digest).ok()?;
         digest.make_ascii_lowercase();
         self.scripts.get(&digest).filter(|script| script.is_loaded)
-    }
-
-    /// Returns the reply, and whether it is an error that ended the script.
-    fn call(
-        &self,
-        script: &Function,
-        keys: &[&[u8]],
-        arguments: &[&[u8]],
-    ) -> mlua::Result<(Reply, bool)> {
-        let (reply, has_failed): (Value, bool) =
-            self.run.call((script, self.list(keys)?, self.list(arguments)?))?;
-        Ok((convert::from_lua(&reply)?, has_failed))
     }
 
     fn list(&self, texts: &[&[u8]]) -> mlua::Result<Table> {

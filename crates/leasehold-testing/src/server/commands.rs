@@ -91,11 +91,11 @@ impl Server {
         }
     }
 
-    /// Confirms each channel by itself.
+    /// Replies once for each channel.
     fn subscribe(&mut self, connection: ConnectionId, channels: &[&[u8]]) -> Option<Reply> {
         for channel in channels {
             self.database.lock().channels.subscribe(connection, channel);
-            self.confirm(connection, "subscribe", Reply::bulk(*channel));
+            self.report_subscriptions(connection, "subscribe", Reply::bulk(*channel));
         }
         None
     }
@@ -106,19 +106,19 @@ impl Server {
         let all: Vec<&[u8]> = all.iter().map(Vec::as_slice).collect();
         let channels = if channels.is_empty() { &all } else { channels };
         if channels.is_empty() {
-            self.confirm(connection, "unsubscribe", Reply::Nil);
+            self.report_subscriptions(connection, "unsubscribe", Reply::Nil);
         }
         for channel in channels {
             self.database.lock().channels.unsubscribe(connection, channel);
-            self.confirm(connection, "unsubscribe", Reply::bulk(*channel));
+            self.report_subscriptions(connection, "unsubscribe", Reply::bulk(*channel));
         }
         None
     }
 
-    fn confirm(&mut self, connection: ConnectionId, done: &str, channel: Reply) {
+    fn report_subscriptions(&mut self, connection: ConnectionId, done: &str, channel: Reply) {
         let subscribed = self.database.lock().channels.of(connection).len();
-        let confirmation = vec![Reply::bulk(done), channel, Reply::count(subscribed)];
-        self.send(connection, &Reply::Push(confirmation));
+        let report = vec![Reply::bulk(done), channel, Reply::count(subscribed)];
+        self.send(connection, &Reply::Push(report));
     }
 
     /// Chooses the protocol. Names and passwords are accepted and ignored.
