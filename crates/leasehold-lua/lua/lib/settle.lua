@@ -22,7 +22,7 @@ local function grant(lock, head, owner, note, callers, expected_ms)
   end
 end
 
--- I21: afterwards the queue is empty, or its head is present and does not fit. Otherwise `settle` has reached a limit
+-- I21: afterwards the queue is empty, or its head is present and does not fit. Otherwise `settle` has reached a bound
 -- and returns 1: the client repeats the call at once (I18).
 -- `callers` maps the ids of the current call to true. They learn of the grant from the reply, and get their full lease.
 -- One that never fits is changed to false. All others get one message, and the short grant lease, or a lease for as
