@@ -4,14 +4,14 @@ use std::path::PathBuf;
 
 /// The columns of the builds.
 pub const TREE: &str = "leasehold";
-pub const RELEASE: &str = "last release";
+pub const RELEASE: &str = "9957db0";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Build {
     /// With the crates of the working tree.
     #[default]
     Tree,
-    /// With those of the last release. So this program can only use what that release has.
+    /// With those of the release 9957db0. So this program can only use what that release has.
     Release,
 }
 

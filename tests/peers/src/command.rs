@@ -1,4 +1,4 @@
-//! What `leasehold ls` and `leasehold top` cost when there are many locks, beside the command of the last release.
+//! What `leasehold ls` and `leasehold top` cost when there are many locks, beside the command of 9957db0.
 
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};

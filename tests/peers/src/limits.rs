@@ -45,7 +45,7 @@ const WITHOUT_MESSAGES: Bound = AtMost(1.0);
 const SHARE_OF_RSLOCK: [(&str, f64); 2] =
     [(compare::MUTEXES, 0.9), (compare::NO_FENCE_MEMORY, 1.0)];
 
-/// The least speed as a multiple of that of the release [`GAINS_OVER`].
+/// The least speed as a multiple of that of the release 9957db0.
 const GAINS: [(&str, f64); 7] = [
     (compare::ONE_TASK, NO_SLOWER),
     (compare::EIGHT_TASKS, NO_SLOWER),
@@ -59,10 +59,8 @@ const GAINS: [(&str, f64); 7] = [
 /// How many times less processor time of Redis `ls` takes than in that release.
 const LS_GAIN: f64 = 5.0;
 
-/// Later releases contain these gains, so beside them the limit is [`NO_SLOWER`].
-const GAINS_OVER: &str = "9957db0";
+/// The same speed, within the noise of a measurement.
 const NO_SLOWER: f64 = 0.95;
-const LAST_RELEASE: &str = include_str!("../../upgrade/last_release");
 
 /// Limits on single figures: the section, a word for it, the row, the column and the largest value. The instructions
 /// are those of x86-64, with Redis 7.0.
@@ -136,17 +134,11 @@ fn in_the_median(table: &Table) -> Vec<Verdict> {
         let text = format!("{row} ({above} / {below}): {figures}; {bound}");
         Some(Verdict { is_met: bound.allows(median), text })
     };
-    let least = |gain| if LAST_RELEASE.starts_with(GAINS_OVER) { gain } else { NO_SLOWER };
-    let gains = GAINS
-        .map(|(row, gain)| verdict(compare::SECTION, row, [TREE, RELEASE], AtLeast(least(gain))));
+    let gains =
+        GAINS.map(|(row, gain)| verdict(compare::SECTION, row, [TREE, RELEASE], AtLeast(gain)));
     let shares = SHARE_OF_RSLOCK
         .map(|(row, share)| verdict(compare::SECTION, row, [TREE, RSLOCK], AtLeast(share)));
-    let ls = verdict(
-        command::SECTION,
-        command::LS_SERVER,
-        [TREE, RELEASE],
-        AtMost(1.0 / least(LS_GAIN)),
-    );
+    let ls = verdict(command::SECTION, command::LS_SERVER, [TREE, RELEASE], AtMost(1.0 / LS_GAIN));
     let pair = [quarantine::QUARANTINE, quarantine::ETCD];
     let etcd = [quarantine::FREE, quarantine::BUSY]
         .map(|row| verdict(quarantine::SECTION, row, pair, BESIDE_ETCD));

@@ -1,7 +1,7 @@
-//! Compares the locks of leasehold with bare commands, with other crates and with the last release. `scripts/bench`
-//! runs it.
+//! Compares the locks of leasehold with bare commands, with other crates and with the release 9957db0.
+//! `scripts/bench` runs it.
 //!
-//! It has five parts: `plan.rs` lists what is timed beside other crates, `compare.rs` what is timed beside the last
+//! It has five parts: `plan.rs` lists what is timed beside other crates, `compare.rs` what is timed beside that
 //! release, `count.rs` whose instructions are counted, `command.rs` measures the command, and `quarantine.rs` that
 //! option. `limits.rs` says how fast
 //! leasehold has to be. This process starts the servers, and another copy of itself for each load. To compare one more
