@@ -21,9 +21,9 @@ sources_of() {
   echo "$folder"
 }
 
-# build_against COMMIT NAME SOURCE FEATURES [DEPENDENCY]: builds the program $releases/debug/NAME from the file SOURCE,
-# with these features of that commit's crate `leasehold`. All programs start from our lock file, so that they share the
-# build of their dependencies.
+# build_against COMMIT NAME SOURCE FEATURES [LINE…]: builds the program $releases/debug/NAME from the file SOURCE, with
+# these features of that commit's crate `leasehold`. The lines follow the dependencies in its manifest. All programs start
+# from our lock file, so that they share the build of their dependencies.
 build_against() {
   local sources project=$releases/$2
   sources=$(sources_of "$1") || exit
@@ -41,7 +41,7 @@ path = '$PWD/$3'
 [dependencies]
 leasehold = { path = '$sources/crates/leasehold', features = ["${4// /\", \"}"] }
 tokio = { version = "1", features = ["full"] }
-${5:-}
+$(printf '%s\n' "${@:5}")
 
 [profile.dev]
 debug = false

@@ -1,4 +1,4 @@
-//! Arrivals, empty batches and long jobs, which the last release lacks. The test itself is the process of the working
+//! Arrivals, empty batches and long jobs, which the release 9957db0 lacks. The test itself is the process of the working
 //! tree.
 
 use std::time::Duration;
@@ -6,13 +6,13 @@ use std::time::Duration;
 use leasehold::{Latch, LatchError, LatchOptions, Session};
 use leasehold_tests::acl;
 
-use crate::fleet::{Client, Fleet, PATIENCE, both_ways};
-use crate::releases::Releases;
+use crate::fleet::{Client, Fleet, PATIENCE, both_ways, both_ways_with};
+use crate::releases::Release;
 
-/// A process of the last release, and the same latch in this one.
+/// A process of the release, and the same latch in this one.
 async fn old_and_new(fleet: &Fleet) -> (Client, Latch) {
     let url = acl::url(&fleet.server, "basic");
-    let old = Client::start(&Releases::get().expect("the git history").last, &url, "batch").await;
+    let old = Client::start(&fleet.release.client, &url, "batch").await;
     let builder = Session::builder(&*url).expect("a URL").prefix("app:");
     let session = builder.connect_timeout(PATIENCE).response_timeout(PATIENCE).connect().await;
     let options = LatchOptions::default().max_wait(PATIENCE).allow_empty();
@@ -25,8 +25,9 @@ async fn arm_again(old: &mut Client, count: u32) {
 }
 
 #[tokio::test]
-async fn arrivals_share_a_latch_with_the_last_release() {
-    both_ways(async |fleet| {
+async fn arrivals_share_a_latch_with_9957db0() {
+    let Some(release) = Release::get("9957db0") else { return };
+    both_ways_with(release, async |fleet| {
         let (mut old, new) = old_and_new(fleet).await;
         assert_eq!(old.ask("arm 3").await, "true");
         let first = new.arrive("a").await.unwrap();
@@ -42,7 +43,7 @@ async fn arrivals_share_a_latch_with_the_last_release() {
         second.wait().await.unwrap();
         assert!(new.reset().await.unwrap() && new.arm(2).await.unwrap());
 
-        // The last release both opens this generation and replaces it, so nothing records its outcome.
+        // That release both opens this generation and replaces it, so nothing records its outcome.
         let third = new.arrive("a").await.unwrap();
         assert_eq!(old.ask("count-down b").await, "0");
         arm_again(&mut old, 1).await;
@@ -55,7 +56,7 @@ async fn arrivals_share_a_latch_with_the_last_release() {
 }
 
 #[tokio::test]
-async fn last_release_sees_empty_and_prolonged_batches() {
+async fn releases_see_empty_and_prolonged_batches() {
     both_ways(async |fleet| {
         let (mut old, new) = old_and_new(fleet).await;
         assert!(new.arm(0).await.unwrap());

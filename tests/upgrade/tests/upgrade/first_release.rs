@@ -7,11 +7,11 @@ use leasehold_tests::{Server, acl};
 
 use crate::fleet::{Client, Fleet, PATIENCE, both_ways_with, rival};
 use crate::locks::ADOPTABLE;
-use crate::releases::Releases;
+use crate::releases::Release;
 
 #[tokio::test]
 async fn first_release_shares_locks_with_the_working_tree() {
-    let Some(releases) = Releases::get() else { return };
+    let Some(release) = Release::get("b6eb8b7") else { return };
     let test = async |fleet: &Fleet| {
         for kind in ADOPTABLE {
             let (mut a, mut b) = (fleet.a(kind).await, fleet.b(kind).await);
@@ -26,20 +26,20 @@ async fn first_release_shares_locks_with_the_working_tree() {
             assert_eq!(a.ask(&format!("try {kind}")).await, "busy");
         }
     };
-    both_ways_with(&releases.first, test).await;
+    both_ways_with(release, test).await;
 }
 
 #[tokio::test]
 async fn hold_of_a_named_owner_is_adopted() {
-    let Some(releases) = Releases::get() else { return };
+    let Some(release) = Release::get("b6eb8b7") else { return };
     let server = Server::start();
     let mut tokens = Vec::new();
     for kind in ["mutex", "fair", "write", "read"] {
-        let mut old = Client::start(&releases.first, &server.url(), kind).await;
+        let mut old = Client::start(&release.client, &server.url(), kind).await;
         tokens.push(old.hold(&format!("acquire {kind} job-42")).await.token);
         old.run("detach").await;
     }
-    acl::user_with(&server, "app", &acl::rule_in(&releases.operations).join(" ")).await;
+    acl::user_with(&server, "app", &release.rule.join(" ")).await;
     let builder = Session::builder(acl::url(&server, "app")).unwrap().prefix("app:");
     let session =
         builder.connect_timeout(PATIENCE).response_timeout(PATIENCE).connect().await.unwrap();

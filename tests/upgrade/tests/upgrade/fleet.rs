@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold::redis;
 use leasehold_tests::{FaultProxy, Server, Worker, acl, eventually};
 
-use crate::releases::Releases;
+use crate::releases::Release;
 
 /// The client, built against the working tree.
 const CURRENT: &str = env!("CARGO_BIN_EXE_client");
@@ -19,30 +19,37 @@ const LEASE: Duration = Duration::from_secs(3600);
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// Runs a test twice, each time on a new server. First the client A is of the last release and B of the working tree,
-/// and then the other way round.
+/// Runs a test beside each release that has the whole client.
 pub(crate) async fn both_ways(test: impl AsyncFn(&Fleet)) {
-    let Some(releases) = Releases::get() else { return };
-    both_ways_with(&releases.last, test).await;
+    both_ways_since("9957db0", test).await;
 }
 
-/// The same with this client of a release.
-pub(crate) async fn both_ways_with(old: &'static Path, test: impl AsyncFn(&Fleet)) {
-    let new = Path::new(CURRENT);
+/// Runs a test beside this release and each later one.
+pub(crate) async fn both_ways_since(commit: &str, test: impl AsyncFn(&Fleet)) {
+    for release in Release::since(commit) {
+        both_ways_with(release, &test).await;
+    }
+}
+
+/// Runs a test twice, each time on a new server. First the client A is of the release and B of the working tree, and then
+/// the other way round.
+pub(crate) async fn both_ways_with(release: &'static Release, test: impl AsyncFn(&Fleet)) {
+    let (old, new) = (&*release.client, Path::new(CURRENT));
     // A difference between the keys of two versions shows in either direction, so each tests another form of name.
     for (a, b, name) in [(old, new, "order:{42}=%é"), (new, old, "shop:{1}/order:42")] {
         println!("A is {}, and B is {}", a.display(), b.display());
-        let fleet = Fleet::start(a, b, name).await;
+        let fleet = Fleet::start(release, a, b, name).await;
         test(&fleet).await;
         fleet.assert_nothing_refused().await;
     }
 }
 
-/// The servers of a test. Clients have only the rights that the last release documents for the primitive that they use.
+/// The servers of a test. Clients have only the rights that the release documents for the primitive that they use.
 pub(crate) struct Fleet {
     pub(crate) server: Server,
     /// The other two servers of a quorum lock.
     others: [Server; 2],
+    pub(crate) release: &'static Release,
     a: &'static Path,
     b: &'static Path,
     /// The beginning of all names of locks, perhaps with a group.
@@ -50,9 +57,14 @@ pub(crate) struct Fleet {
 }
 
 impl Fleet {
-    async fn start(a: &'static Path, b: &'static Path, name: &'static str) -> Self {
+    async fn start(
+        release: &'static Release,
+        a: &'static Path,
+        b: &'static Path,
+        name: &'static str,
+    ) -> Self {
         let server = || Server::builder().clock_shim().start();
-        let fleet = Self { server: server(), others: [server(), server()], a, b, name };
+        let fleet = Self { server: server(), others: [server(), server()], release, a, b, name };
         fleet.create_users().await;
         fleet
     }
@@ -86,6 +98,11 @@ impl Fleet {
         eventually(PATIENCE, "the waiter checks", async || scripts().await > before).await;
     }
 
+    /// Moves the server's clock forward.
+    pub(crate) fn pass_minutes(&self, minutes: u64) {
+        self.server.clock().forward(Duration::from_secs(60 * minutes));
+    }
+
     /// Moves the clocks of all servers back.
     pub(crate) fn set_clocks_back(&self, by: Duration) {
         self.servers().for_each(|server| server.clock().back(by));
@@ -112,7 +129,7 @@ impl Fleet {
 
     /// The last line of the rule is only for read-write locks, semaphores and multi-locks.
     async fn create_users(&self) {
-        let rule = acl::rule_in(&Releases::get().expect("the git history").operations);
+        let rule = &self.release.rule;
         for server in self.servers() {
             acl::user_with(server, "full", &rule.join(" ")).await;
             acl::user_with(server, "basic", &rule[..rule.len() - 1].join(" ")).await;

@@ -1,5 +1,5 @@
-//! Semaphores whose limit a deployment changes. The client can't ask for that, because it only uses the API of the last
-//! release. So the test itself is the new process.
+//! Semaphores whose limit a deployment changes, beside the release 9957db0, which keeps no notes on a limit. Its client
+//! can't ask for a lowest limit, so the test itself is the new process.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use leasehold::{Semaphore, Session};
 use leasehold_tests::{Server, acl};
 
 use crate::fleet::{Client, PATIENCE};
-use crate::releases::Releases;
+use crate::releases::Release;
 
-/// A server with the rights of the last release, a process of that release with a limit of 2, and a new session.
+/// A server with the rights of 9957db0, a process of that release with a limit of 2, and a new session.
 async fn start() -> Option<(Server, Client, Session)> {
-    let releases = Releases::get()?;
+    let release = Release::get("9957db0")?;
     let server = Server::builder().clock_shim().start();
-    acl::user_with(&server, "app", &acl::rule_in(&releases.operations).join(" ")).await;
-    let old = Client::start(&releases.last, &acl::url(&server, "app"), "vendor").await;
+    acl::user_with(&server, "app", &release.rule.join(" ")).await;
+    let old = Client::start(&release.client, &acl::url(&server, "app"), "vendor").await;
     let builder = Session::builder(acl::url(&server, "app")).expect("a URL").prefix("app:");
     let builder = builder.connect_timeout(PATIENCE).response_timeout(PATIENCE);
     Some((server, old, builder.connect().await.expect("a session")))

@@ -11,7 +11,8 @@ use crate::fleet::{PATIENCE, both_ways, rival};
 /// Every way to hold a lock. `permits` are all permits of a semaphore.
 const ALL: [&str; 8] = ["mutex", "passing", "fair", "read", "write", "permits", "multi", "quorum"];
 /// Those that have a queue, and that operators can inspect.
-const QUEUED: [&str; 7] = ["mutex", "passing", "fair", "read", "write", "permits", "multi"];
+pub(crate) const QUEUED: [&str; 7] =
+    ["mutex", "passing", "fair", "read", "write", "permits", "multi"];
 /// Those that have a fencing token.
 const FENCED: [&str; 6] = ["mutex", "passing", "fair", "write", "multi", "quorum"];
 /// Those that an owner can enter again.
@@ -56,7 +57,7 @@ async fn tasks_of_both_versions_take_turns() {
     .await;
 }
 
-/// The working tree keeps no tokens for names that contain `forgetful`. The last release can't do that.
+/// A client keeps no tokens for names that contain `forgetful`, except that of 9957db0, which can't do that.
 #[tokio::test]
 async fn tokens_grow_beside_a_process_that_keeps_none() {
     both_ways(async |fleet| {
@@ -75,7 +76,7 @@ async fn tokens_grow_beside_a_process_that_keeps_none() {
 }
 
 /// Checks what two processes have written for `contend`.
-fn check_turns(kind: &str, file: &std::path::Path) {
+pub(crate) fn check_turns(kind: &str, file: &std::path::Path) {
     let written = std::fs::read_to_string(file).expect("the file");
     let lines: Vec<_> = written.lines().collect();
     assert_eq!(lines.len(), 400, "{kind}");
@@ -147,7 +148,7 @@ async fn killed_writer_of_either_version_is_passed() {
     .await;
 }
 
-/// The scripts of the last release take the waiter for one that polls.
+/// The scripts of 9957db0 take the waiter for one that polls.
 #[tokio::test]
 async fn both_versions_wait_for_an_absent_waiter() {
     both_ways(async |fleet| {

@@ -3,9 +3,12 @@
 mod arrivals;
 mod first_release;
 mod fleet;
+mod job_records;
 mod latches;
 mod limits;
 mod locks;
+mod lowest_limit;
+mod quarantine;
 mod releases;
 mod rights;
 mod roles;

@@ -1,30 +1,39 @@
 //! The programs and documents of earlier releases.
 
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::OnceLock;
+
+use leasehold_tests::acl;
 
 /// The exit status of `scripts/build-releases` if git does not have the releases.
 const NO_HISTORY: i32 = 69;
 
-pub(crate) struct Releases {
-    /// The client, built against the last release.
-    pub(crate) last: PathBuf,
-    /// The client of the first release.
-    pub(crate) first: PathBuf,
-    /// The page of the last release's guide that has the ACL rule.
-    pub(crate) operations: String,
+pub(crate) struct Release {
+    commit: String,
+    /// The client, built against this release.
+    pub(crate) client: PathBuf,
+    /// The lines of the ACL rule that it documents.
+    pub(crate) rule: Vec<String>,
 }
 
-impl Releases {
-    /// Builds the clients once. Without the git history, it says that the suite is skipped and returns `None`.
-    pub(crate) fn get() -> Option<&'static Self> {
-        static RELEASES: OnceLock<Option<Releases>> = OnceLock::new();
-        RELEASES.get_or_init(Self::build).as_ref()
+impl Release {
+    /// This release and all later ones that the suite knows. Without the git history, there are none.
+    pub(crate) fn since(commit: &str) -> &'static [Self] {
+        static RELEASES: OnceLock<Option<Vec<Release>>> = OnceLock::new();
+        let Some(all) = RELEASES.get_or_init(Self::build) else { return &[] };
+        let first = all.iter().position(|release| release.commit == commit);
+        &all[first.expect("a release that scripts/build-releases builds")..]
     }
 
-    fn build() -> Option<Self> {
+    /// Exactly this release, or `None` without the git history.
+    pub(crate) fn get(commit: &str) -> Option<&'static Self> {
+        Self::since(commit).first()
+    }
+
+    /// Builds the clients. Without the git history, it says that the suite is skipped and returns `None`.
+    fn build() -> Option<Vec<Self>> {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/build-releases");
         let built = Command::new(script).output().expect("bash");
         let said = String::from_utf8_lossy(&built.stderr);
@@ -34,12 +43,15 @@ impl Releases {
             return None;
         }
         assert!(built.status.success(), "{said}");
-        let printed = String::from_utf8(built.stdout).expect("paths");
-        let [last, first, sources] = printed.lines().collect::<Vec<_>>()[..] else {
-            panic!("{printed}")
+        Some(String::from_utf8(built.stdout).expect("paths").lines().map(Self::parse).collect())
+    }
+
+    fn parse(line: &str) -> Self {
+        let [commit, client, page] = line.split('\t').collect::<Vec<_>>()[..] else {
+            panic!("{line}")
         };
-        let page = Path::new(sources).join("crates/leasehold/src/guide/operations.md");
-        let operations = std::fs::read_to_string(page).expect("the guide of the release");
-        Some(Self { last: last.into(), first: first.into(), operations })
+        let page = std::fs::read_to_string(page).expect("the documentation of the release");
+        let rule = acl::rule_in(&page).into_iter().map(String::from).collect();
+        Self { commit: commit.into(), client: client.into(), rule }
     }
 }

@@ -103,7 +103,7 @@ async fn interrupted_tick_is_repeated_once() {
     .await;
 }
 
-/// The record of the job says that the tick is unfinished, and only its latch shows that the older process has done it.
+/// If B is of 9957db0, the record of the job says that the tick is unfinished, and only its latch shows that B has done it.
 #[tokio::test]
 async fn tick_that_an_older_process_has_completed_is_not_repeated() {
     both_ways(async |fleet| {

@@ -106,6 +106,11 @@ impl Locks {
         Ok(answer)
     }
 
+    #[cfg(feature = "since-d29e679")]
+    pub(crate) fn semaphore(&mut self) -> Result<&mut Semaphore> {
+        Ok(&mut Arc::get_mut(&mut self.kinds).ok_or("a command is still running")?.semaphore)
+    }
+
     async fn use_hold(&mut self, verb: &str) -> Result<String> {
         let hold = self.holds.pop().ok_or("nothing is held")?;
         match verb {

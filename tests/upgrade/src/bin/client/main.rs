@@ -1,5 +1,5 @@
-//! A process that uses locks as its standard input says. The suite `upgrade` builds it twice, against the last release
-//! and against the working tree, so it may only use the API of that release.
+//! A process that uses locks as its standard input says. The suite `upgrade` builds it against the working tree
+//! and against releases, so it may only use the API of 9957db0. Newer commands are behind a feature.
 //!
 //! Its arguments are the URL, the name of all its locks (`NAME` or `GROUP/NAME`), and their lease in milliseconds. A
 //! quorum lock needs three URLs, separated by commas. It prints `ready`, and then one line for each command. An error is `error: TEXT`.
@@ -19,8 +19,19 @@
 //! | `work` | `TOKEN` once it leads, or `TOKEN TIME first` (or `repeat`) once a tick begins |
 //! | `finish`, `stopped` | `ok`, once it has let that work end, or once the work was cancelled |
 //! | `leader` | the process id of the leader |
+//!
+//! | Command since d29e679 | Answer |
+//! |---|---|
+//! | `quarantine SERVERS` | `ok`; from now on, the locks use a session with a quarantine of an hour |
+//! | `quarantine-left` | the minutes until the quarantine ends, rounded up |
+//! | `lowest N` | `ok`; from now on, the semaphore has this number and `with_lowest_limit` |
+//! | `reset-limit` | `ok` |
+//! | `last-run` | `TICK ATTEMPTS OUTCOME BEGAN ENDED` of the job, or `none` |
+//! | `catch-up` | `ok`; a later `job` also runs a tick of the last hour that nobody was there for |
 
 mod locks;
+#[cfg(feature = "since-d29e679")]
+mod since_d29e679;
 mod work;
 
 use std::time::Duration;
@@ -54,7 +65,9 @@ async fn main() -> Result<()> {
     let latch =
         Latch::with_options(&session, name.clone(), LatchOptions::default().wait_forever())?;
     let mut work = Work::new(&session, name, &options)?;
-    let mut locks = Locks::new(sessions, name, options)?;
+    let mut locks = Locks::new(sessions, name, options.clone())?;
+    #[cfg(feature = "since-d29e679")]
+    let newer = since_d29e679::Commands { url: urls, session: &session, name, options: &options };
 
     println!("ready");
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
@@ -63,6 +76,9 @@ async fn main() -> Result<()> {
         let answer = match words[0] {
             "arm" | "count-down" | "count" | "wait" | "reset" => use_latch(&latch, &words).await,
             "lead" | "job" | "work" | "finish" | "stopped" | "leader" => work.run(words[0]).await,
+            #[cfg(feature = "since-d29e679")]
+            "quarantine" | "quarantine-left" | "lowest" | "reset-limit" | "last-run"
+            | "catch-up" => newer.run(&words, &mut locks, &mut work.job).await,
             _ => locks.run(&words).await,
         };
         println!("{}", answer.unwrap_or_else(|error| format!("error: {error}")));
@@ -71,20 +87,21 @@ async fn main() -> Result<()> {
 }
 
 /// All limits are long, so that nothing depends on the speed of the machine, and tests can move the server's clock.
+fn builder(url: &str) -> Result<SessionBuilder> {
+    let builder = Session::builder(url)?.prefix("app:");
+    let builder = builder.connect_timeout(MINUTE).response_timeout(MINUTE);
+    Ok(builder.grant_lease(HOUR).waiter_deadline(HOUR))
+}
+
 /// `forgets`: the session keeps no fencing tokens, if its version allows that.
 async fn connect(url: &str, forgets: bool) -> Result<Session> {
-    let builder = || -> Result<SessionBuilder> {
-        let builder = Session::builder(url)?.prefix("app:");
-        let builder = builder.connect_timeout(MINUTE).response_timeout(MINUTE);
-        Ok(builder.grant_lease(HOUR).waiter_deadline(HOUR))
-    };
     if forgets {
-        match builder()?.fence_memory(Duration::ZERO).connect().await {
+        match builder(url)?.fence_memory(Duration::ZERO).connect().await {
             Err(ConnectError::Config(_)) => {}
             session => return Ok(session?),
         }
     }
-    Ok(builder()?.connect().await?)
+    Ok(builder(url)?.connect().await?)
 }
 
 async fn use_latch(latch: &Latch, words: &[&str]) -> Result<String> {

@@ -12,7 +12,7 @@ type Begun = (String, oneshot::Sender<()>);
 pub(crate) struct Work {
     role: Role,
     /// Has a tick at the beginning of every day.
-    job: Job,
+    pub(crate) job: Job,
     begins: UnboundedSender<Begun>,
     begun: UnboundedReceiver<Begun>,
     running: Option<oneshot::Sender<()>>,
