@@ -1,7 +1,8 @@
-//! The listing of crates notices each kind of break, and no compatible change. The tests list a small workspace, in
-//! which the crate `facade` re-exports from the crate `base`.
+//! The listing of crates notices each kind of break, and no compatible change, and the check refuses additions that
+//! are not listed. The tests list a small workspace, in which the crate `facade` re-exports from the crate `base`.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::{Command, Output};
 
 use tempfile::TempDir;
@@ -31,6 +32,7 @@ const FILES: [(&str, &str); 5] = [
         pub fn result() -> u32 { 0 }
         pub fn bound<T>(value: T) {}
         pub fn always() {}
+        #[doc(hidden)] pub fn backstage() {}
         #[cfg(feature = \"extra\")] pub fn optional(wait: u32) {}",
     ),
     (
@@ -79,6 +81,30 @@ const COMPATIBLE: [(&str, &str); 9] = [
     ("spare = []", "spare = []\nadded = []"),
 ];
 
+/// Each has a text, its replacement, and all the lines that this adds to the additions.
+const ADDITIONS: [(&str, &str, &[&str]); 8] = [
+    ("pub fn result", "pub fn added() {} pub fn result", &["pub fn base::added()"]),
+    ("pub fn bound", "pub struct Added(u8); pub fn bound", &["pub struct base::Added"]),
+    (
+        "pub struct Shared",
+        "impl Name { pub fn method(&self) {} } pub struct Shared",
+        &["pub fn base::Name::method(&self)"],
+    ),
+    ("#[derive(Clone)]", "#[derive(Clone, Copy)]", &["impl core::Copy for base::Name"]),
+    ("{ First }", "{ First, Second }", &["pub base::Open::Second {  }"]),
+    (
+        "pub fn backstage() {}",
+        "pub fn renamed() {} #[cfg(feature = \"spare\")] pub fn spare() {}",
+        &["pub fn base::renamed() (hidden)", "pub fn base::spare() (all features)"],
+    ),
+    (
+        "pub fn guard",
+        "pub use base::Other; pub fn guard",
+        &["pub use facade::Other is base::Other"],
+    ),
+    ("spare = []", "spare = []\nadded = []", &["feature base/added"]),
+];
+
 /// Runs the program on the workspace with these replacements.
 fn run<'a>(verb: &str, changes: impl Iterator<Item = (&'a str, &'a str)>) -> Output {
     let mut files = FILES.map(|(path, text)| (path, text.to_owned()));
@@ -97,14 +123,53 @@ fn run<'a>(verb: &str, changes: impl Iterator<Item = (&'a str, &'a str)>) -> Out
     api.arg(verb).arg(folder.path()).args(target).output().expect("the program")
 }
 
+/// The listing of the crates after these replacements.
+fn listing<'a>(changes: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+    let output = run("crates", changes);
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).expect("text")
+}
+
 /// The lines that no longer hold after these replacements.
 fn lost_lines<'a>(changes: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<String> {
-    let [before, after] = [run("crates", [].into_iter()), run("crates", changes)].map(|output| {
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8_lossy(&output.stdout).lines().map(String::from).collect::<BTreeSet<_>>()
-    });
+    let [before, after] = [listing([].into_iter()), listing(changes)]
+        .map(|listing| listing.lines().map(String::from).collect::<BTreeSet<_>>());
     before.difference(&after).cloned().collect()
 }
+
+/// Runs the program with these listings of the crates, the command and the metrics. The error is what it has printed.
+fn compare(verb: &str, recorded: &Path, listings: [&str; 3]) -> Result<(), String> {
+    let found = TempDir::new().expect("a temporary folder");
+    for (name, listing) in ["crates.txt", "command.txt", "metrics.txt"].iter().zip(listings) {
+        std::fs::write(found.path().join(name), listing).expect("the test's folder");
+    }
+    let mut api = Command::new(env!("CARGO_BIN_EXE_api"));
+    let output = api.arg(verb).args([recorded, found.path()]).output().expect("the program");
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(String::from_utf8_lossy(&output.stderr).into())
+    }
+}
+
+/// A folder with these listings as those of the last release.
+fn release(listings: [&str; 3]) -> TempDir {
+    let recorded = TempDir::new().expect("a temporary folder");
+    compare("record", recorded.path(), listings).expect("a record");
+    recorded
+}
+
+fn additions(recorded: &Path) -> String {
+    std::fs::read_to_string(recorded.join("additions.txt")).expect("the additions")
+}
+
+/// The three listings of a small release, and those with one more line in each.
+const OLD: [&str; 3] = ["pub fn base::old()\n", "leasehold --old\n", "old is a gauge\n"];
+const NEW: [&str; 3] = [
+    "pub fn base::old()\npub fn base::new()\n",
+    "leasehold --old\nleasehold --new\n",
+    "old is a gauge\nnew is a gauge\n",
+];
 
 #[test]
 fn every_break_loses_a_line() {
@@ -117,6 +182,57 @@ fn every_break_loses_a_line() {
 #[test]
 fn compatible_changes_lose_no_line() {
     assert_eq!(lost_lines(COMPATIBLE.into_iter()), [""; 0]);
+}
+
+#[test]
+fn each_added_declaration_has_one_line() {
+    let recorded = release([&listing([].into_iter()), "", ""]);
+    let today = listing(ADDITIONS.into_iter().map(|(old, new, _)| (old, new)));
+    compare("add", recorded.path(), [&today, "", ""]).unwrap();
+    let mut expected = ADDITIONS.map(|(_, _, lines)| lines).concat();
+    expected.sort_unstable();
+    assert_eq!(additions(recorded.path()).lines().collect::<Vec<_>>(), expected);
+    // The hidden function of the release is gone, which is no break.
+    compare("check", recorded.path(), [&today, "", ""]).unwrap();
+}
+
+#[test]
+fn addition_passes_only_while_listed_and_present() {
+    for changed in 0..3 {
+        let (recorded, mut today) = (release(OLD), OLD);
+        today[changed] = NEW[changed];
+        let line = NEW[changed].strip_prefix(OLD[changed]).unwrap();
+        let unlisted = compare("check", recorded.path(), today).unwrap_err();
+        assert!(unlisted.contains("are new") && unlisted.ends_with(line), "{unlisted}");
+
+        compare("add", recorded.path(), today).unwrap();
+        assert_eq!(additions(recorded.path()), line);
+        compare("check", recorded.path(), today).unwrap();
+
+        let absent = compare("check", recorded.path(), OLD).unwrap_err();
+        assert!(absent.contains("but are none") && absent.ends_with(line), "{absent}");
+    }
+}
+
+#[test]
+fn listing_additions_excuses_no_break() {
+    for changed in 0..3 {
+        let (recorded, mut today) = (release(OLD), NEW);
+        today[changed] = "";
+        compare("add", recorded.path(), today).unwrap();
+        let lost = compare("check", recorded.path(), today).unwrap_err();
+        assert!(lost.contains("no longer hold") && lost.ends_with(OLD[changed]), "{lost}");
+    }
+}
+
+#[test]
+fn release_turns_additions_into_promises() {
+    let recorded = release(OLD);
+    compare("add", recorded.path(), NEW).unwrap();
+    compare("record", recorded.path(), NEW).unwrap();
+    assert_eq!(additions(recorded.path()), "");
+    compare("check", recorded.path(), NEW).unwrap();
+    assert!(compare("check", recorded.path(), OLD).unwrap_err().contains("no longer hold"));
 }
 
 #[test]

@@ -5,7 +5,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use leasehold::{FairLock, LockOptions, Mutex, QuorumLock, RwLock, Semaphore, Session, redis};
+use leasehold::{
+    FairLock, LockOptions, Mutex, QuorumLock, RwLock, Semaphore, Session, SessionBuilder, redis,
+};
+use leasehold_runtime::engine::acquire_or_bypass;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::time::{sleep, timeout};
 
@@ -19,7 +22,7 @@ async fn main() -> Result<()> {
     let urls: Vec<_> = std::env::args().skip(1).collect();
     let mut sessions = Vec::new();
     for url in &urls {
-        sessions.push(connect(url).await?);
+        sessions.push(builder(url)?.connect().await?);
     }
     let session = sessions.first().ok_or("usage: metrics_listing URL URL URL")?;
     hold_each_primitive(session, &sessions).await?;
@@ -41,9 +44,8 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-async fn connect(url: &str) -> Result<Session> {
-    let builder = Session::builder(url)?;
-    Ok(builder.connect_timeout(30_000 * MS).response_timeout(30_000 * MS).connect().await?)
+fn builder(url: &str) -> Result<SessionBuilder> {
+    Ok(Session::builder(url)?.connect_timeout(30_000 * MS).response_timeout(30_000 * MS))
 }
 
 async fn hold_each_primitive(session: &Session, quorum: &[Session]) -> Result<()> {
@@ -52,6 +54,8 @@ async fn hold_each_primitive(session: &Session, quorum: &[Session]) -> Result<()
     RwLock::new(session, "a")?.read().acquire().await?.release().await?;
     RwLock::new(session, "a")?.write().acquire().await?.release().await?;
     Semaphore::new(session, "a", 1)?.acquire().await?.release().await?;
+    // This is how a tower layer with `fail_open` acquires.
+    acquire_or_bypass(&Semaphore::new(session, "bypassed", 1)?.many(1)?).await?;
     let options = leasehold::QuorumOptions::default().node_timeout(2000 * MS);
     QuorumLock::with_options(quorum, "a", options)?.acquire().await?.release().await?;
     Ok(())
@@ -74,6 +78,8 @@ async fn fail_in_each_way(session: &Session, url: &str) -> Result<()> {
 
     Mutex::with_options(session, "c", LockOptions::default().lease(MS))?.acquire().await.ok();
     Semaphore::new(session, "c", 1)?.many(2)?.acquire().await.ok();
+    let young = builder(url)?.quarantine(1, 3_600_000 * MS).connect().await?;
+    Mutex::new(&young, "quarantined")?.try_acquire().await.ok();
     let mut connection = redis::Client::open(url)?.get_connection()?;
     redis::cmd("SET").arg(&["lh1:mutex:{foreign}", "data"]).exec(&mut connection)?;
     Mutex::new(session, "foreign")?.acquire().await.ok();

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use leasehold::redis;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -29,8 +30,16 @@ const EXITS: &[&str] = &[
     "leasehold queue a",
     "leasehold force-release a",
     "leasehold force-release a --all",
+    "leasehold cancel a",
+    "leasehold cancel a --all",
+    "leasehold limit a",
+    "leasehold job",
+    "leasehold job a",
     "leasehold lock a",
     "leasehold lock a -- true",
+    "leasehold lock -w 2 a true",
+    "leasehold lock a -c 'exit 3'",
+    "leasehold lock a --quarantine 1,1h -n -- true",
     "leasehold lock a -- sh -c 'exit 3'",
     "leasehold lock a -- sh -c 'kill -TERM $$'",
     "leasehold lock a -- ./missing",
@@ -44,6 +53,8 @@ const EXITS: &[&str] = &[
     "leasehold semaphore a -N 1 -- true",
     "leasehold semaphore a -N 1 -- leasehold semaphore a -N 1 -n -- true",
     "leasehold semaphore a -N 1 --permits 2 -- true",
+    "leasehold limit a 2",
+    "leasehold limit a --reset",
     "leasehold latch arm a 1",
     "leasehold latch wait a -w 2s",
     "leasehold latch count-down a -- sh -c 'exit 3'",
@@ -64,16 +75,30 @@ const RUNNERS: [&str; 6] = [
 ];
 
 /// Subcommands that print JSON.
-const REPORTS: [&str; 5] =
-    ["ls", "inspect c", "queue c", "force-release c --kind fair --all", "doctor"];
+const REPORTS: [&str; 8] = [
+    "ls",
+    "inspect c",
+    "queue c",
+    "force-release c --kind fair --all",
+    "cancel c --all",
+    "limit c",
+    "job",
+    "doctor",
+];
 
-/// Runs `$0` while each kind of lock is in use under the name `c`, and the mutex has a waiter.
+/// The record of a job that has completed a run, because no subcommand writes one.
+const JOB_RECORD: &str =
+    "lh1:job:{d} tick 1000 attempts 1 outcome 1 began 1000 ended 2000 next 3000";
+
+/// Runs `$0` while each kind of lock is in use under the name `c`, and the mutex and the fair lock have a waiter.
 const WHILE_IN_USE: &str = r#"
     leasehold latch arm c 2
     leasehold lock c --kind fair --at-least 1m -- true
     leasehold lock c --kind read -- leasehold semaphore c -N 2 -- leasehold lock c -- sh -c '
-        leasehold lock c -- true >/dev/null &
-        for _ in $(seq 600); do leasehold queue c 2>/dev/null | grep -q pid && break; sleep 0.1; done
+        for kind in mutex fair; do
+            leasehold lock c --kind $kind -- true >/dev/null 2>&1 &
+            for _ in $(seq 600); do leasehold queue c --kind $kind 2>/dev/null | grep -q pid && break; sleep 0.1; done
+        done
         $0' "$0"
     leasehold force-release c --kind fair --all >/dev/null 2>&1
     leasehold latch reset c
@@ -93,6 +118,8 @@ pub(crate) fn list(program: &Path) -> Result<Listing> {
         let names = ours.filter_map(|line| line.split('=').next());
         listing.extend(names.map(|name| format!("leasehold {runner}: sets {name}")));
     }
+    let mut connection = redis::Client::open(&*shell.url)?.get_connection()?;
+    redis::cmd("HSET").arg(JOB_RECORD.split(' ').collect::<Vec<_>>()).exec(&mut connection)?;
     for report in REPORTS {
         let report = format!("leasehold {report} -o json");
         let json = output_of(shell.run(WHILE_IN_USE).arg(&report))?;

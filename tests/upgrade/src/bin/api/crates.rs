@@ -14,17 +14,23 @@ const SHARED: [&str; 4] = ["metrics", "rustls", "tokio", "tracing"];
 
 /// Ends the line of an item that exists if all features are on. Items that need no feature have a second line without
 /// it, so that they cannot move behind a feature.
-const WITH_FEATURES: &str = " (all features)";
+pub(crate) const WITH_FEATURES: &str = " (all features)";
+
+/// Ends the line of an item that the documentation hides. Programs cannot rely on it, but they can use it.
+pub(crate) const HIDDEN: &str = " (hidden)";
 
 pub(crate) fn list(workspace: &Path, target: &Path) -> Result<Listing> {
     let published = published(workspace)?;
     let is_library = |target: &Value| target["kind"][0] == "lib";
     let libraries = published.iter().filter(|package| each(&package["targets"]).any(is_library));
     let libraries: Vec<_> = libraries.map(|package| text(&package["name"])).collect();
-    let plain = documented(workspace, target, &libraries, &[])?;
-    let all = documented(workspace, target, &libraries, &["--all-features"])?;
+    let plain = documented(workspace, target, &libraries, &[], "")?;
+    let with_features =
+        |flags| documented(workspace, target, &libraries, &["--all-features"], flags);
+    let (all, with_hidden) = (with_features("")?, with_features("--document-hidden-items")?);
     let mut listing = &plain & &all;
     listing.extend(all.iter().map(|line| format!("{line}{WITH_FEATURES}")));
+    listing.extend(with_hidden.difference(&all).map(|line| format!("{line}{HIDDEN}")));
     for package in &published {
         listing.insert(format!("crate {}", text(&package["name"])));
         listing.extend(features(package));
@@ -55,19 +61,21 @@ fn published(workspace: &Path) -> Result<Vec<Value>> {
     Ok(each(&metadata["packages"]).filter(|it| it["publish"].is_null()).cloned().collect())
 }
 
-/// The items of these libraries, from the JSON of rustdoc.
+/// The items of these libraries, from the JSON that rustdoc writes with these flags.
 fn documented(
     workspace: &Path,
     target: &Path,
     libraries: &[&str],
     features: &[&str],
+    flags: &str,
 ) -> Result<Listing> {
     let target = std::path::absolute(target)?;
     let mut doc = cargo(workspace);
     doc.args(["doc", "--quiet", "--no-deps", "--lib"]).args(features);
     doc.args(libraries.iter().map(|name| format!("--package={name}")));
     // The JSON format is unstable. RUSTC_BOOTSTRAP lets a stable toolchain write it.
-    doc.env("RUSTC_BOOTSTRAP", "1").env("RUSTDOCFLAGS", "-Zunstable-options --output-format=json");
+    doc.env("RUSTC_BOOTSTRAP", "1");
+    doc.env("RUSTDOCFLAGS", format!("-Zunstable-options --output-format=json {flags}"));
     output_of(doc.env("CARGO_TARGET_DIR", &target))?;
     let mut listing = Listing::new();
     for name in libraries {

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::support::{Listing, Result, each, text};
 
 /// Traits that the compiler implements, but that no stable program can name.
-const UNSTABLE_TRAITS: [&str; 3] = ["Freeze", "StructuralPartialEq", "UnsafeUnpin"];
+const UNSTABLE_TRAITS: [&str; 4] = ["Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"];
 
 pub(crate) fn list(file: &Path) -> Result<Listing> {
     let api = public_api::Builder::from_rustdoc_json(file).omit_blanket_impls(true).build()?;

@@ -1,13 +1,17 @@
-//! Lists an API, with one line for each thing that a program can rely on. `scripts/api` compares these lines with
-//! those of the last release.
+//! Lists an API, with one line for each thing that a program can rely on, and compares these lines with those of the
+//! last release. `scripts/api` runs it.
 //!
 //! ```text
 //! api crates WORKSPACE TARGET   the published crates of this workspace; TARGET is a folder for cargo
 //! api versions WORKSPACE        lists nothing, but fails unless they require each other's exact version
 //! api command PROGRAM           the command `leasehold`, which finds an empty server in REDIS_URL
+//! api check RECORDED FOUND      compares the listings in the folder FOUND with those in RECORDED
+//! api add RECORDED FOUND        writes what FOUND adds into the additions of RECORDED
+//! api record RECORDED FOUND     replaces the listings of RECORDED, and empties its additions
 //! ```
 
 mod command;
+mod compare;
 mod crates;
 mod items;
 mod support;
@@ -19,7 +23,7 @@ use std::process::ExitCode;
 use crate::support::Result;
 
 fn main() -> ExitCode {
-    match list() {
+    match run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("api: {error}");
@@ -28,17 +32,16 @@ fn main() -> ExitCode {
     }
 }
 
-fn list() -> Result<()> {
+fn run() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let listing = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["crates", workspace, target] => crates::list(Path::new(workspace), Path::new(target))?,
         ["versions", workspace] => return crates::check_versions(Path::new(workspace)),
         ["command", program] => command::list(Path::new(program))?,
-        _ => {
-            return Err(
-                "usage: api crates WORKSPACE TARGET | versions WORKSPACE | command PROGRAM".into(),
-            );
-        }
+        ["check", recorded, found] => return compare::check(recorded.as_ref(), found.as_ref()),
+        ["add", recorded, found] => return compare::add(recorded.as_ref(), found.as_ref()),
+        ["record", recorded, found] => return compare::record(recorded.as_ref(), found.as_ref()),
+        _ => return Err("wrong arguments; use scripts/api".into()),
     };
     let mut output = std::io::stdout().lock();
     Ok(listing.iter().try_for_each(|line| writeln!(output, "{line}"))?)

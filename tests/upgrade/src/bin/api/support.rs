@@ -1,6 +1,7 @@
 //! What all listings need.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
@@ -9,6 +10,16 @@ pub(crate) type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 /// Lines that have to stay. An addition to the API only adds lines.
 pub(crate) type Listing = BTreeSet<String>;
+
+pub(crate) fn read(file: &Path) -> Result<Listing> {
+    let text = std::fs::read_to_string(file).map_err(|it| format!("{}: {it}", file.display()))?;
+    Ok(text.lines().map(String::from).collect())
+}
+
+pub(crate) fn write(file: &Path, listing: &Listing) -> Result<()> {
+    let text: String = listing.iter().flat_map(|line| [line, "\n"]).collect();
+    Ok(std::fs::write(file, text).map_err(|it| format!("{}: {it}", file.display()))?)
+}
 
 /// The standard output of a command that has to succeed.
 pub(crate) fn output_of(command: &mut Command) -> Result<String> {
