@@ -88,6 +88,7 @@ impl Connection {
 
     async fn open_with(&self, quarantine: Option<(u32, Duration)>) -> Result<Session, Failure> {
         // An error means that there is a provider already.
+        #[allow(deprecated, reason = "since rustls 0.23.48, but aws-lc-rs is a large C library")]
         drop(rustls::crypto::ring::default_provider().install_default());
         let builder = self.builder()?.prefix(&self.prefix).connect_timeout(self.connect_timeout);
         let rules = self.mappings.clone();

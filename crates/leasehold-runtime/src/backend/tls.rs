@@ -21,6 +21,7 @@ pub(super) fn unusable_setting(error: &RedisError) -> Option<&'static str> {
 /// Whether rustls has a crypto provider. Without one it panics at the first connection, on the session's thread, so the
 /// user would not learn the reason.
 #[cfg(feature = "tokio-rustls-comp")]
+#[allow(deprecated, reason = "since rustls 0.23.49, but redis-rs makes this very call")]
 pub(super) fn has_crypto_provider() -> bool {
     // If rustls was built with exactly one provider it uses that one. The only way to find out is to try.
     rustls::crypto::CryptoProvider::get_default().is_some()
