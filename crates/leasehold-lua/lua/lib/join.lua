@@ -2,6 +2,7 @@
 -- cost of defining that. It stops at the first call that is unusual in any way.
 --#include codes
 --#include clock
+--#include failure
 --#include ids
 --#include group
 --#include waiters
@@ -38,7 +39,8 @@ local function join(group, lock, first, last, left_ms, has_to_wait, is_newcomer)
       -- I17: a new key may have no expiry yet, so the waiter is removed.
       redis.pcall('ZREM', lock.queue, id)
       if head or call > first then redis.pcall('HDEL', lock.timeouts, id) else redis.pcall('DEL', lock.timeouts) end
-      error(caught, 0)
+      group.replies[call] = failure(caught)
+      return call < last and join(group, lock, call + 1, last, left_ms, has_to_wait, is_newcomer)
     end
   end
 end
