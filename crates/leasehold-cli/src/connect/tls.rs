@@ -88,8 +88,7 @@ impl Tls {
             "client_cert" => ("--tls-cert", &self.tls_cert),
             _ => ("--tls-key", &self.tls_key),
         };
-        let file = file.clone().unwrap_or_default();
-        let named = format!("{option} {}", file.display());
+        let named = format!("{option} {}", file.clone().unwrap_or_default().display());
         Failure::new(CONFIG, error.message_with(|_| &named))
     }
 }

@@ -97,14 +97,12 @@ impl Engine {
         let call = || -> mlua::Result<Reply> {
             let (reply, has_failed): (Value, bool) =
                 self.run.call((&script.function, self.list(keys)?, self.list(arguments)?))?;
-            Ok(match convert::from_lua(&reply)? {
-                // An error that has ended the script names it. Redis adds the line too.
-                Reply::Error(text) if has_failed => Reply::Error(format!(
-                    "{text} script: {}, on @user_script",
-                    digest.escape_ascii()
-                )),
-                reply => reply,
-            })
+            let mut reply = convert::from_lua(&reply)?;
+            // An error that has ended the script names it. Redis adds the line too.
+            if has_failed && let Reply::Error(text) = &mut reply {
+                *text = format!("{text} script: {}, on @user_script", digest.escape_ascii());
+            }
+            Ok(reply)
         };
         call().unwrap_or_else(|error| Reply::Error(format!("ERR {error}")))
     }

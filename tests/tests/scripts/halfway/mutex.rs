@@ -108,10 +108,11 @@ impl Case {
 
     /// Runs the calls and checks what they leave. Returns the commands of the script, and how many were refused.
     fn run(&self, server: &mut InMemory, refused: &str) -> (String, u32) {
-        server.ask(&cmd("FLUSHALL")).unwrap();
+        server.ask(&cmd("FLUSHALL")).expect("a reply");
         server.set_time(START_US);
         for number in self.before {
-            reply(&server.call(&self.call(*number, false)).unwrap().reply).expect("no error");
+            reply(&server.call(&self.call(*number, false)).expect("a reply").reply)
+                .expect("no error");
         }
         server.set_time(START_US + 5_000);
         let calls: Vec<_> =
@@ -125,13 +126,13 @@ impl Case {
         for word in call.keys.iter().chain(call.args.iter()) {
             eval.arg(word);
         }
-        let seen = server.ask(&eval).unwrap();
+        let seen = server.ask(&eval).expect("a reply");
         let Value::Array(parts) = &seen.reply else { panic!("{:?}", seen.reply) };
 
         let data = &seen.data;
         assert!(data.values().all(|item| item.expires_ms.is_some()), "{data:#?}");
         for (place, number) in self.callers.iter().enumerate() {
-            let reply = reply_of(&parts[2], place, calls.len()).unwrap();
+            let reply = reply_of(&parts[2], place, calls.len()).expect("a reply");
             self.check_reply(*number, reply, state(data, *number));
         }
         for waiter in self.before.iter().filter(|it| !self.callers.contains(it)) {
@@ -141,7 +142,7 @@ impl Case {
             let is_true = format!("{message:?}").contains(&client(2).uuid());
             assert!(is_true && state(data, 2) == State::Holds, "{message:?}: {data:#?}");
         }
-        redis::from_redis_value(Value::Array(parts[..2].to_vec())).unwrap()
+        redis::from_redis_value(Value::Array(parts[..2].to_vec())).expect("a reply")
     }
 
     fn check_reply(&self, number: u32, value: &Value, state: State) {
@@ -150,11 +151,11 @@ impl Case {
             Err(error) if error.contains("script: ") => true,
             Err(_) => (state == State::Holds) == self.before.contains(&number),
             Ok(reply) if self.before.contains(&number) => {
-                let reply = ReleaseReply::decode(&reply).unwrap();
+                let reply = ReleaseReply::decode(&reply).expect("a reply");
                 matches!((reply, state), (ReleaseReply::Released { .. }, State::Unknown))
             }
             Ok(reply) => matches!(
-                (AcquireReply::decode(&reply).unwrap(), state),
+                (AcquireReply::decode(&reply).expect("a reply"), state),
                 (AcquireReply::Taken { .. }, State::Holds)
                     | (AcquireReply::Queued { .. }, State::Waits)
             ),
