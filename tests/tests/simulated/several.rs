@@ -1,5 +1,6 @@
 //! Multi-locks (several locks as one) and quorum locks (one lock on several servers).
 
+mod foreign_data;
 mod member_options;
 mod multi_lock;
 mod quarantine;

@@ -90,7 +90,7 @@ impl Failure {
 
     /// A script has caught this error for one of its elements.
     pub(crate) fn caught_by_script(text: &str) -> Self {
-        Self { is_refusal: true, ..Self::new(BackendError::caught_by_script(text)) }
+        Self { is_refusal: true, ..Self::new(BackendError::new(kind_of(text), text)) }
     }
 
     /// Messages do not reach the session.
@@ -230,11 +230,6 @@ fn refuses_resp3(error: &RedisError) -> bool {
 }
 
 impl BackendError {
-    /// An error that a script caught and put into its reply.
-    pub(crate) fn caught_by_script(text: &str) -> Self {
-        Self::new(kind_of(text), text)
-    }
-
     /// Whether the cause passes by itself, as a failover does.
     pub(crate) fn is_transient(&self) -> bool {
         matches!(self.kind(), Kind::Unreachable | Kind::ReadOnly)

@@ -3,13 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_lua::Reply;
-use leasehold_lua::reply::RenewReply;
-
 use super::confirm::confirm;
+use super::renewed::Renewed;
 use super::send::{Caller, send};
 use crate::clock::now;
-use crate::error::{BackendError, ExtendError, LostReason};
+use crate::error::{BackendError, ExtendError};
 use crate::handle::SessionHandle;
 use crate::options::{validate_lease, whole_ms};
 use crate::state::{HoldState, Unconfirmed};
@@ -41,39 +39,20 @@ pub(crate) async fn extend(
     let call = state.plan.renew(whole_ms(lease).max(1));
     let answer = send(core, Caller::User, &call.into(), until, || ()).await;
     let answer = answer.map_err(|failed| not_extended(state, failed.error, failed.unanswered))?;
-    let renewal = read_renewal(&answer.reply);
-    match renewal.map_err(|error| not_extended(state, error, answer.doubtful))? {
-        Ok((token, left_ms)) => {
-            let goes_on = state.renewed(token, core.deadline(answer.sent, left_ms, lease));
-            // The hold may have been lost while the reply was on its way.
-            match state.lost() {
-                None if goes_on => Ok(()),
-                reason => Err(state.loss(reason.unwrap_or(LostReason::Expired)).into()),
-            }
+    // The hold may have been lost while the reply was on its way.
+    match (Renewed::one(&answer.reply).apply(core, state, answer.sent, lease), state.lost()) {
+        (_, Some(reason)) | (Renewed::Lost(reason), None) => Err(state.loss(reason).into()),
+        (Renewed::Held { .. }, None) => Ok(()),
+        (Renewed::Failed(failure), None) => {
+            Err(not_extended(state, failure.error, answer.doubtful))
         }
-        Err(reason) => {
-            state.lose(reason);
-            Err(state.loss(reason).into())
-        }
-    }
-}
-
-/// Reads the reply to the renewal of one hold: its token and how many milliseconds are left, or why it does not exist.
-pub(crate) fn read_renewal(reply: &Reply) -> Result<Result<(u64, u64), LostReason>, BackendError> {
-    let (_, answers) = RenewReply::decode(reply)?;
-    match answers.first() {
-        Some(RenewReply::Renewed { left_ms, token }) => Ok(Ok((*token, *left_ms))),
-        Some(RenewReply::NotHeld { why }) => Ok(Err(LostReason::of(*why))),
-        Some(RenewReply::Refused { error }) => Err(BackendError::caught_by_script(error)),
-        None => Err(BackendError::unexpected("its reply is empty")),
     }
 }
 
 fn not_extended(state: &HoldState, source: BackendError, unanswered: bool) -> ExtendError {
     let name = state.plan.name().clone();
-    if unanswered {
-        ExtendError::Unknown { name, source }
-    } else {
-        ExtendError::Backend { name, source }
+    match unanswered {
+        true => ExtendError::Unknown { name, source },
+        false => ExtendError::Backend { name, source },
     }
 }

@@ -4,16 +4,14 @@ use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_lua::Reply;
-
-use super::extend::read_renewal;
 use super::hold::{Hold, attending};
+use super::renewed::Renewed;
 use crate::backend::{Failure, Router, Timeouts};
-use crate::clock::{Backoff, Moment, now, sleep_until};
+use crate::clock::{Backoff, now, sleep_until};
 use crate::error::{AcquireError, LostReason};
 use crate::handle::{Core, Task};
 use crate::options::{Replicas, whole_ms};
-use crate::state::{Confirmations, Confirmed, HoldState, Request};
+use crate::state::{Confirmations, Confirmed, Request};
 
 /// Waits until enough replicas have confirmed the hold, as its options require, or until it is lost.
 pub(crate) async fn replicated(hold: &Hold) -> Result<(), AcquireError> {
@@ -22,10 +20,10 @@ pub(crate) async fn replicated(hold: &Hold) -> Result<(), AcquireError> {
     tokio::select! {
         biased;
         () = state.ended.cancelled() => {}
-        confirmed = attending(slice::from_ref(hold), confirm(hold, wanted)) => match confirmed? {
-            true if state.is_held() => return Ok(()),
-            _ => {}
-        },
+        confirmed = attending(slice::from_ref(hold), confirm(hold, wanted)) => confirmed?,
+    }
+    if state.is_held() {
+        return Ok(());
     }
     let name = state.plan.name().clone();
     Err(match state.known_loss() {
@@ -34,9 +32,9 @@ pub(crate) async fn replicated(hold: &Hold) -> Result<(), AcquireError> {
     })
 }
 
-/// Returns whether the server still has the hold. This takes two round trips: a renewal, because `WAIT` needs something
-/// that this connection has written, and the `WAIT` itself.
-async fn confirm(hold: &Hold, wanted: Replicas) -> Result<bool, AcquireError> {
+/// Returns `Ok` also if the hold is lost. This takes two round trips: a renewal, because `WAIT` needs something that
+/// this connection has written, and the `WAIT` itself.
+async fn confirm(hold: &Hold, wanted: Replicas) -> Result<(), AcquireError> {
     let (core, state) = (&hold.session.core, &hold.state);
     let server = core.topology.master_of(state.plan.spec.key());
     let confirmations = core.replication.at(server, wanted, || {
@@ -53,8 +51,7 @@ async fn confirm(hold: &Hold, wanted: Replicas) -> Result<bool, AcquireError> {
                 let wanted = wanted.count;
                 return Err(AcquireError::NotReplicated { name, wanted, acknowledged });
             }
-            Ok(Confirmed::By(_)) => return Ok(true),
-            Ok(Confirmed::Lost) => return Ok(false),
+            Ok(Confirmed::By(_) | Confirmed::Lost) => return Ok(()),
             Ok(Confirmed::Unwritten(more)) => {
                 left = more;
                 Failure::timed_out()
@@ -95,13 +92,18 @@ async fn serve(core: &Core, confirmations: &Confirmations) {
     let calls: Vec<_> = batch.iter().zip(&lease_ms).map(renewal).collect();
     let (sent, wait_ms, router) = (now(), whole_ms(wanted.within), &confirmations.router);
     let answer = router.replicate(&confirmations.server, &calls, wanted.count, wait_ms).await;
-    let (replies, replicas) = match answer {
-        Ok((replies, replicas)) => (replies, replicas),
-        Err(failure) => (batch.iter().map(|_| Err(failure.clone())).collect(), 0),
-    };
-    for ((request, lease_ms), reply) in batch.into_iter().zip(lease_ms).zip(replies) {
-        let state = &request.state;
-        let confirmed = reply.and_then(|reply| read(core, state, sent, lease_ms, &reply, replicas));
+    let (replies, replicas) = answer.unwrap_or_else(|failure| (vec![Err(failure); batch.len()], 0));
+    for ((request, asked_ms), reply) in batch.into_iter().zip(lease_ms).zip(replies) {
+        let (state, lease) = (&request.state, request.state.plan.options().lease);
+        let renewed = reply.map_or_else(Renewed::Failed, |reply| Renewed::one(&reply));
+        let confirmed = match renewed.apply(core, state, sent, lease) {
+            Renewed::Held { left_ms, .. } if left_ms <= asked_ms => Ok(Confirmed::By(replicas)),
+            Renewed::Held { left_ms, .. } => {
+                Ok(Confirmed::Unwritten(Duration::from_millis(left_ms)))
+            }
+            Renewed::Lost(_) => Ok(Confirmed::Lost),
+            Renewed::Failed(failure) => Err(failure),
+        };
         if let Err(failure) = &confirmed {
             core.note_failure(failure);
         }
@@ -114,26 +116,4 @@ async fn serve(core: &Core, confirmations: &Confirmations) {
 fn lease_ms(request: &Request) -> u64 {
     let lease = request.state.allowed(request.state.plan.options().lease);
     whole_ms(lease.max(request.left)).saturating_add(1)
-}
-
-fn read(
-    core: &Core,
-    state: &HoldState,
-    sent: Moment,
-    asked_ms: u64,
-    reply: &Reply,
-    replicas: u64,
-) -> Result<Confirmed, Failure> {
-    Ok(match read_renewal(reply).map_err(Failure::unreadable)? {
-        Ok((token, left_ms)) => {
-            if !state.renewed(token, core.deadline(sent, left_ms, state.plan.options().lease)) {
-                Confirmed::Lost
-            } else if left_ms > asked_ms {
-                Confirmed::Unwritten(Duration::from_millis(left_ms))
-            } else {
-                Confirmed::By(replicas)
-            }
-        }
-        Err(_) => Confirmed::Lost,
-    })
 }

@@ -4,15 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use leasehold_lua::reply::RenewReply;
 use leasehold_lua::{Call, Reply};
 
 use super::renewals::LARGEST_BATCH;
 use crate::backend::Failure;
 use crate::clock::{Moment, now};
-use crate::error::{BackendError, LostReason};
 use crate::handle::Core;
-use crate::ops::{Shown, left_at, show};
+use crate::ops::{Renewed, Shown, left_at, show};
 use crate::options::whole_ms;
 use crate::state::{Ask, Evidence, Gate, Unconfirmed};
 
@@ -54,20 +52,21 @@ async fn confirm(core: &Core, gate: &Gate, asks: Vec<Ask>) {
     if too_few.is_some() {
         core.topology.doubt(); // The replicas may follow another server by now.
     }
+    // A caller that has given up receives no verdict.
+    let shown = match shown {
+        Ok(shown) => shown,
+        Err(failure) => {
+            let fail = |ask: Ask| drop(ask.reply.send(Err(Unconfirmed::Failed(failure.clone()))));
+            return groups.into_iter().flatten().for_each(fail);
+        }
+    };
     for (at, group) in groups.into_iter().enumerate() {
-        let read = shown
-            .as_ref()
-            .map_err(Failure::clone)
-            .and_then(|it| Ok((it, decode(it.renewals.get(at), group.len())?)));
-        for (place, ask) in group.into_iter().enumerate() {
-            let verdict = match &read {
-                Ok((shown, (at_us, answers))) => {
-                    Confirmation { core, gate, shown, sent, at_us: *at_us }
-                        .settle(&ask, &answers[place])
-                }
-                Err(failure) => Err(Unconfirmed::Failed(failure.clone())),
-            };
-            drop(ask.reply.send(verdict)); // Its caller may have given up.
+        let (at_us, answers) =
+            Renewed::all(shown.renewals.get(at).unwrap_or(&Reply::Nil), group.len());
+        let confirmation = Confirmation { core, gate, shown: &shown, sent, at_us };
+        for (ask, answer) in group.into_iter().zip(answers) {
+            let verdict = confirmation.settle(&ask, answer);
+            drop(ask.reply.send(verdict));
         }
     }
 }
@@ -94,14 +93,6 @@ fn sort_into_calls(gate: &Gate, mut asks: Vec<Ask>) -> (Vec<Call>, Vec<Vec<Ask>>
     (calls, groups)
 }
 
-fn decode(reply: Option<&Reply>, count: usize) -> Result<(u64, Vec<RenewReply>), Failure> {
-    let decoded = reply.and_then(|reply| RenewReply::decode(reply).ok());
-    let decoded = decoded.filter(|(_, answers)| answers.len() == count);
-    decoded.ok_or_else(|| {
-        Failure::unreadable(BackendError::unexpected("its reply has an unknown layout"))
-    })
-}
-
 /// A pipeline that was answered, and the server's time when one of its calls ran.
 struct Confirmation<'a> {
     core: &'a Core,
@@ -112,21 +103,15 @@ struct Confirmation<'a> {
 }
 
 impl Confirmation<'_> {
-    fn settle(&self, ask: &Ask, answer: &RenewReply) -> Result<(), Unconfirmed> {
+    fn settle(&self, ask: &Ask, answer: Renewed) -> Result<(), Unconfirmed> {
         let quarantine = self.gate.quarantine;
-        let lost = |reason| {
-            ask.state.lose(reason);
-            Err(Unconfirmed::Gone)
-        };
         let (token, left_ms) = match answer {
-            RenewReply::Renewed { token, left_ms } => (*token, *left_ms),
-            RenewReply::NotHeld { why } => return lost(LostReason::of(*why)),
-            RenewReply::Refused { error } if error.contains("WRONGTYPE") => {
-                return lost(LostReason::NotOwner);
+            Renewed::Held { token, left_ms } => (token, left_ms),
+            Renewed::Lost(reason) => {
+                ask.state.lose(reason);
+                return Err(Unconfirmed::Gone);
             }
-            RenewReply::Refused { error } => {
-                return Err(Unconfirmed::Failed(Failure::caught_by_script(error)));
-            }
+            Renewed::Failed(failure) => return Err(Unconfirmed::Failed(failure)),
         };
         let left = left_at(quarantine, self.shown.marker, self.at_us);
         if ask.is_new && !left.is_zero() {

@@ -12,7 +12,7 @@ use super::polling::Pace;
 use crate::clock::{Moment, Sample, now};
 use crate::error::{AcquireError, LostReason};
 use crate::handle::{Cleanup, Core, Task};
-use crate::ops::read_renewal;
+use crate::ops::Renewed;
 use crate::options::whole_ms;
 use crate::plan::{News, Plan};
 use crate::state::{Job, Outcome};
@@ -155,9 +155,8 @@ pub(super) async fn confirm(grants: Grants, plan: Arc<Plan>, token: u64) {
     let (sent, lease) = (now(), core.settings.first_lease(plan.options()));
     let call = plan.renew(whole_ms(lease));
     let reply = core.background.call(&call, core.settings.timeouts.response).await;
-    let renewal = reply.map_err(|failure| failure.error);
-    match renewal.and_then(|reply| read_renewal(&reply)) {
-        Ok(Ok((confirmed, left_ms))) => {
+    match reply.map_or_else(Renewed::Failed, |reply| Renewed::one(&reply)) {
+        Renewed::Held { token: confirmed, left_ms } => {
             let deadline = core.deadline(sent, left_ms, lease);
             if deadline.passed() {
                 grants.missed(&plan);
@@ -166,7 +165,7 @@ pub(super) async fn confirm(grants: Grants, plan: Arc<Plan>, token: u64) {
                 grants.grant(&plan, token.max(confirmed), deadline);
             }
         }
-        Ok(Err(_)) => grants.missed(&plan),
-        Err(_) => grants.check_now(&plan), // The check finds out what happened.
+        Renewed::Lost(_) => grants.missed(&plan),
+        Renewed::Failed(_) => grants.check_now(&plan), // The check finds out what happened.
     }
 }

@@ -5,7 +5,7 @@ use leasehold_lua::trial::{self, Probed};
 use leasehold_lua::{Call, Keys, ObjectName};
 
 use crate::backend::{Address, Failure};
-use crate::error::{BackendError, BackendErrorKind};
+use crate::error::BackendErrorKind;
 use crate::handle::Core;
 
 /// One address may stand for several shards that behave differently, so the probe runs in this many slots there.
@@ -64,7 +64,7 @@ async fn try_several_slots(core: &Core, server: &Address, calls: &[Call]) {
 }
 
 fn is_missing(error: &str) -> bool {
-    BackendError::caught_by_script(error).kind() == BackendErrorKind::Unsupported
+    Failure::caught_by_script(error).error.kind() == BackendErrorKind::Unsupported
 }
 
 fn too_old() -> Failure {

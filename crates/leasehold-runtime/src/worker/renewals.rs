@@ -8,14 +8,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use leasehold_lua::Call;
-use leasehold_lua::reply::RenewReply;
 use uuid::Uuid;
 
 use crate::backend::Failure;
 use crate::clock::{Moment, now, sleep_towards};
-use crate::error::LostReason;
 use crate::event::Event;
 use crate::handle::Core;
+use crate::ops::Renewed;
 use crate::options::whole_ms;
 use crate::plan::Plan;
 use crate::state::{Gate, HoldState, Run, Unconfirmed};
@@ -114,10 +113,7 @@ async fn confirm(core: &Core, gate: &Gate, renewal: &Renewal) {
         () = first_expiry(slice::from_ref(renewal)) => Err(Unconfirmed::Failed(Failure::timed_out())),
     };
     match confirmed {
-        Ok(()) => {
-            run.next_at(state.next_look(asked.plus(lease / 3)));
-            report(core, renewal);
-        }
+        Ok(()) => succeeded(core, renewal, asked),
         Err(Unconfirmed::Gone) if state.known_loss().is_some() => core.schedule.remove(&run.job),
         // It was released or is being exchanged, which has ended its job.
         Err(Unconfirmed::Gone) => {}
@@ -149,13 +145,14 @@ async fn send(
         reply = core.background.call(&call, patience(batch, sent)) => reply,
         () = first_expiry(batch) => Err(Failure::timed_out()),
     };
-    match RenewReply::decode(&reply.inspect_err(|failure| core.note_failure(failure))?) {
-        Ok((_, answers)) if answers.len() == batch.len() => {
-            for ((renewal, lease_ms), answer) in batch.iter().zip(leases).zip(answers) {
-                settle(core, renewal, lease_ms, sent, &answer);
-            }
+    let reply = reply.inspect_err(|failure| core.note_failure(failure))?;
+    let (_, answers) = Renewed::all(&reply, batch.len());
+    for ((renewal, lease_ms), answer) in batch.iter().zip(leases).zip(answers) {
+        match answer.apply(core, &renewal.state, sent, Duration::from_millis(lease_ms)) {
+            Renewed::Held { .. } => succeeded(core, renewal, sent),
+            Renewed::Lost(_) => core.schedule.remove(&renewal.run.job),
+            Renewed::Failed(_) => failed(core, renewal),
         }
-        Ok(_) | Err(_) => batch.iter().for_each(|renewal| failed(core, renewal)),
     }
     Ok(())
 }
@@ -175,32 +172,6 @@ fn patience(batch: &[Renewal], sent: Moment) -> Duration {
     (left.unwrap_or_default() / 2).max(Duration::from_millis(1))
 }
 
-fn settle(core: &Core, renewal: &Renewal, lease_ms: u64, sent: Moment, answer: &RenewReply) {
-    let Renewal { state, run } = renewal;
-    let lease = state.plan.options().lease;
-    match answer {
-        RenewReply::Renewed { left_ms, token } => {
-            let asked = Duration::from_millis(lease_ms);
-            if state.renewed(*token, core.deadline(sent, *left_ms, asked)) {
-                run.next_at(state.next_look(sent.plus(lease / 3)));
-                report(core, renewal);
-            } else {
-                core.schedule.remove(&run.job);
-            }
-        }
-        RenewReply::NotHeld { why } => {
-            // If a release has overtaken this renewal, the hold is released, and this is no loss.
-            core.schedule.remove(&run.job);
-            state.lose(LostReason::of(*why));
-        }
-        RenewReply::Refused { error } if error.contains("WRONGTYPE") => {
-            core.schedule.remove(&run.job);
-            state.lose(LostReason::NotOwner);
-        }
-        RenewReply::Refused { .. } => failed(core, renewal),
-    }
-}
-
 fn failed(core: &Core, Renewal { state, run }: &Renewal) {
     telemetry::renewal_failed(&state.plan.spec);
     let failures = state.renewal_failed();
@@ -210,11 +181,12 @@ fn failed(core: &Core, Renewal { state, run }: &Renewal) {
     }
 }
 
-fn report(core: &Core, renewal: &Renewal) {
-    let (state, by) = (&renewal.state, now().since(renewal.run.due));
+fn succeeded(core: &Core, Renewal { state, run }: &Renewal, sent: Moment) {
+    let (every, by) = (state.plan.options().lease / 3, now().since(run.due));
+    run.next_at(state.next_look(sent.plus(every)));
     let name = || state.plan.name().clone();
     telemetry::renewed(&state.plan.spec, by);
-    if by > state.plan.options().lease / 3 {
+    if by > every {
         core.events.emit(&Event::Late { name: name(), by });
     }
     if core.settings.held_long_after.is_some_and(|age| state.reports_long(age)) {
