@@ -9,24 +9,19 @@ use futures_util::future::{select_all, try_join_all};
 use leasehold_lua::multi::{self, Element, MultiReply};
 use leasehold_lua::{Call, Share};
 
+use super::budget::{Allowance, Budget, UNLIMITED};
 use super::bundle::Bundle;
 use super::fixed::restart_lease;
 use super::request::Request;
-use crate::clock::{Moment, Sample, now, sleep_until};
+use crate::clock::{Sample, now, sleep_until};
 use crate::config_error::ConfigError;
 use crate::error::{AcquireError, BackendErrorKind, LostReason};
 use crate::guard::{Any, LostFuture, Mode};
 use crate::handle::SessionHandle;
-use crate::ops::{
-    Answer, Hold, InFlight, Reply, SHORTEST_WAIT, TO_CONFIRM, Wait, admit, attending, pause_after,
-    replicated,
-};
+use crate::ops::{Answer, Hold, InFlight, Reply, Wait, admit, attending, pause_after, replicated};
 use crate::plan::{Plan, Spec};
 use crate::session::Session;
 use crate::telemetry::Acquiring;
-
-/// When a wait is over, the members that are left have this long together.
-pub(super) const OVERTIME: Duration = Duration::from_millis(200);
 
 /// A lock that a multi-lock can acquire together with others.
 #[derive(Clone)]
@@ -129,8 +124,7 @@ pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, Acqui
         let acquired = at_once(first, members, wait).await;
         if !acquired.as_ref().is_err_and(|error| needs_separate_calls(error, members)) {
             let Some(holds) = acquired? else { return Ok(None) };
-            restart_leases(&holds, Duration::MAX).await?;
-            return bundle(holds).map(Some);
+            return bundle(holds, UNLIMITED).await.map(Some);
         }
     }
     let mut holds = Vec::with_capacity(members.len());
@@ -141,8 +135,7 @@ pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, Acqui
         };
         holds.push(hold);
     }
-    restart_leases(&holds, Duration::MAX).await?;
-    bundle(holds).map(Some)
+    bundle(holds, UNLIMITED).await.map(Some)
 }
 
 /// Acquires all members, waiting up to `wait` for all of them together. One call, if that can acquire them and they are
@@ -157,22 +150,20 @@ pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, Acqui
 /// # Cancel safety
 /// Dropping the future releases what was acquired. If it is not polled for a lease, that is no longer renewed.
 pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, AcquireError> {
-    let (began, mut wait) = (now(), SharedWait::begin(wait, members));
+    let has_quarantine = members.iter().any(|member| member.handle().core.gate.is_some());
+    let (began, mut budget) = (now(), Budget::new(now(), wait, has_quarantine));
     // Why the gate has refused the call for all members. That is the answer if the first one gets none in time.
     let mut refusal = None;
     if let Some(first) = first_of_one_call(members) {
-        let (core, whole) = (&first.handle().core, Wait::up_to(wait.wait, &first.handle().core));
+        let (core, whole) = (&first.handle().core, Wait::up_to(wait, &first.handle().core));
         // Each member can wait for the end of a quarantine, or for a server that confirms it.
         let can_wait = |error: &AcquireError| {
             whole.queues
-                && core.gate.is_some()
+                && has_quarantine
                 && (error.may_pass() || pause_after(core, error).is_some())
         };
-        match wait.watch(pin!(at_once(first, members, whole))).await {
-            Ok(Some(holds)) => {
-                wait.restart_leases(&holds).await?;
-                return bundle(holds);
-            }
+        match watch(&mut budget, pin!(at_once(first, members, whole))).await {
+            Ok(Some(holds)) => return bundle(holds, budget.for_restart(now())).await,
             Ok(None) => {}
             Err(error) if can_wait(&error) => refusal = Some(error),
             Err(error) if needs_separate_calls(&error, members) => {}
@@ -180,10 +171,10 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
         }
     }
     let mut holds: Vec<Hold> = Vec::with_capacity(members.len());
-    wait.has_asked = first_of_one_call(members).is_some();
+    budget.has_asked = first_of_one_call(members).is_some();
     for member in members {
         let name = member.spec().name();
-        let acquiring = wait.acquire(member);
+        let acquiring = acquire_next(&mut budget, member);
         let lost = async {
             let held: Vec<_> = holds.iter().map(|hold| LostFuture::new(&hold.state)).collect();
             if held.is_empty() { std::future::pending().await } else { select_all(held).await.0 }
@@ -202,81 +193,42 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
         }
         holds.push(acquired?);
     }
-    wait.restart_leases(&holds).await?;
-    bundle(holds)
+    bundle(holds, budget.for_restart(now())).await
 }
 
-/// The wait for all members together.
-struct SharedWait {
-    wait: Duration,
-    until: Moment,
-    /// Whether grants have to pass the gate of a quarantine.
-    confirms: bool,
-    /// When the overtime ends, once it has begun.
-    overtime: Option<Moment>,
-    /// Whether a call has been answered.
-    has_asked: bool,
+/// Runs a step, and begins the overtime if its confirmation outlasts the wait.
+async fn watch<T>(budget: &mut Budget, mut step: Pin<&mut impl Future<Output = T>>) -> T {
+    tokio::select! {
+        biased;
+        () = sleep_until(budget.alarm()) => budget.overrun(now()),
+        done = &mut step => return done,
+    }
+    step.await
 }
 
-impl SharedWait {
-    fn begin(wait: Duration, members: &[Member]) -> Self {
-        let confirms = wait >= SHORTEST_WAIT
-            && members.iter().any(|member| member.handle().core.gate.is_some());
-        Self { wait, until: now().plus(wait), confirms, overtime: None, has_asked: false }
-    }
-
-    /// What is left of the overtime, which begins now at the latest.
-    fn overtime(&mut self) -> Duration {
-        let left = self.overtime.map_or(OVERTIME, Moment::left);
-        self.overtime.get_or_insert(now().plus(OVERTIME));
-        left
-    }
-
-    /// Runs a step. Its confirmation may outlast the wait, and then the overtime begins meanwhile.
-    async fn watch<T>(&mut self, mut step: Pin<&mut impl Future<Output = T>>) -> T {
-        tokio::select! {
-            biased;
-            () = sleep_until(self.until), if self.confirms && self.overtime.is_none() => {}
-            done = &mut step => return done,
-        }
-        self.overtime = Some(now().plus(TO_CONFIRM));
-        step.await
-    }
-
-    /// Acquires the next member; `None` if it is busy, or if earlier calls have used up the time.
-    async fn acquire(&mut self, member: &Member) -> Result<Option<Hold>, AcquireError> {
-        let mut left = self.until.left();
-        let wait = if left >= SHORTEST_WAIT || self.wait < SHORTEST_WAIT {
-            Wait::up_to(left, &member.handle().core)
-        } else {
-            // The time is up, but only its server can say that a member is busy. A full attempt might take much longer.
-            left = self.overtime();
-            Wait { to_confirm: Duration::ZERO, ..Wait::once(left) }
-        };
-        // What earlier calls have left may be less than a round trip. Then silence says nothing about the server.
-        let has_asked = std::mem::replace(&mut self.has_asked, true);
-        let is_cut_short = has_asked && left < OVERTIME && self.wait >= SHORTEST_WAIT;
-        match self.watch(pin!(member.0.hold(wait, None))).await {
-            Err(error) if is_cut_short && is_silence(&error) => Ok(None),
-            acquired => acquired,
-        }
-    }
-
-    /// Restarts the fixed leases. In overtime, a lease whose restart gets no reply keeps its present length.
-    async fn restart_leases(&mut self, holds: &[Hold]) -> Result<(), AcquireError> {
-        let is_over = self.until.left() < SHORTEST_WAIT;
-        let left = if is_over { self.overtime() } else { self.until.left().max(OVERTIME) };
-        match restart_leases(holds, left).await {
-            Err(error) if left < OVERTIME && is_silence(&error) => Ok(()),
-            restarted => restarted,
-        }
+/// Acquires the next member; `None` if it is busy, or if earlier calls have used up the time.
+async fn acquire_next(budget: &mut Budget, member: &Member) -> Result<Option<Hold>, AcquireError> {
+    let Allowance { time, is_overtime, is_cut_short } = budget.for_member(now());
+    let wait = match is_overtime {
+        true => Wait { to_confirm: Duration::ZERO, ..Wait::once(time) },
+        false => Wait::up_to(time, &member.handle().core),
+    };
+    match watch(budget, pin!(member.0.hold(wait, None))).await {
+        Err(error) if is_cut_short && is_silence(&error) => Ok(None),
+        acquired => acquired,
     }
 }
 
-/// Fixed leases have run during the wait for other members, for replicas or for a reply.
-async fn restart_leases(holds: &[Hold], within: Duration) -> Result<(), AcquireError> {
-    let restarting = try_join_all(holds.iter().map(|hold| restart_lease(hold, within)));
-    attending(holds, restarting).await.map(drop)
+/// Restarts the fixed leases, which have run during the wait for other members, for replicas or for a reply. If that is
+/// cut short and gets no reply, a lease keeps its present length.
+async fn bundle(holds: Vec<Hold>, allowance: Allowance) -> Result<Bundle, AcquireError> {
+    let restarting = try_join_all(holds.iter().map(|hold| restart_lease(hold, allowance.time)));
+    match attending(&holds, restarting).await {
+        Err(error) if !(allowance.is_cut_short && is_silence(&error)) => return Err(error),
+        // All members count only as long as the shortest of them.
+        Ok(_) | Err(_) => holds.iter().try_for_each(Hold::check_validity)?,
+    }
+    Ok(Bundle::new(holds))
 }
 
 pub(super) fn is_silence(error: &AcquireError) -> bool {
@@ -301,12 +253,6 @@ fn first_of_one_call(members: &[Member]) -> Option<&Member> {
 fn needs_separate_calls(error: &AcquireError, members: &[Member]) -> bool {
     let AcquireError::Backend { source, .. } = error else { return false };
     source.kind() == BackendErrorKind::CrossSlot && first_of_one_call(members).is_none()
-}
-
-fn bundle(holds: Vec<Hold>) -> Result<Bundle, AcquireError> {
-    // All members count only as long as the shortest of them.
-    holds.iter().try_for_each(Hold::check_validity)?;
-    Ok(Bundle::new(holds))
 }
 
 /// Acquires all members by one call, or none.

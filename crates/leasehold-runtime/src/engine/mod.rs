@@ -8,6 +8,7 @@
 //! A [`Topic`] is something that many tasks wait for and nobody holds.
 
 mod acquire_all;
+mod budget;
 mod bundle;
 mod bypass;
 mod exchange;

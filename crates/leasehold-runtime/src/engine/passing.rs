@@ -12,7 +12,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::acquire_all::OVERTIME;
+use super::budget::OVERTIME;
 use super::fixed::restart_lease;
 use super::request::Request;
 use crate::clock::{Moment, now, sleep_until};
