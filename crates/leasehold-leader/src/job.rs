@@ -14,7 +14,7 @@ use leasehold_runtime::{BackendError, ConfigError, LockOptions, Name, Session};
 use self::ledger::{Ledger, latch_name};
 pub use self::report::{Run, Tick, TickError};
 use self::rules::LONGEST_LATCH_MS;
-use self::turn::Turns;
+use self::turn::{Next, Turns};
 use self::watch::Watch;
 use crate::candidate::{Candidate, Closed, LONGEST_HOLD};
 use crate::schedule::Schedule;
@@ -173,7 +173,7 @@ impl Job {
         let taking_turns = async {
             // The first turn needs no alarm: the record does not show a tick that an older process has left unfinished.
             loop {
-                while turns.take(&mut work).await? {}
+                while let Next::Turn = turns.take(&mut work).await? {}
                 candidate.unless_closed(Box::pin(watch.holder_needed())).await?;
             }
         };

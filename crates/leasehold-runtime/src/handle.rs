@@ -16,9 +16,9 @@ use crate::error::{BackendErrorKind, ShutdownError};
 use crate::event::{Event, Events};
 use crate::mutex::Mutex;
 use crate::options::{LockOptions, Quarantine, whole_ms};
-use crate::plan::{Identity, Plan, Spec};
+use crate::plan::{Calls, Identity, Plan, Spec};
 use crate::state::{
-    Acquisitions, Gate, Outages, Registration, Replication, Schedule, Topics, Turn, Turns,
+    Acquisitions, Cleanup, Gate, Outages, Registration, Replication, Schedule, Topics, Turn, Turns,
 };
 
 /// A session that has reported this many differing limits forgets them.
@@ -270,22 +270,10 @@ struct Inboxes {
     are_up: Option<bool>,
 }
 
-/// How the worker ends an acquisition on the server.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cleanup {
-    /// Nobody ever held the lock: the acquisition leaves the queue, and a grant is undone.
-    Cancel,
-    /// Somebody held the lock, and the caller has learned the result already.
-    Release,
-    /// Somebody held the lock and dropped the guard, so an event reports it if the lock was lost. `doubtful`: an
-    /// earlier copy of the release got no reply, and may be the reason why the lock is not held any more (I7).
-    ReleaseAndReport { doubtful: bool },
-}
-
 /// A task for the worker.
 pub(crate) enum Task {
-    /// End this acquisition. `late`: a call of it may still arrive at the server.
-    End { plan: Arc<Plan>, late: bool, cleanup: Cleanup },
+    /// End this acquisition.
+    End { plan: Arc<Plan>, calls: Calls, cleanup: Cleanup },
     /// Confirm the grant of this acquisition, which came with this token, before it counts.
     Confirm { plan: Arc<Plan>, token: u64 },
     /// Remove this registration.
@@ -316,8 +304,8 @@ impl SessionHandle {
     }
 
     /// Has the worker end an acquisition.
-    pub(crate) fn end(&self, plan: &Arc<Plan>, late: bool, cleanup: Cleanup) {
-        self.give(Task::End { plan: plan.clone(), late, cleanup });
+    pub(crate) fn end(&self, plan: &Arc<Plan>, calls: Calls, cleanup: Cleanup) {
+        self.give(Task::End { plan: plan.clone(), calls, cleanup });
     }
 
     pub(crate) async fn shutdown(&self, within: Duration) -> Result<(), ShutdownError> {

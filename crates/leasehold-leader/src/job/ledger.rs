@@ -20,6 +20,13 @@ pub(super) struct Ledger {
     pub(super) schedule: Schedule,
 }
 
+/// The record after a write.
+pub(super) enum Write {
+    Done(Record),
+    /// The record had changed since it was read, so the write did nothing.
+    Overtaken(Record),
+}
+
 impl Ledger {
     pub(super) async fn read(&self) -> Result<Record, BackendError> {
         self.record(job::read(self.object())).await
@@ -31,18 +38,18 @@ impl Ledger {
         self.record(job::look(self.object(), awaited_ms.min(NEVER), following_ms.min(NEVER))).await
     }
 
-    /// Replaces the run that `before` has. Returns the present record, and whether that has worked.
+    /// Replaces the run that `before` has.
     pub(super) async fn write(
         &self,
         before: &Record,
         run: Run,
         ends: bool,
-    ) -> Result<(Record, bool), BackendError> {
+    ) -> Result<Write, BackendError> {
         let version = unique();
         let after =
             self.record(job::write(self.object(), &before.version, &version, run, ends)).await?;
-        let is_written = after.version == version.as_bytes();
-        Ok((after, is_written))
+        let is_ours = after.version == version.as_bytes();
+        Ok(if is_ours { Write::Done(after) } else { Write::Overtaken(after) })
     }
 
     pub(super) async fn latches(&self, ticks: &[u64]) -> Result<Vec<LookReply>, BackendError> {

@@ -10,7 +10,7 @@ use leasehold_mutex::MutexGuard;
 use leasehold_runtime::{BackendError, engine};
 use tokio::time::timeout;
 
-use super::ledger::Ledger;
+use super::ledger::{Ledger, Write};
 use super::report::{Tick, TickError, time};
 use super::rules::{Step, decide, ticks_in_doubt};
 use super::watch::{PAUSE, Watch};
@@ -23,32 +23,42 @@ pub(super) struct Turns<'a> {
     pub(super) time_limit: Duration,
 }
 
+/// What a process does after a turn.
+pub(super) enum Next {
+    /// It takes another one, because there may be more to do than the record shows.
+    Turn,
+    /// It waits until the record shows something to do.
+    Rest,
+}
+
 impl Turns<'_> {
-    /// Waits for the lock, and runs at most one tick. Returns whether there may be more to do than the record shows.
+    /// Waits for the lock, and runs at most one tick.
     pub(super) async fn take<F: Future<Output = ()>>(
         &self,
         work: &mut impl FnMut(Tick) -> F,
-    ) -> Result<bool, Closed> {
+    ) -> Result<Next, Closed> {
         let guard = Box::pin(self.candidate.acquire()).await?;
-        let claiming = guard.while_held(Box::pin(self.claim()));
-        match self.candidate.unless_closed(claiming).await? {
-            Ok(Ok(Some((record, run)))) => {
+        let beginning = guard.while_held(Box::pin(self.begin_run()));
+        let Ok(begun) = self.candidate.unless_closed(beginning).await? else {
+            return Ok(Next::Turn); // The lock was lost.
+        };
+        match begun {
+            Ok(Some((record, run))) => {
+                self.run(guard, record, run, work).await?;
                 // After an unfinished tick, the latches of later ones have yet to be read.
-                return self.run(guard, record, run, work).await.map(|()| run.attempts > 1);
+                Ok(if run.attempts > 1 { Next::Turn } else { Next::Rest })
             }
-            Ok(Ok(None)) => return self.release(guard).await.map(|()| false),
-            Ok(Err(error)) => {
+            Ok(None) => self.release(guard).await.map(|()| Next::Rest),
+            Err(error) => {
                 self.release(guard).await?;
                 self.candidate.report(&error);
-                self.candidate.pause(PAUSE).await?;
+                self.candidate.pause(PAUSE).await.map(|()| Next::Turn)
             }
-            Err(_lost) => {}
         }
-        Ok(true)
     }
 
     /// Brings the record up to date, and records the attempt that is to begin, if there is one.
-    async fn claim(&self) -> Result<Option<(Record, Run)>, BackendError> {
+    async fn begin_run(&self) -> Result<Option<(Record, Run)>, BackendError> {
         let (ledger, name) = (self.ledger, || self.ledger.name.clone());
         let mut record = self.watch.look().await?;
         loop {
@@ -61,10 +71,8 @@ impl Turns<'_> {
                 Step::Begin(run) => {
                     ledger.arm(run.tick_ms).await?;
                     let (tick, attempt) = (time(run.tick_ms), run.attempts);
-                    (
-                        run,
-                        (attempt > 1).then(|| TickError::Repeated { name: name(), tick, attempt }),
-                    )
+                    let news = TickError::Repeated { name: name(), tick, attempt };
+                    (run, (attempt > 1).then_some(news))
                 }
                 Step::Adopt(run) => (run, None),
                 Step::GiveUp(run) => {
@@ -79,12 +87,17 @@ impl Turns<'_> {
                     (Run::default(), Some(news))
                 }
             };
-            let is_written;
-            (record, is_written) = ledger.write(&record, run, false).await?;
-            if let Some(news) = news.filter(|_| is_written) {
+            record = match ledger.write(&record, run, false).await? {
+                Write::Done(after) => after,
+                Write::Overtaken(present) => {
+                    record = present;
+                    continue;
+                }
+            };
+            if let Some(news) = news {
                 self.candidate.report(&news);
             }
-            if is_written && matches!(step, Step::Begin(_)) {
+            if matches!(step, Step::Begin(_)) {
                 return Ok(Some((record, run)));
             }
         }

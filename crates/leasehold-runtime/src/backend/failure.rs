@@ -51,12 +51,12 @@ pub(super) enum Lack {
 }
 
 /// The answer of a cluster node that does not have the key. It has not run the call.
-#[derive(PartialEq, Eq)]
-pub(super) enum Redirect<'a> {
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Redirect<A> {
     /// The slot belongs to the node at this address.
-    Moved(&'a str),
-    /// The slot is on its way to that node, and the key has arrived there.
-    Ask(&'a str),
+    Moved(A),
+    /// The slot is on its way to that node, and the key has arrived there. It serves only callers that say `ASKING`.
+    Ask(A),
 }
 
 impl Failure {
@@ -79,8 +79,8 @@ impl Failure {
     }
 
     /// The reply has an unknown layout.
-    pub(crate) fn unreadable(error: BackendError) -> Self {
-        Self { may_have_run: true, transient: false, ..Self::new(error) }
+    pub(crate) fn unreadable(error: impl Into<BackendError>) -> Self {
+        Self { may_have_run: true, transient: false, ..Self::new(error.into()) }
     }
 
     /// Locks cannot work on this server.
@@ -173,7 +173,7 @@ impl Failure {
     }
 
     /// Where a cluster node sends the caller: `MOVED <slot> <address>` or `ASK <slot> <address>`.
-    pub(super) fn redirect(&self) -> Option<Redirect<'_>> {
+    pub(super) fn redirect(&self) -> Option<Redirect<&str>> {
         let address = self.error.detail().split(' ').nth(2)?;
         match self.error.code() {
             "MOVED" => Some(Redirect::Moved(address)),

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::address::Address;
 use super::commands::Commands;
 use super::connect::Timeouts;
-use super::failure::{Failure, Lack};
+use super::failure::{Failure, Lack, Redirect};
 use super::node::Node;
 use super::script::Step;
 use super::slots::Slots;
@@ -101,15 +101,18 @@ impl Router {
                 }
                 Err(failure) => failure,
             };
-            let redirect = match self.turns_to_resp2(&failure, &server) {
-                true => Some((server.clone(), asking)),
-                false => self.topology.learn_from(&failure, &server, self.topology.slot_of(key)),
-            };
             // A server that redirects a call has not run it, so it does not run twice.
-            (server, asking) = match redirect {
-                Some(redirect) if redirects < MOST_REDIRECTS => redirect,
-                _ => return Err(failure),
-            };
+            if !self.turns_to_resp2(&failure, &server) {
+                let slot = self.topology.slot_of(key);
+                (server, asking) = match self.topology.learn_from(&failure, &server, slot) {
+                    Some(Redirect::Moved(to)) => (to, false),
+                    Some(Redirect::Ask(to)) => (to, true),
+                    None => return Err(failure),
+                };
+            }
+            if redirects == MOST_REDIRECTS {
+                return Err(failure);
+            }
             (redirects, at) = (redirects + 1, now());
         }
     }

@@ -315,14 +315,13 @@ impl Topology {
         }
     }
 
-    /// Learns from the failure of a call. If the server has said that another one has the slot, returns that one, and
-    /// whether it serves only callers that say `ASKING`.
+    /// Learns from the failure of a call. If the server has said that another one has the slot, returns that one.
     pub(super) fn learn_from(
         &self,
         failure: &Failure,
         server: &Address,
         slot: u16,
-    ) -> Option<(Address, bool)> {
+    ) -> Option<Redirect<Address>> {
         if self.is_one_server() {
             return None;
         }
@@ -330,7 +329,7 @@ impl Topology {
         let redirect = match failure.redirect() {
             Some(Redirect::Ask(to)) => {
                 state.changed = now();
-                return Some((Address::redirected(to, server), true));
+                return Some(Redirect::Ask(Address::redirected(to, server)));
             }
             Some(Redirect::Moved(to)) => {
                 let master = Address::redirected(to, server);
@@ -338,7 +337,7 @@ impl Topology {
                 // Other nodes may hear of the change later, and would send us back.
                 state.sources.insert(0, master.clone());
                 (state.changed, state.doubted) = (now(), Some(now()));
-                Some((master, false))
+                Some(Redirect::Moved(master))
             }
             None if !state.slots.masters().contains(server) => return None, // No longer a master.
             None => None,
@@ -384,7 +383,7 @@ mod tests {
             let asked = now();
             let moved = redis::make_extension_error("MOVED".into(), Some("0 10.0.0.1:8".into()));
             let redirect = topology.learn_from(&moved.into(), &source, 0);
-            assert_eq!(redirect, Some((Address::new("10.0.0.1", 8), false)));
+            assert_eq!(redirect, Some(Redirect::Moved(Address::new("10.0.0.1", 8))));
             topology.learn(all_at(7), asked, source.clone());
             assert!(topology.state.lock().doubted.is_some());
             topology.learn(all_at(8), now(), source);

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{select_all, try_join_all};
+use leasehold_lua::Share;
 use leasehold_lua::multi::{self, Element, MultiReply};
-use leasehold_lua::{Call, Share};
 
 use super::budget::{Allowance, Budget, UNLIMITED};
 use super::bundle::Bundle;
@@ -21,6 +21,7 @@ use crate::handle::SessionHandle;
 use crate::ops::{Answer, Hold, InFlight, Reply, Wait, admit, attending, pause_after, replicated};
 use crate::plan::{Plan, Spec};
 use crate::session::Session;
+use crate::state::Cleanup;
 use crate::telemetry::Acquiring;
 
 /// A lock that a multi-lock can acquire together with others.
@@ -279,14 +280,21 @@ async fn one_call(
     for member in members {
         let plan = member.0.plan(None);
         let closed = || AcquireError::Closed { name: member.spec().name().clone() };
-        flights.push(InFlight::begin(session, plan, false).ok_or_else(closed)?);
+        flights.push(InFlight::begin(session, plan, Cleanup::Cancel).ok_or_else(closed)?);
     }
     let elements: Vec<_> = flights.iter().map(|flight| element(&flight.plan)).collect();
-    let call = multi::acquire(&elements, session.core.terms());
+    let call = Arc::new(multi::acquire(&elements, session.core.terms()));
+    let Some((first, others)) = flights.split_first_mut() else { return Ok(Some(vec![])) };
     let (answer, reply) = loop {
-        let Some(sent) = ask(&mut flights, &call, wait).await? else { return Ok(Some(vec![])) };
-        if !matches!(sent.1, MultiReply::Busy { again: true, .. }) {
-            break sent;
+        let sent = first.send_with(others, wait.caller, &call, wait.until).await;
+        let Reply::Answer(answer) = sent.map_err(|failed| first.failed(failed.error))? else {
+            // These acquisitions do not queue, so the worker cannot have granted them: this is a shutdown.
+            return Err(AcquireError::Closed { name: first.plan.name().clone() });
+        };
+        let reply =
+            MultiReply::decode(&answer.reply).map_err(|error| first.failed(error.into()))?;
+        if !matches!(reply, MultiReply::Busy { again: true, .. }) {
+            break (answer, reply);
         }
     };
     if let MultiReply::Taken { now_us, holds } = &reply
@@ -311,24 +319,6 @@ async fn one_call(
         MultiReply::NeverFits { which } => Err(AcquireError::NeverFits { name: name(which) }),
         MultiReply::TooManyEntries { which } => {
             Err(AcquireError::TooManyEntries { name: name(which) })
-        }
-    }
-}
-
-async fn ask(
-    flights: &mut [InFlight],
-    call: &Call,
-    wait: Wait,
-) -> Result<Option<(Answer, MultiReply)>, AcquireError> {
-    let Some((first, others)) = flights.split_first_mut() else { return Ok(None) };
-    let sent = first.send_with(others, wait.caller, &call.clone().into(), wait.until).await;
-    match sent.map_err(|failed| first.failed(failed.error))? {
-        // These acquisitions do not queue, so the worker cannot have granted them: this is a shutdown.
-        Reply::Decided(_) => Err(AcquireError::Closed { name: first.plan.name().clone() }),
-        Reply::Answer(answer) => {
-            let reply = MultiReply::decode(&answer.reply);
-            let reply = reply.map_err(|error| first.failed(error.into()))?;
-            Ok(Some((answer, reply)))
         }
     }
 }

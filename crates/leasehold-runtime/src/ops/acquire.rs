@@ -17,7 +17,7 @@ use crate::error::AcquireError;
 use crate::handle::{Core, SessionHandle};
 use crate::holder::Holder;
 use crate::plan::Plan;
-use crate::state::{HoldState, Outcome, Standing};
+use crate::state::{Cleanup, HoldState, Outcome, Standing};
 
 /// When the time is up, a waiter still asks who holds the lock, for at most this long.
 const LEAVING: Duration = Duration::from_millis(250);
@@ -95,7 +95,7 @@ pub(crate) async fn enter(
         false => Mode::Try,
     };
     let call = Arc::new(plan.acquire(mode, core.terms()));
-    let begun = InFlight::begin(session, plan.clone(), false);
+    let begun = InFlight::begin(session, plan.clone(), Cleanup::Cancel);
     let mut flight = begun.ok_or_else(|| AcquireError::Closed { name: name.clone() })?;
     let (answer, reply) = loop {
         let sent = flight.send_with(&mut [], wait.caller, &call, wait.until).await;

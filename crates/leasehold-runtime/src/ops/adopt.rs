@@ -14,7 +14,7 @@ use crate::clock::now;
 use crate::error::{AdoptError, BackendError, Lost, LostReason};
 use crate::handle::SessionHandle;
 use crate::plan::Plan;
-use crate::state::Unconfirmed;
+use crate::state::{Cleanup, Unconfirmed};
 
 /// Continues the hold of the plan's owner. It never acquires anything.
 pub(crate) async fn adopt(
@@ -27,7 +27,7 @@ pub(crate) async fn adopt(
     let failed = |source| AdoptError::Backend { name: name.clone(), source };
     let lost = |reason| AdoptError::Lost(Lost { name: name.clone(), reason });
     Box::pin(check_gate(core)).await.map_err(|why| failed(why.into_error()))?;
-    let mut flight = InFlight::begin(session, plan.clone(), true).ok_or_else(closed)?;
+    let mut flight = InFlight::begin(session, plan.clone(), Cleanup::Release).ok_or_else(closed)?;
     let call = call(plan.spec.keys(), plan.acquisition.wire(), core.terms());
     let until = now().plus(core.settings.timeouts.response);
     plan.inherits_end(Some(until.plus(plan.options().longest_lease())));

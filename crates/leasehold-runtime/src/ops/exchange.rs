@@ -13,7 +13,7 @@ use super::in_flight::{InFlight, Reply};
 use super::marker::check_gate;
 use crate::error::{BackendError, Lost, LostReason};
 use crate::plan::Plan;
-use crate::state::Evidence;
+use crate::state::{Cleanup, Evidence};
 
 /// The reason why a hold was not exchanged. The hold stays, or is lost.
 pub(crate) enum NotExchanged {
@@ -46,7 +46,7 @@ pub(crate) async fn exchange(
     if let Err(reason) = old.suspend() {
         return Err(NotExchanged::Lost(old.lost(reason)));
     }
-    let Some(mut new) = InFlight::begin(&session, plan.clone(), true) else {
+    let Some(mut new) = InFlight::begin(&session, plan.clone(), Cleanup::Release) else {
         return Err(NotExchanged::Lost(old.lost(LostReason::Shutdown)));
     };
     let (core, until) = (&session.core, old.state.deadline());

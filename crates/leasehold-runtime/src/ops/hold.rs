@@ -6,9 +6,10 @@ use std::time::Duration;
 use super::extend::extend;
 use crate::clock::{Backoff, Moment, now, sleep_until};
 use crate::error::{AcquireError, BackendError, ExtendError, Lost, LostReason};
-use crate::handle::{Cleanup, SessionHandle};
+use crate::handle::SessionHandle;
 use crate::owner::Owner;
-use crate::state::{HoldState, Job};
+use crate::plan::Calls;
+use crate::state::{Cleanup, HoldState, Job};
 
 /// The only value that owns a hold. The session renews it while it exists.
 ///
@@ -82,19 +83,15 @@ impl Hold {
     /// Gives the lease its full length, waiting up to `within` for the reply. A loss is no error here: check the
     /// validity next.
     pub(crate) async fn lengthen(&self, within: Duration) -> Result<(), AcquireError> {
-        let extending = extend(&self.session, &self.state, self.lease());
-        let extended = tokio::select! {
+        let source = tokio::select! {
             biased;
             () = self.state.ended.cancelled() => return Ok(()),
-            extended = tokio::time::timeout(within, extending) => extended,
-        };
-        let source = match extended {
-            Ok(Ok(()) | Err(ExtendError::Lost(_))) => return Ok(()),
-            Ok(Err(ExtendError::Config(error))) => return Err(error.into()),
-            Ok(Err(ExtendError::Unknown { source, .. } | ExtendError::Backend { source, .. })) => {
-                source
-            }
-            Err(_) => BackendError::timed_out(),
+            extended = extend(&self.session, &self.state, self.lease()) => match extended {
+                Ok(()) | Err(ExtendError::Lost(_)) => return Ok(()),
+                Err(ExtendError::Config(error)) => return Err(error.into()),
+                Err(ExtendError::Unknown { source, .. } | ExtendError::Backend { source, .. }) => source,
+            },
+            () = tokio::time::sleep(within) => BackendError::timed_out(),
         };
         Err(AcquireError::Backend { name: self.state.plan.name().clone(), source })
     }
@@ -116,19 +113,19 @@ impl Hold {
         self
     }
 
-    /// Ends the hold in this process, before its release is sent. Returns whether a call of it may still arrive at the
-    /// server, or why it was lost before. In that case the server may still have it, so the worker cleans up.
-    pub(crate) fn leave(&mut self) -> Result<bool, LostReason> {
+    /// Ends the hold in this process, before its release is sent. If it was lost before, the server may still have it,
+    /// so the worker cleans up.
+    pub(crate) fn leave(&mut self) -> Result<Calls, LostReason> {
         self.finished = true;
         let (core, uuid) = (&self.session.core, self.state.plan.uuid());
         let lost = self.state.release();
         core.schedule.remove(&self.job()); // I3: stop renewing before releasing
-        let late = core.acquisitions.end(uuid).unwrap_or(false);
-        let Some(reason) = lost else { return Ok(late) };
+        let calls = core.acquisitions.end(uuid).unwrap_or(Calls::Answered);
+        let Some(reason) = lost else { return Ok(calls) };
         if reason == LostReason::Shutdown {
             core.acquisitions.forget(uuid);
         } else {
-            self.session.end(&self.state.plan, late, Cleanup::Release);
+            self.session.end(&self.state.plan, calls, Cleanup::Release);
         }
         Err(reason)
     }
@@ -200,8 +197,8 @@ impl Drop for Hold {
             (true, true) => Cleanup::Release,
             (false, _) => Cleanup::Cancel,
         };
-        if let Ok(late) = self.leave() {
-            self.session.end(&self.state.plan, late, cleanup);
+        if let Ok(calls) = self.leave() {
+            self.session.end(&self.state.plan, calls, cleanup);
         }
     }
 }

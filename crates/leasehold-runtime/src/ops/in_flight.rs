@@ -21,9 +21,9 @@ use super::send::{Answer, Caller, NoAnswer, send};
 use crate::clock::Moment;
 use crate::eager::eagerly;
 use crate::error::{AcquireError, BackendError, LostReason};
-use crate::handle::{Cleanup, SessionHandle};
-use crate::plan::Plan;
-use crate::state::{HoldState, Outcome};
+use crate::handle::SessionHandle;
+use crate::plan::{Calls, Plan};
+use crate::state::{Cleanup, HoldState, Outcome};
 
 /// An acquisition whose outcome is open. Dropping it cleans up.
 pub(crate) struct InFlight {
@@ -33,8 +33,8 @@ pub(crate) struct InFlight {
     cleanup: Cleanup,
     /// The server may know the acquisition.
     known: bool,
-    /// The acquisition was withdrawn. The flag says whether a call may still arrive at the server.
-    withdrawn: Option<bool>,
+    /// Set when the acquisition is withdrawn.
+    withdrawn: Option<Calls>,
     finished: bool,
 }
 
@@ -48,12 +48,15 @@ pub(crate) enum Reply {
 }
 
 impl InFlight {
-    /// Begins an acquisition. If it `replaces` a hold, `hold_at_least` applies as soon as one of its calls has run.
-    /// `None` after a shutdown.
-    pub(crate) fn begin(session: &SessionHandle, plan: Arc<Plan>, replaces: bool) -> Option<Self> {
+    /// Begins an acquisition; `None` after a shutdown. One that takes the place of a hold needs [`Cleanup::Release`],
+    /// because `hold_at_least` applies as soon as one of its calls has run.
+    pub(crate) fn begin(
+        session: &SessionHandle,
+        plan: Arc<Plan>,
+        cleanup: Cleanup,
+    ) -> Option<Self> {
         let (waiter, outcome) = oneshot::channel();
-        let begun = session.core.acquisitions.begin(&plan, waiter, replaces);
-        let cleanup = if replaces { Cleanup::Release } else { Cleanup::Cancel };
+        let begun = session.core.acquisitions.begin(&plan, waiter, cleanup);
         let session = session.clone();
         begun.then_some(Self {
             session,
@@ -136,9 +139,9 @@ impl InFlight {
         until: Moment,
     ) -> Result<Option<ReleaseReply>, Granted> {
         let (core, uuid) = (&self.session.core, self.plan.uuid());
-        let (_, late) = core.acquisitions.refuse(uuid).ok_or(Granted)?;
-        self.withdrawn = Some(late);
-        let call = self.plan.cancel(late, core.terms());
+        let (_, calls) = core.acquisitions.refuse(uuid).ok_or(Granted)?;
+        self.withdrawn = Some(calls);
+        let call = self.plan.cancel(calls, core.terms());
         let answer = send(core, Caller::User, &call.into(), until, || ()).await;
         let reply = answer.ok().and_then(|answer| ReleaseReply::decode(&answer.reply).ok());
         mark!(if matches!(reply, Some(ReleaseReply::Released { .. })), "a cancel met a grant");
@@ -202,8 +205,8 @@ impl Drop for InFlight {
         }
         let (acquisitions, uuid) = (&self.session.core.acquisitions, self.plan.uuid());
         match self.withdrawn.or_else(|| acquisitions.end(uuid)) {
-            Some(late) if self.known || late => self.session.end(&self.plan, late, self.cleanup),
-            Some(_) => acquisitions.forget(uuid),
+            Some(Calls::Answered) if !self.known => acquisitions.forget(uuid),
+            Some(calls) => self.session.end(&self.plan, calls, self.cleanup),
             None => {} // Somebody else is ending it.
         }
     }

@@ -52,7 +52,7 @@ pub(crate) async fn show(
     let mut renewals =
         gate.router.in_order(&steps, within).await.map_err(|failure| explained(core, failure))?;
     let marker = Marker::decode(&renewals.pop().unwrap_or(Reply::Nil));
-    let marker = marker.map_err(|error| Failure::unreadable(error.into()))?;
+    let marker = marker.map_err(Failure::unreadable)?;
     let marker = marker.map_err(|unfit| refusal(&unfit, &key))?;
     let replicas = match *renewals.split_off(count.min(renewals.len())) {
         [Reply::Int(1), Reply::Int(replicas)] => Some(replicas.unsigned_abs()),

@@ -25,7 +25,7 @@ pub(crate) use extend::extend;
 pub(crate) use hold::{Hold, attending};
 pub(crate) use in_flight::{InFlight, Reply};
 pub(crate) use marker::{Shown, left_at, look, show};
-pub(crate) use release::{loss_in, release};
+pub(crate) use release::{Released, release};
 pub(crate) use renewed::Renewed;
 pub(crate) use replicate::replicated;
 pub use send::Answer;

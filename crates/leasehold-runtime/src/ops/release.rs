@@ -9,25 +9,37 @@ use super::send::{Caller, send};
 use crate::clock::now;
 use crate::error::{BackendError, LostReason, ReleaseError};
 use crate::event::Event;
-use crate::handle::{Cleanup, SessionHandle};
-use crate::state::HoldState;
+use crate::handle::SessionHandle;
+use crate::plan::Calls;
+use crate::state::{Cleanup, HoldState};
 
 /// Releases a hold. If it gets no reply, or is dropped, the worker goes on until the lease has ended.
 pub(crate) async fn release(mut hold: Hold) -> Result<(), ReleaseError> {
-    let late = hold.leave().map_err(|reason| hold.state.loss(reason))?;
+    let calls = hold.leave().map_err(|reason| hold.state.loss(reason))?;
     let (session, state) = (hold.session.clone(), hold.state.clone());
     let cleanup = Some(Cleanup::ReleaseAndReport { doubtful: false });
-    Releasing { session, state, late, cleanup }.send().await
+    Releasing { session, state, calls, cleanup }.send().await
 }
 
-/// The reason why the release of a hold did not find it; `None` if it has released it.
-pub(crate) fn loss_in(reply: &ReleaseReply) -> Option<LostReason> {
-    match reply {
-        ReleaseReply::Released { .. } => None,
-        ReleaseReply::NotHeld { why, .. } => Some(LostReason::of(*why)),
-        // The server had lost the hold, and a late acquire or check has put its id into the queue.
-        ReleaseReply::Left { holder: Some(_), .. } => Some(LostReason::NotOwner),
-        ReleaseReply::Left { holder: None, .. } => Some(LostReason::Expired),
+/// What the reply to the release of a hold means.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Released {
+    Done,
+    Lost(LostReason),
+    Unknown,
+}
+
+impl Released {
+    /// I7: "not held" says nothing if the call is `doubtful`, because an earlier copy may have released the lock.
+    pub(crate) fn of(reply: &ReleaseReply, doubtful: bool) -> Self {
+        match reply {
+            ReleaseReply::Released { .. } => Self::Done,
+            ReleaseReply::NotHeld { .. } | ReleaseReply::Left { .. } if doubtful => Self::Unknown,
+            ReleaseReply::NotHeld { why, .. } => Self::Lost(LostReason::of(*why)),
+            // The server had lost the hold, and a late acquire or check has put its id into the queue.
+            ReleaseReply::Left { holder: Some(_), .. } => Self::Lost(LostReason::NotOwner),
+            ReleaseReply::Left { holder: None, .. } => Self::Lost(LostReason::Expired),
+        }
     }
 }
 
@@ -35,7 +47,7 @@ pub(crate) fn loss_in(reply: &ReleaseReply) -> Option<LostReason> {
 struct Releasing {
     session: SessionHandle,
     state: Arc<HoldState>,
-    late: bool,
+    calls: Calls,
     /// How the worker goes on if the release is dropped.
     cleanup: Option<Cleanup>,
 }
@@ -43,7 +55,7 @@ struct Releasing {
 impl Releasing {
     async fn send(mut self) -> Result<(), ReleaseError> {
         let (core, plan) = (self.session.core.clone(), self.state.plan.clone());
-        let call = plan.release(self.late, core.terms());
+        let call = plan.release(self.calls, core.terms());
         let until = now().plus(core.settings.timeouts.response * 2);
         self.cleanup = Some(Cleanup::ReleaseAndReport { doubtful: true });
         let answer = send(&core, Caller::User, &call.into(), until, || ()).await;
@@ -63,14 +75,13 @@ impl Releasing {
             self.cleanup = None;
             core.acquisitions.forget(plan.uuid());
         }
-        // I7: only the reply to the only copy says that it was not held.
-        match loss_in(&reply) {
-            None => Ok(()),
-            Some(reason) if !answer.doubtful => {
+        match Released::of(&reply, answer.doubtful) {
+            Released::Done => Ok(()),
+            Released::Lost(reason) => {
                 self.state.report_loss(reason);
                 Err(self.state.loss(reason).into())
             }
-            Some(_) => Err(self.unknown(BackendError::timed_out())),
+            Released::Unknown => Err(self.unknown(BackendError::timed_out())),
         }
     }
 
@@ -84,7 +95,7 @@ impl Releasing {
 impl Drop for Releasing {
     fn drop(&mut self) {
         if let Some(cleanup) = self.cleanup {
-            self.session.end(&self.state.plan, self.late, cleanup);
+            self.session.end(&self.state.plan, self.calls, cleanup);
         }
     }
 }

@@ -114,6 +114,14 @@ impl fmt::Debug for Acquisition {
     }
 }
 
+/// What has become of the earlier calls of an acquisition that ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Calls {
+    Answered,
+    /// One may still arrive at the server, and must then find that it is too late.
+    UnderWay,
+}
+
 /// The lock to acquire, and one attempt to do so.
 #[derive(Debug)]
 pub struct Plan {
@@ -194,32 +202,27 @@ impl Plan {
         self.spec.verbs.renew_in_moving_slot(self.spec.keys(), &self.acquisition.id, lease_ms)
     }
 
-    /// Ends the hold. `late`: a copy of an earlier call may still arrive, and must find that it is too late.
-    pub(crate) fn release(&self, late: bool, terms: Terms) -> Call {
+    /// Ends the hold.
+    pub(crate) fn release(&self, calls: Calls, terms: Terms) -> Call {
         let (spec, at_least) = (&self.spec, self.options().hold_at_least);
         match self.acquisition.start.get().filter(|_| !at_least.is_zero()) {
-            None => self.cancel(late, terms),
-            Some(Start::Grant) => self.end(late, at_least, terms),
+            None => self.cancel(calls, terms),
+            Some(Start::Grant) => self.end(calls, at_least, terms),
             Some(Start::Guard(at)) => {
                 let rest_ms = whole_ms(at.plus(at_least).left());
-                spec.verbs.release_and_close(
-                    spec.keys(),
-                    &self.acquisition.id,
-                    late,
-                    rest_ms,
-                    terms,
-                )
+                let (id, late) = (&self.acquisition.id, calls == Calls::UnderWay);
+                spec.verbs.release_and_close(spec.keys(), id, late, rest_ms, terms)
             }
         }
     }
 
     /// Ends an acquisition that nobody ever held: it leaves the queue, and `hold_at_least` does not apply.
-    pub(crate) fn cancel(&self, late: bool, terms: Terms) -> Call {
-        self.end(late, Duration::ZERO, terms)
+    pub(crate) fn cancel(&self, calls: Calls, terms: Terms) -> Call {
+        self.end(calls, Duration::ZERO, terms)
     }
 
-    fn end(&self, late: bool, at_least: Duration, terms: Terms) -> Call {
+    fn end(&self, calls: Calls, at_least: Duration, terms: Terms) -> Call {
         let (spec, id) = (&self.spec, &self.acquisition.id);
-        spec.verbs.release(spec.keys(), id, late, whole_ms(at_least), terms)
+        spec.verbs.release(spec.keys(), id, calls == Calls::UnderWay, whole_ms(at_least), terms)
     }
 }

@@ -4,7 +4,7 @@ mod acquisition;
 mod spec;
 mod topic;
 
-pub(crate) use acquisition::Identity;
 pub use acquisition::{Acquisition, Plan};
+pub(crate) use acquisition::{Calls, Identity};
 pub use spec::Spec;
 pub use topic::{Ended, Listener, Look, News, ONGOING, Topic, WaitError};

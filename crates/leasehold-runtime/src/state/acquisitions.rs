@@ -25,12 +25,24 @@ use crate::clock::{Backoff, Moment};
 use crate::error::{AcquireError, LostReason};
 use crate::event::Events;
 use crate::mutex::Mutex;
-use crate::plan::Plan;
+use crate::plan::{Calls, Plan};
 
 /// The worker's decision about a waiting acquisition.
 pub(crate) enum Outcome {
     Granted(Arc<HoldState>),
     Refused(AcquireError),
+}
+
+/// How the worker ends an acquisition on the server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cleanup {
+    /// Nobody ever held the lock: the acquisition leaves the queue, and a grant is undone.
+    Cancel,
+    /// Somebody held the lock, and the caller has learned the result already.
+    Release,
+    /// Somebody held the lock and dropped the guard, so an event reports it if the lock was lost. `doubtful`: an
+    /// earlier copy of the release got no reply, and may be the reason why the lock is not held any more (I7).
+    ReleaseAndReport { doubtful: bool },
 }
 
 enum Phase {
@@ -44,13 +56,19 @@ struct Tracked {
     phase: Phase,
     /// Calls that were sent and got no reply. They may still arrive at the server.
     in_flight: u32,
-    /// The acquisition takes the place of a hold, so `hold_at_least` applies if one of its calls has run.
-    replaces: bool,
+    /// How a shutdown ends it while it waits.
+    cleanup: Cleanup,
     /// A shutdown leaves it to its guard to end the hold.
     is_spared: bool,
     standing: Standing,
     /// Its number among the waiters of its lock.
     number: Option<u64>,
+}
+
+impl Tracked {
+    fn calls(&self) -> Calls {
+        if self.in_flight > 0 { Calls::UnderWay } else { Calls::Answered }
+    }
 }
 
 /// What the server has last said about a waiter.
@@ -109,14 +127,14 @@ impl Acquisitions {
         &self,
         plan: &Arc<Plan>,
         waiter: oneshot::Sender<Outcome>,
-        replaces: bool,
+        cleanup: Cleanup,
     ) -> bool {
         let mut table = self.table.lock();
         let tracked = Tracked {
             plan: plan.clone(),
             phase: Phase::Waiting(waiter),
             in_flight: 0,
-            replaces,
+            cleanup,
             is_spared: false,
             standing: Standing::default(),
             number: None,
@@ -179,15 +197,14 @@ impl Acquisitions {
         Some((state, waiter))
     }
 
-    /// A waiting acquisition will not be granted. Returns where to report that, and whether a call of it may still
-    /// arrive at the server.
-    pub(crate) fn refuse(&self, uuid: Uuid) -> Option<(oneshot::Sender<Outcome>, bool)> {
+    /// A waiting acquisition will not be granted. Returns where to report that.
+    pub(crate) fn refuse(&self, uuid: Uuid) -> Option<(oneshot::Sender<Outcome>, Calls)> {
         self.end_wait(uuid, Phase::Ending)
     }
 
-    fn end_wait(&self, uuid: Uuid, next: Phase) -> Option<(oneshot::Sender<Outcome>, bool)> {
+    fn end_wait(&self, uuid: Uuid, next: Phase) -> Option<(oneshot::Sender<Outcome>, Calls)> {
         match self.advance(uuid, next, |phase| matches!(phase, Phase::Waiting(_)))? {
-            (Phase::Waiting(waiter), late) => Some((waiter, late)),
+            (Phase::Waiting(waiter), calls) => Some((waiter, calls)),
             (Phase::Held(_) | Phase::Ending, _) => None,
         }
     }
@@ -200,29 +217,27 @@ impl Acquisitions {
         }
     }
 
-    /// The acquisition is about to end. Returns whether a call of it may still arrive at the server, or `None` if
-    /// somebody else is ending it.
-    pub(crate) fn end(&self, uuid: Uuid) -> Option<bool> {
+    /// The acquisition is about to end. `None` if somebody else is ending it.
+    pub(crate) fn end(&self, uuid: Uuid) -> Option<Calls> {
         let ended = self.advance(uuid, Phase::Ending, |phase| !matches!(phase, Phase::Ending));
-        ended.map(|(_, late)| late)
+        ended.map(|(_, calls)| calls)
     }
 
-    /// Changes the phase if the present one is `right`. Returns that one, and whether a call may still arrive at the
-    /// server.
+    /// Changes the phase if the present one is `right`, and returns that one.
     fn advance(
         &self,
         uuid: Uuid,
         next: Phase,
         right: impl FnOnce(&Phase) -> bool,
-    ) -> Option<(Phase, bool)> {
+    ) -> Option<(Phase, Calls)> {
         let mut table = self.table.lock();
         let tracked = table.tracked.get_mut(&uuid).filter(|it| right(&it.phase))?;
-        let (before, late) = (std::mem::replace(&mut tracked.phase, next), tracked.in_flight > 0);
+        let (before, calls) = (std::mem::replace(&mut tracked.phase, next), tracked.calls());
         let plan = tracked.plan.clone();
         self.leave_group(&mut table, uuid);
         drop(table);
         plan.end_wait();
-        Some((before, late))
+        Some((before, calls))
     }
 
     /// The acquisition has ended, and the server has confirmed that.
@@ -260,9 +275,8 @@ impl Acquisitions {
     }
 
     /// From now on nothing can begin. Ends all waits and holds in this process, except those that are spared. Returns
-    /// those that have to be ended on the server: the plan, whether a call of it may still arrive there, and whether
-    /// somebody may have held.
-    pub(crate) fn close(&self) -> Vec<(Arc<Plan>, bool, bool)> {
+    /// those that have to be ended on the server.
+    pub(crate) fn close(&self) -> Vec<(Arc<Plan>, Calls, Cleanup)> {
         let mut table = self.table.lock();
         table.closed = true;
         for (key, _) in table.groups.drain() {
@@ -270,23 +284,23 @@ impl Acquisitions {
         }
         let end = |it: &mut Tracked| {
             let phase = std::mem::replace(&mut it.phase, Phase::Ending);
-            (phase, it.plan.clone(), it.in_flight > 0, it.replaces)
+            (phase, it.plan.clone(), it.calls(), it.cleanup)
         };
         let ended: Vec<_> =
             table.tracked.values_mut().filter(|it| !it.is_spared).map(end).collect();
         drop(table);
         self.closed.cancel();
-        let notify = |(phase, plan, late, replaces): (Phase, Arc<Plan>, bool, bool)| match phase {
+        let notify = |(phase, plan, calls, cleanup): (Phase, Arc<Plan>, _, _)| match phase {
             Phase::Waiting(waiter) => {
                 plan.end_wait();
                 let closed = AcquireError::Closed { name: plan.name().clone() };
                 drop(waiter.send(Outcome::Refused(closed)));
-                Some((plan, late, replaces))
+                Some((plan, calls, cleanup))
             }
             Phase::Held(state) => {
                 self.schedule.remove(&Job::Renew(plan.uuid())); // I3
                 state.lose(LostReason::Shutdown);
-                Some((plan, late, true))
+                Some((plan, calls, Cleanup::Release))
             }
             Phase::Ending => None,
         };

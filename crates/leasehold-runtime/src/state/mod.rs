@@ -9,7 +9,7 @@ mod schedule;
 mod topics;
 mod turns;
 
-pub(crate) use acquisitions::{Acquisitions, Outcome, Standing};
+pub(crate) use acquisitions::{Acquisitions, Cleanup, Outcome, Standing};
 pub(crate) use gate::{Ask, Gate, Unconfirmed};
 pub(crate) use hold_state::{Evidence, HoldState};
 pub(crate) use outages::Outages;

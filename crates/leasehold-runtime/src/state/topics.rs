@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use super::schedule::{Job, Run, Schedule};
+use crate::backend::Failure;
 use crate::clock::{Backoff, Moment, now};
 use crate::error::BackendError;
 use crate::mutex::Mutex;
@@ -177,19 +178,14 @@ impl Topics {
         left
     }
 
-    /// A look failed. If it was `refused`, that ends the waits that it was sent for.
-    pub(crate) fn look_failed(
-        &self,
-        due: &DueLook,
-        error: &BackendError,
-        refused: bool,
-    ) -> Option<Registration> {
+    /// A look failed. A failure that will not pass ends the waits that it was sent for.
+    pub(crate) fn look_failed(&self, due: &DueLook, failure: &Failure) -> Option<Registration> {
         let mut table = self.table.lock();
         let entry = table.entry_of(&due.registration)?;
-        entry.failure = Some(error.clone());
+        entry.failure = Some(failure.error.clone());
         let over = entry.take(
-            |waiter| refused && waiter.since < due.number,
-            |_| Err(WaitError::Backend(error.clone())),
+            |waiter| !failure.transient && waiter.since < due.number,
+            |_| Err(WaitError::Backend(failure.error.clone())),
         );
         let left = self.finish_look(&mut table, due, None);
         drop(table);

@@ -43,7 +43,7 @@ impl Acquiring {
         if let Ok(Some(token)) = acquired {
             self.span.granted(token);
         }
-        self.outcome = outcome(acquired.map(|token| token.is_some()));
+        self.outcome = outcome(acquired);
     }
 }
 
@@ -57,10 +57,10 @@ impl Drop for Acquiring {
 
 const BUSY: &str = "busy";
 
-fn outcome(acquired: Result<bool, &AcquireError>) -> &'static str {
+fn outcome(acquired: Result<Option<FencingToken>, &AcquireError>) -> &'static str {
     match acquired {
-        Ok(true) => "acquired",
-        Ok(false) => BUSY,
+        Ok(Some(_)) => "acquired",
+        Ok(None) => BUSY,
         Err(AcquireError::TimedOut { .. }) => "timed_out",
         Err(AcquireError::Saturated { .. }) => "saturated",
         Err(AcquireError::Quarantined { .. }) => "quarantined",

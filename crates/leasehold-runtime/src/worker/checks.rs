@@ -1,17 +1,19 @@
 //! Checks: the session asks the server about all of its waiters for one lock at once, so no waiter depends on a message
 //! (I11). A check also shows that they are alive, and lets the server grant a lock whose lease has ended.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use leasehold_lua::reply::{CheckAnswer, CheckReply};
-use leasehold_lua::{Call, Terms, fair};
+use leasehold_lua::{Call, Reply, Terms, fair};
 
 use super::grants::Grants;
 use super::polling::{FIRST_FEW, Front};
+use crate::backend::Failure;
 use crate::clock::{Moment, Sample, jittered, now};
-use crate::error::{AcquireError, BackendError, BackendErrorKind};
+use crate::error::{AcquireError, BackendError};
 use crate::handle::{Core, Task};
 use crate::plan::{Plan, Spec};
 use crate::state::{Run, Standing};
@@ -25,6 +27,9 @@ struct Seen {
     front: Option<Front>,
     /// The script saw no subscriber, so it will send no message.
     is_unheard: bool,
+    has_failed: bool,
+    /// When the next check is due.
+    due: Moment,
 }
 
 /// Asks for the waiters for one lock, and schedules their next check.
@@ -37,18 +42,11 @@ pub(super) async fn check(grants: Grants, key: Arc<[u8]>, run: Run) {
     }
     let mut seen = Seen::default();
     let Some(spec) = plans.first().map(|plan| plan.spec.clone()) else { return };
-    let mut next = Some(Moment::NEVER);
     for chunk in plans.chunks(LARGEST_CHECK) {
-        loop {
-            let (again, due) = check_chunk(&grants, &spec, chunk, &mut seen).await;
-            next = next.zip(due).map(|(one, other)| one.min(other));
-            if !again {
-                break;
-            }
-        }
+        while check_chunk(&grants, &spec, chunk, &mut seen).await.is_continue() {}
     }
     let hears = core.hears_of(&key);
-    match next {
+    match (!seen.has_failed).then_some(seen.due) {
         Some(next) if core.topology.is_mute_at(&key) || (hears && seen.is_unheard) => {
             let all_due = (!is_partial).then(|| next.min(now().plus(core.settings.check_every)));
             run.next_at(grants.pace.polled(&key, seen.front, all_due).min(next));
@@ -69,20 +67,20 @@ pub(super) async fn check(grants: Grants, key: Arc<[u8]>, run: Run) {
     }
 }
 
-/// Returns whether the script wants the same call again, and when the next check is due if it answered.
+/// Continues if the script wants the same call again.
 async fn check_chunk(
     grants: &Grants,
     spec: &Spec,
     plans: &[Arc<Plan>],
     seen: &mut Seen,
-) -> (bool, Option<Moment>) {
+) -> ControlFlow<()> {
     let core = &grants.core;
     let _turn = core.turn(spec.key()).await;
     // Choose the waiters after the pause. One that has left meanwhile would be put back into the queue, and the lock
     // would be granted to nobody (I9).
     let asked = core.acquisitions.asking(plans);
     if asked.is_empty() {
-        return (false, Some(Moment::NEVER));
+        return Break(());
     }
     core.counters.checks.fetch_add(1, Ordering::Relaxed);
     // The waiters of a session are absent together, so the longest time that one of them asks for applies to all.
@@ -93,46 +91,43 @@ async fn check_chunk(
     if !answer.as_ref().is_err_and(|failure| failure.may_have_run) {
         asked.iter().for_each(|(plan, _)| core.acquisitions.answered(plan.uuid()));
     }
-    let reply = match answer {
-        Ok(reply) => CheckReply::decode(&reply).map_err(BackendError::from),
+    let reply = match answer.and_then(|reply| read(&reply, asked.len())) {
+        Ok(reply) => reply,
         Err(failure) => {
             core.note_failure(&failure);
             // A refusal that will not pass ends the waits. Any other failure leads to another check.
-            if !failure.transient {
-                refuse_all(grants, &asked, &failure.error);
+            for (plan, _) in asked.iter().filter(|_| !failure.transient) {
+                let (name, source) = (plan.name().clone(), failure.error.clone());
+                grants.refuse(plan, true, AcquireError::Backend { name, source });
             }
-            return (false, None);
+            seen.has_failed = true;
+            return Break(());
         }
     };
-    let unreadable =
-        || BackendError::new(BackendErrorKind::Unsupported, "a check got too few replies");
-    let reply = reply
-        .and_then(|it| if it.answers.len() == asked.len() { Ok(it) } else { Err(unreadable()) });
-    match reply {
-        Ok(reply) => {
-            core.read_clock(spec.key(), Sample { sent, server_us: reply.now_us });
-            for ((plan, standing), answer) in asked.iter().zip(&reply.answers) {
-                if let CheckAnswer::Queued { ticket, position } = *answer {
-                    let own = (position, plan.uuid());
-                    seen.front = Some(seen.front.map_or(own, |front| front.min(own)));
-                    let new = Standing::new(ticket, reply.now_us, absent_ms);
-                    core.acquisitions.placed(plan.uuid(), standing.ticket, new);
-                }
-                settle(grants, plan, sent, answer);
-            }
-            if !reply.heard {
-                seen.is_unheard = true;
-                core.inbox_doubted.notify_waiters();
-            }
-            let shortest = asked.iter().map(|(plan, _)| plan.acquisition.lease_ms).min();
-            let check_ms = reply.check_ms.min(shortest.unwrap_or(u64::MAX));
-            (reply.again, Some(now().plus(pause(core, check_ms))))
+    core.read_clock(spec.key(), Sample { sent, server_us: reply.now_us });
+    for ((plan, standing), answer) in asked.iter().zip(&reply.answers) {
+        if let CheckAnswer::Queued { ticket, position } = *answer {
+            let own = (position, plan.uuid());
+            seen.front = Some(seen.front.map_or(own, |front| front.min(own)));
+            let new = Standing::new(ticket, reply.now_us, absent_ms);
+            core.acquisitions.placed(plan.uuid(), standing.ticket, new);
         }
-        Err(error) => {
-            refuse_all(grants, &asked, &error);
-            (false, Some(Moment::NEVER))
-        }
+        settle(grants, plan, sent, answer);
     }
+    if !reply.heard {
+        seen.is_unheard = true;
+        core.inbox_doubted.notify_waiters();
+    }
+    let check_ms =
+        asked.iter().map(|(plan, _)| plan.acquisition.lease_ms).fold(reply.check_ms, u64::min);
+    seen.due = seen.due.min(now().plus(pause(core, check_ms)));
+    if reply.again { Continue(()) } else { Break(()) }
+}
+
+fn read(reply: &Reply, count: usize) -> Result<CheckReply, Failure> {
+    let reply = CheckReply::decode(reply).map_err(Failure::unreadable)?;
+    let too_few = || Failure::unreadable(BackendError::unexpected("a check got too few replies"));
+    if reply.answers.len() == count { Ok(reply) } else { Err(too_few()) }
 }
 
 fn call_for(spec: &Spec, asked: &[(Arc<Plan>, Standing)], terms: Terms, absent_ms: u64) -> Call {
@@ -184,11 +179,4 @@ fn settle(grants: &Grants, plan: &Arc<Plan>, sent: Moment, answer: &CheckAnswer)
         CheckAnswer::TooManyEntries => AcquireError::TooManyEntries { name },
     };
     grants.refuse(plan, false, error);
-}
-
-fn refuse_all(grants: &Grants, asked: &[(Arc<Plan>, Standing)], error: &BackendError) {
-    for (plan, _) in asked {
-        let (name, source) = (plan.name().clone(), error.clone());
-        grants.refuse(plan, true, AcquireError::Backend { name, source });
-    }
 }

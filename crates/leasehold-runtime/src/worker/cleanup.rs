@@ -7,31 +7,42 @@ use tokio::time::timeout;
 
 use crate::clock::{Moment, now};
 use crate::event::Event;
-use crate::handle::{Cleanup, Core};
-use crate::ops::{Caller, loss_in, send};
-use crate::plan::Plan;
+use crate::handle::Core;
+use crate::ops::{Caller, Released, send};
+use crate::plan::{Calls, Plan};
+use crate::state::Cleanup;
 use crate::telemetry;
 
+/// Whether anything of an acquisition may be left on the server after its cleanup.
+pub(super) enum End {
+    /// The server has replied, or everything has expired.
+    Certain,
+    GivenUp,
+}
+
 /// Ends an acquisition. It tries until the server replies, or until everything has ended by itself. The wait for its
-/// turn counts towards that time, so an outage leaves nothing in memory for longer. Returns `false` if it has given up
-/// before that.
-pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, late: bool, cleanup: Cleanup) -> bool {
+/// turn counts towards that time, so an outage leaves nothing in memory for longer.
+pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, calls: Calls, cleanup: Cleanup) -> End {
     let until = ends_by_itself(&core, &plan, cleanup);
-    let (verdict, doubtful) = match timeout(until.left(), core.cleanup_turn(plan.spec.key())).await
-    {
+    let verdict = match timeout(until.left(), core.cleanup_turn(plan.spec.key())).await {
         // Boxed, because tens of thousands of cleanups may wait for their turns.
-        Ok(_turn) => Box::pin(ask(&core, &plan, late, cleanup, until)).await,
-        Err(_) => (None, false),
+        Ok(_turn) => Box::pin(ask(&core, &plan, calls, cleanup, until)).await,
+        Err(_) => None,
     };
     core.acquisitions.forget(plan.uuid());
-    mark!(
-        if cleanup == Cleanup::Cancel && matches!(verdict, Some(ReleaseReply::Released { .. })),
-        "a cancel met a grant"
-    );
-    if let Cleanup::ReleaseAndReport { doubtful: before } = cleanup {
-        report(&core, &plan, verdict.as_ref(), before || doubtful);
+    mark!(if cleanup == Cleanup::Cancel && verdict == Some(Released::Done), "a cancel met a grant");
+    if matches!(cleanup, Cleanup::ReleaseAndReport { .. }) {
+        let name = plan.name().clone();
+        match verdict.unwrap_or(Released::Unknown) {
+            Released::Done => {}
+            Released::Lost(reason) => {
+                telemetry::lost(&plan.spec, reason);
+                core.events.emit(&Event::Lost { name, reason });
+            }
+            Released::Unknown => core.events.emit(&Event::ReleaseUnknown { name }),
+        }
     }
-    verdict.is_some() || until.passed()
+    if verdict.is_some() || until.passed() { End::Certain } else { End::GivenUp }
 }
 
 /// A hold ends with its lease, or with its extension. A waiter ends with its deadline, and the grant that it may get
@@ -46,21 +57,20 @@ fn ends_by_itself(core: &Core, plan: &Plan, cleanup: Cleanup) -> Moment {
     plan.latest_end().map_or(end, |latest| latest.max(end))
 }
 
-/// Returns the server's first reply, and whether an earlier copy of the call got none.
+/// `None` if the server has not replied.
 async fn ask(
     core: &Core,
     plan: &Plan,
-    late: bool,
+    calls: Calls,
     cleanup: Cleanup,
     until: Moment,
-) -> (Option<ReleaseReply>, bool) {
-    let (mut verdict, mut doubtful) = (None, false);
+) -> Option<Released> {
+    let mut doubtful = cleanup == Cleanup::ReleaseAndReport { doubtful: true };
+    let mut verdict = None;
     // Only the first reply says what happened. A script that wants another call just has more waiters to grant to.
     loop {
-        let call = match cleanup {
-            Cleanup::Cancel => plan.cancel(late, core.terms()),
-            Cleanup::Release | Cleanup::ReleaseAndReport { .. } => plan.release(late, core.terms()),
-        };
+        let end = if cleanup == Cleanup::Cancel { Plan::cancel } else { Plan::release };
+        let call = end(plan, calls, core.terms());
         // A release says how much of a cool-down is left, so an outage must not make it old.
         let is_dated = cleanup != Cleanup::Cancel && !plan.options().hold_at_least.is_zero();
         let fresh_for = core.settings.timeouts.response;
@@ -68,31 +78,16 @@ async fn ask(
         let answer = match send(core, Caller::Worker, &call.into(), stale, || ()).await {
             Ok(answer) => answer,
             Err(failed) if stale.passed() && !until.passed() => {
-                doubtful |= verdict.is_none() && failed.doubtful;
+                doubtful |= failed.doubtful;
                 continue;
             }
             Err(_) => break,
         };
         let Ok(reply) = ReleaseReply::decode(&answer.reply) else { break };
-        let again = reply.again() && !until.passed();
-        doubtful |= verdict.is_none() && answer.doubtful;
-        verdict.get_or_insert(reply);
-        if !again {
+        verdict.get_or_insert(Released::of(&reply, doubtful || answer.doubtful));
+        if !reply.again() || until.passed() {
             break;
         }
     }
-    (verdict, doubtful)
-}
-
-/// I7: "not held" says nothing if an earlier copy may have released it.
-fn report(core: &Core, plan: &Plan, verdict: Option<&ReleaseReply>, doubtful: bool) {
-    let name = plan.name().clone();
-    match verdict.map(loss_in) {
-        Some(None) => {}
-        Some(Some(reason)) if !doubtful => {
-            telemetry::lost(&plan.spec, reason);
-            core.events.emit(&Event::Lost { name, reason });
-        }
-        Some(Some(_)) | None => core.events.emit(&Event::ReleaseUnknown { name }),
-    }
+    verdict
 }

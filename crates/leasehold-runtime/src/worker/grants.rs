@@ -11,11 +11,11 @@ use uuid::Uuid;
 use super::polling::Pace;
 use crate::clock::{Moment, Sample, now};
 use crate::error::{AcquireError, LostReason};
-use crate::handle::{Cleanup, Core, Task};
+use crate::handle::{Core, Task};
 use crate::ops::Renewed;
 use crate::options::whole_ms;
-use crate::plan::{News, Plan};
-use crate::state::{Job, Outcome};
+use crate::plan::{Calls, News, Plan};
+use crate::state::{Cleanup, Job, Outcome};
 
 /// The server's clock must have been read this recently to tell how old a grant is.
 const FRESH_SAMPLE: Duration = Duration::from_secs(10);
@@ -115,9 +115,9 @@ impl Grants {
     /// Ends a wait with an error. If the waiter `may_be_queued` still, it has to leave the queue, or the lock would be
     /// granted to nobody (I9).
     pub(super) fn refuse(&self, plan: &Arc<Plan>, may_be_queued: bool, error: AcquireError) {
-        let Some((waiter, late)) = self.core.acquisitions.refuse(plan.uuid()) else { return };
-        if may_be_queued || late {
-            self.give(Task::End { plan: plan.clone(), late, cleanup: Cleanup::Cancel });
+        let Some((waiter, calls)) = self.core.acquisitions.refuse(plan.uuid()) else { return };
+        if may_be_queued || calls == Calls::UnderWay {
+            self.give(Task::End { plan: plan.clone(), calls, cleanup: Cleanup::Cancel });
         } else {
             self.core.acquisitions.forget(plan.uuid());
         }

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 
 use super::checks::pause;
 use super::grants::Grants;
+use crate::backend::Failure;
 use crate::clock::now;
-use crate::error::BackendError;
 use crate::handle::{Core, Task};
 use crate::ops::{Caller, send};
 use crate::plan::Listener;
@@ -20,21 +20,20 @@ pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
     let call = topic.look(listener(core, &due.registration), core.terms());
     core.counters.looks.fetch_add(1, Ordering::Relaxed);
     let _turn = core.turn(&key).await;
-    let left = match core.background.call(&call, core.settings.timeouts.response).await {
-        Ok(reply) => match topic.read(&reply).and_then(|it| Ok((it, topic.outcomes(&reply)?))) {
-            Ok((look, outcomes)) => {
-                let usual = now().plus(pause(core, look.check_ms));
-                let next = match core.topology.is_mute_at(&key) {
-                    true => Some(grants.pace.polled(&key, None, Some(usual))),
-                    false => core.hears_of(&key).then_some(usual),
-                };
-                core.topics.looked(&due, look, &outcomes, next)
-            }
-            Err(error) => core.topics.look_failed(&due, &BackendError::from(error), true),
-        },
+    let reply = core.background.call(&call, core.settings.timeouts.response).await;
+    let read = |reply| topic.read(&reply).and_then(|look| Ok((look, topic.outcomes(&reply)?)));
+    let left = match reply.and_then(|reply| read(reply).map_err(Failure::unreadable)) {
+        Ok((look, outcomes)) => {
+            let usual = now().plus(pause(core, look.check_ms));
+            let next = match core.topology.is_mute_at(&key) {
+                true => Some(grants.pace.polled(&key, None, Some(usual))),
+                false => core.hears_of(&key).then_some(usual),
+            };
+            core.topics.looked(&due, look, &outcomes, next)
+        }
         Err(failure) => {
             core.note_failure(&failure);
-            core.topics.look_failed(&due, &failure.error, !failure.transient)
+            core.topics.look_failed(&due, &failure)
         }
     };
     if let Some(registration) = left {

@@ -7,9 +7,10 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::sync::{mpsc, oneshot};
 
+use super::cleanup::End;
 use super::{JoinSet, checks, cleanup, confirmations, grants, inboxes, looks, renewals};
 use crate::error::{ConnectError, ShutdownError};
-use crate::handle::{Cleanup, Core, Task};
+use crate::handle::{Core, Task};
 use crate::state::{Job, Run};
 
 /// Starts the worker. It reports to `ready` whether the session is open.
@@ -42,12 +43,12 @@ struct Worker {
     grants: grants::Grants,
     /// Renewals, and calls for waiters.
     running: JoinSet<()>,
-    /// Each task ends an acquisition, and returns whether the server has confirmed it.
-    cleanups: JoinSet<bool>,
+    /// Each task ends an acquisition.
+    cleanups: JoinSet<End>,
     /// Tasks for others. They are aborted when the worker stops.
     background: JoinSet<()>,
-    /// How many cleanups ended without a confirmation during a shutdown.
-    unconfirmed: usize,
+    /// How many cleanups have given up during a shutdown.
+    given_up: usize,
 }
 
 async fn run(
@@ -80,7 +81,7 @@ async fn work(
         running: JoinSet::new(),
         cleanups: JoinSet::new(),
         background: JoinSet::new(),
-        unconfirmed: 0,
+        given_up: 0,
     };
     match worker.serve(tasks).await {
         Some((within, done)) => worker.shut_down(tasks, within, done).await,
@@ -117,8 +118,8 @@ impl Worker {
     fn start(&mut self, task: Task) -> Option<ShutdownWaiter> {
         let core = self.core.clone();
         match task {
-            Task::End { plan, late, cleanup } => {
-                self.cleanups.spawn(cleanup::end(core, plan, late, cleanup));
+            Task::End { plan, calls, cleanup } => {
+                self.cleanups.spawn(cleanup::end(core, plan, calls, cleanup));
             }
             Task::Leave(registration) => {
                 self.running.spawn(looks::leave(core, registration));
@@ -155,7 +156,7 @@ impl Worker {
         }
     }
 
-    /// I20: ends everything, in at most `within`. What is not confirmed by then ends with its lease.
+    /// I20: ends everything, in at most `within`. What is not answered by then ends with its lease.
     async fn shut_down(
         &mut self,
         tasks: &mut mpsc::UnboundedReceiver<Task>,
@@ -165,16 +166,15 @@ impl Worker {
         // The background tasks end first, so that none of them acquires anything any more.
         self.background.shutdown().await;
         let core = self.core.clone();
-        for (plan, late, was_held) in core.acquisitions.close() {
-            let cleanup = if was_held { Cleanup::Release } else { Cleanup::Cancel };
-            self.start(Task::End { plan, late, cleanup });
+        for (plan, calls, cleanup) in core.acquisitions.close() {
+            self.start(Task::End { plan, calls, cleanup });
         }
         for registration in core.topics.close() {
             self.start(Task::Leave(registration));
         }
         let mut waiting = vec![done];
         drop(tokio::time::timeout(within, self.finish(tasks, &mut waiting)).await);
-        let unanswered = self.unconfirmed + core.acquisitions.len();
+        let unanswered = self.given_up + core.acquisitions.len();
         core.acquisitions.abandon(); // Work that has not stopped by now keeps its lock until the lease ends.
         while let Ok(task) = tasks.try_recv() {
             if let Task::Shutdown { done, .. } = task {
@@ -201,8 +201,8 @@ impl Worker {
                 biased;
                 Some(task) = tasks.recv() => task,
                 Some(task) = self.own.recv() => task,
-                Some(confirmed) = self.cleanups.join_next() => {
-                    self.unconfirmed += usize::from(!confirmed.unwrap_or(false));
+                Some(end) = self.cleanups.join_next() => {
+                    self.given_up += usize::from(!matches!(end, Ok(End::Certain)));
                     continue;
                 }
                 Some(_) = self.running.join_next() => continue,

@@ -91,8 +91,8 @@ pub(super) async fn hand_over(examined: Examined<'_>) -> Result<Verdict, Backend
     let handed_over = pass_on(examined, &keys, &inbox).await;
     examined.remove(&keys).await;
     match handed_over {
-        Ok(true) => {}
-        Ok(false) => return Ok((Problem, "a released lock does not go to its waiter".into())),
+        Ok(check) if matches!(check.answers[..], [CheckAnswer::Taken { .. }]) => {}
+        Ok(_) => return Ok((Problem, "a released lock does not go to its waiter".into())),
         Err(error) => return Ok((Problem, format!("a hand-over fails: {}", refusal(error)?))),
     }
     if let Some(why) = mute {
@@ -110,8 +110,12 @@ pub(super) async fn hand_over(examined: Examined<'_>) -> Result<Verdict, Backend
     subscribers(examined).await
 }
 
-/// Returns whether the waiter holds the lock after the release.
-async fn pass_on(examined: Examined<'_>, keys: &Keys, inbox: &[u8]) -> Result<bool, BackendError> {
+/// Returns what a check says about the waiter after the release.
+async fn pass_on(
+    examined: Examined<'_>,
+    keys: &Keys,
+    inbox: &[u8],
+) -> Result<CheckReply, BackendError> {
     let (terms, held, waiting) = (examined.core.terms(), new_id(inbox), new_id(inbox));
     let waiter = Acquisition { owner: "another", ..acquisition(&waiting) };
     for each in [acquisition(&held), waiter] {
@@ -122,7 +126,7 @@ async fn pass_on(examined: Examined<'_>, keys: &Keys, inbox: &[u8]) -> Result<bo
     examined.call(&VERBS.release(keys, &held, false, 0, terms)).await?;
     let checked = examined.call(&VERBS.check(keys, None, [(waiter, 0)], terms)).await?;
     examined.call(&VERBS.release(keys, &waiting, false, 0, terms)).await?;
-    Ok(matches!(CheckReply::decode(&checked)?.answers[..], [CheckAnswer::Taken { .. }]))
+    Ok(CheckReply::decode(&checked)?)
 }
 
 /// Scripts recognise a crashed waiter by its missing subscription. They ignore a refusal, so no trial shows it.
