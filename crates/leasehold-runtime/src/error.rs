@@ -156,6 +156,14 @@ impl AcquireError {
         matches!(self, Self::ValidityTooShort { .. } | Self::Quarantined { .. })
     }
 
+    /// A hold was lost before its caller got the guard.
+    pub(crate) fn lost(name: Name, reason: LostReason) -> Self {
+        if reason == LostReason::Shutdown {
+            return Self::Closed { name };
+        }
+        Self::ValidityTooShort { name, remaining: Duration::ZERO }
+    }
+
     /// The lock was busy, and the server was not asked for details.
     pub(crate) fn busy(name: Name, waited: Duration) -> Self {
         Self::TimedOut {

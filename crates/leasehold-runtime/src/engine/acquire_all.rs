@@ -11,14 +11,15 @@ use leasehold_lua::multi::{self, Element, MultiReply};
 
 use super::budget::{Allowance, Budget, UNLIMITED};
 use super::bundle::Bundle;
-use super::fixed::restart_lease;
 use super::request::Request;
 use crate::clock::{Sample, now, sleep_until};
 use crate::config_error::ConfigError;
-use crate::error::{AcquireError, BackendErrorKind, LostReason};
+use crate::error::{AcquireError, BackendErrorKind};
 use crate::guard::{Any, LostFuture, Mode};
 use crate::handle::SessionHandle;
-use crate::ops::{Answer, Hold, InFlight, Reply, Wait, admit, attending, pause_after, replicated};
+use crate::ops::{
+    Answer, Hold, InFlight, Reply, Wait, admit, attending, pause_after, replicated, restart_lease,
+};
 use crate::plan::{Plan, Spec};
 use crate::session::Session;
 use crate::state::Cleanup;
@@ -183,7 +184,7 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
         let acquired = tokio::select! {
             biased;
             acquired = attending(&holds, acquiring) => acquired,
-            reason = lost => return Err(lost_meanwhile(name.clone(), reason)),
+            reason = lost => return Err(AcquireError::lost(name.clone(), reason)),
         };
         let refusal = refusal.take();
         let too_late =
@@ -235,13 +236,6 @@ async fn bundle(holds: Vec<Hold>, allowance: Allowance) -> Result<Bundle, Acquir
 pub(super) fn is_silence(error: &AcquireError) -> bool {
     let AcquireError::Backend { source, .. } = error else { return false };
     source.kind() == BackendErrorKind::Unreachable
-}
-
-fn lost_meanwhile(name: crate::Name, reason: LostReason) -> AcquireError {
-    if reason == LostReason::Shutdown {
-        return AcquireError::Closed { name };
-    }
-    AcquireError::ValidityTooShort { name, remaining: Duration::ZERO }
 }
 
 /// The first member, if one call can acquire all.

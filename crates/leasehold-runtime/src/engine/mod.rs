@@ -12,7 +12,6 @@ mod budget;
 mod bundle;
 mod bypass;
 mod exchange;
-mod fixed;
 mod inspect;
 mod passing;
 mod quorum;

@@ -13,12 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::budget::OVERTIME;
-use super::fixed::restart_lease;
 use super::request::Request;
 use crate::clock::{Moment, now, sleep_until};
 use crate::error::{AcquireError, BackendError, Lost, ReleaseError};
 use crate::guard::{Exclusive, Guard, while_held};
-use crate::ops::{SHORTEST_WAIT, check_runtime, not_admitted};
+use crate::ops::{SHORTEST_WAIT, check_runtime, not_admitted, restart_lease};
 use crate::state::HoldState;
 use crate::token::FencingToken;
 

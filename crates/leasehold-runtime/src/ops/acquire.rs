@@ -6,9 +6,10 @@ use std::time::Duration;
 use leasehold_lua::Mode;
 use leasehold_lua::reply::{AcquireReply, ReleaseReply};
 
-use super::admit::{admit, pause_after, sit_out};
+use super::extend::lengthen;
 use super::hold::Hold;
 use super::in_flight::{Granted, InFlight, Reply};
+use super::quarantine::{admit, pause_after, sit_out};
 use super::replicate::replicated;
 use super::send::Answer;
 use super::wait::{SHORTEST_WAIT, Wait};
@@ -68,9 +69,7 @@ pub(crate) async fn acquire(
             return Err(error);
         }
         if let Some(pause) = pause {
-            let name = hold.state.plan.name().clone();
-            drop(hold);
-            error = Box::pin(sit_out(&session.core, &name, error, pause, wait.until)).await;
+            error = Box::pin(sit_out(hold, error, pause, wait.until)).await;
         }
         if wait.until.left() < SHORTEST_WAIT {
             return Err(error);
@@ -225,7 +224,7 @@ async fn check_usable(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
         Box::pin(admit(hold, wait)).await?;
     } else if hold.is_short(Duration::ZERO) {
         // Nobody renews a fixed lease, so a grant with the short grant lease gets its full length here.
-        Box::pin(hold.lengthen(wait.until.left().max(LEAVING))).await?;
+        Box::pin(lengthen(hold, wait.until.left().max(LEAVING))).await?;
     }
     if hold.state.plan.options().replicas.is_some() {
         Box::pin(replicated(hold)).await?;

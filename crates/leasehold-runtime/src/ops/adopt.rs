@@ -6,10 +6,9 @@ use std::time::Duration;
 use leasehold_lua::reply::AdoptReply;
 use leasehold_lua::{Acquisition, Call, Keys, Terms};
 
-use super::admit::admit_successor;
 use super::hold::Hold;
 use super::in_flight::{InFlight, Reply};
-use super::marker::check_gate;
+use super::quarantine::{admit_successor, check_gate};
 use crate::clock::now;
 use crate::error::{AdoptError, BackendError, Lost, LostReason};
 use crate::handle::SessionHandle;

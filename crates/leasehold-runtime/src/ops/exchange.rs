@@ -6,11 +6,10 @@ use std::sync::Arc;
 use leasehold_lua::reply::{ExchangeReply, ReleaseReply};
 use leasehold_lua::{Acquisition, Call, Keys, Terms};
 
-use super::admit::admit_successor;
 use super::extend::extend;
 use super::hold::Hold;
 use super::in_flight::{InFlight, Reply};
-use super::marker::check_gate;
+use super::quarantine::{admit_successor, check_gate};
 use crate::error::{BackendError, Lost, LostReason};
 use crate::plan::Plan;
 use crate::state::{Cleanup, Evidence};

@@ -1,13 +1,15 @@
-//! Extending a lease on the holder's request.
+//! Lengthening a lease at once: with a plain renewal, or with a confirmation if there is a quarantine.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::confirm::confirm;
+use super::hold::Hold;
+use super::quarantine::await_majority;
 use super::renewed::Renewed;
+use super::replicate::replicated;
 use super::send::{Caller, send};
 use crate::clock::now;
-use crate::error::{BackendError, ExtendError};
+use crate::error::{AcquireError, BackendError, ExtendError};
 use crate::handle::SessionHandle;
 use crate::options::{validate_lease, whole_ms};
 use crate::state::{HoldState, Unconfirmed};
@@ -26,7 +28,7 @@ pub(crate) async fn extend(
     let until = state.deadline().min(now().plus(core.settings.timeouts.response));
     state.plan.may_end_at(until.plus(lease));
     if let Some(gate) = &core.gate {
-        let confirmed = Box::pin(confirm(gate, state, lease, false, until)).await;
+        let confirmed = Box::pin(await_majority(gate, state, lease, false, until)).await;
         return match (state.lost(), confirmed) {
             (Some(reason), _) => Err(state.loss(reason).into()),
             (None, Ok(())) => Ok(()),
@@ -46,6 +48,34 @@ pub(crate) async fn extend(
         (Renewed::Failed(failure), None) => {
             Err(not_extended(state, failure.error, answer.doubtful))
         }
+    }
+}
+
+/// Gives the lease of a new hold its full length, waiting up to `within` for the reply. A loss is no error here:
+/// check the validity next.
+pub(super) async fn lengthen(hold: &Hold, within: Duration) -> Result<(), AcquireError> {
+    let source = tokio::select! {
+        biased;
+        () = hold.state.ended.cancelled() => return Ok(()),
+        extended = extend(&hold.session, &hold.state, hold.lease()) => match extended {
+            Ok(()) | Err(ExtendError::Lost(_)) => return Ok(()),
+            Err(ExtendError::Config(error)) => return Err(error.into()),
+            Err(ExtendError::Unknown { source, .. } | ExtendError::Backend { source, .. }) => source,
+        },
+        () = tokio::time::sleep(within) => BackendError::timed_out(),
+    };
+    Err(AcquireError::Backend { name: hold.state.plan.name().clone(), source })
+}
+
+/// Gives a fixed lease its full length again, because it counts from when the caller gets the guard. Waits up to
+/// `within` for the reply. Replicas that had to acknowledge the grant have to acknowledge this too, within their limit.
+pub(crate) async fn restart_lease(hold: &Hold, within: Duration) -> Result<(), AcquireError> {
+    // With a quarantine, only its own confirmations lengthen a lease.
+    match hold.state.plan.options().replicas.filter(|_| hold.session.core.gate.is_none()) {
+        // This renews the lease, and then the wait for the replicas uses up a part of it.
+        Some(replicas) if hold.is_short(replicas.within) => Box::pin(replicated(hold)).await,
+        None if hold.is_short(Duration::ZERO) => Box::pin(lengthen(hold, within)).await,
+        Some(_) | None => Ok(()),
     }
 }
 

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::extend::extend;
 use crate::clock::{Backoff, Moment, now, sleep_until};
-use crate::error::{AcquireError, BackendError, ExtendError, Lost, LostReason};
+use crate::error::{AcquireError, Lost, LostReason};
 use crate::handle::SessionHandle;
 use crate::owner::Owner;
 use crate::plan::Calls;
@@ -49,7 +48,7 @@ impl Hold {
         self
     }
 
-    fn lease(&self) -> Duration {
+    pub(super) fn lease(&self) -> Duration {
         self.state.plan.options().lease
     }
 
@@ -78,22 +77,6 @@ impl Hold {
     /// Whether the lease is fixed, and more than a tenth of it has passed, apart from the time `spent` on purpose.
     pub(crate) fn is_short(&self, spent: Duration) -> bool {
         !self.state.plan.options().renewed && self.state.remaining() + spent < self.lease() * 9 / 10
-    }
-
-    /// Gives the lease its full length, waiting up to `within` for the reply. A loss is no error here: check the
-    /// validity next.
-    pub(crate) async fn lengthen(&self, within: Duration) -> Result<(), AcquireError> {
-        let source = tokio::select! {
-            biased;
-            () = self.state.ended.cancelled() => return Ok(()),
-            extended = extend(&self.session, &self.state, self.lease()) => match extended {
-                Ok(()) | Err(ExtendError::Lost(_)) => return Ok(()),
-                Err(ExtendError::Config(error)) => return Err(error.into()),
-                Err(ExtendError::Unknown { source, .. } | ExtendError::Backend { source, .. }) => source,
-            },
-            () = tokio::time::sleep(within) => BackendError::timed_out(),
-        };
-        Err(AcquireError::Backend { name: self.state.plan.name().clone(), source })
     }
 
     /// The hold goes into a guard. From now on a loss is reported, and `hold_at_least` and `hold_at_most` count. The

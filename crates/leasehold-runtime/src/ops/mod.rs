@@ -2,14 +2,12 @@
 //! in flight, a hold, and the operations built on these.
 
 mod acquire;
-mod admit;
 mod adopt;
-mod confirm;
 mod exchange;
 mod extend;
 mod hold;
 mod in_flight;
-mod marker;
+mod quarantine;
 mod release;
 mod renewed;
 mod replicate;
@@ -18,13 +16,14 @@ mod unawaited;
 mod wait;
 
 pub(crate) use acquire::{Entered, acquire, enter};
-pub(crate) use admit::{admit, not_admitted, pause_after};
 pub(crate) use adopt::adopt;
 pub(crate) use exchange::{NotExchanged, exchange};
-pub(crate) use extend::extend;
+pub(crate) use extend::{extend, restart_lease};
 pub(crate) use hold::{Hold, attending};
 pub(crate) use in_flight::{InFlight, Reply};
-pub(crate) use marker::{Shown, left_at, look, show};
+pub(crate) use quarantine::{
+    Replies, admit, left_at, not_admitted, pause_after, read_marker, send_pipeline,
+};
 pub(crate) use release::{Released, release};
 pub(crate) use renewed::Renewed;
 pub(crate) use replicate::replicated;

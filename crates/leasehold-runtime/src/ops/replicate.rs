@@ -4,11 +4,13 @@ use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::oneshot;
+
 use super::hold::{Hold, attending};
 use super::renewed::Renewed;
 use crate::backend::{Failure, Router, Timeouts};
 use crate::clock::{Backoff, now, sleep_until};
-use crate::error::{AcquireError, LostReason};
+use crate::error::AcquireError;
 use crate::handle::{Core, Task};
 use crate::options::{Replicas, whole_ms};
 use crate::state::{Confirmations, Confirmed, Request};
@@ -22,14 +24,7 @@ pub(crate) async fn replicated(hold: &Hold) -> Result<(), AcquireError> {
         () = state.ended.cancelled() => {}
         confirmed = attending(slice::from_ref(hold), confirm(hold, wanted)) => confirmed?,
     }
-    if state.is_held() {
-        return Ok(());
-    }
-    let name = state.plan.name().clone();
-    Err(match state.known_loss() {
-        Some(LostReason::Shutdown) => AcquireError::Closed { name },
-        _ => AcquireError::ValidityTooShort { name, remaining: Duration::ZERO },
-    })
+    state.lost().map_or(Ok(()), |reason| Err(AcquireError::lost(state.plan.name().clone(), reason)))
 }
 
 /// Returns `Ok` also if the hold is lost. This takes two round trips: a renewal, because `WAIT` needs something that
@@ -46,7 +41,13 @@ async fn confirm(hold: &Hold, wanted: Replicas) -> Result<(), AcquireError> {
     let mut pauses = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
     let (mut left, name) = (Duration::ZERO, state.plan.name().clone());
     loop {
-        let failure = match ask(&confirmations, hold, left).await {
+        // The worker asks the server, so that no caller depends on another one being polled. This takes two exchanges
+        // at most, each with its timeout: the one that is under way, and the next one.
+        let (reply, replied) = oneshot::channel();
+        confirmations.waiting.lock().push(Request { state: state.clone(), left, reply });
+        hold.session.give(Task::Run(Box::pin(serve(core.clone(), confirmations.clone()))));
+        // Only a shutdown ends the worker's task early, and that ends the hold too.
+        let failure = match replied.await.unwrap_or_else(|_| Err(Failure::timed_out())) {
             Ok(Confirmed::By(acknowledged)) if acknowledged < u64::from(wanted.count) => {
                 let wanted = wanted.count;
                 return Err(AcquireError::NotReplicated { name, wanted, acknowledged });
@@ -66,22 +67,8 @@ async fn confirm(hold: &Hold, wanted: Replicas) -> Result<(), AcquireError> {
     }
 }
 
-/// The worker asks the server, so that no caller depends on another one being polled. This takes two exchanges at most,
-/// each with its timeout: the one that is under way, and the next one.
-async fn ask(
-    confirmations: &Arc<Confirmations>,
-    hold: &Hold,
-    left: Duration,
-) -> Result<Confirmed, Failure> {
-    let reply = confirmations.join(hold.state.clone(), left);
-    let (core, confirmations) = (hold.session.core.clone(), confirmations.clone());
-    hold.session.give(Task::Run(Box::pin(async move { serve(&core, &confirmations).await })));
-    // Only a shutdown ends the worker's task early, and that ends the hold too.
-    reply.await.unwrap_or_else(|_| Err(Failure::timed_out()))
-}
-
 /// The task that gets the turn asks for everybody who waits.
-async fn serve(core: &Core, confirmations: &Confirmations) {
+async fn serve(core: Arc<Core>, confirmations: Arc<Confirmations>) {
     let _turn = confirmations.turn.lock().await;
     let (batch, wanted) = (confirmations.take_waiting(), confirmations.wanted);
     if batch.is_empty() {
@@ -96,7 +83,7 @@ async fn serve(core: &Core, confirmations: &Confirmations) {
     for ((request, asked_ms), reply) in batch.into_iter().zip(lease_ms).zip(replies) {
         let (state, lease) = (&request.state, request.state.plan.options().lease);
         let renewed = reply.map_or_else(Renewed::Failed, |reply| Renewed::one(&reply));
-        let confirmed = match renewed.apply(core, state, sent, lease) {
+        let confirmed = match renewed.apply(&core, state, sent, lease) {
             Renewed::Held { left_ms, .. } if left_ms <= asked_ms => Ok(Confirmed::By(replicas)),
             Renewed::Held { left_ms, .. } => {
                 Ok(Confirmed::Unwritten(Duration::from_millis(left_ms)))

@@ -17,7 +17,7 @@ use crate::config_error::ConfigError;
 use crate::error::{BackendError, BackendErrorKind, ConnectError};
 use crate::event::{Event, Events};
 use crate::handle::{Core, SessionHandle, Settings};
-use crate::ops::{check_runtime, look};
+use crate::ops::{check_runtime, read_marker};
 use crate::options::Quarantine;
 use crate::plan::Identity;
 use crate::worker;
@@ -362,7 +362,7 @@ impl SessionBuilder {
         }
         // This also begins the quarantine of a new server. Trouble that passes is left to the acquires.
         if let Some(gate) = &core.gate
-            && let Err(failure) = Box::pin(look(&core, gate, false)).await
+            && let Err(failure) = Box::pin(read_marker(&core, gate, false)).await
             && !failure.transient
         {
             return Err(connect(failure));

@@ -44,6 +44,7 @@ pub(crate) struct Ask {
 }
 
 /// Why the deadline of a hold has not moved.
+#[derive(Clone)]
 pub(crate) enum Unconfirmed {
     /// The hold has ended.
     Gone,

@@ -40,7 +40,7 @@ pub(crate) struct Confirmations {
     pub(crate) router: Router,
     /// The task that has the turn asks for all that wait.
     pub(crate) turn: tokio::sync::Mutex<()>,
-    waiting: Mutex<Vec<Request>>,
+    pub(crate) waiting: Mutex<Vec<Request>>,
 }
 
 pub(crate) struct Request {
@@ -60,16 +60,6 @@ pub(crate) enum Confirmed {
 }
 
 impl Confirmations {
-    pub(crate) fn join(
-        &self,
-        state: Arc<HoldState>,
-        left: Duration,
-    ) -> oneshot::Receiver<Result<Confirmed, Failure>> {
-        let (reply, receiver) = oneshot::channel();
-        self.waiting.lock().push(Request { state, left, reply });
-        receiver
-    }
-
     /// Everybody who waits now. One `WAIT` serves all of them.
     pub(crate) fn take_waiting(&self) -> Vec<Request> {
         let waiting = std::mem::take(&mut *self.waiting.lock());

@@ -10,7 +10,7 @@ use super::renewals::LARGEST_BATCH;
 use crate::backend::Failure;
 use crate::clock::{Moment, now};
 use crate::handle::Core;
-use crate::ops::{Renewed, Shown, left_at, show};
+use crate::ops::{Renewed, Replies, left_at, send_pipeline};
 use crate::options::whole_ms;
 use crate::state::{Ask, Evidence, Gate, Unconfirmed};
 
@@ -44,30 +44,26 @@ async fn confirm(core: &Core, gate: &Gate, asks: Vec<Ask>) {
     let (calls, groups) = sort_into_calls(gate, asks);
     core.counters.renewals.fetch_add(calls.len() as u64, Ordering::Relaxed);
     let sent = now();
-    let shown = show(core, gate, calls, within, wait).await;
+    let replies = send_pipeline(core, gate, calls, within, wait).await;
     let acknowledged =
-        shown.as_ref().ok().and_then(|shown| shown.replicas).filter(|_| !groups.is_empty());
+        replies.as_ref().ok().and_then(|replies| replies.replicas).filter(|_| !groups.is_empty());
     let too_few = acknowledged.filter(|count| *count < gate.quarantine.replicas().into());
     gate.saw_replicas(too_few);
     if too_few.is_some() {
         core.topology.doubt(); // The replicas may follow another server by now.
     }
-    // A caller that has given up receives no verdict.
-    let shown = match shown {
-        Ok(shown) => shown,
-        Err(failure) => {
-            let fail = |ask: Ask| drop(ask.reply.send(Err(Unconfirmed::Failed(failure.clone()))));
-            return groups.into_iter().flatten().for_each(fail);
-        }
-    };
     for (at, group) in groups.into_iter().enumerate() {
-        let (at_us, answers) =
-            Renewed::all(shown.renewals.get(at).unwrap_or(&Reply::Nil), group.len());
-        let confirmation = Confirmation { core, gate, shown: &shown, sent, at_us };
-        for (ask, answer) in group.into_iter().zip(answers) {
-            let verdict = confirmation.settle(&ask, answer);
-            drop(ask.reply.send(verdict));
-        }
+        let verdicts = match &replies {
+            Ok(replies) => {
+                let reply = replies.renewals.get(at).unwrap_or(&Reply::Nil);
+                let (at_us, answers) = Renewed::all(reply, group.len());
+                let confirmation = Confirmation { core, gate, replies, sent, at_us };
+                group.iter().zip(answers).map(|(ask, it)| confirmation.settle(ask, it)).collect()
+            }
+            Err(failure) => vec![Err(Unconfirmed::Failed(failure.clone())); group.len()],
+        };
+        // A caller may have given up.
+        group.into_iter().zip(verdicts).for_each(|(ask, verdict)| drop(ask.reply.send(verdict)));
     }
 }
 
@@ -97,7 +93,7 @@ fn sort_into_calls(gate: &Gate, mut asks: Vec<Ask>) -> (Vec<Call>, Vec<Vec<Ask>>
 struct Confirmation<'a> {
     core: &'a Core,
     gate: &'a Gate,
-    shown: &'a Shown,
+    replies: &'a Replies,
     sent: Moment,
     at_us: u64,
 }
@@ -113,13 +109,13 @@ impl Confirmation<'_> {
             }
             Renewed::Failed(failure) => return Err(Unconfirmed::Failed(failure)),
         };
-        let left = left_at(quarantine, self.shown.marker, self.at_us);
+        let left = left_at(quarantine, self.replies.marker, self.at_us);
         if ask.is_new && !left.is_zero() {
             return Err(Unconfirmed::Young(left));
         }
         // Without a marker nothing was written, but now there is one.
         let replicas =
-            self.shown.replicas.ok_or_else(|| Unconfirmed::Failed(Failure::timed_out()))?;
+            self.replies.replicas.ok_or_else(|| Unconfirmed::Failed(Failure::timed_out()))?;
         if replicas < quarantine.replicas().into() {
             return Err(Unconfirmed::TooFew(replicas));
         }

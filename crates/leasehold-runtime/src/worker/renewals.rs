@@ -85,7 +85,7 @@ pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
         is_held
     });
     if let Some(gate) = &core.gate {
-        return drop(join_all(batch.iter().map(|renewal| confirm(&core, gate, renewal))).await);
+        return drop(join_all(batch.iter().map(|it| renew_at_gate(&core, gate, it))).await);
     }
     match send(&core, &batch, Plan::renew).await {
         Ok(()) => {}
@@ -104,7 +104,7 @@ pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
 }
 
 /// I24: with a quarantine, only a confirmation counts as a renewal.
-async fn confirm(core: &Core, gate: &Gate, renewal: &Renewal) {
+async fn renew_at_gate(core: &Core, gate: &Gate, renewal: &Renewal) {
     let Renewal { state, run } = renewal;
     let (asked, lease) = (now(), state.plan.options().lease);
     let confirmed = tokio::select! {
