@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_runtime::ConfigError;
 #[cfg(feature = "serde")]
-use leasehold_runtime::written;
+use leasehold_runtime::written as serde_formats;
 
 const MS: Duration = Duration::from_millis(1);
 const LONGEST: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -27,9 +27,9 @@ const LONGEST: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 #[cfg_attr(feature = "serde", serde(default, deny_unknown_fields))]
 #[must_use]
 pub struct LatchOptions {
-    #[cfg_attr(feature = "serde", serde(with = "written::duration"))]
+    #[cfg_attr(feature = "serde", serde(with = "serde_formats::duration"))]
     expires_after: Duration,
-    #[cfg_attr(feature = "serde", serde(with = "written::wait"))]
+    #[cfg_attr(feature = "serde", serde(with = "serde_formats::wait"))]
     pub(crate) max_wait: Option<Duration>,
     #[cfg_attr(feature = "serde", serde(rename = "allow_empty"))]
     pub(crate) allows_empty: bool,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_runtime::engine::{Nodes, Quorum};
 #[cfg(feature = "serde")]
-use leasehold_runtime::written;
+use leasehold_runtime::written as serde_formats;
 use leasehold_runtime::{AcquireError, ConfigError, LockOptions, Name, Session};
 
 use crate::quorum_guard::QuorumGuard;
@@ -161,10 +161,10 @@ pub struct QuorumOptions {
     each: LockOptions,
     #[cfg_attr(
         feature = "serde",
-        serde(with = "written::optional", skip_serializing_if = "Option::is_none")
+        serde(with = "serde_formats::optional", skip_serializing_if = "Option::is_none")
     )]
     node_timeout: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(with = "written::duration"))]
+    #[cfg_attr(feature = "serde", serde(with = "serde_formats::duration"))]
     max_wait: Duration,
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
     retries: Option<u32>,

@@ -88,11 +88,11 @@ pub(crate) async fn sleep_until(moment: Moment) {
     tokio::time::sleep(moment.left()).await;
 }
 
-/// Sleeps until a moment of this clock, but for a second at most. A caller that looks at the clock and sleeps again
+/// Sleeps until a moment of this clock, but for a second at most. A caller that reads the clock and sleeps again
 /// notices a suspend of the machine within that second.
 pub(crate) async fn sleep_towards(moment: Moment) {
-    let next_look = now().plus(Duration::from_secs(1));
-    sleep_until(if moment == Moment::NEVER { moment } else { moment.min(next_look) }).await;
+    let latest = now().plus(Duration::from_secs(1));
+    sleep_until(if moment == Moment::NEVER { moment } else { moment.min(latest) }).await;
 }
 
 /// How much faster than the server's the local clock may seem to run.
@@ -172,7 +172,7 @@ impl ServerClock {
         (self.newest, self.received) = (sample, received);
     }
 
-    /// The newest reading, if it can tell how old a time of the server is. If the clock was set back since, that time
+    /// The newest reading, if it shows how old a time of the server is. If the clock was set back since, that time
     /// would look younger than it is.
     pub(crate) fn sample_for(&self, server_us: u64) -> Option<Sample> {
         (server_us > self.repeated_us).then_some(self.newest)

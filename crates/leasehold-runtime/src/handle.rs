@@ -243,7 +243,7 @@ impl Core {
         }
     }
 
-    /// A reading of the clock of this key's server that can tell how old its time `server_us` is.
+    /// A reading of the clock of this key's server that shows how old its time `server_us` is.
     pub(crate) fn clock_sample(&self, key: &[u8], server_us: u64) -> Option<Sample> {
         self.clocks.lock().get(&self.topology.master_of(key))?.sample_for(server_us)
     }
@@ -274,8 +274,8 @@ struct Inboxes {
 pub(crate) enum Task {
     /// End this acquisition.
     End { plan: Arc<Plan>, calls: Calls, cleanup: Cleanup },
-    /// Confirm the grant of this acquisition, which came with this token, before it counts.
-    Confirm { plan: Arc<Plan>, token: u64 },
+    /// Claim the grant of this acquisition, which came with this token, before it counts.
+    Claim { plan: Arc<Plan>, token: u64 },
     /// Remove this registration.
     Leave(Registration),
     /// Run this until it ends or the worker does. It must not keep a session handle for long.

@@ -58,7 +58,8 @@ mod token;
 mod worker;
 #[cfg(feature = "serde")]
 #[doc(hidden)]
-pub mod written;
+#[path = "serde_formats.rs"]
+pub mod written; // This path was released, so it stays.
 
 #[doc(inline)]
 pub use exports::*;

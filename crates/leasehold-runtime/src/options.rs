@@ -67,7 +67,7 @@ impl PartialEq for Given {
     }
 }
 
-/// How many replicas have to confirm a grant, and how soon.
+/// How many replicas have to acknowledge a grant, and how soon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Replicas {
     pub(crate) count: u32,
@@ -222,8 +222,8 @@ impl LockOptions {
     pub(crate) fn with_fitting_defaults(mut self) -> Self {
         let Given { lease, hold_at_most, replicas_within, ceiling } = self.given;
         if !lease {
-            let confirming = self.replicas.filter(|_| replicas_within).map(|it| it.within);
-            let least = self.absence.max(confirming.unwrap_or_default().saturating_mul(2));
+            let for_replicas = self.replicas.filter(|_| replicas_within).map(|it| it.within);
+            let least = self.absence.max(for_replicas.unwrap_or_default().saturating_mul(2));
             let most = if hold_at_most { self.hold_at_most.clamp(MS, DAY) } else { DAY };
             self.lease = LEASE.max(least).min(most).min(ceiling.unwrap_or(DAY));
         }

@@ -6,7 +6,7 @@ pub const RARE: [&str; 9] = [
     "a push arrived for nobody",
     "a cancel met a grant",
     "a grant ran out before its waiter heard of it",
-    "a confirmation was for a later grant",
+    "a claim met a later grant",
     "a hold was over when its guard was handed out",
     "a call followed ASK",
     "a promotion lost a grant or a renewal",

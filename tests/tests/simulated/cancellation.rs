@@ -166,7 +166,7 @@ fn shutdown_ends_acquires_under_way() {
     });
 }
 
-/// The error contains the number of unconfirmed releases.
+/// The error contains the number of unanswered releases.
 #[test]
 fn shutdown_ends_in_time() {
     simulated(Kind::ALL, async |rig| {

@@ -253,7 +253,7 @@ fn extension_without_a_reply_is_repeated_or_unknown() {
     });
 }
 
-/// The call that leaves the queue is repeated until it is confirmed.
+/// The call that leaves the queue is repeated until it is answered.
 #[test]
 fn leaving_waiter_does_not_affect_others() {
     simulated(Kind::EXCLUSIVE, async |rig| {

@@ -1,4 +1,4 @@
-//! The moment when a thread of tokio has run its ready tasks, looks for I/O, and wakes those that have yielded.
+//! The moment when a thread of tokio has run its ready tasks, polls for I/O, and wakes those that have yielded.
 
 use std::future::poll_fn;
 use std::pin::pin;

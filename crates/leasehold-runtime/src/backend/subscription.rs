@@ -33,7 +33,7 @@ pub(crate) enum SubscriptionEvent {
 }
 
 impl Subscription {
-    /// Opens a connection and subscribes to `channel`. Returns when the server has confirmed the subscription.
+    /// Opens a connection and subscribes to `channel`. Returns when the server has accepted the subscription.
     ///
     /// `receive` runs inside the connection's driver, which delivers messages sooner than a task of its own would. It
     /// must not block.
@@ -55,7 +55,7 @@ impl Subscription {
         };
         let config = AsyncConnectionConfig::new().set_push_sender(on_push);
         let mut connection = connect(server, timeouts.connect, config).await?;
-        confirmed(connection.subscribe(channel), timeouts).await?;
+        accepted(connection.subscribe(channel), timeouts).await?;
         Ok(Self::Resp3(connection))
     }
 
@@ -67,7 +67,7 @@ impl Subscription {
         receive: Receive,
     ) -> Result<Self, Failure> {
         let mut connection = connect_to_listen(server, timeouts.connect).await?;
-        confirmed(connection.subscribe(channel), timeouts).await?;
+        accepted(connection.subscribe(channel), timeouts).await?;
         let mut task = JoinSet::new();
         task.spawn(async move {
             let mut messages = connection.into_on_message();
@@ -82,7 +82,7 @@ impl Subscription {
     }
 }
 
-async fn confirmed(
+async fn accepted(
     subscribing: impl Future<Output = RedisResult<()>>,
     timeouts: Timeouts,
 ) -> Result<(), Failure> {

@@ -17,7 +17,7 @@ mod passing;
 mod quorum;
 mod request;
 mod scan;
-mod standing;
+mod shutdown;
 mod survey;
 mod topic;
 
@@ -44,7 +44,7 @@ pub use quorum::{Nodes, Quorum};
 pub use request::{Place, Request};
 pub use scan::{Found, Scan};
 #[doc(hidden)]
-pub use standing::{outlast_shutdown, reconnected, release_after};
+pub use shutdown::{outlast_shutdown, release_after};
 #[doc(hidden)]
 pub use survey::{Surveyed, survey};
 pub use topic::{AskError, TopicLine};
@@ -77,7 +77,13 @@ pub async fn pause(session: &Session, span: Duration) -> Result<(), BackendError
     }
 }
 
-/// Waits until as many replicas have confirmed a hold as its options require. Every acquire does this already; an
+/// Resolves when the session has connected to a server again, counted from this call. That server's clock may differ.
+#[doc(hidden)]
+pub fn reconnected(session: &Session) -> impl Future<Output = ()> + Send {
+    session.handle.core.came_back.notified()
+}
+
+/// Waits until as many replicas have acknowledged a hold as its options require. Every acquire does this already; an
 /// exchange does not.
 ///
 /// # Errors

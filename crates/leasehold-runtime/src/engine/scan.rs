@@ -8,7 +8,7 @@ use crate::error::BackendError;
 use crate::name::Name;
 use crate::session::Session;
 
-/// How many keys one step looks at. That takes the server less than a millisecond.
+/// How many keys one step visits. That takes the server less than a millisecond.
 const STEP: &[u8] = b"1000";
 
 /// A lock, semaphore or latch that a [`Scan`] has found.
@@ -32,7 +32,7 @@ pub struct Scan {
     masters: Vec<Address>,
     cursor: Vec<u8>,
     pattern: Vec<u8>,
-    /// How the keys that are looked for differ from the first key of an object.
+    /// How the keys that are searched for differ from the first key of an object.
     suffix: &'static [u8],
 }
 

@@ -18,7 +18,7 @@ use crate::error::AcquireError;
 use crate::handle::{Core, SessionHandle};
 use crate::holder::Holder;
 use crate::plan::Plan;
-use crate::state::{Cleanup, HoldState, Outcome, Standing};
+use crate::state::{Cleanup, HoldState, Outcome, QueuePlace};
 
 /// When the time is up, a waiter still asks who holds the lock, for at most this long.
 const LEAVING: Duration = Duration::from_millis(250);
@@ -128,8 +128,8 @@ pub(crate) async fn enter(
                 seat.publish(position);
             }
             let check_at = now().plus(first_check(core, &plan, check_ms));
-            let standing = Standing::new(ticket, now_us, plan.absent_ms(core.terms()));
-            core.acquisitions.queued(plan.uuid(), standing, check_at);
+            let place = QueuePlace::new(ticket, now_us, plan.absent_ms(core.terms()));
+            core.acquisitions.queued(plan.uuid(), place, check_at);
             return Ok(Some(Entered { flight, grant: None, position }));
         }
         AcquireReply::Busy { .. } => None,

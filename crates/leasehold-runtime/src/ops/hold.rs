@@ -58,7 +58,7 @@ impl Hold {
             let (first, most) = (Duration::from_millis(50), Duration::from_secs(1));
             Backoff::new(first.min(lease / 16), most.min(lease / 6))
         };
-        self.session.core.schedule.add(self.job(), self.state.next_look(due), pauses);
+        self.session.core.schedule.add(self.job(), self.state.next_due(due), pauses);
     }
 
     fn job(&self) -> Job {

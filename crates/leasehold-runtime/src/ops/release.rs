@@ -43,7 +43,7 @@ impl Released {
     }
 }
 
-/// A release that has not been confirmed.
+/// A release that has not been answered.
 struct Releasing {
     session: SessionHandle,
     state: Arc<HoldState>,

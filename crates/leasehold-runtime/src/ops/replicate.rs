@@ -1,4 +1,4 @@
-//! Waiting until replicas have confirmed a hold.
+//! Waiting until replicas have acknowledged a hold.
 
 use std::slice;
 use std::sync::Arc;
@@ -13,48 +13,48 @@ use crate::clock::{Backoff, now, sleep_until};
 use crate::error::AcquireError;
 use crate::handle::{Core, Task};
 use crate::options::{Replicas, whole_ms};
-use crate::state::{Confirmations, Confirmed, Request};
+use crate::state::{Acknowledged, ReplicaWaiters, Request};
 
-/// Waits until enough replicas have confirmed the hold, as its options require, or until it is lost.
+/// Waits until enough replicas have acknowledged the hold, as its options require, or until it is lost.
 pub(crate) async fn replicated(hold: &Hold) -> Result<(), AcquireError> {
     let state = &hold.state;
     let Some(wanted) = state.plan.options().replicas else { return Ok(()) };
     tokio::select! {
         biased;
         () = state.ended.cancelled() => {}
-        confirmed = attending(slice::from_ref(hold), confirm(hold, wanted)) => confirmed?,
+        answer = attending(slice::from_ref(hold), await_replicas(hold, wanted)) => answer?,
     }
     state.lost().map_or(Ok(()), |reason| Err(AcquireError::lost(state.plan.name().clone(), reason)))
 }
 
 /// Returns `Ok` also if the hold is lost. This takes two round trips: a renewal, because `WAIT` needs something that
 /// this connection has written, and the `WAIT` itself.
-async fn confirm(hold: &Hold, wanted: Replicas) -> Result<(), AcquireError> {
+async fn await_replicas(hold: &Hold, wanted: Replicas) -> Result<(), AcquireError> {
     let (core, state) = (&hold.session.core, &hold.state);
     let server = core.topology.master_of(state.plan.spec.key());
-    let confirmations = core.replication.at(server, wanted, || {
+    let waiters = core.replication.at(server, wanted, || {
         let Timeouts { connect, response } = core.settings.timeouts;
         let response = response.saturating_add(wanted.within);
         Router::new(&core.topology, None, Timeouts { connect, response })
     });
     let until = now().plus(wanted.within).plus(core.settings.timeouts.response);
     let mut pauses = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
-    let (mut left, name) = (Duration::ZERO, state.plan.name().clone());
+    let (mut left_ms, name) = (0, state.plan.name().clone());
     loop {
         // The worker asks the server, so that no caller depends on another one being polled. This takes two exchanges
         // at most, each with its timeout: the one that is under way, and the next one.
         let (reply, replied) = oneshot::channel();
-        confirmations.waiting.lock().push(Request { state: state.clone(), left, reply });
-        hold.session.give(Task::Run(Box::pin(serve(core.clone(), confirmations.clone()))));
+        waiters.waiting.lock().push(Request { state: state.clone(), left_ms, reply });
+        hold.session.give(Task::Run(Box::pin(serve(core.clone(), waiters.clone()))));
         // Only a shutdown ends the worker's task early, and that ends the hold too.
         let failure = match replied.await.unwrap_or_else(|_| Err(Failure::timed_out())) {
-            Ok(Confirmed::By(acknowledged)) if acknowledged < u64::from(wanted.count) => {
+            Ok(Acknowledged::By(acknowledged)) if acknowledged < u64::from(wanted.count) => {
                 let wanted = wanted.count;
                 return Err(AcquireError::NotReplicated { name, wanted, acknowledged });
             }
-            Ok(Confirmed::By(_) | Confirmed::Lost) => return Ok(()),
-            Ok(Confirmed::Unwritten(more)) => {
-                left = more;
+            Ok(Acknowledged::By(_) | Acknowledged::Lost) => return Ok(()),
+            Ok(Acknowledged::Unchanged { left_ms: more }) => {
+                left_ms = more;
                 Failure::timed_out()
             }
             Err(failure) => failure,
@@ -68,39 +68,37 @@ async fn confirm(hold: &Hold, wanted: Replicas) -> Result<(), AcquireError> {
 }
 
 /// The task that gets the turn asks for everybody who waits.
-async fn serve(core: Arc<Core>, confirmations: Arc<Confirmations>) {
-    let _turn = confirmations.turn.lock().await;
-    let (batch, wanted) = (confirmations.take_waiting(), confirmations.wanted);
+async fn serve(core: Arc<Core>, waiters: Arc<ReplicaWaiters>) {
+    let _turn = waiters.turn.lock().await;
+    let (batch, wanted) = (waiters.take_waiting(), waiters.wanted);
     if batch.is_empty() {
         return;
     }
     let lease_ms: Vec<_> = batch.iter().map(lease_ms).collect();
     let renewal = |(request, ms): (&Request, &u64)| request.state.plan.renew(*ms);
     let calls: Vec<_> = batch.iter().zip(&lease_ms).map(renewal).collect();
-    let (sent, wait_ms, router) = (now(), whole_ms(wanted.within), &confirmations.router);
-    let answer = router.replicate(&confirmations.server, &calls, wanted.count, wait_ms).await;
+    let (sent, wait_ms, router) = (now(), whole_ms(wanted.within), &waiters.router);
+    let answer = router.replicate(&waiters.server, &calls, wanted.count, wait_ms).await;
     let (replies, replicas) = answer.unwrap_or_else(|failure| (vec![Err(failure); batch.len()], 0));
     for ((request, asked_ms), reply) in batch.into_iter().zip(lease_ms).zip(replies) {
         let (state, lease) = (&request.state, request.state.plan.options().lease);
         let renewed = reply.map_or_else(Renewed::Failed, |reply| Renewed::one(&reply));
-        let confirmed = match renewed.apply(&core, state, sent, lease) {
-            Renewed::Held { left_ms, .. } if left_ms <= asked_ms => Ok(Confirmed::By(replicas)),
-            Renewed::Held { left_ms, .. } => {
-                Ok(Confirmed::Unwritten(Duration::from_millis(left_ms)))
-            }
-            Renewed::Lost(_) => Ok(Confirmed::Lost),
+        let answer = match renewed.apply(&core, state, sent, lease) {
+            Renewed::Held { left_ms, .. } if left_ms <= asked_ms => Ok(Acknowledged::By(replicas)),
+            Renewed::Held { left_ms, .. } => Ok(Acknowledged::Unchanged { left_ms }),
+            Renewed::Lost(_) => Ok(Acknowledged::Lost),
             Renewed::Failed(failure) => Err(failure),
         };
-        if let Err(failure) = &confirmed {
+        if let Err(failure) = &answer {
             core.note_failure(failure);
         }
         // If nobody receives it, the acquire was dropped, and the hold is released.
-        drop(request.reply.send(confirmed));
+        drop(request.reply.send(answer));
     }
 }
 
 /// A millisecond more than the hold has left: there has to be something to write.
 fn lease_ms(request: &Request) -> u64 {
     let lease = request.state.allowed(request.state.plan.options().lease);
-    whole_ms(lease.max(request.left)).saturating_add(1)
+    whole_ms(lease).max(request.left_ms).saturating_add(1)
 }

@@ -1,6 +1,6 @@
 //! Every acquisition of this session that may still get a reply or a message.
 //!
-//! An acquisition is in this table from before its first call is sent until its end is confirmed:
+//! An acquisition is in this table from before its first call is sent until the server has ended it:
 //!
 //! ```text
 //! begin ──> Waiting ──> Held ──> Ending ──> forgotten
@@ -60,7 +60,7 @@ struct Tracked {
     cleanup: Cleanup,
     /// A shutdown leaves it to its guard to end the hold.
     is_spared: bool,
-    standing: Standing,
+    place: QueuePlace,
     /// Its number among the waiters of its lock.
     number: Option<u64>,
 }
@@ -73,14 +73,14 @@ impl Tracked {
 
 /// What the server has last said about a waiter.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Standing {
+pub(crate) struct QueuePlace {
     /// Its place in the queue; 0 is the tail.
     pub(crate) ticket: u64,
     /// The server's time until which a fair lock waits for it if it is absent; 0 if it does not.
     pub(crate) promised_ms: u64,
 }
 
-impl Standing {
+impl QueuePlace {
     /// After a call that ran at `now_us`, and asked the lock to wait for `absent_ms`.
     pub(crate) fn new(ticket: u64, now_us: u64, absent_ms: u64) -> Self {
         Self { ticket, promised_ms: if absent_ms == 0 { 0 } else { now_us / 1000 + absent_ms } }
@@ -136,7 +136,7 @@ impl Acquisitions {
             in_flight: 0,
             cleanup,
             is_spared: false,
-            standing: Standing::default(),
+            place: QueuePlace::default(),
             number: None,
         };
         if !table.closed {
@@ -160,7 +160,7 @@ impl Acquisitions {
     }
 
     /// The acquisition has joined the server's queue. Its first check is due at `check_at`.
-    pub(crate) fn queued(&self, uuid: Uuid, standing: Standing, check_at: Moment) {
+    pub(crate) fn queued(&self, uuid: Uuid, place: QueuePlace, check_at: Moment) {
         let mut table = self.table.lock();
         let Table { tracked, groups, .. } = &mut *table;
         let Some(tracked) = tracked.get_mut(&uuid) else { return };
@@ -170,7 +170,7 @@ impl Acquisitions {
         let key = tracked.plan.spec.key();
         let group = groups.entry(key.clone()).or_default();
         group.members.insert(group.next, uuid);
-        (tracked.standing, tracked.number) = (standing, Some(group.next));
+        (tracked.place, tracked.number) = (place, Some(group.next));
         group.next += 1;
         let pauses = || Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
         self.schedule.add(Job::Check(key.clone()), check_at, pauses);
@@ -240,7 +240,7 @@ impl Acquisitions {
         Some((before, calls))
     }
 
-    /// The acquisition has ended, and the server has confirmed that.
+    /// The acquisition has ended, here and on the server.
     pub(crate) fn forget(&self, uuid: Uuid) {
         let mut table = self.table.lock();
         self.leave_group(&mut table, uuid);
@@ -313,12 +313,12 @@ impl Acquisitions {
         let table = self.table.lock();
         let members = table.groups.get(key).into_iter().flat_map(|group| group.members.values());
         let mut waiters: Vec<_> = members.filter_map(|uuid| table.tracked.get(uuid)).collect();
-        waiters.sort_by_key(|it| (it.standing.ticket == 0, it.standing.ticket));
+        waiters.sort_by_key(|it| (it.place.ticket == 0, it.place.ticket));
         waiters.into_iter().map(|it| it.plan.clone()).collect()
     }
 
     /// A check of these acquisitions is about to be sent. Returns those that still wait.
-    pub(crate) fn asking(&self, plans: &[Arc<Plan>]) -> Vec<(Arc<Plan>, Standing)> {
+    pub(crate) fn asking(&self, plans: &[Arc<Plan>]) -> Vec<(Arc<Plan>, QueuePlace)> {
         let mut table = self.table.lock();
         let mut waiting = Vec::with_capacity(plans.len());
         for plan in plans {
@@ -326,7 +326,7 @@ impl Acquisitions {
             let still_waits = |tracked: &&mut Tracked| matches!(tracked.phase, Phase::Waiting(_));
             if let Some(tracked) = tracked.filter(still_waits) {
                 tracked.in_flight += 1;
-                waiting.push((plan.clone(), tracked.standing));
+                waiting.push((plan.clone(), tracked.place));
             }
         }
         waiting
@@ -334,18 +334,18 @@ impl Acquisitions {
 
     /// The result of a check that was sent with the ticket `asked`. It does not count if the acquisition has lost its
     /// place since.
-    pub(crate) fn placed(&self, uuid: Uuid, asked: u64, standing: Standing) {
+    pub(crate) fn placed(&self, uuid: Uuid, asked: u64, place: QueuePlace) {
         let mut table = self.table.lock();
-        let tracked = table.tracked.get_mut(&uuid).filter(|it| it.standing.ticket == asked);
+        let tracked = table.tracked.get_mut(&uuid).filter(|it| it.place.ticket == asked);
         if let Some(tracked) = tracked {
-            tracked.standing = standing;
+            tracked.place = place;
         }
     }
 
     /// The waiter missed its turn: the next check puts it at the tail of the queue, at once.
     pub(crate) fn to_tail(&self, uuid: Uuid) {
         if let Some(tracked) = self.table.lock().tracked.get_mut(&uuid) {
-            tracked.standing = Standing::default();
+            tracked.place = QueuePlace::default();
         }
     }
 

@@ -173,7 +173,7 @@ impl HoldState {
 
     /// When the worker has to act: to renew the hold, which is due at `renewal`, or because the hold ends. Renewals
     /// that are due at about the same time share a call, so one may be early by a 64th of the lease, at most 100 ms.
-    pub(crate) fn next_look(&self, renewal: Moment) -> Moment {
+    pub(crate) fn next_due(&self, renewal: Moment) -> Moment {
         let options = self.plan.options();
         if !options.renewed {
             return self.deadline();

@@ -9,11 +9,11 @@ mod schedule;
 mod topics;
 mod turns;
 
-pub(crate) use acquisitions::{Acquisitions, Cleanup, Outcome, Standing};
+pub(crate) use acquisitions::{Acquisitions, Cleanup, Outcome, QueuePlace};
 pub(crate) use gate::{Ask, Gate, Unconfirmed};
 pub(crate) use hold_state::{Evidence, HoldState};
 pub(crate) use outages::Outages;
-pub(crate) use replication::{Confirmations, Confirmed, Replication, Request};
+pub(crate) use replication::{Acknowledged, ReplicaWaiters, Replication, Request};
 pub(crate) use schedule::{Job, Run, Schedule};
 pub(crate) use topics::{Registration, Topics};
 pub(crate) use turns::{Turn, Turns};

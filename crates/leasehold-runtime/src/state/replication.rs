@@ -1,11 +1,10 @@
-//! Holds that wait until replicas have confirmed them.
+//! Holds that wait until replicas have acknowledged them.
 //!
 //! Redis's `WAIT` is about what its own connection has written, and blocks that connection. So each combination of
 //! server and options has a connection for nothing else, and the holds that are waiting for it share one `WAIT`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::oneshot;
 
@@ -15,7 +14,7 @@ use crate::mutex::Mutex;
 use crate::options::Replicas;
 
 #[derive(Default)]
-pub(crate) struct Replication(Mutex<HashMap<(Address, Replicas), Arc<Confirmations>>>);
+pub(crate) struct Replication(Mutex<HashMap<(Address, Replicas), Arc<ReplicaWaiters>>>);
 
 impl Replication {
     pub(crate) fn at(
@@ -23,18 +22,18 @@ impl Replication {
         server: Address,
         wanted: Replicas,
         router: impl FnOnce() -> Router,
-    ) -> Arc<Confirmations> {
+    ) -> Arc<ReplicaWaiters> {
         let mut all = self.0.lock();
         let made = |key: &(Address, Replicas)| {
             let (server, waiting, turn) = (key.0.clone(), Mutex::default(), Default::default());
-            Arc::new(Confirmations { server, wanted, router: router(), turn, waiting })
+            Arc::new(ReplicaWaiters { server, wanted, router: router(), turn, waiting })
         };
         all.entry((server, wanted)).or_insert_with_key(made).clone()
     }
 }
 
-/// The holds that wait for the same confirmation.
-pub(crate) struct Confirmations {
+/// The holds that wait for the same replicas, equally long.
+pub(crate) struct ReplicaWaiters {
     pub(crate) server: Address,
     pub(crate) wanted: Replicas,
     pub(crate) router: Router,
@@ -46,20 +45,20 @@ pub(crate) struct Confirmations {
 pub(crate) struct Request {
     pub(crate) state: Arc<HoldState>,
     /// The renewal has to ask for more than this, or it would write nothing.
-    pub(crate) left: Duration,
-    pub(crate) reply: oneshot::Sender<Result<Confirmed, Failure>>,
+    pub(crate) left_ms: u64,
+    pub(crate) reply: oneshot::Sender<Result<Acknowledged, Failure>>,
 }
 
-pub(crate) enum Confirmed {
-    /// Confirmed by this many replicas.
+pub(crate) enum Acknowledged {
+    /// Acknowledged by this many replicas.
     By(u64),
     /// The server does not have the hold any more.
     Lost,
-    /// The hold had this much left, which is more than its lease: nothing was written, so the replicas confirm nothing.
-    Unwritten(Duration),
+    /// The hold had this much left, which is more than its lease, so there was no write to acknowledge.
+    Unchanged { left_ms: u64 },
 }
 
-impl Confirmations {
+impl ReplicaWaiters {
     /// Everybody who waits now. One `WAIT` serves all of them.
     pub(crate) fn take_waiting(&self) -> Vec<Request> {
         let waiting = std::mem::take(&mut *self.waiting.lock());

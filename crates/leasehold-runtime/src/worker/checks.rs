@@ -16,7 +16,7 @@ use crate::clock::{Moment, Sample, jittered, now};
 use crate::error::{AcquireError, BackendError};
 use crate::handle::{Core, Task};
 use crate::plan::{Plan, Spec};
-use crate::state::{Run, Standing};
+use crate::state::{QueuePlace, Run};
 
 /// One call asks for at most this many waiters.
 const LARGEST_CHECK: usize = 100;
@@ -105,12 +105,12 @@ async fn check_chunk(
         }
     };
     core.read_clock(spec.key(), Sample { sent, server_us: reply.now_us });
-    for ((plan, standing), answer) in asked.iter().zip(&reply.answers) {
+    for ((plan, place), answer) in asked.iter().zip(&reply.answers) {
         if let CheckAnswer::Queued { ticket, position } = *answer {
             let own = (position, plan.uuid());
             seen.front = Some(seen.front.map_or(own, |front| front.min(own)));
-            let new = Standing::new(ticket, reply.now_us, absent_ms);
-            core.acquisitions.placed(plan.uuid(), standing.ticket, new);
+            let new = QueuePlace::new(ticket, reply.now_us, absent_ms);
+            core.acquisitions.placed(plan.uuid(), place.ticket, new);
         }
         settle(grants, plan, sent, answer);
     }
@@ -130,12 +130,12 @@ fn read(reply: &Reply, count: usize) -> Result<CheckReply, Failure> {
     if reply.answers.len() == count { Ok(reply) } else { Err(too_few()) }
 }
 
-fn call_for(spec: &Spec, asked: &[(Arc<Plan>, Standing)], terms: Terms, absent_ms: u64) -> Call {
-    let waiting = asked.iter().map(|(plan, standing)| (plan.acquisition.wire(), standing.ticket));
+fn call_for(spec: &Spec, asked: &[(Arc<Plan>, QueuePlace)], terms: Terms, absent_ms: u64) -> Call {
+    let waiting = asked.iter().map(|(plan, place)| (plan.acquisition.wire(), place.ticket));
     if absent_ms == 0 {
         return spec.verbs.check(spec.keys(), spec.limit, waiting, terms);
     }
-    let promised_ms = asked.first().map_or(0, |(_, standing)| standing.promised_ms);
+    let promised_ms = asked.first().map_or(0, |(_, place)| place.promised_ms);
     fair::check_patiently(spec.keys(), waiting, terms, absent_ms, promised_ms)
 }
 
@@ -169,7 +169,7 @@ fn settle(grants: &Grants, plan: &Arc<Plan>, sent: Moment, answer: &CheckAnswer)
             return if deadline.passed() {
                 grants.missed(plan);
             } else if Duration::from_millis(left_ms) < shortest {
-                grants.give(Task::Confirm { plan: plan.clone(), token });
+                grants.give(Task::Claim { plan: plan.clone(), token });
             } else {
                 grants.grant(plan, token, deadline);
             };

@@ -17,7 +17,7 @@ use crate::options::whole_ms;
 use crate::plan::{Calls, News, Plan};
 use crate::state::{Cleanup, Job, Outcome};
 
-/// The server's clock must have been read this recently to tell how old a grant is.
+/// The server's clock must have been read this recently to show how old a grant is.
 const FRESH_SAMPLE: Duration = Duration::from_secs(10);
 
 /// Notifies waiters and holders of what the server has decided.
@@ -67,7 +67,7 @@ impl Grants {
         }
     }
 
-    /// The message is enough if it shows that most of the lease is left. Otherwise the server has to confirm the grant.
+    /// The message is enough if it shows that most of the lease is left. Otherwise the grant has to be claimed.
     /// If the acquisition does not wait any more, the message is ignored: it holds the lock already, or the call that
     /// ends it will undo this grant.
     fn granted(&self, uuid: Uuid, token: u64, lease: Duration, at_us: u64) {
@@ -84,7 +84,7 @@ impl Grants {
             Some(deadline) if deadline.since(received) >= lease / 3 => {
                 self.grant(&plan, token, deadline);
             }
-            Some(_) | None => self.give(Task::Confirm { plan, token }),
+            Some(_) | None => self.give(Task::Claim { plan, token }),
         }
     }
 
@@ -144,10 +144,10 @@ impl Grants {
     }
 }
 
-/// Renews a grant for another grant lease before it counts, because it is unknown how much of it is left. `token` came
-/// with the grant. If that grant has run out and the lock was granted to the same waiter again, the reply contains a
-/// larger one.
-pub(super) async fn confirm(grants: Grants, plan: Arc<Plan>, token: u64) {
+/// Claims a grant of which little or an unknown part is left: renews it for another grant lease before it counts.
+/// `token` came with the grant. If that grant has run out and the lock was granted to the same waiter again, the reply
+/// contains a larger one.
+pub(super) async fn claim(grants: Grants, plan: Arc<Plan>, token: u64) {
     let core = &grants.core;
     if core.acquisitions.waiting(plan.uuid()).is_none() {
         return;
@@ -156,13 +156,13 @@ pub(super) async fn confirm(grants: Grants, plan: Arc<Plan>, token: u64) {
     let call = plan.renew(whole_ms(lease));
     let reply = core.background.call(&call, core.settings.timeouts.response).await;
     match reply.map_or_else(Renewed::Failed, |reply| Renewed::one(&reply)) {
-        Renewed::Held { token: confirmed, left_ms } => {
+        Renewed::Held { token: present, left_ms } => {
             let deadline = core.deadline(sent, left_ms, lease);
             if deadline.passed() {
                 grants.missed(&plan);
             } else {
-                mark!(if confirmed > token, "a confirmation was for a later grant");
-                grants.grant(&plan, token.max(confirmed), deadline);
+                mark!(if present > token, "a claim met a later grant");
+                grants.grant(&plan, token.max(present), deadline);
             }
         }
         Renewed::Lost(_) => grants.missed(&plan),

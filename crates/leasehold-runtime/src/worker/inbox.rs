@@ -156,7 +156,7 @@ async fn until_lost(core: &Core, server: &Address, signals: &mut Signals) {
     }
 }
 
-/// Subscribes, and tests that messages arrive: a server may confirm a subscription and still deliver nothing.
+/// Subscribes, and tests that messages arrive: a server may accept a subscription and still deliver nothing.
 async fn listen(grants: &Grants, server: &Address, channel: &[u8]) -> Result<Inbox, Failure> {
     let core = &grants.core;
     let (signal, mut signals) = mpsc::unbounded_channel();

@@ -16,7 +16,7 @@ use crate::mutex::Mutex;
 const SHORTEST: Duration = Duration::from_millis(5);
 
 /// The pause of the first waiter grows to this while the queue stands still.
-const STANDING: Duration = Duration::from_millis(40);
+const STALLED: Duration = Duration::from_millis(40);
 
 /// The pause far back in a queue. Many readers can be granted a lock at once, so it does not grow further.
 const FAR_BACK: Duration = Duration::from_millis(200);
@@ -74,7 +74,7 @@ impl Pace {
             polled.moved = at;
         }
         let ahead = front.map_or(0, |(position, _)| position);
-        let own = (at.since(polled.moved) / 4).clamp(SHORTEST, STANDING) + times(SHORTEST, ahead);
+        let own = (at.since(polled.moved) / 4).clamp(SHORTEST, STALLED) + times(SHORTEST, ahead);
         let pause = jittered(own.min(FAR_BACK)).max(times(BETWEEN_POLLS, others));
         polled.all_due = all_due.unwrap_or(polled.all_due);
         polled.due = at.plus(pause).min(polled.all_due);

@@ -183,7 +183,7 @@ fn failed(core: &Core, Renewal { state, run }: &Renewal) {
 
 fn succeeded(core: &Core, Renewal { state, run }: &Renewal, sent: Moment) {
     let (every, by) = (state.plan.options().lease / 3, now().since(run.due));
-    run.next_at(state.next_look(sent.plus(every)));
+    run.next_at(state.next_due(sent.plus(every)));
     let name = || state.plan.name().clone();
     telemetry::renewed(&state.plan.spec, by);
     if by > every {

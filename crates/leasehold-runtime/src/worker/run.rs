@@ -124,8 +124,8 @@ impl Worker {
             Task::Leave(registration) => {
                 self.running.spawn(looks::leave(core, registration));
             }
-            Task::Confirm { plan, token } => {
-                self.running.spawn(grants::confirm(self.grants.clone(), plan, token));
+            Task::Claim { plan, token } => {
+                self.running.spawn(grants::claim(self.grants.clone(), plan, token));
             }
             Task::Run(task) => {
                 self.background.spawn(task);
@@ -213,7 +213,7 @@ impl Worker {
                     continue;
                 }
             };
-            if !matches!(task, Task::Run(_) | Task::Confirm { .. }) {
+            if !matches!(task, Task::Run(_) | Task::Claim { .. }) {
                 waiting.extend(self.start(task));
             }
         }

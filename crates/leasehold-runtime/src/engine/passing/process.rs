@@ -45,8 +45,8 @@ struct State<M: Exclusive> {
     was_contended: bool,
     /// How often the worker has asked the server.
     calls: u64,
-    /// When the worker looks at the deadlines next.
-    next_look: Moment,
+    /// When the worker acts on the deadlines next.
+    alarm: Moment,
 }
 
 enum Lock<M: Exclusive> {
@@ -100,7 +100,7 @@ impl<M: Exclusive> Process<M> {
             lock: Lock::Elsewhere,
             was_contended: false,
             calls: 0,
-            next_look: Moment::NEVER,
+            alarm: Moment::NEVER,
         };
         Arc::new(Self { request, state: Mutex::new(state) })
     }
@@ -154,7 +154,7 @@ impl<M: Exclusive> Process<M> {
         let given_up = state.give_up_unwanted(now);
         let is_offered = matches!(state.lock, Lock::Offered(..));
         let first = if is_offered { state.line.call_first(now) } else { None };
-        let tasks = [self.ask(&mut state, now), self.look_again(&mut state)];
+        let tasks = [self.ask(&mut state, now), self.set_alarm(&mut state)];
         drop(state);
         drop(given_up);
         tasks.into_iter().flatten().for_each(|task| self.request.session.handle.give(task));
@@ -212,20 +212,20 @@ impl<M: Exclusive> Process<M> {
         drop(unwanted);
     }
 
-    /// Has the worker look at the next deadline, unless it will look before that anyway.
-    fn look_again(self: &Arc<Self>, state: &mut State<M>) -> Option<Task> {
+    /// Has the worker wake up at the next deadline, unless it will before that anyway.
+    fn set_alarm(self: &Arc<Self>, state: &mut State<M>) -> Option<Task> {
         let at = state.lock.deadline().min(state.line.due());
-        if state.line.len() == 0 || at >= state.next_look {
+        if state.line.len() == 0 || at >= state.alarm {
             return None;
         }
-        state.next_look = at;
+        state.alarm = at;
         let process = Arc::downgrade(self);
         Some(Task::Run(Box::pin(async move {
             sleep_until(at).await;
             let Some(process) = process.upgrade() else { return };
             process.change(|state| {
-                if state.next_look == at {
-                    state.next_look = Moment::NEVER;
+                if state.alarm == at {
+                    state.alarm = Moment::NEVER;
                 }
             });
         })))

@@ -2,7 +2,6 @@
 
 use crate::guard::{Guard, Mode};
 use crate::handle::Task;
-use crate::session::Session;
 
 /// A shutdown does not end this hold, but renews it and waits until the guard is released or dropped. The holder learns
 /// of the shutdown from [`pause`](super::pause). Returns `false` if a shutdown has begun already.
@@ -18,9 +17,4 @@ pub fn release_after<M: Mode>(guard: Guard<M>, last: impl Future<Output = ()> + 
         last.await;
         drop(guard);
     })));
-}
-
-/// Resolves when the session has connected to a server again, counted from this call. That server's clock may differ.
-pub fn reconnected(session: &Session) -> impl Future<Output = ()> + Send {
-    session.handle.core.came_back.notified()
 }

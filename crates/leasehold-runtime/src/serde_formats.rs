@@ -1,4 +1,4 @@
-//! Options and owners as they are written in a configuration file. The modules are for `#[serde(with = …)]`.
+//! Options and owners in configuration files. The modules are for `#[serde(with = …)]`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -26,27 +26,21 @@ use crate::owner::Owner;
 /// ```
 impl<'de> Deserialize<'de> for LockOptions {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        fn set<T>(
-            options: LockOptions,
-            value: Option<T>,
-            set: impl Fn(LockOptions, T) -> LockOptions,
-        ) -> LockOptions {
-            value.into_iter().fold(options, set)
-        }
         let fields = Fields::deserialize(deserializer)?;
         if fields.lease.is_some() && fields.fixed.is_some() {
             return Err(Error::custom("lease and fixed exclude each other"));
         }
         let mut options = Self { max_wait: fields.max_wait, ..Self::default() };
-        options = set(options, fields.lease, Self::lease);
-        options = set(options, fields.fixed, Self::fixed);
-        options = set(options, fields.hold_at_most, Self::hold_at_most);
-        options = set(options, fields.hold_at_least, Self::hold_at_least);
-        options = set(options, fields.max_waiters, Self::max_waiters);
-        options = set(options, fields.label, Self::label);
-        options = set(options, fields.class.map(keep), Self::class);
-        options =
-            set(options, fields.wait_replicas, |it, of| it.wait_replicas(of.count, of.within));
+        options = fields.lease.into_iter().fold(options, Self::lease);
+        options = fields.fixed.into_iter().fold(options, Self::fixed);
+        options = fields.hold_at_most.into_iter().fold(options, Self::hold_at_most);
+        options = fields.hold_at_least.into_iter().fold(options, Self::hold_at_least);
+        options = fields.max_waiters.into_iter().fold(options, Self::max_waiters);
+        options = fields.label.into_iter().fold(options, Self::label);
+        options = fields.class.map(keep).into_iter().fold(options, Self::class);
+        if let Some(Replicas { count, within }) = fields.wait_replicas {
+            options = options.wait_replicas(count, within);
+        }
         options.validate().map_err(Error::custom)?;
         Ok(options)
     }
@@ -172,21 +166,21 @@ impl Visitor<'_> for Span {
     }
 }
 
-/// Defines a module for `#[serde(with = …)]`: a type, and how it is converted to and from the type that is written.
+/// Defines a module for `#[serde(with = …)]`: a type, and how it is converted to and from the type in the file.
 macro_rules! with {
-    ($(#[$doc:meta])* $name:ident: $type:ty as $written:ty, $write:expr, $read:expr) => {
+    ($(#[$doc:meta])* $name:ident: $type:ty as $format:ty, $write:expr, $read:expr) => {
         $(#[$doc])*
         pub mod $name {
             use super::{Deserialize, Deserializer, Duration, Serialize, Serializer, Span};
 
             pub fn serialize<S: Serializer>(value: &$type, to: S) -> Result<S::Ok, S::Error> {
-                let write: fn($type) -> $written = $write;
+                let write: fn($type) -> $format = $write;
                 write(*value).serialize(to)
             }
 
             pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<$type, D::Error> {
-                let read: fn($written) -> Result<$type, D::Error> = $read;
-                read(<$written>::deserialize(from)?)
+                let read: fn($format) -> Result<$type, D::Error> = $read;
+                read(<$format>::deserialize(from)?)
             }
         }
     };
