@@ -14,7 +14,13 @@ use crate::Server;
 pub struct Switch {
     addr: SocketAddr,
     target: Arc<Mutex<Option<SocketAddr>>>,
-    is_silent: Arc<AtomicBool>,
+    silence: Arc<Silence>,
+}
+
+#[derive(Debug, Default)]
+struct Silence {
+    is_on: AtomicBool,
+    has_fired: AtomicBool,
 }
 
 impl Switch {
@@ -24,20 +30,20 @@ impl Switch {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let addr = listener.local_addr().expect("a bound socket");
         let target = Arc::new(Mutex::new(Some(server.addr())));
-        let is_silent = Arc::<AtomicBool>::default();
-        let (current, silence) = (Arc::clone(&target), Arc::clone(&is_silent));
+        let silence = Arc::<Silence>::default();
+        let (current, shared) = (Arc::clone(&target), Arc::clone(&silence));
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let target = *current.lock().expect("no panic inside");
                 let Some(target) = target else { return };
                 // If the server is down, the client's socket is dropped, which closes the connection.
                 if let Ok(server) = TcpStream::connect(target) {
-                    relay(&client, &server, silence.clone());
-                    relay(&server, &client, silence.clone());
+                    relay(&client, &server, shared.clone());
+                    relay(&server, &client, shared.clone());
                 }
             }
         });
-        Self { addr, target, is_silent }
+        Self { addr, target, silence }
     }
 
     /// Directs new connections to this server.
@@ -45,9 +51,10 @@ impl Switch {
         *self.target.lock().expect("no panic inside") = Some(server.addr());
     }
 
-    /// From now on, all data is dropped, and neither side learns when the other one closes.
+    /// From now on, all data is dropped, and neither side learns when the other one closes. The test fails if
+    /// neither happens before the switch is dropped.
     pub fn fall_silent(&self) {
-        self.is_silent.store(true, Ordering::Relaxed);
+        self.silence.is_on.store(true, Ordering::Relaxed);
     }
 
     /// Its port.
@@ -68,22 +75,34 @@ impl Drop for Switch {
         *self.target.lock().expect("no panic inside") = None;
         // Connect once, so that the accepting thread notices the change and ends.
         TcpStream::connect(self.addr).ok();
+        if self.silence.is_on.load(Ordering::Relaxed) && !thread::panicking() {
+            assert!(self.silence.has_fired.load(Ordering::Relaxed), "the silence hid nothing");
+        }
+    }
+}
+
+impl Silence {
+    /// Returns whether it hides what has just happened on a connection.
+    fn hides(&self) -> bool {
+        let is_on = self.is_on.load(Ordering::Relaxed);
+        self.has_fired.fetch_or(is_on, Ordering::Relaxed);
+        is_on
     }
 }
 
 /// Forwards the data of one direction until it ends, then closes both connections.
-fn relay(from: &TcpStream, to: &TcpStream, is_silent: Arc<AtomicBool>) {
+fn relay(from: &TcpStream, to: &TcpStream, silence: Arc<Silence>) {
     let mut from = from.try_clone().expect("a socket");
     let mut to = to.try_clone().expect("a socket");
     to.set_nodelay(true).expect("a socket");
     thread::spawn(move || {
         let mut chunk = [0; 16 * 1024];
         while let Ok(read @ 1..) = from.read(&mut chunk) {
-            if !is_silent.load(Ordering::Relaxed) && to.write_all(&chunk[..read]).is_err() {
+            if !silence.hides() && to.write_all(&chunk[..read]).is_err() {
                 break;
             }
         }
-        if !is_silent.load(Ordering::Relaxed) {
+        if !silence.hides() {
             from.shutdown(Shutdown::Both).ok();
             to.shutdown(Shutdown::Both).ok();
         }

@@ -5,6 +5,7 @@ mod pick;
 mod profile;
 mod resp;
 
+use std::mem::replace;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 use std::thread::JoinHandle;
@@ -24,6 +25,9 @@ pub use profile::Profile;
 /// The proxy recognises single commands, replies and RESP3 pushes, so a fault can affect exactly one of them. Clients
 /// that speak RESP2 must send nothing once they have subscribed, because a message looks like a reply there. No client
 /// may use MONITOR or CLIENT REPLY.
+///
+/// A fault has to fire. The test fails if it ends a fault, replaces it or drops the proxy before that. A [`Pick`] has
+/// fired when it has selected its commands, and a black hole when it has swallowed data.
 ///
 /// Each connection has its own threads, so it keeps working while a test blocks or pauses its runtime. Delays are exact
 /// to about 0.1 ms (tokio's timers would round 0.5 ms up to 2 ms).
@@ -94,36 +98,53 @@ impl FaultProxy {
     ///
     /// Everything that the server sends later on the same connection is dropped too, because TCP never skips data. To
     /// fail a single command, use [`FaultProxy::replace_replies`].
+    #[track_caller]
     pub fn drop_replies(&self, of: Pick) {
-        self.shared.state().faults.drop_replies = of;
+        let earlier = replace(&mut self.shared.state().faults.drop_replies, of);
+        assert_fired(&earlier);
     }
 
     /// Replaces the replies to these commands with this line, such as `-LOADING busy`. The commands still run on the
     /// server.
+    #[track_caller]
     pub fn replace_replies(&self, of: Pick, line: &str) {
-        self.shared.state().faults.replace_replies = (of, line.to_owned());
+        let fault = (of, line.to_owned());
+        let (earlier, _) = replace(&mut self.shared.state().faults.replace_replies, fault);
+        assert_fired(&earlier);
     }
 
     /// Closes the connection after each of these commands. The commands run on the server, but the client gets no
     /// reply.
+    #[track_caller]
     pub fn cut_after_request(&self, of: Pick) {
-        self.shared.state().faults.cut_after_request = of;
+        let earlier = replace(&mut self.shared.state().faults.cut_after_request, of);
+        assert_fired(&earlier);
     }
 
     /// Drops all data in both directions. Connections seem to stay open, even if the other side closes them.
     ///
     /// After this fault, a connection that has lost data stays silent in that direction, because TCP never skips data.
     /// Other connections and new ones work again.
+    #[track_caller]
     pub fn black_hole(&self, on: bool) {
-        self.shared.state().faults.black_hole = on;
+        let hole = if on { BlackHole::Empty } else { BlackHole::Off };
+        let earlier = replace(&mut self.shared.state().faults.black_hole, hole);
         self.shared.changed.notify_all();
+        assert!(earlier != BlackHole::Empty, "the black hole never swallowed any data");
+    }
+
+    /// Whether the present black hole has swallowed any data.
+    #[must_use]
+    pub fn has_swallowed_data(&self) -> bool {
+        self.shared.state().faults.black_hole == BlackHole::Fed
     }
 
     /// Closes all connections that are open now.
+    #[track_caller]
     pub fn cut(&self) {
-        for link in self.shared.links() {
-            link.close();
-        }
+        let links = self.shared.links();
+        assert!(!links.is_empty(), "there is no connection to close");
+        links.iter().for_each(|link| link.close());
     }
 
     /// How many replies were lost by [`FaultProxy::drop_replies`].
@@ -149,8 +170,20 @@ impl Drop for FaultProxy {
             acceptor.join().ok();
         }
         // The accepting thread has ended, so no connection can be missed.
-        self.cut();
+        self.shared.links().iter().for_each(|link| link.close());
+        if !std::thread::panicking() {
+            // Ending a fault checks that it has fired.
+            self.drop_replies(Pick::none());
+            self.replace_replies(Pick::none(), "");
+            self.cut_after_request(Pick::none());
+            self.black_hole(false);
+        }
     }
+}
+
+#[track_caller]
+fn assert_fired(fault: &Pick) {
+    assert!(fault.has_fired(), "a fault never fired: {fault:?}");
 }
 
 fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
@@ -190,7 +223,16 @@ struct Faults {
     drop_replies: Pick,
     replace_replies: (Pick, String),
     cut_after_request: Pick,
-    black_hole: bool,
+    black_hole: BlackHole,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BlackHole {
+    Off,
+    /// It is on, but no data has come yet.
+    Empty,
+    /// It is on, and has swallowed data.
+    Fed,
 }
 
 #[derive(Debug, Default)]
@@ -206,7 +248,7 @@ impl Shared {
             drop_replies: Pick::none(),
             replace_replies: (Pick::none(), String::new()),
             cut_after_request: Pick::none(),
-            black_hole: false,
+            black_hole: BlackHole::Off,
         };
         let counts = Counts::default();
         let state = State { faults, imitation: None, counts, links: Vec::new(), stopping: false };
@@ -230,7 +272,8 @@ impl Shared {
 
     fn wait_for_end_of_black_hole(&self) {
         let state = self.state();
-        let is_active = |state: &mut State| state.faults.black_hole && !state.stopping;
+        let is_active =
+            |state: &mut State| state.faults.black_hole != BlackHole::Off && !state.stopping;
         drop(self.changed.wait_while(state, is_active).expect("no panic inside"));
     }
 }

@@ -12,7 +12,7 @@ use std::thread;
 use std::time::Instant;
 
 use super::resp::{first_word, value_len, word_count};
-use super::{Faults, Shared};
+use super::{BlackHole, Faults, Shared};
 
 #[derive(Debug)]
 pub(super) struct Link {
@@ -123,7 +123,7 @@ impl Link {
         let mut queue = Queue::of(requests);
         let mut lost = false;
         while let Some(batch) = queue.next_due(|request| request.due) {
-            lost |= self.in_black_hole();
+            lost |= self.feed_black_hole();
             if !lost && !self.send(batch) {
                 break;
             }
@@ -207,7 +207,7 @@ impl Link {
         let mut queue = Queue::of(answers);
         let mut lost = false;
         while let Some(batch) = queue.next_due(|answer| answer.due) {
-            lost |= self.in_black_hole();
+            lost |= self.feed_black_hole();
             let bytes: Vec<_> = batch.iter().flat_map(|answer| &answer.bytes).copied().collect();
             if !lost && (&self.client).write_all(&bytes).is_err() {
                 break;
@@ -217,8 +217,13 @@ impl Link {
         self.client.shutdown(Shutdown::Both).ok();
     }
 
-    fn in_black_hole(&self) -> bool {
-        self.shared.state().faults.black_hole
+    /// Returns whether a black hole swallows the data that is due now.
+    fn feed_black_hole(&self) -> bool {
+        let hole = &mut self.shared.state().faults.black_hole;
+        if *hole == BlackHole::Empty {
+            *hole = BlackHole::Fed;
+        }
+        *hole == BlackHole::Fed
     }
 }
 

@@ -8,7 +8,7 @@
 #[derive(Clone, Debug)]
 pub struct Pick {
     rule: Rule,
-    containing: Vec<u8>,
+    containing: String,
     counted: u64,
 }
 
@@ -16,6 +16,7 @@ pub struct Pick {
 enum Rule {
     Next(u64),
     Every(u64),
+    Any,
 }
 
 impl Pick {
@@ -38,28 +39,43 @@ impl Pick {
         Self::by(Rule::Every(nth))
     }
 
-    /// Restricts the selection to commands that contain these bytes, such as a script's hash or an argument. Only these
+    /// Every command, if one comes at all. It is for tests which show that a client does not depend on a reply.
+    #[must_use]
+    pub fn any() -> Self {
+        Self::by(Rule::Any)
+    }
+
+    /// Restricts the selection to commands that contain this text, such as a script's hash or an argument. Only these
     /// are counted.
     #[must_use]
-    pub fn containing(mut self, bytes: impl AsRef<[u8]>) -> Self {
-        self.containing = bytes.as_ref().to_vec();
+    pub fn containing(mut self, text: impl Into<String>) -> Self {
+        self.containing = text.into();
         self
     }
 
     /// Counts a command, and returns whether it is selected.
     pub(super) fn selects(&mut self, command: &[u8]) -> bool {
-        if !contains(command, &self.containing) {
+        if !contains(command, self.containing.as_bytes()) {
             return false;
         }
         self.counted += 1;
         match self.rule {
             Rule::Next(count) => self.counted <= count,
             Rule::Every(nth) => self.counted.is_multiple_of(nth),
+            Rule::Any => true,
+        }
+    }
+
+    /// Whether it has selected all commands that it promises: `count` of them, or the first `nth`.
+    pub(super) fn has_fired(&self) -> bool {
+        match self.rule {
+            Rule::Next(least) | Rule::Every(least) => self.counted >= least,
+            Rule::Any => true,
         }
     }
 
     fn by(rule: Rule) -> Self {
-        Self { rule, containing: Vec::new(), counted: 0 }
+        Self { rule, containing: String::new(), counted: 0 }
     }
 }
 

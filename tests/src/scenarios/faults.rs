@@ -17,8 +17,11 @@ impl Rig {
     }
 
     /// Breaks all connections of a client. The client opens new ones.
+    #[track_caller]
     pub fn cut(&self, client: &Client) {
-        for connection in self.connections(client) {
+        let connections = self.connections(client);
+        assert!(!connections.is_empty(), "the client has no connection to break");
+        for connection in connections {
             self.simulation().1.cut(connection);
         }
     }
@@ -29,11 +32,13 @@ impl Rig {
     }
 
     /// Loses the reply to the client's next script. The script still runs.
+    #[track_caller]
     pub fn lose_reply(&self, client: &Client, loss: Loss) {
         self.simulation().1.lose_reply(client.process().name(), loss);
     }
 
     /// Loses the next message that is published to the client.
+    #[track_caller]
     pub fn lose_message(&self, client: &Client) {
         self.simulation().1.lose_message(client.process().name());
     }

@@ -46,7 +46,7 @@ pub(super) struct Inner {
 /// Runs a scenario for each of these kinds, in simulated time. The seed is always the same.
 ///
 /// # Panics
-/// If the scenario fails, or leaves keys or subscriptions on the server.
+/// If the scenario fails, injects a fault that never fires, or leaves keys or subscriptions on the server.
 pub fn simulated(kinds: &[Kind], scenario: impl AsyncFn(&Rig) + Copy + Send + Sync + 'static) {
     for kind in kinds {
         println!("{kind:?}");
@@ -123,6 +123,9 @@ impl Rig {
 
     async fn run(&self, scenario: impl AsyncFn(&Self)) {
         scenario(self).await;
+        if let AnyServer::Simulated(_, server) = &self.server {
+            server.assert_faults_fired();
+        }
         self.finish().await;
     }
 

@@ -4,6 +4,7 @@ use std::fs::Permissions;
 use std::io::{BufRead, BufReader, ErrorKind};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -108,6 +109,29 @@ async fn proxy_delays_and_drops_data() {
     assert!(connection.set::<_, _, ()>("key", 2).await.unwrap_err().is_timeout());
     proxy.black_hole(false);
     assert_eq!(server.connection().await.get::<_, u64>("key").await.unwrap(), 1);
+}
+
+#[tokio::test]
+async fn fault_that_never_fires_fails_its_test() {
+    let faults: [fn(&FaultProxy); 5] = [
+        |proxy| proxy.replace_replies(Pick::next(2).containing("PING"), "-TRYAGAIN later"),
+        |proxy| proxy.drop_replies(Pick::every(2).containing("PING")),
+        |proxy| proxy.cut_after_request(Pick::next(1).containing("INCRBY")),
+        |proxy| proxy.drop_replies(Pick::every(1).containing("INCRBY")),
+        |_| {},
+    ];
+    let server = Server::start();
+    for (number, fault) in faults.into_iter().enumerate() {
+        let proxy = FaultProxy::to(&server);
+        let mut connection = proxy.connection().await;
+        fault(&proxy);
+        connection.ping::<()>().await.ok();
+        let has_failed = catch_unwind(AssertUnwindSafe(|| drop(proxy))).is_err();
+        assert_eq!(has_failed, number < 4, "fault {number}");
+    }
+    let proxy = FaultProxy::to(&server);
+    proxy.black_hole(true);
+    assert!(catch_unwind(AssertUnwindSafe(|| proxy.black_hole(false))).is_err());
 }
 
 /// Runs a script from `scripts/`. Programs in the folder `programs` replace those of the system.

@@ -257,6 +257,7 @@ fn waiters_are_served_without_the_right_to_publish() {
         hold.release().await;
         let (next, granted) = waiting.await.unwrap();
         assert!(granted - start <= SECOND + 10 * MS, "{:?}", granted - start);
+        assert_eq!(other.client().session().statistics().pushed_grants, 0);
         next.release().await;
     });
 }

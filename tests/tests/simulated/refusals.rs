@@ -68,6 +68,7 @@ impl Scene {
         let result = self.process.run(call).await;
         let commands = self.server.commands() - before;
         self.server.answer_scripts(None);
+        self.server.assert_faults_fired();
         (result, commands)
     }
 
@@ -77,6 +78,7 @@ impl Scene {
         let recovers = async {
             sleep(300 * MS).await;
             self.server.answer_scripts(None);
+            self.server.assert_faults_fired();
         };
         tokio::join!(self.process.run(call), recovers).0
     }
@@ -230,6 +232,12 @@ fn refused_calls_are_repeated_ten_times_a_second() {
             waiter.abort();
         }
     });
+}
+
+#[test]
+#[should_panic(expected = "these faults never fired")]
+fn refusal_that_meets_no_call_fails_its_test() {
+    simulate(1, || async { Scene::new().await.refused("BUSY later", sleep(SECOND)).await });
 }
 
 /// The script may have failed halfway, so the session undoes the acquire.

@@ -46,6 +46,7 @@ fn with_servers(count: usize, scenario: impl AsyncFnOnce(&Servers) + Send + 'sta
         let servers = Servers { network, all, sessions: RefCell::default() };
         let run = async {
             scenario(&servers).await;
+            servers.all.iter().for_each(Server::assert_faults_fired);
             servers.network.slow_down(0, Duration::ZERO);
             servers.all.iter().for_each(Server::heal);
             servers.assert_clean().await;

@@ -5,10 +5,23 @@ use std::time::Duration;
 use leasehold_testing::{Bytes, ConnectionId};
 use tokio::time::Instant;
 
-use super::{Loss, Server};
+use super::{Fault, Loss, Server};
 use crate::network::Link;
 
+/// Scripts ignore a refusal of these commands, so no reply shows it. A test has to assert what follows from it.
+const REFUSED_SILENTLY: [&str; 2] = ["publish", "pubsub"];
+
 impl Server {
+    /// Checks that every injected refusal and loss has hit a client, and that every removed key existed.
+    ///
+    /// # Panics
+    ///
+    /// If a fault has not fired. The message names the line that injected it.
+    pub fn assert_faults_fired(&self) {
+        let unfired = self.0.lock().injected.unfired();
+        assert!(unfired.is_empty(), "these faults never fired: {unfired:#?}");
+    }
+
     /// Sets the clock.
     pub fn set_time(&self, time: Duration) {
         self.0.lock().clock.lock().set(time);
@@ -39,8 +52,14 @@ impl Server {
     }
 
     /// Deletes a key.
+    #[track_caller]
     pub fn remove(&self, key: &Bytes) {
-        self.0.lock().redis.remove(key);
+        let mut state = self.0.lock();
+        state.injected.add(Fault::RemovedKey);
+        if state.redis.remove(key) {
+            state.injected.fire(&Fault::RemovedKey);
+        }
+        drop(state);
         self.show_changes();
     }
 
@@ -59,13 +78,24 @@ impl Server {
     }
 
     /// Answers every script with this line, such as `-LOADING later`, and does not run it. `None` ends this fault.
+    #[track_caller]
     pub fn answer_scripts(&self, line: Option<&str>) {
-        self.0.lock().redis.answer_scripts(line);
+        let mut state = self.0.lock();
+        if line.is_some() {
+            state.injected.add(Fault::ScriptReply);
+        }
+        state.script_reply = line.map(str::to_owned);
+        state.redis.answer_scripts(line);
     }
 
     /// Refuses a command to clients and scripts, like an ACL that does not permit it. `None` ends this fault.
+    #[track_caller]
     pub fn forbid(&self, command: Option<&str>) {
-        self.0.lock().redis.forbid(command);
+        let mut state = self.0.lock();
+        if command.is_some_and(|name| !REFUSED_SILENTLY.contains(&&*name.to_lowercase())) {
+            state.injected.add(Fault::ForbiddenCommand);
+        }
+        state.redis.forbid(command);
     }
 
     /// The server is at its `maxmemory` until this time.
@@ -148,13 +178,19 @@ impl Server {
     }
 
     /// Loses the reply to the next script of a process.
+    #[track_caller]
     pub fn lose_reply(&self, process: &str, loss: Loss) {
-        self.0.lock().unanswered.insert(process.to_owned(), loss);
+        let mut state = self.0.lock();
+        state.injected.add(Fault::LostReply(process.to_owned()));
+        state.unanswered.insert(process.to_owned(), loss);
     }
 
     /// Loses the next message that is published to a process.
+    #[track_caller]
     pub fn lose_message(&self, process: &str) {
-        self.0.lock().missing_message.insert(process.to_owned());
+        let mut state = self.0.lock();
+        state.injected.add(Fault::LostMessage(process.to_owned()));
+        state.missing_message.insert(process.to_owned());
     }
 
     /// From now on, the server needs this long for each byte that it receives.
@@ -163,8 +199,11 @@ impl Server {
     }
 
     /// Accepts no new connections for a while. Open connections stay open.
+    #[track_caller]
     pub fn refuse_connections(&self, span: Duration) {
-        self.0.lock().down_until = Instant::now() + span;
+        let mut state = self.0.lock();
+        state.injected.add(Fault::RefusedConnection);
+        state.down_until = Instant::now() + span;
     }
 
     /// Runs a command at once, like an operator with a separate client.

@@ -2,6 +2,7 @@
 
 mod clock;
 mod faults;
+mod injected;
 mod peers;
 mod relay;
 mod role;
@@ -20,6 +21,7 @@ use crate::bugs::ScriptBug;
 use crate::network::{Connection, Link};
 use crate::shared::Shared;
 use clock::Clock;
+use injected::{Fault, Injected};
 pub(crate) use role::Role;
 use role::{Membership, Wait};
 pub(crate) use slots::{Slots, slot_of};
@@ -58,6 +60,9 @@ struct State {
     unanswered: BTreeMap<String, Loss>,
     /// Processes that do not get the next message that is published to them.
     missing_message: BTreeSet<String>,
+    /// The line that answers all scripts.
+    script_reply: Option<String>,
+    injected: Injected,
     /// How long the server works on each byte that it receives, and when it has finished.
     work_per_byte: Duration,
     busy_until: Instant,
@@ -100,6 +105,8 @@ impl Server {
             silent: BTreeMap::new(),
             unanswered: BTreeMap::new(),
             missing_message: BTreeSet::new(),
+            script_reply: None,
+            injected: Injected::default(),
             work_per_byte: Duration::ZERO,
             busy_until: Instant::now(),
             random: fastrand::Rng::with_seed(seed),
@@ -126,6 +133,7 @@ impl Server {
     pub(crate) fn accept(&self, link: Link, connection: Connection) -> io::Result<()> {
         let mut state = self.0.lock();
         if Instant::now() < state.down_until {
+            state.injected.fire(&Fault::RefusedConnection);
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         if let Some(until) = state.silent.get(&link.process) {
@@ -290,14 +298,29 @@ impl State {
                 continue;
             }
             self.record(output.connection, '<', &output.bytes);
+            self.notice_refusals(&output.bytes);
             if let Some(id) = caller {
                 self.lose_reply(id, &output);
             }
-            if let Some(link) = self.links.get(&output.connection)
-                && (Some(output.connection) == caller
-                    || !self.missing_message.remove(&link.process))
-            {
+            let Some(link) = self.links.get(&output.connection) else { continue };
+            if Some(output.connection) != caller && self.missing_message.remove(&link.process) {
+                self.injected.fire(&Fault::LostMessage(link.process.clone()));
+            } else {
                 link.to_process.write(&output.bytes);
+            }
+        }
+    }
+
+    /// Records whether a reply comes from [`Server::answer_scripts`] or [`Server::forbid`].
+    fn notice_refusals(&mut self, reply: &[u8]) {
+        let line = reply.strip_suffix(b"\r\n");
+        if self.script_reply.as_ref().is_some_and(|it| line == Some(it.as_bytes())) {
+            self.injected.fire(&Fault::ScriptReply);
+        }
+        if self.injected.is_waiting(&Fault::ForbiddenCommand) {
+            let reply = String::from_utf8_lossy(reply);
+            if reply.contains("no permissions to run") || reply.contains("can't run this command") {
+                self.injected.fire(&Fault::ForbiddenCommand);
             }
         }
     }
@@ -309,10 +332,11 @@ impl State {
         if output.connection != id || !matches!(output.bytes.first(), Some(b'*' | b'$')) {
             return;
         }
-        match self.unanswered.remove(&link.process) {
-            Some(Loss::Break) => self.cut(id),
-            Some(Loss::Silence) => link.to_process.silence_until(Instant::now() + FOREVER),
-            None => {}
+        let Some(loss) = self.unanswered.remove(&link.process) else { return };
+        self.injected.fire(&Fault::LostReply(link.process.clone()));
+        match loss {
+            Loss::Break => self.cut(id),
+            Loss::Silence => link.to_process.silence_until(Instant::now() + FOREVER),
         }
     }
 

@@ -36,7 +36,7 @@ async fn opening_wakes_a_waiter_by_message() {
         b.send("wait");
         has_a_waiter(fleet).await;
         fleet.waiter_has_checked().await;
-        proxy.drop_replies(Pick::every(1).containing("EVAL"));
+        proxy.drop_replies(Pick::any().containing("EVAL"));
         assert_eq!(a.ask("count-down x").await, "0");
         assert_eq!(b.answer().await, "open");
     })

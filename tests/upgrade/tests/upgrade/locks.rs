@@ -101,7 +101,7 @@ async fn release_hands_over_by_message() {
             b.send(&format!("acquire {kind}"));
             a.sees_waiting(kind, &[&b]).await;
             fleet.waiter_has_checked().await;
-            proxy.drop_replies(Pick::every(1).containing("EVAL"));
+            proxy.drop_replies(Pick::any().containing("EVAL"));
             a.run("release").await;
             b.granted().await;
             assert_eq!(a.ask(&format!("holders {kind}")).await, b.pid());
@@ -174,6 +174,7 @@ async fn both_versions_wait_for_an_absent_waiter() {
             .await;
         a.run("release").await;
         assert_eq!(a.ask("holders fair").await, std::process::id().to_string());
+        eventually(PATIENCE, "it tries to return", async || proxy.has_swallowed_data()).await;
         proxy.black_hole(false);
         proxy.cut();
         place.acquire_within(PATIENCE).await.unwrap().release().await.unwrap();
