@@ -10,8 +10,15 @@ use tokio::time::{Instant, sleep};
 
 use crate::{MS, SECOND};
 
-/// The first clients of a rig. Each loses the message that tests its inbox, and cannot subscribe for another test.
+/// Clients that keep polling, because they cannot subscribe for another test of their inboxes.
 async fn polling<const COUNT: usize>(rig: &Rig) -> [Client; COUNT] {
+    let clients = polling_until_next_test(rig).await;
+    rig.simulation().1.forbid(Some("subscribe"));
+    clients
+}
+
+/// The first clients of a rig. Each loses the message that tests its inbox.
+async fn polling_until_next_test<const COUNT: usize>(rig: &Rig) -> [Client; COUNT] {
     let (server, mut clients) = (rig.simulation().1, Vec::new());
     let connect = async |number: usize| {
         server.lose_message(&format!("client {number}"));
@@ -20,7 +27,6 @@ async fn polling<const COUNT: usize>(rig: &Rig) -> [Client; COUNT] {
     for number in 1..=COUNT {
         clients.push(connect(number).await);
     }
-    server.forbid(Some("subscribe"));
     let polls = |client: &Client| client.reported(|event| matches!(event, Event::Polling { .. }));
     assert!(clients.iter().all(|client| polls(client) == 1));
     clients.try_into().unwrap()
@@ -109,18 +115,25 @@ fn open_latch_is_noticed_within_forty_milliseconds() {
     });
 }
 
+/// The pause between two tests of the inbox doubles after each refusal.
 #[test]
 fn session_stops_polling_when_messages_arrive() {
-    simulated(&[Kind::Mutex], async |rig| {
-        let clients = polling::<2>(rig).await;
-        let hold = clients[0].lock().acquire().await;
-        let line = line_up(&[&clients[1].lock()], 20).await;
-        rig.simulation().1.forbid(None);
-        sleep(SECOND).await;
-        assert!(checks(&clients).await <= 3);
-        assert_eq!(clients[1].reported(|event| *event == Event::InboxUp), 1);
-        hold.release().await;
-        line.served_in_order().await;
-        assert_eq!(clients[1].session().statistics().pushed_grants, 20);
-    });
+    for (refused_for, noticed_in) in [(None, SECOND), (Some(2 * SECOND), 4 * SECOND)] {
+        simulated(&[Kind::Mutex], async move |rig| {
+            let clients = polling_until_next_test::<2>(rig).await;
+            let hold = clients[0].lock().acquire().await;
+            let line = line_up(&[&clients[1].lock()], 20).await;
+            if let Some(span) = refused_for {
+                rig.simulation().1.forbid(Some("subscribe"));
+                sleep(span).await;
+                rig.simulation().1.forbid(None);
+            }
+            sleep(noticed_in).await;
+            assert!(checks(&clients).await <= 3);
+            assert_eq!(clients[1].reported(|event| *event == Event::InboxUp), 1);
+            hold.release().await;
+            line.served_in_order().await;
+            assert_eq!(clients[1].session().statistics().pushed_grants, 20);
+        });
+    }
 }
