@@ -1,18 +1,31 @@
 //! Runs the scenarios of `leasehold_tests::scenarios`, and those of `workloads`, under each profile.
+//!
+//! Each kind of lock costs a server for every scenario, so only two profiles run the scenarios with all kinds. Two
+//! others share the kinds for each remaining trait. The workloads run with all kinds under every profile.
 
 use leasehold_tests::scenarios::Kind;
 
-/// Each kind costs a server for every scenario and profile. `AllPermits` runs the same scripts as `OnePermit`.
-fn distinct(kinds: &[Kind]) -> Vec<Kind> {
-    kinds.iter().copied().filter(|kind| *kind != Kind::AllPermits).collect()
+/// `AllPermits` runs the same scripts as `OnePermit`.
+const EVERY_KIND: &[Kind] =
+    &[Kind::Mutex, Kind::FairLock, Kind::Write, Kind::Read, Kind::OnePermit];
+const MUTEX_AND_SEMAPHORE: &[Kind] = &[Kind::Mutex, Kind::OnePermit];
+const FAIR_AND_RWLOCK: &[Kind] = &[Kind::FairLock, Kind::Write, Kind::Read];
+
+fn in_both(applicable: &[Kind], chosen: &[Kind]) -> Vec<Kind> {
+    let kinds: Vec<_> = applicable.iter().copied().filter(|kind| chosen.contains(kind)).collect();
+    assert!(!kinds.is_empty(), "the test would run with no kind of lock");
+    kinds
 }
 
 macro_rules! tests {
-    ($module:ident { $($scenario:ident: $kinds:ident),+ $(,)? }) => {
+    ($module:ident $list:tt) => {
+        tests! { CHOSEN, $module $list }
+    };
+    ($chosen:expr, $module:ident { $($scenario:ident: $kinds:ident),+ $(,)? }) => {
         $(
             #[test]
             fn $scenario() {
-                on_service(PROFILE, &super::distinct(Kind::$kinds), $module::$scenario);
+                on_service(PROFILE, &super::in_both(Kind::$kinds, $chosen), $module::$scenario);
             }
         )+
     };
@@ -29,7 +42,7 @@ macro_rules! once {
 }
 
 macro_rules! profiles {
-    ($($module:ident: $profile:ident),+ $(,)?) => {$(
+    ($($module:ident: $profile:ident with $chosen:ident),+ $(,)?) => {$(
         mod $module {
             use leasehold_tests::each_scenario;
             use leasehold_tests::proxy::Profile;
@@ -38,9 +51,10 @@ macro_rules! profiles {
             use crate::workloads;
 
             const PROFILE: Profile = Profile::$profile;
+            const CHOSEN: &[Kind] = super::$chosen;
 
             each_scenario!(tests);
-            tests! { workloads {
+            tests! { super::EVERY_KIND, workloads {
                 busy_lock_serves_every_client: EXCLUSIVE,
                 holds_of_many_names_are_renewed: ALL,
             } }
@@ -55,10 +69,13 @@ macro_rules! profiles {
 }
 
 profiles! {
-    enforced_slots: EnforcedSlots,
-    sharded_messages: ShardedMessages,
-    hidden_subscribers: HiddenSubscribers,
-    no_pubsub: NoPubSub,
-    resp2: Resp2,
-    partitioning: Partitioning,
+    // Between them: messages and polling, both protocols, enforced slots, and scripts that see no subscribers.
+    hidden_subscribers: HiddenSubscribers with EVERY_KIND,
+    resp2: Resp2 with EVERY_KIND,
+    // Scripts cannot publish.
+    no_pubsub: NoPubSub with MUTEX_AND_SEMAPHORE,
+    sharded_messages: ShardedMessages with FAIR_AND_RWLOCK,
+    // Calls for several locks cannot travel together.
+    enforced_slots: EnforcedSlots with MUTEX_AND_SEMAPHORE,
+    partitioning: Partitioning with FAIR_AND_RWLOCK,
 }
