@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use leasehold_runtime::{Event, LockOptions, Session, SessionBuilder};
 use leasehold_simulation::{Network, Process, Server as SimulatedServer, simulate};
 use leasehold_testing::{Bytes, Value};
@@ -43,19 +44,30 @@ pub(super) struct Inner {
     process: Option<Process>,
 }
 
+/// A scenario without its type. Otherwise the code that starts threads and runtimes would be compiled for each test.
+type Scenario = Arc<dyn Fn(&Rig) -> LocalBoxFuture<'_, ()> + Send + Sync>;
+
+fn boxed(scenario: impl AsyncFn(&Rig) + Copy + Send + Sync + 'static) -> Scenario {
+    Arc::new(move |rig| Box::pin(async move { scenario(rig).await }))
+}
+
 /// Runs a scenario for each of these kinds, in simulated time. The seed is always the same.
 ///
 /// # Panics
 /// If the scenario fails, injects a fault that never fires, or leaves keys or subscriptions on the server.
 pub fn simulated(kinds: &[Kind], scenario: impl AsyncFn(&Rig) + Copy + Send + Sync + 'static) {
+    run_simulated(kinds, &boxed(scenario));
+}
+
+fn run_simulated(kinds: &[Kind], scenario: &Scenario) {
     for kind in kinds {
         println!("{kind:?}");
-        let kind = *kind;
+        let (kind, scenario) = (*kind, Arc::clone(scenario));
         simulate(1, move || async move {
             let network = Network::new(1);
             let server = network.add_server("server", 1);
             let rig = Rig::new(kind, AnyServer::Simulated(network, server));
-            timeout(LONGEST, rig.run(scenario)).await.expect("it ends within weeks");
+            timeout(LONGEST, rig.run(&scenario)).await.expect("it ends within weeks");
         });
     }
 }
@@ -65,6 +77,10 @@ pub fn simulated(kinds: &[Kind], scenario: impl AsyncFn(&Rig) + Copy + Send + Sy
 /// # Panics
 /// If the scenario fails, or leaves keys or subscriptions on the server.
 pub fn on_redis(kinds: &[Kind], scenario: impl AsyncFn(&Rig) + Copy + Send + Sync + 'static) {
+    run_on_redis(kinds, &boxed(scenario));
+}
+
+fn run_on_redis(kinds: &[Kind], scenario: &Scenario) {
     at_once(kinds, |kind| {
         let rig = Rig::new(kind, AnyServer::Real(Box::new(Server::start())));
         block_on(rig.run(scenario));
@@ -80,6 +96,10 @@ pub fn on_service(
     kinds: &[Kind],
     scenario: impl AsyncFn(&Rig) + Copy + Send + Sync + 'static,
 ) {
+    run_on_service(profile, kinds, &boxed(scenario));
+}
+
+fn run_on_service(profile: Profile, kinds: &[Kind], scenario: &Scenario) {
     // There are hundreds of these runs, and starting a server takes more processor time than most scenarios do.
     static IDLE: Mutex<Vec<Server>> = Mutex::new(Vec::new());
     at_once(kinds, |kind| {
@@ -121,7 +141,7 @@ impl Rig {
         Self { kind, service: None, server, clients: Mutex::default() }
     }
 
-    async fn run(&self, scenario: impl AsyncFn(&Self)) {
+    async fn run(&self, scenario: &Scenario) {
         scenario(self).await;
         if let AnyServer::Simulated(_, server) = &self.server {
             server.assert_faults_fired();

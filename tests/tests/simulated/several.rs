@@ -13,6 +13,7 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use leasehold_multi_lock::{QuorumLock, QuorumOptions};
 use leasehold_mutex::{Mutex, Session};
 use leasehold_simulation::{Network, Process, Server, simulate};
@@ -40,6 +41,13 @@ struct Client {
 
 /// Runs a scenario with `count` servers. After the scenario and all its outages, no lock may be held or waited for.
 fn with_servers(count: usize, scenario: impl AsyncFnOnce(&Servers) + Send + 'static) {
+    run_with_servers(count, Box::new(|servers| Box::pin(async move { scenario(servers).await })));
+}
+
+/// A scenario without its type, so that the simulation around it is compiled only once.
+type Scenario = Box<dyn FnOnce(&Servers) -> LocalBoxFuture<'_, ()> + Send>;
+
+fn run_with_servers(count: usize, scenario: Scenario) {
     simulate(1, move || async move {
         let network = Network::new(1);
         let all = (0..count).map(|number| network.add_server(&host(number), 1)).collect();
