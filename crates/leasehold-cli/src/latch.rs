@@ -125,7 +125,7 @@ pub(crate) async fn run(connection: &Connection, latch: Latch) -> Result<u8, Fai
     }
 }
 
-/// Runs the command and returns its exit code, or 0 if there is no command.
+/// Runs the command without a lock, so only the warden's death makes it `Lost`. Returns its exit code, or 0 if empty.
 async fn succeed(command: &[OsString], supervisor: &mut Supervisor) -> Result<u8, Failure> {
     if command.is_empty() {
         return Ok(0);

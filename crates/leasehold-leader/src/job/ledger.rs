@@ -1,7 +1,7 @@
 //! What a job keeps in Redis: its record, and a latch for each tick.
 //!
-//! The latch decides whether a tick was begun and done, because processes of the release 9957db0 know nothing else. So it
-//! is always written before the record.
+//! A tick was begun if its latch is armed, and is done if its latch is open. The latch decides, and is always written
+//! before the record, because processes of the older release 9957db0 don't know the record.
 
 use futures_util::future::try_join_all;
 use leasehold_lua::job::{self, NEVER, Record, Run};
@@ -38,7 +38,7 @@ impl Ledger {
         self.record(job::look(self.object(), awaited_ms.min(NEVER), following_ms.min(NEVER))).await
     }
 
-    /// Replaces the run that `before` has.
+    /// Stores `run`, unless the record has changed since `before`. With `ends`, the server's time is stored as its end.
     pub(super) async fn write(
         &self,
         before: &Record,
@@ -63,7 +63,7 @@ impl Ledger {
         Ok(ArmReply::decode(&self.ask(call).await?)?.generation)
     }
 
-    /// Opens the latch of a tick, so that no process begins it again.
+    /// Marks a tick as done by opening its latch, so that no process begins it again.
     pub(super) async fn close_tick(&self, tick_ms: u64) -> Result<(), BackendError> {
         loop {
             let generation = self.arm(tick_ms).await?; // Redis may have lost it.
@@ -102,7 +102,7 @@ impl Ledger {
     }
 }
 
-/// It is in the group of the job.
+/// The name of a tick's latch, without the hash tag, which is that of the job.
 pub(super) fn latch_name(job: &Name, tick_ms: u64) -> Vec<u8> {
     [job.as_bytes(), format!("@{tick_ms}").as_bytes()].concat()
 }

@@ -1,9 +1,9 @@
--- Runs a group of calls, each as if it had been sent by itself. A lone call is a group of one.
--- The calls of a lock follow each other, in their order. `sizes` has a byte for each lock: 48 plus the number of its
--- calls. So '21' means two calls for the first lock, and one for the second. The keys come in columns: the first key of
--- every lock, then the second one, and so on. The arguments that all calls share come first, then the others in columns.
--- Defining functions takes a noticeable part of a script's time. So scripts first try their most usual case without this
--- piece, and may pass the `replies` that they have by then.
+-- Runs a group of calls, each as if it had been sent by itself. A lone call is a group of one. The calls of a lock are
+-- adjacent and in order. `sizes` has a byte for each lock, 48 plus the number of its calls: '21' means two calls for
+-- lock 1 and one for lock 2. `at` is the number of a lock. `keys` (KEYS) comes in columns: the first key of every lock,
+-- then the second, and so on. `words` (ARGV) has `shared` arguments for all calls, then `columns` for each call, also
+-- in columns. Defining functions takes a noticeable part of a script's time, so scripts try their first short path
+-- before they include this piece, and may pass the `replies` that they have by then.
 --#include failure
 
 local function read_group(keys, words, sizes, shared, columns, replies)
@@ -22,9 +22,9 @@ local function words_of(group, call)
   return words[at], words[at + step], words[at + 2 * step]
 end
 
--- Calls `run(at, first, last)` for each lock whose calls from `first` to `last` have no reply yet. It may answer some of
--- them, beginning with the first, in `group.replies`. After an error, which is the reply to one call, it gets the others.
--- Returns the reply of the script as soon as all calls have theirs: a list, or only one if that is the same for all.
+-- Calls `run(at, first, last)` for each lock with unanswered calls. `run` answers any number of them, in order, in
+-- `group.replies`. If it throws, the error answers the next call, and `run` gets the rest. Returns nil if calls remain
+-- for the script's next path. Otherwise returns all replies, or just one for a lone call or if all are the same string.
 local function each_lock(group, run)
   local replies, last = group.replies, 0
   if group.calls == 1 then

@@ -1,8 +1,8 @@
 //! Acquires and releases on one connection: they keep their order, and travel together.
 //!
-//! A call that finds no other one on its way is sent by itself, at once. Any other joins the queue of its runtime, and
-//! a task sends them in batches: when one is full, or when the tasks that were ready have run. So nobody waits for a
-//! caller that has yet to come, and both client and server have less to do.
+//! If the connection is idle and has run its script before, a call is sent at once. Otherwise it joins the queue of its
+//! tokio runtime. A task sends that in batches: when one is full, or when the ready tasks have run (a *lull*). So no
+//! call waits for a caller that has yet to come, and both client and server have less to do.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -35,9 +35,9 @@ const MOST_BATCHES: usize = 32;
 /// The calls on one connection.
 pub(super) struct Gathering {
     state: Mutex<State>,
-    /// A call that was sent by itself has a clone.
+    /// Each [`Way::Alone`] holds a clone until it is answered, so the reference count shows whether one is on its way.
     alone: Arc<()>,
-    /// One script may run the calls of several locks.
+    /// A group may span several locks, because all keys are at this server. Cleared if the server refuses such a group.
     may_group: AtomicBool,
     response_timeout: Duration,
 }
@@ -54,13 +54,12 @@ struct State {
 
 /// How a call gets to the server.
 pub(super) enum Way {
-    /// Its caller has to send it before it awaits anything.
+    /// The caller sends it, and has to do so before it awaits anything, or later calls could overtake it.
     Alone(Arc<()>),
     Queued(oneshot::Receiver<Answer>),
 }
 
 impl Gathering {
-    /// `may_group`: one script can run the calls of several locks, because all keys are at this server.
     pub(super) fn new(may_group: bool, response_timeout: Duration) -> Arc<Self> {
         let (state, alone) = Default::default();
         Arc::new(Self { state, alone, may_group: may_group.into(), response_timeout })
@@ -145,7 +144,7 @@ impl Gathering {
         next
     }
 
-    /// `script` is that of the last call.
+    /// Sends one batch and answers its callers. `script` is that of the last call, the only one that may be unknown.
     async fn send(
         self: &Arc<Self>,
         calls: Vec<Waiting>,
@@ -188,7 +187,7 @@ async fn gather(calls: &Queue) {
 }
 
 impl Way {
-    /// Waits for the reply to the call, and sends it if nobody else does.
+    /// Returns the reply. Sends the call itself if it was not queued, or if the server has refused its group.
     pub(super) async fn reply(
         self,
         connection: &Connection,

@@ -15,7 +15,7 @@ pub(crate) struct Wait {
     pub(crate) until: Moment,
     /// With a quarantine, a grant has at least this long for its confirmation, even if that ends after `until`.
     pub(crate) to_confirm: Duration,
-    /// The option that set this limit.
+    /// The name of the option that set `until`, such as `max_wait`. It only appears in the error after a timeout.
     pub(crate) option: Option<&'static str>,
     pub(crate) caller: Caller,
 }
@@ -27,7 +27,7 @@ pub(crate) const SHORTEST_WAIT: Duration = Duration::from_millis(1);
 pub(crate) const TO_CONFIRM: Duration = Duration::from_millis(250);
 
 impl Wait {
-    /// Asks once, for at most `timeout`. If that is short, as in a quorum lock, a confirmation gets it once more.
+    /// Doesn't queue, and waits up to `timeout` for a reply. A confirmation may add as much, up to [`TO_CONFIRM`].
     pub(crate) fn once(timeout: Duration) -> Self {
         let began = now();
         Self {
@@ -40,12 +40,12 @@ impl Wait {
         }
     }
 
-    /// Asks once, and once more if the reply is lost.
+    /// Doesn't queue, and waits one response timeout. If no reply comes, [`Caller::Trying`] allows a second one.
     pub(crate) fn trying(core: &Core) -> Self {
         Self { caller: Caller::Trying, ..Self::once(core.settings.timeouts.response) }
     }
 
-    /// Waits for up to `wait`. Less than a millisecond is one full attempt.
+    /// Waits in the queue for up to `wait`. Below [`SHORTEST_WAIT`], it is the same as [`trying`](Self::trying).
     pub(crate) fn up_to(wait: Duration, core: &Core) -> Self {
         if wait < SHORTEST_WAIT {
             return Self::trying(core);
