@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::marks::RARE;
 use crate::primitive::Primitive;
+use crate::promises::{Cases, Promise};
 use crate::run::{Report, run};
 use crate::topology::Topology;
 
@@ -20,8 +21,7 @@ const ARGUMENT: &str = "--report";
 /// # Panics
 ///
 /// If the process ends without a report.
-#[must_use]
-pub fn run_isolated(program: &Path, seed: u64) -> Report {
+pub(crate) fn run_isolated(program: &Path, seed: u64) -> Report {
     let output = Command::new(program).args([ARGUMENT, &seed.to_string()]).output();
     let output = output.expect("the program starts");
     let text = String::from_utf8_lossy(&output.stdout);
@@ -30,7 +30,7 @@ pub fn run_isolated(program: &Path, seed: u64) -> Report {
     })
 }
 
-/// Runs a seed and prints its report if [`run_isolated`] started this process. Otherwise returns `false`.
+/// Runs a seed and prints its report if a [`Summary`](crate::Summary) started this process. Otherwise returns `false`.
 ///
 /// # Panics
 ///
@@ -42,6 +42,10 @@ pub fn report_if_asked(arguments: &[&str]) -> bool {
     println!("{:?}\n{:?}", report.primitive, report.topology);
     println!("{}\n{}", report.simulated.as_millis(), report.commands);
     println!("{}", report.problem.unwrap_or_default());
+    for promise in Promise::ALL {
+        let Cases { checked, excused } = report.tally.get(promise).copied().unwrap_or_default();
+        println!("{checked} {excused}");
+    }
     for (situation, count) in report.marks {
         println!("{count} {situation}");
     }
@@ -55,11 +59,17 @@ fn read(text: &str) -> Option<Report> {
     let simulated = Duration::from_millis(lines.next()?.parse().ok()?);
     let commands = lines.next()?.parse().ok()?;
     let problem = Some(lines.next()?.to_owned()).filter(|problem| !problem.is_empty());
+    let cases = |(promise, line): (&Promise, &str)| {
+        let (checked, excused) = line.split_once(' ')?;
+        Some((*promise, Cases { checked: checked.parse().ok()?, excused: excused.parse().ok()? }))
+    };
+    let tally = Promise::ALL.iter().zip(&mut lines).map(cases).collect::<Option<_>>()?;
     let mark = |line: &str| {
         let (count, situation) = line.split_once(' ')?;
-        let situation = RARE.into_iter().find(|known| *known == situation)?;
-        Some((situation, count.parse().ok()?))
+        let known = RARE.into_iter().find(|known| *known == situation);
+        Some((known.unwrap_or_else(|| panic!("marks.rs lacks: {situation}")), count.parse().ok()?))
     };
-    let marks = lines.filter_map(mark).collect();
-    Some(Report { primitive, topology, problem, log: Vec::new(), marks, simulated, commands })
+    let marks = lines.map(mark).collect::<Option<_>>()?;
+    let log = Vec::new();
+    Some(Report { primitive, topology, problem, log, marks, tally, simulated, commands })
 }

@@ -11,26 +11,29 @@ mod marks;
 mod network;
 mod primitive;
 mod process;
+mod promises;
 mod randomness;
 mod run;
 mod server;
 mod shared;
 mod simulate;
+mod summary;
 mod topology;
 mod user_log;
 mod world;
 
 pub use bugs::{SCRIPT_BUGS, ScriptBug};
 pub use clients::drop_after;
-pub use isolated::{report_if_asked, run_isolated};
+pub use isolated::report_if_asked;
 pub use leasehold_testing::ConnectionId;
-pub use marks::RARE;
 pub use network::{Delays, Network};
 pub use primitive::Primitive;
 pub use process::Process;
+pub use promises::{Cases, Promise, Tally};
 pub use run::{Report, SEEDS_PER_QUARANTINE, run, run_with};
 pub use server::{Loss, Server};
 pub use simulate::simulate;
+pub use summary::Summary;
 pub use topology::Topology;
 
 /// With the allocator of the C library, a quarter of a run's time would go into allocation.

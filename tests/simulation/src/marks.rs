@@ -2,7 +2,7 @@
 //! it.
 
 /// All situations that `leasehold-runtime`, the checker or a server reports.
-pub const RARE: [&str; 9] = [
+pub(crate) const RARE: [&str; 9] = [
     "a push arrived for nobody",
     "a cancel met a grant",
     "a grant ran out before its waiter heard of it",

@@ -13,6 +13,7 @@ use crate::faults::Faults;
 use crate::log::log;
 use crate::primitive::Primitive;
 use crate::process::Process;
+use crate::promises::{Promise, Tally};
 use crate::server::Server;
 use crate::simulate::simulate;
 use crate::topology::Topology;
@@ -48,6 +49,8 @@ pub struct Report {
     pub log: Vec<String>,
     /// The number of times that each rare situation occurred.
     pub marks: BTreeMap<&'static str, u64>,
+    /// How often each promise was checked and excused.
+    pub tally: Tally,
     /// The time that passed in the simulation.
     pub simulated: Duration,
     /// The number of commands that the servers ran.
@@ -112,6 +115,7 @@ fn run_one(
             problem,
             log: world.log.take(),
             marks: take_marks(),
+            tally: world.checker.tally(),
             simulated: start.elapsed(),
             commands: servers.iter().map(Server::commands).sum(),
         }
@@ -179,14 +183,12 @@ async fn run_clients(world: &World, count: usize, mut seeds: fastrand::Rng) {
 async fn join(world: &World, mut clients: JoinSet<()>) {
     let all_end = async {
         while let Some(ended) = clients.join_next().await {
-            if ended.is_err() {
-                world.checker.fail(format_args!("a client panics"));
-            }
+            let case = world.checker.case(Promise::ClientsEnd);
+            case.fails_if(ended.is_err(), format_args!("a client panics"));
         }
     };
-    if timeout(TIME_LIMIT, all_end).await.is_err() {
-        world.checker.fail(format_args!("a client does not end"));
-    }
+    let hangs = timeout(TIME_LIMIT, all_end).await.is_err();
+    world.checker.case(Promise::ClientsEnd).fails_if(hangs, format_args!("a client does not end"));
 }
 
 /// Runs a client. Whenever its process dies, starts another one.
@@ -210,7 +212,7 @@ async fn keep_running(
 async fn watch_lock(world: World) {
     loop {
         sleep(Duration::from_millis(100)).await;
-        world.checker.check_idle(|| world.lock_state());
+        world.checker.check_idle(&world.lock_state());
         for server in world.lock_servers() {
             world.checker.check_cost(server.longest_command());
         }

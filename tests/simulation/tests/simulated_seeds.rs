@@ -2,10 +2,8 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread;
 
-use leasehold_simulation::run_isolated;
+use leasehold_simulation::Summary;
 
 /// These seeds take about a minute on two cores.
 const SEEDS: u64 = 1000;
@@ -15,23 +13,14 @@ const QUICK_SEEDS: u64 = 100;
 #[test]
 fn fixed_seeds_keep_all_promises() {
     let program = Path::new(env!("CARGO_BIN_EXE_simulate"));
-    let last = if std::env::var_os("LEASEHOLD_QUICK").is_some() { QUICK_SEEDS } else { SEEDS };
-    let next = AtomicU64::new(1);
-    let check_seeds = || {
-        let seeds = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        for seed in seeds.take_while(|seed| *seed <= last) {
-            if let Some(problem) = run_isolated(program, seed).problem {
-                panic!(
-                    "seed {seed}: {problem}\nto see its log, run scripts/simulate --seed {seed}"
-                );
-            }
-        }
-    };
-    thread::scope(|scope| {
-        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(check_seeds);
-        }
-    });
+    let is_quick = std::env::var_os("LEASEHOLD_QUICK").is_some();
+    let summary = Summary::of(program, 1..=if is_quick { QUICK_SEEDS } else { SEEDS });
+    if let Some((_, seed, problem)) = summary.problems.first() {
+        panic!("seed {seed}: {problem}\nto see its log, run scripts/simulate --seed {seed}");
+    }
+    // The first seeds alone are too few to reach everything.
+    let blind_spots = if is_quick { Vec::new() } else { summary.blind_spots() };
+    assert!(blind_spots.is_empty(), "{}\n\n{summary}", blind_spots.join("\n"));
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::hand_over::MAX_DEAD;
 use super::{Checker, State};
 use crate::lock_state::{Entry, LockState};
+use crate::promises::Promise;
 
 /// The ids of waiters that left the queue without a grant while they were expected. Their clients have ended them, so
 /// they never return.
@@ -16,7 +17,8 @@ impl Checker {
     pub(super) fn check_absence(&self, before: &LockState, now: &LockState) {
         let mut state = self.state.lock();
         let State { departures: Departures(left), excuses, .. } = &mut *state;
-        if now.has_parts || excuses.lost_data || excuses.lost_marks || !excuses.set_back.is_zero() {
+        let is_excused = excuses.lost_data || excuses.lost_marks || !excuses.set_back.is_zero();
+        if now.has_parts {
             return;
         }
         let is_in = |entries: &[(String, Entry)], one: &Entry| {
@@ -35,16 +37,19 @@ impl Checker {
         left.extend(
             before.waiters.iter().map(|(_, it)| it).filter(has_left).map(|it| it.id.clone()),
         );
-        let returned = joined.iter().find(|(_, waiter)| left.contains(&waiter.id));
-        drop(state);
-        if let Some((label, _)) = returned {
-            self.fail(format_args!("{label} was passed although it was expected"));
+        for (label, waiter) in joined.iter().filter(|_| now.limit == 0) {
+            self.case(Promise::ExpectedWaiters).excused_if(is_excused).fails_if(
+                left.contains(&waiter.id),
+                format_args!("{label} was passed although it was expected"),
+            );
         }
-        // The script that added a waiter has also looked at the first ones.
+        // The script that added a waiter has also served the first ones.
         let has_settled = !joined.is_empty() && before.queue_length < MAX_DEAD;
-        if let Some((label, _)) = now.waiters.first().filter(|(_, it)| has_settled && it.is_absent)
-        {
-            self.fail(format_args!("{label} does not listen, but stays first in the queue"));
+        if let Some((label, first)) = now.waiters.first().filter(|_| has_settled) {
+            self.case(Promise::AbsentWaiters).excused_if(is_excused).fails_if(
+                first.is_absent,
+                format_args!("{label} does not listen, but stays first in the queue"),
+            );
         }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Checker;
+use crate::promises::Promise;
 
 /// How long a refusal may take to reach a task. It may have been meant for the call of another task of a passing mutex.
 const DELIVERY: Duration = Duration::from_millis(5);
@@ -22,11 +23,14 @@ impl Checker {
         self.state.lock().excuses.full.is_some_and(|(_, end)| time <= end + DELIVERY)
     }
 
-    /// Checks a request that began at `since`, and has acquired a lock that was never used before.
-    pub(crate) fn new_lock_acquired(&self, label: &str, since: Instant) {
+    /// Checks a request that began at `since`, for a lock that was never used before.
+    pub(crate) fn new_lock_requested(&self, label: &str, since: Instant, is_acquired: bool) {
         let full = self.state.lock().excuses.full;
         if full.is_some_and(|(start, end)| start < since && Instant::now() < end) {
-            self.fail(format_args!("{label} acquires a new lock on a full server"));
+            self.case(Promise::FullServer).fails_if(
+                is_acquired,
+                format_args!("{label} acquires a new lock on a full server"),
+            );
         }
     }
 }

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::Checker;
 use crate::lock_state::LockState;
+use crate::promises::Promise;
 
 /// A guard that a client has got.
 #[derive(Debug)]
@@ -31,10 +32,11 @@ impl HandedOut {
 impl Checker {
     /// Checks a new guard with a fixed lease. It may lack a tenth, and what the last round trip took.
     pub(crate) fn check_fixed_lease(&self, guard: &HandedOut, lease: Duration, left: Duration) {
-        if left < lease * 8 / 10 && self.is_healthy_since(guard.since) {
-            let label = &guard.label;
-            self.fail(format_args!("{label} gets only {left:?} of its fixed lease of {lease:?}"));
-        }
+        let label = &guard.label;
+        self.case(Promise::FixedLease).excused_if(!self.is_healthy_since(guard.since)).fails_if(
+            left < lease * 8 / 10,
+            format_args!("{label} gets only {left:?} of its fixed lease of {lease:?}"),
+        );
     }
 
     /// Checks the lock after a guard was released. The server's clock may be one percent fast, and counts milliseconds.
@@ -42,12 +44,12 @@ impl Checker {
         let held = guard.at.elapsed();
         let margin = (guard.since.elapsed() + at_least) / 100 + Duration::from_millis(2);
         let is_closed = |id: &String| lock.holds.iter().any(|(_, hold)| hold.id == *id);
-        if held + margin < at_least
-            && self.is_healthy_since(guard.since)
-            && !guard.holds.iter().all(is_closed)
-        {
+        if held + margin < at_least {
             let label = &guard.label;
-            self.fail(format_args!("{label} keeps a lock closed for {held:?}, not {at_least:?}"));
+            self.case(Promise::CoolDown).excused_if(!self.is_healthy_since(guard.since)).fails_if(
+                !guard.holds.iter().all(is_closed),
+                format_args!("{label} keeps a lock closed for {held:?}, not {at_least:?}"),
+            );
         }
     }
 }

@@ -4,6 +4,7 @@ use tokio::time::Instant;
 
 use super::Checker;
 use crate::lock_state::{Entry, LockState};
+use crate::promises::Promise;
 
 /// A script removes at most this many dead waiters. If there are more, the client calls it again.
 pub(super) const MAX_DEAD: usize = 32;
@@ -18,20 +19,23 @@ impl Checker {
         // If waiters are unreachable, such calls may also remove some that were never in the queue before or afterwards.
         let is_crowded = before.queue_length + joined >= MAX_DEAD;
         let is_disturbed = Instant::now() < self.state.lock().excuses.disturbed_until;
-        let is_bounded = left >= MAX_DEAD || (is_crowded && is_disturbed);
         // Until the client calls the script again, the first waiter may wait although it could hold the lock.
-        if is_bounded || before.head_could_hold().is_some() {
+        if left >= MAX_DEAD
+            || before.waiters.is_empty() && joined == 0
+            || before.head_could_hold().is_some()
+        {
             return;
         }
-        let Some(waiter) = now.head_could_hold() else { return };
         let has_ended = |hold: &Entry| now.holds.iter().all(|(_, other)| other.id != hold.id);
         // No script hands on a hold that has expired, even if the clock was set back afterwards.
         let has_expired = |hold: &Entry| before.now_ms + hold.left.as_millis() <= before.reached_ms;
-        let mut ended = before.holds.iter().filter(|(_, it)| has_ended(it) && !has_expired(it));
         let excuses = &self.state.lock().excuses;
-        let ended = ended.find(|(label, _)| !excuses.forgotten.contains(label));
-        if let Some((label, _)) = ended {
-            self.fail(format_args!("{label} ends its hold, but {waiter} does not get the lock"));
+        for (label, _) in before.holds.iter().filter(|(_, it)| has_ended(it) && !has_expired(it)) {
+            let problem =
+                |waiter| format!("{label} ends its hold, but {waiter} does not get the lock");
+            self.case(Promise::HandOver)
+                .excused_if(is_crowded && is_disturbed || excuses.forgotten.contains(label))
+                .fails_with(now.head_could_hold().map(problem));
         }
     }
 }

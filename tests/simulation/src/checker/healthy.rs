@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_runtime::{AcquireError, BackendErrorKind, ConnectError, ReleaseError};
+use leasehold_runtime::{AcquireError, BackendError, BackendErrorKind, ConnectError, ReleaseError};
 use tokio::time::Instant;
 
 use super::Checker;
+use crate::promises::Promise;
 
 /// The calls that a fault may make fail, and the holds that it may end.
 #[derive(Debug, Clone, Copy)]
@@ -66,21 +67,25 @@ impl Checker {
         outages.calls <= since && outages.spare_hold(label, since)
     }
 
-    /// Checks a request that began at `since` and has failed.
-    pub(crate) fn acquire_failed(&self, label: &str, since: Instant, error: &AcquireError) {
-        if matches!(error, AcquireError::Closed { .. }) {
-            return self.fail(format_args!("the session of {label} is closed before its shutdown"));
+    /// Checks a request that began at `since` and has ended.
+    pub(crate) fn acquire_ended(&self, label: &str, since: Instant, error: Option<&AcquireError>) {
+        if matches!(error, Some(AcquireError::Closed { .. })) {
+            let problem = format!("the session of {label} is closed before its shutdown");
+            return self.case(Promise::AcquiresWork).fails_with(Some(problem));
         }
-        if matches!(error, AcquireError::Quarantined { .. }) {
-            return self.quarantined(label);
-        }
-        let AcquireError::Backend { source, .. } = error else { return };
+        self.check_quarantine(label, matches!(error, Some(AcquireError::Quarantined { .. })));
+        let failure = if let Some(AcquireError::Backend { source, .. }) = error {
+            Some(source)
+        } else {
+            None
+        };
+        let kind = failure.map(BackendError::kind);
         let lacks_right = self.state.lock().excuses.lacks_right;
-        let is_excused = (source.kind() == BackendErrorKind::NoPermission && lacks_right)
-            || (source.kind() == BackendErrorKind::OutOfMemory && self.was_full_after(since));
-        if !is_excused && self.is_spared(label, since) {
-            self.fail(format_args!("{label} fails on a healthy server: {error}"));
-        }
+        self.case(Promise::AcquiresWork)
+            .excused_if(!self.is_spared(label, since))
+            .excused_if(kind == Some(BackendErrorKind::NoPermission) && lacks_right)
+            .excused_if(kind == Some(BackendErrorKind::OutOfMemory) && self.was_full_after(since))
+            .fails_with(failure.map(|error| format!("{label} fails on a healthy server: {error}")));
     }
 
     /// The server of the lock has closed all subscriptions.
@@ -88,33 +93,44 @@ impl Checker {
         self.state.lock().excuses.outages.subscriptions = Instant::now();
     }
 
-    /// Checks a session that began to open at `since` and has failed.
-    pub(crate) fn connect_failed(&self, label: &str, since: Instant, error: &ConnectError) {
+    /// Checks a session that began to open at `since`.
+    pub(crate) fn connect_ended(&self, label: &str, since: Instant, error: Option<&ConnectError>) {
         let was_closed = self.state.lock().excuses.outages.subscriptions > since;
-        if !was_closed && self.is_spared(label, since) {
-            self.fail(format_args!("{label} opens no session beside a healthy server: {error}"));
-        }
+        let problem = |error| format!("{label} opens no session beside a healthy server: {error}");
+        self.case(Promise::SessionsOpen)
+            .excused_if(was_closed || !self.is_spared(label, since))
+            .fails_with(error.map(problem));
     }
 
-    /// Checks a request for locks that nobody else uses. It began at `since` and has failed.
-    pub(crate) fn free_locks_failed(&self, label: &str, since: Instant, error: &AcquireError) {
-        if matches!(error, AcquireError::TimedOut { .. }) && self.is_spared(label, since) {
-            self.fail(format_args!("{label} calls a free lock busy: {error}"));
-        }
+    /// Checks a request for locks that nobody else uses. It began at `since`.
+    pub(crate) fn free_locks_requested(
+        &self,
+        label: &str,
+        since: Instant,
+        error: Option<&AcquireError>,
+    ) {
+        let timeout = error.filter(|error| matches!(error, AcquireError::TimedOut { .. }));
+        self.case(Promise::FreeLocks)
+            .excused_if(!self.is_spared(label, since))
+            .fails_with(timeout.map(|error| format!("{label} calls a free lock busy: {error}")));
     }
 
-    /// Checks a renewed hold that was requested at `since` and is lost.
-    pub(crate) fn hold_lost(&self, label: &str, since: Instant) {
+    /// Checks a renewed hold that was requested at `since`.
+    pub(crate) fn check_lasts(&self, label: &str, since: Instant, is_held: bool) {
         let excuses = &self.state.lock().excuses;
-        if !excuses.forgotten.contains(label) && excuses.outages.spare_hold(label, since) {
-            self.fail(format_args!("{label} loses its hold on a healthy server"));
-        }
+        self.case(Promise::HoldsLast)
+            .excused_if(
+                excuses.forgotten.contains(label) || !excuses.outages.spare_hold(label, since),
+            )
+            .fails_if(!is_held, format_args!("{label} loses its hold on a healthy server"));
     }
 
-    /// Checks a release that began at `since` and has failed.
-    pub(super) fn release_failed(&self, label: &str, since: Instant, error: &ReleaseError) {
-        if !matches!(error, ReleaseError::Lost(_)) && self.is_spared(label, since) {
-            self.fail(format_args!("the release of {label} fails on a healthy server: {error}"));
-        }
+    /// Checks a release that began at `since`.
+    pub(super) fn release_ended(&self, label: &str, since: Instant, error: Option<&ReleaseError>) {
+        let failure = error.filter(|error| !matches!(error, ReleaseError::Lost(_)));
+        let problem = |error| format!("the release of {label} fails on a healthy server: {error}");
+        self.case(Promise::ReleasesWork)
+            .excused_if(!self.is_spared(label, since))
+            .fails_with(failure.map(problem));
     }
 }

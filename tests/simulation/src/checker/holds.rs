@@ -10,6 +10,7 @@ use leasehold_runtime::{Guard, Mode};
 
 use super::Checker;
 use crate::lock_state::fit_together;
+use crate::promises::Promise;
 
 /// A hold that a client has acquired.
 #[derive(Debug, Clone)]
@@ -66,6 +67,7 @@ impl Checker {
     /// Checks that these holds may overlap. The limit of a semaphore may have changed since some of them were granted,
     /// so the highest of those limits counts.
     fn check_together(&self, mut grants: BTreeMap<(String, String), Grant>) {
+        let all = grants.len();
         let limit = {
             let state = self.state.lock();
             grants.retain(|(label, _), _| !state.may_overlap(label));
@@ -73,10 +75,13 @@ impl Checker {
             limits.max().copied().unwrap_or_default()
         };
         let parts: Vec<_> = grants.values().map(|grant| (&*grant.owner, grant.share)).collect();
-        if !fit_together(&parts, limit) {
-            let labels: Vec<_> = grants.into_keys().map(|(label, _)| label).collect();
-            self.fail(format_args!("{} hold the lock at the same time", labels.join(" and ")));
-        }
+        let labels: Vec<_> = grants.keys().map(|(label, _)| label.as_str()).collect();
+        let problem = || format!("{} hold the lock at the same time", labels.join(" and "));
+        let problem = (!fit_together(&parts, limit)).then(problem);
+        // The holds that have no excuse must fit together all the same.
+        self.case(Promise::Exclusion)
+            .excused_if(grants.len() < all && problem.is_none())
+            .fails_with(problem);
     }
 
     /// Checks that the token of a writer is higher than all earlier ones, and that a reader gets the token of the last
@@ -97,20 +102,13 @@ impl Checker {
             Share::Exclusive | Share::Passing | Share::Read => Some(*token) >= highest.token,
             Share::Weight(_) => true,
         };
-        match state.holds.highest.clone() {
-            Some(highest) if !grows(&highest) => {
-                drop(state);
-                if !is_excused {
-                    let (before, highest) = (highest.label, highest.token.unwrap_or_default());
-                    self.fail(format_args!(
-                        "{label} has token {token}, after {before} had {highest}"
-                    ));
-                }
-            }
-            Some(_) | None if *share == Share::Exclusive && !is_deposed => {
-                state.holds.highest = Some(grant.clone())
-            }
-            Some(_) | None => {}
+        let not_below = state.holds.highest.as_ref().filter(|highest| !grows(highest));
+        let problem = not_below.map(|Grant { label: before, token: highest, .. }| {
+            format!("{label} has token {token}, after {before} had {}", highest.unwrap_or_default())
+        });
+        if problem.is_none() && *share == Share::Exclusive && !is_deposed {
+            state.holds.highest = Some(grant.clone());
         }
+        self.case(Promise::Tokens).excused_if(is_excused).fails_with(problem);
     }
 }

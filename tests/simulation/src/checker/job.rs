@@ -7,6 +7,7 @@ use leasehold_leader::Tick;
 use tokio::time::Instant;
 
 use super::{Checker, State};
+use crate::promises::Promise;
 
 /// The runs of a job, by the time of their tick.
 #[derive(Debug, Default)]
@@ -21,18 +22,18 @@ impl Checker {
     pub(crate) fn tick_begun(&self, label: &str, tick: &Tick) {
         let State { ticks, excuses, .. } = &mut *self.state.lock();
         let is_first = ticks.begun.insert(tick.time());
-        if excuses.lost_data {
-            return;
-        }
-        if !is_first && !tick.is_repeat() {
-            self.fail(format_args!("{label} repeats a tick, but calls it the first run"));
-        }
-        if let Some((other, completed)) = ticks.completed.get(&tick.time())
-            && excuses.unhealthy_until <= *completed
-            && excuses.full.is_none_or(|(_, end)| end < *completed)
-        {
-            self.fail(format_args!("{label} repeats a tick that {other} has completed"));
-        }
+        self.case(Promise::FirstRun).excused_if(excuses.lost_data).fails_if(
+            !is_first && !tick.is_repeat(),
+            format_args!("{label} repeats a tick, but calls it the first run"),
+        );
+        let completed = ticks.completed.get(&tick.time());
+        let since = completed.map_or(Instant::now(), |(_, completed)| *completed);
+        let problem =
+            |(other, _): &(String, _)| format!("{label} repeats a tick that {other} has completed");
+        self.case(Promise::CompletedTick)
+            .excused_if(excuses.lost_data || excuses.unhealthy_until > since)
+            .excused_if(excuses.full.is_some_and(|(_, end)| end >= since))
+            .fails_with(completed.map(problem));
     }
 
     pub(crate) fn tick_completed(&self, label: &str, tick: &Tick) {

@@ -10,6 +10,7 @@ use super::idle::LONGEST;
 use super::{Checker, State};
 use crate::lock_state::LOCK;
 use crate::primitive::Primitive;
+use crate::promises::Promise;
 use crate::server::View;
 use generations::Generations;
 
@@ -81,16 +82,16 @@ impl Checker {
         };
         let counters = latch.counters.values().filter(can_count).count();
         drop(state);
-        if closes {
-            self.fail(format_args!("the latch closes without a reset"));
-        }
         let count = usize::try_from(field("count")).unwrap_or_default();
-        if field("left") > field("count") {
-            self.fail(format_args!("the latch waits for more than its {count} counts"));
-        }
-        if opens && counters < count {
-            self.fail(format_args!("the latch opens after {counters} counts instead of {count}"));
-        }
+        let problem = if closes {
+            Some("the latch closes without a reset".to_owned())
+        } else if field("left") > field("count") {
+            Some(format!("the latch waits for more than its {count} counts"))
+        } else {
+            (opens && counters < count)
+                .then(|| format!("the latch opens after {counters} counts instead of {count}"))
+        };
+        self.case(Promise::LatchCounts).fails_with(problem);
     }
 
     /// A failover has put the latch back into an earlier state. It may be closed again, or in a generation for which
@@ -114,9 +115,10 @@ impl Checker {
         let is_open = state.latch.generation.is_some_and(|latch| latch.open_since.is_some());
         let was_open = is_open || state.latch.closed.is_some_and(|closed| closed >= since);
         drop(state);
-        if !was_open && !self.had_two_primaries_since(since) {
-            self.fail(format_args!("{label} stopped waiting although the latch was closed"));
-        }
+        self.case(Promise::LatchWaits).excused_if(self.had_two_primaries_since(since)).fails_if(
+            !was_open,
+            format_args!("{label} stopped waiting although the latch was closed"),
+        );
     }
 
     /// Checks a client whose wait has timed out.
@@ -125,12 +127,10 @@ impl Checker {
         let open_since = state.latch.generation.and_then(|latch| latch.open_since);
         let is_disturbed = state.excuses.disturbed_until > since;
         drop(state);
-        if let Some(open_since) = open_since
-            && open_since.max(since).elapsed() > LONGEST
-            && !is_disturbed
-        {
-            self.fail(format_args!("{label} timed out although the latch was open"));
-        }
+        self.case(Promise::LatchWaits).excused_if(is_disturbed).fails_if(
+            open_since.is_some_and(|open_since| open_since.max(since).elapsed() > LONGEST),
+            format_args!("{label} timed out although the latch was open"),
+        );
     }
 }
 

@@ -1,29 +1,53 @@
 //! Nothing is held or waited for after a failed request or a shutdown, and every key expires.
 
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::{Checker, Excuses, State};
 use crate::lock_state::LockState;
+use crate::promises::Promise;
 use crate::server::View;
 
 /// How long a session may take to undo a request while nothing disturbs it.
 const CLEANUP: Duration = Duration::from_millis(200);
 
+#[derive(Debug, Default)]
+pub(super) struct Leftovers {
+    /// The requests that have given up within the time for a cleanup, and when they did. The oldest is first.
+    recent: VecDeque<(String, Instant)>,
+    /// Those that were undone in time. A late call may still bring them back.
+    undone: BTreeMap<String, Instant>,
+    /// The labels of all requests that have reached the server.
+    seen: BTreeSet<String>,
+}
+
 impl Checker {
     /// A request has failed, or its future or its guard was dropped.
     pub(crate) fn gave_up(&self, label: &str) {
-        self.state.lock().given_up.insert(label.to_owned(), Instant::now());
+        self.state.lock().leftovers.recent.push_back((label.to_owned(), Instant::now()));
     }
 
     /// Checks that such a request soon neither holds nor waits, even if its cancellation has overtaken it (I9).
     pub(super) fn check_given_up(&self, lock: &LockState) {
-        let State { given_up, excuses, .. } = &*self.state.lock();
-        let is_overdue = |at: &Instant| *at > excuses.disturbed_until && at.elapsed() > CLEANUP;
-        for (label, _) in lock.holds.iter().chain(&lock.waiters) {
-            if given_up.get(label).is_some_and(is_overdue) {
-                self.fail(format_args!("{label} is still at the server after it gave up"));
+        let State { leftovers: Leftovers { recent, undone, seen }, excuses, .. } =
+            &mut *self.state.lock();
+        let labels = || lock.holds.iter().chain(&lock.waiters).map(|(label, _)| label);
+        for label in labels() {
+            if !seen.contains(label) {
+                seen.insert(label.clone());
+            }
+        }
+        let overdue = recent.iter().take_while(|(_, at)| at.elapsed() > CLEANUP).count();
+        let returned: Vec<_> = labels().filter_map(|label| undone.remove_entry(label)).collect();
+        for (label, at) in recent.drain(..overdue).chain(returned) {
+            let is_left = labels().any(|other| *other == label);
+            self.case(Promise::Cleanup)
+                .excused_if(at <= excuses.disturbed_until)
+                .fails_if(is_left, format_args!("{label} is still at the server after it gave up"));
+            if !is_left {
+                undone.insert(label, at);
             }
         }
     }
@@ -36,19 +60,23 @@ impl Checker {
         let lock = read(set_back);
         let holds = lock.holds.iter().filter(|(_, hold)| !hold.is_cooling());
         let entries = holds.chain(&lock.waiters).filter(|(_, entry)| !entry.is_stand_in());
+        let left: BTreeSet<_> = entries.map(|(label, _)| label.clone()).collect();
         // Each label begins with the name of its process.
         let is_excused = |label: &str| {
             lost_marks || dead.iter().any(|process| label.starts_with(&format!("{process} #")))
         };
-        for label in entries.map(|(label, _)| label).filter(|label| !is_excused(label)) {
-            self.fail(format_args!("{label} is still at the server after the shutdown"));
+        let seen = &self.state.lock().leftovers.seen;
+        for label in left.union(seen) {
+            self.case(Promise::Shutdown).excused_if(is_excused(label)).fails_if(
+                left.contains(label),
+                format_args!("{label} is still at the server after the shutdown"),
+            );
         }
     }
 
     /// Checks after each command that every key expires, so that a process may die at any time.
     pub(crate) fn keys_expire(&self, data: &View<'_>) {
-        for key in data.lasting_keys() {
-            self.fail(format_args!("{} never expires", key.escape_ascii()));
-        }
+        let problem = |key: &[u8]| format!("{} never expires", key.escape_ascii());
+        self.case(Promise::KeysExpire).fails_with(data.lasting_keys().next().map(problem));
     }
 }

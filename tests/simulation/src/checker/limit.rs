@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Checker;
 use crate::lock_state::LockState;
+use crate::promises::Promise;
 
 /// How long a number counts at least after a call, whatever becomes of its process. It is a minute after the last call
 /// that the server has recorded, and it records one in 10 s.
@@ -28,19 +29,19 @@ impl Checker {
     /// Checks a command that has changed the lock. A server that loses data also forgets the numbers.
     pub(super) fn check_limit(&self, lock: &LockState) {
         let mut state = self.state.lock();
-        if state.excuses.lost_data {
-            return;
-        }
+        let is_excused = state.excuses.lost_data;
         let Numbers { expected, arrived } = &mut state.numbers;
         for (label, _) in lock.holds.iter().chain(&lock.waiters) {
             if let Some(number) = expected.remove(label) {
                 arrived.insert(number, (label.clone(), lock.now_ms));
             }
         }
-        let lower =
-            arrived.range(..lock.limit).find(|(_, (_, at))| lock.now_ms < at + COUNTS.as_millis());
-        if let Some((number, (label, _))) = lower.filter(|_| !lock.is_limit_set) {
-            self.fail(format_args!("the limit is {}, although {label} has {number}", lock.limit));
+        let lowest = arrived.iter().find(|(_, (_, at))| lock.now_ms < at + COUNTS.as_millis());
+        if let Some((number, (label, _))) = lowest.filter(|_| !lock.is_limit_set) {
+            self.case(Promise::LowestLimit).excused_if(is_excused).fails_if(
+                *number < lock.limit,
+                format_args!("the limit is {}, although {label} has {number}", lock.limit),
+            );
         }
     }
 }

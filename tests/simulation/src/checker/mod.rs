@@ -1,6 +1,7 @@
 //! Checks the promises that leasehold makes to its users, and records the exceptions that each fault excuses.
 
 mod absence;
+mod case;
 mod cost;
 mod failover;
 mod full;
@@ -21,7 +22,6 @@ mod suspend;
 mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -29,6 +29,7 @@ use tokio::time::Instant;
 
 use crate::lock_state::LockState;
 use crate::log::Log;
+use crate::promises::Tally;
 use crate::shared::Shared;
 use absence::Departures;
 pub(crate) use hand_out::HandedOut;
@@ -46,6 +47,7 @@ pub(crate) use release::BeforeRelease;
 pub(crate) struct Checker {
     log: Log,
     state: Shared<State>,
+    tally: Shared<Tally>,
     problem: watch::Sender<Option<String>>,
 }
 
@@ -64,8 +66,7 @@ struct State {
     released: BTreeSet<String>,
     /// The ids and labels of the holds that the server has lost, unless a late call has brought them back.
     vanished: BTreeMap<String, String>,
-    /// The labels of requests that failed or were dropped, and when that happened.
-    given_up: BTreeMap<String, Instant>,
+    leftovers: leftovers::Leftovers,
     /// Owners that were detached. Any process may adopt their holds at any time.
     detached: BTreeSet<String>,
     /// The labels of requests whose tasks may stop being polled.
@@ -153,7 +154,7 @@ impl Checker {
             departures: Departures::default(),
             released: BTreeSet::new(),
             vanished: BTreeMap::new(),
-            given_up: BTreeMap::new(),
+            leftovers: leftovers::Leftovers::default(),
             detached: BTreeSet::new(),
             stalling: BTreeSet::new(),
             latch: Latch::default(),
@@ -163,7 +164,7 @@ impl Checker {
             free_since: None,
         };
         let (log, state) = (log.clone(), Shared::new(state));
-        Self { log, state, problem: watch::Sender::new(None) }
+        Self { log, state, tally: Shared::default(), problem: watch::Sender::new(None) }
     }
 
     /// Checks the lock after a command has changed the data.
@@ -188,27 +189,6 @@ impl Checker {
         let granted = lock.holds.iter().map(|(_, hold)| &hold.owner).filter(is_new);
         limits.extend(granted.map(|owner| (owner.clone(), lock.limit)));
         *known = lock;
-    }
-
-    /// Reports a broken promise, which ends the run.
-    pub(crate) fn fail(&self, problem: fmt::Arguments<'_>) {
-        self.log.add(format_args!("PROBLEM: {problem}"));
-        self.problem.send_if_modified(|known| {
-            let is_first = known.is_none();
-            known.get_or_insert_with(|| problem.to_string());
-            is_first
-        });
-    }
-
-    /// Waits for the first broken promise.
-    pub(crate) async fn failed(&self) -> String {
-        let mut problem = self.problem.subscribe();
-        let found = problem.wait_for(Option::is_some).await;
-        found.expect("the sender exists").clone().expect("wait_for has checked it")
-    }
-
-    pub(crate) fn problem(&self) -> Option<String> {
-        self.problem.borrow().clone()
     }
 }
 

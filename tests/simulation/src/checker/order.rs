@@ -6,6 +6,7 @@ use tokio::time::Instant;
 
 use super::{Checker, State};
 use crate::lock_state::{Entry, LockState};
+use crate::promises::Promise;
 
 /// The order in which waiters came to the server.
 #[derive(Debug, Default)]
@@ -22,12 +23,13 @@ impl Checker {
     /// Checks requests that one task has polled in this order. After a fault, calls may have been sent again.
     pub(crate) fn submitted(&self, labels: &[String]) {
         let state = self.state.lock();
-        let numbers: Vec<_> =
-            labels.iter().filter_map(|it| state.arrivals.numbers.get(it)).collect();
+        let arrived = labels.iter().filter_map(|it| Some((it, state.arrivals.numbers.get(it)?)));
         let is_excused =
             state.excuses.lost_scripts || state.excuses.unhealthy_until > state.started;
-        if !is_excused && !numbers.is_sorted() {
-            self.fail(format_args!("{} and the requests after it arrive out of order", labels[0]));
+        for ((earlier, first), (later, second)) in arrived.clone().zip(arrived.skip(1)) {
+            self.case(Promise::OrderOfCalls)
+                .excused_if(is_excused)
+                .fails_if(second < first, format_args!("{later} arrives before {earlier}"));
         }
     }
 
@@ -71,26 +73,27 @@ impl Checker {
                 last = last.max(earlier);
             }
         }
-        let mut passed = None;
         for (label, hold) in now.holds.iter().filter(|(label, hold)| is_new(label, hold)) {
             let place = places.insert(hold.id.clone(), None).unwrap_or(Some(newcomer));
             let is_earlier = |(_, waiter): &&(String, Entry)| {
                 place.is_some_and(|place| places[&waiter.id].is_some_and(|other| other < place))
             };
-            passed =
-                now.waiters.iter().find(is_earlier).map(|(other, _)| (label, other)).or(passed);
+            if !now.waiters.is_empty() {
+                let problem = |(other, _): &(String, _)| {
+                    format!("{label} gets the lock before {other}, which came earlier")
+                };
+                self.case(Promise::OrderOfGrants)
+                    .excused_if(
+                        excuses.forgotten.contains(label)
+                            || excuses.lost_marks
+                            || !excuses.set_back.is_zero(),
+                    )
+                    .fails_with(now.waiters.iter().find(is_earlier).map(problem));
+            }
         }
         let has_left = |id: &str| now.waiters.iter().all(|(_, waiter)| waiter.id != id);
         for (_, waiter) in before.waiters.iter().filter(|(_, waiter)| has_left(&waiter.id)) {
             places.insert(waiter.id.clone(), None);
-        }
-        let is_excused = |label: &String| {
-            excuses.forgotten.contains(label) || excuses.lost_marks || !excuses.set_back.is_zero()
-        };
-        let passed = passed.filter(|(label, _)| !is_excused(label));
-        drop(state);
-        if let Some((label, other)) = passed {
-            self.fail(format_args!("{label} gets the lock before {other}, which came earlier"));
         }
     }
 }

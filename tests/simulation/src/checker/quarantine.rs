@@ -6,9 +6,12 @@ use leasehold_runtime::simulation::mark;
 
 use super::{Checker, State};
 use crate::lock_state::LockState;
+use crate::promises::Promise;
 
 #[derive(Debug, Default)]
 pub(super) struct Quarantine {
+    /// The clients have the option.
+    is_wanted: bool,
     /// The clients have the option, and no clock was set forward.
     is_in_force: bool,
     /// The label of each hold that any primary has had, by its id.
@@ -28,6 +31,7 @@ impl State {
 impl Checker {
     pub(crate) fn expect_quarantine(&self) {
         self.state.lock().quarantine.is_in_force = true;
+        self.state.lock().quarantine.is_wanted = true;
     }
 
     /// This also makes a marker look older than it is.
@@ -37,7 +41,7 @@ impl Checker {
 
     /// Notes the holds at the primary, or at a former one.
     pub(super) fn note_taken_away(&self, lock: &LockState) {
-        let Quarantine { is_in_force: true, labels, taken_away } =
+        let Quarantine { is_in_force: true, labels, taken_away, .. } =
             &mut self.state.lock().quarantine
         else {
             return;
@@ -46,12 +50,18 @@ impl Checker {
         taken_away.extend(lock.taken_away.iter().filter_map(|id| labels.get(id).cloned()));
     }
 
-    /// A request has failed because of a quarantine. The marker was old enough when the run began.
-    pub(super) fn quarantined(&self, label: &str) {
-        mark("a wait ended in a quarantine");
+    /// Checks a request that has ended. The marker was old enough when the run began.
+    pub(super) fn check_quarantine(&self, label: &str, is_quarantined: bool) {
+        if is_quarantined {
+            mark("a wait ended in a quarantine");
+        }
         let started = self.state.lock().started;
-        if self.is_healthy_since(started) {
-            self.fail(format_args!("{label} meets a quarantine on a healthy server"));
+        let is_wanted = self.state.lock().quarantine.is_wanted;
+        if is_wanted || is_quarantined {
+            self.case(Promise::Quarantine).excused_if(!self.is_healthy_since(started)).fails_if(
+                is_quarantined,
+                format_args!("{label} meets a quarantine on a healthy server"),
+            );
         }
     }
 }

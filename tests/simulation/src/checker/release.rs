@@ -5,6 +5,7 @@ use tokio::time::Instant;
 
 use super::{Checker, State};
 use crate::lock_state::{Entry, LockState};
+use crate::promises::Promise;
 
 /// A hold just before its release.
 #[derive(Debug)]
@@ -26,45 +27,33 @@ impl Checker {
 
     pub(crate) fn released(&self, before: &BeforeRelease, result: &Result<(), ReleaseError>) {
         let BeforeRelease { label, owner, is_held, at_server, since } = before;
-        if let Err(error) = result {
-            self.release_failed(label, *since, error);
+        self.release_ended(label, *since, result.as_ref().err());
+        let had_two_primaries = self.had_two_primaries_since(*since);
+        let case = self.case(Promise::ReleaseResult).excused_if(had_two_primaries);
+        let State { released, vanished, detached, excuses, .. } = &mut *self.state.lock();
+        if result.is_ok() && vanished.values().any(|lost| lost == label) {
+            return case.fails_with(Some(format!(
+                "the release of {label} succeeds, but the server had lost its hold"
+            )));
         }
-        if self.had_two_primaries_since(*since) {
-            return;
-        }
-        {
-            let State { released, vanished, detached, excuses, .. } = &mut *self.state.lock();
-            if result.is_ok() {
-                if vanished.values().any(|lost| lost == label) {
-                    self.fail(format_args!(
-                        "the release of {label} succeeds, but the server had lost its hold"
-                    ));
-                }
-                released.extend(at_server.as_ref().map(|hold| hold.id.clone()));
-            }
-            let is_excused = excuses.forgotten.contains(label) || !excuses.set_back.is_zero();
-            if is_excused || detached.contains(owner) {
-                return;
-            }
+        if result.is_ok() && !had_two_primaries {
+            released.extend(at_server.as_ref().map(|hold| hold.id.clone()));
         }
         // If the server's clock runs fast, a lease may end up to one percent earlier.
-        let took = since.elapsed() + self.suspended_since(*since);
+        let took = since.elapsed() + excuses.suspended_since(*since);
         let outlasts = |hold: &Entry| took < hold.left * 98 / 100;
-        match (result, at_server) {
-            (Ok(()), None) => {
-                self.fail(format_args!(
-                    "the release of {label} succeeds, but it had lost the lock"
-                ));
-            }
-            (Err(ReleaseError::Lost(Lost { reason, .. })), Some(left))
-                if *is_held && outlasts(left) =>
+        let problem = match (result, at_server) {
+            (Ok(()), None) => Some("succeeds, but it had lost the lock".to_owned()),
+            (Err(ReleaseError::Lost(Lost { reason, .. })), Some(hold))
+                if *is_held && outlasts(hold) =>
             {
-                self.fail(format_args!(
-                    "the release of {label} reports a lost lock ({reason}), but it held the lock"
-                ));
+                Some(format!("reports a lost lock ({reason}), but it held the lock"))
             }
-            _ => {}
-        }
+            _ => None,
+        };
+        case.excused_if(excuses.forgotten.contains(label) || !excuses.set_back.is_zero())
+            .excused_if(detached.contains(owner))
+            .fails_with(problem.map(|problem| format!("the release of {label} {problem}")));
     }
 
     /// The server has lost data. The release of a hold that is gone must not succeed, although the hold may overlap
@@ -87,25 +76,25 @@ impl Checker {
         let Some(Entry { id, .. }) = old else { return };
         let State { released, lock, excuses, .. } = &mut *self.state.lock();
         let is_back = lock.holds.iter().any(|(_, hold)| hold.id == id);
-        if is_back && !excuses.lost_marks && excuses.set_back.is_zero() {
-            self.fail(format_args!("{label} still has the hold that it has exchanged"));
-        }
+        self.case(Promise::NoReturn)
+            .excused_if(excuses.lost_marks || !excuses.set_back.is_zero())
+            .fails_if(is_back, format_args!("{label} still has the hold that it has exchanged"));
         released.insert(id);
     }
 
     /// Checks a command that has changed the lock. A late copy of a call must not bring back a released hold (I9).
     pub(super) fn check_released(&self, before: &LockState, now: &LockState) {
         let State { released, excuses, .. } = &*self.state.lock();
-        if excuses.lost_marks || !excuses.set_back.is_zero() {
-            return;
-        }
-        let is_back = |hold: &Entry| {
-            !hold.is_cooling()
-                && released.contains(&hold.id)
-                && before.holds.iter().all(|(_, other)| other.id != hold.id)
+        let is_new = |hold: &Entry| {
+            !hold.is_cooling() && before.holds.iter().all(|(_, other)| other.id != hold.id)
         };
-        if let Some((label, _)) = now.holds.iter().find(|(_, hold)| is_back(hold)) {
-            self.fail(format_args!("{label} holds the lock again although it was released"));
+        for (label, hold) in now.holds.iter().filter(|(_, hold)| is_new(hold) && !now.has_parts) {
+            self.case(Promise::NoReturn)
+                .excused_if(excuses.lost_marks || !excuses.set_back.is_zero())
+                .fails_if(
+                    released.contains(&hold.id),
+                    format_args!("{label} holds the lock again although it was released"),
+                );
         }
     }
 }

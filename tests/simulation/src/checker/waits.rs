@@ -6,6 +6,7 @@ use leasehold_runtime::{AcquireError, BackendErrorKind};
 use tokio::time::Instant;
 
 use super::Checker;
+use crate::promises::Promise;
 
 /// Timers count whole milliseconds.
 const PRECISION: Duration = Duration::from_millis(1);
@@ -24,8 +25,11 @@ impl Checker {
         };
         // A suspend counts towards the wait.
         let suspended = self.suspended_since(Instant::now() + left - LONGEST_WAIT);
-        if gave_up && left > suspended + PRECISION {
-            self.fail(format_args!("{label} gives up {left:?} too early: {error}"));
+        if gave_up {
+            self.case(Promise::WholeWait).fails_if(
+                left > suspended + PRECISION,
+                format_args!("{label} gives up {left:?} too early: {error}"),
+            );
         }
     }
 }

@@ -48,8 +48,8 @@ impl Client {
         for _ in 0..2 {
             self.replace_waiter(round_trip).await;
         }
-        if !guard.is_held() && self.world.checker.is_spared(&label, since) {
-            self.world.checker.hold_lost(&label, since);
+        if self.world.checker.is_spared(&label, since) {
+            self.world.checker.check_lasts(&label, since, guard.is_held());
         }
         if self.one_in(2) {
             self.give_up_during_outage().await;

@@ -13,6 +13,7 @@ use super::request::Request;
 use crate::checker::{BeforeRelease, Grant, Hold};
 use crate::lock_state::Entry;
 use crate::log::log;
+use crate::promises::Promise;
 
 /// A guard that the checker knows.
 #[derive(Debug)]
@@ -84,8 +85,8 @@ impl Client {
     }
 
     fn check_lasts<M: Mode>(&self, held: &Held<M>) {
-        if let Some(since) = held.lasts.filter(|_| !held.guard.is_held()) {
-            self.world.checker.hold_lost(&held.label, since);
+        if let Some(since) = held.lasts {
+            self.world.checker.check_lasts(&held.label, since, held.guard.is_held());
         }
     }
 
@@ -99,17 +100,13 @@ impl Client {
         };
         let worked = guard.while_held(work).await;
         log!(self.world, "{label}: while_held returns {worked:?}");
-        match (worked, guard.is_held()) {
-            (Ok(()), true) | (Err(_), false) => {}
-            (Ok(()), false) => self
-                .world
-                .checker
-                .fail(format_args!("while_held of {label} succeeds, but it has lost the lock")),
-            (Err(_), true) => self
-                .world
-                .checker
-                .fail(format_args!("while_held of {label} reports a loss, but it holds the lock")),
-        }
+        let problem = match (worked, guard.is_held()) {
+            (Ok(()), true) | (Err(_), false) => None,
+            (Ok(()), false) => Some("succeeds, but it has lost the lock"),
+            (Err(_), true) => Some("reports a loss, but it holds the lock"),
+        };
+        let problem = problem.map(|problem| format!("while_held of {label} {problem}"));
+        self.world.checker.case(Promise::WhileHeld).fails_with(problem);
     }
 
     async fn extend<M: Mode>(&mut self, held: &Held<M>) {
@@ -120,13 +117,12 @@ impl Client {
         // Guards end one percent and some milliseconds early, in case the clocks differ.
         let took = since.elapsed() + self.world.checker.suspended_since(since);
         let least = (by * 98 / 100).saturating_sub(took + Duration::from_millis(5));
-        if let Some(Ok(())) = extended
-            && held.guard.remaining() < least
-        {
+        if let Some(Ok(())) = extended {
             let left = held.guard.remaining();
-            self.world
-                .checker
-                .fail(format_args!("{label} has only {left:?} after an extension by {by:?}"));
+            self.world.checker.case(Promise::Extension).fails_if(
+                left < least,
+                format_args!("{label} has only {left:?} after an extension by {by:?}"),
+            );
         }
     }
 

@@ -82,8 +82,8 @@ impl Client {
         latch.keep_alive_during(self.pause(6_000)).await;
         let count = latch.count().await;
         log!(self.world, "{label}: no longer keeps the latch alive: {count:?}");
-        if let Err(LatchError::NotArmed { .. }) = count {
-            self.world.checker.latch_ended_while_kept(label, since);
+        if let Ok(_) | Err(LatchError::NotArmed { .. }) = count {
+            self.world.checker.latch_kept(label, since, count.is_ok());
         }
     }
 

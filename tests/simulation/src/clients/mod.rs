@@ -27,6 +27,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::log::log;
 use crate::primitive::Primitive;
 use crate::process::Process;
+use crate::promises::Promise;
 use crate::world::World;
 
 /// On average, one of this many requests is a burst.
@@ -176,10 +177,9 @@ impl Client {
         let Self { world, process, sessions, .. } = self;
         log!(world, "{} shuts down", process.name());
         for session in sessions {
-            if let Err(error) = session.shutdown(Duration::from_secs(20)).await {
-                let name = process.name();
-                world.checker.fail(format_args!("the shutdown of {name} fails: {error}"));
-            }
+            let error = session.shutdown(Duration::from_secs(20)).await.err();
+            let problem = |error| format!("the shutdown of {} fails: {error}", process.name());
+            world.checker.case(Promise::ClientsEnd).fails_with(error.map(problem));
         }
     }
 

@@ -36,9 +36,8 @@ impl Client {
             return;
         }
         let (label, since) = (self.next_label(), Instant::now());
-        if let Err(error) = self.world.deployment.session(0).connect().await {
-            self.world.checker.connect_failed(&label, since, &error);
-        }
+        let opened = self.world.deployment.session(0).connect().await;
+        self.world.checker.connect_ended(&label, since, opened.as_ref().err());
     }
 
     async fn use_other_lock(mut self, group: String, end: Instant) {

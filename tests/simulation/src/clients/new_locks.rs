@@ -30,9 +30,9 @@ impl Client {
 
     pub(super) async fn acquire_new_lock(&self, label: &str) -> Option<MutexGuard> {
         let since = Instant::now();
-        let guard = self.new_lock(LOCK, label).try_acquire().await.ok().flatten()?;
-        self.world.checker.new_lock_acquired(label, since);
-        Some(guard)
+        let guard = self.new_lock(LOCK, label).try_acquire().await.ok().flatten();
+        self.world.checker.new_lock_requested(label, since, guard.is_some());
+        guard
     }
 
     /// The task is not polled until the wait is over, so the first member uses up all of it. The other members have to
@@ -42,9 +42,7 @@ impl Client {
         log!(self.world, "{label}: waits up to {wait:?} for new locks, and is not polled");
         let lock = MultiLock::all(LOCKS.map(|group| self.new_lock(group, &label)));
         let (acquired, _) = stall(1, wait + self.up_to(50), lock.acquire_within(wait)).await;
-        if let Err(error) = acquired {
-            self.world.checker.free_locks_failed(&label, since, &error);
-        }
+        self.world.checker.free_locks_requested(&label, since, acquired.as_ref().err());
     }
 
     /// In a cluster, it is in the slot of the lock that has the name of its group.

@@ -1,5 +1,6 @@
 //! Uses a mutex that passes from task to task within a process.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use super::request::{Acquire, Request};
 use crate::checker::{Grant, Hold};
 use crate::lock_state::LOCK;
 use crate::log::log;
+use crate::promises::Promise;
 use crate::world::World;
 
 /// Tasks that are not polled may delay the others of their process for this long.
@@ -62,13 +64,10 @@ impl Client {
         let request = Request { is_fixed, waits_for_replicas, ..self.draw_request() };
         let world = self.world.clone();
         let guard = tokio::select! {
-            biased;
-            guard = self.acquire(&request, "the lock with other tasks", lock) => guard,
-            () = waits_for_free_lock(&world), if !request.stalls => {
-                let label = &request.label;
-                return world.checker.fail(format_args!("{label} waits although the lock is free"));
-            }
-        };
+                    biased;
+                    guard = self.acquire(&request, "the lock with other tasks", lock) => guard,
+        never = watch_waiting_task(&world, &request.label), if !request.stalls => match never {},
+                };
         let Some(guard) = guard.map(Arc::new) else { return };
         let owner = request.label;
         log!(self.world, "{owner}: holds {guard:?}");
@@ -95,16 +94,19 @@ impl Client {
     }
 }
 
-/// Returns when the lock has been free for a second. The server does not know the tasks that wait within a process, so
-/// the checker cannot see them there.
-async fn waits_for_free_lock(world: &World) {
+/// Checks that the lock is not free for a second. The server does not know the tasks that wait within a process, so the
+/// checker cannot see them there.
+async fn watch_waiting_task(world: &World, label: &str) -> Infallible {
     let mut since = Instant::now();
-    while since.elapsed() < 5 * LONGEST_DELAY {
+    loop {
         sleep(LONGEST_DELAY).await;
-        let lock = world.lock_state();
-        if !lock.holds.is_empty() || lock.queue_length > 0 || !world.checker.is_healthy_since(since)
-        {
+        let (lock, is_excused) = (world.lock_state(), !world.checker.is_healthy_since(since));
+        if !lock.holds.is_empty() || lock.queue_length > 0 || is_excused {
             since = Instant::now();
         }
+        world.checker.case(Promise::NoIdleTask).excused_if(is_excused).fails_if(
+            since.elapsed() >= 5 * LONGEST_DELAY,
+            format_args!("{label} waits although the lock is free"),
+        );
     }
 }

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::{Client, drop_after};
 use crate::log::log;
 use crate::primitive::Primitive;
+use crate::promises::Promise;
 
 /// With a wait of less than a millisecond, a client still asks the server once, and again if it gets no reply. That may
 /// last for two response timeouts.
@@ -135,21 +136,19 @@ impl Client {
         };
         let frozen = self.process.time_frozen() - frozen_before;
         let took = since.elapsed().saturating_sub(frozen + stalled);
-        if let Some(wait) = wait
-            && took > self.longest_wait(request, *wait, since)
-        {
-            let checker = &self.world.checker;
-            checker.fail(format_args!("{label} waited for {took:?} instead of {wait:?}"));
+        if let Some(wait) = wait {
+            self.world.checker.case(Promise::Timeout).fails_if(
+                took > self.longest_wait(request, *wait, since),
+                format_args!("{label} waited for {took:?} instead of {wait:?}"),
+            );
         }
         match &acquired {
             Ok(Some(_)) => {}
             Ok(None) => log!(self.world, "{label}: the lock is not free"),
             Err(error) => log!(self.world, "{label}: {error}"),
         }
-        if let Err(error) = &acquired
-            && stalled.is_zero()
-        {
-            self.check_failure(request, since, error);
+        if stalled.is_zero() {
+            self.check_result(request, since, acquired.as_ref().err());
         }
         let guard = acquired.ok().flatten();
         if guard.is_none() {
@@ -158,16 +157,16 @@ impl Client {
         guard
     }
 
-    fn check_failure(&self, request: &Request, since: Instant, error: &AcquireError) {
+    fn check_result(&self, request: &Request, since: Instant, error: Option<&AcquireError>) {
         let (checker, label) = (&self.world.checker, &request.label);
         let left = request.wait.map(|wait| wait.saturating_sub(since.elapsed()));
-        checker.acquire_failed(label, since, error);
+        checker.acquire_ended(label, since, error);
         // The calls that lengthen a fixed lease or ask the replicas have limits of their own, and so have those of a
         // quorum lock.
         let has_one_limit = !request.is_fixed
             && !request.waits_for_replicas
             && self.world.primitive != Primitive::QuorumLock;
-        if let Some(left) = left.filter(|_| has_one_limit) {
+        if let Some((left, error)) = left.zip(error).filter(|_| has_one_limit) {
             checker.wait_ended(label, left, error);
         }
     }

@@ -9,6 +9,7 @@ use leasehold_latch::LatchError;
 use tokio::time::Instant;
 
 use super::{Checker, LONGEST, field};
+use crate::promises::Promise;
 use crate::server::View;
 
 /// Of how many generations a latch remembers the outcome.
@@ -74,9 +75,7 @@ impl Checker {
     /// Checks whether an arrival was right about having `opened` the latch. If its id `is_unique`, no other call can
     /// have made its count.
     pub(crate) fn arrived(&self, id: &str, is_unique: bool, opened: bool, since: Instant) {
-        if self.had_two_primaries_since(since) {
-            return;
-        }
+        let had_two_primaries = self.had_two_primaries_since(since);
         let mut state = self.state.lock();
         let lost_data = state.excuses.lost_data;
         let unreported = &mut state.latch.generations.unreported;
@@ -84,11 +83,17 @@ impl Checker {
         let has_opened = *openings > 0;
         *openings = openings.saturating_sub(opened.into());
         drop(state);
-        if opened && !has_opened {
-            self.fail(format_args!("{id} reports more openings than it has caused"));
-        }
-        if !opened && has_opened && is_unique && !lost_data {
-            self.fail(format_args!("{id} has opened the latch, and does not learn it"));
+        let case = self.case(Promise::LatchOpener).excused_if(had_two_primaries);
+        if opened {
+            case.fails_if(
+                !has_opened,
+                format_args!("{id} reports more openings than it has caused"),
+            );
+        } else if is_unique {
+            case.excused_if(lost_data).fails_if(
+                has_opened,
+                format_args!("{id} has opened the latch, and does not learn it"),
+            );
         }
     }
 
@@ -100,40 +105,46 @@ impl Checker {
         since: Instant,
         waited: &Result<(), LatchError>,
     ) {
-        if self.had_two_primaries_since(*call.start()) {
-            return;
-        }
+        let case = self
+            .case(Promise::LatchOutcome)
+            .excused_if(self.had_two_primaries_since(*call.start()));
         let state = self.state.lock();
         let later = state.latch.generations.since(*call.start());
         let mut own = later.iter().filter(|life| life.from <= *call.end());
         let problem = match waited {
             Ok(()) => own.all(|life| life.opened.is_none()).then_some("has not opened"),
-            Err(_) if state.excuses.lost_data => None,
             Err(LatchError::Reset { .. }) => own.all(|life| life.is_open).then_some("has opened"),
             Err(LatchError::Forgotten { .. }) => {
                 let is_recent = later.len() <= REMEMBERED && call.start().elapsed() < DURABLE;
                 (is_recent && later.iter().all(|life| life.is_durable)).then_some("is recent")
             }
-            Err(LatchError::TimedOut { .. }) if state.excuses.disturbed_until <= since => {
+            Err(LatchError::TimedOut { .. }) => {
                 let is_overlooked = |opened: Instant| opened.max(since).elapsed() > LONGEST;
                 own.all(|life| life.opened.is_some_and(is_overlooked)).then_some("has opened")
             }
             Err(_) => None,
         };
-        drop(state);
-        if let Some(problem) = problem {
-            self.fail(format_args!("{label} gets {waited:?} although its generation {problem}"));
-        }
+        let is_timeout = matches!(waited, Err(LatchError::TimedOut { .. }));
+        case.excused_if(waited.is_err() && state.excuses.lost_data)
+            .excused_if(is_timeout && state.excuses.disturbed_until > since)
+            .fails_with(
+                problem.map(|it| format!("{label} gets {waited:?} although its generation {it}")),
+            );
     }
 
-    /// Checks a client that has kept the latch alive since this time, and now finds it not armed.
-    pub(crate) fn latch_ended_while_kept(&self, label: &str, since: Instant) {
+    /// Checks a client that has kept the latch alive since this time.
+    pub(crate) fn latch_kept(&self, label: &str, since: Instant, is_armed: bool) {
         let state = self.state.lock();
         let was_reset = state.latch.generations.reset.is_some_and(|reset| reset >= since);
         let is_excused = state.excuses.lost_data || state.excuses.disturbed_until > since;
         drop(state);
-        if !was_reset && !is_excused && !self.had_two_primaries_since(since) {
-            self.fail(format_args!("the latch has expired although {label} kept it alive"));
+        if !was_reset {
+            self.case(Promise::LatchKeptAlive)
+                .excused_if(is_excused || self.had_two_primaries_since(since))
+                .fails_if(
+                    !is_armed,
+                    format_args!("the latch has expired although {label} kept it alive"),
+                );
         }
     }
 }
