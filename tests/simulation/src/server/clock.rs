@@ -11,6 +11,10 @@ const START: Duration = Duration::from_secs(1_000_000_000);
 /// The duration of a command. Because of it, no two commands see the same time.
 const COMMAND: Duration = Duration::from_micros(20);
 
+/// Commands take no simulated time, so a crowd of them moves the clock ahead. Beyond this lead, they count as `HASTY`.
+const LEAD: Duration = Duration::from_micros(500);
+const HASTY: Duration = Duration::from_micros(1);
+
 #[derive(Debug)]
 pub(super) struct Clock {
     /// The moment when the clock was last set, and the time that it was set to.
@@ -29,13 +33,15 @@ impl Clock {
     /// Returns the time of the next command.
     pub(super) fn tick(&mut self) -> Duration {
         let now = self.now();
-        // If the clock is more than a millisecond behind the last command, it was set back.
-        let is_close = self.last >= now && self.last - now < Duration::from_millis(1);
-        self.last = if is_close { self.last + COMMAND } else { now };
+        let duration = if self.last < now + LEAD { COMMAND } else { HASTY };
+        self.last = if self.last < now { now } else { self.last + duration };
         self.last
     }
 
     pub(super) fn set(&mut self, time: Duration) {
+        if time < self.now() {
+            self.last = Duration::ZERO;
+        }
         (self.set_at, self.set_to) = (Instant::now(), time);
     }
 
@@ -49,5 +55,21 @@ impl Clock {
         let gained = elapsed * self.rate_ppm.unsigned_abs() / 1_000_000;
         let elapsed = if self.rate_ppm < 0 { elapsed - gained } else { elapsed + gained };
         self.set_to + elapsed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn crowd_of_commands_never_sets_the_clock_back() {
+        let mut clock = Clock::new();
+        let times: Vec<_> = (0..500).map(|_| clock.tick()).collect();
+        assert!(times.is_sorted_by(|earlier, later| earlier < later));
+        assert!(times[499] < START + Duration::from_millis(1));
+
+        clock.set(START - Duration::from_micros(100));
+        assert_eq!(clock.tick(), START - Duration::from_micros(100));
     }
 }
