@@ -216,6 +216,12 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
         " sync_full sync_partial_ok",
         "",
     ),
+    marker_bug(
+        Topology::Single,
+        "marker-begins-again-for-nothing",
+        "since <= now_us then",
+        "since <= now_us and now_us < since + 9000000 then",
+    ),
     marker_bug(Topology::Single, "marker-is-born-old", "'since', now_text", "'since', '1'"),
 ];
 

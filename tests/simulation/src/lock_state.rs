@@ -1,5 +1,6 @@
 //! Reads the state of a lock from the server's data: its holds and its waiters.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_lua::Share;
@@ -46,7 +47,7 @@ pub(crate) struct Entry {
     pub(crate) id: String,
     /// Tells apart the attempts of one request, which have the same label. Empty if the note is gone.
     pub(crate) trace: String,
-    /// Empty if the hold was released before `hold_at_least` was over.
+    /// Empty if the hold was released before `hold_at_least` was over, or if the note is gone.
     pub(crate) owner: String,
     pub(crate) share: Share,
     /// The time until it expires.
@@ -55,6 +56,28 @@ pub(crate) struct Entry {
     expected_ms: u128,
     /// Whether it is a waiter that neither listens nor is expected.
     pub(crate) is_absent: bool,
+    has_lost_note: bool,
+}
+
+/// The labels and traces of holds, by their ids. The server has them in the notes, which it may lose.
+#[derive(Debug, Default)]
+pub(crate) struct Names(BTreeMap<String, (String, String)>);
+
+impl Names {
+    pub(crate) fn remember(&mut self, lock: &LockState) {
+        for (label, hold) in lock.holds.iter().filter(|(_, hold)| !hold.is_cooling()) {
+            self.0.insert(hold.id.clone(), (label.clone(), hold.trace.clone()));
+        }
+    }
+
+    /// The owners stay unknown, as they are to the scripts.
+    pub(crate) fn restore(&self, lock: &mut LockState) {
+        for (label, hold) in lock.holds.iter_mut().filter(|(_, hold)| hold.has_lost_note) {
+            if let Some(names) = self.0.get(&hold.id) {
+                (*label, hold.trace) = names.clone();
+            }
+        }
+    }
 }
 
 /// An owner and its share of a lock.
@@ -105,26 +128,32 @@ impl LockState {
         state
     }
 
+    /// The holds, and then the waiters.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &(String, Entry)> {
+        self.holds.iter().chain(&self.waiters)
+    }
+
     /// Removes the holds that have expired by the time of a later state.
     pub(crate) fn expire(&mut self, later: &Self) {
         let passed_ms = later.now_ms.saturating_sub(self.now_ms);
         self.holds.retain(|(_, hold)| hold.left.as_millis() > passed_ms);
     }
 
-    /// Returns the label of a waiter that could hold the lock now: the first in the queue, or one whose owner already
+    /// Returns a waiter that could hold the lock now: the first in the queue, or one whose owner already
     /// holds the lock. Returns `None` for a lock with several parts, because its parts do not show whether all of them
     /// are free.
-    pub(crate) fn stuck_waiter(&self) -> Option<&str> {
+    pub(crate) fn stuck_waiter(&self) -> Option<&(String, Entry)> {
         let mut others = self.waiters.iter().filter(|(_, waiter)| self.is_held_by(&waiter.owner));
         let found = others.find(|(_, waiter)| self.has_room_for(waiter));
-        self.head_could_hold().or(found.map(|(label, _)| label.as_str()))
+        self.head_could_hold().or(found)
     }
 
-    /// Returns the label of the first waiter in the queue if it could hold the lock now. A waiter whose owner already
+    /// Returns the first waiter in the queue if it could hold the lock now. A waiter whose owner already
     /// holds the lock does not count, because it gets the lock with its next check.
-    pub(crate) fn head_could_hold(&self) -> Option<&str> {
-        let (label, head) = self.waiters.first()?;
-        (self.has_room_for(head) && !self.is_held_by(&head.owner)).then_some(label)
+    pub(crate) fn head_could_hold(&self) -> Option<&(String, Entry)> {
+        self.waiters
+            .first()
+            .filter(|(_, head)| self.has_room_for(head) && !self.is_held_by(&head.owner))
     }
 
     /// Whether a waiter of an earlier state must not be passed yet.
@@ -183,6 +212,7 @@ impl Reader<'_> {
             left,
             expected_ms: 0,
             is_absent: false,
+            has_lost_note: false,
         })
     }
 
@@ -228,8 +258,9 @@ impl Reader<'_> {
             if let Some(weight) = self.data.score(&key, format!("={id}").as_bytes()) {
                 entry.share = Share::Weight(permits(weight));
             }
-            let is_cooling = id.starts_with('-') || note.is_empty();
-            let label = if is_cooling { id } else { label(note) };
+            let is_cooling = id.starts_with('-');
+            entry.has_lost_note = !is_cooling && note.is_empty();
+            let label = if is_cooling || entry.has_lost_note { id } else { label(note) };
             state.holds.push((label.to_owned(), entry));
         }
         state

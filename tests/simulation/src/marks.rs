@@ -2,7 +2,7 @@
 //! it.
 
 /// All situations that `leasehold-runtime`, the checker or a server reports.
-pub(crate) const RARE: [&str; 9] = [
+pub(crate) const RARE: [&str; 12] = [
     "a push arrived for nobody",
     "a cancel met a grant",
     "a grant ran out before its waiter heard of it",
@@ -10,6 +10,9 @@ pub(crate) const RARE: [&str; 9] = [
     "a hold was over when its guard was handed out",
     "a call followed ASK",
     "a promotion lost a grant or a renewal",
+    "a fault lost or shortened a hold",
+    "a tick was repeated",
+    "a completed tick was not recorded in time",
     "a former primary had a hold",
     "a wait ended in a quarantine",
 ];

@@ -93,6 +93,7 @@ fn run_one(
         let is_busy = seeds.bool() && (quarantine.is_none() || seeds.bool());
         let world =
             World { is_busy, quarantine, ..World::new(primitive, topology, seed, with_log) };
+        world.watch_servers();
         log!(
             world,
             "{clients} clients use the {primitive:?}, topology {topology:?}, quarantine {quarantine:?}"
@@ -141,7 +142,8 @@ fn draw_setting(for_quarantine: bool, seeds: &mut fastrand::Rng) -> (Primitive, 
 
 /// Lets the first quarantine of each server pass.
 async fn sit_out(world: &World, longest: Duration) {
-    world.checker.expect_quarantine();
+    world.checker.expect_quarantine(longest);
+    world.checker.history_changed(&world.deployment.servers());
     let process = Process::new("first client", &world.network);
     let connect = async {
         for number in 0..world.deployment.sessions() {
@@ -174,7 +176,7 @@ async fn run_clients(world: &World, count: usize, mut seeds: fastrand::Rng) {
     join(world, clients).await;
     for server in world.lock_servers() {
         let world = World { server, ..world.clone() };
-        world.checker.all_shut_down(|span| world.lock_state_in(span));
+        world.checker.all_shut_down(&world.lock_state());
     }
     join(world, distant).await;
 }

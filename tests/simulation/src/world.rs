@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_runtime::{SessionBuilder, simulation};
+use leasehold_testing::ConnectionId;
 
-use crate::checker::Checker;
-use crate::lock_state::{LOCKS, LockState};
+use crate::checker::{Checker, Stored};
+use crate::lock_state::{LOCKS, LockState, Names};
 use crate::log::{Log, log};
 use crate::network::Network;
 use crate::primitive::Primitive;
@@ -37,6 +38,7 @@ pub(crate) struct World {
     pub(crate) detached: Shared<Vec<leasehold_runtime::Owner>>,
     /// The length of a suspend that begins when the next client is in the last step of its work.
     pub(crate) next_suspend: Shared<Option<Duration>>,
+    pub(crate) names: Shared<Names>,
     pub(crate) user_log: UserLog,
     pub(crate) log: Log,
     pub(crate) checker: Checker,
@@ -57,18 +59,23 @@ impl World {
             processes: Shared::default(),
             detached: Shared::default(),
             next_suspend: Shared::default(),
+            names: Shared::default(),
             user_log: UserLog::default(),
             checker: Checker::new(&log),
             log,
         };
         if world.forgets_tokens {
-            world.checker.lost_token();
-        }
-        for server in world.deployment.servers() {
-            let (world, changed) = (world.clone(), server.clone());
-            server.after_each_change(move |time| world.check_change(&changed, time));
+            world.checker.expect_no_fence_memory();
         }
         world
+    }
+
+    /// From now on, the checker sees every change of the data.
+    pub(crate) fn watch_servers(&self) {
+        for server in self.deployment.servers() {
+            let (world, changed) = (self.clone(), server.clone());
+            server.after_each_change(move |time| world.check_change(&changed, time));
+        }
     }
 
     /// Prepares one of the sessions that use the lock.
@@ -139,7 +146,7 @@ impl World {
     /// Suspends the machine of all clients. To their timers this takes no time, so all other clocks jump instead.
     pub(crate) fn suspend(&self, span: Duration) {
         log!(self, "FAULT: the machine of the clients is suspended for {span:?}");
-        self.checker.suspended_for(span);
+        self.checker.suspend(span);
         simulation::suspend(span);
         let servers = self.deployment.servers();
         // Some servers share a clock.
@@ -147,13 +154,31 @@ impl World {
         servers.iter().zip(times).for_each(|(server, time)| server.set_time(time + span));
     }
 
-    pub(crate) fn lock_state(&self) -> LockState {
-        self.lock_state_in(Duration::ZERO)
+    /// Lets a fault change the data or the clock, and shows the checker the difference.
+    pub(crate) fn upset(&self, change: impl FnOnce()) {
+        let stored = || {
+            let data = self.deciding_servers().iter().flat_map(Server::snapshot).collect();
+            Stored::new(self.primitive, self.lock_state(), &data)
+        };
+        self.names.lock().remember(&self.lock_state());
+        let before = stored();
+        self.checker.upset_begins();
+        change();
+        let after = stored();
+        self.read(|data, _| self.checker.upset_ends(&before, after, data));
     }
 
-    /// Returns the state that the lock will have after some time if nothing else happens.
-    pub(crate) fn lock_state_in(&self, span: Duration) -> LockState {
-        self.read(|data, time| LockState::read(self.primitive, data, time + span))
+    pub(crate) fn lock_state(&self) -> LockState {
+        self.read(|data, time| self.read_lock(data, time))
+    }
+
+    /// The label of the first waiter, its process, and the connections of that process.
+    pub(crate) fn next_waiter(&self) -> Option<(String, String, Vec<ConnectionId>)> {
+        let (label, _) = self.lock_state().waiters.into_iter().next()?;
+        let (process, mut connections) =
+            (label.split_once(" #")?.0.to_owned(), self.server.connections());
+        connections.retain(|id| self.server.process_of(*id).as_ref() == Some(&process));
+        Some((label, process, connections))
     }
 
     /// Reads the data that decides who holds the lock, and the time of its servers.
@@ -166,19 +191,27 @@ impl World {
     pub(crate) fn check_deposed(&self) {
         let Some(deposed) = self.replicated().and_then(Replicated::deposed) else { return };
         let time = deposed.time();
-        let lock = View::read(&[deposed], time, |data| LockState::read(self.primitive, data, time));
-        self.checker.deposed_changed(lock);
+        let lock = View::read(&[deposed], time, |data| self.read_lock(data, time));
+        self.checker.deposed_changed(&lock);
+    }
+
+    fn read_lock(&self, data: &View<'_>, time: Duration) -> LockState {
+        let mut lock = LockState::read(self.primitive, data, time);
+        self.names.lock().restore(&mut lock);
+        lock
     }
 
     fn check_change(&self, changed: &Server, time: Duration) {
+        if self.quarantine.is_some() {
+            let (host, alone) = (changed.host(), std::slice::from_ref(changed));
+            View::read(alone, time, |data| self.checker.check_marker(host, data, time));
+        }
         let servers = self.deciding_servers();
         if !servers.contains(changed) {
             return self.check_deposed();
         }
         View::read(&servers, time, |data| {
-            self.checker.keys_expire(data);
-            self.checker.latch_changed(data);
-            self.checker.server_changed(LockState::read(self.primitive, data, time));
+            self.checker.server_changed(self.read_lock(data, time), data);
         });
     }
 

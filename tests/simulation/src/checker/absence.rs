@@ -17,7 +17,6 @@ impl Checker {
     pub(super) fn check_absence(&self, before: &LockState, now: &LockState) {
         let mut state = self.state.lock();
         let State { departures: Departures(left), excuses, .. } = &mut *state;
-        let is_excused = excuses.lost_data || excuses.lost_marks || !excuses.set_back.is_zero();
         if now.has_parts {
             return;
         }
@@ -38,15 +37,17 @@ impl Checker {
             before.waiters.iter().map(|(_, it)| it).filter(has_left).map(|it| it.id.clone()),
         );
         for (label, waiter) in joined.iter().filter(|_| now.limit == 0) {
-            self.case(Promise::ExpectedWaiters).excused_if(is_excused).fails_if(
-                left.contains(&waiter.id),
-                format_args!("{label} was passed although it was expected"),
-            );
+            self.case(Promise::ExpectedWaiters)
+                .excused_if(excuses.may_return(label, Some(waiter)))
+                .fails_if(
+                    left.contains(&waiter.id),
+                    format_args!("{label} was passed although it was expected"),
+                );
         }
         // The script that added a waiter has also served the first ones.
         let has_settled = !joined.is_empty() && before.queue_length < MAX_DEAD;
         if let Some((label, first)) = now.waiters.first().filter(|_| has_settled) {
-            self.case(Promise::AbsentWaiters).excused_if(is_excused).fails_if(
+            self.case(Promise::AbsentWaiters).fails_if(
                 first.is_absent,
                 format_args!("{label} does not listen, but stays first in the queue"),
             );

@@ -4,11 +4,18 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Checker;
+use super::{Checker, Excuses};
 use crate::promises::Promise;
 
 /// How long a refusal may take to reach a task. It may have been meant for the call of another task of a passing mutex.
 const DELIVERY: Duration = Duration::from_millis(5);
+
+impl Excuses {
+    /// Whether the servers were full at any moment since this time.
+    pub(super) fn was_full(&self, since: Instant) -> bool {
+        self.full.is_some_and(|(_, end)| since <= end + DELIVERY)
+    }
+}
 
 impl Checker {
     /// The servers are full until this time. This excuses only refusals for lack of memory.
@@ -16,11 +23,6 @@ impl Checker {
         let (full, now) = (&mut self.state.lock().excuses.full, Instant::now());
         let (start, known) = full.filter(|(_, known)| *known > now).unwrap_or((now, end));
         *full = Some((start, known.max(end)));
-    }
-
-    /// Whether the servers were full at any moment after this time.
-    pub(super) fn was_full_after(&self, time: Instant) -> bool {
-        self.state.lock().excuses.full.is_some_and(|(_, end)| time <= end + DELIVERY)
     }
 
     /// Checks a request that began at `since`, for a lock that was never used before.

@@ -33,7 +33,7 @@ impl Checker {
     /// Checks a new guard with a fixed lease. It may lack a tenth, and what the last round trip took.
     pub(crate) fn check_fixed_lease(&self, guard: &HandedOut, lease: Duration, left: Duration) {
         let label = &guard.label;
-        self.case(Promise::FixedLease).excused_if(!self.is_healthy_since(guard.since)).fails_if(
+        self.case(Promise::FixedLease).excused_if(self.is_hit(guard)).fails_if(
             left < lease * 8 / 10,
             format_args!("{label} gets only {left:?} of its fixed lease of {lease:?}"),
         );
@@ -46,10 +46,15 @@ impl Checker {
         let is_closed = |id: &String| lock.holds.iter().any(|(_, hold)| hold.id == *id);
         if held + margin < at_least {
             let label = &guard.label;
-            self.case(Promise::CoolDown).excused_if(!self.is_healthy_since(guard.since)).fails_if(
+            self.case(Promise::CoolDown).excused_if(self.is_hit(guard)).fails_if(
                 !guard.holds.iter().all(is_closed),
                 format_args!("{label} keeps a lock closed for {held:?}, not {at_least:?}"),
             );
         }
+    }
+
+    fn is_hit(&self, HandedOut { label, since, .. }: &HandedOut) -> bool {
+        let excuses = &self.state.lock().excuses;
+        excuses.calls_hit(label, *since) || excuses.forgotten.contains(label)
     }
 }

@@ -1,7 +1,5 @@
 //! When a hold ends, the next waiter gets the lock at once (I21).
 
-use tokio::time::Instant;
-
 use super::Checker;
 use crate::lock_state::{Entry, LockState};
 use crate::promises::Promise;
@@ -18,7 +16,7 @@ impl Checker {
         let left = (before.queue_length + joined).saturating_sub(now.queue_length);
         // If waiters are unreachable, such calls may also remove some that were never in the queue before or afterwards.
         let is_crowded = before.queue_length + joined >= MAX_DEAD;
-        let is_disturbed = Instant::now() < self.state.lock().excuses.disturbed_until;
+        let is_disturbed = self.state.lock().excuses.displaces_waiters();
         // Until the client calls the script again, the first waiter may wait although it could hold the lock.
         if left >= MAX_DEAD
             || before.waiters.is_empty() && joined == 0
@@ -29,12 +27,12 @@ impl Checker {
         let has_ended = |hold: &Entry| now.holds.iter().all(|(_, other)| other.id != hold.id);
         // No script hands on a hold that has expired, even if the clock was set back afterwards.
         let has_expired = |hold: &Entry| before.now_ms + hold.left.as_millis() <= before.reached_ms;
-        let excuses = &self.state.lock().excuses;
         for (label, _) in before.holds.iter().filter(|(_, it)| has_ended(it) && !has_expired(it)) {
-            let problem =
-                |waiter| format!("{label} ends its hold, but {waiter} does not get the lock");
+            let problem = |(waiter, _): &(String, _)| {
+                format!("{label} ends its hold, but {waiter} does not get the lock")
+            };
             self.case(Promise::HandOver)
-                .excused_if(is_crowded && is_disturbed || excuses.forgotten.contains(label))
+                .excused_if(is_crowded && is_disturbed)
                 .fails_with(now.head_could_hold().map(problem));
         }
     }

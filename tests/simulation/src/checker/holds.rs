@@ -1,4 +1,4 @@
-//! Holds that exclude each other never overlap, and fencing tokens grow.
+//! Holds that exclude each other never overlap.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -38,8 +38,6 @@ impl<M: Mode> Hold for Guard<M> {
 #[derive(Debug, Default)]
 pub(crate) struct Holds {
     grants: BTreeMap<(String, String), Grant>,
-    /// The writer with the highest fencing token so far.
-    highest: Option<Grant>,
 }
 
 impl Grant {
@@ -82,33 +80,5 @@ impl Checker {
         self.case(Promise::Exclusion)
             .excused_if(grants.len() < all && problem.is_none())
             .fails_with(problem);
-    }
-
-    /// Checks that the token of a writer is higher than all earlier ones, and that a reader gets the token of the last
-    /// writer. An owner that acquires the lock again keeps its token.
-    fn check_token(&self, grant: &Grant) {
-        let Grant { label, owner, share, token, .. } = grant;
-        let Some(token) = token else { return };
-        let mut state = self.state.lock();
-        let excuses = &state.excuses;
-        let may_restart =
-            excuses.lost_token && (*share == Share::Read || !excuses.set_back.is_zero());
-        let is_excused = may_restart || excuses.forgotten.contains(label);
-        let is_deposed = excuses.deposed.contains(label);
-        let grows = |highest: &Grant| match share {
-            Share::Exclusive | Share::Passing if highest.owner != *owner => {
-                Some(*token) > highest.token
-            }
-            Share::Exclusive | Share::Passing | Share::Read => Some(*token) >= highest.token,
-            Share::Weight(_) => true,
-        };
-        let not_below = state.holds.highest.as_ref().filter(|highest| !grows(highest));
-        let problem = not_below.map(|Grant { label: before, token: highest, .. }| {
-            format!("{label} has token {token}, after {before} had {}", highest.unwrap_or_default())
-        });
-        if problem.is_none() && *share == Share::Exclusive && !is_deposed {
-            state.holds.highest = Some(grant.clone());
-        }
-        self.case(Promise::Tokens).excused_if(is_excused).fails_with(problem);
     }
 }

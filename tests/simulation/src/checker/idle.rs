@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Checker;
+use super::{AFTERMATH, Checker, State};
 use crate::lock_state::LockState;
 use crate::promises::Promise;
 
@@ -14,19 +14,33 @@ pub(super) const LONGEST: Duration = Duration::from_millis(1200);
 impl Checker {
     /// Checks the lock at this moment. The simulation calls this several times a second.
     pub(crate) fn check_idle(&self, lock: &LockState) {
-        let now = Instant::now();
-        let state = &mut *self.state.lock();
-        let stuck = lock.stuck_waiter();
-        let Some(label) = stuck.or(lock.waiters.first().map(|(label, _)| label.as_str())) else {
-            state.free_since = None;
+        let State { idle, excuses, .. } = &mut *self.state.lock();
+        let (now, stuck) = (Instant::now(), lock.stuck_waiter());
+        // The stand-in for lost waiters has no client that could check.
+        let Some((label, waiter)) =
+            stuck.or(lock.waiters.first()).filter(|(_, it)| !it.is_stand_in())
+        else {
+            *idle = None;
             return;
         };
-        let is_excused = now < state.excuses.disturbed_until || state.stalling.contains(label);
-        state.free_since =
-            (stuck.is_some() && !is_excused).then(|| state.free_since.unwrap_or(now));
+        // Only its own faults keep a waiter from checking, or leave its place behind.
+        let is_excused = excuses.calls_hit_within(AFTERMATH, label, now)
+            || excuses.may_return(label, Some(waiter))
+            || excuses.prolonged.contains(label)
+            || excuses.stalling.contains(label);
+        let since = idle.take().filter(|(id, _)| *id == waiter.id).map_or(now, |(_, since)| since);
+        *idle = (stuck.is_some() && !is_excused).then(|| (waiter.id.clone(), since));
         self.case(Promise::NoIdleLock).excused_if(is_excused).fails_if(
-            state.free_since.is_some_and(|since| since.elapsed() > LONGEST),
+            stuck.is_some() && since.elapsed() > LONGEST,
             format_args!("{label} waits although it could hold the lock"),
         );
+    }
+
+    /// Whether a fault may have kept this request out of the queue since this time.
+    pub(crate) fn was_kept_out(&self, label: &str, since: Instant) -> bool {
+        let State { quarantine, excuses, .. } = &*self.state.lock();
+        excuses.calls_hit(label, since)
+            || excuses.lost_data(since)
+            || quarantine.was_in_force(since)
     }
 }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use tokio::time::Instant;
 
+use super::Checker;
 use super::idle::LONGEST;
-use super::{Checker, State};
 use crate::lock_state::LOCK;
 use crate::primitive::Primitive;
 use crate::promises::Promise;
@@ -36,7 +36,8 @@ struct Calls {
 #[derive(Debug, Clone, Copy)]
 struct Generation {
     number: i64,
-    armed: Instant,
+    /// `None` if any earlier call may have counted in it.
+    armed: Option<Instant>,
     open_since: Option<Instant>,
 }
 
@@ -53,7 +54,7 @@ impl Checker {
     }
 
     /// Checks the latch after a command has changed the data.
-    pub(crate) fn latch_changed(&self, data: &View<'_>) {
+    pub(super) fn latch_changed(&self, data: &View<'_>) {
         let now = Instant::now();
         let mut state = self.state.lock();
         let latch = &mut state.latch;
@@ -68,7 +69,8 @@ impl Checker {
         let field = |name| field(data, &key, name);
         let number = field("generation");
         let known = latch.generation.filter(|known| known.number == number);
-        let mut generation = known.unwrap_or(Generation { number, armed: now, open_since: None });
+        let mut generation =
+            known.unwrap_or(Generation { number, armed: Some(now), open_since: None });
         let is_open = field("left") == 0 && field("over") == 0;
         let opens = is_open && generation.open_since.is_none();
         generation.open_since = is_open.then(|| generation.open_since.unwrap_or(now));
@@ -78,7 +80,8 @@ impl Checker {
         latch.generation = Some(generation);
         let closes = known.is_some_and(|known| known.open_since.is_some()) && field("left") != 0;
         let can_count = |calls: &&Calls| {
-            calls.unanswered > 0 || calls.answered.is_some_and(|time| time >= generation.armed)
+            calls.unanswered > 0
+                || calls.answered.is_some_and(|time| Some(time) >= generation.armed)
         };
         let counters = latch.counters.values().filter(can_count).count();
         drop(state);
@@ -96,16 +99,16 @@ impl Checker {
 
     /// A failover has put the latch back into an earlier state. It may be closed again, or in a generation for which
     /// any earlier call has counted.
-    pub(super) fn latch_rolled_back(&self, data: &View<'_>) {
+    pub(crate) fn latch_rolled_back(&self, data: &View<'_>) {
         let (now, key) = (Instant::now(), Primitive::Latch.key(LOCK).into_bytes());
         let field = |name| field(data, &key, name);
-        let State { latch, started, .. } = &mut *self.state.lock();
+        let latch = &mut self.state.lock().latch;
         latch.generations.observe(data, &key);
         if latch.generation.is_some_and(|known| known.open_since.is_some()) {
             latch.closed = Some(now);
         }
         let open_since = (field("left") == 0 && field("over") == 0).then_some(now);
-        let generation = Generation { number: field("generation"), armed: *started, open_since };
+        let generation = Generation { number: field("generation"), armed: None, open_since };
         latch.generation = data.fields(&key).next().map(|_| generation);
     }
 
@@ -114,8 +117,7 @@ impl Checker {
         let state = self.state.lock();
         let is_open = state.latch.generation.is_some_and(|latch| latch.open_since.is_some());
         let was_open = is_open || state.latch.closed.is_some_and(|closed| closed >= since);
-        drop(state);
-        self.case(Promise::LatchWaits).excused_if(self.had_two_primaries_since(since)).fails_if(
+        self.case(Promise::LatchWaits).excused_if(state.excuses.had_two_primaries(since)).fails_if(
             !was_open,
             format_args!("{label} stopped waiting although the latch was closed"),
         );
@@ -125,7 +127,7 @@ impl Checker {
     pub(crate) fn found_closed(&self, label: &str, since: Instant) {
         let state = self.state.lock();
         let open_since = state.latch.generation.and_then(|latch| latch.open_since);
-        let is_disturbed = state.excuses.disturbed_until > since;
+        let is_disturbed = state.excuses.calls_hit(label, since);
         drop(state);
         self.case(Promise::LatchWaits).excused_if(is_disturbed).fails_if(
             open_since.is_some_and(|open_since| open_since.max(since).elapsed() > LONGEST),
@@ -134,7 +136,8 @@ impl Checker {
     }
 }
 
-fn field(data: &View<'_>, key: &[u8], name: &str) -> i64 {
+/// Reads a number from a hash, or 0.
+pub(super) fn field(data: &View<'_>, key: &[u8], name: &str) -> i64 {
     let value = data.field(key, name.as_bytes()).unwrap_or_default();
     std::str::from_utf8(value).ok().and_then(|value| value.parse().ok()).unwrap_or(0)
 }

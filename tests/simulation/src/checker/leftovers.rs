@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Checker, Excuses, State};
+use super::{Checker, State};
 use crate::lock_state::LockState;
 use crate::promises::Promise;
 use crate::server::View;
@@ -33,7 +33,7 @@ impl Checker {
     pub(super) fn check_given_up(&self, lock: &LockState) {
         let State { leftovers: Leftovers { recent, undone, seen }, excuses, .. } =
             &mut *self.state.lock();
-        let labels = || lock.holds.iter().chain(&lock.waiters).map(|(label, _)| label);
+        let labels = || lock.entries().map(|(label, _)| label);
         for label in labels() {
             if !seen.contains(label) {
                 seen.insert(label.clone());
@@ -42,9 +42,10 @@ impl Checker {
         let overdue = recent.iter().take_while(|(_, at)| at.elapsed() > CLEANUP).count();
         let returned: Vec<_> = labels().filter_map(|label| undone.remove_entry(label)).collect();
         for (label, at) in recent.drain(..overdue).chain(returned) {
-            let is_left = labels().any(|other| *other == label);
+            let entry = lock.entries().find(|(other, _)| *other == label).map(|(_, entry)| entry);
+            let is_left = entry.is_some();
             self.case(Promise::Cleanup)
-                .excused_if(at <= excuses.disturbed_until)
+                .excused_if(excuses.calls_hit(&label, at) || excuses.may_return(&label, entry))
                 .fails_if(is_left, format_args!("{label} is still at the server after it gave up"));
             if !is_left {
                 undone.insert(label, at);
@@ -52,30 +53,27 @@ impl Checker {
         }
     }
 
-    /// Checks that no session has left a hold or a waiter behind. If an outage prevented a release, the hold ends with
-    /// its lease. That time has passed, unless the clock was set back. `read` returns the lock as it will be after the
-    /// given time.
-    pub(crate) fn all_shut_down(&self, read: impl Fn(Duration) -> LockState) {
-        let Excuses { set_back, lost_marks, dead, .. } = self.state.lock().excuses.clone();
-        let lock = read(set_back);
+    /// Checks that no session has left a hold or a waiter behind. If an outage prevented a release, the hold has ended
+    /// with its lease by now.
+    pub(crate) fn all_shut_down(&self, lock: &LockState) {
+        let State { leftovers, excuses, .. } = &*self.state.lock();
         let holds = lock.holds.iter().filter(|(_, hold)| !hold.is_cooling());
-        let entries = holds.chain(&lock.waiters).filter(|(_, entry)| !entry.is_stand_in());
-        let left: BTreeSet<_> = entries.map(|(label, _)| label.clone()).collect();
-        // Each label begins with the name of its process.
-        let is_excused = |label: &str| {
-            lost_marks || dead.iter().any(|process| label.starts_with(&format!("{process} #")))
-        };
-        let seen = &self.state.lock().leftovers.seen;
-        for label in left.union(seen) {
-            self.case(Promise::Shutdown).excused_if(is_excused(label)).fails_if(
-                left.contains(label),
-                format_args!("{label} is still at the server after the shutdown"),
-            );
+        let left = holds.chain(&lock.waiters).filter(|(_, entry)| !entry.is_stand_in());
+        let mut all: BTreeMap<_, _> = leftovers.seen.iter().map(|label| (label, None)).collect();
+        all.extend(left.map(|(label, entry)| (label, Some(entry))));
+        for (label, entry) in all {
+            self.case(Promise::Shutdown)
+                .excused_if(excuses.is_dead(label) || excuses.prolonged.contains(label))
+                .excused_if(excuses.may_return(label, entry))
+                .fails_if(
+                    entry.is_some(),
+                    format_args!("{label} is still at the server after the shutdown"),
+                );
         }
     }
 
     /// Checks after each command that every key expires, so that a process may die at any time.
-    pub(crate) fn keys_expire(&self, data: &View<'_>) {
+    pub(super) fn keys_expire(&self, data: &View<'_>) {
         let problem = |key: &[u8]| format!("{} never expires", key.escape_ascii());
         self.case(Promise::KeysExpire).fails_with(data.lasting_keys().next().map(problem));
     }

@@ -18,6 +18,15 @@ pub(super) struct Numbers {
     expected: BTreeMap<String, u32>,
     /// For each number, the last request that arrived with it, and the time of the server, which a suspend advances too.
     arrived: BTreeMap<u32, (String, u128)>,
+    /// The same for the numbers that the server has lost.
+    lost: BTreeMap<u32, (String, u128)>,
+}
+
+impl Numbers {
+    /// The server has lost the numbers. Each of them counts again with its next request.
+    pub(super) fn lost(&mut self) {
+        self.lost.append(&mut self.arrived);
+    }
 }
 
 impl Checker {
@@ -26,19 +35,20 @@ impl Checker {
         self.state.lock().numbers.expected.insert(label.to_owned(), number);
     }
 
-    /// Checks a command that has changed the lock. A server that loses data also forgets the numbers.
+    /// Checks a command that has changed the lock.
     pub(super) fn check_limit(&self, lock: &LockState) {
-        let mut state = self.state.lock();
-        let is_excused = state.excuses.lost_data;
-        let Numbers { expected, arrived } = &mut state.numbers;
-        for (label, _) in lock.holds.iter().chain(&lock.waiters) {
+        let Numbers { expected, arrived, lost } = &mut self.state.lock().numbers;
+        for (label, _) in lock.entries() {
             if let Some(number) = expected.remove(label) {
                 arrived.insert(number, (label.clone(), lock.now_ms));
             }
         }
-        let lowest = arrived.iter().find(|(_, (_, at))| lock.now_ms < at + COUNTS.as_millis());
+        for numbers in [&mut *arrived, &mut *lost] {
+            numbers.retain(|_, (_, at)| lock.now_ms < *at + COUNTS.as_millis());
+        }
+        let lowest = arrived.iter().chain(&*lost).next();
         if let Some((number, (label, _))) = lowest.filter(|_| !lock.is_limit_set) {
-            self.case(Promise::LowestLimit).excused_if(is_excused).fails_if(
+            self.case(Promise::LowestLimit).excused_if(arrived.is_empty()).fails_if(
                 *number < lock.limit,
                 format_args!("the limit is {}, although {label} has {number}", lock.limit),
             );

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tokio::time::Instant;
 
-use super::{Checker, State};
+use super::{Checker, Excuses, State};
 use crate::lock_state::{Entry, LockState};
 use crate::promises::Promise;
 
@@ -15,21 +15,66 @@ pub(super) struct Arrivals {
     /// removed as dead, or that missed its turn, may come back to its old place or to the end, so it has no fixed
     /// place.
     places: BTreeMap<String, Option<usize>>,
-    /// The number under which each request first reached the server, by its label.
-    numbers: BTreeMap<String, usize>,
+    /// How each request first reached the server, by its label.
+    calls: BTreeMap<String, Call>,
+    scripts: Scripts,
+}
+
+#[derive(Debug)]
+struct Call {
+    number: usize,
+    /// Whether a fault may have made the client send it again, so that it has lost its place among the calls.
+    is_excused: bool,
+}
+
+/// Whether the server has forgotten the script that acquires.
+#[derive(Debug, Default, Clone, Copy)]
+enum Scripts {
+    #[default]
+    Kept,
+    Forgotten,
+    /// An acquire has brought the script back at this time.
+    Reloaded(Instant),
+}
+
+impl Arrivals {
+    pub(super) fn lose_place(&mut self, waiter: &Entry) {
+        self.places.insert(waiter.id.clone(), None);
+    }
+
+    fn note_calls(&mut self, lock: &LockState, excuses: &Excuses) {
+        for (label, _) in lock.entries() {
+            if self.calls.contains_key(label) {
+                continue;
+            }
+            let Some(began) = excuses.began(label) else { continue };
+            if let Scripts::Forgotten = self.scripts {
+                self.scripts = Scripts::Reloaded(Instant::now());
+            }
+            let lacked_script = matches!(self.scripts, Scripts::Reloaded(time) if began <= time);
+            let is_excused = lacked_script || excuses.calls_hit(label, began);
+            self.calls.insert(label.clone(), Call { number: self.calls.len(), is_excused });
+        }
+    }
 }
 
 impl Checker {
-    /// Checks requests that one task has polled in this order. After a fault, calls may have been sent again.
+    /// The calls that the server refuses for lack of their script are sent again.
+    pub(crate) fn lost_scripts(&self) {
+        self.state.lock().arrivals.scripts = Scripts::Forgotten;
+    }
+
+    /// Checks requests that one task has polled in this order.
     pub(crate) fn submitted(&self, labels: &[String]) {
-        let state = self.state.lock();
-        let arrived = labels.iter().filter_map(|it| Some((it, state.arrivals.numbers.get(it)?)));
-        let is_excused =
-            state.excuses.lost_scripts || state.excuses.unhealthy_until > state.started;
+        let calls = &self.state.lock().arrivals.calls;
+        let arrived = labels.iter().filter_map(|label| calls.get_key_value(label));
         for ((earlier, first), (later, second)) in arrived.clone().zip(arrived.skip(1)) {
             self.case(Promise::OrderOfCalls)
-                .excused_if(is_excused)
-                .fails_if(second < first, format_args!("{later} arrives before {earlier}"));
+                .excused_if(first.is_excused || second.is_excused)
+                .fails_if(
+                    second.number < first.number,
+                    format_args!("{later} arrives before {earlier}"),
+                );
         }
     }
 
@@ -47,12 +92,9 @@ impl Checker {
                 && others.all(|(known, other)| known != label && other.owner != hold.owner)
         };
         let mut state = self.state.lock();
-        let State { arrivals: Arrivals { places, numbers }, excuses, .. } = &mut *state;
-        for (label, _) in now.holds.iter().chain(&now.waiters) {
-            if !numbers.contains_key(label) {
-                numbers.insert(label.clone(), numbers.len());
-            }
-        }
+        let State { arrivals, excuses, .. } = &mut *state;
+        arrivals.note_calls(now, excuses);
+        let places = &mut arrivals.places;
         // Calls that travel together arrive at the same time.
         let newcomer = places.len();
         for (_, waiter) in &now.waiters {
@@ -62,7 +104,7 @@ impl Checker {
         }
         // Calls that travel together may remove a waiter as dead and then put it at the end again. That happens only if
         // waiters are unreachable.
-        if Instant::now() < excuses.disturbed_until {
+        if excuses.displaces_waiters() {
             let mut last = 0;
             for (_, waiter) in &now.waiters {
                 let earlier = before.waiters.iter().position(|(_, other)| other.id == waiter.id);
@@ -83,11 +125,7 @@ impl Checker {
                     format!("{label} gets the lock before {other}, which came earlier")
                 };
                 self.case(Promise::OrderOfGrants)
-                    .excused_if(
-                        excuses.forgotten.contains(label)
-                            || excuses.lost_marks
-                            || !excuses.set_back.is_zero(),
-                    )
+                    .excused_if(excuses.may_return(label, Some(hold)))
                     .fails_with(now.waiters.iter().find(is_earlier).map(problem));
             }
         }

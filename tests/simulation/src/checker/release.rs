@@ -28,7 +28,7 @@ impl Checker {
     pub(crate) fn released(&self, before: &BeforeRelease, result: &Result<(), ReleaseError>) {
         let BeforeRelease { label, owner, is_held, at_server, since } = before;
         self.release_ended(label, *since, result.as_ref().err());
-        let had_two_primaries = self.had_two_primaries_since(*since);
+        let had_two_primaries = self.state.lock().excuses.had_two_primaries(*since);
         let case = self.case(Promise::ReleaseResult).excused_if(had_two_primaries);
         let State { released, vanished, detached, excuses, .. } = &mut *self.state.lock();
         if result.is_ok() && vanished.values().any(|lost| lost == label) {
@@ -51,35 +51,20 @@ impl Checker {
             }
             _ => None,
         };
-        case.excused_if(excuses.forgotten.contains(label) || !excuses.set_back.is_zero())
+        case.excused_if(excuses.forgotten.contains(label) || excuses.revived.contains(label))
             .excused_if(detached.contains(owner))
             .fails_with(problem.map(|problem| format!("the release of {label} {problem}")));
     }
 
-    /// The server has lost data. The release of a hold that is gone must not succeed, although the hold may overlap
-    /// with others.
-    pub(crate) fn holds_vanished(&self, before: &LockState, now: &LockState) {
-        let holds = before.holds.iter().map(|(label, hold)| (hold.id.clone(), label.clone()));
-        self.state.lock().vanished.extend(holds);
-        self.holds_exist(now);
-    }
-
-    /// A late call may bring back a hold that the server has lost. Then its release cannot notice the loss.
-    pub(super) fn holds_exist(&self, lock: &LockState) {
-        self.state.lock().vanished.retain(|id, label| {
-            lock.holds.iter().all(|(other, hold)| other != label && hold.id != *id)
-        });
-    }
-
     /// An upgrade or a downgrade has ended this hold. It must not have come back meanwhile, and must not later.
     pub(crate) fn exchanged(&self, label: &str, old: Option<Entry>) {
-        let Some(Entry { id, .. }) = old else { return };
+        let Some(old) = old else { return };
         let State { released, lock, excuses, .. } = &mut *self.state.lock();
-        let is_back = lock.holds.iter().any(|(_, hold)| hold.id == id);
+        let is_back = lock.holds.iter().any(|(_, hold)| hold.id == old.id);
         self.case(Promise::NoReturn)
-            .excused_if(excuses.lost_marks || !excuses.set_back.is_zero())
+            .excused_if(excuses.may_return(label, Some(&old)))
             .fails_if(is_back, format_args!("{label} still has the hold that it has exchanged"));
-        released.insert(id);
+        released.insert(old.id);
     }
 
     /// Checks a command that has changed the lock. A late copy of a call must not bring back a released hold (I9).
@@ -90,7 +75,7 @@ impl Checker {
         };
         for (label, hold) in now.holds.iter().filter(|(_, hold)| is_new(hold) && !now.has_parts) {
             self.case(Promise::NoReturn)
-                .excused_if(excuses.lost_marks || !excuses.set_back.is_zero())
+                .excused_if(excuses.may_return(label, Some(hold)))
                 .fails_if(
                     released.contains(&hold.id),
                     format_args!("{label} holds the lock again although it was released"),

@@ -13,7 +13,7 @@ impl Checker {
     pub(crate) async fn expect_check(&self, label: &str, session: &Session, within: Duration) {
         let (since, checks) = (Instant::now(), session.statistics().checks);
         sleep(within).await;
-        self.case(Promise::Checks).excused_if(!self.is_spared(label, since)).fails_if(
+        self.case(Promise::Checks).excused_if(self.calls_hit(label, since)).fails_if(
             session.statistics().checks == checks,
             format_args!("{label} waits for {within:?} without a check"),
         );

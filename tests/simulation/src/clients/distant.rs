@@ -14,7 +14,8 @@ use crate::log::log;
 use crate::process::Process;
 use crate::world::World;
 
-const NAME: &str = "distant client";
+/// The name of its process, and of its mutex.
+pub(crate) const DISTANT: &str = "distant client";
 
 /// More cleanups than a session runs at a time.
 const CROWD: usize = 300;
@@ -25,7 +26,7 @@ const WAIT: Duration = Duration::from_secs(60);
 impl Client {
     /// Begins at some time before `until`, and then takes about a minute.
     pub(crate) async fn run_distant(world: World, seed: u64, until: Instant) {
-        let process = Process::new(NAME, &world.network);
+        let process = Process::new(DISTANT, &world.network);
         let mut client = Self::new(world, process.clone(), seed, until);
         sleep(client.part_of(until - Instant::now())).await;
         process.run(client.use_distant_lock()).await;
@@ -34,8 +35,8 @@ impl Client {
     /// Holds the lock for longer than its lease, while other tasks of the session wait for it.
     async fn use_distant_lock(mut self) {
         let round_trip = self.one_of(&[1_000, 2_200, 2_600]);
-        log!(self.world, "{NAME} begins, with round trips of {round_trip:?}");
-        self.world.network.set_distance(NAME, round_trip / 2);
+        log!(self.world, "{DISTANT} begins, with round trips of {round_trip:?}");
+        self.world.network.set_distance(DISTANT, round_trip / 2);
         let builder = self.world.deployment.session(0).response_timeout(Duration::from_secs(10));
         let connecting = builder.connect_timeout(Duration::from_secs(20)).connect();
         let Ok(session) = connecting.await else { return };
@@ -48,7 +49,7 @@ impl Client {
         for _ in 0..2 {
             self.replace_waiter(round_trip).await;
         }
-        if self.world.checker.is_spared(&label, since) {
+        if !self.world.checker.calls_hit(&label, since) {
             self.world.checker.check_lasts(&label, since, guard.is_held());
         }
         if self.one_in(2) {
@@ -85,16 +86,16 @@ impl Client {
     }
 
     async fn give_up_during_outage(&mut self) {
-        log!(self.world, "{NAME} has no network, and drops {CROWD} requests");
+        log!(self.world, "{DISTANT} has no network, and drops {CROWD} requests");
         for server in self.world.deployment.servers() {
-            server.silence_process(NAME, AFTERMATH * 2);
+            server.silence_process(DISTANT, AFTERMATH * 2);
         }
         drop_requests(&self.distant_lock(Duration::from_millis(300))).await;
-        self.world.checker.expect_cleanup(NAME, &self.sessions[0], 1).await;
+        self.world.checker.expect_cleanup(DISTANT, &self.sessions[0], 1).await;
     }
 
     fn distant_lock(&self, lease: Duration) -> Mutex {
-        let (name, options) = (Name::in_group(LOCK, NAME), LockOptions::default().lease(lease));
+        let (name, options) = (Name::in_group(LOCK, DISTANT), LockOptions::default().lease(lease));
         Mutex::with_options(&self.sessions[0], name, options).expect("legal options")
     }
 }

@@ -56,7 +56,7 @@ impl Client {
         log!(world, "{label}: takes part in the job for {limit:?}");
         let run = |tick: Tick| async move {
             log!(world, "{label}: begins {tick:?}");
-            world.checker.tick_begun(label, &tick);
+            world.read(|data, _| world.checker.tick_begun(label, &tick, data));
             work(world, process, label, tick.fencing_token(), span).await;
             // A fixed lease may end before the job has recorded the run.
             if !request.is_fixed {

@@ -29,12 +29,16 @@ use crate::primitive::Primitive;
 use crate::process::Process;
 use crate::promises::Promise;
 use crate::world::World;
+pub(crate) use distant::DISTANT;
 
 /// On average, one of this many requests is a burst.
 const REQUESTS_PER_BURST: u32 = 1_000;
 
 /// On average, one of this many requests for a mutex lets several tasks pass it on.
 const REQUESTS_PER_PASSING: u32 = 20;
+
+/// On average, one of this many requests for a fair lock is followed by many acquires of one task.
+const REQUESTS_PER_SUBMISSION: u32 = 100;
 
 /// On average, a client blocks its runtime after one of this many requests.
 const REQUESTS_PER_BLOCK: u32 = 1_000;
@@ -88,7 +92,8 @@ impl Client {
     async fn use_lock(&mut self) {
         // With several servers, a call may be redirected at any time, and then loses its place in the order.
         let is_alone = self.world.deployment.servers().len() == 1;
-        if self.world.primitive == Primitive::FairLock && is_alone && self.one_in(8) {
+        let submits = self.world.primitive == Primitive::FairLock && is_alone;
+        if submits && self.one_in(8) {
             self.submit_jobs().await;
         }
         while Instant::now() < self.until {
@@ -99,6 +104,9 @@ impl Client {
                 self.use_new_multi_lock().await;
             }
             self.use_once().await;
+            if submits && self.one_in(REQUESTS_PER_SUBMISSION) {
+                self.submit_jobs().await;
+            }
             if self.one_in(REQUESTS_PER_BLOCK) {
                 self.drop_request_and_block().await;
             }
@@ -170,7 +178,9 @@ impl Client {
     /// Returns the label of the next request.
     fn next_label(&mut self) -> String {
         self.attempts += 1;
-        format!("{} #{}", self.name, self.attempts)
+        let label = format!("{} #{}", self.name, self.attempts);
+        self.world.checker.request_begins(&label);
+        label
     }
 
     async fn shut_down(self) {

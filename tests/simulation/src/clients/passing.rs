@@ -100,7 +100,7 @@ async fn watch_waiting_task(world: &World, label: &str) -> Infallible {
     let mut since = Instant::now();
     loop {
         sleep(LONGEST_DELAY).await;
-        let (lock, is_excused) = (world.lock_state(), !world.checker.is_healthy_since(since));
+        let (lock, is_excused) = (world.lock_state(), world.checker.was_kept_out(label, since));
         if !lock.holds.is_empty() || lock.queue_length > 0 || is_excused {
             since = Instant::now();
         }

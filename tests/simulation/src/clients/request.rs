@@ -174,8 +174,8 @@ impl Client {
     fn longest_wait(&self, request: &Request, wait: Duration, since: Instant) -> Duration {
         let confirmation = match request.waits_for_replicas {
             false => Duration::ZERO,
-            true if self.world.checker.is_healthy_since(since) => CONFIRMATION,
-            true => UNANSWERED_CONFIRMATION,
+            true if self.world.checker.calls_hit(&request.label, since) => UNANSWERED_CONFIRMATION,
+            true => CONFIRMATION,
         };
         confirmation + HOLDER_QUERY + if wait.is_zero() { SHORTEST_WAIT } else { wait }
     }

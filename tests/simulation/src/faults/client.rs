@@ -15,7 +15,7 @@ impl Faults {
             return;
         };
         log!(self.world, "FAULT: {} freezes for {span:?}", process.name());
-        self.world.checker.disturbed(Reach::Client(process.name()), Instant::now() + span);
+        self.world.checker.outage(Reach::Client(process.name()), Instant::now() + span);
         process.freeze();
         let world = self.world.clone();
         drop(tokio::spawn(async move {

@@ -71,6 +71,6 @@ impl Faults {
     /// Clients may be unable to find the lock until this time.
     fn seek_until(&mut self, reach: Reach<'_>, end: Instant) {
         self.sought_until = self.sought_until.max(end + AFTERMATH);
-        self.world.checker.silent_for(reach, end - Instant::now());
+        self.world.checker.silence(reach, end - Instant::now());
     }
 }

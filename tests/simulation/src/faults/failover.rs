@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use leasehold_runtime::simulation::mark;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::Faults;
 use crate::checker::Reach;
+use crate::lock_state::Entry;
 use crate::log::log;
 use crate::topology::Replicated;
 use crate::world::World;
@@ -44,7 +46,7 @@ impl Faults {
             log!(self.world, "FAULT: the replica {} lags for {span:?}", replica.host());
             group.lag(replica, span);
             if self.world.quarantine.is_some() {
-                self.world.checker.disturbed_for(span);
+                self.world.checker.outage(Reach::Everybody, Instant::now() + span);
             }
         }
     }
@@ -90,7 +92,10 @@ impl Failover {
         }
         match self.failure {
             Failure::None => {}
-            Failure::Dies => old.restart(self.outage),
+            Failure::Dies => {
+                world.checker.history_changed([&old]);
+                old.restart(self.outage);
+            }
             Failure::Freezes => old.freeze(self.outage),
         }
         sleep(self.detection).await;
@@ -125,25 +130,34 @@ async fn after(pause: Duration, world: World, step: impl FnOnce(&World)) {
 
 fn promote(world: &World) {
     let group = group(world);
-    let (before, data) = (world.lock_state(), group.primary().snapshot());
-    group.promote();
+    let (holds, data) = (world.lock_state().holds, group.primary().snapshot());
+    world.upset(|| group.promote());
+    world.checker.history_changed(&group.servers);
     let has_all = group.primary().snapshot() == data;
     let (host, writes) = (group.primary().host(), if has_all { "all" } else { "not all" });
     log!(world, "{host} is promoted, and has {writes} writes");
     if !has_all {
-        let now = world.lock_state();
-        world.read(|data, _| world.checker.rolled_back(&before, now, data));
+        world.checker.lost_data();
+        world.read(|data, _| world.checker.latch_rolled_back(data));
+    }
+    let kept = world.lock_state().holds;
+    let is_kept =
+        |hold: &Entry| kept.iter().any(|(_, it)| it.id == hold.id && it.left >= hold.left);
+    if !holds.iter().all(|(_, hold)| is_kept(hold)) {
+        mark("a promotion lost a grant or a renewal");
     }
 }
 
 fn gather(world: &World) {
     log!(world, "the other replica follows the new primary");
     group(world).gather();
+    world.checker.history_changed(&group(world).servers);
 }
 
 fn demote(world: &World) {
     log!(world, "the former primary becomes a replica");
     group(world).demote();
+    world.checker.history_changed(&group(world).servers);
 }
 
 fn update_address(world: &World) {

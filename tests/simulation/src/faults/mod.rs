@@ -1,4 +1,4 @@
-//! The faults of a run. Each fault tells the checker which exceptions it excuses.
+//! The faults of a run. Each fault reports to the checker which exceptions it excuses.
 
 mod client;
 mod cluster;
@@ -10,7 +10,7 @@ mod server;
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use crate::log::log;
 use crate::process::Process;
@@ -21,14 +21,15 @@ use crate::world::World;
 /// Causes a fault that lasts for the given time.
 type Fault = fn(&mut Faults, Duration);
 
-/// Faults that only delay. They excuse a lock that stays free for a while although clients wait for it.
-const DELAYS: [(&str, Fault); 21] = [
+/// Faults that only delay. They excuse no overlap.
+const DELAYS: [(&str, Fault); 22] = [
     ("broken connections", Faults::break_connection),
     ("all connections break", Faults::break_all_connections),
     ("closed subscriptions", Faults::close_subscriptions),
     ("silent connections", Faults::silence_connection),
     ("silent clients", Faults::silence_client),
     ("connections that come back one by one", Faults::silence_unevenly),
+    ("grants that run out unheard", Faults::outlast_next_grant),
     ("silent server", Faults::silence_server),
     ("half-closed connections", Faults::half_close),
     ("lost commands and replies", Faults::lose_commands),
@@ -98,7 +99,7 @@ impl Faults {
         let longest_pause_ms =
             *self.random.choice(&[300, 2_000, 8_000]).expect("the list is not empty");
         loop {
-            sleep(self.up_to(longest_pause_ms)).await;
+            sleep_until(self.until.min(Instant::now() + self.up_to(longest_pause_ms))).await;
             if Instant::now() >= self.until {
                 return self.repair();
             }
@@ -175,7 +176,6 @@ impl Faults {
 
     fn repair(&self) {
         log!(self.world, "all faults end");
-        self.world.checker.repaired(self.until);
         *self.world.next_suspend.lock() = None;
         self.world.network.slow_down(0, Duration::ZERO);
         self.world.deployment.servers().iter().for_each(Server::heal);

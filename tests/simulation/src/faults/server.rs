@@ -7,25 +7,26 @@ use tokio::time::{Instant, sleep};
 
 use super::Faults;
 use crate::checker::Reach;
+use crate::clients::DISTANT;
 use crate::lock_state::LOCK;
 use crate::log::log;
 use crate::primitive::Primitive;
-use crate::server::Server;
 use crate::world::World;
 
 impl Faults {
-    /// Excuses a lock that stays free for a while although clients wait for it.
+    /// Excuses failed calls and lost holds, and begins a new history.
     pub(super) fn restart(&mut self, span: Duration) {
         let down = span.min(Duration::from_secs(5));
         log!(self.world, "FAULT: the server restarts and is down for {down:?}");
-        self.world.checker.disturbed_for(down);
+        self.world.checker.outage(Reach::Everybody, Instant::now() + down);
+        self.world.checker.history_changed([&self.world.server]);
         self.world.server.restart(down);
     }
 
     /// Excuses the same as a silent network.
     pub(super) fn freeze_server(&mut self, span: Duration) {
         log!(self.world, "FAULT: {} freezes for {span:?}", self.world.server.host());
-        self.world.checker.silent_for(Reach::Everybody, span);
+        self.world.checker.silence(Reach::Everybody, span);
         self.world.server.freeze(span);
     }
 
@@ -48,14 +49,13 @@ impl Faults {
     }
 
     pub(super) fn restart_without_data(&mut self, span: Duration) {
-        self.world.checker.lost_token();
-        self.world.checker.lost_marks();
         self.restart(span);
         log!(self.world, "FAULT: it has lost its data");
-        lose_data(&self.world, Server::clear);
+        self.world.checker.lost_data();
+        self.world.upset(|| self.world.server.clear());
     }
 
-    /// Excuses nothing.
+    /// Excuses only the order of the calls that have to be sent again.
     pub(super) fn forget_scripts(&mut self, _: Duration) {
         log!(self.world, "FAULT: the server forgets its scripts");
         self.world.checker.lost_scripts();
@@ -72,15 +72,11 @@ impl Faults {
     /// that hold, and then the calls arrive. Independent faults would hardly ever coincide like this.
     pub(super) fn evict_next_hold(&mut self, span: Duration) {
         let (world, span) = (self.world.clone(), span.min(Duration::from_secs(2)));
-        let Some((label, _)) = world.lock_state().waiters.into_iter().next() else { return };
-        for connection in world.server.connections() {
-            let Some(process) = world.server.process_of(connection) else { continue };
-            if label.starts_with(&format!("{process} #")) && !world.server.is_subscribed(connection)
-            {
-                log!(world, "FAULT: a connection of {process} is silent for {span:?}");
-                world.checker.silent_for(Reach::Client(&process), span);
-                world.server.silence(connection, span);
-            }
+        let Some((label, process, connections)) = world.next_waiter() else { return };
+        log!(world, "FAULT: the calls of {process} are held back for {span:?}");
+        world.checker.silence(Reach::Client(&process), span);
+        for connection in connections.into_iter().filter(|id| !world.server.is_subscribed(*id)) {
+            world.server.silence(connection, span);
         }
         let end = Instant::now() + span;
         drop(tokio::spawn(async move {
@@ -104,44 +100,39 @@ impl Faults {
     /// before its session reads the new time, and then it overestimates the rest of its lease. So this also excuses
     /// overlaps with waiters.
     pub(super) fn set_clock_forward(&mut self, span: Duration) {
+        let World { checker, server, .. } = &self.world;
         log!(self.world, "FAULT: the server's clock is set forward by {span:?}");
-        let lock = self.world.lock_state();
-        let all = lock.holds.into_iter().chain(lock.waiters);
-        self.world.checker.excuse_overlap(all.map(|(label, _)| label));
-        self.world.checker.clock_set_forward();
-        self.world.checker.lost_marks();
-        self.world.checker.disturbed_for(Duration::ZERO);
-        self.world.server.set_time(self.world.server.time() + span);
+        checker.excuse_overlap(self.world.lock_state().waiters.into_iter().map(|(label, _)| label));
+        self.world.upset(|| server.set_time(server.time() + span));
+        checker.clock_set_forward();
+        checker.lost_data();
+        checker.waiters_displaced(Duration::ZERO);
     }
 
-    /// Excuses leases and waiters that last longer by the same time.
+    /// Excuses that the present holds and waiters last longer, and that expired ones are back. A marker that begins in the
+    /// future is replaced.
     pub(super) fn set_clock_back(&mut self, span: Duration) {
+        let World { checker, server, .. } = &self.world;
         log!(self.world, "FAULT: the server's clock is set back by {span:?}");
         if self.random.bool() {
-            self.world.server.remove_expired();
+            server.remove_expired();
         }
-        self.world.checker.clock_set_back(self.world.server.time(), span);
-        self.world.checker.disturbed_for(span);
-        self.world.server.set_time(self.world.server.time() - span);
+        self.world.upset(|| server.set_time(server.time() - span));
+        checker.history_changed(&self.world.deployment.servers());
+        checker.waiters_displaced(span);
     }
 }
 
+/// The key may belong to any lock. Its eviction begins a new history.
 fn lose_key(world: &World, key: &Bytes) {
     log!(world, "FAULT: the server loses the key {key:?}");
-    if key.0.ends_with(b":token") {
-        world.checker.lost_token();
+    let main = world.primitive.key(LOCK);
+    if key.0.strip_prefix(main.as_bytes()).is_some_and(|rest| !rest.starts_with(b"=")) {
+        world.checker.lost_data();
+        world.checker.waiters_displaced(Duration::ZERO);
+    } else if key.0.windows(DISTANT.len()).any(|part| part == DISTANT.as_bytes()) {
+        world.checker.outage(Reach::Client(DISTANT), Instant::now());
     }
-    if key.0.ends_with(b":gone") {
-        world.checker.lost_marks();
-    }
-    world.checker.disturbed_for(Duration::ZERO);
-    lose_data(world, |server| server.remove(key));
-}
-
-/// Excuses overlaps with all current holds, and then lets the server lose some of its data.
-fn lose_data(world: &World, lose: impl FnOnce(&Server)) {
-    let before = world.lock_state();
-    world.checker.excuse_overlap(before.holds.iter().map(|(label, _)| label.clone()));
-    lose(&world.server);
-    world.checker.holds_vanished(&before, &world.lock_state());
+    world.checker.history_changed([&world.server]);
+    world.upset(|| world.server.remove(key));
 }

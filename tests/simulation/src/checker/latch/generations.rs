@@ -75,9 +75,9 @@ impl Checker {
     /// Checks whether an arrival was right about having `opened` the latch. If its id `is_unique`, no other call can
     /// have made its count.
     pub(crate) fn arrived(&self, id: &str, is_unique: bool, opened: bool, since: Instant) {
-        let had_two_primaries = self.had_two_primaries_since(since);
         let mut state = self.state.lock();
-        let lost_data = state.excuses.lost_data;
+        let had_two_primaries = state.excuses.had_two_primaries(since);
+        let lost_data = state.excuses.lost_data(since);
         let unreported = &mut state.latch.generations.unreported;
         let openings = unreported.entry(format!("n{id}").into_bytes()).or_default();
         let has_opened = *openings > 0;
@@ -105,9 +105,6 @@ impl Checker {
         since: Instant,
         waited: &Result<(), LatchError>,
     ) {
-        let case = self
-            .case(Promise::LatchOutcome)
-            .excused_if(self.had_two_primaries_since(*call.start()));
         let state = self.state.lock();
         let later = state.latch.generations.since(*call.start());
         let mut own = later.iter().filter(|life| life.from <= *call.end());
@@ -125,8 +122,10 @@ impl Checker {
             Err(_) => None,
         };
         let is_timeout = matches!(waited, Err(LatchError::TimedOut { .. }));
-        case.excused_if(waited.is_err() && state.excuses.lost_data)
-            .excused_if(is_timeout && state.excuses.disturbed_until > since)
+        self.case(Promise::LatchOutcome)
+            .excused_if(state.excuses.had_two_primaries(*call.start()))
+            .excused_if(waited.is_err() && state.excuses.lost_data(*call.start()))
+            .excused_if(is_timeout && state.excuses.calls_hit(label, since))
             .fails_with(
                 problem.map(|it| format!("{label} gets {waited:?} although its generation {it}")),
             );
@@ -136,15 +135,13 @@ impl Checker {
     pub(crate) fn latch_kept(&self, label: &str, since: Instant, is_armed: bool) {
         let state = self.state.lock();
         let was_reset = state.latch.generations.reset.is_some_and(|reset| reset >= since);
-        let is_excused = state.excuses.lost_data || state.excuses.disturbed_until > since;
+        let is_excused = state.excuses.lost_data(since) || state.excuses.calls_hit(label, since);
         drop(state);
         if !was_reset {
-            self.case(Promise::LatchKeptAlive)
-                .excused_if(is_excused || self.had_two_primaries_since(since))
-                .fails_if(
-                    !is_armed,
-                    format_args!("the latch has expired although {label} kept it alive"),
-                );
+            self.case(Promise::LatchKeptAlive).excused_if(is_excused).fails_if(
+                !is_armed,
+                format_args!("the latch has expired although {label} kept it alive"),
+            );
         }
     }
 }

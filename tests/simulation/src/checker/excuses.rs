@@ -1,0 +1,251 @@
+//! What faults excuse. Each excuse names the requests that its fault has reached, and ends with them or at a known time.
+//! `upset.rs` adds the excuses of faults that change the data.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Checker;
+use crate::lock_state::Entry;
+
+/// How long calls may go on failing after an outage: one that was sent at its end may time out after 2 s, and the pause
+/// before the next copy lasts up to 1 s.
+const RECOVERY: Duration = Duration::from_secs(3);
+
+/// How long a waiter may stay behind after an outage. It keeps its place for 10 s, and a grant that it does not claim
+/// lasts 2 s.
+pub(crate) const AFTERMATH: Duration = Duration::from_secs(12);
+
+/// The longest lease in a run. If a session cannot reach the server to end a hold, it gives up after this time, because
+/// the hold has expired by then.
+const LONGEST_LEASE: Duration = Duration::from_secs(30);
+
+/// The calls that a fault may make fail, and the holds that it may end.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Reach<'a> {
+    Everybody,
+    /// Only those of the process with this name.
+    Client(&'a str),
+    /// The calls of all clients, but no holds.
+    Calls,
+}
+
+/// The excuses of a run so far. Requests are known by their labels, which begin with the name of their process and a
+/// space.
+#[derive(Debug, Default)]
+pub(super) struct Excuses {
+    /// When each request began.
+    began: BTreeMap<String, Instant>,
+    outages: Ends,
+    /// The beginning of the last period in which some connection was always silent, and who was silent until when.
+    silence: Option<(Instant, Ends)>,
+    /// Requests that began before these times may reach a server that doesn't know that they have ended.
+    cut_off: Ends,
+    /// Until this time waiters may be removed from the queue and come back.
+    displaced_until: Option<Instant>,
+    /// Until this time a former primary answers calls.
+    two_primaries_until: Option<Instant>,
+    /// The time and the length of each suspend.
+    suspends: Vec<(Instant, Duration)>,
+    /// The processes that have died. Their holds and places stay until they expire.
+    dead: Ends,
+    /// The last time when the server lost a key of the lock.
+    lost_data: Option<Instant>,
+    /// A session does not open if its first subscription is closed before it was tested.
+    pub(super) closed_subscriptions: Option<Instant>,
+    /// The start and the end of the last period in which the servers were full.
+    pub(super) full: Option<(Instant, Instant)>,
+    /// Whether the user lacks a right that the primitive needs.
+    pub(super) lacks_right: bool,
+    /// Requests whose holds the server has lost or shortened. Other clients may hold the lock at the same time.
+    pub(super) forgotten: BTreeSet<String>,
+    /// The ids, and where they are known the labels, of acquisitions whose end the server has forgotten.
+    pub(super) revived: BTreeSet<String>,
+    /// Requests whose holds or places last longer than their sessions think.
+    pub(super) prolonged: BTreeSet<String>,
+    /// Requests whose tasks may stop being polled.
+    pub(super) stalling: BTreeSet<String>,
+}
+
+/// The end of the last fault of each [`Reach`].
+#[derive(Debug, Default)]
+struct Ends {
+    everybody: Option<Instant>,
+    calls: Option<Instant>,
+    clients: BTreeMap<String, Option<Instant>>,
+}
+
+impl Ends {
+    fn extend(&mut self, reach: Reach<'_>, end: Instant) {
+        let known = match reach {
+            Reach::Everybody => &mut self.everybody,
+            Reach::Calls => &mut self.calls,
+            Reach::Client(process) => self.clients.entry(process.to_owned()).or_default(),
+        };
+        *known = Some(end).max(*known);
+    }
+
+    fn all(&self) -> impl Iterator<Item = (Reach<'_>, Instant)> {
+        let clients = self.clients.iter().map(|(process, end)| (Reach::Client(process), *end));
+        let all = [(Reach::Everybody, self.everybody), (Reach::Calls, self.calls)];
+        all.into_iter().chain(clients).filter_map(|(reach, end)| Some((reach, end?)))
+    }
+
+    fn of_holds(&self, label: &str) -> Option<Instant> {
+        let is_own = |process| label.strip_prefix(process).is_some_and(|it| it.starts_with(' '));
+        let own = self.clients.iter().find(|(process, _)| is_own(process.as_str()));
+        self.everybody.max(own.and_then(|(_, end)| *end))
+    }
+
+    fn of_calls(&self, label: &str) -> Option<Instant> {
+        self.calls.max(self.of_holds(label))
+    }
+}
+
+impl Excuses {
+    /// Whether an outage may have made a call of this request fail or come late since this time.
+    pub(super) fn calls_hit(&self, label: &str, since: Instant) -> bool {
+        self.calls_hit_within(RECOVERY, label, since)
+    }
+
+    /// The same, if the effect of an outage lasts for `span` after its end.
+    pub(super) fn calls_hit_within(&self, span: Duration, label: &str, since: Instant) -> bool {
+        self.is_dead(label) || self.outages.of_calls(label).is_some_and(|end| since < end + span)
+    }
+
+    /// Whether an outage may have kept a hold of this request from being renewed since this time.
+    pub(super) fn holds_hit(&self, label: &str, since: Instant) -> bool {
+        self.outages.of_holds(label).is_some_and(|end| since < end + RECOVERY)
+    }
+
+    /// Whether a late call may bring back this acquisition, or its end may never reach the server.
+    pub(super) fn may_return(&self, label: &str, entry: Option<&Entry>) -> bool {
+        let was_cut_off = |end| self.began(label).is_some_and(|began| began <= end);
+        self.revived.contains(label)
+            || entry.is_some_and(|entry| self.revived.contains(&entry.id))
+            || self.cut_off.of_calls(label).is_some_and(was_cut_off)
+    }
+
+    pub(super) fn began(&self, label: &str) -> Option<Instant> {
+        self.began.get(label).copied()
+    }
+
+    pub(super) fn is_dead(&self, label: &str) -> bool {
+        self.dead.of_holds(label).is_some()
+    }
+
+    /// Whether a script may remove waiters that are alive.
+    pub(super) fn displaces_waiters(&self) -> bool {
+        self.displaced_until.is_some_and(|end| Instant::now() < end)
+    }
+
+    /// Whether a former primary may have answered a call that began at this time.
+    pub(super) fn had_two_primaries(&self, since: Instant) -> bool {
+        self.two_primaries_until.is_some_and(|end| since <= end)
+    }
+
+    pub(super) fn lost_data(&self, since: Instant) -> bool {
+        self.lost_data.is_some_and(|time| since <= time) || self.had_two_primaries(since)
+    }
+
+    pub(super) fn suspended_since(&self, since: Instant) -> Duration {
+        self.suspends.iter().filter(|(time, _)| *time >= since).map(|(_, span)| *span).sum()
+    }
+
+    fn displace_waiters(&mut self, end: Instant) {
+        self.displaced_until = self.displaced_until.max(Some(end + AFTERMATH));
+    }
+}
+
+/// For the clients, which check some promises themselves.
+impl Checker {
+    pub(crate) fn request_begins(&self, label: &str) {
+        self.state.lock().excuses.began.insert(label.to_owned(), Instant::now());
+    }
+
+    /// Whether an outage may have made a call of this request fail or come late since this time.
+    pub(crate) fn calls_hit(&self, label: &str, since: Instant) -> bool {
+        self.state.lock().excuses.calls_hit(label, since)
+    }
+
+    /// The sum of all suspends since this time.
+    pub(crate) fn suspended_since(&self, since: Instant) -> Duration {
+        self.state.lock().excuses.suspended_since(since)
+    }
+
+    /// The task of a request may stop being polled. This excuses only that the request itself overlooks a free lock.
+    pub(crate) fn may_stall(&self, label: &str) {
+        self.state.lock().excuses.stalling.insert(label.to_owned());
+    }
+}
+
+/// Each fault calls one of these methods to say what it excuses.
+impl Checker {
+    /// Some clients cannot use the server until this time.
+    pub(crate) fn outage(&self, reach: Reach<'_>, end: Instant) {
+        let excuses = &mut self.state.lock().excuses;
+        excuses.displace_waiters(end);
+        excuses.outages.extend(reach, end);
+    }
+
+    /// An outage in which calls are held back. If it is long, they arrive after their sessions have given up ending them.
+    pub(crate) fn silence(&self, reach: Reach<'_>, span: Duration) {
+        let now = Instant::now();
+        self.outage(reach, now + span);
+        let excuses = &mut self.state.lock().excuses;
+        let goes_on = |(_, silent): &(_, Ends)| silent.all().any(|(_, end)| end >= now);
+        let (start, mut silent) =
+            excuses.silence.take().filter(goes_on).unwrap_or((now, Ends::default()));
+        silent.extend(reach, now + span);
+        for (reach, end) in silent.all() {
+            let length = end - start + excuses.suspended_since(start);
+            if length + Duration::from_secs(1) > LONGEST_LEASE {
+                excuses.cut_off.extend(reach, end);
+            }
+        }
+        excuses.silence = Some((start, silent));
+    }
+
+    /// A suspend of the clients' machine counts towards leases, so it excuses no overlap of guards: only the same as a
+    /// network that is silent for this long. The timers of the simulation do not count it.
+    pub(crate) fn suspend(&self, span: Duration) {
+        self.state.lock().excuses.suspends.push((Instant::now(), span));
+        self.silence(Reach::Everybody, Duration::ZERO);
+    }
+
+    /// A process has died. It releases nothing, and the other clients have to wait until its holds expire.
+    pub(crate) fn died(&self, process: &str) {
+        let excuses = &mut self.state.lock().excuses;
+        excuses.displace_waiters(Instant::now());
+        excuses.dead.extend(Reach::Client(process), Instant::now());
+    }
+
+    /// Scripts may take waiters for absent, and remove them until their next check.
+    pub(crate) fn waiters_displaced(&self, span: Duration) {
+        self.state.lock().excuses.displace_waiters(Instant::now() + span);
+    }
+
+    /// The server of the lock has closed all subscriptions. Calls still reach it.
+    pub(crate) fn subscriptions_closed(&self) {
+        self.waiters_displaced(Duration::ZERO);
+        self.state.lock().excuses.closed_subscriptions = Some(Instant::now());
+    }
+
+    /// The server has lost a key of the lock, or some of its writes.
+    pub(crate) fn lost_data(&self) {
+        self.state.lock().excuses.lost_data = Some(Instant::now());
+    }
+
+    /// A former primary accepts writes until this time. All of them will be lost, also releases and cancellations.
+    pub(crate) fn two_primaries_until(&self, end: Instant) {
+        let excuses = &mut self.state.lock().excuses;
+        excuses.two_primaries_until = Some(end);
+        excuses.cut_off.extend(Reach::Everybody, end);
+    }
+
+    /// The user lacks a right that the primitive needs, so requests may be refused.
+    pub(crate) fn lacks_right(&self) {
+        self.state.lock().excuses.lacks_right = true;
+    }
+}

@@ -1,0 +1,132 @@
+//! An *upset* is a fault that changes the data behind the back of the scripts: a key is lost, a promoted replica lacks
+//! writes, or the clock is set. One rule covers all of them. The checker compares what the server stores before and
+//! after, and excuses only the holds, waiters, tokens, numbers and ticks that differ.
+
+use std::collections::BTreeMap;
+
+use leasehold_runtime::simulation::mark;
+use leasehold_testing::{Bytes, Snapshot, Value};
+
+use super::{Checker, State};
+use crate::lock_state::{Entry, LOCK, LOCKS, LockState};
+use crate::primitive::Primitive;
+use crate::server::View;
+
+/// What the server stores for the lock.
+#[derive(Debug)]
+pub(crate) struct Stored {
+    lock: LockState,
+    /// The ids of acquisitions that have ended, and for how many more milliseconds the server remembers that.
+    marks: BTreeMap<String, f64>,
+    token: Option<Value>,
+    /// What a semaphore knows about the numbers of processes.
+    numbers: Option<Bytes>,
+}
+
+impl Stored {
+    /// `lock` and `data` are from the same moment.
+    pub(crate) fn new(primitive: Primitive, lock: LockState, data: &Snapshot) -> Self {
+        let value = |name, suffix| {
+            let key = Bytes(format!("{}{suffix}", primitive.key(name)).into_bytes());
+            data.get(&key).map(|item| &item.value)
+        };
+        let mut marks = BTreeMap::new();
+        for name in LOCKS {
+            let Some(Value::SortedSet(gone)) = value(name, ":gone") else { continue };
+            for (id, until_ms) in gone {
+                marks.insert(String::from_utf8_lossy(&id.0).into(), until_ms - lock.now_ms as f64);
+            }
+        }
+        let numbers = if let Some(Value::Hash(notes)) = value(LOCK, ":notes") {
+            notes.get(&b"#processes"[..].into()).cloned()
+        } else {
+            None
+        };
+        Self { lock, marks, token: value(LOCK, ":token").cloned(), numbers }
+    }
+}
+
+impl Checker {
+    /// The next changes are not those of a script.
+    pub(crate) fn upset_begins(&self) {
+        self.state.lock().is_upset = true;
+    }
+
+    pub(crate) fn upset_ends(&self, before: &Stored, after: Stored, data: &View<'_>) {
+        let state = &mut *self.state.lock();
+        state.excuse_holds(&before.lock, &after.lock);
+        state.excuse_waiters(&before.lock, &after.lock);
+        state.excuse_returns(before, &after);
+        if before.token != after.token {
+            state.tokens.lost();
+        }
+        if after.lock.now_ms < before.lock.now_ms {
+            state.tokens.clock_set_back(before.lock.now_ms);
+        }
+        state.ticks.upset(data);
+        if (&before.numbers, before.lock.limit) != (&after.numbers, after.lock.limit) {
+            state.numbers.lost();
+        }
+        let reached_ms = state.lock.reached_ms.max(before.lock.now_ms);
+        (state.lock, state.is_upset) = (LockState { reached_ms, ..after.lock }, false);
+    }
+
+    /// Excuses overlaps with these requests, whose guards may outlast their holds.
+    pub(crate) fn excuse_overlap(&self, labels: impl IntoIterator<Item = String>) {
+        self.state.lock().excuses.forgotten.extend(labels);
+    }
+
+    /// Excuses overlaps with the holds at a former primary, because the new one hears nothing of their grants and
+    /// renewals. Neither does it know their tokens.
+    pub(crate) fn deposed_changed(&self, lock: &LockState) {
+        self.note_taken_away(lock);
+        let state = &mut *self.state.lock();
+        for (label, hold) in &lock.holds {
+            mark("a former primary had a hold");
+            state.limits.entry(hold.owner.clone()).or_insert(lock.limit);
+            state.excuses.forgotten.insert(label.clone());
+            state.tokens.deposed.insert(label.clone());
+        }
+    }
+}
+
+impl State {
+    fn excuse_holds(&mut self, before: &LockState, after: &LockState) {
+        for (label, hold) in &before.holds {
+            // A multi-lock has several holds, each with an id of its own.
+            let kept = after.holds.iter().find(|(_, kept)| kept.id == hold.id);
+            if kept.is_none_or(|(_, kept)| kept.left < hold.left) {
+                mark("a fault lost or shortened a hold");
+                self.excuses.forgotten.insert(label.clone());
+            }
+            if kept.is_none() {
+                self.vanished.insert(hold.id.clone(), label.clone());
+            }
+        }
+    }
+
+    /// A waiter that the server has lost may come back to its old place, or to the end.
+    fn excuse_waiters(&mut self, before: &LockState, after: &LockState) {
+        for (_, waiter) in &before.waiters {
+            if after.waiters.iter().all(|(_, kept)| kept.id != waiter.id) {
+                self.arrivals.lose_place(waiter);
+            }
+        }
+    }
+
+    fn excuse_returns(&mut self, before: &Stored, after: &Stored) {
+        let is_lost =
+            |(id, left): &(&String, &f64)| after.marks.get(*id).is_none_or(|it| it < left);
+        self.excuses.revived.extend(before.marks.iter().filter(is_lost).map(|(id, _)| id.clone()));
+        for (label, entry) in after.lock.entries() {
+            let is_same = |(known, it): &&(String, Entry)| it.id == entry.id && known == label;
+            match before.lock.entries().find(is_same) {
+                None => self.excuses.revived.extend([label.clone(), entry.id.clone()]),
+                Some((_, known)) if known.left < entry.left => {
+                    self.excuses.prolonged.insert(label.clone());
+                }
+                Some(_) => {}
+            }
+        }
+    }
+}
