@@ -53,8 +53,10 @@ impl Checker {
         }
     }
 
-    fn is_hit(&self, HandedOut { label, since, .. }: &HandedOut) -> bool {
+    fn is_hit(&self, HandedOut { label, since, holds, .. }: &HandedOut) -> bool {
         let excuses = &self.state.lock().excuses;
-        excuses.calls_hit(label, *since) || excuses.forgotten.contains(label)
+        // In a cool-down, the id of a hold stands for its label.
+        excuses.calls_hit(label, *since)
+            || holds.iter().chain([label]).any(|it| excuses.forgotten.contains(it))
     }
 }

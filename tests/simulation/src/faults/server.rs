@@ -105,6 +105,7 @@ impl Faults {
         checker.excuse_overlap(self.world.lock_state().waiters.into_iter().map(|(label, _)| label));
         self.world.upset(|| server.set_time(server.time() + span));
         checker.clock_set_forward();
+        checker.outage(Reach::Client(DISTANT), Instant::now()); // The checker does not see its mutex.
         checker.lost_data();
         checker.waiters_displaced(Duration::ZERO);
     }
