@@ -40,7 +40,7 @@ pub(crate) use connect::Timeouts;
 #[cfg(feature = "token-based-authentication")]
 pub(crate) use credentials::Credentials;
 pub(crate) use failure::Failure;
-pub(crate) use router::{Router, key_of};
+pub(crate) use router::{Router, key_of, twice};
 pub(crate) use script::Step;
 pub(crate) use subscription::{Subscription, SubscriptionEvent};
 pub(crate) use topology::Topology;

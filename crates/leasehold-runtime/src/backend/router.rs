@@ -144,13 +144,13 @@ impl Router {
         node.renewals.clone().acquire_owned().await.ok()
     }
 
-    /// Sends a command that is not a script. Takes one round trip.
+    /// Sends a command that is not a script, and that may run [`twice`]. Takes one round trip.
     pub(crate) async fn command(
         &self,
         server: &Address,
         words: &[&[u8]],
     ) -> Result<Reply, Failure> {
-        self.at(server, |node| async move { node.command(words).await }).await
+        twice(|| self.at(server, |node| async move { node.command(words).await })).await
     }
 
     /// Publishes a message, and returns how many subscribers have received it from this server. Takes one round trip.
@@ -311,6 +311,16 @@ impl Router {
         let node = Arc::new(Node::new(info, None, self.timeouts, may_mix));
         nodes.insert(server.clone(), (node.clone(), may_mix));
         Ok(node)
+    }
+}
+
+/// Sends something once more if it needs a new connection: servers close idle ones, and only the next command notices.
+pub(crate) async fn twice<T, F: Future<Output = Result<T, Failure>>>(
+    send: impl Fn() -> F,
+) -> Result<T, Failure> {
+    match Box::pin(send()).await {
+        Err(failure) if failure.needs_new_connection() => Box::pin(send()).await,
+        reply => reply,
     }
 }
 

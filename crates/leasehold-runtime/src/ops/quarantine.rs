@@ -10,7 +10,7 @@ use leasehold_lua::{Call, Reply, Words};
 
 use super::hold::Hold;
 use super::wait::Wait;
-use crate::backend::{Failure, Step};
+use crate::backend::{Failure, Step, twice};
 use crate::clock::{Backoff, Moment, jittered, now, sleep_until};
 use crate::error::BackendErrorKind::{NoPermission, Unsupported};
 use crate::error::{AcquireError, LostReason};
@@ -191,12 +191,7 @@ pub(crate) async fn send_pipeline(
 pub(crate) async fn read_marker(core: &Core, gate: &Gate, waits: bool) -> Result<Replies, Failure> {
     let within = core.settings.timeouts.response;
     let wait = if waits { within / 2 } else { Duration::ZERO };
-    let once = || Box::pin(send_pipeline(core, gate, Vec::new(), within, wait));
-    match once().await {
-        // Servers close idle connections.
-        Err(failure) if failure.needs_new_connection() => once().await,
-        reply => reply,
-    }
+    twice(|| send_pipeline(core, gate, Vec::new(), within, wait)).await
 }
 
 /// Whether a new guard could pass the gate. For calls that can't be undone if it does not.

@@ -7,7 +7,7 @@ mod quarantine;
 mod settings;
 mod trials;
 
-use examined::{Examined, twice};
+use examined::Examined;
 use findings::Verdict;
 pub use findings::{Finding, Preflight, Severity, Subject};
 
@@ -17,7 +17,7 @@ use crate::handle::Core;
 
 /// Checks every master of a cluster, and names it in its findings.
 pub(super) async fn run(core: &Core) -> Result<Preflight, BackendError> {
-    let masters = twice(|| core.background.masters()).await?;
+    let masters = core.background.masters().await.map_err(|failure| failure.error)?;
     let mut findings = Vec::new();
     for master in &masters {
         let found = match Box::pin(check(Examined { core, server: master })).await {

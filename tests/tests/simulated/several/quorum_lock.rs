@@ -368,3 +368,18 @@ fn shutdown_of_a_majority_ends_a_wait() {
         guard.release().await.unwrap();
     });
 }
+
+/// A new lock first asks each server whether it is one of its own, and that command finds the connection closed.
+#[test]
+fn first_try_outlasts_closed_idle_connections() {
+    with_servers(3, async |servers| {
+        let client = servers.client("one").await;
+        for server in &servers.all {
+            let connections = server.connections().into_iter();
+            connections.filter(|id| !server.is_subscribed(*id)).for_each(|id| server.cut(id));
+        }
+        sleep(SECOND).await;
+        let guard = client.quorum_lock(plain()).try_acquire().await.unwrap().expect("it is free");
+        assert_eq!(guard.nodes_held(), 3);
+    });
+}

@@ -2,7 +2,7 @@
 
 use leasehold_lua::{Call, Keys, ObjectName, Reply};
 
-use crate::backend::{Address, Failure};
+use crate::backend::{Address, twice};
 use crate::clock::random;
 use crate::error::{BackendError, BackendErrorKind};
 use crate::handle::Core;
@@ -15,11 +15,12 @@ pub(super) struct Examined<'a> {
 
 impl Examined<'_> {
     pub(super) async fn command(self, words: &[&[u8]]) -> Result<Reply, BackendError> {
-        twice(|| self.core.background.command(self.server, words)).await
+        self.core.background.command(self.server, words).await.map_err(|failure| failure.error)
     }
 
     pub(super) async fn call(self, call: &Call) -> Result<Reply, BackendError> {
-        twice(|| self.core.background.call(call, self.core.settings.timeouts.response)).await
+        let within = self.core.settings.timeouts.response;
+        twice(|| self.core.background.call(call, within)).await.map_err(|failure| failure.error)
     }
 
     /// The keys of `count` locks with random names, at this server if it has any slots to speak of.
@@ -45,17 +46,6 @@ impl Examined<'_> {
     pub(super) async fn remove(self, keys: &Keys) {
         drop(self.command(&[b"DEL", &keys.holds, &keys.token]).await);
     }
-}
-
-/// Sends something again if its connection was broken, because servers close idle ones.
-pub(super) async fn twice<T, F: Future<Output = Result<T, Failure>>>(
-    send: impl Fn() -> F,
-) -> Result<T, BackendError> {
-    let reply = match send().await {
-        Err(failure) if !failure.is_refusal && failure.needs_new_connection() => send().await,
-        reply => reply,
-    };
-    reply.map_err(|failure| failure.error)
 }
 
 /// Passes on an error that ends the preflight. Any other one is a refusal, which becomes a finding.
