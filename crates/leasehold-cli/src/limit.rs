@@ -21,7 +21,7 @@ pub(crate) struct Limit {
     #[arg(value_parser = clap::value_parser!(u32).range(1..=999_999_999))]
     limit: Option<u32>,
     /// Take a limit back. The lowest number of the services that use `with_lowest_limit` applies again. Without such
-    /// services, LIMIT applies, or the before one, until the semaphore has been idle for a minute
+    /// services, LIMIT applies, or the present one, until the semaphore has been idle for a minute
     #[arg(long)]
     reset: bool,
     #[command(flatten)]

@@ -64,7 +64,7 @@ impl Ledger {
     }
 
     /// Marks a tick as done by opening its latch, so that no process begins it again.
-    pub(super) async fn close_tick(&self, tick_ms: u64) -> Result<(), BackendError> {
+    pub(super) async fn mark_done(&self, tick_ms: u64) -> Result<(), BackendError> {
         loop {
             let generation = self.arm(tick_ms).await?; // Redis may have lost it.
             let call = latch::count_down(&self.keys(tick_ms), generation, Counter::Named(b"done"));

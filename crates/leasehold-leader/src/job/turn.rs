@@ -76,7 +76,7 @@ impl Turns<'_> {
                 }
                 Step::Adopt(run) => (run, None),
                 Step::GiveUp(run) => {
-                    ledger.close_tick(run.tick_ms).await?;
+                    ledger.mark_done(run.tick_ms).await?;
                     (run, Some(TickError::GivenUp { name: name(), tick: time(run.tick_ms) }))
                 }
                 Step::Forget(run) => {
@@ -157,7 +157,7 @@ struct Entry {
 
 impl Entry {
     async fn write(&self) -> Result<(), BackendError> {
-        self.ledger.close_tick(self.run.tick_ms).await?;
+        self.ledger.mark_done(self.run.tick_ms).await?;
         self.ledger.write(&self.record, self.run, true).await.map(drop)
     }
 

@@ -429,13 +429,13 @@ async fn connect_to_masters(core: &Core) -> Result<(), Failure> {
     failures.find(|failure| !(is_any_up && failure.transient)).map_or(Ok(()), Err)
 }
 
-/// Whether one connection finds what the other has written: a mark that expires within seconds.
+/// Whether one connection finds what the other has written: a key that expires within seconds.
 async fn leads_to_same_database(core: &Core) -> Result<bool, Failure> {
-    let mark = [&core.identity.inbox, &b":mark"[..]].concat();
+    let key = [&core.identity.inbox, &b":mark"[..]].concat();
     let server = core.topology.master_of(b"");
-    core.commands.command(&server, &[b"SET", &mark, b"1", b"PX", b"5000"]).await?;
-    let found = core.background.command(&server, &[b"EXISTS", &mark]).await?;
-    core.commands.command(&server, &[b"DEL", &mark]).await?;
+    core.commands.command(&server, &[b"SET", &key, b"1", b"PX", b"5000"]).await?;
+    let found = core.background.command(&server, &[b"EXISTS", &key]).await?;
+    core.commands.command(&server, &[b"DEL", &key]).await?;
     Ok(found == Reply::Int(1))
 }
 

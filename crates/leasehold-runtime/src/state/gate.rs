@@ -28,7 +28,7 @@ pub(crate) struct Gate {
 struct Seen {
     /// The beginning of the marker on the server's clock, and the end of its quarantine on ours.
     marker: Option<(u64, Moment)>,
-    /// How many replicas confirmed the last write, if they were too few.
+    /// How many replicas acknowledged the last write, if they were too few.
     too_few: Option<u64>,
 }
 
