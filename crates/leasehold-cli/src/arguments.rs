@@ -5,13 +5,13 @@ use clap_complete::Shell;
 
 use crate::connect::Connection;
 use crate::doctor::Doctor;
-use crate::hold::{Lead, Lock, Semaphore};
+use crate::hold::{Common, Lock, Semaphore};
 use crate::jobs::Job;
 use crate::latch::Latch;
 use crate::limit::Limit;
 use crate::ls::Ls;
 use crate::release::{Cancel, ForceRelease};
-use crate::show::{Inspect, Queue};
+use crate::show::Show;
 use crate::top::Top;
 
 /// Runs programs under distributed locks on Redis, and shows who holds them.
@@ -38,15 +38,16 @@ pub(crate) enum Verb {
     /// Run a command while holding permits of a semaphore
     Semaphore(Semaphore),
     /// Run a command while this process is the leader, and again each time that it becomes the leader
-    Lead(Lead),
+    Lead(Common),
     /// Wait for a number of jobs, or report that one has finished
+    #[command(subcommand)]
     Latch(Latch),
     /// List the locks, permits and latches in use
     Ls(Ls),
     /// Show who holds a lock, and who waits for it
-    Inspect(Inspect),
+    Inspect(Show),
     /// Show who waits for a lock
-    Queue(Queue),
+    Queue(Show),
     /// Take a lock away from its holder
     ForceRelease(ForceRelease),
     /// Take a waiter out of the queue of a fair lock

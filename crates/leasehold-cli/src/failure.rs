@@ -48,7 +48,7 @@ impl Failure {
     }
 
     /// Somebody else has held the lock for the whole wait.
-    pub(crate) fn busy(text: String) -> Self {
+    fn busy(text: String) -> Self {
         Self { is_routine: true, ..Self::new(BUSY, text) }
     }
 
@@ -179,6 +179,11 @@ impl From<AcquireError> for Failure {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others mean that it is busy")]
     fn from(error: AcquireError) -> Self {
         let code = match &error {
+            // "After 0 s" would be a strange thing to say.
+            AcquireError::TimedOut { name, waited, .. } if waited.is_zero() => {
+                return Self::busy(format!("\"{name}\" is busy"));
+            }
+            AcquireError::TimedOut { .. } => return Self::busy(error.to_string()),
             AcquireError::Backend { .. } => UNAVAILABLE,
             AcquireError::NeverFits { .. } => CONFIG,
             AcquireError::Config(error) => return error.clone().into(),

@@ -58,15 +58,9 @@ pub(crate) struct Semaphore {
     wait: Wait,
 }
 
-#[derive(Args)]
-pub(crate) struct Lead {
-    #[command(flatten)]
-    common: Common,
-}
-
 /// The arguments that all these commands share.
 #[derive(Args)]
-struct Common {
+pub(crate) struct Common {
     /// Name of the lock
     name: OsString,
     /// How long the lock outlives this machine. It is renewed after each third [default: 30s]
@@ -127,8 +121,8 @@ pub(crate) async fn semaphore(connection: &Connection, it: Semaphore) -> Result<
 }
 
 /// Runs a command in each term as the leader, and returns its exit code as soon as it ends by itself.
-pub(crate) async fn lead(connection: &Connection, lead: Lead) -> Result<u8, Failure> {
-    let mut work = Work::new(connection, &lead.common, Duration::ZERO, Patience::Standby)?;
+pub(crate) async fn lead(connection: &Connection, common: &Common) -> Result<u8, Failure> {
+    let mut work = Work::new(connection, common, Duration::ZERO, Patience::Standby)?;
     let session = work.supervisor.wait_for(connection.open_for_locks()).await?;
     let acquirer = work.acquirer(&session, Wanted::Lock(LockKind::Mutex))?;
     let ended = loop {

@@ -3,25 +3,19 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use leasehold::{Latch as Handle, LatchOptions};
 
 use crate::connect::Connection;
-use crate::failure::{Failure, USAGE};
+use crate::failure::Failure;
 use crate::messages::say;
 use crate::pattern::name;
 use crate::program;
 use crate::supervisor::{End, GRACE, Patience, Setup, Supervisor};
 use crate::times;
 
-#[derive(Args)]
-pub(crate) struct Latch {
-    #[command(subcommand)]
-    verb: Verb,
-}
-
 #[derive(Subcommand)]
-enum Verb {
+pub(crate) enum Latch {
     /// Arm a latch, so that it opens when COUNT jobs have finished
     Arm {
         /// Name of the latch
@@ -71,11 +65,11 @@ enum Verb {
 /// Returns the exit code.
 pub(crate) async fn run(connection: &Connection, latch: Latch) -> Result<u8, Failure> {
     let options = LatchOptions::default().wait_forever();
-    match latch.verb {
-        Verb::Arm { name: given, count, allow_empty, expires } => {
+    match latch {
+        Latch::Arm { name: given, count, allow_empty, expires } => {
             let name = name(&given)?;
             if count == 0 && !allow_empty {
-                return Err(Failure::new(USAGE, "a COUNT of 0 needs --allow-empty"));
+                return Err(Failure::usage("a COUNT of 0 needs --allow-empty"));
             }
             let options = options.expires_after(expires).allow_empty();
             let session = connection.open().await?;
@@ -84,7 +78,7 @@ pub(crate) async fn run(connection: &Connection, latch: Latch) -> Result<u8, Fai
             }
             Ok(0)
         }
-        Verb::CountDown { name: given, job, keep_alive, command } => {
+        Latch::CountDown { name: given, job, keep_alive, command } => {
             let name = name(&given)?;
             program::check(&command)?;
             let mut supervisor = Supervisor::new(Patience::None)?;
@@ -101,7 +95,7 @@ pub(crate) async fn run(connection: &Connection, latch: Latch) -> Result<u8, Fai
             }
             Ok(code)
         }
-        Verb::Wait { name: given, wait, command } => {
+        Latch::Wait { name: given, wait, command } => {
             let name = name(&given)?;
             program::check(&command)?;
             let mut supervisor = Supervisor::new(Patience::None)?;
@@ -116,7 +110,7 @@ pub(crate) async fn run(connection: &Connection, latch: Latch) -> Result<u8, Fai
             supervisor.wait_for(opening).await?;
             succeed(&command, &mut supervisor).await
         }
-        Verb::Reset { name: given } => {
+        Latch::Reset { name: given } => {
             let name = name(&given)?;
             let session = connection.open().await?;
             Handle::new(&session, name)?.reset().await?;

@@ -34,17 +34,13 @@ pub(crate) async fn run(connection: &Connection, it: Limit) -> Result<u8, Failur
     let session = connection.open().await?;
     let read = async || named(&session, Some(Kind::Semaphore), &name).await;
     let before = read().await?.first().and_then(|semaphore| semaphore.limit);
-    match (it.limit.or(before), it.reset) {
-        (Some(number), true) => {
-            Semaphore::new(&session, name.clone(), number)?.reset_limit().await?;
+    let semaphore = |limit| Semaphore::new(&session, name.clone(), limit);
+    match (it.limit, before) {
+        (Some(limit), _) | (None, Some(limit)) if it.reset => {
+            semaphore(limit)?.reset_limit().await?
         }
-        (Some(number), false) if it.limit.is_some() => {
-            Semaphore::new(&session, name.clone(), number)?
-                .set_limit(number)
-                .await
-                .map_err(failure)?;
-        }
-        (Some(_) | None, _) => {}
+        (Some(limit), _) => semaphore(limit)?.set_limit(limit).await.map_err(failure)?,
+        (None, _) => {}
     }
     let locks = read().await?;
     let limit = locks.first().and_then(|semaphore| semaphore.limit);

@@ -76,7 +76,7 @@ async fn run(Arguments { connection, verb }: Arguments) -> Result<u8, Failure> {
     match verb {
         Verb::Lock(lock) => Box::pin(hold::lock(&connection, lock)).await,
         Verb::Semaphore(semaphore) => Box::pin(hold::semaphore(&connection, semaphore)).await,
-        Verb::Lead(lead) => Box::pin(hold::lead(&connection, lead)).await,
+        Verb::Lead(common) => Box::pin(hold::lead(&connection, &common)).await,
         Verb::Latch(latch) => Box::pin(latch::run(&connection, latch)).await,
         Verb::Ls(ls) => ls::run(&connection, ls).await,
         Verb::Inspect(inspect) => show::inspect(&connection, inspect).await,

@@ -45,7 +45,7 @@ pub(crate) struct Cancel {
 
 /// Ends holds, and prints them.
 pub(crate) async fn force(connection: &Connection, force: ForceRelease) -> Result<u8, Failure> {
-    let name = force.lock.name()?;
+    let name = force.lock.name.read()?;
     let session = connection.open().await?;
     let kinds = force.lock.kind.map_or_else(|| Kind::value_variants().to_vec(), |it| vec![it]);
     let mut locks = Vec::new();

@@ -1,7 +1,6 @@
 //! `inspect` and `queue`: who holds, and who waits.
 
 use clap::Args;
-use leasehold::Name;
 
 use crate::connect::Connection;
 use crate::failure::Failure;
@@ -12,15 +11,7 @@ use crate::pattern::FullName;
 use crate::report::{Lock, Locks, Output, SUMMARY, table};
 
 #[derive(Args)]
-pub(crate) struct Inspect {
-    #[command(flatten)]
-    pub(crate) lock: Named,
-    #[command(flatten)]
-    output: Output,
-}
-
-#[derive(Args)]
-pub(crate) struct Queue {
+pub(crate) struct Show {
     #[command(flatten)]
     lock: Named,
     #[command(flatten)]
@@ -31,30 +22,24 @@ pub(crate) struct Queue {
 #[derive(Args)]
 pub(crate) struct Named {
     #[command(flatten)]
-    full: FullName,
+    pub(crate) name: FullName,
     /// Only a lock of this kind
     #[arg(long)]
     pub(crate) kind: Option<Kind>,
 }
 
-impl Named {
-    pub(crate) fn name(&self) -> Result<Name, Failure> {
-        self.full.read()
-    }
-}
-
-pub(crate) async fn inspect(connection: &Connection, it: Inspect) -> Result<u8, Failure> {
+pub(crate) async fn inspect(connection: &Connection, it: Show) -> Result<u8, Failure> {
     let found = find(connection, &it.lock).await?;
     if found.locks.is_empty() {
-        say(format!("nobody holds or waits for \"{}\"", it.lock.name()?));
+        say(format!("nobody holds or waits for \"{}\"", it.lock.name.read()?));
     }
     it.output.print(found, |found| found.locks.iter().map(details).collect::<Vec<_>>().join("\n\n"))
 }
 
-pub(crate) async fn queue(connection: &Connection, it: Queue) -> Result<u8, Failure> {
+pub(crate) async fn queue(connection: &Connection, it: Show) -> Result<u8, Failure> {
     let found = find(connection, &it.lock).await?;
     if found.locks.iter().all(|lock| lock.waiting == 0) {
-        say(format!("nobody waits for \"{}\"", it.lock.name()?));
+        say(format!("nobody waits for \"{}\"", it.lock.name.read()?));
     }
     it.output.print(found, |found| {
         let queues = found.locks.iter().map(waiters).filter(|queue| !queue.is_empty());
@@ -63,7 +48,7 @@ pub(crate) async fn queue(connection: &Connection, it: Queue) -> Result<u8, Fail
 }
 
 async fn find(connection: &Connection, lock: &Named) -> Result<Locks, Failure> {
-    let name = lock.name()?;
+    let name = lock.name.read()?;
     let session = connection.open().await?;
     Ok(Locks { locks: named(&session, lock.kind, &name).await? })
 }

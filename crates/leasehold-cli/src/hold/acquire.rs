@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use leasehold::{
-    AcquireError, Any, BackendErrorKind, FairLock, Guard, LockOptions, Mutex, Name, Owner, Request,
-    RwLock, Semaphore, Session,
+    AcquireError, Any, BackendErrorKind, ConfigError, FairLock, Guard, LockOptions, Mutex, Name,
+    Owner, RwLock, Semaphore, Session,
 };
-use leasehold_runtime::Mode;
+use leasehold_runtime::engine::{Lockable, Member};
 
 use crate::failure::Failure;
 use crate::messages::say;
@@ -62,7 +62,7 @@ impl Acquirer {
 
     /// Acquires the lock with its full lease, waiting up to `wait`, or forever.
     pub(super) async fn within(&self, wait: Option<Duration>) -> Result<Guard<Any>, Failure> {
-        self.lengthen(self.acquire(wait).await.map_err(busy)?).await
+        self.lengthen(self.acquire(wait).await?).await
     }
 
     /// The same for a standby, which goes on waiting whatever Redis says, as a leader would go on renewing. Only a
@@ -97,39 +97,32 @@ impl Acquirer {
         Ok(guard)
     }
 
-    async fn acquire(&self, wait: Option<Duration>) -> Result<Guard<Any>, AcquireError> {
+    /// The lock that is wanted, whatever its kind.
+    fn lock(&self) -> Result<Member, ConfigError> {
         let (session, name, options) = (&self.session, self.name.clone(), self.options.clone());
-        match self.wanted {
-            Wanted::Lock(LockKind::Mutex) => {
-                self.queue(&Mutex::with_options(session, name, options)?.by(&Owner::new()), wait)
-                    .await
-            }
-            Wanted::Lock(LockKind::Fair) => {
-                self.queue(&FairLock::with_options(session, name, options)?.by(&Owner::new()), wait)
-                    .await
-            }
-            Wanted::Lock(LockKind::Read) => {
-                self.queue(RwLock::with_options(session, name, options)?.read(), wait).await
-            }
-            Wanted::Lock(LockKind::Write) => {
-                self.queue(RwLock::with_options(session, name, options)?.write(), wait).await
-            }
+        Ok(match self.wanted {
+            Wanted::Lock(kind) => match kind {
+                LockKind::Mutex => {
+                    Mutex::with_options(session, name, options)?.by(&Owner::new()).member()
+                }
+                LockKind::Fair => {
+                    FairLock::with_options(session, name, options)?.by(&Owner::new()).member()
+                }
+                LockKind::Read => RwLock::with_options(session, name, options)?.read().member(),
+                LockKind::Write => RwLock::with_options(session, name, options)?.write().member(),
+            },
             Wanted::Permits { limit, lowest_limit, permits } => {
                 let semaphore = Semaphore::with_options(session, name, limit, options)?;
                 let semaphore =
                     if lowest_limit { semaphore.with_lowest_limit() } else { semaphore };
-                self.queue(&semaphore.many(permits)?, wait).await
+                semaphore.many(permits)?.member()
             }
-        }
+        })
     }
 
     /// If somebody looks at the terminal, it shows how long the queue is.
-    async fn queue<M: Mode>(
-        &self,
-        request: &Request<M>,
-        wait: Option<Duration>,
-    ) -> Result<Guard<Any>, AcquireError> {
-        let (request, mut position) = request.with_position();
+    async fn acquire(&self, wait: Option<Duration>) -> Result<Guard<Any>, AcquireError> {
+        let (request, mut position) = self.lock()?.request().with_position();
         let mut acquiring = pin!(async {
             match wait {
                 Some(wait) => request.acquire_within(wait).await,
@@ -138,7 +131,7 @@ impl Acquirer {
         });
         loop {
             tokio::select! {
-                guard = &mut acquiring => return guard.map(Guard::into_any),
+                guard = &mut acquiring => return guard,
                 Some(ahead) = position.next() => {
                     self.was_accepted.set(true);
                     if stderr().is_terminal() {
@@ -157,16 +150,4 @@ fn is_bad_setup(error: &AcquireError) -> bool {
         return matches!(error, AcquireError::ValidityTooShort { .. });
     };
     matches!(source.kind(), Auth | CrossSlot | NoPermission | Tls | Unsupported | WrongType)
-}
-
-/// "After 0 s" would be a strange thing to say.
-fn busy(error: AcquireError) -> Failure {
-    if let AcquireError::TimedOut { name, waited, .. } = &error {
-        return Failure::busy(if waited.is_zero() {
-            format!("\"{name}\" is busy")
-        } else {
-            error.to_string()
-        });
-    }
-    error.into()
 }
