@@ -22,9 +22,3 @@ impl From<&'static str> for Error {
         Self::Other(text.into())
     }
 }
-
-impl From<String> for Error {
-    fn from(text: String) -> Self {
-        Self::Other(text.into())
-    }
-}

@@ -53,20 +53,18 @@ impl Reply {
             Self::Error(text) => head(out, '-', text.replace(['\r', '\n'], " ")),
             Self::List(items) => write_all('*', items, out, protocol),
             Self::Push(items) => write_all(if resp3 { '>' } else { '*' }, items, out, protocol),
-            Self::Map(pairs) => {
-                let (sign, len) = if resp3 { ('%', pairs.len()) } else { ('*', pairs.len() * 2) };
-                head(out, sign, len);
+            Self::Map(pairs) if resp3 => {
+                head(out, '%', pairs.len());
                 write_pairs(pairs, out, protocol);
             }
             Self::Scored(pairs) if resp3 => {
                 head(out, '*', pairs.len());
-                for (member, score) in pairs {
+                for pair in pairs.chunks(1) {
                     head(out, '*', 2);
-                    member.write_to(out, protocol);
-                    score.write_to(out, protocol);
+                    write_pairs(pair, out, protocol);
                 }
             }
-            Self::Scored(pairs) => {
+            Self::Map(pairs) | Self::Scored(pairs) => {
                 head(out, '*', pairs.len() * 2);
                 write_pairs(pairs, out, protocol);
             }

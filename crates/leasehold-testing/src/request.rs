@@ -3,43 +3,27 @@
 /// A command: its name and arguments.
 pub(crate) type Words<'a> = Vec<&'a [u8]>;
 
-/// The first command in the bytes of a client.
+/// Why the bytes of a client do not begin with a whole command.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Request<'a> {
-    /// A whole command, and how many bytes it takes.
-    Complete(Words<'a>, usize),
+pub(crate) enum Stop {
     /// More bytes have to arrive.
     Incomplete,
     /// No list of strings: the stream cannot be read any further.
     Invalid,
 }
 
-impl<'a> Request<'a> {
-    pub(crate) fn read(bytes: &'a [u8]) -> Self {
-        let mut rest = bytes;
-        match words(&mut rest) {
-            Ok(words) => Self::Complete(words, bytes.len() - rest.len()),
-            Err(Stop::Incomplete) => Self::Incomplete,
-            Err(Stop::Invalid) => Self::Invalid,
-        }
-    }
-}
-
-enum Stop {
-    Incomplete,
-    Invalid,
-}
-
-fn words<'a>(rest: &mut &'a [u8]) -> Result<Words<'a>, Stop> {
-    let count = length(b'*', rest)?;
+/// The first command in the bytes of a client, and how many bytes it takes.
+pub(crate) fn read(bytes: &[u8]) -> Result<(Words<'_>, usize), Stop> {
+    let mut rest = bytes;
+    let count = length(b'*', &mut rest)?;
     let mut words = Vec::with_capacity(count.min(1024));
     for _ in 0..count {
-        let len = length(b'$', rest)?;
+        let len = length(b'$', &mut rest)?;
         let (word, after) = rest.split_at_checked(len).ok_or(Stop::Incomplete)?;
-        *rest = after.split_at_checked(2).ok_or(Stop::Incomplete)?.1;
+        rest = after.split_at_checked(2).ok_or(Stop::Incomplete)?.1;
         words.push(word);
     }
-    Ok(words)
+    Ok((words, bytes.len() - rest.len()))
 }
 
 /// The number in a line that begins with `sign`.
@@ -61,15 +45,15 @@ mod tests {
     #[test]
     fn command_is_complete_with_its_last_byte() {
         let two = [GET, GET].concat();
-        assert_eq!(Request::read(&two), Request::Complete(vec![b"GET", b"a"], GET.len()));
+        assert_eq!(read(&two), Ok((vec![&b"GET"[..], b"a"], GET.len())));
         for end in 0..GET.len() {
-            assert_eq!(Request::read(&GET[..end]), Request::Incomplete);
+            assert_eq!(read(&GET[..end]), Err(Stop::Incomplete));
         }
     }
 
     #[test]
     fn other_bytes_are_invalid() {
-        assert_eq!(Request::read(b"GET a\r\n"), Request::Invalid);
-        assert_eq!(Request::read(b"*1\r\n:5\r\n"), Request::Invalid);
+        assert_eq!(read(b"GET a\r\n"), Err(Stop::Invalid));
+        assert_eq!(read(b"*1\r\n:5\r\n"), Err(Stop::Invalid));
     }
 }

@@ -49,12 +49,14 @@ pub struct TestServer {
     accepting: Option<JoinHandle<()>>,
 }
 
+#[derive(Default)]
 struct Shared {
     state: Mutex<State>,
     /// Notified when the server goes on after a pause, or stops.
     resumed: Condvar,
 }
 
+#[derive(Default)]
 struct State {
     redis: Server,
     streams: BTreeMap<ConnectionId, TcpStream>,
@@ -73,14 +75,7 @@ impl TestServer {
     pub fn start() -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let address = listener.local_addr().expect("the address of a listener");
-        let state = State {
-            redis: Server::new(),
-            streams: BTreeMap::new(),
-            ahead: Duration::ZERO,
-            is_paused: false,
-            is_stopped: false,
-        };
-        let shared = Arc::new(Shared { state: Mutex::new(state), resumed: Condvar::new() });
+        let shared = Arc::new(Shared::default());
         let accepting = thread::spawn({
             let shared = shared.clone();
             move || shared.accept(&listener)

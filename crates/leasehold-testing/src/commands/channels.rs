@@ -15,7 +15,9 @@ pub(super) fn pubsub(database: &mut Database, arguments: Arguments<'_>) -> Outco
     let (subcommand, channels) = (arguments[0], &arguments[1..]);
     if !is(subcommand, "NUMSUB") {
         let name = String::from_utf8_lossy(subcommand);
-        return Err(Error::from(format!("ERR unknown subcommand '{name}'. Try PUBSUB HELP.")));
+        return Err(Error::Other(
+            format!("ERR unknown subcommand '{name}'. Try PUBSUB HELP.").into(),
+        ));
     }
     let counted = channels.iter().flat_map(|&channel| {
         [Reply::bulk(channel), Reply::count(database.channels.count(channel))]

@@ -17,13 +17,14 @@ pub(crate) use arguments::integer;
 /// The arguments after the name of a command.
 type Arguments<'a> = &'a [&'a [u8]];
 type Outcome = Result<Reply, Error>;
+type Run = fn(&mut Database, Arguments<'_>) -> Outcome;
 
 /// A command that works on the database.
 pub(crate) struct Command {
     name: &'static str,
     /// How many arguments the command takes, at least and at most.
     takes: (usize, usize),
-    run: fn(&mut Database, Arguments<'_>) -> Outcome,
+    run: Run,
     writes: bool,
     needs_memory: bool,
 }
@@ -65,29 +66,17 @@ static COMMANDS: &[Command] = &[
     command("ZSCORE", (2, 2), sorted_sets::zscore),
 ];
 
-const fn command(
-    name: &'static str,
-    takes: (usize, usize),
-    run: fn(&mut Database, Arguments<'_>) -> Outcome,
-) -> Command {
+const fn command(name: &'static str, takes: (usize, usize), run: Run) -> Command {
     Command { name, takes, run, writes: false, needs_memory: false }
 }
 
 /// A command that a replica refuses, even if it would change nothing.
-const fn write(
-    name: &'static str,
-    takes: (usize, usize),
-    run: fn(&mut Database, Arguments<'_>) -> Outcome,
-) -> Command {
+const fn write(name: &'static str, takes: (usize, usize), run: Run) -> Command {
     Command { writes: true, ..command(name, takes, run) }
 }
 
 /// A write that a full server refuses too.
-const fn add(
-    name: &'static str,
-    takes: (usize, usize),
-    run: fn(&mut Database, Arguments<'_>) -> Outcome,
-) -> Command {
+const fn add(name: &'static str, takes: (usize, usize), run: Run) -> Command {
     Command { needs_memory: true, ..write(name, takes, run) }
 }
 

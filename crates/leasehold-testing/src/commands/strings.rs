@@ -28,10 +28,7 @@ pub(super) fn set(database: &mut Database, arguments: Arguments<'_>) -> Outcome 
             return Err(Error::Syntax);
         }
     }
-    let expires_ms = match lives_ms {
-        Some(text) => Some(expiry(database.store.now_ms(), integer(text)?)?),
-        None => None,
-    };
+    let expires_ms = lives_ms.map(|text| expiry(database.store.now_ms(), text)).transpose()?;
     let old = if returns_old { get(database, &[key])? } else { Reply::OK };
     if only_known && database.store.entry(key).is_none() {
         return Ok(Reply::Nil);
@@ -40,7 +37,8 @@ pub(super) fn set(database: &mut Database, arguments: Arguments<'_>) -> Outcome 
     Ok(old)
 }
 
-fn expiry(now_ms: i64, lives_ms: i64) -> Result<i64, Error> {
+fn expiry(now_ms: i64, lives_ms: &[u8]) -> Result<i64, Error> {
+    let lives_ms = integer(lives_ms)?;
     let expires_ms = now_ms.checked_add(lives_ms).filter(|_| lives_ms > 0);
     expires_ms.ok_or("ERR invalid expire time in 'set' command".into())
 }

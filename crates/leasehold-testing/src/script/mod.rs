@@ -37,11 +37,7 @@ struct Script {
 }
 
 impl Engine {
-    pub(crate) fn new(database: SharedDatabase) -> Self {
-        Self::start(database).expect("an interpreter")
-    }
-
-    fn start(database: SharedDatabase) -> mlua::Result<Self> {
+    pub(crate) fn new(database: SharedDatabase) -> mlua::Result<Self> {
         let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
         // Scripts leave much behind and keep nothing, so it pays to collect rarely.

@@ -75,10 +75,7 @@ impl Server {
 
     fn script(&mut self, subcommand: &[u8], rest: &[&[u8]]) -> Reply {
         match (&*subcommand.to_ascii_uppercase(), rest) {
-            (b"LOAD", [source]) => match self.scripts.load(source) {
-                Ok(digest) => Reply::bulk(digest),
-                Err(error) => Reply::Error(error),
-            },
+            (b"LOAD", [source]) => self.scripts.load(source).map_or_else(Reply::Error, Reply::bulk),
             (b"EXISTS", digests) => {
                 let loaded = digests.iter().map(|digest| self.scripts.is_loaded(digest));
                 Reply::List(loaded.map(|loaded| Reply::Int(loaded.into())).collect())

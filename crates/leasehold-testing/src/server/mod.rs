@@ -10,10 +10,9 @@ use crate::ConnectionId;
 use crate::data::Data;
 use crate::database::{Database, SharedDatabase};
 use crate::reply::{Protocol, Reply};
-use crate::request::Request;
+use crate::request::{self, Stop};
 use crate::script::Engine;
-use crate::snapshot::Bytes;
-use crate::snapshot::{self, Snapshot};
+use crate::snapshot::{self, Bytes, Snapshot};
 
 /// A Redis server in memory, without I/O, threads or a clock of its own.
 ///
@@ -91,7 +90,7 @@ impl Server {
     fn with(database: Database) -> Self {
         let database = SharedDatabase::new(database);
         Self {
-            scripts: Engine::new(database.clone()),
+            scripts: Engine::new(database.clone()).expect("an interpreter"),
             database,
             connections: BTreeMap::new(),
             last_connection: 0,
@@ -161,13 +160,13 @@ impl Server {
     ) -> bool {
         let Some(open) = self.connections.get_mut(&connection) else { return false };
         let mut received = std::mem::take(&mut open.received);
-        let used = match Request::read(&received) {
-            Request::Complete(words, used) => {
+        let used = match request::read(&received) {
+            Ok((words, used)) => {
                 run(self, &words);
                 used
             }
-            Request::Incomplete => 0,
-            Request::Invalid => {
+            Err(Stop::Incomplete) => 0,
+            Err(Stop::Invalid) => {
                 self.send(connection, &Reply::Error("ERR Protocol error".into()));
                 received.len()
             }
@@ -193,7 +192,7 @@ impl Server {
     /// As [`snapshot`](Self::snapshot), to be read in place.
     #[must_use]
     pub fn data(&mut self) -> Data<'_> {
-        Data::new(self.database.lock())
+        Data(self.database.lock())
     }
 
     /// Whether the data has changed since the last call: by a command, or because a key has expired.

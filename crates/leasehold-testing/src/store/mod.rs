@@ -113,12 +113,8 @@ impl Store {
 
     /// The value of a key, if there is one; an error if it has another type.
     pub(crate) fn read<T: Typed>(&mut self, key: &[u8]) -> Result<Option<&T>, Error> {
-        match self.entry(key) {
-            None => Ok(None),
-            Some(entry) => {
-                T::of(&mut entry.value).map(|value| Some(&*value)).ok_or(Error::WrongType)
-            }
-        }
+        let Some(entry) = self.entry(key) else { return Ok(None) };
+        Ok(Some(T::of(&mut entry.value).ok_or(Error::WrongType)?))
     }
 
     /// Adds to the collection at a key, which is created if it does not exist.
