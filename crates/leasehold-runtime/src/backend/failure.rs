@@ -98,11 +98,6 @@ impl Failure {
         Self { lack: Some(Lack::Messages), ..Self::unfit(why) }
     }
 
-    /// A subscription has ended during its test.
-    pub(crate) fn subscription_closed() -> Self {
-        Self::no_master("the server closed the subscription")
-    }
-
     /// The failure of `SUBSCRIBE` or `PUBLISH`. A missing right stays an error, because the user can grant it.
     pub(super) fn of_pubsub(self) -> Self {
         let is_mute =
@@ -160,11 +155,6 @@ impl Failure {
     /// The server works, but sends the session no messages.
     pub(crate) fn is_mute(&self) -> bool {
         self.lack == Some(Lack::Messages)
-    }
-
-    /// A node of a cluster has sent the caller to another one.
-    pub(super) fn is_redirect(&self) -> bool {
-        self.redirect().is_some()
     }
 
     /// The server has forgotten the script.
@@ -238,7 +228,7 @@ impl BackendError {
     }
 
     /// The first word of a server's error.
-    fn code(&self) -> &str {
+    pub(crate) fn code(&self) -> &str {
         self.detail().split(' ').next().unwrap_or_default()
     }
 }

@@ -201,6 +201,6 @@ impl Way {
                 None => None,
             },
         };
-        Box::pin(script::run(&mut connection.clone(), call, false)).await.and_then(script::read)
+        Box::pin(script::run(&mut connection.clone(), call, false)).await
     }
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use leasehold_lua::{Call, Reply, group};
-use redis::Cmd;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -66,9 +65,8 @@ impl Node {
     ) -> Result<Reply, Failure> {
         let line = self.connections.line();
         if asking || !group::takes(call) {
-            let exchange = async |open: &Open| {
-                script::run(&mut open.connection.clone(), call, asking).await.and_then(script::read)
-            };
+            let exchange =
+                async |open: &Open| script::run(&mut open.connection.clone(), call, asking).await;
             // What few calls need is boxed, so that the futures of all others are small.
             return Box::pin(self.exchange(&line, time, exchange)).await;
         }
@@ -85,12 +83,8 @@ impl Node {
 
     /// Sends a command that is not a script. Takes one round trip.
     pub(super) async fn command(&self, words: &[&[u8]]) -> Result<Reply, Failure> {
-        let mut command = Cmd::new();
-        for word in words {
-            command.arg(*word);
-        }
         let exchange = async |open: &Open| {
-            script::read(script::send(&mut open.connection.clone(), command, false).await?)
+            script::send(&mut open.connection.clone(), script::plain(words), false).await
         };
         self.exchange(&self.connections.line(), self.full_time(), exchange).await
     }
@@ -106,10 +100,7 @@ impl Node {
         wait_ms: u64,
     ) -> Result<(Vec<Result<Reply, Failure>>, u64), Failure> {
         let exchange = async |open: &Open| {
-            let run = async |call| {
-                let reply = script::run(&mut open.connection.clone(), call, false).await;
-                reply.and_then(script::read)
-            };
+            let run = async |call| script::run(&mut open.connection.clone(), call, false).await;
             let replies = join_all(calls.iter().map(run)).await;
             let failures = replies.iter().filter_map(|reply| reply.as_ref().err());
             if let Some(failure) = failures.into_iter().find(|it| it.needs_new_connection()) {
@@ -117,7 +108,7 @@ impl Node {
             }
             let mut wait = redis::cmd("WAIT");
             wait.arg(replicas).arg(wait_ms);
-            match script::read(script::send(&mut open.connection.clone(), wait, false).await?)? {
+            match script::send(&mut open.connection.clone(), wait, false).await? {
                 Reply::Int(have) => Ok((replies, have.unsigned_abs())),
                 Reply::Nil | Reply::Bytes(_) | Reply::List(_) => Ok((replies, 0)),
             }
@@ -132,10 +123,8 @@ impl Node {
         steps: &[Step],
         within: Duration,
     ) -> Result<Vec<Reply>, Failure> {
-        let exchange = async |open: &Open| {
-            let results = script::run_in_order(&mut open.connection.clone(), steps).await;
-            results.into_iter().map(|result| result.and_then(script::read)).collect()
-        };
+        let exchange =
+            async |open: &Open| script::run_in_order(&mut open.connection.clone(), steps).await;
         self.exchange(&self.connections.line(), now()..now().plus(within), exchange).await
     }
 

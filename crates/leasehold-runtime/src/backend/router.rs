@@ -129,7 +129,7 @@ impl Router {
     }
 
     fn cannot_follow(&self, failure: &Failure) -> bool {
-        failure.is_redirect() && self.topology.is_one_server()
+        failure.redirect().is_some() && self.topology.is_one_server()
     }
 
     /// Looks up all masters. Grants are published there, so each needs a subscription.

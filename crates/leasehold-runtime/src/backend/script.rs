@@ -13,11 +13,11 @@ pub(super) async fn run(
     connection: &mut Connection,
     call: &Call,
     asking: bool,
-) -> Result<Value, Failure> {
-    match send(connection, by_hash(call), asking).await.map_err(Failure::from) {
+) -> Result<Reply, Failure> {
+    match send(connection, by_hash(call), asking).await {
         // The script has not run, so it does not run twice.
         Err(failure) if failure.is_unknown_script() => {
-            Ok(send(connection, by_source(call), asking).await?)
+            send(connection, by_source(call), asking).await
         }
         reply => reply,
     }
@@ -50,25 +50,24 @@ pub(crate) enum Step {
 pub(super) async fn run_in_order(
     connection: &mut Connection,
     steps: &[Step],
-) -> Vec<Result<Value, Failure>> {
-    let commands = |script: fn(&Call) -> Cmd| {
-        steps
-            .iter()
-            .map(move |step| match step {
-                Step::Script(call) => script(call),
-                Step::Command(words) => {
-                    let mut command = Cmd::new();
-                    command.arg(words.iter().collect::<Vec<_>>());
-                    command
-                }
-            })
-            .collect::<Vec<_>>()
+) -> Result<Vec<Reply>, Failure> {
+    let command = |step: &Step, script: fn(&Call) -> Cmd| match step {
+        Step::Script(call) => script(call),
+        Step::Command(words) => plain(&words.iter().collect::<Vec<_>>()),
     };
-    let results = send_all(connection, commands(by_hash)).await;
+    let commands = |script| steps.iter().map(|step| command(step, script)).collect::<Vec<_>>();
+    let mut results = send_all(connection, commands(by_hash)).await;
     if results.iter().any(|result| result.as_ref().is_err_and(Failure::is_unknown_script)) {
-        return send_all(connection, commands(by_source)).await;
+        results = send_all(connection, commands(by_source)).await;
     }
-    results
+    results.into_iter().map(|result| result.and_then(read)).collect()
+}
+
+/// A command that is not a script.
+pub(super) fn plain(words: &[&[u8]]) -> Cmd {
+    let mut command = Cmd::new();
+    command.arg(words);
+    command
 }
 
 fn by_hash(call: &Call) -> Cmd {
@@ -95,7 +94,7 @@ pub(super) async fn send(
     connection: &mut Connection,
     command: Cmd,
     asking: bool,
-) -> RedisResult<Value> {
+) -> Result<Reply, Failure> {
     let mut commands = redis::pipe();
     if asking {
         // `ASKING` is only about the next command, so both are sent in one piece.
@@ -104,7 +103,7 @@ pub(super) async fn send(
     commands.add_command(command);
     let client = connection.as_client();
     let replies = client.req_packed_commands(&commands, 0, commands.len()).await?;
-    checked(replies.into_iter().next_back().unwrap_or(Value::Nil))
+    read(replies.into_iter().next_back().unwrap_or(Value::Nil))
 }
 
 async fn send_all(

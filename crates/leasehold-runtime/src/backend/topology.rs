@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use leasehold_lua::{Keys, Reply};
-use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
+use redis::{ConnectionAddr, ConnectionInfo};
 use tokio::sync::Notify;
 
 use super::abilities::Abilities;
@@ -75,23 +75,19 @@ struct State {
 
 impl Topology {
     /// A single server.
-    ///
-    /// # Errors
-    /// [`Url`](ConnectError::Url), like the other constructors. It does not repeat the address, which may contain a
-    /// password.
-    pub(crate) fn server(server: impl IntoConnectionInfo) -> Result<Self, ConnectError> {
-        let server = read(server)?;
+    pub(crate) fn server(server: ConnectionInfo) -> Self {
         let slots = Slots::all_at(Address::of(&server));
         let topology = Self::new(Kind::Server, vec![server.clone()], server);
         topology.state.lock().slots = slots;
-        Ok(topology)
+        topology
     }
 
     /// A cluster, of which some nodes are named. User, password and encryption of the first are those of every node.
-    pub(crate) fn cluster(
-        nodes: impl IntoIterator<Item = impl IntoConnectionInfo>,
-    ) -> Result<Self, ConnectError> {
-        let mut nodes = read_all(nodes)?;
+    ///
+    /// # Errors
+    /// [`Url`](ConnectError::Url), like [`sentinels`](Self::sentinels). It does not repeat the address, which may
+    /// contain a password.
+    pub(crate) fn cluster(mut nodes: Vec<ConnectionInfo>) -> Result<Self, ConnectError> {
         let template = nodes.first().ok_or(ConnectError::Url)?.clone();
         for node in &mut nodes {
             *node = Address::of(node).connection_info(&template).ok_or(ConnectError::Url)?;
@@ -102,10 +98,9 @@ impl Topology {
     /// The master that sentinels watch. The host of `master` is the name by which they know it; user, password,
     /// database and encryption are those of the master itself.
     pub(crate) fn sentinels(
-        sentinels: impl IntoIterator<Item = impl IntoConnectionInfo>,
-        master: impl IntoConnectionInfo,
+        sentinels: Vec<ConnectionInfo>,
+        master: ConnectionInfo,
     ) -> Result<Self, ConnectError> {
-        let (sentinels, master) = (read_all(sentinels)?, read(master)?);
         let are_reachable = sentinels.iter().all(|it| Address::of(it).host_and_port().is_some());
         match Address::of(&master).host_and_port() {
             Some((name, _)) if are_reachable && !sentinels.is_empty() && !name.is_empty() => {
@@ -123,6 +118,7 @@ impl Topology {
             looked_up: None,
             changed: now(),
         };
+        let (named, template) = (named.into_iter().map(tuned).collect(), tuned(template));
         let (abilities, access, changes) = Default::default();
         Self { abilities, kind, named, template, access, state: Mutex::new(state), changes }
     }
@@ -282,15 +278,12 @@ impl Topology {
 
     /// Reads the answer to the [`question`](Self::question).
     pub(super) fn read_masters(&self, reply: &Reply, source: &Address) -> Result<Slots, Failure> {
-        let unknown = "no sentinel knows a master of this name";
-        let (slots, failure) = match (&self.kind, reply) {
-            (Kind::Sentinels(_), Reply::List(parts)) => {
-                (read_address(parts, source).map(Slots::all_at), unknown)
-            }
-            (Kind::Sentinels(_), _) => (None, unknown),
-            (Kind::Server | Kind::Cluster, _) => {
-                (Slots::read(reply, source), "no node knows the masters")
-            }
+        let (slots, failure) = if self.is_watched() {
+            let master =
+                if let Reply::List(parts) = reply { read_address(parts, source) } else { None };
+            (master.map(Slots::all_at), "no sentinel knows a master of this name")
+        } else {
+            (Slots::read(reply, source), "no node knows the masters")
         };
         let slots = slots.filter(|slots| !slots.masters().is_empty());
         slots.ok_or_else(|| Failure::no_master(failure))
@@ -354,16 +347,6 @@ impl Topology {
     }
 }
 
-fn read(server: impl IntoConnectionInfo) -> Result<ConnectionInfo, ConnectError> {
-    server.into_connection_info().map(tuned).map_err(|_| ConnectError::Url)
-}
-
-fn read_all(
-    servers: impl IntoIterator<Item = impl IntoConnectionInfo>,
-) -> Result<Vec<ConnectionInfo>, ConnectError> {
-    servers.into_iter().map(read).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -375,7 +358,7 @@ mod tests {
     #[test]
     fn failure_during_a_lookup_stays_in_doubt() {
         loom::model(|| {
-            let topology = Topology::cluster(["redis://10.0.0.1:7"]).unwrap();
+            let topology = Topology::cluster(vec!["redis://10.0.0.1:7".parse().unwrap()]).unwrap();
             let source = Address::new("10.0.0.1", 7);
             topology.learn(all_at(7), now(), source.clone());
             assert_eq!(topology.state.lock().doubted, None, "the control");

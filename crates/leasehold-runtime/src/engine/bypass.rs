@@ -61,8 +61,7 @@ pub async fn acquire_or_bypass<M: Mode>(
 }
 
 fn is_outage(error: &BackendError) -> bool {
-    let code = error.detail().split(' ').next().unwrap_or_default();
-    error.kind() == BackendErrorKind::Unreachable || OUT_OF_SERVICE.contains(&code)
+    error.kind() == BackendErrorKind::Unreachable || OUT_OF_SERVICE.contains(&error.code())
 }
 
 fn is_down(core: &Core, spec: &Spec) -> bool {

@@ -99,7 +99,7 @@ impl Session {
     /// [`ConnectError::Url`] if the address cannot be parsed, and [`ConnectError::Config`] if it is ambiguous or
     /// contradicts itself. See [`Server`].
     pub fn builder(server: impl Into<Server>) -> Result<SessionBuilder, ConnectError> {
-        Topology::server(server.into().read()?).map(SessionBuilder::new)
+        Ok(SessionBuilder::new(Topology::server(server.into().read()?)))
     }
 
     /// Options for a session with a Redis Cluster. Give the addresses of some nodes; the session finds the others.

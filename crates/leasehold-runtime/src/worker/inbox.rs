@@ -197,7 +197,9 @@ async fn test(
         while missing > 0 {
             match signals.recv().await {
                 Some(Signal::Proof(arrived)) => missing -= usize::from(arrived == nonce),
-                Some(Signal::Down) | None => return Err(Failure::subscription_closed()),
+                Some(Signal::Down) | None => {
+                    return Err(Failure::no_master("the server closed the subscription"));
+                }
             }
         }
         Ok(())

@@ -47,13 +47,10 @@ pub(super) async fn tokens(examined: Examined<'_>, info: &Info) -> Result<Verdic
 /// How many tokens the server has, with any prefix, and how many bytes they take.
 async fn estimate(examined: Examined<'_>) -> Result<(u64, u64), BackendError> {
     let scanned = examined.command(&[b"SCAN", b"0", b"COUNT", SAMPLE]).await?;
-    let (Reply::List(parts), Reply::Int(all)) = (scanned, examined.command(&[b"DBSIZE"]).await?)
-    else {
-        return Err(BackendError::unexpected("the reply has an unknown layout"));
-    };
-    let [_, Reply::List(sample)] = &*parts else {
-        return Err(BackendError::unexpected("the reply has an unknown layout"));
-    };
+    let size = examined.command(&[b"DBSIZE"]).await?;
+    let unreadable = || BackendError::unexpected("the reply has an unknown layout");
+    let (Reply::List(parts), Reply::Int(all)) = (scanned, size) else { return Err(unreadable()) };
+    let [_, Reply::List(sample)] = &*parts else { return Err(unreadable()) };
     let sizes: Vec<_> = sample.iter().filter_map(size_of_token).collect();
     let scaled = |found: u64| found.saturating_mul(all.unsigned_abs()) / sample.len().max(1) as u64;
     Ok((scaled(sizes.len() as u64), scaled(sizes.iter().sum())))
