@@ -32,7 +32,7 @@ pub fn acquire_patiently(
     terms: Terms,
     absent_ms: u64,
 ) -> Call {
-    let args = acquisition.acquire_args(Patience { terms, absent_ms, promised_ms: 0 }, mode, None);
+    let args = acquisition.acquire_args(&*patient(terms, absent_ms, 0), mode, None);
     Call { script: VERBS.acquire, keys: (VERBS.keys)(keys), args }
 }
 
@@ -46,21 +46,14 @@ pub fn check_patiently<'a>(
     promised_ms: u64,
 ) -> Call {
     let usual = VERBS.check(keys, None, waiting, terms);
-    let args = Words::new().with(Patience { terms, absent_ms, promised_ms });
+    let args = Words::new().with(&*patient(terms, absent_ms, promised_ms));
     Call { args: args.with_all(usual.args.iter().skip(1)), ..usual }
 }
 
 /// The terms of such a call. See `lib/terms.lua`.
-struct Patience {
-    terms: Terms,
-    absent_ms: u64,
-    promised_ms: u64,
-}
-
-impl Word for Patience {
-    fn write_to(&self, buffer: &mut Vec<u8>) {
-        let Self { terms, absent_ms, promised_ms } = *self;
-        Terms { wait_ms: terms.wait_ms.max(absent_ms), ..terms }.write_to(buffer);
-        buffer.extend(format!(" {absent_ms} {promised_ms}").bytes());
-    }
+fn patient(terms: Terms, absent_ms: u64, promised_ms: u64) -> Vec<u8> {
+    let mut word = Vec::with_capacity(96);
+    Terms { wait_ms: terms.wait_ms.max(absent_ms), ..terms }.write_to(&mut word);
+    word.extend(format!(" {absent_ms} {promised_ms}").bytes());
+    word
 }

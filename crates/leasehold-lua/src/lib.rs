@@ -41,7 +41,7 @@ pub fn scripts() -> Vec<&'static Script> {
         &fair::scripts(),
         &rwlock::scripts(),
         &semaphore::scripts(),
-        &semaphore::limit_scripts(),
+        &[&semaphore::RESET_LIMIT],
         &latch::scripts(),
         &job::scripts(),
         &list::scripts(),

@@ -15,7 +15,8 @@ static RENEW: Script = script!("semaphore/renew");
 static FORCE_RELEASE: Script = script!("semaphore/force_release");
 static INSPECT: Script = script!("semaphore/inspect");
 static SET_LIMIT: Script = script!("semaphore/set_limit");
-static RESET_LIMIT: Script = script!("semaphore/reset_limit");
+/// [`scripts`] leaves it out.
+pub(crate) static RESET_LIMIT: Script = script!("semaphore/reset_limit");
 static ADOPT: Script = script!("semaphore/adopt");
 
 /// The largest limit and the largest number of permits. In the same key, larger numbers would look like deadlines.
@@ -27,11 +28,6 @@ const KEEP_LIMIT_MS: u64 = 30 * 24 * 3_600_000;
 /// Its scripts, except that of [`reset_limit`]. [`crate::scripts`] has them all.
 pub fn scripts() -> [&'static Script; 8] {
     [&ACQUIRE, &CHECK, &RELEASE, &RENEW, &FORCE_RELEASE, &INSPECT, &SET_LIMIT, &ADOPT]
-}
-
-/// The scripts that [`scripts`] leaves out.
-pub(crate) fn limit_scripts() -> [&'static Script; 1] {
-    [&RESET_LIMIT]
 }
 
 /// The verbs that every kind has.
