@@ -12,14 +12,10 @@ use leasehold_runtime::{ExtendError, FencingToken, Lost, Name, ReleaseError};
 /// If one member is lost, the others are released at once.
 #[must_use = "dropping the guard releases all members"]
 pub struct MultiGuard {
-    bundle: Bundle,
+    pub(crate) bundle: Bundle,
 }
 
 impl MultiGuard {
-    pub(crate) fn new(bundle: Bundle) -> Self {
-        Self { bundle }
-    }
-
     /// Returns the names of the members.
     pub fn names(&self) -> impl Iterator<Item = &Name> {
         self.bundle.names()

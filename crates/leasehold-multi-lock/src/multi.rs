@@ -127,7 +127,7 @@ impl MultiLock {
     /// # Errors
     /// As [`acquire`](Self::acquire).
     pub async fn acquire_within(&self, wait: Duration) -> Result<MultiGuard, AcquireError> {
-        Ok(MultiGuard::new(acquire_all(&self.sorted()?, wait).await?))
+        Ok(MultiGuard { bundle: acquire_all(&self.sorted()?, wait).await? })
     }
 
     /// Acquires all members if they are free and nobody waits for them. Otherwise returns `None`.
@@ -138,7 +138,7 @@ impl MultiLock {
     /// # Cancel safety
     /// Dropping the future releases the members that were acquired.
     pub async fn try_acquire(&self) -> Result<Option<MultiGuard>, AcquireError> {
-        Ok(try_acquire_all(&self.sorted()?).await?.map(MultiGuard::new))
+        Ok(try_acquire_all(&self.sorted()?).await?.map(|bundle| MultiGuard { bundle }))
     }
 
     /// The members in the order that all multi-locks use, each lock once.

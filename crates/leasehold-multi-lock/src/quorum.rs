@@ -134,7 +134,7 @@ impl QuorumLock {
     /// `retries` applies unless the options have a number of their own.
     async fn try_for(&self, wait: Duration, retries: u32) -> Result<QuorumGuard, AcquireError> {
         let retries = self.options.retries.unwrap_or(retries);
-        Ok(QuorumGuard::new(Quorum::acquire(&self.nodes, wait, retries).await?))
+        Ok(QuorumGuard { quorum: Quorum::acquire(&self.nodes, wait, retries).await? })
     }
 
     /// Acquires the lock if a majority of the servers grants it at once. Returns `None` if too many of them are busy.
@@ -146,7 +146,7 @@ impl QuorumLock {
     /// # Cancel safety
     /// Dropping the future releases what was granted.
     pub async fn try_acquire(&self) -> Result<Option<QuorumGuard>, AcquireError> {
-        Ok(Quorum::try_acquire(&self.nodes).await?.map(QuorumGuard::new))
+        Ok(Quorum::try_acquire(&self.nodes).await?.map(|quorum| QuorumGuard { quorum }))
     }
 }
 

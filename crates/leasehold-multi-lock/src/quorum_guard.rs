@@ -13,14 +13,10 @@ use leasehold_runtime::{ExtendError, FencingToken, Lost, LostReason, Name, Relea
 /// it is lost only when no majority is left, and then the other servers release the lock.
 #[must_use = "dropping the guard releases the lock"]
 pub struct QuorumGuard {
-    quorum: Quorum,
+    pub(crate) quorum: Quorum,
 }
 
 impl QuorumGuard {
-    pub(crate) fn new(quorum: Quorum) -> Self {
-        Self { quorum }
-    }
-
     /// Returns the name of the lock.
     pub fn name(&self) -> &Name {
         self.quorum.name()
