@@ -77,7 +77,7 @@ pub type FairLockGuard = Guard<Held>;
 ///   [`grant_lease`](crate::SessionBuilder::grant_lease): its process is frozen or cut off, or its future is not
 ///   polled. It goes to the end of the queue once it learns of that grant.
 /// * A grant that has too little of its lease left is released, and its caller joins the end of the queue, or fails with
-///   [`ValidityTooShort`](AcquireError::ValidityTooShort). So does one that Redis fails to lengthen or to confirm.
+///   [`ValidityTooShort`](AcquireError::ValidityTooShort). So does one that is not lengthened or acknowledged.
 /// * Calls of one task can overtake each other on their way: if one is sent again, if a connection that seemed dead was
 ///   replaced meanwhile, or if your own commands fill a [connection](crate::SessionBuilder::commands) that you share. A
 ///   call is sent again if it gets no reply, if Redis is loading, busy or failing over, has forgotten its scripts or
@@ -161,7 +161,7 @@ impl FairLock {
     /// * [`Cancelled`](AcquireError::Cancelled): an operator [cancelled](Self::cancel) the wait.
     /// * [`Saturated`](AcquireError::Saturated): too many others are waiting ([`LockOptions::max_waiters`]).
     /// * [`ValidityTooShort`](AcquireError::ValidityTooShort), [`NotReplicated`](AcquireError::NotReplicated): the lock
-    ///   was granted too late, or too few replicas confirmed it. It was released again.
+    ///   was granted too late, or too few replicas acknowledged it. It was released again.
     /// * [`Closed`](AcquireError::Closed): the session was shut down.
     /// * [`Backend`](AcquireError::Backend): Redis was unreachable for the whole wait, or refused the call.
     ///

@@ -169,7 +169,7 @@ impl QuorumReleased {
     }
 }
 
-/// No majority of the servers has confirmed the release.
+/// No majority of the servers has replied that it released the lock.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum QuorumReleaseError {
@@ -186,7 +186,7 @@ pub enum QuorumReleaseError {
     Unknown {
         /// The lock.
         name: Name,
-        /// How many servers confirmed the release.
+        /// How many servers replied that they released it.
         released: usize,
         /// The result at each server, in the order of the sessions.
         nodes: Vec<NodeRelease>,

@@ -105,7 +105,7 @@ impl Mutex {
     /// * [`TimedOut`](AcquireError::TimedOut): the lock was busy for the whole wait. The error names the holder.
     /// * [`Saturated`](AcquireError::Saturated): too many others are waiting ([`LockOptions::max_waiters`]).
     /// * [`ValidityTooShort`](AcquireError::ValidityTooShort), [`NotReplicated`](AcquireError::NotReplicated): the lock
-    ///   was granted too late, or too few replicas confirmed it. It was released again.
+    ///   was granted too late, or too few replicas acknowledged it. It was released again.
     /// * [`Closed`](AcquireError::Closed): the session was shut down.
     /// * [`Backend`](AcquireError::Backend): Redis was unreachable for the whole wait, or refused the call.
     ///

@@ -99,7 +99,7 @@ pub enum AcquireError {
         /// The rest of the lease.
         remaining: Duration,
     },
-    /// The lock was granted, but too few replicas confirmed it in time
+    /// The lock was granted, but too few replicas acknowledged it in time
     /// ([`LockOptions::wait_replicas`](crate::LockOptions::wait_replicas) or a
     /// [`quarantine`](crate::SessionBuilder::quarantine)), so it was released again.
     #[error(
@@ -108,9 +108,9 @@ pub enum AcquireError {
     NotReplicated {
         /// The lock.
         name: Name,
-        /// How many replicas had to confirm it.
+        /// How many replicas had to acknowledge it.
         wanted: u32,
-        /// How many confirmed it.
+        /// How many acknowledged it.
         acknowledged: u64,
     },
     /// The lock seems free, but Redis may have forgotten a holder that still relies on it. Only a session with a

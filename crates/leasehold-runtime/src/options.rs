@@ -187,7 +187,7 @@ impl LockOptions {
         self
     }
 
-    /// Hands out the guard only after `count` replicas have confirmed the grant. Default: 0.
+    /// Hands out the guard only after `count` replicas have acknowledged the grant. Default: 0.
     ///
     /// Redis replicates after it has replied. So a failover can forget a grant, and somebody else can acquire the lock
     /// while the first holder still works. Waiting for a majority of the replicas closes most of that gap, because
@@ -196,9 +196,9 @@ impl LockOptions {
     /// protects your data in every case. To rule out a second holder, use a
     /// [`quarantine`](crate::SessionBuilder::quarantine) instead.
     ///
-    /// The confirmation costs two further round trips and may take up to `within` (100 ms if it is `None`; allowed are
-    /// 1 ms to half the lease), beyond `max_wait` if necessary. Locks acquired at the same time share it. If too few
-    /// replicas confirm, the lock is released and the error is
+    /// Waiting for them costs two further round trips and may take up to `within` (100 ms if it is `None`; allowed are
+    /// 1 ms to half the lease), beyond `max_wait` if necessary. Locks acquired at the same time share the wait. If too
+    /// few replicas acknowledge the grant, the lock is released and the error is
     /// [`AcquireError::NotReplicated`](crate::AcquireError::NotReplicated). The Redis user needs `+wait`.
     /// Each combination of `count` and `within` keeps one more connection to each master open.
     pub fn wait_replicas(mut self, count: u32, within: impl Into<Option<Duration>>) -> Self {

@@ -19,15 +19,15 @@ pub enum UpgradeError {
     /// The lock had been lost, or Redis did not reply until its lease had ended. You hold nothing.
     #[error(transparent)]
     Lost(Lost),
-    /// Too few replicas confirmed the writer ([`LockOptions::wait_replicas`](crate::LockOptions::wait_replicas)). You
-    /// still read, without a gap.
+    /// Too few replicas acknowledged the writer ([`LockOptions::wait_replicas`](crate::LockOptions::wait_replicas)).
+    /// You still read, without a gap.
     #[error(
         "\"{}\" was not upgraded: {acknowledged} of {wanted} replicas confirmed it", .guard.name()
     )]
     NotReplicated {
         /// The guard of the reader.
         guard: ReadGuard,
-        /// How many replicas had to confirm it.
+        /// How many replicas had to acknowledge it.
         wanted: u32,
         /// How many did.
         acknowledged: u64,

@@ -151,7 +151,7 @@ impl RwLock {
     /// * [`Refused`](UpgradeError::Refused): others hold the lock, too.
     /// * [`Foreign`](UpgradeError::Foreign): the guard belongs to another lock or another session.
     /// * [`Lost`](UpgradeError::Lost): the lock had been lost, or Redis did not reply until its lease had ended.
-    /// * [`NotReplicated`](UpgradeError::NotReplicated): too few replicas confirmed the writer.
+    /// * [`NotReplicated`](UpgradeError::NotReplicated): too few replicas acknowledged the writer.
     /// * [`Backend`](UpgradeError::Backend): Redis was unreachable, refused the call, or is in quarantine.
     ///
     /// # Cancel safety

@@ -150,7 +150,7 @@ impl Semaphore {
     /// * [`TimedOut`](AcquireError::TimedOut): no permit was free for the whole wait. The error names a holder.
     /// * [`Saturated`](AcquireError::Saturated): too many others are waiting ([`LockOptions::max_waiters`]).
     /// * [`ValidityTooShort`](AcquireError::ValidityTooShort), [`NotReplicated`](AcquireError::NotReplicated): the
-    ///   permit was granted too late, or too few replicas confirmed it. It was released again.
+    ///   permit was granted too late, or too few replicas acknowledged it. It was released again.
     /// * [`Closed`](AcquireError::Closed): the session was shut down.
     /// * [`Backend`](AcquireError::Backend): Redis was unreachable for the whole wait, or refused the call.
     ///

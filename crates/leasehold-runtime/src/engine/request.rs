@@ -86,7 +86,7 @@ impl<M: Mode> Request<M> {
     /// * [`Saturated`](AcquireError::Saturated): the queue is full (`max_waiters`).
     /// * [`TooManyEntries`](AcquireError::TooManyEntries): the owner has acquired it 64 times without releasing it.
     /// * [`ValidityTooShort`](AcquireError::ValidityTooShort), [`NotReplicated`](AcquireError::NotReplicated): it was
-    ///   granted, but too late, or too few replicas confirmed it. It was released again.
+    ///   granted, but too late, or too few replicas acknowledged it. It was released again.
     /// * [`Closed`](AcquireError::Closed): the session was shut down.
     /// * [`Backend`](AcquireError::Backend): Redis was unreachable for the whole wait, or refused the call.
     ///

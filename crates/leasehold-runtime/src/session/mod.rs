@@ -54,7 +54,7 @@ impl Session {
     /// Opens a session, runs `work` with it, and shuts it down again, whether the work succeeds, fails or panics. So no
     /// lock stays held after the process has ended. For a session with options, use [`SessionBuilder::run`].
     ///
-    /// The shutdown takes at most 5 seconds. Locks whose release Redis has not confirmed by then are free when their
+    /// The shutdown takes at most 5 seconds. Locks whose release Redis has not answered by then are free when their
     /// leases end. `run` does not report them. To learn how many there are, end `work` with
     /// [`session.shutdown(…)`](Self::shutdown): it returns a [`ShutdownError`], and the second shutdown does nothing.
     ///
@@ -149,7 +149,7 @@ impl Session {
     /// polling their futures, or drop them first.
     ///
     /// # Errors
-    /// [`ShutdownError`] if some releases were not confirmed in time, or such work has not stopped. Those
+    /// [`ShutdownError`] if some releases got no reply in time, or such work has not stopped. Those
     /// locks are free when their leases end.
     ///
     /// # Cancel safety
@@ -222,7 +222,7 @@ impl fmt::Debug for Session {
 pub struct Statistics {
     /// Locks held now.
     pub held: usize,
-    /// Acquisitions that wait for a lock, hold one, or have ended without a confirmation from Redis.
+    /// Acquisitions that wait for a lock, hold one, or have ended without a reply from Redis.
     pub tracked: usize,
     /// Calls that asked Redis about waiters.
     pub checks: u64,
