@@ -50,7 +50,10 @@ pub(crate) async fn run(connection: &Connection, doctor: Doctor) -> Result<u8, F
 /// No session opens on a server that lacks a feature, but that is a finding too.
 fn unfit_server(failure: &Failure) -> Option<Row> {
     let cause = failure.cause.as_ref().filter(|it| it.kind() == BackendErrorKind::Unsupported)?;
-    Some(Row { severity: "problem".into(), subject: "server".into(), text: cause.to_string() })
+    // The message begins with its kind, which the subject replaces.
+    let text = cause.to_string();
+    let why = text.strip_prefix(&format!("{}: ", cause.kind())).unwrap_or(&text);
+    Some(Row { severity: "problem".into(), subject: "server".into(), text: why.into() })
 }
 
 impl From<Finding> for Row {

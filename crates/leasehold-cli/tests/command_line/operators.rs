@@ -208,6 +208,7 @@ fn doctor_judges_the_server() {
     let old = leasehold_tests::rig::server_without(&["ZMSCORE"]);
     let (code, out, said) = ended(&old, &["doctor"]);
     assert!(code == 1 && out.contains("6.2 or newer"), "{code} {out} {said}");
+    assert!(!out.contains("lacks a feature"), "the finding repeats the kind of the error: {out}");
 }
 
 #[test]
