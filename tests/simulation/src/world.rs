@@ -160,7 +160,8 @@ impl World {
             let data = self.deciding_servers().iter().flat_map(Server::snapshot).collect();
             Stored::new(self.primitive, self.lock_state(), &data)
         };
-        self.names.lock().remember(&self.lock_state());
+        let lock = self.lock_state();
+        self.names.lock().remember(&lock);
         let before = stored();
         self.checker.upset_begins();
         change();

@@ -2,6 +2,7 @@
 //! `upset.rs` adds the excuses of faults that change the data.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -12,6 +13,9 @@ use crate::lock_state::Entry;
 /// How long calls may go on failing after an outage: one that was sent at its end may time out after 2 s, and the pause
 /// before the next copy lasts up to 1 s.
 const RECOVERY: Duration = Duration::from_secs(3);
+
+/// How long a session tries at least to undo a request.
+const LEAST_CLEANUP: Duration = Duration::from_secs(2);
 
 /// How long a waiter may stay behind after an outage. It keeps its place for 10 s, and a grant that it does not claim
 /// lasts 2 s.
@@ -38,8 +42,8 @@ pub(super) struct Excuses {
     /// When each request began.
     began: BTreeMap<String, Instant>,
     outages: Ends,
-    /// The beginning of the last period in which some connection was always silent, and who was silent until when.
-    silence: Option<(Instant, Ends)>,
+    /// The last period in which some connection of a process was always silent. `None` stands for all processes.
+    silences: BTreeMap<Option<String>, Range<Instant>>,
     /// Requests that began before these times may reach a server that doesn't know that they have ended.
     cut_off: Ends,
     /// Until this time waiters may be removed from the queue and come back.
@@ -62,8 +66,8 @@ pub(super) struct Excuses {
     pub(super) forgotten: BTreeSet<String>,
     /// The ids, and where they are known the labels, of acquisitions whose end the server has forgotten.
     pub(super) revived: BTreeSet<String>,
-    /// Requests whose holds or places last longer than their sessions think.
-    pub(super) prolonged: BTreeSet<String>,
+    /// Requests whose holds or places last longer than their sessions think: by how much, and when that last grew.
+    pub(super) prolonged: BTreeMap<String, (Duration, Instant)>,
     /// Requests whose tasks may stop being polled.
     pub(super) stalling: BTreeSet<String>,
 }
@@ -84,12 +88,6 @@ impl Ends {
             Reach::Client(process) => self.clients.entry(process.to_owned()).or_default(),
         };
         *known = Some(end).max(*known);
-    }
-
-    fn all(&self) -> impl Iterator<Item = (Reach<'_>, Instant)> {
-        let clients = self.clients.iter().map(|(process, end)| (Reach::Client(process), *end));
-        let all = [(Reach::Everybody, self.everybody), (Reach::Calls, self.calls)];
-        all.into_iter().chain(clients).filter_map(|(reach, end)| Some((reach, end?)))
     }
 
     fn of_holds(&self, label: &str) -> Option<Instant> {
@@ -117,6 +115,13 @@ impl Excuses {
     /// Whether an outage may have kept a hold of this request from being renewed since this time.
     pub(super) fn holds_hit(&self, label: &str, since: Instant) -> bool {
         self.outages.of_holds(label).is_some_and(|end| since < end + RECOVERY)
+    }
+
+    /// Whether an outage may have kept the session from undoing a request that gave up at this time. It may have given up
+    /// during a long one. After a short one, it has to catch up.
+    pub(super) fn cleanup_hit(&self, label: &str, at: Instant) -> bool {
+        let was_long = |end: Instant| end + self.suspended_since(at) > at + LEAST_CLEANUP;
+        self.calls_hit(label, Instant::now()) || self.outages.of_calls(label).is_some_and(was_long)
     }
 
     /// Whether a late call may bring back this acquisition, or its end may never reach the server.
@@ -194,17 +199,23 @@ impl Checker {
         let now = Instant::now();
         self.outage(reach, now + span);
         let excuses = &mut self.state.lock().excuses;
-        let goes_on = |(_, silent): &(_, Ends)| silent.all().any(|(_, end)| end >= now);
-        let (start, mut silent) =
-            excuses.silence.take().filter(goes_on).unwrap_or((now, Ends::default()));
-        silent.extend(reach, now + span);
-        for (reach, end) in silent.all() {
-            let length = end - start + excuses.suspended_since(start);
+        let own = if let Reach::Client(process) = reach { Some(process.to_owned()) } else { None };
+        let mut silences = std::mem::take(&mut excuses.silences);
+        silences.retain(|_, silence| silence.end >= now);
+        let start = silences.get(&None).map_or(now, |silence| silence.start);
+        silences.entry(own.clone()).or_insert(start..now);
+        for (process, silence) in silences.iter_mut().filter(|(it, _)| own.is_none() || **it == own)
+        {
+            silence.end = silence.end.max(now + span);
+            let length = silence.end - silence.start + excuses.suspended_since(silence.start);
             if length + Duration::from_secs(1) > LONGEST_LEASE {
-                excuses.cut_off.extend(reach, end);
+                excuses.cut_off.extend(
+                    process.as_deref().map_or(Reach::Everybody, Reach::Client),
+                    silence.end,
+                );
             }
         }
-        excuses.silence = Some((start, silent));
+        excuses.silences = silences;
     }
 
     /// A suspend of the clients' machine counts towards leases, so it excuses no overlap of guards: only the same as a

@@ -26,7 +26,7 @@ impl Checker {
         // Only its own faults keep a waiter from checking, or leave its place behind.
         let is_excused = excuses.calls_hit_within(AFTERMATH, label, now)
             || excuses.may_return(label, Some(waiter))
-            || excuses.prolonged.contains(label)
+            || excuses.prolonged.get(label).is_some_and(|(by, at)| now < *at + *by + AFTERMATH)
             || excuses.stalling.contains(label);
         let since = idle.take().filter(|(id, _)| *id == waiter.id).map_or(now, |(_, since)| since);
         *idle = (stuck.is_some() && !is_excused).then(|| (waiter.id.clone(), since));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Checker, State};
-use crate::lock_state::LockState;
+use crate::lock_state::{Entry, LockState};
 use crate::promises::Promise;
 use crate::server::View;
 
@@ -17,8 +17,8 @@ const CLEANUP: Duration = Duration::from_millis(200);
 pub(super) struct Leftovers {
     /// The requests that have given up within the time for a cleanup, and when they did. The oldest is first.
     recent: VecDeque<(String, Instant)>,
-    /// Those that were undone in time. A late call may still bring them back.
-    undone: BTreeMap<String, Instant>,
+    /// The earlier ones. An outage may have delayed their cleanup, and a late call may bring them back.
+    earlier: BTreeMap<String, Instant>,
     /// The labels of all requests that have reached the server.
     seen: BTreeSet<String>,
 }
@@ -31,25 +31,37 @@ impl Checker {
 
     /// Checks that such a request soon neither holds nor waits, even if its cancellation has overtaken it (I9).
     pub(super) fn check_given_up(&self, lock: &LockState) {
-        let State { leftovers: Leftovers { recent, undone, seen }, excuses, .. } =
+        let State { leftovers: Leftovers { recent, earlier, seen }, excuses, .. } =
             &mut *self.state.lock();
-        let labels = || lock.entries().map(|(label, _)| label);
-        for label in labels() {
+        for (label, _) in lock.entries() {
             if !seen.contains(label) {
                 seen.insert(label.clone());
             }
         }
-        let overdue = recent.iter().take_while(|(_, at)| at.elapsed() > CLEANUP).count();
-        let returned: Vec<_> = labels().filter_map(|label| undone.remove_entry(label)).collect();
-        for (label, at) in recent.drain(..overdue).chain(returned) {
-            let entry = lock.entries().find(|(other, _)| *other == label).map(|(_, entry)| entry);
-            let is_left = entry.is_some();
-            self.case(Promise::Cleanup)
-                .excused_if(excuses.calls_hit(&label, at) || excuses.may_return(&label, entry))
-                .fails_if(is_left, format_args!("{label} is still at the server after it gave up"));
-            if !is_left {
-                undone.insert(label, at);
+        let is_excused = |label: &str, at, entry: Option<&Entry>| {
+            excuses.cleanup_hit(label, at) || excuses.may_return(label, entry)
+        };
+        let judge = |label: &str, at, entry: Option<&Entry>| {
+            self.case(Promise::Cleanup).excused_if(is_excused(label, at, entry)).fails_if(
+                entry.is_some(),
+                format_args!("{label} is still at the server after it gave up"),
+            );
+        };
+        for (label, entry) in lock.entries() {
+            // An excuse was counted when the time for the cleanup was over, and does not count at every change.
+            if let Some(at) = earlier.get(label).filter(|at| !is_excused(label, **at, Some(entry)))
+            {
+                judge(label, *at, Some(entry));
             }
+        }
+        let overdue = recent.iter().take_while(|(_, at)| at.elapsed() > CLEANUP).count();
+        for (label, at) in recent.drain(..overdue) {
+            judge(
+                &label,
+                at,
+                lock.entries().find(|(other, _)| *other == label).map(|(_, entry)| entry),
+            );
+            earlier.insert(label, at);
         }
     }
 
@@ -62,8 +74,10 @@ impl Checker {
         let mut all: BTreeMap<_, _> = leftovers.seen.iter().map(|label| (label, None)).collect();
         all.extend(left.map(|(label, entry)| (label, Some(entry))));
         for (label, entry) in all {
+            let ends_within = |by| entry.is_none_or(|entry| entry.left <= by);
             self.case(Promise::Shutdown)
-                .excused_if(excuses.is_dead(label) || excuses.prolonged.contains(label))
+                .excused_if(excuses.is_dead(label))
+                .excused_if(excuses.prolonged.get(label).is_some_and(|(by, _)| ends_within(*by)))
                 .excused_if(excuses.may_return(label, entry))
                 .fails_if(
                     entry.is_some(),

@@ -3,9 +3,11 @@
 //! after, and excuses only the holds, waiters, tokens, numbers and ticks that differ.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_runtime::simulation::mark;
 use leasehold_testing::{Bytes, Snapshot, Value};
+use tokio::time::Instant;
 
 use super::{Checker, State};
 use crate::lock_state::{Entry, LOCK, LOCKS, LockState};
@@ -118,15 +120,21 @@ impl State {
         let is_lost =
             |(id, left): &(&String, &f64)| after.marks.get(*id).is_none_or(|it| it < left);
         self.excuses.revived.extend(before.marks.iter().filter(is_lost).map(|(id, _)| id.clone()));
+        // The members of a multi-lock have the same label.
+        let mut prolonged = BTreeMap::new();
         for (label, entry) in after.lock.entries() {
             let is_same = |(known, it): &&(String, Entry)| it.id == entry.id && known == label;
             match before.lock.entries().find(is_same) {
                 None => self.excuses.revived.extend([label.clone(), entry.id.clone()]),
                 Some((_, known)) if known.left < entry.left => {
-                    self.excuses.prolonged.insert(label.clone());
+                    prolonged.insert(label, entry.left - known.left);
                 }
                 Some(_) => {}
             }
+        }
+        for (label, by) in prolonged {
+            let earlier = self.excuses.prolonged.get(label).map_or(Duration::ZERO, |(by, _)| *by);
+            self.excuses.prolonged.insert(label.clone(), (earlier + by, Instant::now()));
         }
     }
 }

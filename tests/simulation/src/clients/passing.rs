@@ -64,10 +64,10 @@ impl Client {
         let request = Request { is_fixed, waits_for_replicas, ..self.draw_request() };
         let world = self.world.clone();
         let guard = tokio::select! {
-                    biased;
-                    guard = self.acquire(&request, "the lock with other tasks", lock) => guard,
-        never = watch_waiting_task(&world, &request.label), if !request.stalls => match never {},
-                };
+            biased;
+            guard = self.acquire(&request, "the lock with other tasks", lock) => guard,
+            never = watch_waiting_task(&world, &request.label), if !request.stalls => match never {},
+        };
         let Some(guard) = guard.map(Arc::new) else { return };
         let owner = request.label;
         log!(self.world, "{owner}: holds {guard:?}");
