@@ -26,8 +26,8 @@ pub enum ConnectError {
          (rediss:// needs the feature tokio-rustls-comp; `parse::<Server>()` names the cause)"
     )]
     Url,
-    /// TLS needs a crypto provider, and this process has installed none. Install one before the first session, for
-    /// example with `rustls::crypto::ring::default_provider().install_default()`.
+    /// TLS needs a crypto provider, and this process has none. Turn on one of the features `aws_lc_rs` and `ring` of
+    /// rustls, or call its `CryptoProvider::install_default` before the first session.
     #[error("no crypto provider for TLS is installed in this process (rustls: install_default)")]
     NoCryptoProvider,
     /// This was not called from a task of a tokio runtime.

@@ -84,10 +84,9 @@ impl Session {
     /// Options for a session with the server at this address: `redis://user:password@host:port/db`, `rediss://…` for
     /// TLS, or `redis+unix:///path?db=0&user=…&pass=…` for a Unix socket.
     ///
-    /// TLS needs the feature `tokio-rustls-comp`, and a crypto provider that the process installs first, for example
-    /// with `rustls::crypto::ring::default_provider().install_default()`. The server's certificate has to be valid for
-    /// the host of the address, and signed by an authority that the system trusts (or Mozilla, with the feature
-    /// `tls-rustls-webpki-roots`). For certificates of your own, pass a [`Server`] that has them:
+    /// TLS needs the feature `tokio-rustls-comp`, and [a crypto provider](ConnectError::NoCryptoProvider). The server's
+    /// certificate has to be valid for the host of the address, and signed by an authority that the system trusts (or
+    /// Mozilla, with the feature `tls-rustls-webpki-roots`). For certificates of your own, pass a [`Server`] that has them:
     ///
     /// ```text
     /// let certificates = redis::TlsCertificates { client_tls: None, root_cert: Some(ca_pem) };
