@@ -48,9 +48,14 @@ impl Commands<'_> {
 
 /// Only an acquire reports a quarantine.
 async fn quarantine_left(locks: &mut Locks) -> Result<String> {
-    let left = match locks.semaphore()?.try_acquire().await {
-        Err(AcquireError::Quarantined { retry_after, .. }) => retry_after,
-        permit => permit?.ok_or("no permit is free")?.release().await.map(|()| Duration::ZERO)?,
+    let left = loop {
+        match locks.semaphore()?.try_acquire().await {
+            Err(AcquireError::Quarantined { retry_after, .. }) => break retry_after,
+            Err(error) => return Err(error.into()),
+            Ok(Some(permit)) => break permit.release().await.map(|()| Duration::ZERO)?,
+            // The permits that the gate has refused earlier are released in the background.
+            Ok(None) => tokio::time::sleep(Duration::from_millis(10)).await,
+        }
     };
     Ok(left.as_millis().div_ceil(MINUTE.as_millis()).to_string())
 }
