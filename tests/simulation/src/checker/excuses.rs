@@ -124,6 +124,14 @@ impl Excuses {
         self.calls_hit(label, Instant::now()) || self.outages.of_calls(label).is_some_and(was_long)
     }
 
+    /// Whether this hold or place may remain because the clock was set back. During an outage, a session gives up ending
+    /// it when it should have expired.
+    pub(super) fn may_outlast(&self, label: &str, entry: Option<&Entry>) -> bool {
+        let ends_within = |(by, _): &(Duration, _)| entry.is_none_or(|entry| entry.left <= *by);
+        self.prolonged.get(label).is_some_and(ends_within)
+            && self.began(label).is_some_and(|began| self.calls_hit(label, began))
+    }
+
     /// Whether a late call may bring back this acquisition, or its end may never reach the server.
     pub(super) fn may_return(&self, label: &str, entry: Option<&Entry>) -> bool {
         let was_cut_off = |end| self.began(label).is_some_and(|began| began <= end);

@@ -39,7 +39,9 @@ impl Checker {
             }
         }
         let is_excused = |label: &str, at, entry: Option<&Entry>| {
-            excuses.cleanup_hit(label, at) || excuses.may_return(label, entry)
+            excuses.cleanup_hit(label, at)
+                || excuses.may_outlast(label, entry)
+                || excuses.may_return(label, entry)
         };
         let judge = |label: &str, at, entry: Option<&Entry>| {
             self.case(Promise::Cleanup).excused_if(is_excused(label, at, entry)).fails_if(
@@ -74,10 +76,9 @@ impl Checker {
         let mut all: BTreeMap<_, _> = leftovers.seen.iter().map(|label| (label, None)).collect();
         all.extend(left.map(|(label, entry)| (label, Some(entry))));
         for (label, entry) in all {
-            let ends_within = |by| entry.is_none_or(|entry| entry.left <= by);
             self.case(Promise::Shutdown)
                 .excused_if(excuses.is_dead(label))
-                .excused_if(excuses.prolonged.get(label).is_some_and(|(by, _)| ends_within(*by)))
+                .excused_if(excuses.may_outlast(label, entry))
                 .excused_if(excuses.may_return(label, entry))
                 .fails_if(
                     entry.is_some(),
