@@ -112,6 +112,10 @@ impl Excuses {
         self.is_dead(label) || self.outages.of_calls(label).is_some_and(|end| since < end + span)
     }
 
+    pub(super) fn was_ever_hit(&self, label: &str) -> bool {
+        self.outages.of_calls(label).is_some()
+    }
+
     /// Whether an outage may have kept a hold of this request from being renewed since this time.
     pub(super) fn holds_hit(&self, label: &str, since: Instant) -> bool {
         self.outages.of_holds(label).is_some_and(|end| since < end + RECOVERY)

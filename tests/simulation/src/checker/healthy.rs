@@ -65,10 +65,14 @@ impl Checker {
 
     /// Checks a release that began at `since`.
     pub(super) fn release_ended(&self, label: &str, since: Instant, error: Option<&ReleaseError>) {
+        let excuses = &self.state.lock().excuses;
         let failure = error.filter(|error| !matches!(error, ReleaseError::Lost(_)));
         let problem = |error| format!("the release of {label} fails on a healthy server: {error}");
+        // I7: the first copy finds that an outage has broken its connection, however long ago, and the second finds no hold.
+        let may_be_unknown = excuses.forgotten.contains(label) && excuses.was_ever_hit(label);
         self.case(Promise::ReleasesWork)
-            .excused_if(self.calls_hit(label, since))
+            .excused_if(excuses.calls_hit(label, since))
+            .excused_if(may_be_unknown && matches!(error, Some(ReleaseError::Unknown { .. })))
             .fails_with(failure.map(problem));
     }
 }

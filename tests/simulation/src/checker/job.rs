@@ -1,7 +1,7 @@
 //! A tick of a job has one first run, and no run follows one that was completed.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use leasehold_leader::Tick;
 use leasehold_runtime::simulation::mark;
@@ -14,9 +14,9 @@ use crate::primitive::Primitive;
 use crate::promises::Promise;
 use crate::server::View;
 
-/// The last run of each tick that was begun.
+/// The last run of each tick that was begun, by its time in milliseconds.
 #[derive(Debug, Default)]
-pub(super) struct Ticks(BTreeMap<SystemTime, Run>);
+pub(super) struct Ticks(BTreeMap<u128, Run>);
 
 #[derive(Debug)]
 struct Run {
@@ -44,6 +44,8 @@ impl Latch {
         match data.fields(key).next().map(|_| field(data, key, "left")) {
             None => Self::Lost,
             Some(0) => Self::Open,
+            // I15: without its ids, a closed latch counts as not armed.
+            Some(_) if data.members(&[key, b":ids"].concat()).next().is_none() => Self::Lost,
             Some(_) => Self::Armed,
         }
     }
@@ -62,25 +64,31 @@ impl Ticks {
         }
     }
 
-    pub(super) fn upset(&mut self, data: &View<'_>) {
-        for run in self.0.values_mut() {
-            if Latch::read(data, &run.key) < run.latch.min(Latch::Open) {
+    /// A latch lasts for a minute after its last change. So it may expire before its tick comes again, if the clock was set
+    /// back by more than that.
+    pub(super) fn upset(&mut self, data: &View<'_>, now_ms: u128) {
+        for (tick_ms, run) in &mut self.0 {
+            if Latch::read(data, &run.key) < run.latch.min(Latch::Open)
+                || *tick_ms > now_ms + 60_000
+            {
                 run.latch = Latch::Lost;
             }
         }
     }
 }
 
+fn time_ms(tick: &Tick) -> u128 {
+    tick.time().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis()
+}
+
 impl Checker {
     /// Checks a run that begins. A completed run may be repeated only if the server has lost its latch, or if a fault has
     /// kept its process from opening the latch in time.
     pub(crate) fn tick_begun(&self, label: &str, tick: &Tick, data: &View<'_>) {
-        let since_epoch = tick.time().duration_since(SystemTime::UNIX_EPOCH);
-        let name = format!("{LOCK}@{}", since_epoch.unwrap_or(Duration::ZERO).as_millis());
-        let key = Primitive::Latch.key(&name).into_bytes();
+        let key = Primitive::Latch.key(&format!("{LOCK}@{}", time_ms(tick))).into_bytes();
         let run = Run { latch: Latch::read(data, &key), key, completed: None };
         let State { ticks, excuses, .. } = &mut *self.state.lock();
-        let last = ticks.0.insert(tick.time(), run);
+        let last = ticks.0.insert(time_ms(tick), run);
         let latch = last.as_ref().map(|last| last.latch);
         let is_split = excuses.began(label).is_some_and(|began| excuses.had_two_primaries(began));
         let is_unknown = latch == Some(Latch::Lost) || is_split;
@@ -112,7 +120,7 @@ impl Checker {
     }
 
     pub(crate) fn tick_completed(&self, label: &str, tick: &Tick) {
-        if let Some(run) = self.state.lock().ticks.0.get_mut(&tick.time()) {
+        if let Some(run) = self.state.lock().ticks.0.get_mut(&time_ms(tick)) {
             run.completed = Some((label.to_owned(), Instant::now()));
         }
     }

@@ -116,10 +116,7 @@ impl State {
         // A hold that was taken away may overlap with the next one, because its client learns of the end later.
         let taken = before.holds.iter().filter(|(_, hold)| lock.taken_away.contains(&hold.id));
         self.excuses.forgotten.extend(taken.map(|(label, _)| label.clone()));
-        // A late call may bring back a hold that the server has lost. Then its release cannot notice the loss.
-        self.vanished.retain(|id, label| {
-            lock.holds.iter().all(|(other, hold)| other != label && hold.id != *id)
-        });
+        self.note_holds(&lock);
         let is_new =
             |(_, hold): &&(String, Entry)| before.holds.iter().all(|(_, it)| it.id != hold.id);
         for (label, hold) in lock.holds.iter().filter(is_new) {

@@ -19,6 +19,16 @@ pub(crate) struct BeforeRelease {
     pub(crate) since: Instant,
 }
 
+impl State {
+    /// A late call or a step of the clock may bring back a hold that the server has lost. Then its release cannot notice
+    /// the loss.
+    pub(super) fn note_holds(&mut self, lock: &LockState) {
+        self.vanished.retain(|id, label| {
+            lock.holds.iter().all(|(other, hold)| other != label && hold.id != *id)
+        });
+    }
+}
+
 impl Checker {
     /// An owner was detached. From now on any process may adopt its holds.
     pub(crate) fn detached(&self, owner: &Owner) {

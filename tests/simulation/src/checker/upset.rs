@@ -65,7 +65,8 @@ impl Checker {
         if after.lock.now_ms < before.lock.now_ms {
             state.tokens.clock_set_back(before.lock.now_ms);
         }
-        state.ticks.upset(data);
+        state.note_holds(&after.lock);
+        state.ticks.upset(data, after.lock.now_ms);
         if (&before.numbers, before.lock.limit) != (&after.numbers, after.lock.limit) {
             state.numbers.lost();
         }
