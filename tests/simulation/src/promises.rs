@@ -55,6 +55,7 @@ promises! {
     Cleanup, 15_000: "a request that has given up is undone",
     Shutdown, 45_000: "a shutdown leaves nothing behind",
     Quarantine, 5_600: "only a new history begins a quarantine",
+    Gate, 3_000: "no guard is handed out during a quarantine",
     FullServer, 380: "a full server refuses new locks",
     FixedLease, 290: "a fixed lease counts from the guard",
     CoolDown, 270: "a cool-down counts from the guard",

@@ -60,6 +60,7 @@ impl Checker {
         self.state.lock().holds.grants = grants.clone();
         self.check_together(grants);
         self.check_token(grant);
+        self.check_gate(&grant.label);
     }
 
     /// Checks that these holds may overlap. The limit of a semaphore may have changed since some of them were granted,

@@ -29,6 +29,8 @@ pub(super) struct Quarantine {
     changed: BTreeSet<String>,
     /// Until this time a marker was too young.
     until: Option<Instant>,
+    /// The last time when a marker was old enough.
+    was_over: Option<Instant>,
 }
 
 impl Quarantine {
@@ -74,7 +76,7 @@ impl Checker {
 
     /// Checks the marker of a server after a command has changed its data.
     pub(crate) fn check_marker(&self, host: String, data: &View<'_>, time: Duration) {
-        let Quarantine { length: Some(length), markers, changed, until, .. } =
+        let Quarantine { length: Some(length), markers, changed, until, was_over, .. } =
             &mut self.state.lock().quarantine
         else {
             return;
@@ -86,12 +88,26 @@ impl Checker {
             *until =
                 (*until).max(Some(Instant::now() + left * 102 / 100 + Duration::from_millis(5)));
         }
+        if since_us > 0 && age >= Some(*length) {
+            *was_over = Some(Instant::now());
+        }
         // A promoted replica shows the marker of another server at first.
         if age.is_some_and(|age| age.is_zero()) && markers.insert((host.clone(), since_us)) {
             self.log.add(format_args!("{host} begins a marker at {since_us}"));
             self.case(Promise::Quarantine).fails_if(
                 !changed.remove(&host),
                 format_args!("{host} begins a quarantine although its history is the same"),
+            );
+        }
+    }
+
+    /// Checks a new guard. It must have passed the gate, whether or not a forgotten hold happens to be left.
+    pub(super) fn check_gate(&self, label: &str) {
+        let State { quarantine, excuses, .. } = &*self.state.lock();
+        if quarantine.length.is_some() {
+            self.case(Promise::Gate).fails_if(
+                quarantine.was_over < excuses.began(label),
+                format_args!("{label} gets a guard during a quarantine"),
             );
         }
     }
