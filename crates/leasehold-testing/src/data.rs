@@ -10,9 +10,13 @@ use crate::store::{Hash, SortedSet, Value};
 /// [`Snapshot`](crate::Snapshot).
 ///
 /// A key that does not exist is empty, and so is one that holds a value of another type.
-pub struct Data<'a>(pub(crate) MutexGuard<'a, Database>);
+pub struct Data<'a>(MutexGuard<'a, Database>);
 
-impl Data<'_> {
+impl<'a> Data<'a> {
+    pub(crate) fn new(database: MutexGuard<'a, Database>) -> Self {
+        Self(database)
+    }
+
     /// The keys without an expiry.
     pub fn lasting_keys(&self) -> impl Iterator<Item = &[u8]> {
         let lasting = self.0.store.live().filter(|(_, entry)| entry.expires_ms.is_none());

@@ -192,7 +192,7 @@ impl Server {
     /// As [`snapshot`](Self::snapshot), to be read in place.
     #[must_use]
     pub fn data(&mut self) -> Data<'_> {
-        Data(self.database.lock())
+        Data::new(self.database.lock())
     }
 
     /// Whether the data has changed since the last call: by a command, or because a key has expired.
