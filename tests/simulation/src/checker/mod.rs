@@ -117,8 +117,9 @@ impl State {
         let taken = before.holds.iter().filter(|(_, hold)| lock.taken_away.contains(&hold.id));
         self.excuses.forgotten.extend(taken.map(|(label, _)| label.clone()));
         self.note_holds(&lock);
-        let is_new =
-            |(_, hold): &&(String, Entry)| before.holds.iter().all(|(_, it)| it.id != hold.id);
+        let is_new = |(_, hold): &&(String, Entry)| {
+            !hold.is_cooling() && before.holds.iter().all(|(_, it)| it.id != hold.id)
+        };
         for (label, hold) in lock.holds.iter().filter(is_new) {
             let is_first = before.holds.iter().all(|(_, other)| other.owner != hold.owner);
             if is_first {
