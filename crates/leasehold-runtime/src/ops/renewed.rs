@@ -1,4 +1,4 @@
-//! What the reply to a renewal means, whoever has sent it: the worker, a guard, or an acquire.
+//! Reads the reply to a renewal. Its sender may be the worker, a guard, or an acquire.
 
 use std::time::Duration;
 
