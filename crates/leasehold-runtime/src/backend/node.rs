@@ -17,6 +17,7 @@ use super::endpoint::Endpoint;
 use super::failure::Failure;
 use super::liveness::Liveness;
 use super::script::{self, Step};
+use super::threads::has_other_threads;
 use crate::clock::{Moment, now, sleep_until};
 use crate::eager::eagerly;
 use crate::mutex::Mutex;
@@ -194,9 +195,10 @@ impl Node {
         time: Range<Moment>,
         mut step: impl Future<Output = Result<T, Failure>> + Unpin,
     ) -> Option<Result<T, Failure>> {
-        match timeout(time.end.since(time.start).min(OVERDUE), &mut step).await {
+        let (whole, looks_out) = (time.end.since(time.start), has_other_threads());
+        match timeout(if looks_out { whole.min(OVERDUE) } else { whole }, &mut step).await {
             Ok(ended) => Some(ended),
-            Err(_) if time.end.passed() => None,
+            Err(_) if !looks_out || time.end.passed() => None,
             Err(_) => Box::pin(self.overdue(line, sends, time.end, step)).await,
         }
     }

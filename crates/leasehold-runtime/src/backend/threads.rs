@@ -15,13 +15,14 @@ pub(super) struct Stint {
     worked: Duration,
 }
 
+/// Whether a thread of the calling runtime can be blocked while the caller runs.
+pub(super) fn has_other_threads() -> bool {
+    Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread
+}
+
 /// What the busy threads of the calling runtime are at. One that is in the same stint much later is blocked.
 pub(super) fn stints() -> Vec<Stint> {
-    let runtime = Handle::current();
-    if runtime.runtime_flavor() == RuntimeFlavor::CurrentThread {
-        return Vec::new();
-    }
-    let metrics = runtime.metrics();
+    let metrics = Handle::current().metrics();
     let stint = |thread| Stint {
         thread,
         parks: metrics.worker_park_unpark_count(thread),
