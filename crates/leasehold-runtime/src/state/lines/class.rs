@@ -3,9 +3,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Waiters give up in numbers if this many do within a [`PERIOD`].
-pub(super) const MANY: usize = 16;
-
 /// Calls are paced until nobody has given up, or has been refused, for this long.
 pub(super) const PERIOD: Duration = Duration::from_millis(250);
 
@@ -167,20 +164,20 @@ impl<L, T> Class<L, T> {
         pauses.then(|| self.pace = Pace::Paused).map(|()| PAUSE)
     }
 
-    /// A waiter has given up. Returns the same as [`refused`](Self::refused).
-    pub(super) fn gave_up(&mut self) -> Option<Duration> {
+    /// A waiter has given up. It is an overload if `many` do in a period. Returns the same as [`refused`](Self::refused).
+    pub(super) fn gave_up(&mut self, many: usize) -> Option<Duration> {
+        let begins = self.pace == Pace::Free && matches!(self.shares, Shares::Places(_));
+        if begins {
+            self.pace = Pace::Watched { gave_up: 0 };
+        }
         match &mut self.pace {
-            Pace::Free if matches!(self.shares, Shares::Places(_)) => {
-                self.pace = Pace::Watched { gave_up: 1 };
-                return Some(PERIOD);
-            }
-            Pace::Watched { gave_up } if *gave_up + 1 == MANY => {
-                self.pace = Pace::Overloaded { gave_up: MANY, credit: 0 };
+            Pace::Watched { gave_up } if *gave_up + 1 >= many => {
+                self.pace = Pace::Overloaded { gave_up: many, credit: 0 };
             }
             Pace::Watched { gave_up } | Pace::Overloaded { gave_up, .. } => *gave_up += 1,
             Pace::Free | Pace::Paused | Pace::Resumed { .. } => {}
         }
-        None
+        begins.then_some(PERIOD)
     }
 
     /// A pause or a period is over. Returns the same as [`refused`](Self::refused).

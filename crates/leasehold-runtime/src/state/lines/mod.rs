@@ -24,6 +24,9 @@ const AT_LEAST: usize = FOR_A_CONNECTION / 8;
 /// An answer is late if it takes this much longer than the fastest has. The server is slow, or busy with other sessions.
 const LATE: Duration = Duration::from_millis(25);
 
+/// Waiters give up in numbers if this many equal ones do within a period.
+const MANY: usize = 16;
+
 /// If a line has this many classes, further kinds of acquires share nothing. Each event looks at all of them.
 const MOST_CLASSES: usize = 16;
 
@@ -121,11 +124,13 @@ impl<L: PartialEq, T: Ord + Copy> Lines<L, T> {
 
     /// A waiter gives up. Returns the number of a place that nobody else may have, so that it can leave that too.
     pub(crate) fn leave(&mut self, waiter: &Item) -> Option<u64> {
+        // In a jam, a call is sent for the oldest waiter just before that gives up. So it has to be of use to the next.
+        let many = if self.most_unanswered == AT_LEAST { 1 } else { MANY };
         let (place, sleep) = self.change(&waiter.lock, |line| {
             let class = line.classes.get_mut(waiter.class)?;
             let (task, place) = class.leave(waiter.number)?;
             line.by_task.remove(&(task, waiter.number, waiter.class));
-            Some((place, class.gave_up()))
+            Some((place, class.gave_up(many)))
         })??;
         self.sleep(&waiter.lock, waiter.class, sleep);
         place
@@ -134,7 +139,7 @@ impl<L: PartialEq, T: Ord + Copy> Lines<L, T> {
     /// A waiter with a place of its own has given up.
     pub(crate) fn gave_up(&mut self, lock: &Lock, shares: Shares<L>) {
         let class = self.class_for(lock, shares);
-        self.pace(lock, class, Class::gave_up);
+        self.pace(lock, class, |class| class.gave_up(MANY));
     }
 
     /// An acquire that has sent its call itself was refused.

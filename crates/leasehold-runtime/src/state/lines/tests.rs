@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use self::Event::{Answer, Decide, GaveUp, Join, Leave, Refused, Release, Wake};
+use self::Event::{Answer, Decide, GaveUp, Jam, Join, Leave, Refused, Release, Wake};
 use super::Verdict::{Failed, Granted, Queued};
-use super::class::{FEW, MANY};
+use super::class::FEW;
 use super::{
-    AT_LEAST, FOR_A_CONNECTION, FOR_A_LOCK, Item, LATE, Lines, Lock, MOST_CLASSES, Shares, Step,
-    Verdict,
+    AT_LEAST, FOR_A_CONNECTION, FOR_A_LOCK, Item, LATE, Lines, Lock, MANY, MOST_CLASSES, Shares,
+    Step, Verdict,
 };
 
 const OWN: Shares<u8> = Shares::Nothing;
@@ -32,6 +32,8 @@ enum Event {
     /// Waiters with places of their own give up: how many, and what they share.
     GaveUp(usize, Shares<u8>),
     Refused(Shares<u8>),
+    /// So many answers are late that the bound of the connection is at its lowest.
+    Jam,
     /// All timers end.
     Wake,
 }
@@ -90,6 +92,7 @@ impl Rig {
                 (0..count).for_each(|_| self.lines.gave_up(&lock, shares.clone()))
             }
             Refused(shares) => self.lines.refused(&lock, shares),
+            Jam => (0..FOR_A_CONNECTION).for_each(|_| self.lines.took(LATE, true)),
             Wake => std::mem::take(&mut self.timers).iter().for_each(|it| self.lines.woke(it)),
         }
         while let Some(step) = self.lines.next_step() {
@@ -184,6 +187,13 @@ rules! {
         GaveUp(MANY - 1, WAIT) => "sleep 250ms", Wake => "",
         GaveUp(MANY - 1, WAIT) => "sleep 250ms",
         Join(20, WAIT, 1) => "w1 sends c1 … w20 sends c20";
+    in_a_jam_one_waiter_that_gives_up_in_the_line_is_an_overload:
+        Jam => "", GaveUp(1, WAIT) => "sleep 250ms",
+        Join(AT_LEAST + 3, WAIT, 1) => "w1 sends c1 … w32 sends c32",
+        Leave(33) => "",
+        Answer(1, Queued) => "place c33",
+        Leave(34) => "",
+        Decide(33) => "w35 gets c33";
     under_overload_the_oldest_waiter_gets_the_grant_of_one_of_a_few_places:
         OVERLOAD => "sleep 250ms",
         Join(20, WAIT, 1) => "place c1 … place c8",
@@ -290,6 +300,7 @@ fn any_event() -> impl Strategy<Value = Event> {
         3 => (0..4_usize).prop_map(Decide),
         1 => (1..=MANY, shares()).prop_map(|(count, shares)| GaveUp(count, shares)),
         1 => shares().prop_map(Refused),
+        1 => Just(Jam),
         1 => Just(Wake),
     ]
 }
@@ -303,7 +314,7 @@ impl Rig {
             Leave(nth) => waiting.nth(nth).map(Leave),
             Answer(nth, verdict) => self.unanswered.get(nth).map(|call| Answer(*call, verdict)),
             Decide(nth) => answered.nth(nth).copied().map(Decide),
-            Join(..) | Release(_) | GaveUp(..) | Refused(_) | Wake => Some(event),
+            Join(..) | Release(_) | GaveUp(..) | Refused(_) | Jam | Wake => Some(event),
         };
         event.into_iter().for_each(|event| drop(self.play(event)));
     }
