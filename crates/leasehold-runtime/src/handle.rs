@@ -84,7 +84,8 @@ pub(crate) struct Core {
     /// For the worker's calls, apart from renewals.
     calls: Turns,
     /// For cleanups, which keep their turns during the pauses between their calls.
-    cleanups: Turns,
+    cancels: Turns,
+    releases: Turns,
     clocks: Mutex<FxHashMap<Address, ServerClock>>,
     /// All but the floor, which is `highest_token`.
     terms: Terms,
@@ -140,7 +141,8 @@ impl Core {
             came_back: Notify::new(),
             counters: Counters::default(),
             calls: Turns::default(),
-            cleanups: Turns::default(),
+            cancels: Turns::default(),
+            releases: Turns::default(),
             clocks: Mutex::default(),
             highest_token: AtomicU64::new(0),
             reported_limits: Mutex::default(),
@@ -157,14 +159,15 @@ impl Core {
     }
 
     /// Waits until the worker may begin another cleanup at the server of this key. Without a limit, all of them would
-    /// keep calling a server that is down.
-    pub(crate) async fn cleanup_turn(&self, key: &[u8]) -> Turn {
-        self.cleanups.take(self.topology.master_of(key)).await
+    /// keep calling a server that is down. A release does not wait for the turns of waiters that have given up.
+    pub(crate) async fn cleanup_turn(&self, key: &[u8], cleanup: Cleanup) -> Turn {
+        let turns = if cleanup == Cleanup::Cancel { &self.cancels } else { &self.releases };
+        turns.take(self.topology.master_of(key)).await
     }
 
-    /// Whether another cleanup at the server of this key would have to wait for its turn.
+    /// Whether another cancellation at the server of this key would have to wait for its turn.
     pub(crate) fn cleanups_wait(&self, key: &[u8]) -> bool {
-        self.cleanups.are_taken(&self.topology.master_of(key))
+        self.cancels.are_taken(&self.topology.master_of(key))
     }
 
     /// Closes the session because its worker has died: nothing would be renewed, checked or cleaned up any more. What

@@ -171,12 +171,13 @@ impl Gathering {
     ) {
         let has_one_caller = calls.len() == 1;
         let batch = Batch::new(calls, self.may_group.load(Ordering::Relaxed));
-        let running = script::run_all(&mut connection, batch.commands());
+        let (sent, running) = (now(), script::run_all(&mut connection, batch.commands()));
         let replies = tokio::time::timeout(self.response_timeout, running).await;
         let replies = replies.unwrap_or_default();
         // The callers note their own replies, but behind a backlog all of them may have given up.
         if let Some(reply) = replies.last() {
             let at = now();
+            self.liveness.took(sent, at);
             self.liveness.ended(at, at, reply.as_ref().err());
         }
         let is_final = |reply: &Result<_, Failure>| !reply.as_ref().is_err_and(|it| it.transient);

@@ -13,6 +13,9 @@ use crate::clock::{AtomicMoment, Moment, now};
 use crate::error::BackendError;
 use crate::mutex::Mutex;
 
+/// A server is behind if calls take longer than this, and for as long afterwards.
+const BEHIND: Duration = Duration::from_millis(250);
+
 /// What has become of the latest calls to one server. Every call writes it, so only a failure takes a lock.
 pub(crate) struct Liveness {
     /// When the server last ran a call, or refused it for a reason that is no outage.
@@ -21,6 +24,8 @@ pub(crate) struct Liveness {
     asked: AtomicMoment,
     /// Since then, the server has refused a connection, or has said that it is out of service.
     refuses: AtomicBool,
+    /// Until when the server counts as [`BEHIND`].
+    behind: AtomicMoment,
     /// The latest error that may pass, other than a timeout, and when it came.
     failure: Mutex<Option<(Moment, BackendError)>>,
 }
@@ -41,6 +46,11 @@ impl Liveness {
         self.refuses.load(Ordering::Relaxed)
     }
 
+    /// Whether a call that is sent now would probably have no answer within [`BEHIND`].
+    pub(crate) fn is_behind(&self) -> bool {
+        !self.behind.get().passed()
+    }
+
     /// Why calls are being sent again, if that is the last thing that the server has said.
     pub(crate) fn last_failure(&self) -> Option<BackendError> {
         let failure = self.failure.lock();
@@ -50,6 +60,13 @@ impl Liveness {
     /// A call is sent.
     pub(super) fn asked(&self, at: Moment) {
         self.asked.lower_to(at);
+    }
+
+    /// Calls that travelled together have been answered at `at`.
+    pub(super) fn took(&self, asked: Moment, at: Moment) {
+        if at.since(asked) > BEHIND {
+            self.behind.set(at.plus(BEHIND));
+        }
     }
 
     /// A call has ended at `at`, with a reply or with this failure.
@@ -90,6 +107,7 @@ impl Livenesses {
         let liveness = Arc::new(Liveness {
             answered: AtomicMoment::new(Moment::FIRST),
             asked: AtomicMoment::new(if is_unknown { Moment::FIRST } else { Moment::NEVER }),
+            behind: AtomicMoment::new(Moment::FIRST),
             refuses: is_unknown.into(),
             failure: Mutex::default(),
         });

@@ -12,6 +12,7 @@ use super::hold::Hold;
 use super::in_flight::{Granted, InFlight};
 use super::quarantine::{admit, pause_after, sit_out};
 use super::replicate::replicated;
+use super::unanswered::liveness;
 use super::wait::{LEAVING, SHORTEST_WAIT, Wait, leaving};
 use crate::clock::{now, sleep_until};
 use crate::error::AcquireError;
@@ -84,6 +85,10 @@ async fn queued(
             return flight.decide(outcome);
         }
         () = sleep_until(wait.until) => drop(gives_up),
+    }
+    if liveness(&core, &plan.spec).is_behind() {
+        // The reply would come too late, and then the worker would have to cancel it too.
+        return Err(timed_out(&flight, wait, position, None));
     }
     let (ended, asking) = (now(), leaving(&core).saturating_sub(overdue));
     match flight.withdraw(now().plus(asking)).await {

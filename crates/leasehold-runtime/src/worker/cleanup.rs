@@ -24,7 +24,7 @@ pub(super) enum End {
 /// turn counts towards that time, so an outage leaves nothing in memory for longer.
 pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, calls: Calls, cleanup: Cleanup) -> End {
     let until = ends_by_itself(&core, &plan, cleanup);
-    let verdict = match timeout(until.left(), core.cleanup_turn(plan.spec.key())).await {
+    let verdict = match timeout(until.left(), core.cleanup_turn(plan.spec.key(), cleanup)).await {
         // Boxed, because tens of thousands of cleanups may wait for their turns.
         Ok(_turn) => Box::pin(ask(&core, &plan, calls, cleanup, until)).await,
         Err(_) => None,
