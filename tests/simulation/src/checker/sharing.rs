@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use leasehold_testing::ConnectionId;
 use tokio::time::Instant;
 
 use super::{Checker, State};
@@ -42,6 +43,8 @@ pub(super) struct Sharing {
     releases: BTreeMap<String, usize>,
     /// For each class, when the latest acquire was sent that a server has run.
     last_sent: BTreeMap<Class, Instant>,
+    /// For each process, the connection of its latest acquire, and when one last came over another than the one before.
+    connections: BTreeMap<String, (ConnectionId, Option<Instant>)>,
     arrivals: u64,
     /// The equal requests that wait, by their numbers, and when a later one first got the lock.
     waiting: BTreeMap<Class, BTreeMap<u64, Option<Instant>>>,
@@ -66,6 +69,13 @@ impl fmt::Display for Class {
 }
 
 impl Sharing {
+    /// A call on a connection that is replaced can be overtaken. A large batch keeps the server silent for long enough.
+    fn has_changed_connection(&self, label: &str, since: Instant) -> bool {
+        let mut own =
+            self.connections.iter().filter(|(it, _)| label.starts_with(&format!("{it} ")));
+        own.any(|(_, (_, changed))| *changed >= Some(since))
+    }
+
     fn next_number(&self) -> usize {
         self.acquires.len() + self.releases.len()
     }
@@ -75,7 +85,7 @@ impl Checker {
     /// A server is about to run this call.
     pub(crate) fn call_runs(&self, call: &Call<'_>) {
         self.note_delay(call);
-        let Call { id, sent, acquire, .. } = call;
+        let Call { process, connection, id, sent, acquire } = call;
         let mut state = self.state.lock();
         let State { sharing, excuses, .. } = &mut *state;
         let number = sharing.next_number();
@@ -83,6 +93,11 @@ impl Checker {
             sharing.releases.entry((*id).to_owned()).or_insert(number);
             return;
         };
+        let latest =
+            sharing.connections.entry((*process).to_owned()).or_insert((*connection, None));
+        if latest.0 != *connection {
+            *latest = (*connection, Some(Instant::now()));
+        }
         let class = Class {
             label: acquire.note.rsplit('|').next().unwrap_or_default().to_owned(),
             key: acquire.key.to_owned(),
@@ -151,6 +166,7 @@ impl Checker {
             let behind = passed.map_or(Duration::ZERO, |at| now.min(waits_until) - at);
             self.case(Promise::OldestFirst)
                 .excused_if(excuses.was_disturbed(*since) || quarantine.was_in_force(*since))
+                .excused_if(sharing.has_changed_connection(name, *since))
                 .fails_if(
                     behind > LONGEST_REPLY,
                     format_args!("{name} waits for {behind:?} after a later one has got the lock"),
@@ -169,7 +185,9 @@ impl Checker {
         let calls: Vec<_> = acquires.chain(release).collect();
         for ((earlier, first), (later, second)) in calls.iter().zip(calls.iter().skip(1)) {
             self.case(Promise::OrderOfCalls)
-                .excused_if(excuses.calls_hit(hold, since))
+                .excused_if(
+                    excuses.calls_hit(hold, since) || sharing.has_changed_connection(hold, since),
+                )
                 .fails_if(second < first, format_args!("{later} arrives before {earlier}"));
         }
     }

@@ -1,11 +1,13 @@
 //! Reads the calls in the bytes that a server receives.
 
+use leasehold_testing::ConnectionId;
 use tokio::time::Instant;
 
 /// An acquire or a release that a server is about to run.
 #[derive(Debug)]
 pub(crate) struct Call<'a> {
     pub(crate) process: &'a str,
+    pub(crate) connection: ConnectionId,
     /// When the process wrote it to its connection.
     pub(crate) sent: Instant,
     pub(crate) id: &'a str,
@@ -29,9 +31,14 @@ pub(super) fn count(bytes: &[u8]) -> usize {
 }
 
 /// The acquires and releases in a packet, in the order in which they run.
-pub(super) fn read<'a>(process: &'a str, sent: Instant, bytes: &'a [u8]) -> Vec<Call<'a>> {
+pub(super) fn read<'a>(
+    process: &'a str,
+    connection: ConnectionId,
+    sent: Instant,
+    bytes: &'a [u8],
+) -> Vec<Call<'a>> {
     let calls = commands(bytes).filter_map(|words| members(&words)).flatten();
-    calls.map(|(id, acquire)| Call { process, sent, id, acquire }).collect()
+    calls.map(|(id, acquire)| Call { process, connection, sent, id, acquire }).collect()
 }
 
 /// The members of a group, or `None` for any other command. Only a group has four arguments before its first id: the

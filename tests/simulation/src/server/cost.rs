@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::{Server, calls};
+
+/// The calls that a connection gets in a row, if it has that many: as many as in a full batch of the clients.
+const TURN: usize = 32;
 
 /// What a server charges for its work.
 #[derive(Debug, Default)]
@@ -36,6 +41,13 @@ impl Server {
 }
 
 impl Cost {
+    /// Whether these packets of a connection are a whole turn. Redis reads a buffer from each connection, so one that
+    /// sends small packets gets no smaller share. That matters only if calls take time.
+    pub(super) fn is_turn(&self, packets: &[(Vec<u8>, Instant)]) -> bool {
+        self.per_call.is_zero()
+            || packets.iter().map(|(bytes, _)| calls::count(bytes)).sum::<usize>() >= TURN
+    }
+
     /// Returns the time that the server needs for the commands in these bytes.
     pub(super) fn charge(&mut self, bytes: &[u8]) -> Duration {
         let calls = calls::count(bytes);

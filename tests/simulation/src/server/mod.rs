@@ -16,6 +16,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use leasehold_testing::{ConnectionId, Output, Snapshot};
 use tokio::time::{Instant, sleep_until};
 
@@ -163,14 +164,22 @@ impl Server {
     }
 
     async fn serve(self, id: ConnectionId, mut connection: Connection) {
-        while let Some((bytes, sent)) = connection.read().await {
-            self.work(&bytes).await;
-            self.show_calls(id, sent, &bytes);
-            self.catch_up();
-            self.0.lock().receive(id, &bytes);
-            while self.0.lock().run_next(id) {
-                self.show_changes();
-                self.unblock(id).await;
+        while let Some(first) = connection.read().await {
+            let mut turn = vec![first];
+            while !self.0.lock().cost.is_turn(&turn)
+                && let Some(Some(next)) = connection.read().now_or_never()
+            {
+                turn.push(next);
+            }
+            self.work(&turn).await;
+            for (bytes, sent) in turn {
+                self.show_calls(id, sent, &bytes);
+                self.catch_up();
+                self.0.lock().receive(id, &bytes);
+                while self.0.lock().run_next(id) {
+                    self.show_changes();
+                    self.unblock(id).await;
+                }
             }
         }
         self.0.lock().disconnect(id);
@@ -194,11 +203,11 @@ impl Server {
         }
     }
 
-    /// Adds work for the commands in these bytes, and waits until it is done.
-    async fn work(&self, bytes: &[u8]) {
+    /// Adds work for the commands in these packets, and waits until it is done.
+    async fn work(&self, packets: &[(Vec<u8>, Instant)]) {
         let free = {
             let mut state = self.0.lock();
-            let work = state.cost.charge(bytes);
+            let work: Duration = packets.iter().map(|(bytes, _)| state.cost.charge(bytes)).sum();
             state.busy_until = state.busy_until.max(state.frozen_until).max(Instant::now()) + work;
             state.busy_until
         };
@@ -211,7 +220,7 @@ impl Server {
         let state = self.0.lock();
         if let (Some(Observer(observe)), Some(link)) = (&state.call_observer, state.links.get(&id))
         {
-            calls::read(&link.process, sent, bytes).iter().for_each(&**observe);
+            calls::read(&link.process, id, sent, bytes).iter().for_each(&**observe);
         }
     }
 
