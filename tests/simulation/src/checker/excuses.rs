@@ -131,9 +131,14 @@ impl Excuses {
     /// Whether this hold or place may remain because the clock was set back. During an outage, a session gives up ending
     /// it when it should have expired.
     pub(super) fn may_outlast(&self, label: &str, entry: Option<&Entry>) -> bool {
+        self.is_prolonged(label, entry)
+            && self.began(label).is_some_and(|began| self.calls_hit(label, began))
+    }
+
+    /// Whether this hold or place would have expired if the clock had not been set back.
+    pub(super) fn is_prolonged(&self, label: &str, entry: Option<&Entry>) -> bool {
         let ends_within = |(by, _): &(Duration, _)| entry.is_none_or(|entry| entry.left <= *by);
         self.prolonged.get(label).is_some_and(ends_within)
-            && self.began(label).is_some_and(|began| self.calls_hit(label, began))
     }
 
     /// Whether a late call may bring back this acquisition, or its end may never reach the server.

@@ -81,13 +81,16 @@ impl Checker {
     /// Checks that no session has left a hold or a waiter behind. If an outage prevented a release, the hold has ended
     /// with its lease by now.
     pub(crate) fn all_shut_down(&self, lock: &LockState) {
-        let State { leftovers, excuses, .. } = &*self.state.lock();
+        let State { leftovers, excuses, detached, .. } = &*self.state.lock();
         let holds = lock.holds.iter().filter(|(_, hold)| !hold.is_cooling());
         let left = holds.chain(&lock.waiters).filter(|(_, entry)| !entry.is_stand_in());
         let mut all: BTreeMap<_, _> = leftovers.seen.iter().map(|label| (label, None)).collect();
         all.extend(left.map(|(label, entry)| (label, Some(entry))));
         for (label, entry) in all {
+            // No session ends a hold that nobody has adopted.
+            let is_detached = entry.is_some_and(|entry| detached.contains(&entry.owner));
             self.case(Promise::Shutdown)
+                .excused_if(is_detached && excuses.is_prolonged(label, entry))
                 .excused_if(excuses.is_dead(label))
                 .excused_if(excuses.may_outlast(label, entry))
                 .excused_if(excuses.may_return(label, entry))
