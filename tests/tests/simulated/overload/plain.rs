@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_runtime::{AcquireError, Any, Guard, LockOptions, ReleaseError};
+use leasehold_runtime::{AcquireError, Any, Guard, LockOptions};
 use leasehold_tests::scenarios::Client;
 
 use crate::client::MINUTE;
@@ -46,10 +46,6 @@ impl Lock {
 
 impl Hold {
     pub(super) async fn release(self) {
-        self.try_release().await.unwrap();
-    }
-
-    pub(super) async fn try_release(self) -> Result<(), ReleaseError> {
-        self.0.run(self.1.release()).await
+        self.0.run(self.1.release()).await.unwrap();
     }
 }
