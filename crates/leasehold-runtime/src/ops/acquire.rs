@@ -69,7 +69,7 @@ pub(crate) async fn acquire(
 }
 
 /// Waits in the queue until the worker reports a grant, or the time is up. A grant that comes before the waiter has
-/// left the queue still counts.
+/// left the queue still counts, unless the server is too far behind to report it in time.
 async fn queued(
     mut flight: InFlight,
     wait: Wait,

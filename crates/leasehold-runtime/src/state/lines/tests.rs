@@ -32,7 +32,7 @@ enum Event {
     /// Waiters with places of their own give up: how many, and what they share.
     GaveUp(usize, Shares<u8>),
     Refused(Shares<u8>),
-    /// So many answers are late that the bound of the connection is at its lowest.
+    /// Late answers lower the connection's bound to its minimum.
     Jam,
     /// All timers end.
     Wake,
