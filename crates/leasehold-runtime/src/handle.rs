@@ -272,6 +272,10 @@ impl Core {
             self.inbox_doubted.notify_waiters();
         }
     }
+
+    pub(crate) fn has_quarantine(&self) -> bool {
+        self.settings.quarantine.is_some()
+    }
 }
 
 /// Whether messages arrive.

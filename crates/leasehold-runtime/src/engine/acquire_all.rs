@@ -153,7 +153,7 @@ pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, Acqui
 /// # Cancel safety
 /// Dropping the future releases what was acquired. If it is not polled for a lease, that is no longer renewed.
 pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, AcquireError> {
-    let has_quarantine = members.iter().any(|member| member.handle().core.gate.is_some());
+    let has_quarantine = members.iter().any(|member| member.handle().core.has_quarantine());
     let (began, mut budget) = (now(), Budget::new(now(), wait, has_quarantine));
     // Why the gate has refused the call for all members. That is the answer if the first one gets none in time.
     let mut refusal = None;

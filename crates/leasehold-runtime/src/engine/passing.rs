@@ -17,7 +17,7 @@ use super::request::Request;
 use crate::clock::{Moment, now, sleep_until};
 use crate::error::{AcquireError, BackendError, Lost, ReleaseError};
 use crate::guard::{Exclusive, Guard, while_held};
-use crate::ops::{SHORTEST_WAIT, Wait, check_runtime, not_admitted, restart_lease, unanswered};
+use crate::ops::{SHORTEST_WAIT, Wait, check_runtime, hindrance, restart_lease, unanswered};
 use crate::state::HoldState;
 use crate::token::FencingToken;
 
@@ -88,10 +88,8 @@ impl<M: Exclusive> Passing<M> {
         };
         acquired.ok_or_else(|| {
             // The worker goes on waiting, so its errors don't arrive here.
-            if let Some(gate) = &self.process.core().gate
-                && let Some(why) = gate.hindrance()
-            {
-                return not_admitted(gate, name.clone(), why);
+            if let Some(error) = hindrance(self.process.core(), name) {
+                return error;
             }
             let mut error = AcquireError::busy(name.clone(), now().since(wait.began));
             if let AcquireError::TimedOut { option: shown, .. } = &mut error {

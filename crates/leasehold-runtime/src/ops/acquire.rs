@@ -7,10 +7,10 @@ use leasehold_lua::reply::ReleaseReply;
 
 use super::ask::Entered;
 use super::backlog::{Queued, enter};
-use super::extend::lengthen;
+use super::extend::lengthen_grant;
 use super::hold::Hold;
 use super::in_flight::{Granted, InFlight};
-use super::quarantine::{admit, pause_after, sit_out};
+use super::quarantine::{pause_after, sit_out};
 use super::replicate::replicated;
 use super::unanswered::liveness;
 use super::wait::{LEAVING, SHORTEST_WAIT, Wait, leaving};
@@ -127,14 +127,8 @@ fn timed_out(
 
 /// Checks that a grant is of use: it passes the gate, enough of its lease is left, and enough replicas have it.
 async fn check_usable(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
-    // These steps are boxed, because few locks need them and every caller's future would contain them.
-    if hold.session.core.gate.is_some() {
-        Box::pin(admit(hold, wait)).await?;
-    } else if hold.is_short(Duration::ZERO) {
-        // Nobody renews a fixed lease, so a grant with the short grant lease gets its full length here.
-        let within = wait.until.left().max(LEAVING.saturating_sub(hold.overdue));
-        Box::pin(lengthen(hold, within)).await?;
-    }
+    lengthen_grant(hold, wait).await?;
+    // This step is boxed, because few locks need it and every caller's future would contain it.
     if hold.state.plan.options().replicas.is_some() {
         Box::pin(replicated(hold)).await?;
     }

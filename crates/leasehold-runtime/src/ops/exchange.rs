@@ -9,10 +9,10 @@ use leasehold_lua::{Acquisition, Call, Keys, Terms};
 use super::extend::extend;
 use super::hold::Hold;
 use super::in_flight::{InFlight, Reply};
-use super::quarantine::{admit_successor, check_gate};
+use super::quarantine::{admit_exchanged, check_gate};
 use crate::error::{BackendError, Lost, LostReason};
 use crate::plan::Plan;
-use crate::state::{Cleanup, Evidence};
+use crate::state::Cleanup;
 
 /// The reason why a hold was not exchanged. The hold stays, or is lost.
 pub(crate) enum NotExchanged {
@@ -76,7 +76,7 @@ pub(crate) async fn exchange(
                 };
                 // `hold_at_most` counts from the first guard.
                 hold.state.limit_to(old.state.limit());
-                if !Box::pin(is_admitted(&hold, &old)).await {
+                if !Box::pin(admit_exchanged(&hold, &old)).await {
                     return lost(old, hold.state.known_loss().unwrap_or(LostReason::Unreachable));
                 }
                 old.replaced();
@@ -85,7 +85,7 @@ pub(crate) async fn exchange(
             // Perhaps only expired holds prevent it. The next call clears away more of them.
             Ok(ExchangeReply::Refused { again: true }) => {}
             // I24: the earlier copy may have run at another master, where its withdrawal would end the hold.
-            Ok(ExchangeReply::Refused { again: false }) if doubtful && core.gate.is_some() => {
+            Ok(ExchangeReply::Refused { again: false }) if doubtful && core.has_quarantine() => {
                 return lost(old, LostReason::Unreachable);
             }
             Ok(ExchangeReply::Refused { again: false }) => {
@@ -102,16 +102,5 @@ pub(crate) async fn exchange(
             Ok(ExchangeReply::Cancelled) => return lost(old, LostReason::Shutdown),
             Err(_) => return lost(old, LostReason::Unreachable),
         }
-    }
-}
-
-/// I24: a hold that follows an exclusive one excludes nobody new, so it only takes over the confirmed deadline.
-async fn is_admitted(new: &Hold, old: &Hold) -> bool {
-    match new.session.core.gate {
-        None => true,
-        Some(_) if old.state.is_exclusive() => {
-            new.state.move_deadline(0, old.state.deadline(), Evidence::Gate)
-        }
-        Some(_) => admit_successor(new).await.is_ok(),
     }
 }

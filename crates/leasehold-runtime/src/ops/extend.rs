@@ -1,13 +1,15 @@
-//! Lengthening a lease at once: with a plain renewal, or with a confirmation if there is a quarantine.
+//! Lengthening a lease at once. Callers don't know how: this file chooses between a plain renewal and the gate of a
+//! quarantine.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::hold::Hold;
-use super::quarantine::await_majority;
+use super::quarantine::{admit, await_majority};
 use super::renewed::Renewed;
 use super::replicate::replicated;
 use super::send::{Caller, send};
+use super::wait::{LEAVING, Wait};
 use crate::clock::now;
 use crate::error::{AcquireError, BackendError, ExtendError};
 use crate::handle::SessionHandle;
@@ -51,9 +53,21 @@ pub(crate) async fn extend(
     }
 }
 
+/// Gives a grant the lease that its guard needs. The steps are boxed, because few locks need them.
+pub(super) async fn lengthen_grant(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
+    if hold.session.core.has_quarantine() {
+        Box::pin(admit(hold, wait)).await
+    } else if hold.is_short(Duration::ZERO) {
+        // Nobody renews a fixed lease, so a grant with the short grant lease gets its full length here.
+        Box::pin(lengthen(hold, wait.until.left().max(LEAVING.saturating_sub(hold.overdue)))).await
+    } else {
+        Ok(())
+    }
+}
+
 /// Gives the lease of a new hold its full length, waiting up to `within` for the reply. A loss is no error here:
 /// check the validity next.
-pub(super) async fn lengthen(hold: &Hold, within: Duration) -> Result<(), AcquireError> {
+async fn lengthen(hold: &Hold, within: Duration) -> Result<(), AcquireError> {
     let source = tokio::select! {
         biased;
         () = hold.state.ended.cancelled() => return Ok(()),
@@ -71,7 +85,7 @@ pub(super) async fn lengthen(hold: &Hold, within: Duration) -> Result<(), Acquir
 /// `within` for the reply. Replicas that had to acknowledge the grant have to acknowledge this too, within their limit.
 pub(crate) async fn restart_lease(hold: &Hold, within: Duration) -> Result<(), AcquireError> {
     // With a quarantine, only its own confirmations lengthen a lease.
-    match hold.state.plan.options().replicas.filter(|_| hold.session.core.gate.is_none()) {
+    match hold.state.plan.options().replicas.filter(|_| !hold.session.core.has_quarantine()) {
         // This renews the lease, and then the wait for the replicas uses up a part of it.
         Some(replicas) if hold.is_short(replicas.within) => Box::pin(replicated(hold)).await,
         None if hold.is_short(Duration::ZERO) => Box::pin(lengthen(hold, within)).await,

@@ -87,7 +87,7 @@ impl Hold {
     pub(crate) fn hand_out(mut self) -> Self {
         if !std::mem::replace(&mut self.guarded, true) {
             let (plan, now) = (&self.state.plan, now());
-            if self.session.core.gate.is_some() && !self.state.is_admitted() {
+            if self.session.core.has_quarantine() && !self.state.is_admitted() {
                 self.state.lose(LostReason::Expired); // I24: every guard is made here
             }
             plan.handed_out(now);

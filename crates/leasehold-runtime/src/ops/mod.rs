@@ -28,7 +28,7 @@ pub(crate) use extend::{extend, restart_lease};
 pub(crate) use hold::{Hold, attending};
 pub(crate) use in_flight::{InFlight, Reply};
 pub(crate) use quarantine::{
-    Replies, admit, left_at, not_admitted, pause_after, read_marker, send_pipeline,
+    Replies, admit, check_fitness, hindrance, left_at, pause_after, read_marker, send_pipeline,
 };
 pub(crate) use release::{Released, release};
 pub(crate) use renewed::Renewed;

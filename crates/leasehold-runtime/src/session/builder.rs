@@ -17,7 +17,7 @@ use crate::config_error::ConfigError;
 use crate::error::{BackendError, BackendErrorKind, ConnectError};
 use crate::event::{Event, Events};
 use crate::handle::{Core, SessionHandle, Settings};
-use crate::ops::{check_runtime, read_marker};
+use crate::ops::{check_fitness, check_runtime};
 use crate::options::Quarantine;
 use crate::plan::Identity;
 use crate::worker;
@@ -380,13 +380,7 @@ impl SessionBuilder {
         if given && !Box::pin(leads_to_same_database(&core)).await.map_err(connect)? {
             return Err(ConnectError::OtherServer);
         }
-        // This also begins the quarantine of a new server. Trouble that passes is left to the acquires.
-        if let Some(gate) = &core.gate
-            && let Err(failure) = Box::pin(read_marker(&core, gate, false)).await
-            && !failure.transient
-        {
-            return Err(connect(failure));
-        }
+        Box::pin(check_fitness(&core)).await.map_err(connect)?;
         Ok(Session { handle })
     }
 

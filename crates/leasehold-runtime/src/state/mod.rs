@@ -1,20 +1,20 @@
 //! The tables that callers and the worker of a session share. No I/O.
 
 mod acquisitions;
-mod gate;
 mod hold_state;
 mod lines;
 mod outages;
+mod quarantine;
 mod replication;
 mod schedule;
 mod topics;
 mod turns;
 
 pub(crate) use acquisitions::{Acquisitions, Cleanup, Outcome, QueuePlace};
-pub(crate) use gate::{Ask, Gate, Unconfirmed};
 pub(crate) use hold_state::{Evidence, HoldState};
 pub(crate) use lines::{FOR_A_LOCK, Item, Lines, Shares, Step, Verdict};
 pub(crate) use outages::{Finding, Outages, Watch};
+pub(crate) use quarantine::{Ask, Gate, Unconfirmed};
 pub(crate) use replication::{Acknowledged, ReplicaWaiters, Replication, Request};
 pub(crate) use schedule::{Job, Run, Schedule};
 pub(crate) use topics::{Registration, Topics};

@@ -3,13 +3,13 @@
 
 mod checks;
 mod cleanup;
-mod confirmations;
 mod grants;
 mod inbox;
 mod inboxes;
 mod looks;
 mod polling;
 mod probe;
+mod quarantine;
 mod renewals;
 mod run;
 

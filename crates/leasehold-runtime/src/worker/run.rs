@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use tokio::sync::{mpsc, oneshot};
 
 use super::cleanup::End;
-use super::{JoinSet, checks, cleanup, confirmations, grants, inboxes, looks, renewals};
+use super::{JoinSet, checks, cleanup, grants, inboxes, looks, quarantine, renewals};
 use crate::error::{ConnectError, ShutdownError};
 use crate::handle::{Core, Task};
 use crate::state::{Job, Run};
@@ -71,8 +71,8 @@ async fn work(
     let grants = grants::Grants { core: core.clone(), tasks: tasks_of_own, pace: Arc::default() };
     let mut receiving = JoinSet::new();
     receiving.spawn(inboxes::keep(grants.clone(), ready));
-    if core.gate.is_some() {
-        receiving.spawn(confirmations::serve(core.clone()));
+    if core.has_quarantine() {
+        receiving.spawn(quarantine::serve(core.clone()));
     }
     let mut worker = Worker {
         core,

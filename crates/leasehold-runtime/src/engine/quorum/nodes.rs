@@ -64,8 +64,8 @@ impl Nodes {
                 return Err(same_server(first, first + 1 + after));
             }
         }
-        let has_gate = |session: &Session| session.handle.core.gate.is_some();
-        if sessions.iter().any(has_gate) && !sessions.iter().all(has_gate) {
+        let has_quarantine = |session: &Session| session.handle.core.has_quarantine();
+        if sessions.iter().any(has_quarantine) && !sessions.iter().all(has_quarantine) {
             return Err(ConfigError::new("quarantine", "set for all sessions or none", "for some"));
         }
         if timeout > options.lease / 10 || timeout < Duration::from_millis(1) {

@@ -1,0 +1,156 @@
+//! The gate that every new guard has to pass, and what an acquire does if it is refused.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::pipeline::{left_at, read_marker};
+use crate::backend::Failure;
+use crate::clock::{Backoff, Moment, jittered, now, sleep_until};
+use crate::error::{AcquireError, LostReason};
+use crate::handle::Core;
+use crate::name::Name;
+use crate::ops::hold::Hold;
+use crate::ops::wait::Wait;
+use crate::options::validate_lease;
+use crate::state::{Evidence, Gate, HoldState, Unconfirmed};
+use crate::telemetry;
+
+/// The pause before another acquire, if no majority has confirmed the last one.
+const WITHOUT_MAJORITY: Duration = Duration::from_millis(100);
+
+/// Lets a grant pass the gate, if the session has one, and gives it the full lease.
+pub(crate) async fn admit(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
+    let (core, plan) = (&hold.session.core, &hold.state.plan);
+    let Some(gate) = &core.gate else { return Ok(()) };
+    validate_lease(plan.options().lease, core.settings.ceiling())?;
+    let until = wait.until.max(now().plus(wait.to_confirm.saturating_sub(hold.overdue)));
+    let passed = Box::pin(pass(hold, gate, plan.options().lease, until)).await;
+    passed.map_err(|why| match hold.state.known_loss() {
+        Some(LostReason::Shutdown) => AcquireError::Closed { name: plan.name().clone() },
+        Some(_) | None => not_admitted(gate, plan.name().clone(), why),
+    })
+}
+
+/// The same for a hold that continues another one, so that a fixed lease does not begin again.
+pub(crate) async fn admit_successor(hold: &Hold) -> Result<(), Unconfirmed> {
+    let (Some(gate), options) = (&hold.session.core.gate, hold.state.plan.options()) else {
+        return Ok(());
+    };
+    let lease = if options.renewed { options.lease } else { hold.state.remaining() };
+    Box::pin(pass(hold, gate, lease, Moment::NEVER)).await
+}
+
+/// Whether a hold that was exchanged for `old` is admitted. One that follows an exclusive hold excludes nobody new, so
+/// it only takes over the confirmed deadline.
+pub(crate) async fn admit_exchanged(new: &Hold, old: &Hold) -> bool {
+    if new.session.core.gate.is_some() && old.state.is_exclusive() {
+        return new.state.move_deadline(0, old.state.deadline(), Evidence::Gate);
+    }
+    admit_successor(new).await.is_ok()
+}
+
+/// Whether a new guard could pass the gate. For calls that can't be undone if it does not.
+pub(crate) async fn check_gate(core: &Core) -> Result<(), Unconfirmed> {
+    let Some(gate) = &core.gate else { return Ok(()) };
+    let reply = read_marker(core, gate, true).await.map_err(Unconfirmed::Failed)?;
+    let left = left_at(gate.quarantine, reply.marker, reply.marker.now_us);
+    match reply.replicas.unwrap_or_default() {
+        _ if !left.is_zero() => Err(Unconfirmed::Young(left)),
+        count if count < gate.quarantine.replicas().into() => Err(Unconfirmed::TooFew(count)),
+        _ => Ok(()),
+    }
+}
+
+async fn pass(hold: &Hold, gate: &Gate, lease: Duration, until: Moment) -> Result<(), Unconfirmed> {
+    let (state, response) = (&hold.state, hold.session.core.settings.timeouts.response);
+    let until = until.min(now().plus(response));
+    let passed = await_majority(gate, state, state.allowed(lease), true, until).await;
+    telemetry::at_gate(&state.plan.spec, matches!(passed, Err(Unconfirmed::Young(_))));
+    passed.inspect(|()| hold.reschedule())
+}
+
+/// The known reason why no acquire of this session can succeed at present, if there is one.
+pub(crate) fn hindrance(core: &Core, name: &Name) -> Option<AcquireError> {
+    let gate = core.gate.as_ref()?;
+    Some(not_admitted(gate, name.clone(), gate.hindrance()?))
+}
+
+fn not_admitted(gate: &Gate, name: Name, why: Unconfirmed) -> AcquireError {
+    match why {
+        Unconfirmed::Gone => AcquireError::ValidityTooShort { name, remaining: Duration::ZERO },
+        Unconfirmed::Young(retry_after) => AcquireError::Quarantined { name, retry_after },
+        Unconfirmed::TooFew(acknowledged) => {
+            AcquireError::NotReplicated { name, wanted: gate.quarantine.replicas(), acknowledged }
+        }
+        Unconfirmed::Failed(failure) => AcquireError::Backend { name, source: failure.error },
+    }
+}
+
+/// How long to pause before another acquire, if the gate has refused the last one.
+pub(crate) fn pause_after(core: &Core, error: &AcquireError) -> Option<Duration> {
+    core.gate.as_ref()?;
+    if let AcquireError::Quarantined { retry_after, .. } = error {
+        return Some(*retry_after);
+    }
+    matches!(error, AcquireError::NotReplicated { .. }).then(|| jittered(WITHOUT_MAJORITY))
+}
+
+/// Gives up a refused grant and pauses, but not beyond `until` or a shutdown. Returns the error as it is then.
+pub(crate) async fn sit_out(
+    hold: Hold,
+    mut error: AcquireError,
+    pause: Duration,
+    until: Moment,
+) -> AcquireError {
+    let (core, name) = (hold.session.core.clone(), hold.state.plan.name().clone());
+    drop(hold);
+    let end = now().plus(pause);
+    tokio::select! {
+        biased;
+        () = core.acquisitions.closed.cancelled() => return AcquireError::Closed { name },
+        () = sleep_until(end.min(until)) => {}
+    }
+    if let AcquireError::Quarantined { retry_after, .. } = &mut error {
+        *retry_after = end.left();
+    }
+    error
+}
+
+/// Asks for a confirmation, and again while the server does not answer, until `until`.
+pub(crate) async fn await_majority(
+    gate: &Gate,
+    state: &Arc<HoldState>,
+    lease: Duration,
+    is_new: bool,
+    until: Moment,
+) -> Result<(), Unconfirmed> {
+    let mut pauses = Backoff::new(Duration::from_millis(5), Duration::from_millis(200));
+    let mut last = Failure::timed_out();
+    let asking = async {
+        loop {
+            match gate.ask(state, lease, is_new, until).await {
+                Err(Unconfirmed::Failed(failure)) if failure.transient => last = failure,
+                answer => return answer,
+            }
+            sleep_until(now().plus(pauses.pause())).await;
+        }
+    };
+    let answer = tokio::select! {
+        biased;
+        answer = asking => Some(answer),
+        () = state.ended.cancelled() => Some(Err(Unconfirmed::Gone)),
+        () = sleep_until(until) => None,
+    };
+    match answer {
+        // The caller needs to know why its grant has run out.
+        Some(Err(Unconfirmed::Gone)) if is_new && !last.timed_out && state.deadline().passed() => {
+            Err(Unconfirmed::Failed(last))
+        }
+        Some(answer) => answer,
+        // The worker may be waiting for replicas that are known to be missing.
+        None => {
+            let hindrance = gate.hindrance().filter(|_| is_new && last.timed_out);
+            Err(hindrance.unwrap_or(Unconfirmed::Failed(last)))
+        }
+    }
+}
