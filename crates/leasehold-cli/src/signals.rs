@@ -11,12 +11,29 @@ use std::time::Duration;
 use rustix::process::{Signal, getpid};
 use signal_hook::iterator::backend::SignalDelivery;
 use signal_hook::iterator::exfiltrator::WithRawSiginfo;
+use signal_hook::low_level::signal_name;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use crate::failure::by_signal;
 
-const FORWARDED: [Signal; 6] =
-    [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM, Signal::USR1, Signal::USR2];
+/// The signals that are not forwarded: they cannot be caught, or report a fault or the I/O of this process.
+const OWN: [Signal; 12] = [
+    Signal::ABORT,
+    Signal::BUS,
+    Signal::FPE,
+    Signal::ILL,
+    Signal::KILL,
+    Signal::PIPE,
+    Signal::SEGV,
+    Signal::STOP,
+    Signal::SYS,
+    Signal::TRAP,
+    Signal::TTIN,
+    Signal::TTOU,
+];
+
+/// No system has a signal with a higher number.
+const LAST: i32 = 127;
 
 const TERMINAL_POLLS: u8 = 2;
 
@@ -27,6 +44,16 @@ pub(crate) struct Received {
     pub(crate) signal: Signal,
     /// The terminal or the shell has sent it to the whole process group.
     pub(crate) has_reached_group: bool,
+}
+
+impl Received {
+    /// Whether it would end a process that has no handler for it.
+    pub(crate) fn is_fatal(self) -> bool {
+        let name = signal_name(self.signal.as_raw()).unwrap_or_default();
+        let is_harmless =
+            matches!(name, "SIGCHLD" | "SIGCONT" | "SIGINFO" | "SIGTSTP" | "SIGURG" | "SIGWINCH");
+        !is_harmless && (self.signal != Signal::IO || cfg!(target_os = "linux"))
+    }
 }
 
 /// The signals that are for the command, and `SIGCHLD`. None of them ends this process any more.
@@ -46,8 +73,8 @@ impl Signals {
     /// command inherits it.
     pub(crate) fn receive() -> io::Result<Self> {
         let ignored = ignored();
-        let wanted = FORWARDED.into_iter().filter(|it| ignored & (1 << (it.as_raw() - 1)) == 0);
-        let numbers = wanted.chain([Signal::CHILD]).map(Signal::as_raw);
+        let wanted = forwarded().into_iter().filter(|number| ignored & (1 << (number - 1)) == 0);
+        let numbers = wanted.chain([Signal::CHILD.as_raw()]);
         let (reader, writer) = UnixStream::pair()?;
         reader.set_nonblocking(true)?;
         let alarm = tokio::net::UnixStream::from_std(reader.try_clone()?)?;
@@ -65,16 +92,28 @@ impl Signals {
 
     /// The next signal that has arrived, even if the runtime has not noticed it yet.
     pub(crate) fn take(&mut self) -> Option<Received> {
+        self.collect();
+        self.received.pop_front()
+    }
+
+    /// Notes that the signals so far came before the command existed, so none of them has reached it.
+    pub(crate) fn precede_command(&mut self) {
+        self.collect();
+        self.received.iter_mut().for_each(|received| received.has_reached_group = false);
+    }
+
+    fn collect(&mut self) {
         for info in self.delivery.pending() {
-            let Some(signal) = Signal::from_named_raw(info.si_signo) else { continue };
+            let Some(signal) = signal_of(info.si_signo) else { continue };
             // On Linux, the code of a signal from a process is at most 0. Elsewhere, guess.
             let is_from_terminal =
                 if cfg!(target_os = "linux") { info.si_code > 0 } else { has_terminal() };
-            let is_typed = [Signal::INT, Signal::QUIT].contains(&signal) && is_from_terminal;
+            let name = signal_name(info.si_signo).unwrap_or_default();
+            let is_typed =
+                is_from_terminal && matches!(name, "SIGINFO" | "SIGINT" | "SIGQUIT" | "SIGWINCH");
             HAS_SEEN_CTRL_C.fetch_or(is_typed && signal == Signal::INT, Ordering::Relaxed);
             self.received.push_back(Received { signal, has_reached_group: is_typed });
         }
-        self.received.pop_front()
     }
 
     /// The next signal. Each poll finds one that has arrived, so a biased `select!` sees Ctrl-C before its effects.
@@ -98,6 +137,27 @@ impl Signals {
     }
 }
 
+/// The numbers of the signals that are for the command.
+fn forwarded() -> Vec<i32> {
+    // At a terminal, Ctrl-Z has to stop this process too, or the shell would go on waiting for it.
+    let is_own = |signal: &Signal| {
+        OWN.contains(signal)
+            || *signal == Signal::CHILD
+            || *signal == Signal::TSTP && has_terminal()
+    };
+    (1..=LAST).filter_map(signal_of).filter(|it| !is_own(it)).map(Signal::as_raw).collect()
+}
+
+#[cfg(target_os = "linux")]
+fn signal_of(number: i32) -> Option<Signal> {
+    rustix_libc_wrappers::process::SignalExt::from_raw(number)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn signal_of(number: i32) -> Option<Signal> {
+    Signal::from_named_raw(number)
+}
+
 /// Whether this process has a controlling terminal, whatever its standard streams are.
 pub(crate) fn has_terminal() -> bool {
     std::fs::File::open("/dev/tty").is_ok()
@@ -113,8 +173,8 @@ pub(crate) fn die_after_ctrl_c(code: u8) {
 }
 
 /// The signals that this process was started to ignore, one bit each. Only Linux says so.
-fn ignored() -> u64 {
+fn ignored() -> u128 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
+    mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
 }

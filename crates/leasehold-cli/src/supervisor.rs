@@ -90,19 +90,15 @@ impl Supervisor {
         Setup { environment, grace, lease }: Setup<'_>,
     ) -> Result<End, Failure> {
         let until = lease.as_ref().map_or(NEVER, |lease| uptime() + lease.left());
-        let Some(mut family) = Family::start(command, environment, until).await? else {
+        let Some(mut family) =
+            Family::start(command, environment, until, &mut self.signals).await?
+        else {
             return Ok(End::Lost);
         };
         self.machine.step(Event::Started);
-        // A key that was pressed before the command existed has not reached it.
-        let early: Vec<_> = std::iter::from_fn(|| self.signals.take()).collect();
-        let mut early = early.into_iter().map(|it| Received { has_reached_group: false, ..it });
         let mut grace_ends = None;
         loop {
-            let event = match early.next() {
-                Some(received) => self.event_of(received).or_else(|| family.reap()),
-                None => self.next_event(&mut family, lease.as_ref(), grace, grace_ends).await,
-            };
+            let event = self.next_event(&mut family, lease.as_ref(), grace, grace_ends).await;
             let (was_ending, has_warned) = (self.machine.is_ending(), self.machine.has_warned());
             match event.map_or(Action::Nothing, |event| self.machine.step(event)) {
                 Action::Nothing | Action::GiveUp(_) => {}

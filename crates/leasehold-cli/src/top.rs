@@ -14,7 +14,6 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use leasehold::Session;
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, Event};
-use rustix::process::Signal;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -68,7 +67,7 @@ async fn show(
         tokio::select! {
             never = &mut touring => match never {},
             event = events.recv() => if screen.is_left_by(event) { return Ok(()) },
-            received = signals.next() => if received.signal != Signal::CHILD {
+            received = signals.next() => if received.is_fatal() {
                 return Err(Failure::of_signal(received.signal));
             },
             _ = redraw.tick() => if !board.borrow_mut().take_news() { continue },

@@ -20,7 +20,7 @@ use super::processes::{Process, are_visible, descendants, is_in_our_group, pid_o
 use super::warden::{NAME, Report, Start};
 use crate::failure::Failure;
 use crate::messages::say;
-use crate::signals::{Received, has_terminal};
+use crate::signals::{Received, Signals, has_terminal};
 
 pub(super) struct Family {
     /// `None` when it has ended.
@@ -47,6 +47,7 @@ impl Family {
         command: &[OsString],
         environment: Vec<(String, OsString)>,
         until: Duration,
+        signals: &mut Signals,
     ) -> Result<Option<Self>, Failure> {
         let others = if reap(|_, _| ()) { descendants(getpid(), &[]) } else { Vec::new() };
         let strangers = others.into_iter().map(|process| process.pid).collect();
@@ -54,13 +55,19 @@ impl Family {
         // keeps a signal to our group from reaching the command twice.
         let shares_group = has_terminal();
         let (warden, socket) = start_warden(shares_group)?;
+        signals.precede_command();
         let (reports, mut orders) = socket.into_split();
         let mut reports = BufReader::new(reports).lines();
         let start = Start { command: command.to_vec(), environment, until, shares_group };
         let start = serde_json::to_string(&start).map_err(io::Error::from)? + "\n";
         drop(orders.write_all(start.as_bytes()).await); // The missing report shows a failure.
         let program = match next_report(&mut reports).await {
-            Some(Report::Started { pid }) => pid_of(pid),
+            Some(Report::Started { pid, has_missed_key }) => {
+                if has_missed_key {
+                    signals.precede_command();
+                }
+                pid_of(pid)
+            }
             Some(Report::Expired) => return Ok(None),
             Some(Report::NotStarted { os_error }) => {
                 let error = os_error

@@ -13,7 +13,7 @@ use rustix::process::Signal;
 
 use crate::signals::Received;
 
-/// Which signals a process survives while it waits.
+/// Which fatal signals a process survives while it waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Patience {
     /// None, like flock.
@@ -118,6 +118,7 @@ impl Machine {
             || matches!(event, Event::Signal(it) if [Signal::TERM, Signal::INT].contains(&it.signal));
         self.is_stopped |= is_stop;
         let (state, action) = match (self.state, event) {
+            (Waiting, Event::Signal(it)) if !it.is_fatal() => (Waiting, Action::Nothing),
             (Waiting, Event::Signal(_)) if self.patience == Patience::Standby && !is_stop => {
                 (Waiting, Action::Nothing)
             }

@@ -53,6 +53,9 @@ pub(super) struct Start {
 pub(super) enum Report {
     Started {
         pid: i32,
+        /// Somebody pressed Ctrl-C or Ctrl-\ before the command existed. The first process cannot know that, because
+        /// it may read this report long after the command has started.
+        has_missed_key: bool,
     },
     NotStarted {
         os_error: Option<i32>,
@@ -86,12 +89,14 @@ async fn serve() -> io::Result<()> {
     let (orders, mut reports) = socket.split();
     let mut orders = BufReader::new(orders).lines();
     let start: Start = serde_json::from_str(&orders.next_line().await?.unwrap_or_default())?;
+    let has_missed_key =
+        std::iter::from_fn(|| signals.take()).any(|it| it.has_reached_group && it.is_fatal());
     let program = match spawn(&start, input) {
         Ok(program) => program,
         Err(failure) => return report(&mut reports, failure).await,
     };
     // From here on, an error means that the first process is gone, and must not end this one.
-    drop(report(&mut reports, Report::Started { pid: program.as_raw_pid() }).await);
+    drop(report(&mut reports, Report::Started { pid: program.as_raw_pid(), has_missed_key }).await);
     let (mut expiry, mut is_expired) =
         (Box::pin(follow_orders(orders, start.until, uptime)), false);
     let mut program = Some(program);

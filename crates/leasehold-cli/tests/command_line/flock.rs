@@ -2,12 +2,14 @@
 
 use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
+use std::time::Instant;
 
 use leasehold_tests::Server;
 use leasehold_tests::scene::queued;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::pipe::Pipe;
-use crate::running::Running;
+use crate::running::{PATIENCE, Running};
 use crate::terminal::Setting;
 use crate::{PROGRAM, ended, leasehold};
 
@@ -82,6 +84,39 @@ async fn command_that_handles_ctrl_c_gets_it_once_and_goes_on() {
         assert_eq!(running.hear().await, None);
         assert_eq!(running.end().await.code(), Some(5));
     }
+}
+
+/// Under load, the command can run long before this program learns that it has started.
+#[tokio::test]
+async fn ctrl_c_arrives_once_although_the_start_is_noticed_late() {
+    let server = Server::start();
+    let script = "trap 'echo int' INT; trap 'exit 5' USR1; (trap '' USR1; echo ready; exec sleep 60) & while :; do wait; done";
+    let words = [PROGRAM, "lock", "a", "bash", "-c", script];
+    let (mut running, mut keys) = Setting::Terminal.start(&server.url(), &words);
+    let (pid, began) = (running.pid().as_raw_pid(), Instant::now());
+    // This does not sleep, because the warden starts within milliseconds.
+    let until = |file: String, text: &str| loop {
+        let found = std::fs::read_to_string(format!("/proc/{file}")).unwrap();
+        if found.contains(text) {
+            return found;
+        }
+        assert!(began.elapsed() < PATIENCE, "no {text:?} in {file}");
+    };
+    let warden: i32 = until(format!("{pid}/task/{pid}/children"), " ").trim().parse().unwrap();
+    until(format!("{warden}/cmdline"), "lock-warden");
+    let warden = Pid::from_raw(warden).unwrap();
+    kill_process(warden, Signal::STOP).unwrap();
+    until(format!("{pid}/stat"), ") S ");
+    running.signal(Signal::STOP);
+    kill_process(warden, Signal::CONT).unwrap();
+
+    assert_eq!(running.hear().await.unwrap(), "ready");
+    keys.write_all(b"\x03").unwrap();
+    assert_eq!(running.hear().await.unwrap(), "int");
+    running.signal(Signal::USR1);
+    running.signal(Signal::CONT);
+    assert_eq!(running.hear().await, None);
+    assert_eq!(running.end().await.code(), Some(5));
 }
 
 #[tokio::test]

@@ -5,14 +5,15 @@ use std::os::unix::process::ExitStatusExt;
 
 use futures_util::future::join_all;
 use leasehold::{Mutex, MutexGuard, Session};
-use leasehold_tests::scene::session;
+use leasehold_tests::scene::{queued, session};
 use leasehold_tests::{Server, eventually};
 use rustix::process::{Pid, Signal, kill_process};
+use rustix_libc_wrappers::process::SignalExt;
 
 use crate::PROGRAM;
 use crate::pipe::Pipe;
 use crate::running::{PATIENCE, Running};
-use crate::terminal::Setting;
+use crate::terminal::{Setting, resize};
 
 const SIGNALS: [(Signal, &str); 6] = [
     (Signal::HUP, "got HUP"),
@@ -22,6 +23,9 @@ const SIGNALS: [(Signal, &str); 6] = [
     (Signal::USR1, "got USR1"),
     (Signal::USR2, "got USR2"),
 ];
+
+/// The signals that end no process by default.
+const HARMLESS: [Signal; 3] = [Signal::CONT, Signal::URG, Signal::WINCH];
 
 /// It reports its signals and survives them, until its timer is killed. It also starts a daemon that ignores them.
 /// Nothing is started after both are ready, because a shell may forget a signal that arrives meanwhile.
@@ -210,4 +214,48 @@ async fn leader_that_loses_its_lock_starts_again_unless_it_was_stopped() {
         }
     })
     .await;
+}
+
+/// Apache's image stops with WINCH, and systemd's with a real-time signal.
+#[tokio::test]
+async fn program_can_stop_on_any_signal() {
+    let server = Server::start();
+    let session = session(&server.url()).await;
+    let fatal =
+        [Signal::ALARM, Signal::IO, Signal::POWER, Signal::PROF, Signal::VTALARM, Signal::XCPU];
+    let real_time = [Signal::rt(3).unwrap(), Signal::rt_max()];
+    let stop = async |setting: Setting, signal: Signal| {
+        let (number, name) = (signal.as_raw(), format!("{setting:?}, {signal:?}"));
+        let script = format!(
+            "trap 'kill -9 $!; exit 7' {number}; (trap '' {number}; echo; exec sleep 100) & wait"
+        );
+        let words = [PROGRAM, "lead", &name, "sh", "-c", &script];
+        let (mut leader, _keys) = setting.start(&server.url(), &words);
+        leader.hear().await.unwrap();
+        leader.signal(signal);
+        assert_eq!(leader.end().await.code(), Some(7), "{name}");
+        assert!(!Mutex::new(&session, &name).unwrap().is_locked().await.unwrap(), "{name}");
+    };
+    for setting in Setting::ALL {
+        let signals = [&HARMLESS[..], &fatal, &real_time].concat();
+        join_all(signals.into_iter().map(|signal| stop(setting, signal))).await;
+    }
+    stop(Setting::NoTerminal, Signal::TSTP).await;
+}
+
+#[tokio::test]
+async fn harmless_signals_end_no_wait() {
+    for verb in ["lock", "lead"] {
+        let server = Server::start();
+        let lock = Mutex::new(&session(&server.url()).await, "a").unwrap();
+        let holder = lock.acquire().await.unwrap();
+        let (mut waiter, keys) =
+            Setting::Terminal.start(&server.url(), &[PROGRAM, verb, "a", "echo", "runs"]);
+        queued(&server, "a", 1).await;
+        resize(&keys);
+        HARMLESS.into_iter().for_each(|signal| waiter.signal(signal));
+        holder.release().await.unwrap();
+        assert_eq!(waiter.hear().await.unwrap(), "runs");
+        assert!(waiter.end().await.success());
+    }
 }

@@ -9,6 +9,7 @@ use leasehold_tests::Server;
 use rustix::fs::{Mode, OFlags};
 use rustix::process::Signal;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
+use rustix::termios::{Winsize, tcsetwinsize};
 
 use crate::running::Running;
 use crate::{PROGRAM, leasehold};
@@ -53,6 +54,12 @@ impl Setting {
         }
         (Running::start(command.current_dir(std::env::temp_dir())), user)
     }
+}
+
+/// Changes the size of a new terminal, as a user does with its window.
+pub(crate) fn resize(keys: &File) {
+    let size = Winsize { ws_row: 30, ws_col: 100, ws_xpixel: 0, ws_ypixel: 0 };
+    tcsetwinsize(keys, size).expect("a terminal");
 }
 
 /// The two ends of a terminal: the user's, and the program's.
