@@ -35,6 +35,12 @@ pub(crate) struct Lock {
     /// A flag of flock, which is only here to be refused with an explanation.
     #[arg(short, long, hide = true)]
     shared: bool,
+    /// The flag of flock for what always holds here: the command does not inherit the lock.
+    #[arg(short = 'o', long, hide = true)]
+    close: bool,
+    /// A flag of flock, which is only here to be refused with an explanation.
+    #[arg(short = 'F', long, hide = true)]
+    no_fork: bool,
     #[command(flatten)]
     common: Common,
     #[command(flatten)]
@@ -76,6 +82,9 @@ pub(crate) struct Common {
     /// Name that others see as the holder [default: the name of the command]
     #[arg(long)]
     label: Option<String>,
+    /// Print how long it took to get the lock, and which command starts
+    #[arg(long)]
+    verbose: bool,
     #[command(flatten)]
     program: Program,
 }
@@ -106,6 +115,12 @@ pub(crate) async fn lock(connection: &Connection, lock: Lock) -> Result<u8, Fail
         return Err(Failure::usage(
             "there is no --shared, because a reader would not exclude a plain `lock`; \
              use --kind read here, and --kind write for the commands that need the lock alone",
+        ));
+    }
+    if lock.no_fork {
+        return Err(Failure::usage(
+            "there is no --no-fork (-F), because this process has to stay to renew the lock; \
+             leave it out, and signals and the exit code are passed on",
         ));
     }
     once(connection, &lock.common, &lock.wait, Wanted::Lock(lock.kind)).await
@@ -210,7 +225,12 @@ impl<'a> Work<'a> {
         acquiring: impl Future<Output = Result<Guard<Any>, Failure>>,
         acquirer: &Acquirer,
     ) -> Result<End, Failure> {
+        let began = uptime();
         let guard = self.supervisor.wait_for(acquiring).await?;
+        if self.common.verbose {
+            say(format!("getting the lock took {:.6} seconds", (uptime() - began).as_secs_f64()));
+            say(format!("executing {}", program::label(&self.command)));
+        }
         let lease =
             Lease { guard: &guard, reserve: self.ttl / 20, limit: uptime() + self.common.max_hold };
         let environment = self.environment(&guard, acquirer);

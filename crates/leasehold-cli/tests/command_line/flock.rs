@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
+use std::process::Command;
 use std::time::Instant;
 
 use leasehold_tests::Server;
@@ -11,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::pipe::Pipe;
 use crate::running::{PATIENCE, Running};
 use crate::terminal::Setting;
-use crate::{PROGRAM, ended, leasehold};
+use crate::{PROGRAM, ended, leasehold, read};
 
 const AT_A_TERMINAL: [Setting; 2] = [Setting::Terminal, Setting::Redirected];
 
@@ -168,11 +169,34 @@ async fn flags_of_flock_work() {
 }
 
 #[test]
+fn lines_from_crontabs_run_as_under_flock() {
+    let (server, folder) = (Server::start(), tempfile::tempdir().unwrap());
+    for (line, says) in [
+        ("-xn -o ./a.lock echo ran", ""),
+        ("--wait 5 --close ./a.lock echo ran", ""),
+        ("-no ./a.lock -c 'echo ran'", ""),
+        ("--verbose -n ./a.lock echo ran", "seconds\nleasehold: executing echo\n"),
+    ] {
+        let run = |wrapper: &str| {
+            let mut shell = Command::new("sh");
+            shell.args(["-c", &format!("{wrapper} {line}"), PROGRAM]).current_dir(&folder);
+            read(&shell.env("REDIS_URL", server.url()).output().unwrap())
+        };
+        assert!(run("flock").1.contains("ran\n"), "{line}");
+        let (code, out, said) = run("\"$0\" lock");
+        assert_eq!((code, &*out), (0, "ran\n"), "{line}: {said}");
+        assert!(said.ends_with(says) && said.is_empty() == says.is_empty(), "{line}: {said}");
+    }
+}
+
+#[test]
 fn errors_name_the_flag() {
     let server = Server::start();
     let label = "x".repeat(129);
     for (flags, expected) in [
         (&["-s"][..], "--kind read here, and --kind write"),
+        (&["-F"], "has to stay to renew the lock"),
+        (&["--no-fork"], "has to stay to renew the lock"),
         (&["--ttl", "25h"], "--ttl must be 1 ms to 24 h"),
         (&["--ttl", "9", "--max-hold", "3"], "--ttl must be at most --max-hold"),
         (&["--at-least", "9", "--max-hold", "3"], "--at-least must be at most --max-hold"),
