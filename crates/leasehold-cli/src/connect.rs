@@ -13,9 +13,12 @@ use leasehold::{ConfigError, Event, Server, Session, SessionBuilder};
 use self::mapping::Rule;
 use self::quarantine::Quarantine;
 use self::tls::Tls;
-use crate::failure::Failure;
+use crate::failure::{Failure, is_permanent};
 use crate::messages::say;
-use crate::times;
+use crate::times::{self, uptime};
+
+/// The time between two attempts to connect.
+const PAUSE: Duration = Duration::from_millis(500);
 
 /// Where Redis is. The same settings as those of the library's sessions.
 #[derive(Args)]
@@ -68,9 +71,20 @@ pub(crate) struct Connection {
     /// replicas) and the longest lease, such as 3,15s. Every process needs the same numbers
     #[arg(long, value_name = "SERVERS,TIME", env = "LEASEHOLD_QUARANTINE", global = true)]
     quarantine: Option<Quarantine>,
-    /// How long connecting may take
+    /// How long one attempt to connect may take
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = times::parse, global = true)]
     connect_timeout: Duration,
+    /// Keep trying to connect for this long, for a job that may start before its network or its Redis. A wrong password
+    /// or a malformed address still fails at once. --wait begins afterwards
+    #[arg(
+        long,
+        value_name = "TIME",
+        env = "LEASEHOLD_WAIT_FOR_REDIS",
+        default_value = "0s",
+        value_parser = times::parse,
+        global = true
+    )]
+    wait_for_redis: Duration,
     #[command(flatten)]
     tls: Tls,
 }
@@ -87,6 +101,24 @@ impl Connection {
     }
 
     async fn open_with(&self, quarantine: Option<(u32, Duration)>) -> Result<Session, Failure> {
+        let (end, mut said) = (uptime().saturating_add(self.wait_for_redis), String::new());
+        loop {
+            let failure = match self.try_open(quarantine).await {
+                Ok(session) => return Ok(session),
+                Err(failure) => failure,
+            };
+            let left = end.saturating_sub(uptime());
+            if left.is_zero() || failure.cause.as_ref().is_none_or(is_permanent) {
+                return Err(failure);
+            }
+            if std::mem::replace(&mut said, failure.to_string()) != said {
+                say(format!("{failure}; still trying"));
+            }
+            tokio::time::sleep(PAUSE.min(left)).await;
+        }
+    }
+
+    async fn try_open(&self, quarantine: Option<(u32, Duration)>) -> Result<Session, Failure> {
         // An error means that there is a provider already.
         #[allow(deprecated, reason = "since rustls 0.23.48, but aws-lc-rs is a large C library")]
         drop(rustls::crypto::ring::default_provider().install_default());

@@ -101,6 +101,12 @@ impl Failure {
     }
 }
 
+/// Whether an error of Redis stays until somebody changes a user, a key, an address or a flag.
+pub(crate) fn is_permanent(error: &BackendError) -> bool {
+    use leasehold::BackendErrorKind::{Auth, CrossSlot, NoPermission, Tls, Unsupported, WrongType};
+    matches!(error.kind(), Auth | CrossSlot | NoPermission | Tls | Unsupported | WrongType)
+}
+
 /// The exit code that shells give to a program that a signal has ended.
 pub(crate) fn by_signal(signal: i32) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)

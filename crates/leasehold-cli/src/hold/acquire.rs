@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use leasehold::{
-    AcquireError, Any, BackendErrorKind, ConfigError, FairLock, Guard, LockOptions, Mutex, Name,
-    Owner, RwLock, Semaphore, Session,
+    AcquireError, Any, ConfigError, FairLock, Guard, LockOptions, Mutex, Name, Owner, RwLock,
+    Semaphore, Session,
 };
 use leasehold_runtime::engine::{Lockable, Member};
 
-use crate::failure::Failure;
+use crate::failure::{Failure, is_permanent};
 use crate::messages::say;
 
 /// How long a standby pauses after Redis has refused it.
@@ -145,9 +145,8 @@ impl Acquirer {
 
 /// Whether an error stays until somebody changes a user, a key, an address or a flag.
 fn is_bad_setup(error: &AcquireError) -> bool {
-    use BackendErrorKind::{Auth, CrossSlot, NoPermission, Tls, Unsupported, WrongType};
     let AcquireError::Backend { source, .. } = error else {
         return matches!(error, AcquireError::ValidityTooShort { .. });
     };
-    matches!(source.kind(), Auth | CrossSlot | NoPermission | Tls | Unsupported | WrongType)
+    is_permanent(source)
 }

@@ -1,8 +1,13 @@
 //! The program finds Redis as services do, and repeats no secret.
 
+use std::fs::File;
+
 use leasehold_tests::topology::{Cluster, Sentinels};
 use leasehold_tests::{Authority, ClosedPort, Server};
+use rustix::process::Signal;
 
+use crate::pipe::Pipe;
+use crate::running::Running;
 use crate::{leasehold, read};
 
 fn run(url: &str, arguments: &[&str]) -> (i32, String, String) {
@@ -105,4 +110,51 @@ fn quarantine_delays_only_the_first_run() {
         let (code, _, said) = run(quarantine, flags);
         assert!(code == expected && said.contains(cause), "{said}");
     }
+}
+
+/// Starts the program, and returns when its first attempt to connect has failed.
+async fn start_early(url: &str, arguments: &[&str]) -> Running {
+    let (mut command, mut said) = (leasehold(url, &["--wait-for-redis", "1h"]), Pipe::new());
+    let pipe = File::create(said.path()).expect("the pipe");
+    let running = Running::start(command.args(arguments).stderr(pipe));
+    said.hear("still trying").await;
+    running
+}
+
+#[tokio::test]
+async fn job_may_start_before_its_redis() {
+    let server = Server::start();
+    server.kill();
+    let mut early = Vec::new();
+    for arguments in [
+        &["lock", "a", "-n", "true"][..],
+        &["semaphore", "a", "-N1", "true"],
+        &["lead", "b", "true"],
+        &["latch", "arm", "a", "1"],
+        &["ls"],
+        &["doctor"],
+    ] {
+        early.push((start_early(&server.url(), arguments).await, arguments));
+    }
+    server.restart();
+    for (mut running, arguments) in early {
+        assert!(running.end().await.success(), "{arguments:?}");
+    }
+}
+
+#[tokio::test]
+async fn mistakes_signals_and_time_end_the_wait_for_redis() {
+    let (server, closed) = (Server::builder().password("secret").start(), ClosedPort::reserve());
+    for (url, time, code) in [
+        (&*server.url().replace("secret", "hush"), "1h", 69),
+        (&format!("redis://{}/", server.addr()), "1h", 69),
+        ("redis://127.0.0.1:port/", "1h", 64),
+        (&closed.url(), "0.2", 69),
+    ] {
+        let mut running = Running::start(&mut leasehold(url, &["ls", "--wait-for-redis", time]));
+        assert_eq!(running.end().await.code(), Some(code), "{url}");
+    }
+    let mut standby = start_early(&closed.url(), &["lead", "a", "true"]).await;
+    standby.signal(Signal::TERM);
+    assert_eq!(standby.end().await.code(), Some(128 + 15));
 }
