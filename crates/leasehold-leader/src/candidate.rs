@@ -7,12 +7,6 @@ use std::time::Duration;
 
 use leasehold_mutex::{Mutex, MutexGuard};
 use leasehold_runtime::{AcquireError, ConfigError, LockOptions, Name, Session, engine};
-use tokio::time::timeout;
-
-const DAY: Duration = Duration::from_secs(24 * 3600);
-
-/// The longest that [`LockOptions::hold_at_most`] allows.
-pub(crate) const LONGEST_HOLD: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The pause after an error doubles from the first to the longest.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -42,8 +36,7 @@ impl Candidate {
         name: Name,
         options: LockOptions,
     ) -> Result<Self, ConfigError> {
-        let options = options.wait_forever().hold_at_most(LONGEST_HOLD);
-        let mutex = Mutex::with_options(session, name.clone(), options)?;
+        let mutex = Mutex::with_options(session, name.clone(), options.wait_forever())?;
         Ok(Self { mutex, name, session: session.clone(), on_error: None })
     }
 
@@ -101,22 +94,6 @@ impl Candidate {
             biased;
             closed = self.closed() => Err(closed),
             output = step => Ok(output),
-        }
-    }
-
-    /// Returns when the mutex is lost. No hold may last longer than a week, so every day another one of the same owner
-    /// takes its place.
-    pub(crate) async fn lost(&self, guard: &mut MutexGuard) {
-        while timeout(DAY, guard.lost()).await.is_err() {
-            let acquiring = self.mutex.by(guard.owner()).try_acquire();
-            let Ok(next) = guard.while_held(acquiring).await else { return };
-            // With another token, the mutex was lost just now, and this is a new hold.
-            if let Ok(Some(next)) = next
-                && next.fencing_token() == guard.fencing_token()
-                && engine::outlast_shutdown(&next)
-            {
-                *guard = next;
-            }
         }
     }
 }

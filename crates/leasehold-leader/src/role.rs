@@ -74,7 +74,7 @@ impl Role {
         name: impl Into<Name>,
         options: LockOptions,
     ) -> Result<Self, ConfigError> {
-        Ok(Self { candidate: Candidate::new(session, name.into(), options)? })
+        Ok(Self { candidate: Candidate::new(session, name.into(), options.hold_forever())? })
     }
 
     /// Calls `report` with every error after which [`run`](Self::run) tries again, for example because the Redis user
@@ -102,12 +102,12 @@ impl Role {
         mut work: impl FnMut(Term) -> F,
     ) -> Result<T, Closed> {
         loop {
-            let mut guard = self.candidate.acquire().await?;
+            let guard = self.candidate.acquire().await?;
             let term = Term { token: guard.fencing_token() };
             let done = tokio::select! {
                 biased;
                 closed = self.candidate.closed() => return Err(closed),
-                () = self.candidate.lost(&mut guard) => None,
+                _ = guard.lost() => None,
                 done = work(term) => Some(done),
             };
             drop(guard.release().await); // If this fails, the role is free when its lease ends.

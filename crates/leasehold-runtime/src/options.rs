@@ -37,7 +37,8 @@ const REPLICAS_WITHIN: Duration = Duration::from_millis(100);
 pub struct LockOptions {
     pub(crate) lease: Duration,
     pub(crate) renewed: bool,
-    pub(crate) hold_at_most: Duration,
+    /// `None`: without end.
+    pub(crate) hold_at_most: Option<Duration>,
     pub(crate) hold_at_least: Duration,
     /// `None`: without end.
     pub(crate) max_wait: Option<Duration>,
@@ -93,7 +94,7 @@ impl Default for LockOptions {
         Self {
             lease: LEASE,
             renewed: true,
-            hold_at_most: HOLD_AT_MOST,
+            hold_at_most: Some(HOLD_AT_MOST),
             hold_at_least: Duration::ZERO,
             max_wait: Some(Duration::from_secs(5)),
             max_waiters: None,
@@ -135,13 +136,24 @@ impl LockOptions {
     ///
     /// After that it is no longer renewed, and its guard reports
     /// [`LostReason::HoldLimit`](crate::LostReason::HoldLimit). So a job that hangs cannot keep the lock forever.
+    /// [`hold_forever`](Self::hold_forever) removes the limit.
     pub fn hold_at_most(mut self, most: Duration) -> Self {
-        (self.hold_at_most, self.given.hold_at_most) = (most, true);
+        (self.hold_at_most, self.given.hold_at_most) = (Some(most), true);
+        self.with_fitting_defaults()
+    }
+
+    /// Removes the limit of [`hold_at_most`](Self::hold_at_most): the session renews the lock for as long as its guard
+    /// exists. Use it for something that a process keeps all its life, such as a signing key.
+    ///
+    /// The lock of a crashed process is still free after its [`lease`](Self::lease), but a task that hangs keeps it. The
+    /// lock can still be lost, so watch [`Guard::lost`](crate::Guard::lost). A [`fixed`](Self::fixed) lease ends as usual.
+    pub fn hold_forever(mut self) -> Self {
+        (self.hold_at_most, self.given.hold_at_most) = (None, true);
         self.with_fitting_defaults()
     }
 
     /// How long the lock stays closed after the caller gets the guard, even if it is released earlier. Default: 0, at
-    /// most [`hold_at_most`](Self::hold_at_most).
+    /// most 7 days and at most [`hold_at_most`](Self::hold_at_most).
     ///
     /// This makes a short job run once although several machines start it at slightly different times. If the server's
     /// clock is set back meanwhile, or the release is slow to arrive, the lock opens that much later.
@@ -227,11 +239,12 @@ impl LockOptions {
         if !lease {
             let for_replicas = self.replicas.filter(|_| replicas_within).map(|it| it.within);
             let least = self.absence.max(for_replicas.unwrap_or_default().saturating_mul(2));
-            let most = if hold_at_most { self.hold_at_most.clamp(MS, DAY) } else { DAY };
+            let most = if hold_at_most { self.longest_hold().clamp(MS, DAY) } else { DAY };
             self.lease = LEASE.max(least).min(most).min(ceiling.unwrap_or(DAY));
         }
         if !hold_at_most {
-            self.hold_at_most = HOLD_AT_MOST.max(self.lease).max(self.hold_at_least).min(DAY * 7);
+            self.hold_at_most =
+                Some(HOLD_AT_MOST.max(self.lease).max(self.hold_at_least).min(DAY * 7));
         }
         if let Some(replicas) = self.replicas.as_mut().filter(|_| !replicas_within) {
             replicas.within = (self.lease / 2).clamp(MS, REPLICAS_WITHIN);
@@ -239,9 +252,14 @@ impl LockOptions {
         self
     }
 
+    /// How long a hold can last with renewals.
+    pub(crate) fn longest_hold(&self) -> Duration {
+        self.hold_at_most.unwrap_or(Duration::MAX)
+    }
+
     /// How long a hold can last without a renewal, even if it was extended.
     pub(crate) fn longest_lease(&self) -> Duration {
-        if self.renewed { self.hold_at_most.min(DAY) } else { DAY }
+        if self.renewed { self.longest_hold().min(DAY) } else { DAY }
     }
 
     /// Checks every bound, before anything is sent.
@@ -251,13 +269,13 @@ impl LockOptions {
         let (shortest, longest) = (if self.renewed { MS } else { none }, self.longest_lease());
         let within = self.replicas.map_or(MS, |replicas| replicas.within);
         ConfigError::check([
-            ("hold_at_most", self.hold_at_most, shortest..=DAY * 7, "1 ms to 7 days"),
+            ("hold_at_most", self.hold_at_most.unwrap_or(MS), shortest..=DAY * 7, "1 ms to 7 days"),
             ("lease", self.lease, none..=longest, "at most `hold_at_most`"),
             ("hold_at_least", self.hold_at_least, none..=DAY * 7, "at most 7 days"),
             (
                 "hold_at_least",
                 self.hold_at_least,
-                none..=self.hold_at_most,
+                none..=self.longest_hold(),
                 "at most `hold_at_most`",
             ),
             ("wait_for_absent", self.absence, none..=self.lease, "at most the `lease`"),

@@ -16,7 +16,7 @@ use crate::owner::Owner;
 ///
 /// ```toml
 /// lease = "10s"              # or: fixed = "10s"
-/// hold_at_most = "1h 30m"
+/// hold_at_most = "1h 30m"    # or "forever"
 /// hold_at_least = "500ms"
 /// max_wait = "forever"
 /// max_waiters = 50
@@ -33,7 +33,11 @@ impl<'de> Deserialize<'de> for LockOptions {
         let mut options = Self { max_wait: fields.max_wait, ..Self::default() };
         options = fields.lease.into_iter().fold(options, Self::lease);
         options = fields.fixed.into_iter().fold(options, Self::fixed);
-        options = fields.hold_at_most.into_iter().fold(options, Self::hold_at_most);
+        options = match fields.hold_at_most {
+            Some(Span(Some(most))) => options.hold_at_most(most),
+            Some(Span(None)) => options.hold_forever(),
+            None => options,
+        };
         options = fields.hold_at_least.into_iter().fold(options, Self::hold_at_least);
         options = fields.max_waiters.into_iter().fold(options, Self::max_waiters);
         options = fields.label.into_iter().fold(options, Self::label);
@@ -53,7 +57,7 @@ impl Serialize for LockOptions {
         let fields = Fields {
             lease: (given.lease && self.renewed).then_some(self.lease),
             fixed: (!self.renewed).then_some(self.lease),
-            hold_at_most: given.hold_at_most.then_some(self.hold_at_most),
+            hold_at_most: given.hold_at_most.then_some(Span(self.hold_at_most)),
             hold_at_least: Some(self.hold_at_least).filter(|least| !least.is_zero()),
             max_wait: self.max_wait,
             max_waiters: self.max_waiters,
@@ -75,8 +79,8 @@ struct Fields {
     lease: Option<Duration>,
     #[serde(with = "optional", skip_serializing_if = "Option::is_none")]
     fixed: Option<Duration>,
-    #[serde(with = "optional", skip_serializing_if = "Option::is_none")]
-    hold_at_most: Option<Duration>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hold_at_most: Option<Span>,
     #[serde(with = "optional", skip_serializing_if = "Option::is_none")]
     hold_at_least: Option<Duration>,
     #[serde(with = "wait", default = "usual_wait")]

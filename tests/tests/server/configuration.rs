@@ -30,6 +30,7 @@ fn options_are_read_and_written_with_units() {
     for (options, written) in [
         (all, written),
         (defaults().hold_at_most(5 * SECOND).wait_replicas(2, None), brief),
+        (defaults().hold_forever(), json!({ "hold_at_most": "forever", "max_wait": "5s" })),
         (defaults().fixed(SECOND), json!({ "fixed": "1s", "max_wait": "5s" })),
     ] {
         assert_eq!(to_value(&options).unwrap(), written);
@@ -51,6 +52,8 @@ fn bad_options_name_their_cause() {
         (json!({ "lease": "30" }), "\"30\" is no duration"),
         (json!({ "max_wait": "5M" }), "minutes are m"),
         (json!({ "lease": "forever" }), "cannot be forever"),
+        (json!({ "hold_at_least": "forever" }), "cannot be forever"),
+        (json!({ "hold_at_most": "8d" }), "hold_at_most must be 1 ms to 7 days"),
         (json!({ "lease": "25h" }), "lease must be 1 ms to 24 h"),
         (json!({ "lease": "1s", "fixed": "1s" }), "exclude each other"),
     ] {

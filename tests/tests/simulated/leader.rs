@@ -183,13 +183,16 @@ fn process_that_lost_the_role_waits_for_it_again() {
     });
 }
 
-/// No hold of a lock can last two weeks.
+/// The whole term is one hold, so operators see how long it has lasted.
 #[test]
 fn term_has_no_longest_time() {
     play(Kind::Mutex, async |rig| {
         let (terms, options) = (Terms::default(), LockOptions::default().lease(3600 * SECOND));
         let leader = Candidate::with(rig, &terms, "leader", options).await;
         sleep(15 * DAY).await;
+        let role = Role::new(leader.client.session(), "role").unwrap();
+        let held = leader.client.run(role.leader()).await.unwrap().unwrap().held_for;
+        assert!(held >= 15 * DAY, "{held:?}");
         let _next = Candidate::new(rig, &terms, "next").await;
         assert_eq!(terms.all().len(), 1);
         assert_eq!(leader.client.reported(|_| true), 0);

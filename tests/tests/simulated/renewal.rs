@@ -36,6 +36,19 @@ fn hold_outlasts_a_task_that_rarely_runs() {
     });
 }
 
+#[test]
+fn hold_without_a_limit_lasts_for_weeks() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let day = 24 * 3600 * SECOND;
+        let lock = rig.lock_with(LockOptions::default().hold_forever().lease(day)).await;
+        let hold = lock.acquire().await;
+        sleep(15 * day).await;
+        assert!(hold.is_held() && rig.lock().await.try_acquire().await.unwrap().is_none());
+        hold.release().await;
+        assert_eq!(lock.client().reported(|_| true), 0);
+    });
+}
+
 /// Some replies to renewals are lost, and the event callback panics each time.
 #[test]
 fn hold_outlasts_lost_renewals() {

@@ -45,6 +45,8 @@ fn invalid_settings_are_refused_before_anything_is_sent() {
             ("label", defaults().label("x".repeat(129))),
             ("lease", defaults().lease(601 * SECOND).hold_at_most(600 * SECOND)),
             ("hold_at_most", defaults().hold_at_most(Duration::MAX)),
+            ("lease", defaults().hold_forever().lease(DAY + MS)),
+            ("hold_at_least", defaults().hold_forever().hold_at_least(7 * DAY + MS)),
             ("hold_at_least", defaults().hold_at_least(601 * SECOND).hold_at_most(600 * SECOND)),
             ("wait_replicas", defaults().wait_replicas(1, Duration::ZERO)),
             ("wait_replicas", defaults().wait_replicas(1, 15 * SECOND + MS).lease(30 * SECOND)),
@@ -108,6 +110,11 @@ fn defaults_give_way_to_the_options_that_are_set() {
                 defaults().lease(30 * SECOND).hold_at_most(hour),
             ),
             (defaults().lease(hour), defaults().hold_at_most(hour).lease(hour)),
+            (
+                defaults().hold_at_most(SECOND).hold_forever(),
+                defaults().hold_forever().lease(30 * SECOND),
+            ),
+            (defaults().hold_forever().hold_at_most(hour), defaults().hold_at_most(hour)),
             (defaults().hold_at_least(hour), defaults().hold_at_most(hour).hold_at_least(hour)),
             (defaults().wait_replicas(1, hour), defaults().lease(2 * hour).wait_replicas(1, hour)),
             (

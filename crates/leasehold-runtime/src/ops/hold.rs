@@ -92,7 +92,7 @@ impl Hold {
             }
             plan.handed_out(now);
             if plan.options().renewed {
-                self.state.limit_to(now.plus(plan.options().hold_at_most));
+                self.state.limit_to(now.plus(plan.options().longest_hold()));
             }
             self.state.hand_out();
         }

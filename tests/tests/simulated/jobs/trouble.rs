@@ -1,6 +1,6 @@
 //! One bad tick, or a wrong clock, does not end a job.
 
-use leasehold_leader::{Outcome, Schedule, TickError};
+use leasehold_leader::{Event, LostReason, Outcome, Schedule, TickError};
 use tokio::time::sleep;
 
 use super::{Log, after_the_hour, play};
@@ -39,6 +39,23 @@ fn repeats_are_bounded_and_reported() {
         assert_eq!(reports.len(), 10);
         sleep(MINUTE + SECOND).await;
         assert_eq!(log.story(HOUR)[10..], [(1, false, false)]);
+    });
+}
+
+#[test]
+fn run_loses_its_lock_after_a_week_despite_hold_forever() {
+    play(async |rig| {
+        let day = 24 * HOUR;
+        let mut log = Log::new(Schedule::every(HOUR), 30 * day);
+        log.options = log.options.hold_forever().lease(day);
+        let processes = log.start(rig, 1).await;
+        let reached_limit =
+            |event: &Event| matches!(event, Event::Lost { reason: LostReason::HoldLimit, .. });
+        after_the_hour(rig, 7 * day - HOUR).await;
+        assert_eq!(processes[0].reported(reached_limit), 0);
+        sleep(2 * HOUR).await;
+        assert_eq!(processes[0].reported(reached_limit), 1);
+        processes[0].session().shutdown(SECOND).await.unwrap();
     });
 }
 
