@@ -117,9 +117,9 @@ fn next_process_leads_when_the_leader_stops() {
     });
 }
 
-/// Once a day, a leader replaces its hold. Here its lease ends while it waits for the reply.
+/// The lease ends while a renewal waits for its reply.
 #[test]
-fn leader_notices_a_loss_during_its_daily_call() {
+fn leader_notices_a_loss_during_a_renewal() {
     play(Kind::Mutex, async |rig| {
         let client = rig.client_with(|builder| builder.response_timeout(MINUTE)).await;
         let (role, terms) = (Role::new(client.session(), "role").unwrap(), Terms::default());
