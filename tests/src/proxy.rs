@@ -66,6 +66,11 @@ impl FaultProxy {
         self.shared.state().imitation = Some(Arc::new(Imitation::new(profile, self.addr)));
     }
 
+    /// From now on, the proxy hides nothing of its server.
+    pub fn stop_imitating(&self) {
+        self.shared.state().imitation = None;
+    }
+
     /// The server's URL, with the proxy's address.
     #[must_use]
     pub fn url(&self) -> &str {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use leasehold_mutex::{Mutex, MutexGuard};
 use leasehold_runtime::{AcquireError, ConfigError, LockOptions, Name, Session, engine};
+use tokio::time::timeout;
 
 /// The pause after an error doubles from the first to the longest.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -69,7 +70,9 @@ impl Candidate {
                 Err(AcquireError::Closed { name }) => return Err(Closed { name }),
                 Err(error) => self.report(&error),
             }
-            self.pause(pause).await?;
+            // A lazy session that was refused need not sit out the pause once it has connected.
+            let reconnected = timeout(pause, engine::reconnected(&self.session));
+            self.unless_closed(reconnected).await?.unwrap_or_default();
             pause = (pause * 2).min(LONGEST_PAUSE);
         }
     }

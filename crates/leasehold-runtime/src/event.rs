@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::error::LostReason;
+use crate::error::{BackendErrorKind, LostReason};
 use crate::name::Name;
 use crate::shield::shielded;
 
@@ -91,6 +91,16 @@ pub enum Event {
         /// How long it still lasts.
         left: Duration,
     },
+    /// A session from [`connect_lazy`](crate::SessionBuilder::connect_lazy) could not connect, and keeps trying.
+    /// Reported for the first attempt, and then when the cause changes.
+    NotConnected {
+        /// The kind of the error that calls fail with.
+        kind: BackendErrorKind,
+        /// The error that `connect` would have returned, for people to read.
+        reason: String,
+    },
+    /// A session from [`connect_lazy`](crate::SessionBuilder::connect_lazy) has connected. Reported once.
+    Connected,
 }
 
 impl Event {
@@ -106,6 +116,8 @@ impl Event {
             | Self::ReleaseUnknown { name } => Some(name),
             Self::InboxDown
             | Self::InboxUp
+            | Self::NotConnected { .. }
+            | Self::Connected
             | Self::Polling { .. }
             | Self::PoolExhausted { .. }
             | Self::Quarantined { .. } => None,
@@ -142,6 +154,8 @@ fn trace(event: &Event) {
         Event::LimitDiffers { ours, server, .. } => {
             tracing::warn!(lock, ours, server, "semaphore has another limit");
         }
+        Event::NotConnected { reason, .. } => tracing::warn!(reason, "not connected to redis yet"),
+        Event::Connected => tracing::info!("connected to redis"),
         Event::InboxDown => tracing::warn!("receiving no messages"),
         Event::InboxUp => tracing::warn!("receiving messages again"),
         Event::Polling { reason } => tracing::warn!(reason, "redis sends no messages, polling"),

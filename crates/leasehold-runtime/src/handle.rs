@@ -12,7 +12,7 @@ use rustc_hash::FxHashMap;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::backend::{Address, Commands, Failure, Router, Timeouts, Topology};
-use crate::clock::{Drift, Moment, Sample, ServerClock};
+use crate::clock::{Drift, Moment, Sample, ServerClock, now};
 use crate::error::{BackendErrorKind, ShutdownError};
 use crate::event::{Event, Events};
 use crate::mutex::Mutex;
@@ -148,6 +148,11 @@ impl Core {
             reported_limits: Mutex::default(),
             abandoned: OnceLock::new(),
         }
+    }
+
+    /// Fails unless the session is open. Calls for a key need not ask, because the router holds them back.
+    pub(crate) async fn check_open(&self) -> Result<(), Failure> {
+        Box::pin(self.topology.opening.check(now().plus(self.settings.timeouts.response))).await
     }
 
     /// Waits until the worker may send another call to the server of this key. The call keeps the turn until it ends.

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use leasehold_runtime::{Event, LockOptions, Session, SessionBuilder};
+use leasehold_runtime::{ConnectError, Event, LockOptions, Session, SessionBuilder};
 use leasehold_simulation::{Network, Process, Server as SimulatedServer, simulate};
 use leasehold_testing::{Bytes, Value};
 use tokio::time::{Instant, sleep, timeout};
@@ -172,6 +172,18 @@ impl Rig {
 
     /// A client with other settings.
     pub async fn client_with(&self, set: impl FnOnce(SessionBuilder) -> SessionBuilder) -> Client {
+        self.open(async |builder| set(builder).connect().await).await
+    }
+
+    /// A client that connects in the background.
+    pub async fn lazy_client(&self, set: impl FnOnce(SessionBuilder) -> SessionBuilder) -> Client {
+        self.open(async |builder| set(builder).connect_lazy()).await
+    }
+
+    async fn open(
+        &self,
+        connect: impl AsyncFnOnce(SessionBuilder) -> Result<Session, ConnectError>,
+    ) -> Client {
         let number = self.clients.lock().expect("no panic inside").len() + 1;
         let (url, process) = match &self.server {
             AnyServer::Simulated(network, _) => {
@@ -193,7 +205,7 @@ impl Rig {
         let builder = builder.expect("an address").on_event(record);
         let builder = builder.connect_timeout(TIMEOUT / 2);
         let session =
-            run_in(process.as_ref(), Box::pin(set(builder).connect())).await.expect("a session");
+            run_in(process.as_ref(), Box::pin(connect(builder))).await.expect("a session");
         let client = Client(Arc::new(Inner { kind: self.kind, session, events, process }));
         self.clients.lock().expect("no panic inside").push(client.clone());
         client

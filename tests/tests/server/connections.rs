@@ -1,6 +1,7 @@
 //! Connections that the session opens itself, and those that a service already has.
 
 mod credentials;
+mod lazy;
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::Arc;

@@ -13,6 +13,7 @@ mod exclusion;
 mod jobs;
 mod latch;
 mod late_calls;
+mod lazy;
 mod leader;
 mod limits;
 mod lost_messages;

@@ -19,6 +19,7 @@ mod cluster;
 mod crowd;
 mod failover;
 mod hand_over;
+mod lazy;
 mod load;
 mod primitives;
 mod quarantine;

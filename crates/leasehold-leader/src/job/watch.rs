@@ -40,11 +40,13 @@ impl<'a> Watch<'a> {
     ) -> Self {
         #[expect(clippy::disallowed_methods, reason = "only the age of this call is of interest")]
         let began = Instant::now();
-        let mut has_failed = false;
+        let mut reported = None;
         let record = loop {
             match ledger.read().await {
                 Ok(record) => break record,
-                Err(error) if !std::mem::replace(&mut has_failed, true) => candidate.report(&error),
+                Err(error) if reported.replace(error.kind()) != Some(error.kind()) => {
+                    candidate.report(&error)
+                }
                 Err(_) => {}
             }
             sleep(PAUSE).await;

@@ -44,6 +44,11 @@ impl Abilities {
         }
     }
 
+    /// Forgets everything, because the addresses may lead to other servers by now.
+    pub(crate) fn forget(&self) {
+        *self.0.lock() = Learned::default();
+    }
+
     /// Learns from the failure of a call or a connection.
     pub(super) fn learn_from(&self, failure: &Failure, server: &Address) {
         if failure.lack == Some(Lack::Resp3) {

@@ -37,12 +37,12 @@ struct Latest {
 }
 
 impl Credentials {
-    /// Subscribes to a provider, and waits for its first credentials.
-    pub(crate) async fn of(
+    /// Subscribes to a provider.
+    pub(crate) fn of(
         provider: Box<dyn StreamingCredentialsProvider>,
     ) -> Result<Self, BackendError> {
         let (sender, latest) = watch::channel(Latest::default());
-        let mut this = Self { latest, refused: Arc::default() };
+        let this = Self { latest, refused: Arc::default() };
         let refused = this.refused.clone();
         let run = move || {
             let following = async {
@@ -56,18 +56,22 @@ impl Credentials {
                 Err(error) => report(&sender, format!("has no runtime: {error}")),
             }
         };
-        let failed = |cause| {
-            BackendError::new(BackendErrorKind::Auth, format!("the credentials provider {cause}"))
-        };
         let thread = std::thread::Builder::new().name("leasehold-auth".to_owned()).spawn(run);
-        thread.map_err(|error| failed(format!("has no thread: {error}")))?;
-        drop(timeout(FIRST_CREDENTIALS, this.latest.changed()).await);
-        let cause = match &*this.latest.borrow() {
-            Latest { credentials: Some(_), .. } => None,
-            Latest { trouble: Some(trouble), .. } => Some(trouble.clone()),
-            Latest { .. } => Some(format!("gave nothing within {FIRST_CREDENTIALS:?}")),
+        thread.map(|_| this).map_err(|error| provider_error(&format!("has no thread: {error}")))
+    }
+
+    /// Waits for the first credentials. If there are none, a provider whose stream has ended is asked again.
+    pub(super) async fn first(&self) -> Result<(), BackendError> {
+        let mut latest = self.latest.clone();
+        let has_answered = |it: &Latest| it.credentials.is_some() || it.trouble.is_some();
+        drop(timeout(FIRST_CREDENTIALS, latest.wait_for(has_answered)).await);
+        let cause = match &*latest.borrow() {
+            Latest { credentials: Some(_), .. } => return Ok(()),
+            Latest { trouble: Some(trouble), .. } => trouble.clone(),
+            Latest { .. } => format!("gave nothing within {FIRST_CREDENTIALS:?}"),
         };
-        cause.map_or(Ok(this), |cause| Err(failed(cause)))
+        self.refused.notify_one();
+        Err(provider_error(&cause))
     }
 
     /// The latest credentials.
@@ -104,6 +108,10 @@ impl StreamingCredentialsProvider for Credentials {
         };
         stream::unfold(this, next).boxed()
     }
+}
+
+fn provider_error(cause: &str) -> BackendError {
+    BackendError::new(BackendErrorKind::Auth, format!("the credentials provider {cause}"))
 }
 
 /// Publishes what the provider gives. If its stream ends, it is asked again when a server refuses the last credentials.

@@ -42,6 +42,15 @@ pub(crate) struct Access {
 }
 
 impl Access {
+    /// Waits until each provider has given credentials.
+    #[cfg(feature = "token-based-authentication")]
+    pub(crate) async fn first_credentials(&self) -> Result<(), crate::BackendError> {
+        for credentials in self.of_masters.iter().chain(&self.of_sentinels) {
+            credentials.first().await?;
+        }
+        Ok(())
+    }
+
     /// A master that the user has named.
     pub(super) fn master(&self, info: ConnectionInfo) -> Endpoint {
         Endpoint {

@@ -4,7 +4,7 @@
 //! - `router` sends each call to the master that has its key, and `subscription` receives the grants that masters
 //!   publish.
 //! - `topology` knows the masters: the only server, the one that sentinels name, or the nodes of a cluster (`slots`).
-//!   It also keeps what the session has learned about their `abilities`, and their `liveness`.
+//!   It also keeps what the session has learned about their `abilities`, their `liveness`, and how its `opening` went.
 //! - `node` sends calls to one server over its `connections`, of which each runtime has its own. Acquires and releases
 //!   keep their order, and travel together if they are made at the same time (`gathering`): they wait in a `queue`,
 //!   leave as a `batch`, and are answered in a `lull`. `script` sends them. A `delegate` may make them for others. A connection is replaced if one of the
@@ -29,6 +29,7 @@ mod gathering;
 mod liveness;
 mod lull;
 mod node;
+mod opening;
 mod queue;
 mod router;
 mod script;

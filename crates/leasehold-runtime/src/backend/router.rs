@@ -80,6 +80,10 @@ impl Router {
     ) -> Result<Reply, Failure> {
         let end = until.min(at.plus(self.timeouts.response));
         let key = key_of(call);
+        if !self.topology.opening.is_open() {
+            Box::pin(self.until_open(key, at, end)).await?;
+            at = now();
+        }
         let (mut server, mut asking) = (self.topology.master_of(key), false);
         // A master that is only in doubt gets the call, while the worker looks up the masters. Otherwise sentinels that
         // do not answer would use up the time of calls to a healthy master.
@@ -115,6 +119,14 @@ impl Router {
             }
             (redirects, at) = (redirects + 1, now());
         }
+    }
+
+    /// Holds a call back while the session is not open. For its master, that counts as a call without an answer.
+    async fn until_open(&self, key: &[u8], asked: Moment, until: Moment) -> Result<(), Failure> {
+        let liveness = self.topology.liveness(&self.topology.master_of(key));
+        liveness.asked(asked);
+        let opened = self.topology.opening.check(until).await;
+        opened.inspect_err(|failure| liveness.ended(asked, now(), Some(failure)))
     }
 
     /// Sends a call once to this server, and follows no redirect.
@@ -228,6 +240,11 @@ impl Router {
         self.nodes.lock().remove(server);
     }
 
+    /// Forgets all connections.
+    pub(crate) fn disconnect_all(&self) {
+        self.nodes.lock().clear();
+    }
+
     /// Asks one server after the other for the masters, if they are unknown or in doubt, or if `refresh` is set.
     async fn look_up_masters(&self, refresh: bool) -> Result<(), Failure> {
         if !self.topology.needs_lookup(refresh) {
@@ -242,7 +259,9 @@ impl Router {
                     self.topology.learn(slots, asked, source);
                     return Ok(());
                 }
-                Err(failure) => last = failure,
+                // A refusal says more than that another server is down.
+                Err(failure) if last.transient => last = failure,
+                Err(_) => {}
             }
         }
         Err(last)

@@ -14,6 +14,7 @@ use super::connect::tuned;
 use super::endpoint::{Access, Endpoint};
 use super::failure::{Failure, Redirect};
 use super::liveness::{Liveness, Livenesses};
+use super::opening::Opening;
 use super::slots::{Slots, read_address, slot_of};
 use super::tls;
 use crate::clock::{Moment, now};
@@ -38,6 +39,7 @@ const MOST_NAMES: u32 = 10_000;
 /// The servers of a session: one, a master that sentinels watch, or a cluster.
 pub(crate) struct Topology {
     pub(crate) abilities: Abilities,
+    pub(crate) opening: Opening,
     livenesses: Livenesses,
     kind: Kind,
     /// The servers that the user has named: the only one, some sentinels, or some nodes of the cluster.
@@ -122,9 +124,9 @@ impl Topology {
             changed: now(),
         };
         let (named, template) = (named.into_iter().map(tuned).collect(), tuned(template));
-        let (abilities, livenesses, access, changes) = Default::default();
+        let (abilities, opening, livenesses, access, changes) = Default::default();
         let state = Mutex::new(state);
-        Self { abilities, livenesses, kind, named, template, access, state, changes }
+        Self { abilities, opening, livenesses, kind, named, template, access, state, changes }
     }
 
     /// Whether this process can connect to the servers at all.
@@ -152,10 +154,12 @@ impl Topology {
     }
 
     /// Two locks can be in one call if this is the same for their keys.
+    ///
+    /// I1: until the session is open, it doesn't know whether its address hides shards.
     pub(crate) fn company_of(&self, key: &[u8]) -> Company {
         if self.is_cluster() {
             Company::Slot(slot_of(key))
-        } else if self.mixes_keys() {
+        } else if self.opening.is_open() && self.mixes_keys() {
             Company::All
         } else {
             let tag = key.split(|byte| matches!(byte, b'{' | b'}')).nth(1);

@@ -46,6 +46,10 @@ pub async fn acquire_or_bypass<M: Mode>(
             () = until_down(session, spec, watch, patience) => {}
         }
     }
+    // The watcher may not have noticed yet that an outage has ended in a refusal.
+    if let Some(source) = session.core.topology.opening.error().filter(|it| !it.is_outage()) {
+        return Err(AcquireError::Backend { name: spec.name().clone(), source });
+    }
     telemetry::bypassed(spec);
     if let Some(requests) = session.core.outages.count_bypass() {
         session.core.events.emit(&Event::Bypassed { name: spec.name().clone(), requests });

@@ -40,8 +40,9 @@ impl Scan {
     /// Begins a scan. No round trip for a single server.
     ///
     /// # Errors
-    /// [`BackendError`] if the masters of a cluster cannot be found.
+    /// [`BackendError`] if the masters of a cluster cannot be found, or a lazy session has not connected.
     pub async fn begin(session: &Session) -> Result<Self, BackendError> {
+        session.handle.core.check_open().await.map_err(|failure| failure.error)?;
         let masters = session.handle.core.background.masters().await;
         let mut pattern = Vec::new();
         for &byte in session.prefix() {

@@ -46,6 +46,7 @@ pub async fn survey(
     session: &Session,
     objects: &[(&str, &Name)],
 ) -> Result<Vec<Surveyed>, BackendError> {
+    session.handle.core.check_open().await.map_err(|failure| failure.error)?;
     let (topology, prefix) = (&session.handle.core.topology, session.prefix());
     let objects: Vec<_> = objects
         .iter()

@@ -7,20 +7,21 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use leasehold_lua::Reply;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Session;
+#[cfg(feature = "token-based-authentication")]
+use super::providers::Providers;
 use crate::backend::{Commands, Failure, Timeouts, Topology};
 use crate::clock::{Drift, random};
 use crate::config_error::ConfigError;
 use crate::error::{BackendError, BackendErrorKind, ConnectError};
 use crate::event::{Event, Events};
 use crate::handle::{Core, SessionHandle, Settings};
-use crate::ops::{check_fitness, check_runtime};
+use crate::ops::check_runtime;
 use crate::options::Quarantine;
 use crate::plan::Identity;
-use crate::worker;
+use crate::worker::{self, Start};
 
 /// How long [`SessionBuilder::run`] waits for the shutdown.
 const SHUTDOWN: Duration = Duration::from_secs(5);
@@ -36,14 +37,6 @@ pub struct SessionBuilder {
     events: Events,
     #[cfg(feature = "token-based-authentication")]
     providers: Providers,
-}
-
-/// The providers of credentials that the user has given.
-#[cfg(feature = "token-based-authentication")]
-#[derive(Default)]
-struct Providers {
-    of_masters: Option<Box<dyn redis::StreamingCredentialsProvider>>,
-    of_sentinels: Option<Box<dyn redis::StreamingCredentialsProvider>>,
 }
 
 impl SessionBuilder {
@@ -320,40 +313,63 @@ impl SessionBuilder {
     /// # Cancel safety
     /// Dropping the future closes everything again.
     pub async fn connect(mut self) -> Result<Session, ConnectError> {
+        self.settle()?;
+        check_runtime().map_err(|_| ConnectError::NoRuntime)?;
+        let (has_commands, (ready, opened)) = (self.commands.is_some(), oneshot::channel());
+        let session = self.start(Start::Eager(ready))?;
+        opened.await.map_err(|_| no_worker(&"it has stopped"))??;
+        // These steps are boxed, because the future of every caller would contain them.
+        let connected = Box::pin(connect_to_masters(&session.handle.core)).await;
+        connected.map_err(|failure| ConnectError::Connect(failure.error))?;
+        if has_commands {
+            Box::pin(worker::check_commands(&session.handle.core)).await?;
+        }
+        Ok(session)
+    }
+
+    /// Returns the session at once, and connects in the background. So a service can start while Redis is down.
+    ///
+    /// No lock is granted before the server has passed the checks of [`connect`](Self::connect). Until then:
+    /// * If Redis is unreachable, calls behave as in any other outage: they wait, or fail, or `fail_open` serves them.
+    /// * If it refuses the session, as for a wrong password, calls fail with that cause, even with `fail_open`.
+    ///
+    /// Either way, the session emits [`Event::NotConnected`], and tries again twice a second. When it has succeeded, it
+    /// emits [`Event::Connected`]. This method needs no tokio runtime.
+    ///
+    /// # Errors
+    /// [`Config`](ConnectError::Config) and [`NoCryptoProvider`](ConnectError::NoCryptoProvider) for mistakes in the
+    /// options, and [`Connect`](ConnectError::Connect) if the session's thread cannot be started.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use leasehold_runtime::{ConnectError, Session};
+    /// let session = Session::builder("redis://127.0.0.1/")?
+    ///     .on_event(|event| eprintln!("redis: {event:?}"))
+    ///     .connect_lazy()?;
+    /// # Ok::<(), ConnectError>(())
+    /// ```
+    pub fn connect_lazy(mut self) -> Result<Session, ConnectError> {
+        self.settle()?;
+        let has_commands = self.commands.is_some();
+        self.start(Start::Lazy { has_commands })
+    }
+
+    /// Fills in the defaults that depend on other options, and validates the result.
+    fn settle(&mut self) -> Result<(), ConfigError> {
         let Settings { check_every, grant_lease, waiter_deadline, .. } = self.settings;
         let fitting = check_every.min(grant_lease / 2).min(waiter_deadline / 3);
         self.settings.check_every =
             self.check_every.unwrap_or(fitting.max(Duration::from_millis(1)));
-        self.validate()?;
-        check_runtime().map_err(|_| ConnectError::NoRuntime)?;
+        self.validate()
+    }
+
+    /// Starts the worker, which opens the session.
+    fn start(self, start: Start) -> Result<Session, ConnectError> {
         self.topology.check()?;
         #[cfg(feature = "token-based-authentication")]
-        let opening = self.subscribe_to_providers().await?.open();
+        let topology = self.providers.subscribe(self.topology)?;
         #[cfg(not(feature = "token-based-authentication"))]
-        let opening = self.open();
-        Box::pin(opening).await
-    }
-
-    #[cfg(feature = "token-based-authentication")]
-    async fn subscribe_to_providers(mut self) -> Result<Self, ConnectError> {
-        let Providers { of_masters, of_sentinels } = std::mem::take(&mut self.providers);
-        if of_sentinels.is_some() && !self.topology.is_watched() {
-            let error = ConfigError::new("sentinel_credentials", "used with sentinels", "without");
-            return Err(error.into());
-        }
-        let access = &mut self.topology.access;
-        for (provider, credentials) in
-            [(of_masters, &mut access.of_masters), (of_sentinels, &mut access.of_sentinels)]
-        {
-            if let Some(provider) = provider {
-                let first = crate::backend::Credentials::of(provider).await;
-                *credentials = Some(first.map_err(ConnectError::Connect)?);
-            }
-        }
-        Ok(self)
-    }
-
-    async fn open(self) -> Result<Session, ConnectError> {
+        let topology = self.topology;
         crate::telemetry::describe();
         let id = uuid::Uuid::new_v4().simple().to_string();
         let (host, pid) = host_and_pid();
@@ -365,23 +381,11 @@ impl SessionBuilder {
             pid,
             random: Default::default(),
         };
-        let given = self.commands.is_some();
         let commands = self.commands.map(|commands| commands.reporting_to(&self.events));
-        let core = Core::new(self.settings, identity, self.topology, commands, self.events);
-        let core = Arc::new(core);
+        let core = Arc::new(Core::new(self.settings, identity, topology, commands, self.events));
         let (tasks, taken) = mpsc::unbounded_channel();
-        let (ready, opened) = oneshot::channel();
-        let handle = SessionHandle { core: core.clone(), tasks };
-        worker::start(core.clone(), taken, ready).map_err(|error| no_worker(&error))?;
-        opened.await.map_err(|_| no_worker(&"it has stopped"))??;
-        let connect = |failure: Failure| ConnectError::Connect(failure.error);
-        // These steps are boxed, because the future of every caller would contain them.
-        Box::pin(connect_to_masters(&core)).await.map_err(connect)?;
-        if given && !Box::pin(leads_to_same_database(&core)).await.map_err(connect)? {
-            return Err(ConnectError::OtherServer);
-        }
-        Box::pin(check_fitness(&core)).await.map_err(connect)?;
-        Ok(Session { handle })
+        worker::start(core.clone(), taken, start).map_err(|error| no_worker(&error))?;
+        Ok(Session { handle: SessionHandle { core, tasks } })
     }
 
     fn validate(&self) -> Result<(), ConfigError> {
@@ -441,16 +445,6 @@ async fn connect_to_masters(core: &Core) -> Result<(), Failure> {
     let is_any_up = results.iter().any(Result::is_ok);
     let mut failures = results.into_iter().filter_map(Result::err);
     failures.find(|failure| !(is_any_up && failure.transient)).map_or(Ok(()), Err)
-}
-
-/// Whether one connection finds what the other has written: a key that expires within seconds.
-async fn leads_to_same_database(core: &Core) -> Result<bool, Failure> {
-    let key = [&core.identity.inbox, &b":mark"[..]].concat();
-    let server = core.topology.master_of(b"");
-    core.commands.command(&server, &[b"SET", &key, b"1", b"PX", b"5000"]).await?;
-    let found = core.background.command(&server, &[b"EXISTS", &key]).await?;
-    core.commands.command(&server, &[b"DEL", &key]).await?;
-    Ok(found == Reply::Int(1))
 }
 
 fn no_worker(why: &dyn fmt::Display) -> ConnectError {

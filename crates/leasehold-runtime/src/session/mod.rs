@@ -2,6 +2,8 @@
 
 mod builder;
 mod preflight;
+#[cfg(feature = "token-based-authentication")]
+mod providers;
 mod server;
 
 use std::fmt;
@@ -16,7 +18,8 @@ use crate::backend::Topology;
 use crate::error::{BackendError, ConnectError, ShutdownError};
 use crate::handle::SessionHandle;
 
-/// A connection to Redis that all locks of a process share. Open one when the process starts.
+/// A connection to Redis that all locks of a process share. Open one when the process starts. If it has to start even
+/// while Redis is down, use [`SessionBuilder::connect_lazy`].
 ///
 /// A session runs one thread of its own. That thread renews the locks and receives messages, so locks stay held even
 /// while your runtime is blocked. Everything travels over three connections, however many locks and waiters there are:

@@ -17,6 +17,7 @@ use crate::handle::Core;
 
 /// Checks every master of a cluster, and names it in its findings.
 pub(super) async fn run(core: &Core) -> Result<Preflight, BackendError> {
+    core.check_open().await.map_err(|failure| failure.error)?;
     let masters = core.background.masters().await.map_err(|failure| failure.error)?;
     let mut findings = Vec::new();
     for master in &masters {

@@ -23,6 +23,10 @@ pub(super) enum End {
 /// Ends an acquisition. It tries until the server replies, or until everything has ended by itself. The wait for its
 /// turn counts towards that time, so an outage leaves nothing in memory for longer.
 pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, calls: Calls, cleanup: Cleanup) -> End {
+    if !core.topology.opening.is_open() {
+        core.acquisitions.forget(plan.uuid()); // Its calls were never sent.
+        return End::Certain;
+    }
     let until = ends_by_itself(&core, &plan, cleanup);
     let verdict = match timeout(until.left(), core.cleanup_turn(plan.spec.key(), cleanup)).await {
         // Boxed, because tens of thousands of cleanups may wait for their turns.

@@ -111,11 +111,19 @@ async fn reopen(grants: &Grants, server: &Address) -> Inbox {
 }
 
 fn do_without(core: &Core, server: &Address, failure: Failure) -> Inbox {
-    let reason = failure.error.detail().to_owned();
-    if core.topology.abilities.set_mute(server, Some(failure.error)) {
-        core.events.emit(&Event::Polling { reason });
+    // An attempt to open the session may still fail, and each one would report this again.
+    if core.topology.abilities.set_mute(server, Some(failure.error))
+        && core.topology.opening.is_open()
+    {
+        report_if_mute(core, server);
     }
     Inbox::Mute
+}
+
+pub(super) fn report_if_mute(core: &Core, server: &Address) {
+    if let Some(why) = core.topology.abilities.why_mute(server) {
+        core.events.emit(&Event::Polling { reason: why.detail().to_owned() });
+    }
 }
 
 /// Resolves when messages arrive after all. The tests use another channel, because the inbox must have no subscriber.

@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
 use super::JoinSet;
@@ -17,37 +16,21 @@ use crate::error::ConnectError;
 /// The masters are looked up at most this often, however many signs of a change there are.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
 
-/// Runs until it is aborted. Reports to `ready` whether the inboxes could be opened; if not, there is no session.
-pub(super) async fn keep(grants: Grants, ready: oneshot::Sender<Result<(), ConnectError>>) {
-    let core = grants.core.clone();
-    let opened = match open(&grants).await {
-        Ok(opened) => opened,
-        Err(error) => return drop(ready.send(Err(error))),
-    };
-    let mut inboxes = Inboxes { grants, tasks: HashMap::new(), running: JoinSet::new() };
-    for (server, inbox) in opened {
-        inboxes.add(server, inbox);
-    }
-    drop(ready.send(Ok(())));
-    loop {
-        core.topology.masters_changed().await;
-        // If nobody answers, everything stays as it is, and the failures of the inboxes lead here again.
-        if let Ok(servers) = core.background.masters().await {
-            inboxes.follow(servers);
-        }
-        tokio::time::sleep(SHORTEST_PAUSE).await;
-    }
-}
+/// Each master, and its inbox unless it is down.
+pub(super) type Opened = Vec<(Address, Option<Inbox>)>;
 
 /// Opens an inbox at each master. Those that are down for now get none, as long as one is up. They come last, so the
 /// session reports them as it would if they had failed later.
-async fn open(grants: &Grants) -> Result<Vec<(Address, Option<Inbox>)>, ConnectError> {
+pub(super) async fn open(grants: &Grants) -> Result<Opened, ConnectError> {
     let servers = grants.core.background.masters().await;
     let servers = servers.map_err(|failure| ConnectError::Connect(failure.error))?;
     let results = join_all(servers.iter().map(|server| inbox::open(grants, server))).await;
     let is_any_up = results.iter().any(Result::is_ok);
     let mut opened = Vec::new();
-    for (server, result) in servers.into_iter().zip(results) {
+    let mut results: Vec<_> = servers.into_iter().zip(results).collect();
+    // A refusal says more than that another master is down.
+    results.sort_by_key(|(_, result)| result.as_ref().is_err_and(|failure| failure.transient));
+    for (server, result) in results {
         match result {
             Err(failure) if !(is_any_up && failure.transient) => {
                 return Err(inbox::refusal(failure));
@@ -55,17 +38,38 @@ async fn open(grants: &Grants) -> Result<Vec<(Address, Option<Inbox>)>, ConnectE
             result => opened.push((server, result.ok())),
         }
     }
-    opened.sort_by_key(|(_, inbox)| inbox.is_none());
     Ok(opened)
 }
 
-struct Inboxes {
+pub(super) struct Inboxes {
     grants: Grants,
     tasks: HashMap<Address, AbortHandle>,
     running: JoinSet<()>,
 }
 
 impl Inboxes {
+    pub(super) fn new(grants: Grants, opened: Opened) -> Self {
+        let mut inboxes = Self { grants, tasks: HashMap::new(), running: JoinSet::new() };
+        for (server, inbox) in opened {
+            inbox::report_if_mute(&inboxes.grants.core, &server);
+            inboxes.add(server, inbox);
+        }
+        inboxes
+    }
+
+    /// Runs until it is aborted.
+    pub(super) async fn keep(mut self) {
+        let core = self.grants.core.clone();
+        loop {
+            core.topology.masters_changed().await;
+            // If nobody answers, everything stays as it is, and the failures of the inboxes lead here again.
+            if let Ok(servers) = core.background.masters().await {
+                self.follow(servers);
+            }
+            tokio::time::sleep(SHORTEST_PAUSE).await;
+        }
+    }
+
     fn add(&mut self, server: Address, opened: Option<Inbox>) {
         self.grants.core.inbox_is_up(&server, Some(opened.is_some()));
         let keeping = inbox::keep(self.grants.clone(), server.clone(), opened);

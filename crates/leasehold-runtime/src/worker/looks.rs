@@ -47,6 +47,9 @@ fn listener<'a>(core: &'a Core, registration: &'a Registration) -> Listener<'a> 
 
 /// Removes a registration. It tries until the server would have removed it anyway.
 pub(super) async fn leave(core: Arc<Core>, registration: Registration) {
+    if !core.topology.opening.is_open() {
+        return; // It was never sent.
+    }
     let call = registration.topic.leave(listener(&core, &registration));
     let until = now().plus(core.settings.waiter_deadline);
     drop(send(&core, Caller::Worker, &call.into(), until, || ()).await);

@@ -7,12 +7,14 @@ mod grants;
 mod inbox;
 mod inboxes;
 mod looks;
+mod opening;
 mod polling;
 mod probe;
 mod quarantine;
 mod renewals;
 mod run;
 
+pub(crate) use opening::{Start, check_commands};
 pub(crate) use run::start;
 
 /// Tasks of the worker, which end with it. In a simulation they belong to the process that started them.

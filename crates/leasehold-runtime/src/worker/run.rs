@@ -8,30 +8,34 @@ use futures_util::FutureExt;
 use tokio::sync::{mpsc, oneshot};
 
 use super::cleanup::End;
-use super::{JoinSet, checks, cleanup, grants, inboxes, looks, quarantine, renewals};
-use crate::error::{ConnectError, ShutdownError};
+use super::opening::Start;
+use super::{JoinSet, checks, cleanup, grants, looks, opening, quarantine, renewals};
+use crate::error::ShutdownError;
 use crate::handle::{Core, Task};
 use crate::state::{Job, Run};
 
-/// Starts the worker. It reports to `ready` whether the session is open.
+/// Starts the worker, which opens the session.
 pub(crate) fn start(
     core: Arc<Core>,
     tasks: mpsc::UnboundedReceiver<Task>,
-    ready: oneshot::Sender<Result<(), ConnectError>>,
+    start: Start,
 ) -> std::io::Result<()> {
     if crate::simulation::is_running() {
         #[expect(clippy::disallowed_methods, reason = "a simulation has one runtime")]
-        drop(tokio::spawn(crate::simulation::here(run(core, tasks, ready))));
+        drop(tokio::spawn(crate::simulation::here(run(core, tasks, start))));
         return Ok(());
     }
-    let run = move || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        // Without a runtime `ready` is dropped, and the caller returns an error.
-        if let Ok(runtime) = runtime {
-            runtime.block_on(run(core, tasks, ready));
+    // The thread builds its runtime itself, because a runtime can't be dropped inside the caller's.
+    let (built, outcome) = std::sync::mpsc::channel();
+    let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => {
+            drop(built);
+            runtime.block_on(run(core, tasks, start));
         }
+        Err(error) => drop(built.send(error)),
     };
-    std::thread::Builder::new().name("leasehold".to_owned()).spawn(run).map(drop)
+    std::thread::Builder::new().name("leasehold".to_owned()).spawn(run)?;
+    outcome.recv().map_or(Ok(()), Err)
 }
 
 type ShutdownWaiter = oneshot::Sender<Result<(), ShutdownError>>;
@@ -51,26 +55,18 @@ struct Worker {
     given_up: usize,
 }
 
-async fn run(
-    core: Arc<Core>,
-    mut tasks: mpsc::UnboundedReceiver<Task>,
-    ready: oneshot::Sender<Result<(), ConnectError>>,
-) {
-    let working = AssertUnwindSafe(work(core.clone(), &mut tasks, ready));
+async fn run(core: Arc<Core>, mut tasks: mpsc::UnboundedReceiver<Task>, start: Start) {
+    let working = AssertUnwindSafe(work(core.clone(), &mut tasks, start));
     if working.catch_unwind().await.is_err() {
         core.abandon();
     }
 }
 
-async fn work(
-    core: Arc<Core>,
-    tasks: &mut mpsc::UnboundedReceiver<Task>,
-    ready: oneshot::Sender<Result<(), ConnectError>>,
-) {
+async fn work(core: Arc<Core>, tasks: &mut mpsc::UnboundedReceiver<Task>, start: Start) {
     let (tasks_of_own, own) = mpsc::unbounded_channel();
     let grants = grants::Grants { core: core.clone(), tasks: tasks_of_own, pace: Arc::default() };
     let mut receiving = JoinSet::new();
-    receiving.spawn(inboxes::keep(grants.clone(), ready));
+    receiving.spawn(opening::run(grants.clone(), start));
     if core.has_quarantine() {
         receiving.spawn(quarantine::serve(core.clone()));
     }

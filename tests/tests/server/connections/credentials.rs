@@ -12,6 +12,7 @@ use leasehold_tests::{ClosedPort, Server, eventually};
 use redis::{BasicAuth, ErrorKind, RedisResult, StreamingCredentialsProvider};
 use tokio::sync::watch;
 
+use super::lazy::{assert_works_soon, refusal};
 use crate::SECOND;
 
 type Items = Pin<Box<dyn Stream<Item = RedisResult<BasicAuth>> + Send>>;
@@ -196,4 +197,18 @@ async fn session_without_credentials_names_the_provider() {
     }
     let misplaced = builder().sentinel_credentials(Provider(providers[0].0)).connect().await;
     assert!(matches!(misplaced, Err(ConnectError::Config(_))), "{misplaced:?}");
+}
+
+#[tokio::test]
+async fn lazy_session_asks_a_failed_provider_again() {
+    let (server, present) =
+        (Server::builder().password("other").start(), Arc::new(Mutex::new(outage())));
+    issue(&server, 0).await;
+    let item = present.clone();
+    let provider = Provider(move || stream::iter([item.lock().unwrap().clone()]).boxed());
+    let session = Session::builder(server.url()).unwrap().credentials(provider);
+    let session = session.connect_lazy().unwrap();
+    assert!(refusal(&session, BackendErrorKind::Auth).await.contains("the vault is sealed"));
+    *present.lock().unwrap() = token(0);
+    assert_works_soon(&session).await;
 }

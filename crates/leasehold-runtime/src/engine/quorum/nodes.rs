@@ -197,6 +197,7 @@ impl Nodes {
         let words: Vec<&[u8]> = [&b"PUBSUB"[..], b"NUMSUB"].into_iter().chain(inboxes).collect();
         let request = &self.0.nodes[at].request;
         let core = &request.session.handle.core;
+        core.check_open().await.map_err(|failure| failure.error)?;
         if core.topology.is_mute_at(request.spec.key()) {
             return Box::pin(self.marks_at(core)).await.map_err(|failure| failure.error);
         }

@@ -52,6 +52,7 @@ pub(crate) async fn admit_exchanged(new: &Hold, old: &Hold) -> bool {
 /// Whether a new guard could pass the gate. For calls that can't be undone if it does not.
 pub(crate) async fn check_gate(core: &Core) -> Result<(), Unconfirmed> {
     let Some(gate) = &core.gate else { return Ok(()) };
+    core.check_open().await.map_err(Unconfirmed::Failed)?;
     let reply = read_marker(core, gate, true).await.map_err(Unconfirmed::Failed)?;
     let left = left_at(gate.quarantine, reply.marker, reply.marker.now_us);
     match reply.replicas.unwrap_or_default() {

@@ -1,0 +1,49 @@
+//! Whether the servers have passed the checks of a new session. Until then, no call for a lock is sent.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+use super::failure::Failure;
+use crate::clock::Moment;
+use crate::error::BackendError;
+use crate::mutex::Mutex;
+
+/// The outcome of the attempts to open a session. A session that is open stays open.
+#[derive(Default)]
+pub(crate) struct Opening {
+    is_open: AtomicBool,
+    /// Why the latest attempt has failed.
+    error: Mutex<Option<BackendError>>,
+    attempt_ended: Notify,
+}
+
+impl Opening {
+    pub(crate) fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::Acquire)
+    }
+
+    /// Why the latest attempt has failed, if the session is not open.
+    pub(crate) fn error(&self) -> Option<BackendError> {
+        self.error.lock().clone().filter(|_| !self.is_open())
+    }
+
+    /// Whether calls may be sent. This waits only for the first attempt, and not beyond `until`.
+    pub(crate) async fn check(&self, until: Moment) -> Result<(), Failure> {
+        let ended = self.attempt_ended.notified();
+        if self.error().is_none() && !self.is_open() {
+            timeout(until.left(), ended).await.map_err(|_| Failure::connecting_timed_out())?;
+        }
+        self.error().map_or(Ok(()), |error| Err(Failure::new(error)))
+    }
+
+    /// Records the outcome of an attempt.
+    pub(crate) fn ended(&self, outcome: Result<(), BackendError>) {
+        match outcome {
+            Ok(()) => self.is_open.store(true, Ordering::Release),
+            Err(error) => *self.error.lock() = Some(error),
+        }
+        self.attempt_ended.notify_waiters();
+    }
+}

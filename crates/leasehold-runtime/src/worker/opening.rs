@@ -1,0 +1,111 @@
+//! Opens the session: one attempt for `connect`, and as many as it takes for `connect_lazy`.
+
+use std::time::Duration;
+
+use leasehold_lua::Reply;
+use tokio::sync::oneshot;
+
+use super::grants::Grants;
+use super::inboxes::{self, Opened};
+use crate::backend::Failure;
+use crate::clock::{Backoff, now, sleep_until};
+use crate::error::{BackendError, BackendErrorKind, ConnectError};
+use crate::event::Event;
+use crate::handle::Core;
+use crate::ops::check_fitness;
+
+/// How a session is opened.
+pub(crate) enum Start {
+    /// The caller waits for the outcome of one attempt.
+    Eager(oneshot::Sender<Result<(), ConnectError>>),
+    /// The session is in use already. `has_commands`: the user has given it a connection or a pool.
+    Lazy { has_commands: bool },
+}
+
+/// Opens the session, and then keeps its inboxes open until it is aborted.
+pub(super) async fn run(grants: Grants, start: Start) {
+    let core = grants.core.clone();
+    let (opened, ready) = match start {
+        Start::Lazy { has_commands } => (keep_trying(&grants, has_commands).await, None),
+        Start::Eager(ready) => match attempt(&grants, false).await {
+            Ok(opened) => (opened, Some(ready)),
+            Err(error) => return drop(ready.send(Err(error))),
+        },
+    };
+    let inboxes = inboxes::Inboxes::new(grants, opened);
+    core.topology.opening.ended(Ok(()));
+    if let Some(ready) = ready {
+        drop(ready.send(Ok(())));
+    } else {
+        core.events.emit(&Event::Connected);
+        core.came_back.notify_waiters();
+    }
+    inboxes.keep().await;
+}
+
+async fn keep_trying(grants: &Grants, has_commands: bool) -> Opened {
+    let core = &grants.core;
+    let mut pauses = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+    loop {
+        let next = now().plus(pauses.pause());
+        match attempt(grants, has_commands).await {
+            Ok(opened) => return opened,
+            Err(error) => report(core, &error),
+        }
+        // The remedy may be to point the address at another server.
+        core.topology.abilities.forget();
+        core.background.disconnect_all();
+        core.gate.iter().for_each(|gate| gate.router.disconnect_all());
+        sleep_until(next).await;
+    }
+}
+
+/// Makes the checks that no lock may be granted without.
+async fn attempt(grants: &Grants, has_commands: bool) -> Result<Opened, ConnectError> {
+    let core = &grants.core;
+    #[cfg(feature = "token-based-authentication")]
+    core.topology.access.first_credentials().await.map_err(ConnectError::Connect)?;
+    let opened = inboxes::open(grants).await?;
+    check_fitness(core).await.map_err(|failure| ConnectError::Connect(failure.error))?;
+    if has_commands {
+        check_commands(core).await?;
+    }
+    Ok(opened)
+}
+
+/// Checks that the user's connection leads to the session's database. The caller of `connect` does this itself, so that
+/// the connection of a pool belongs to its runtime.
+pub(crate) async fn check_commands(core: &Core) -> Result<(), ConnectError> {
+    let is_same = leads_to_same_database(core).await;
+    let is_same = is_same.map_err(|failure| ConnectError::Connect(failure.error))?;
+    is_same.then_some(()).ok_or(ConnectError::OtherServer)
+}
+
+/// Whether one connection finds what the other has written: a key that expires within seconds.
+async fn leads_to_same_database(core: &Core) -> Result<bool, Failure> {
+    let key = [&core.identity.inbox, &b":mark"[..]].concat();
+    let server = core.topology.master_of(b"");
+    core.commands.command(&server, &[b"SET", &key, b"1", b"PX", b"5000"]).await?;
+    let found = core.background.command(&server, &[b"EXISTS", &key]).await?;
+    core.commands.command(&server, &[b"DEL", &key]).await?;
+    Ok(found == Reply::Int(1))
+}
+
+/// Lets calls fail with the cause, and emits an event if it is a new one. The text of an outage changes with the server
+/// that was asked last.
+fn report(core: &Core, error: &ConnectError) {
+    let reason = error.to_string();
+    let cause = if let ConnectError::Connect(cause) | ConnectError::Inbox(cause) = error {
+        cause.clone()
+    } else {
+        BackendError::new(BackendErrorKind::Unsupported, &reason)
+    };
+    let (opening, kind) = (&core.topology.opening, cause.kind());
+    let is_known = opening.error().is_some_and(|known| {
+        known.kind() == kind && (cause.is_outage() || known.detail() == cause.detail())
+    });
+    opening.ended(Err(cause));
+    if !is_known {
+        core.events.emit(&Event::NotConnected { kind, reason });
+    }
+}
