@@ -116,6 +116,11 @@ impl Overload {
         self.primitive == Primitive::FairLock && self.ways != [Way::Tries]
     }
 
+    /// Whether most tries can share a refusal. A grant needs calls of its own, and nothing limits the grants to readers.
+    pub(crate) fn refuses_most(&self) -> bool {
+        self.locks == 1 && self.primitive != Primitive::RwLock
+    }
+
     fn rate_for_a_lock(&self) -> f64 {
         f64::from(self.rate) / f64::from(self.clients * self.locks)
     }

@@ -133,9 +133,9 @@ impl Client {
         if way == Way::FailsOpen {
             checker.check_bypass(arrival, is_none, seems_silent);
         }
-        // `enqueue` and a try cannot time out, so they fail if the backlog outlasts them. Tries for one lock share calls.
+        // `enqueue` and a try cannot time out, so they fail if the backlog outlasts them.
         let is_late = match way {
-            Way::Tries => equal.overload.locks > 1 && since.elapsed() >= SHORTEST_WAIT / 2,
+            Way::Tries => !equal.overload.refuses_most() && since.elapsed() >= SHORTEST_WAIT / 2,
             Way::TimesOut | Way::IsDropped | Way::FailsOpen | Way::MaxWaiters => {
                 since.elapsed() >= wait && (seems_silent || odd == Some(Odd::Enqueue))
             }
