@@ -18,8 +18,8 @@ pub(crate) const FOR_A_LOCK: usize = 128;
 /// The same for all lines together, so one lock never takes all of them.
 const FOR_A_CONNECTION: usize = 2 * FOR_A_LOCK;
 
-/// While answers are late, that bound sinks as far as this.
-const AT_LEAST: usize = FOR_A_CONNECTION / 8;
+/// While answers are late, that bound sinks as far as this: half of a batch, so that cancellations get more of the server.
+const AT_LEAST: usize = FOR_A_CONNECTION / 16;
 
 /// An answer is late if it takes this much longer than the fastest has. The server is slow, or busy with other sessions.
 const LATE: Duration = Duration::from_millis(25);
