@@ -171,7 +171,7 @@ impl Core {
     }
 
     /// Whether another cancellation at the server of this key would have to wait for its turn.
-    pub(crate) fn cleanups_wait(&self, key: &[u8]) -> bool {
+    pub(crate) fn cancels_wait(&self, key: &[u8]) -> bool {
         self.cancels.are_taken(&self.topology.master_of(key))
     }
 

@@ -14,7 +14,7 @@ use crate::error::BackendError;
 use crate::mutex::Mutex;
 
 /// A server is behind if calls take longer than this, and for as long afterwards.
-const BEHIND: Duration = Duration::from_millis(250);
+pub(crate) const BEHIND: Duration = Duration::from_millis(250);
 
 /// What has become of the latest calls to one server. Every call writes it, so only a failure takes a lock.
 pub(crate) struct Liveness {

@@ -183,8 +183,8 @@ impl Sender {
             () = unwanted(&mut whose, session.core.settings.timeouts.response) => None,
         };
         if answer.as_ref().is_some_and(|asked| verdict(asked) != Verdict::Failed) {
-            let cleanups_wait = session.core.cleanups_wait(plan.spec.key());
-            self.table.lock().lines.took(now().since(sent), cleanups_wait);
+            let cancels_wait = session.core.cancels_wait(plan.spec.key());
+            self.table.lock().lines.took(now().since(sent), cancels_wait);
         }
         self.answered(&call, answer.as_ref());
         let Some(mut asked) = answer else { return };

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::send::Caller;
+use crate::backend::BEHIND;
 use crate::clock::{Moment, now};
 use crate::handle::Core;
 
@@ -27,7 +28,7 @@ pub(crate) const SHORTEST_WAIT: Duration = Duration::from_millis(1);
 pub(crate) const TO_CONFIRM: Duration = Duration::from_millis(250);
 
 /// When its time is up, a waiter has this long to leave the queue, and to learn who holds the lock.
-pub(super) const LEAVING: Duration = Duration::from_millis(250);
+pub(super) const LEAVING: Duration = BEHIND;
 
 /// [`LEAVING`], unless the session waits for no reply that long.
 pub(super) fn leaving(core: &Core) -> Duration {

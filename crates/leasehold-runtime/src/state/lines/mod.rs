@@ -164,11 +164,11 @@ impl<L: PartialEq, T: Ord + Copy> Lines<L, T> {
         self.change(&call.lock, answer).unwrap_or_default()
     }
 
-    /// The server has answered a call after this time. If `cleanups_wait` for their turns, that counts as late too: calls
+    /// The server has answered a call after this time. If `cancels_wait` for their turns, that counts as late too: calls
     /// are sent faster than their dropped callers leave the queues, and locks are granted to nobody.
-    pub(crate) fn took(&mut self, time: Duration, cleanups_wait: bool) {
+    pub(crate) fn took(&mut self, time: Duration, cancels_wait: bool) {
         self.fastest = self.fastest.min(time);
-        self.most_unanswered = match cleanups_wait || time > self.fastest + LATE {
+        self.most_unanswered = match cancels_wait || time > self.fastest + LATE {
             true => AT_LEAST.max(self.most_unanswered - 1),
             false => FOR_A_CONNECTION.min(self.most_unanswered + 1),
         };

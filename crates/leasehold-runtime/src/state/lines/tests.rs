@@ -261,9 +261,9 @@ fn locks_get_the_connection_by_turns_the_oldest_and_the_newest() {
 #[test]
 fn late_answers_lower_the_bound_of_the_connection_and_timely_ones_raise_it() {
     let (mut rig, far) = (rig_for_many_locks(2000), 10 * LATE);
-    let mut unanswered_after = |took, cleanups_wait| {
+    let mut unanswered_after = |took, cancels_wait| {
         for _ in 0..FOR_A_CONNECTION {
-            rig.lines.took(took, cleanups_wait);
+            rig.lines.took(took, cancels_wait);
             rig.play(Answer(rig.unanswered[0], Granted));
         }
         (rig.unanswered.len(), rig.lines.holds_back(b"another lock"))
