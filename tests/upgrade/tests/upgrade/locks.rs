@@ -1,12 +1,12 @@
 //! Locks and semaphores.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use leasehold::{FairLock, LockOptions, Name, Session};
 use leasehold_tests::scene::inboxes;
 use leasehold_tests::{FaultProxy, Pick, eventually};
 
-use crate::fleet::{PATIENCE, both_ways, rival};
+use crate::fleet::{Fleet, PATIENCE, both_ways, rival};
 
 /// Every way to hold a lock. `permits` are all permits of a semaphore.
 const ALL: [&str; 8] = ["mutex", "passing", "fair", "read", "write", "permits", "multi", "quorum"];
@@ -153,10 +153,7 @@ async fn killed_writer_of_either_version_is_passed() {
 async fn both_versions_wait_for_an_absent_waiter() {
     both_ways(async |fleet| {
         let (mut a, mut b) = (fleet.a("fair").await, fleet.b("fair").await);
-        let name = fleet.name("fair");
-        let name = name
-            .split_once('/')
-            .map_or(name.as_str().into(), |(it, name)| Name::in_group(it, name));
+        let name = fair_lock_name(fleet);
         let proxy = FaultProxy::to(&fleet.server);
         let session =
             Session::builder(proxy.url()).unwrap().prefix("app:").connect().await.unwrap();
@@ -181,6 +178,37 @@ async fn both_versions_wait_for_an_absent_waiter() {
         b.granted().await;
     })
     .await;
+}
+
+/// A release doesn't know the message that says when a short hold ends (I25), and must not take it for a grant.
+#[tokio::test]
+async fn reminder_changes_nothing_for_a_waiter_of_a_release() {
+    const BRIEF: Duration = Duration::from_millis(600);
+    both_ways(async |fleet| {
+        let (mut a, mut b) = (fleet.a("fair").await, fleet.b("fair").await);
+        let builder = Session::builder(fleet.server.url()).unwrap().prefix("app:");
+        let session = builder.connect().await.unwrap();
+        let lock = |options| FairLock::with_options(&session, fair_lock_name(fleet), options);
+        let first = lock(LockOptions::default()).unwrap().acquire().await.unwrap();
+        let brief = lock(LockOptions::default().fixed(BRIEF)).unwrap();
+        let _place = brief.enqueue().await.unwrap();
+        b.send("acquire fair");
+        eventually(PATIENCE, "both wait", async || brief.queue().await.unwrap().length == 2).await;
+        fleet.server.reset_stats().await;
+        let released = Instant::now();
+        first.release().await.unwrap();
+        let messages = fleet.server.command_calls().await.of(&["publish"]);
+        assert!(messages >= 2, "one message grants the lock, and one is the reminder");
+        b.granted().await;
+        assert!(released.elapsed() >= BRIEF * 9 / 10, "it has not waited for the brief hold");
+        assert_eq!(a.ask("holders fair").await, b.pid());
+    })
+    .await;
+}
+
+fn fair_lock_name(fleet: &Fleet) -> Name {
+    let name = fleet.name("fair");
+    name.split_once('/').map_or(name.as_str().into(), |(it, name)| Name::in_group(it, name))
 }
 
 /// The clock goes back and B is a new process, so B can only learn the last token from what A has stored.
