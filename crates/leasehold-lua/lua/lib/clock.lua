@@ -1,9 +1,10 @@
 -- The server's clock, read once per script. All deadlines, tickets and tokens use it, and none uses a client's clock.
 -- Write numbers only with `text`: Lua's own conversion would write 16 digits with an exponent. %d is exact up to 2^53,
 -- and takes less than half the time of %.0f. Constants in frequent commands are text too, so Redis need not format them.
+-- Under Lua 5.4 every quotient is a float, so one that reaches a reply or `text` goes through `math.floor`.
 local clock = redis.call('TIME')
 local now_us = clock[1] * 1000000 + clock[2]
-local now_ms = (now_us - now_us % 1000) / 1000
+local now_ms = math.floor(now_us / 1000)
 local function text(number) return string.format('%d', number) end
 local now_text = text(now_us)
 local since_text = string.sub(now_text, 1, -4) -- the same in milliseconds

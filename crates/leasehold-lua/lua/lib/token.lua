@@ -25,7 +25,8 @@ local function mint(token, id, floor, fence_ms)
   if last + PASSED <= now_us then return now_text end
   local least = last + (string.find(id, '^[^|]*|%d+|p|') and PASSED or 1)
   if least <= now_us then return now_text end
-  redis.call('SET', token, text(least), 'PX', forgets and text((least - now_us) / 1000 + BRIEF_MS) or fence_ms)
+  local ahead_ms = math.floor((least - now_us) / 1000)
+  redis.call('SET', token, text(least), 'PX', forgets and text(ahead_ms + BRIEF_MS) or fence_ms)
   return text(least)
 end
 

@@ -18,7 +18,7 @@ if type(opening) == 'table' and not string.find(opening.err, 'WRONGTYPE') then r
 
 local function why_not_held(holds, gone, id, cooling)
   local forced = redis.pcall('ZSCORE', gone, 'forced|' .. id)
-  if forced and not forced.err then return 2 end
+  if forced and type(forced) ~= 'table' then return 2 end
   return (not cooling and redis.call('EXISTS', holds) == 1) and 1 or 0
 end
 

@@ -129,7 +129,8 @@ pub(super) fn read(value: Value) -> Result<Reply, Failure> {
     Ok(from_value(value.extract_error()?))
 }
 
-/// Scripts reply with integers, strings and arrays. Maps become arrays, as in RESP2, and other types become text.
+/// Scripts reply with integers, strings and arrays. Under Lua 5.4, an integer may come as a double. Maps become arrays,
+/// as in RESP2, and other types become text.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the client's enum is open; unknown types become text"
@@ -138,6 +139,10 @@ fn from_value(value: Value) -> Reply {
     match value {
         Value::Nil => Reply::Nil,
         Value::Int(number) => Reply::Int(number),
+        #[expect(clippy::cast_possible_truncation, reason = "it is whole, and fits")]
+        Value::Double(number) if number.fract() == 0.0 && number.abs() < 2_f64.powi(53) => {
+            Reply::Int(number as i64)
+        }
         Value::Boolean(flag) => Reply::Int(flag.into()),
         Value::BulkString(bytes) => Reply::Bytes(bytes),
         Value::SimpleString(text) | Value::VerbatimString { text, .. } => {
@@ -151,5 +156,19 @@ fn from_value(value: Value) -> Reply {
             Reply::List(pairs.into_iter().flat_map(<[Value; 2]>::from).map(from_value).collect())
         }
         other => Reply::Bytes(format!("{other:?}").into_bytes()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_whole_doubles_are_integers() {
+        let reply = from_value(Value::Array(vec![Value::Double(30_000.0), Value::Double(-2.0)]));
+        assert_eq!(reply, Reply::List(vec![Reply::Int(30_000), Reply::Int(-2)]));
+        for other in [0.5, 1e16, f64::INFINITY, f64::NAN] {
+            assert!(matches!(from_value(Value::Double(other)), Reply::Bytes(_)), "{other}");
+        }
     }
 }

@@ -288,7 +288,7 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "tonumber(stored or 0)" => "0";
     "if last + PASSED <= now_us then" => "if last < now_us then";
     "unstored_us = now_us - PASSED" => "unstored_us = now_us";
-    "text((least - now_us) / 1000 + BRIEF_MS)" => "BRIEF_MS";
+    "text(ahead_ms + BRIEF_MS)" => "BRIEF_MS";
     // lib/waiters.lua
     "(expected == '' and 0 or expected) - now_ms" => "expected ~= '' and 1 or 0";
     "if redis.call('PTTL', lock.queue) < wait_ms then redis.call('PEXPIREAT', lock.queue, deadline) end" => "";
