@@ -3,7 +3,7 @@
 use leasehold::{Preflight, Session, Severity, Subject};
 use leasehold_tests::rig::{kill_connections, server_without};
 use leasehold_tests::scene::{TIMEOUT, run_command, session};
-use leasehold_tests::{Server, acl, eventually};
+use leasehold_tests::{FaultProxy, Pick, Server, acl, eventually};
 
 use crate::SECOND;
 
@@ -124,6 +124,23 @@ async fn missing_commands_are_findings() {
     assert_eq!(found.worst(), Severity::Warning, "{found}");
 }
 
+#[tokio::test]
+async fn trials_count_and_the_version_does_not() {
+    let server = Server::start();
+    let proxy = FaultProxy::to(&server);
+    let session = session(proxy.url()).await;
+    for (info, named) in [
+        ("redis_version:4.0.0", "redis 4.0.0"),
+        ("redis_version:4.0.0\r\nkvrocks_version:2.14.0", "kvrocks 2.14.0"),
+    ] {
+        let reply = format!("${}\r\n{info}", info.len());
+        proxy.replace_replies(Pick::any().containing("$4\r\nINFO\r\n"), &reply);
+        let found = session.preflight().await.unwrap();
+        assert_eq!(found.worst(), Severity::Note, "{found}");
+        assert!(found.about(Subject::Server).any(|it| it.text == named), "{found}");
+    }
+}
+
 /// The server's setting `timeout` closes idle connections.
 #[tokio::test]
 async fn closed_connection_is_no_finding() {
@@ -149,6 +166,7 @@ async fn tokens_that_fill_the_memory_are_reported() {
     let found = fill("app:lh1:mutex:{order-%d}:token").await;
     assert_eq!(worst(&found, Subject::Memory), Severity::Warning, "{found}");
     assert!(found.to_string().contains("about 25000 fencing tokens"), "{found}");
+    assert!(found.to_string().contains("a shorter fence_memory"), "{found}");
     run_command(&server, &["CONFIG", "SET", "maxmemory", "100mb"]).await;
     assert_eq!(worst(&preflight(&server).await, Subject::Memory), Severity::Good);
 }

@@ -51,19 +51,11 @@ impl Info {
         self.fields.get(field).map(String::as_str)
     }
 
+    /// The trials show whether a server works. Its version does not: Kvrocks calls itself Redis 4.0.
     fn version(&self) -> Option<Verdict> {
-        let (name, version) = match self.get("valkey_version") {
-            Some(version) => ("valkey", version),
-            None => ("redis", self.get("redis_version")?),
-        };
-        let mut parts = version.split('.').map(|part| part.parse::<u32>().ok());
-        if (parts.next()??, parts.next()??) < (6, 2) {
-            return Some((
-                Problem,
-                format!("{name} {version} is too old: locks need 6.2 or newer"),
-            ));
-        }
-        Some((Good, format!("{name} {version}")))
+        let named =
+            |name| Some((Good, format!("{name} {}", self.get(&format!("{name}_version"))?)));
+        ["valkey", "kvrocks", "dragonfly", "redis"].into_iter().find_map(named)
     }
 
     fn role(&self) -> Option<Verdict> {
@@ -120,9 +112,10 @@ pub(super) async fn wait(examined: Examined<'_>) -> Result<Option<Verdict>, Back
     use BackendErrorKind::{Server, Unsupported};
     let Err(error) = examined.command(&[b"WAIT", b"0", b"1"]).await else { return Ok(None) };
     let error = refusal(error)?;
+    // Kvrocks has the command, but refuses these numbers.
+    let works = if error.kind() == Unsupported { "does not work" } else { "may not work" };
     let is_missing = matches!(error.kind(), Unsupported | Server);
-    Ok(is_missing
-        .then(|| (Note, format!("wait_replicas does not work, because WAIT fails: {error}"))))
+    Ok(is_missing.then(|| (Note, format!("wait_replicas {works}, because WAIT fails: {error}"))))
 }
 
 pub(super) async fn clock(examined: Examined<'_>) -> Result<Verdict, BackendError> {
