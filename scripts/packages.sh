@@ -3,7 +3,7 @@
 
 # is_server FILE [VERSION]: whether FILE is a server whose version begins with VERSION.
 is_server() {
-  [[ $("$1" --version 2>/dev/null) =~ (" server v="|"(PostgreSQL) ")"${2:-}" ]]
+  [[ $("$1" --version 2>/dev/null) =~ (" server v="|"(PostgreSQL) "|" version ")"${2:-}" ]]
 }
 
 # Prints the folder of the cache. Some users, such as nobody, have no home folder that they can write to.

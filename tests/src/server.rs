@@ -2,6 +2,7 @@
 
 mod authority;
 mod closed_port;
+mod haproxy;
 mod process;
 
 use std::ffi::OsString;
@@ -20,7 +21,9 @@ use tempfile::TempDir;
 use crate::ServerClock;
 pub use authority::Authority;
 pub use closed_port::ClosedPort;
+pub(crate) use haproxy::HaProxy;
 pub use process::free_port;
+pub(crate) use process::is_kvrocks;
 use process::{Launch, Process};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,7 +35,7 @@ const SOCKET: &str = "socket";
 /// dropped, and also when the test's process is killed.
 ///
 /// The binary is `REDIS_SERVER_BIN`, or `redis-server` or `valkey-server` on PATH. `REDIS_URL` is ignored, because
-/// tests delete all data and freeze the server.
+/// tests delete all data and freeze the server. The binary may be Kvrocks, if the server needs no other settings.
 #[derive(Debug)]
 pub struct Server {
     launch: Launch,
@@ -302,7 +305,7 @@ impl ServerBuilder {
                 .map(|lines| sentinel_arguments(folder.path(), &lines))
                 .unwrap_or_default(),
             tls: self.tls.is_some(),
-            arguments: self.arguments.into_iter().chain(options(files)).collect(),
+            arguments: options(files).chain(self.arguments).collect(),
             environment: clock.as_ref().map(ServerClock::environment).unwrap_or_default(),
         };
         let process = launch.start_on_a_free_port();

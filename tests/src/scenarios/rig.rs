@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Kind, Lock};
 use crate::proxy::Profile;
+use crate::server::{HaProxy, is_kvrocks};
 use crate::{FaultProxy, Server, scene};
 
 /// The name of the lock, if a scenario uses only one.
@@ -23,6 +24,8 @@ pub struct Rig {
     kind: Kind,
     /// Clients reach a real server through this proxy, if there is one.
     service: Option<(Profile, FaultProxy)>,
+    /// Or through this one, under `scripts/servers haproxy`.
+    haproxy: Option<HaProxy>,
     server: AnyServer,
     pub(super) clients: Mutex<Vec<Client>>,
 }
@@ -82,7 +85,9 @@ pub fn on_redis(kinds: &[Kind], scenario: impl AsyncFn(&Rig) + Copy + Send + Syn
 
 fn run_on_redis(kinds: &[Kind], scenario: &Scenario) {
     at_once(kinds, |kind| {
-        let rig = Rig::new(kind, AnyServer::Real(Box::new(Server::start())));
+        let server = Server::start();
+        let haproxy = HaProxy::if_wanted(&server);
+        let rig = Rig { haproxy, ..Rig::new(kind, AnyServer::Real(Box::new(server))) };
         block_on(rig.run(scenario));
     });
 }
@@ -138,7 +143,7 @@ fn at_once(kinds: &[Kind], run: impl Fn(Kind) + Copy + Send) {
 
 impl Rig {
     fn new(kind: Kind, server: AnyServer) -> Self {
-        Self { kind, service: None, server, clients: Mutex::default() }
+        Self { kind, service: None, haproxy: None, server, clients: Mutex::default() }
     }
 
     async fn run(&self, scenario: &Scenario) {
@@ -200,7 +205,7 @@ impl Rig {
                 Session::cluster_builder([proxy.url()])
             }
             Some((_, proxy)) => Session::builder(proxy.url()),
-            None => Session::builder(&url),
+            None => Session::builder(self.haproxy.as_ref().map_or(&*url, HaProxy::url)),
         };
         let builder = builder.expect("an address").on_event(record);
         let builder = builder.connect_timeout(TIMEOUT / 2);
@@ -220,10 +225,14 @@ impl Rig {
         }
     }
 
-    /// Whether the server sends messages to waiters.
+    /// Whether the server sends messages to waiters. Kvrocks sends them in a form that RESP3 does not have.
     #[must_use]
     pub fn has_messages(&self) -> bool {
-        self.service.as_ref().is_none_or(|(profile, _)| profile.has_messages())
+        match (&self.service, &self.server) {
+            (Some((profile, _)), _) => profile.has_messages(),
+            (None, AnyServer::Simulated(..)) => true,
+            (None, AnyServer::Real(_)) => !is_kvrocks(),
+        }
     }
 
     /// The process id that the clients report.

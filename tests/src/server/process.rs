@@ -29,63 +29,68 @@ pub(super) struct Launch {
 }
 
 impl Launch {
-    /// Starts the server on a free port. If another process takes that port first, it tries the next one.
+    /// Starts the server on a free port.
     pub(super) fn start_on_a_free_port(&mut self) -> Process {
-        let mut failure = String::new();
-        for _ in 0..20 {
-            self.port = free_port();
-            match self.start() {
-                Ok(process) => return process,
-                Err(text) => failure = text,
-            }
-            if !failure.contains("in use") {
-                break;
-            }
-        }
-        panic!("{failure}");
+        let (_, process) = on_a_free_port(|port| {
+            self.port = port;
+            self.start()
+        });
+        process
     }
 
     /// Starts the server and waits until it answers. An error contains the server's log.
     pub(super) fn start(&self) -> Result<Process, String> {
-        let log = self.folder.join("log");
-        let process = self.spawn(&log).map_err(|error| {
-            format!("{} cannot be started as a Redis server: {error}", self.binary.display())
-        })?;
-        process.wait_until_ready(self, &log)
-    }
-
-    /// Whether the server answers to PING, even if it asks for a password. With TLS, it only has to accept a
-    /// connection.
-    fn answers(&self) -> io::Result<bool> {
-        let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port))?;
-        if self.tls {
-            return Ok(true);
+        let mut command = Command::new(&self.binary);
+        command.args(&self.first).args(["--bind", "127.0.0.1"]);
+        command.args([if self.tls { "--tls-port" } else { "--port" }, &self.port.to_string()]);
+        command.args(if self.tls { &["--port", "0"][..] } else { &[] });
+        if is_kvrocks() {
+            // It always stores its data, and a server starts without any.
+            std::fs::remove_dir_all(self.folder.join("db")).ok();
+            command.args(["--log-dir", "stdout", "--workers", "2"]);
+        } else {
+            command.args(["--save", "", "--appendonly", "no"]);
         }
-        stream.set_read_timeout(Some(Duration::from_secs(2)))?;
-        stream.write_all(b"PING\r\n")?;
-        let mut answer = [0; 5];
-        stream.read_exact(&mut answer)?;
-        Ok(matches!(&answer, b"+PONG" | b"-NOAU"))
+        command.arg("--dir").arg(&self.folder).args(&self.arguments);
+        command.envs(self.environment.iter().map(|(name, value)| (name, value)));
+        Process::start(command, &self.folder, self.port, self.tls)
     }
+}
 
-    fn spawn(&self, log: &Path) -> io::Result<Process> {
-        let (output, port) = (File::create(log)?, self.port.to_string());
-        let server = Command::new(&self.binary)
-            .args(&self.first)
-            .args(["--bind", "127.0.0.1"])
-            .args([if self.tls { "--tls-port" } else { "--port" }, &port])
-            .args(if self.tls { &["--port", "0"][..] } else { &[] })
-            .args(["--save", "", "--appendonly", "no", "--dir"])
-            .arg(&self.folder)
-            .args(&self.arguments)
-            .envs(self.environment.iter().map(|(name, value)| (name, value)))
-            .stdin(Stdio::null())
-            .stderr(output.try_clone()?)
-            .stdout(output)
-            .spawn()?;
-        let watcher = start_watcher(&server, &self.folder);
-        Ok(Process { watcher, server })
+/// Whether the servers are Kvrocks, as under `scripts/servers kvrocks`.
+pub(crate) fn is_kvrocks() -> bool {
+    super::server_binary().ends_with("kvrocks")
+}
+
+/// Starts a process on a free port. If another process takes that port first, it tries the next one.
+pub(super) fn on_a_free_port(
+    mut start: impl FnMut(u16) -> Result<Process, String>,
+) -> (u16, Process) {
+    let mut failure = String::new();
+    for _ in 0..20 {
+        let port = free_port();
+        match start(port) {
+            Ok(process) => return (port, process),
+            Err(text) => failure = text,
+        }
+        if !failure.contains("in use") {
+            break;
+        }
     }
+    panic!("{failure}");
+}
+
+/// Whether the server answers to PING, even if it asks for a password. With TLS, it only has to accept a connection.
+fn answers(port: u16, tls: bool) -> io::Result<bool> {
+    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+    if tls {
+        return Ok(true);
+    }
+    stream.set_read_timeout(Some(Duration::from_secs(2)))?;
+    stream.write_all(b"PING\r\n")?;
+    let mut answer = [0; 5];
+    stream.read_exact(&mut answer)?;
+    Ok(matches!(&answer, b"+PONG" | b"-NOAU"))
 }
 
 /// A running server. It is killed when this is dropped.
@@ -111,6 +116,22 @@ fn start_watcher(server: &Child, folder: &Path) -> Child {
 }
 
 impl Process {
+    /// Starts a server with its log in `folder`, and waits until it answers on `port`. An error contains the log.
+    pub(super) fn start(
+        mut command: Command,
+        folder: &Path,
+        port: u16,
+        tls: bool,
+    ) -> Result<Self, String> {
+        let log = folder.join("log");
+        let output = File::create(&log).expect("a folder of the test");
+        command.stdin(Stdio::null()).stderr(output.try_clone().expect("a file")).stdout(output);
+        let server = command.spawn().map_err(|error| {
+            format!("{} cannot be started as a server: {error}", command.get_program().display())
+        })?;
+        Self { watcher: start_watcher(&server, folder), server }.wait_until_ready(port, tls, &log)
+    }
+
     pub(super) fn id(&self) -> u32 {
         self.server.id()
     }
@@ -119,19 +140,20 @@ impl Process {
         kill_process(Pid::from_child(&self.server), signal).expect("a child process");
     }
 
-    fn wait_until_ready(mut self, launch: &Launch, log: &Path) -> Result<Self, String> {
+    fn wait_until_ready(mut self, port: u16, tls: bool, log: &Path) -> Result<Self, String> {
         let begin = Instant::now();
         loop {
             // Check the log too, because another server on the same port could answer to PING.
             let text = std::fs::read_to_string(log).unwrap_or_default();
-            let ready = ["Ready to accept connections", "Sentinel ID is"];
-            if ready.iter().any(|words| text.contains(words)) && launch.answers().unwrap_or(false) {
+            let ready = ["Ready to accept connections", "Sentinel ID is", "redis/master succeeded"];
+            if ready.iter().any(|words| text.contains(words)) && answers(port, tls).unwrap_or(false)
+            {
                 return Ok(self);
             }
             let ended = self.server.try_wait().expect("a child process").is_some();
             if ended || begin.elapsed() > START_TIMEOUT {
                 let text = std::fs::read_to_string(log).unwrap_or_default();
-                return Err(format!("the Redis server did not start:\n{text}"));
+                return Err(format!("the server did not start:\n{text}"));
             }
             std::thread::sleep(Duration::from_millis(2));
         }

@@ -25,7 +25,7 @@ macro_rules! tests {
         $(
             #[test]
             fn $scenario() {
-                on_service(PROFILE, &super::in_both(Kind::$kinds, $chosen), $module::$scenario);
+                run(&super::in_both(Kind::$kinds, $chosen), $module::$scenario);
             }
         )+
     };
@@ -36,34 +36,46 @@ macro_rules! once {
     ($($workload:ident),+ $(,)?) => {$(
         #[test]
         fn $workload() {
-            on_service(PROFILE, &[Kind::Mutex], workloads::$workload);
+            run(&[Kind::Mutex], workloads::$workload);
         }
     )+};
+}
+
+/// The module that calls this defines `run`, which runs a scenario, and `CHOSEN`.
+macro_rules! all_tests {
+    () => {
+        use leasehold_tests::each_scenario;
+        use leasehold_tests::scenarios::{Kind, holding, reentry, waiting};
+
+        use crate::workloads;
+
+        each_scenario!(tests);
+        tests! { super::EVERY_KIND, workloads {
+            busy_lock_serves_every_client: EXCLUSIVE,
+            holds_of_many_names_are_renewed: ALL,
+        } }
+
+        once! {
+            every_primitive_works,
+            quorum_lock_recognises_its_server,
+            server_is_described_truthfully,
+        }
+    };
 }
 
 macro_rules! profiles {
     ($($module:ident: $profile:ident with $chosen:ident),+ $(,)?) => {$(
         mod $module {
-            use leasehold_tests::each_scenario;
             use leasehold_tests::proxy::Profile;
-            use leasehold_tests::scenarios::{Kind, holding, on_service, reentry, waiting};
+            use leasehold_tests::scenarios::{Rig, on_service};
 
-            use crate::workloads;
-
-            const PROFILE: Profile = Profile::$profile;
             const CHOSEN: &[Kind] = super::$chosen;
 
-            each_scenario!(tests);
-            tests! { super::EVERY_KIND, workloads {
-                busy_lock_serves_every_client: EXCLUSIVE,
-                holds_of_many_names_are_renewed: ALL,
-            } }
-
-            once! {
-                every_primitive_works,
-                quorum_lock_recognises_its_server,
-                server_is_described_truthfully,
+            fn run(kinds: &[Kind], scenario: impl AsyncFn(&Rig) + Copy + Send + Sync + 'static) {
+                on_service(Profile::$profile, kinds, scenario);
             }
+
+            all_tests!();
         }
     )+};
 }
@@ -78,4 +90,13 @@ profiles! {
     // Calls for several locks cannot travel together.
     enforced_slots: EnforcedSlots with MUTEX_AND_SEMAPHORE,
     partitioning: Partitioning with FAIR_AND_RWLOCK,
+}
+
+/// The same without an imitation. `scripts/servers` puts a real Kvrocks or HAProxy here.
+mod real {
+    use leasehold_tests::scenarios::on_redis as run;
+
+    const CHOSEN: &[Kind] = super::EVERY_KIND;
+
+    all_tests!();
 }
