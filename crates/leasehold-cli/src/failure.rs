@@ -8,7 +8,7 @@ use std::sync::Arc;
 use leasehold::latch::LatchError;
 use leasehold::{AcquireError, BackendError, ConfigError, ConnectError, ExtendError};
 use rustls::AlertDescription::CertificateRequired;
-use rustls::CertificateError::{NotValidForName, NotValidForNameContext};
+use rustls::CertificateError::{BadSignature, NotValidForNameContext, UnknownIssuer};
 use rustls::Error::{AlertReceived, InvalidCertificate};
 
 use crate::messages::say;
@@ -163,14 +163,14 @@ fn remedy(error: &BackendError) -> Option<&'static str> {
     // The client library wraps the error of rustls twice.
     let cause = error.source()?.source()?.downcast_ref::<Arc<dyn Error + Send + Sync>>()?;
     Some(match cause.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref()? {
-        InvalidCertificate(NotValidForName | NotValidForNameContext { .. }) => {
+        InvalidCertificate(NotValidForNameContext { presented, .. }) if !presented.is_empty() => {
             "; use a host that it is valid for (--map-address, if a cluster or a sentinel has announced this one), or \
              accept any certificate with --tls-insecure"
         }
-        InvalidCertificate(_) => {
-            "; name its authority with --tls-ca, or accept any certificate with --tls-insecure"
+        InvalidCertificate(UnknownIssuer | BadSignature) => {
+            "; --tls-ca has to name the authority that did, or --tls-insecure accepts any certificate"
         }
-        AlertReceived(CertificateRequired) => "; the server wants --tls-cert and --tls-key",
+        AlertReceived(CertificateRequired) => "; name one with --tls-cert and --tls-key",
         _ => return None,
     })
 }

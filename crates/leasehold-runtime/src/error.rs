@@ -23,7 +23,8 @@ pub enum ConnectError {
     /// [`Server`](crate::Server) for an error that names the cause.
     #[error(
         "not the address of a Redis server: use redis://user:password@host:port/db with a percent-encoded password \
-         (rediss:// needs the feature tokio-rustls-comp; `parse::<Server>()` names the cause)"
+         (nodes and sentinels need a host; {}`parse::<Server>()` names other causes)",
+        if cfg!(feature = "tokio-rustls-comp") { "" } else { "rediss:// needs the feature tokio-rustls-comp; " }
     )]
     Url,
     /// TLS needs a crypto provider, and this process has none. Turn on one of the features `aws_lc_rs` and `ring` of

@@ -72,9 +72,13 @@ impl Authority {
     }
 
     fn issue(&self, name: &str) -> (String, String) {
-        let name = name.replace(' ', "-");
+        self.sign(&CertificateParams::new([name.replace(' ', "-")]).expect("a name or an address"))
+    }
+
+    /// A certificate with these parameters and its new key, both as PEM.
+    #[must_use]
+    pub fn sign(&self, parameters: &CertificateParams) -> (String, String) {
         let key = KeyPair::generate().expect("a key");
-        let parameters = CertificateParams::new([name]).expect("a name or an address");
         let certificate = parameters.signed_by(&key, &*self.root).expect("a certificate");
         (certificate.pem(), key.serialize_pem())
     }

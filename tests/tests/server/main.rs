@@ -5,6 +5,7 @@
 
 mod basics;
 mod blocked;
+mod causes;
 mod configuration;
 mod connections;
 mod environment;

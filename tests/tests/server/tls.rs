@@ -1,9 +1,9 @@
 //! TLS with a private certificate authority, and Unix sockets.
 
 mod deployed;
+mod unusable;
 
 use std::process::Command;
-use std::time::Duration;
 
 use leasehold::{
     AcquireError, BackendErrorKind, ConnectError, LockOptions, QuorumLock, Session, SessionBuilder,
@@ -27,11 +27,7 @@ async fn open(builder: Built) -> Session {
 
 /// The kind and the full text of the error with which a session fails to open.
 async fn refused(builder: Built) -> (BackendErrorKind, String) {
-    refused_within(TIMEOUT, builder).await
-}
-
-async fn refused_within(limit: Duration, builder: Built) -> (BackendErrorKind, String) {
-    let failed = builder.expect("an address").connect_timeout(limit).connect().await;
+    let failed = builder.expect("an address").connect_timeout(TIMEOUT).connect().await;
     let Err(ConnectError::Connect(error)) = failed else { panic!("{failed:?}") };
     (error.kind(), causes(&error).map(|cause| format!("{cause} {cause:?} ")).collect())
 }
@@ -125,21 +121,6 @@ async fn certificates_are_for_one_host_and_one_client() {
     assert!(kind == BackendErrorKind::Tls && text.contains("CertificateRequired"), "{text}");
     let client = authority.client_with_certificate(&closed.url());
     acquire_and_release(&open(Session::builder(&client)).await).await;
-}
-
-#[tokio::test]
-async fn tls_on_one_side_is_reported_in_time() {
-    let authority = Authority::new();
-    let (encrypted, plain) = (Server::builder().tls(&authority).start(), Server::start());
-    for builder in [
-        Session::builder(encrypted.url().replace("rediss:", "redis:")),
-        Session::builder(&authority.client(&plain.url().replace("redis:", "rediss:"))),
-    ] {
-        let refusal = refused_within(3 * SECOND, builder);
-        let (kind, text) = tokio::time::timeout(TIMEOUT, refusal).await.expect("it gives up");
-        assert_eq!(kind, BackendErrorKind::Unreachable, "{text}");
-        assert!(text.contains("does that port") && text.contains("TLS"), "{text}");
-    }
 }
 
 /// Crypto providers are global, and other tests here install one. So this test runs itself again in a new process.

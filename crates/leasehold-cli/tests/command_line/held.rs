@@ -77,6 +77,7 @@ fn latch_opens_after_its_jobs_have_succeeded() {
 fn latch_serves_empty_batches_and_long_jobs() {
     let server = Server::start();
     let latch = |arguments: &[&str]| ended(&server, &[&["latch"], arguments].concat()).0;
+    assert!(ended(&server, &["latch", "arm", "empty", "0"]).2.contains("needs --allow-empty"));
     assert_eq!(latch(&["arm", "empty", "0", "--allow-empty"]), 0);
     assert_eq!(latch(&["wait", "empty", "-w", "0s"]), 0);
     assert_eq!(latch(&["arm", "long", "1", "--expires", "3s"]), 0);

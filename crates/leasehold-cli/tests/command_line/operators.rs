@@ -130,6 +130,7 @@ async fn limit_is_shown_set_and_taken_back() {
     let table = ended(&server, &["limit", "gpu"]).1;
     assert_eq!(table.split_whitespace().skip(5).collect::<Vec<_>>(), ["gpu", "5", "2", "0"]);
     assert_eq!(limit(&["--reset"]), 1, "the number of the services");
+    assert!(ended(&server, &["limit", "gpu", "--reset"]).2.contains("the same as before"));
 
     server.flushall().await;
     drop((first, second));
@@ -162,7 +163,8 @@ async fn cancel_removes_exactly_the_waiter_that_was_seen() {
 #[tokio::test]
 async fn job_shows_its_last_and_next_run() {
     let server = Server::start();
-    assert_eq!(ended(&server, &["job", "report"]).0, 1);
+    let (code, _, said) = ended(&server, &["job", "report"]);
+    assert!(code == 1 && said.contains("no record of a job"), "{code} {said}");
     let session = session(&server.url()).await;
     let job = Job::new(&session, "report", Schedule::every(Duration::from_secs(1))).unwrap();
     let status = || document(&server, &["job"])["jobs"][0].clone();

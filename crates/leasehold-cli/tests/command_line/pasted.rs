@@ -39,6 +39,26 @@ fn addresses_work_or_name_their_cause() {
 }
 
 #[test]
+fn options_that_do_not_fit_name_the_remedy() {
+    let closed = ClosedPort::reserve();
+    let url = closed.url();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, Authority::new().certificates().root_cert.unwrap()).unwrap();
+    let path = file.path().to_str().unwrap();
+    let encrypted = url.replace("redis:", "rediss:");
+    for (url, options, remedy) in [
+        (&*format!("{url},{url}"), &[][..], "several addresses need --cluster"),
+        (&url, &["--map-address", "a=b"], "--map-address needs --cluster"),
+        (&url, &["--cluster", "--map-address", "a"], "write it as"),
+        ("redis+unix:///none", &["--cluster"], "not Unix sockets"),
+        (&format!("{encrypted}?ssl_ca_certs={path}"), &["--tls-ca", path], "all in the address"),
+        (&format!("{encrypted}?ssl_keyfile={path}"), &[], "needs ssl_certfile"),
+    ] {
+        assert_ends(lock(url, options), 64, remedy);
+    }
+}
+
+#[test]
 fn misplaced_address_is_not_repeated() {
     let closed = ClosedPort::reserve();
     let url = format!("redis://:hush@{}", closed.addr());
@@ -66,16 +86,39 @@ fn failed_handshake_names_the_options_that_help() {
     let trusting = ["--tls-ca", file.path().to_str().unwrap()];
     let demanding = Server::builder().arg("--tls-auth-clients", "yes");
     for (server, remedy) in [
-        (Server::builder().tls(&Authority::new()), "; name its authority with --tls-ca"),
+        (Server::builder().tls(&Authority::new()), "; --tls-ca has to name the authority"),
         (
             Server::builder().tls_as(&authority, "other.invalid"),
             "; use a host that it is valid for",
         ),
-        (demanding.tls(&authority), "; the server wants --tls-cert and --tls-key"),
+        (demanding.tls(&authority), "; name one with --tls-cert and --tls-key"),
     ] {
         let server = server.start();
         assert_ends(lock(&server.url(), &trusting), 69, remedy);
     }
+}
+
+/// Many tutorials make a self-signed certificate like this. OpenSSL marks it as that of an authority.
+#[test]
+fn recipe_replaces_a_certificate_that_rustls_refuses() {
+    let folder = tempfile::tempdir().unwrap();
+    let [certificate, key] =
+        ["server.crt", "server.key"].map(|it| folder.path().join(it).display().to_string());
+    let lock_after = |recipe: &str| {
+        let mut shell = std::process::Command::new("sh");
+        let made = shell.args(["-c", recipe]).current_dir(&folder).output().unwrap();
+        assert!(made.status.success(), "{made:?}");
+        let server = Server::builder().tls(&Authority::new()).arg("--tls-cert-file", &certificate);
+        let server = server.arg("--tls-key-file", &key).start();
+        lock(&server.url(), &["--tls-ca", &certificate])
+    };
+    let (code, said) = lock_after(
+        "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=redis -addext subjectAltName=IP:127.0.0.1 \
+         -keyout server.key -out server.crt",
+    );
+    assert!(code == 69 && said.contains("CA:TRUE") && !said.contains("--tls-"), "{said}");
+    let recipe = said.split('`').nth(1).unwrap().replace("DNS:HOST", "IP:127.0.0.1");
+    assert_ends(lock_after(&recipe), 0, "");
 }
 
 #[test]

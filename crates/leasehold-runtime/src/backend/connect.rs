@@ -5,12 +5,14 @@ use std::time::Duration;
 use redis::aio::{MultiplexedConnection, PubSub};
 use redis::io::tcp::{TcpSettings, socket2::TcpKeepalive};
 use redis::{
-    AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, ProtocolVersion, RedisError,
+    AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, ErrorKind, ProtocolVersion,
+    RedisError, RedisResult,
 };
 
 use super::endpoint::Endpoint;
 use super::failure::Failure;
-use super::tls;
+use super::{diagnosis, tls};
+use crate::clock::now;
 use crate::error::{BackendError, BackendErrorKind};
 
 /// Room for the requests that a connection has not written yet. None may have to wait for room: the client library
@@ -60,7 +62,7 @@ async fn open_with(
     within: Duration,
     config: AsyncConnectionConfig,
 ) -> Result<MultiplexedConnection, Failure> {
-    let end = crate::clock::now().plus(within);
+    let end = now().plus(within);
     let config = config.set_credentials_provider(credentials.clone());
     loop {
         let tried = credentials.current();
@@ -86,7 +88,7 @@ async fn open(
     let config = config.set_pipeline_buffer_size(MOST_REQUESTS);
     let connecting = client.get_multiplexed_async_connection_with_config(&config);
     let connecting = crate::simulation::connect(&client, &config, within, connecting);
-    connecting.await.map_err(|error| unreachable(server, without_password(error)))
+    Box::pin(explained(server, within, connecting)).await
 }
 
 /// Opens a connection that only receives messages, as RESP2 needs. It cannot log in again, so the server may close it
@@ -96,9 +98,51 @@ pub(super) async fn connect_to_listen(
     within: Duration,
 ) -> Result<PubSub, Failure> {
     let client = Client::open(server.with_present_credentials()).map_err(Failure::connecting)?;
-    let connected = tokio::time::timeout(within, client.get_async_pubsub()).await;
-    let connected = connected.map_err(|_| Failure::connecting_timed_out())?;
-    connected.map_err(|error| unreachable(&server.info, without_password(error)))
+    let connecting = tokio::time::timeout(within, client.get_async_pubsub());
+    let connecting = async { connecting.await.map_err(std::io::Error::from)? };
+    Box::pin(explained(&server.info, within, connecting)).await
+}
+
+/// Waits for a connection that gives up after `within`. If the error hides its cause, this asks the server.
+async fn explained<C>(
+    server: &ConnectionInfo,
+    within: Duration,
+    connecting: impl Future<Output = RedisResult<C>>,
+) -> Result<C, Failure> {
+    let (end, mut cause) = (now().plus(within), None);
+    // A port without TLS waits for the rest of what it takes for a command. After the timeout, no time is left to ask.
+    let asking_meanwhile = async {
+        if is_encrypted(server) {
+            tokio::time::sleep(within / 2).await;
+            cause = diagnosis::cause(server.addr(), end.left()).await;
+        }
+        std::future::pending().await
+    };
+    let connected = tokio::select! {
+        biased;
+        connected = connecting => connected,
+        never = asking_meanwhile => never,
+    };
+    let error = match connected {
+        Ok(connection) => return Ok(connection),
+        Err(error) => without_password(error),
+    };
+    if is_cut(&error) || error.kind() == ErrorKind::Parse {
+        cause = diagnosis::cause(server.addr(), end.left()).await;
+    }
+    Err(unreachable(server, error, cause))
+}
+
+fn is_encrypted(server: &ConnectionInfo) -> bool {
+    matches!(server.addr(), ConnectionAddr::TcpTls { .. })
+}
+
+/// Whether the server has accepted the connection, and closed it.
+fn is_cut(error: &RedisError) -> bool {
+    use std::io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+    tls::io_error(error).is_some_and(|error| {
+        matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof)
+    })
 }
 
 /// I19: a server that does not know `HELLO` or `AUTH` repeats their arguments in its error.
@@ -112,11 +156,11 @@ fn without_password(error: RedisError) -> RedisError {
     }
 }
 
-/// Adds the address to the error, and a hint if a setting is the likely cause: only one side speaks TLS, for example.
-fn unreachable(server: &ConnectionInfo, error: RedisError) -> Failure {
+/// Adds the address to the error, and its cause: the one that a diagnosis has `found`, or else the likely one.
+fn unreachable(server: &ConnectionInfo, error: RedisError, found: Option<String>) -> Failure {
     if let Some(cause) = tls::unusable_setting(&error) {
-        let error = BackendError::new(BackendErrorKind::Tls, cause).with_source(error);
-        return Failure { error, transient: false, ..Failure::no_master(cause) };
+        let error = BackendError::new(BackendErrorKind::Tls, &cause).with_source(error);
+        return Failure { error, transient: false, ..Failure::no_master(&cause) };
     }
     let failure = Failure::connecting(error.clone());
     let login = server.redis_settings();
@@ -128,15 +172,24 @@ fn unreachable(server: &ConnectionInfo, error: RedisError) -> Failure {
     if failure.error.kind() != BackendErrorKind::Unreachable {
         return failure;
     }
-    let is_plain = matches!(server.addr(), ConnectionAddr::Tcp(..));
-    let is_encrypted = matches!(server.addr(), ConnectionAddr::TcpTls { .. });
-    let is_cut = error.is_connection_dropped() && !error.is_connection_refusal();
-    let reason = if is_encrypted && error.is_timeout() {
-        "no reply to the TLS handshake (does that port speak TLS?)".to_owned()
-    } else if is_plain && is_cut {
-        "the server closed the connection (does that port want TLS?)".to_owned()
-    } else {
-        error.to_string()
+    let reason = match found {
+        // Only the server's own refusal is final. Anything else may have been a coincidence.
+        Some(refusal) if refusal.starts_with("DENIED") => {
+            let error = BackendError::new(BackendErrorKind::Auth, refusal);
+            return Failure { error, transient: false, ..failure };
+        }
+        Some(cause) => cause,
+        None if is_cut(&error) => {
+            // Before the handshake of TLS, a server cannot say that it is full.
+            let full = if is_encrypted(server) { ", or a server that is full" } else { "" };
+            format!(
+                "it closed the connection without a reply, as a proxy does while it has no master{full}"
+            )
+        }
+        None if error.kind() == ErrorKind::Parse => {
+            "that port does not speak the protocol of Redis".into()
+        }
+        None => error.to_string(),
     };
     let text = format!("{}: {reason}", server.addr());
     let error = BackendError::new(BackendErrorKind::Unreachable, text).with_source(error);

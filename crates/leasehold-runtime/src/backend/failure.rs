@@ -123,8 +123,8 @@ impl Failure {
 
     /// No connection was made, so the call was not sent.
     pub(super) fn connecting(error: RedisError) -> Self {
-        if tls::is_refusal(&error) {
-            return Self::new(BackendError::new(Kind::Tls, error.to_string()).with_source(error));
+        if let Some(cause) = tls::refusal(&error) {
+            return Self::new(BackendError::new(Kind::Tls, cause).with_source(error));
         }
         if refuses_resp3(&error) {
             // The server's text may repeat the arguments of `HELLO`, which contain the password.
@@ -265,7 +265,7 @@ fn kind_of(text: &str) -> Kind {
         ("CROSSSLOT", Kind::CrossSlot),
     ];
     // Errors without a code of their own.
-    const PHRASES: [(&str, Kind); 7] = [
+    const PHRASES: [(&str, Kind); 8] = [
         ("hash to the same slot", Kind::CrossSlot),
         ("wait cannot be used with replica", Kind::ReadOnly),
         ("executing the script can't", Kind::NoPermission),
@@ -273,6 +273,7 @@ fn kind_of(text: &str) -> Kind {
         ("unknown command", Kind::Unsupported),
         ("unknown redis command", Kind::Unsupported),
         ("unsupported command", Kind::Unsupported),
+        ("not allowed from script", Kind::Unsupported),
     ];
     let lower = text.to_lowercase();
     let by_phrase = PHRASES.iter().find(|(phrase, _)| lower.contains(phrase));
@@ -306,6 +307,18 @@ mod tests {
         let denied = "The user executing the script can't run this command or subcommand script: 1, on @user_script:2.";
         assert_eq!(kind_of(&format!("ERR {denied}")), Kind::NoPermission);
         assert_eq!(kind_of("OOM command not allowed"), Kind::OutOfMemory);
+    }
+
+    /// The words of Redis, of Kvrocks and of Dragonfly.
+    #[test]
+    fn command_that_scripts_may_not_call_is_unsupported() {
+        for text in [
+            "ERR This Redis command is not allowed from script script: 1f, on @user_script:1.",
+            "This Redis command is not allowed from scripts",
+            "@user_script: 1: -ERR This Redis command is not allowed from script",
+        ] {
+            assert_eq!(kind_of(text), Kind::Unsupported, "{text}");
+        }
     }
 
     #[test]

@@ -23,6 +23,7 @@ mod connections;
 #[cfg(feature = "token-based-authentication")]
 mod credentials;
 mod delegate;
+mod diagnosis;
 mod endpoint;
 mod failure;
 mod gathering;

@@ -1,21 +1,58 @@
 //! TLS checks and errors that the client library lacks.
 
+use std::error::Error;
+use std::sync::Arc;
+
 use redis::{ErrorKind, RedisError};
 
 /// Why the settings for TLS cannot work with any server. The client library finds out only when it connects.
-pub(super) fn unusable_setting(error: &RedisError) -> Option<&'static str> {
-    const CAUSES: [(&str, &str); 2] = [
+pub(super) fn unusable_setting(error: &RedisError) -> Option<String> {
+    const CAUSES: [(&str, &str); 3] = [
         (
             "tls-rustls-insecure",
             "skipping verification needs the feature tls-rustls-insecure of the crate redis",
         ),
-        (
-            "TLS parameters",
-            "the client's key does not belong to its certificate, or one of them is not supported",
-        ),
+        ("KeyMismatch", "the client's key does not belong to its certificate"),
+        ("TLS parameters", "rustls does not support the client's key or certificate"),
     ];
     let text = (error.kind() == ErrorKind::InvalidClientConfig).then(|| error.to_string())?;
-    CAUSES.iter().find(|(phrase, _)| text.contains(phrase)).map(|(_, cause)| *cause)
+    match look_up(&FLAWS, &text) {
+        Some(flaw) => Some(format!("the client's certificate {flaw}; {}", recipe("client"))),
+        None => look_up(&CAUSES, &text).map(str::to_owned),
+    }
+}
+
+/// What makes a certificate useless, whoever has signed it. rustls has only a name for most of these, and no variant.
+const FLAWS: [(&str, &str); 8] = [
+    ("UnsupportedCertVersion", "has X.509 version 1, and rustls needs version 3"),
+    ("CaUsedAsEndEntity", "is marked as that of an authority (CA:TRUE)"),
+    ("presented: []", "has no subjectAltName, and rustls ignores the common name"),
+    ("InvalidPurpose", "is not for servers, because its extendedKeyUsage lacks serverAuth"),
+    ("InvalidCertificate(Expired", "has expired"),
+    ("CriticalExtension", "has a critical extension that rustls does not know"),
+    (
+        "UnsupportedSignatureAlgorithm",
+        "is signed with an algorithm that rustls refuses, such as SHA-1",
+    ),
+    ("BadEncoding", "is malformed"),
+];
+
+/// How to make a certificate without those flaws.
+fn recipe(file: &str) -> String {
+    format!(
+        "make a new one, for example with `openssl req -x509 -newkey rsa:2048 -nodes -days 365 -subj /CN={file} \
+         -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:HOST -keyout {file}.key -out {file}.crt` \
+         (IP:HOST for an IP address; -CA and -CAkey have your authority sign it)"
+    )
+}
+
+fn look_up(table: &[(&str, &'static str)], text: &str) -> Option<&'static str> {
+    table.iter().find(|(phrase, _)| text.contains(phrase)).map(|(_, meaning)| *meaning)
+}
+
+/// The error of the socket or of TLS, which the client library wraps.
+pub(super) fn io_error(error: &RedisError) -> Option<&std::io::Error> {
+    error.source()?.downcast_ref::<Arc<dyn Error + Send + Sync>>()?.downcast_ref()
 }
 
 /// Whether rustls has a crypto provider. Without one it panics at the first connection, on the session's thread, so the
@@ -28,15 +65,32 @@ pub(super) fn has_crypto_provider() -> bool {
         || std::panic::catch_unwind(|| drop(rustls::ClientConfig::builder())).is_ok()
 }
 
-/// Whether one side refused the other: it does not trust the certificate, or they share no version of TLS.
+/// Why one side has refused the other, if that is the error: it does not trust the certificate, for example.
 #[cfg(feature = "tokio-rustls-comp")]
-pub(super) fn is_refusal(error: &RedisError) -> bool {
-    use std::error::Error;
-    use std::sync::Arc;
-    let cause =
-        error.source().and_then(|cause| cause.downcast_ref::<Arc<dyn Error + Send + Sync>>());
-    let inside = cause.and_then(|cause| cause.downcast_ref::<std::io::Error>());
-    inside.and_then(std::io::Error::get_ref).is_some_and(|cause| cause.is::<rustls::Error>())
+pub(super) fn refusal(error: &RedisError) -> Option<String> {
+    const UNTRUSTED: &str = "no trusted authority has signed the server's certificate";
+    const UNACCEPTED: &str = "the server does not accept the client's certificate";
+    const CAUSES: [(&str, &str); 9] = [
+        ("UnknownIssuer", UNTRUSTED),
+        ("BadSignature", UNTRUSTED),
+        (
+            "NotValidYet",
+            "the server's certificate is not valid yet, or this machine's clock is behind",
+        ),
+        ("InvalidContentType", "that port does not speak TLS"),
+        ("AlertReceived(CertificateRequired", "the server wants a certificate from the client"),
+        ("AlertReceived(UnknownCA", UNACCEPTED),
+        ("AlertReceived(BadCertificate", UNACCEPTED),
+        ("AlertReceived(CertificateExpired", UNACCEPTED),
+        ("AlertReceived(DecryptError", UNACCEPTED),
+    ];
+    let cause = io_error(error)?.get_ref()?.downcast_ref::<rustls::Error>()?;
+    let name = format!("{cause:?}");
+    Some(match (look_up(&FLAWS, &name), look_up(&CAUSES, &name)) {
+        (Some(flaw), _) => format!("the server's certificate {flaw}; {}", recipe("server")),
+        (None, Some(meaning)) => format!("{meaning} ({cause})"),
+        (None, None) => cause.to_string(),
+    })
 }
 
 /// Native TLS needs no provider.
@@ -47,6 +101,6 @@ pub(super) fn has_crypto_provider() -> bool {
 
 /// Only the errors of rustls can be recognised.
 #[cfg(not(feature = "tokio-rustls-comp"))]
-pub(super) fn is_refusal(_: &RedisError) -> bool {
-    false
+pub(super) fn refusal(_: &RedisError) -> Option<String> {
+    None
 }

@@ -85,11 +85,10 @@ pub(super) async fn open(grants: &Grants, server: &Address) -> Result<Inbox, Fai
 
 /// The error for a session that could not be opened.
 pub(super) fn refusal(failure: Failure) -> ConnectError {
-    use BackendErrorKind::{Auth, Tls, Unreachable, Unsupported};
-    if matches!(failure.error.kind(), Unreachable | Tls | Auth | Unsupported) {
-        return ConnectError::Connect(failure.error);
+    if failure.error.kind() == BackendErrorKind::NoPermission {
+        return ConnectError::Inbox(failure.error);
     }
-    ConnectError::Inbox(failure.error)
+    ConnectError::Connect(failure.error)
 }
 
 /// Tries to open the inbox until that succeeds, or the server has turned out to be mute.

@@ -2,7 +2,7 @@
 
 use futures_util::future::{join, join_all};
 use leasehold_lua::trial::{self, Probed};
-use leasehold_lua::{Call, Keys, ObjectName};
+use leasehold_lua::{Call, Keys, ObjectName, Reply};
 
 use crate::backend::{Address, Failure};
 use crate::error::BackendErrorKind;
@@ -33,8 +33,7 @@ pub(super) async fn probe(
             Ok(Some(Probed { unsent, .. })) if unsent.is_empty() => sent += 1,
             Ok(Some(Probed { unsent, .. })) => mute = Some(unsent),
             Err(failure) if failure.error.kind() == BackendErrorKind::Unsupported => {
-                let text = format!("locks need Lua scripts ({})", failure.error.detail());
-                return Err(Failure::unfit(&text));
+                return Err(Box::pin(without_scripts(core, server, &failure)).await);
             }
             Ok(None) | Err(_) => {}
         }
@@ -63,10 +62,24 @@ async fn try_several_slots(core: &Core, server: &Address, calls: &[Call]) {
     }
 }
 
+/// Why a server refuses all scripts. A sentinel does, too.
+async fn without_scripts(core: &Core, server: &Address, refusal: &Failure) -> Failure {
+    match core.background.command(server, &[b"ROLE"]).await {
+        Ok(Reply::List(role)) if role.first() == Some(&Reply::Bytes(b"sentinel".into())) => {
+            Failure::unfit(
+                "the address is a sentinel: use Session::sentinel_builder, or --sentinel in the command",
+            )
+        }
+        Ok(_) | Err(_) => {
+            Failure::unfit(&format!("locks need Lua scripts ({})", refusal.error.detail()))
+        }
+    }
+}
+
 fn is_missing(error: &str) -> bool {
     Failure::caught_by_script(error).error.kind() == BackendErrorKind::Unsupported
 }
 
 fn too_old() -> Failure {
-    Failure::unfit("the server is too old (it has no ZMSCORE): locks need Redis 6.2 or newer")
+    Failure::unfit("its scripts cannot call ZMSCORE: locks need Redis 6.2 or newer")
 }

@@ -1,0 +1,79 @@
+//! Finds out why a server has closed a new connection, or has not completed it.
+//!
+//! The client library reports all of these alike: a server that is full, a port that wants TLS, a proxy without a
+//! master, and one that does not know `HELLO`. So up to two more connections ask. They carry no credentials (I19).
+
+use std::io;
+use std::time::Duration;
+
+use redis::ConnectionAddr;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+/// How long a diagnosis may delay the next attempt to connect.
+const LONGEST: Duration = Duration::from_secs(1);
+
+const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
+const HELLO: &[u8] = b"*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n";
+
+/// The shortest greeting of TLS 1.2, in parts: headers, the random value, and no session with one cipher suite.
+const TLS_GREETING: [&[u8]; 3] =
+    [b"\x16\x03\x01\x00\x2d\x01\x00\x00\x29\x03\x03", &[0; 32], b"\x00\x00\x02\xc0\x2f\x01\x00"];
+
+/// Returns the cause, if the server shows one in time. An error of the server begins with its code.
+pub(super) async fn cause(server: &ConnectionAddr, within: Duration) -> Option<String> {
+    if crate::simulation::is_running() {
+        return None;
+    }
+    tokio::time::timeout(within.min(LONGEST), examine(server)).await.ok()?.ok()?
+}
+
+async fn examine(server: &ConnectionAddr) -> io::Result<Option<String>> {
+    let mut stream = open(server).await?;
+    let reply = ask(&mut stream, PING).await;
+    let speaks_redis = matches!(reply[..], [b'+' | b'-', ..]);
+    let cause = match (speaks_redis, matches!(server, ConnectionAddr::TcpTls { .. })) {
+        (true, true) => "that port does not speak TLS: use redis://",
+        (false, true) => return Ok(None),
+        (false, false) => {
+            let reply = ask(&mut open(server).await?, &TLS_GREETING.concat()).await;
+            // Its own greeting, or an alert.
+            let speaks_tls = matches!(reply[..], [0x15 | 0x16, 3, ..]);
+            return Ok(speaks_tls.then(|| "that port wants TLS: use rediss://".into()));
+        }
+        // The trouble is over.
+        (true, false) if !ask(&mut stream, HELLO).await.is_empty() => return Ok(None),
+        (true, false) if reply.starts_with(b"-") && !reply.starts_with(b"-NOAUTH") => {
+            let error = String::from_utf8_lossy(&reply[1..]);
+            return Ok(error.trim_end().split(". ").next().map(str::to_owned));
+        }
+        (true, false) => {
+            "it answers PING, but closes the connection on HELLO, as twemproxy does; such a proxy is not supported"
+        }
+    };
+    Ok(Some(cause.into()))
+}
+
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the client's enum is open")]
+async fn open(server: &ConnectionAddr) -> io::Result<Box<dyn Stream>> {
+    Ok(match server {
+        ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
+            Box::new(TcpStream::connect((&**host, *port)).await?)
+        }
+        #[cfg(unix)]
+        ConnectionAddr::Unix(path) => Box::new(tokio::net::UnixStream::connect(path).await?),
+        _ => return Err(io::ErrorKind::Unsupported.into()),
+    })
+}
+
+/// Returns the start of the reply, or nothing if the connection has ended.
+async fn ask(stream: &mut Box<dyn Stream>, question: &[u8]) -> Vec<u8> {
+    // A server that has closed the connection may have sent its reason before.
+    drop(stream.write_all(question).await);
+    let mut reply = Vec::with_capacity(4096);
+    drop(stream.read_buf(&mut reply).await);
+    reply
+}
