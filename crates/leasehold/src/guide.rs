@@ -17,7 +17,7 @@
 //! * [Leaders and periodic jobs](leader): roles, jobs, cron
 //! * [Limits in a web service](limits): tower, changing a limit
 //! * [Unit tests without Redis](testing): an in-process server
-//! * [Coming from another library](migration): Redisson, redlock
+//! * [Coming from another library](migration): `SET NX`, rslock, Redisson, redlock
 //!
 //! # Deploy
 //!

@@ -1,4 +1,4 @@
-//! Each example is one file that needs exactly the dependencies in its header. Building fifteen projects would take
+//! Each example is one file that needs exactly the dependencies in its header. Building a project for each would take
 //! minutes, so these tests compare the header with the names that the code uses.
 
 use std::collections::BTreeSet;
@@ -8,7 +8,8 @@ const PACKAGE: &str = include_str!("../../Cargo.toml");
 const WORKSPACE: &str = include_str!("../../../Cargo.toml");
 
 /// Each feature of `leasehold`, the names that need it, and the features that it includes.
-const FEATURES: [(&str, &[&str], &[&str]); 13] = [
+const FEATURES: [(&str, &[&str], &[&str]); 14] = [
+    ("connection-manager", &["ConnectionManager"], &[]),
     ("cron", &["cron", "crontab", "quartz"], &["leader"]),
     ("deadpool", &["deadpool_redis"], &[]),
     ("fair-lock", &["FairLock"], &[]),
@@ -79,6 +80,7 @@ fn examples_stand_alone_and_are_listed() {
         include_str!("short_runs.rs"),
         include_str!("services.rs"),
         include_str!("metrics.rs"),
+        include_str!("switch_over.rs"),
         include_str!("tenant_limit.rs"),
     ];
     for Example { name, header, code } in examples() {

@@ -7,4 +7,5 @@ mod metrics;
 mod program;
 mod services;
 mod short_runs;
+mod switch_over;
 mod tenant_limit;
