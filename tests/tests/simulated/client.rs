@@ -81,6 +81,22 @@ pub(crate) fn block_for(span: Duration) {
     assert_eq!(start.elapsed(), span);
 }
 
+/// Suspends the machine of all clients. Its timers stand still, while the server's clock goes on.
+pub(crate) fn suspend(rig: &Rig, span: Duration) {
+    let (_, server) = rig.simulation();
+    server.set_time(server.time() + span);
+    leasehold_runtime::simulation::suspend(span);
+}
+
+/// Lets days pass for holds with a lease of a day. Sleeping through them would take much longer, because sessions wake
+/// up every second.
+pub(crate) async fn skip_days(rig: &Rig, days: u32) {
+    for _ in 0..days * 3 {
+        suspend(rig, 8 * HOUR);
+        sleep(2 * SECOND).await;
+    }
+}
+
 /// The connection over which a new client renews, checks and cleans up. It is the first that it has opened apart from
 /// its inbox.
 pub(crate) fn background_connection(rig: &Rig, client: &Client) -> ConnectionId {

@@ -9,7 +9,7 @@ use leasehold_tests::scenarios::waiting::waiter;
 use leasehold_tests::scenarios::{Kind, simulated};
 use tokio::time::{Instant, sleep};
 
-use crate::client::block_for;
+use crate::client::{block_for, skip_days};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -36,14 +36,15 @@ fn hold_outlasts_a_task_that_rarely_runs() {
     });
 }
 
+/// That is also longer than Redis keeps anything that is not renewed.
 #[test]
 fn hold_without_a_limit_lasts_for_weeks() {
-    simulated(&[Kind::Mutex], async |rig| {
-        let day = 24 * 3600 * SECOND;
-        let lock = rig.lock_with(LockOptions::default().hold_forever().lease(day)).await;
+    simulated(Kind::ALL, async |rig| {
+        let options = LockOptions::default().hold_forever().lease(24 * 3600 * SECOND);
+        let lock = rig.lock_with(options).await;
         let hold = lock.acquire().await;
-        sleep(15 * day).await;
-        assert!(hold.is_held() && rig.lock().await.try_acquire().await.unwrap().is_none());
+        skip_days(rig, 35).await;
+        assert!(hold.is_held() && lock.is_locked().await);
         hold.release().await;
         assert_eq!(lock.client().reported(|_| true), 0);
     });

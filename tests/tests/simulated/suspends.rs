@@ -2,18 +2,12 @@
 
 use std::time::Duration;
 
-use leasehold_runtime::{LockOptions, LostReason, simulation};
-use leasehold_tests::scenarios::{Kind, Rig, simulated};
+use leasehold_runtime::{LockOptions, LostReason};
+use leasehold_tests::scenarios::{Kind, simulated};
 use tokio::join;
 use tokio::time::{Instant, sleep};
 
-use crate::client::{HOUR, MINUTE, MS, SECOND};
-
-fn suspend(rig: &Rig, span: Duration) {
-    let (_, server) = rig.simulation();
-    server.set_time(server.time() + span);
-    simulation::suspend(span);
-}
+use crate::client::{HOUR, MINUTE, MS, SECOND, suspend};
 
 #[test]
 fn lease_ends_during_a_suspend() {

@@ -4,7 +4,7 @@ use leasehold_leader::{Event, LostReason, Outcome, Schedule, TickError};
 use tokio::time::sleep;
 
 use super::{Log, after_the_hour, play};
-use crate::client::{HOUR, MINUTE, MS, SECOND};
+use crate::client::{HOUR, MINUTE, MS, SECOND, skip_days};
 
 #[test]
 fn panic_reaches_its_caller_and_its_tick_is_not_repeated() {
@@ -51,9 +51,10 @@ fn run_loses_its_lock_after_a_week_despite_hold_forever() {
         let processes = log.start(rig, 1).await;
         let reached_limit =
             |event: &Event| matches!(event, Event::Lost { reason: LostReason::HoldLimit, .. });
-        after_the_hour(rig, 7 * day - HOUR).await;
+        after_the_hour(rig, MINUTE).await;
+        skip_days(rig, 6).await;
         assert_eq!(processes[0].reported(reached_limit), 0);
-        sleep(2 * HOUR).await;
+        skip_days(rig, 1).await;
         assert_eq!(processes[0].reported(reached_limit), 1);
         processes[0].session().shutdown(SECOND).await.unwrap();
     });
