@@ -43,7 +43,7 @@ impl Monitor {
 
     /// All commands until now. To miss none, it sends a marker and waits until the marker is recorded.
     pub async fn commands(&self, server: &Server) -> Vec<String> {
-        let mark = format!("mark-{}", uuid::Uuid::new_v4().simple());
+        let mark = format!("mark-{}", leasehold::Owner::new().as_str());
         let mut connection = server.connection().await;
         redis::cmd("ECHO").arg(&mark).exec_async(&mut connection).await.expect("ECHO");
         let marked = async || self.lines().iter().any(|line| line.contains(&mark));

@@ -11,9 +11,8 @@ use leasehold_lua::latch::{
 use leasehold_lua::{Call, DecodeError, Reply};
 use leasehold_runtime::engine::{Answer, AskError, Ended, TopicLine, WaitError};
 use leasehold_runtime::{BackendError, ConfigError, Name, Session};
-use uuid::Uuid;
 
-use crate::attempts::Attempts;
+use crate::attempts::{Attempts, new_uuid};
 use crate::error::LatchError;
 use crate::options::LatchOptions;
 use crate::topic::LatchTopic;
@@ -125,7 +124,7 @@ impl Latch {
                 ConfigError::new("count", "1 to 100 000, or 0 with allow_empty", count).into()
             );
         }
-        let uuid = Uuid::new_v4().simple().to_string();
+        let uuid = new_uuid();
         let call = scripts::arm(&self.topic.keys, &uuid, count, self.options.expires_ms());
         let reply = self.change(&call).await?.reply;
         let ArmReply { armed, generation } = self.read(ArmReply::decode(&reply))?;
@@ -150,7 +149,7 @@ impl Latch {
     /// # Cancel safety
     /// If the future is dropped, the call may or may not count.
     pub async fn count_down(&self) -> Result<u64, LatchError> {
-        let uuid = Uuid::new_v4().simple().to_string();
+        let uuid = new_uuid();
         self.count_as(Counter::Call(&uuid)).await
     }
 

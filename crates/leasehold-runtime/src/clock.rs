@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::random::random;
+
 /// A point of the local monotonic clock, in nanoseconds since this process first asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment(u64);
@@ -203,11 +205,6 @@ impl ServerClock {
     pub(crate) fn sample_for(&self, server_us: u64) -> Option<Sample> {
         (server_us > self.repeated_us).then_some(self.newest)
     }
-}
-
-/// A random number for jitter and traces.
-pub(crate) fn random() -> u64 {
-    uuid::Uuid::new_v4().as_u64_pair().1
 }
 
 /// A random duration from three quarters of the pause to all of it, so that clients that started together do not stay

@@ -367,7 +367,7 @@ pub enum BackendErrorKind {
     NoRuntime,
     /// Any other error of the server.
     Server,
-    /// The session was shut down during the wait.
+    /// The session was shut down during the wait, or this process has inherited it in a fork.
     Closed,
     /// An adoption or an upgrade was refused during a [`quarantine`](crate::SessionBuilder::quarantine). Nothing has
     /// changed, but a detached hold may expire before the quarantine ends.

@@ -53,6 +53,8 @@ impl Mode for Any {}
 /// # Dropping
 /// Dropping a guard releases the lock in the background. That never blocks or panics. A process that exits does not
 /// wait for it, so end with [`Session::shutdown`](crate::Session::shutdown).
+///
+/// A forked process can only drop a guard that it has inherited. That releases nothing.
 #[must_use = "dropping the guard releases the lock"]
 pub struct Guard<M: Mode = Any> {
     pub(crate) hold: Hold,

@@ -15,6 +15,7 @@ use crate::backend::{Address, Commands, Failure, Router, Timeouts, Topology};
 use crate::clock::{Drift, Moment, Sample, ServerClock, now};
 use crate::error::{BackendErrorKind, ShutdownError};
 use crate::event::{Event, Events};
+use crate::fork::Opener;
 use crate::mutex::Mutex;
 use crate::options::{LockOptions, Quarantine, whole_ms};
 use crate::plan::{Calls, Identity, Plan, Spec};
@@ -59,6 +60,7 @@ impl Settings {
 /// Everything that belongs to a session, except its worker. It must not keep the worker running.
 pub(crate) struct Core {
     pub(crate) identity: Identity,
+    pub(crate) opener: Opener,
     pub(crate) settings: Settings,
     pub(crate) topology: Arc<Topology>,
     /// Carries the calls of users.
@@ -130,6 +132,7 @@ impl Core {
                 floor: 0,
             },
             identity,
+            opener: Opener::this_process(),
             settings,
             topology,
             replication: Replication::default(),
@@ -150,8 +153,9 @@ impl Core {
         }
     }
 
-    /// Fails unless the session is open. Calls for a key need not ask, because the router holds them back.
+    /// Fails unless the session is open in this process. Calls for a key need not ask, because the router holds them back.
     pub(crate) async fn check_open(&self) -> Result<(), Failure> {
+        self.opener.check().map_err(Failure::new)?;
         Box::pin(self.topology.opening.check(now().plus(self.settings.timeouts.response))).await
     }
 
@@ -311,17 +315,39 @@ pub(crate) enum Task {
 #[derive(Clone)]
 pub(crate) struct SessionHandle {
     pub(crate) core: Arc<Core>,
-    pub(crate) tasks: mpsc::UnboundedSender<Task>,
+    worker: Arc<WorkerQueue>,
+}
+
+/// The way to the worker, which all handles of a session share.
+struct WorkerQueue {
+    core: Arc<Core>,
+    tasks: mpsc::UnboundedSender<Task>,
+}
+
+impl Drop for WorkerQueue {
+    /// In a forked process, closing the queue or a connection would wake a thread of the parent.
+    fn drop(&mut self) {
+        if self.core.opener.is_elsewhere() {
+            std::mem::forget((self.core.clone(), self.tasks.clone()));
+        }
+    }
 }
 
 impl SessionHandle {
+    pub(crate) fn new(core: Arc<Core>, tasks: mpsc::UnboundedSender<Task>) -> Self {
+        Self { worker: Arc::new(WorkerQueue { core: core.clone(), tasks }), core }
+    }
+
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.core, &other.core)
     }
 
     /// Gives the worker a task. After a shutdown there is no worker, and nothing left to do.
     pub(crate) fn give(&self, task: Task) {
-        drop(self.tasks.send(task));
+        if self.core.opener.is_elsewhere() {
+            return std::mem::forget(task);
+        }
+        drop(self.worker.tasks.send(task));
     }
 
     /// Has the worker end an acquisition.
@@ -330,13 +356,16 @@ impl SessionHandle {
     }
 
     pub(crate) async fn shutdown(&self, within: Duration) -> Result<(), ShutdownError> {
+        if self.core.opener.is_elsewhere() {
+            return Ok(()); // All that the session holds belongs to the parent.
+        }
         let (done, ended) = oneshot::channel();
         self.give(Task::Shutdown { within, done });
         if let Ok(result) = ended.await {
             return result;
         }
         // The worker had stopped already, or has died. Closing its queue is the last thing that it does.
-        self.tasks.closed().await;
+        self.worker.tasks.closed().await;
         self.core.abandoned.get().cloned().map_or(Ok(()), Err)
     }
 }

@@ -34,6 +34,7 @@ mod error;
 mod escaped;
 mod event;
 pub mod exports;
+mod fork;
 mod guard;
 mod handle;
 mod holder;
@@ -44,6 +45,7 @@ mod options;
 mod owner;
 mod plan;
 mod position;
+mod random;
 mod session;
 mod shield;
 #[cfg(feature = "simulation")]

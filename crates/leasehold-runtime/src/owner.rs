@@ -7,6 +7,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use crate::config_error::ConfigError;
+use crate::random::new_id;
 
 /// The owner of a lock, as a value: it can acquire the lock again while it holds it.
 ///
@@ -23,7 +24,7 @@ pub struct Owner(Arc<str>);
 impl Owner {
     /// A new owner.
     pub fn new() -> Self {
-        Self(Uuid::new_v4().simple().to_string().into())
+        Self(new_id().into())
     }
 
     /// An owner with a name of your choice, such as `job-42`. Use it only to adopt or re-enter a hold that an earlier

@@ -32,6 +32,7 @@ pub use overload::SEEDS_PER_OVERLOAD;
 pub use primitive::Primitive;
 pub use process::Process;
 pub use promises::{Cases, Promise, Tally};
+pub use randomness::seed_this_thread;
 pub use run::{Report, SEEDS_PER_QUARANTINE, run, run_with};
 pub use server::{Loss, Server};
 pub use simulate::simulate;

@@ -10,7 +10,7 @@ thread_local! {
 }
 
 /// From now on, this thread gets all random numbers from the seed.
-pub(crate) fn seed_this_thread(seed: u64) {
+pub fn seed_this_thread(seed: u64) {
     SEEDED.set(Some(fastrand::Rng::with_seed(seed)));
 }
 

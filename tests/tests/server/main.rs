@@ -10,6 +10,7 @@ mod configuration;
 mod connections;
 mod environment;
 mod events;
+mod forks;
 mod input;
 mod jobs;
 mod lines;

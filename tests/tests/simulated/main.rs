@@ -10,6 +10,7 @@ mod crowds;
 mod early_ends;
 mod end_of_wait;
 mod exclusion;
+mod ids;
 mod jobs;
 mod latch;
 mod late_calls;

@@ -7,8 +7,7 @@ use futures_util::future::try_join_all;
 use leasehold_lua::job::{self, NEVER, Record, Run};
 use leasehold_lua::latch::{self, ArmReply, CountReply, Counter, LookReply};
 use leasehold_lua::{Call, LatchKeys, ObjectName, Reply};
-use leasehold_runtime::{BackendError, Name, Session, engine};
-use uuid::Uuid;
+use leasehold_runtime::{BackendError, Name, Owner, Session, engine};
 
 use super::rules::latch_life_ms;
 use crate::schedule::Schedule;
@@ -107,6 +106,7 @@ pub(super) fn latch_name(job: &Name, tick_ms: u64) -> Vec<u8> {
     [job.as_bytes(), format!("@{tick_ms}").as_bytes()].concat()
 }
 
+/// The uuid of a call. An owner is such a text, and no copy of this process gets the same.
 fn unique() -> String {
-    Uuid::new_v4().simple().to_string()
+    Owner::new().as_str().to_owned()
 }

@@ -64,7 +64,7 @@ pub(super) enum Redirect<A> {
 
 impl Failure {
     /// A failure of a call that has not run.
-    pub(super) fn new(error: BackendError) -> Self {
+    pub(crate) fn new(error: BackendError) -> Self {
         let transient = error.is_transient();
         Self {
             may_have_run: false,

@@ -122,6 +122,7 @@ impl fmt::Debug for Member {
 /// # Cancel safety
 /// Dropping the future releases what was acquired.
 pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, AcquireError> {
+    members.iter().try_for_each(|member| member.0.check_process())?;
     if let Some((first, direct)) = begin_one_call(members) {
         let wait = Wait::trying(&first.handle().core);
         let acquired = at_once(first, direct, members, wait).await;
@@ -153,6 +154,7 @@ pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, Acqui
 /// # Cancel safety
 /// Dropping the future releases what was acquired. If it is not polled for a lease, that is no longer renewed.
 pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, AcquireError> {
+    members.iter().try_for_each(|member| member.0.check_process())?;
     let has_quarantine = members.iter().any(|member| member.handle().core.has_quarantine());
     let (began, mut budget) = (now(), Budget::new(now(), wait, has_quarantine));
     // Why the gate has refused the call for all members. That is the answer if the first one gets none in time.

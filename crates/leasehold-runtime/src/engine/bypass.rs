@@ -33,6 +33,7 @@ use crate::telemetry;
 pub async fn acquire_or_bypass<M: Mode>(
     request: &Request<M>,
 ) -> Result<Option<Guard<M>>, AcquireError> {
+    request.check_process()?;
     let (session, spec) = (&request.session.handle, &request.spec);
     telemetry::may_bypass(spec);
     let (watch, patience) = (watch_of(&session.core, spec), patience(&session.core, spec));

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use leasehold_lua::inspect::{EndedReply, Inspection, QueueReply};
 use leasehold_lua::{Call, Keys, Terms};
-use uuid::Uuid;
 
 use super::ask;
 use super::request::Request;
@@ -13,6 +12,7 @@ use crate::error::BackendError;
 use crate::guard::Mode;
 use crate::holder::{Holder, Queue, Waiter};
 use crate::plan::Spec;
+use crate::random::new_id;
 use crate::session::Session;
 
 /// How many holders or waiters are listed.
@@ -116,7 +116,7 @@ impl Inspect {
         if listed.is_empty() {
             return Ok(listed);
         }
-        let caller = Uuid::new_v4().simple().to_string();
+        let caller = new_id();
         let ended = loop {
             let ids: Vec<&[u8]> = listed.iter().map(id).collect();
             let reply = ask(&self.session, |terms| call(&caller, &ids, terms)).await?;

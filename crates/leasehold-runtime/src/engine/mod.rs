@@ -69,6 +69,7 @@ pub async fn ask(
 /// # Errors
 /// [`BackendErrorKind::Closed`] as soon as the session is shut down.
 pub async fn pause(session: &Session, span: Duration) -> Result<(), BackendError> {
+    session.handle.core.opener.check()?;
     tokio::select! {
         biased;
         () = session.handle.core.acquisitions.closed.cancelled() => {

@@ -52,6 +52,7 @@ impl<M: Exclusive> Passing<M> {
     /// # Cancel safety
     /// If the lock was granted, dropping the future releases it again.
     pub async fn try_acquire(&self) -> Result<Option<PassingGuard<M>>, AcquireError> {
+        self.process.request.check_process()?;
         if self.process.is_busy() {
             return Ok(None);
         }
@@ -103,6 +104,7 @@ impl<M: Exclusive> Passing<M> {
     async fn acquire_in(&self, wait: Wait) -> Result<Option<PassingGuard<M>>, AcquireError> {
         let (process, name) = (&self.process, || self.process.request.spec.name().clone());
         let failed = |source| AcquireError::Backend { name: name(), source };
+        process.request.check_process()?;
         check_runtime().map_err(failed)?;
         let waiting = Waiting::begin(process);
         loop {

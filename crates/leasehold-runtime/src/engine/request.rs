@@ -128,6 +128,7 @@ impl<M: Mode> Request<M> {
         async move {
             let position = Position(request.position.get_or_insert_default().subscribe());
             let (session, spec) = (&request.session.handle, &request.spec);
+            request.check_process()?;
             let limit = spec.options.max_wait.unwrap_or(Duration::MAX);
             let wait = Wait { queues: true, ..Wait::up_to(limit, &session.core) };
             let acquiring = Acquiring::begin(spec);
@@ -174,6 +175,7 @@ impl<M: Mode> Request<M> {
         wait: Wait,
         uuid: Option<Uuid>,
     ) -> Result<Option<Hold>, AcquireError> {
+        self.check_process()?;
         self.finish(Acquiring::begin(&self.spec), None, wait, uuid).await
     }
 
@@ -219,11 +221,16 @@ impl<M: Mode> Request<M> {
         }
     }
 
+    /// Fails in a forked process. Every acquire begins with this.
+    pub(crate) fn check_process(&self) -> Result<(), AcquireError> {
+        let refused = |source| AcquireError::Backend { name: self.spec.name().clone(), source };
+        self.session.handle.core.opener.check().map_err(refused)
+    }
+
     /// The plan of one attempt.
     pub(crate) fn plan(&self, uuid: Option<Uuid>) -> Arc<Plan> {
         let identity = &self.session.handle.core.identity;
         let is_plain = uuid.is_none() && self.owner.is_none() && self.position.is_none();
-        let uuid = uuid.unwrap_or_else(|| identity.new_uuid());
         let mut acquisition = Acquisition::new(uuid, identity, &self.spec, self.owner.as_ref());
         acquisition.is_plain = is_plain;
         acquisition.seat = self.position.clone().map(Seat::new);
@@ -311,6 +318,7 @@ impl<M: Mode> Place<M> {
         option: Option<&'static str>,
     ) -> Result<Guard<M>, AcquireError> {
         let Self { request, acquiring, entered, .. } = self;
+        request.check_process()?;
         let entered = entered.take();
         let wait = match entered {
             Some(_) => Wait::queued(limit),

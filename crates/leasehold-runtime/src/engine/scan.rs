@@ -78,6 +78,7 @@ impl Scan {
     pub async fn step(&mut self) -> Result<Option<Vec<Found>>, BackendError> {
         let Some(master) = self.masters.last() else { return Ok(None) };
         let words: [&[u8]; 6] = [b"SCAN", &self.cursor, b"MATCH", &self.pattern, b"COUNT", STEP];
+        self.session.handle.core.opener.check()?;
         let reply = self.session.handle.core.background.command(master, &words).await;
         let Reply::List(parts) = reply.map_err(|failure| failure.error)? else {
             return Err(BackendError::unexpected("SCAN replied without a list"));

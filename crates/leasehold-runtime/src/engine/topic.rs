@@ -47,6 +47,7 @@ impl TopicLine {
     /// See [`AskError`].
     pub async fn ask(&self, call: &Call) -> Result<Answer, AskError> {
         let core = &self.session.handle.core;
+        core.opener.check().map_err(|error| AskError::Failed { error, doubtful: false })?;
         if core.topics.is_closed() {
             return Err(AskError::Closed);
         }
@@ -80,6 +81,7 @@ impl TopicLine {
         round: Option<u64>,
         within: Option<Duration>,
     ) -> Result<Ended, WaitError> {
+        self.session.handle.core.opener.check().map_err(WaitError::Backend)?;
         check_runtime().map_err(WaitError::Backend)?;
         let began = now();
         let until = within.map_or(Moment::NEVER, |within| began.plus(within));

@@ -25,6 +25,7 @@ pub(crate) async fn adopt(
     let closed = || AdoptError::Closed { name: name.clone() };
     let failed = |source| AdoptError::Backend { name: name.clone(), source };
     let lost = |reason| AdoptError::Lost(Lost { name: name.clone(), reason });
+    core.opener.check().map_err(failed)?;
     Box::pin(check_gate(core)).await.map_err(|why| failed(why.into_error()))?;
     let mut flight = InFlight::begin(session, plan.clone(), Cleanup::Release).ok_or_else(closed)?;
     let call = call(plan.spec.keys(), plan.acquisition.wire(), core.terms());

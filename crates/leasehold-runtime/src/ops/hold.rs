@@ -177,6 +177,9 @@ impl Drop for Hold {
         if self.finished {
             return;
         }
+        if self.session.core.opener.is_elsewhere() {
+            return std::mem::forget(self.state.clone());
+        }
         let cleanup = match (self.guarded, self.state.is_suspended()) {
             (true, false) => Cleanup::ReleaseAndReport { doubtful: false },
             // Another hold may have taken its place, so "not held" would not mean that it was lost.

@@ -225,6 +225,9 @@ impl InFlight {
 
 impl Drop for InFlight {
     fn drop(&mut self) {
+        if !self.finished && self.session.core.opener.is_elsewhere() {
+            return;
+        }
         self.plan.end_wait();
         if self.finished {
             return;

@@ -60,7 +60,8 @@ pub(crate) async fn send(
     mut until: Moment,
     mut copy_lost: impl FnMut(),
 ) -> Result<Answer, NoAnswer> {
-    check_runtime().map_err(|error| NoAnswer { error, doubtful: false, unanswered: false })?;
+    let may_send = core.opener.check().and_then(|()| check_runtime());
+    may_send.map_err(|error| NoAnswer { error, doubtful: false, unanswered: false })?;
     let mut pauses = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
     let (mut doubtful, mut unanswered, mut hurried) = (false, false, false);
     let mut earlier: Option<BackendError> = None;

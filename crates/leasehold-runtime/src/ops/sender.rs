@@ -151,7 +151,7 @@ impl Sender {
             Step::Place { call, like } => {
                 let Waiter { session, plan, wait, .. } = table.waiters.get(&like)?;
                 let (identity, spec) = (&session.core.identity, plan.spec.clone());
-                let acquisition = Acquisition::new(identity.new_uuid(), identity, &spec, None);
+                let acquisition = Acquisition::new(None, identity, &spec, None);
                 let (session, wait) = (session.clone(), *wait);
                 let plan = Arc::new(Plan { spec, acquisition });
                 table.places.insert(call.number, (plan.clone(), heir));

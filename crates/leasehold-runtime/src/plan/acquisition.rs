@@ -1,7 +1,6 @@
 //! One attempt to acquire something, and the calls that belong to it.
 
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -17,6 +16,7 @@ use crate::name::Name;
 use crate::options::{LockOptions, whole_ms};
 use crate::owner::Owner;
 use crate::position::Seat;
+use crate::random::uuid_and_number;
 
 /// How a session presents itself to others.
 pub(crate) struct Identity {
@@ -24,28 +24,8 @@ pub(crate) struct Identity {
     pub(crate) inbox: Vec<u8>,
     /// A random number that may be printed.
     pub(crate) trace: u64,
-    /// The trace of the next acquisition. They count up from a random number, because a number costs less than asking
-    /// the system for another random one.
-    pub(crate) next_trace: AtomicU64,
     pub(crate) host: String,
     pub(crate) pid: u32,
-    /// Random bytes for the next acquisitions. One system call fetches them for many.
-    pub(crate) random: Mutex<Vec<uuid::Bytes>>,
-}
-
-impl Identity {
-    /// The random part of a new acquisition's id.
-    pub(crate) fn new_uuid(&self) -> Uuid {
-        let mut random = self.random.lock();
-        loop {
-            if let Some(bytes) = random.pop() {
-                return uuid::Builder::from_random_bytes(bytes).into_uuid();
-            }
-            let mut fresh = [[0; 16]; 64];
-            getrandom::fill(fresh.as_flattened_mut()).expect("the system has random numbers");
-            random.extend(fresh);
-        }
-    }
 }
 
 /// One attempt to acquire something. Its id is never used again.
@@ -78,9 +58,15 @@ enum Start {
 }
 
 impl Acquisition {
-    /// An attempt for this owner, or for a new one.
-    pub(crate) fn new(uuid: Uuid, identity: &Identity, spec: &Spec, owner: Option<&Owner>) -> Self {
-        let trace = identity.next_trace.fetch_add(1, Ordering::Relaxed);
+    /// An attempt with this uuid and for this owner, or with new ones.
+    pub(crate) fn new(
+        uuid: Option<Uuid>,
+        identity: &Identity,
+        spec: &Spec,
+        owner: Option<&Owner>,
+    ) -> Self {
+        let (new, trace) = uuid_and_number();
+        let uuid = uuid.unwrap_or(new);
         let lease_ms = whole_ms(spec.options.lease);
         let label = &spec.options.label;
         let note = wire::note([trace, identity.trace], identity.pid, &identity.host, label);

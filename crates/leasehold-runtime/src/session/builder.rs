@@ -13,7 +13,7 @@ use super::Session;
 #[cfg(feature = "token-based-authentication")]
 use super::providers::Providers;
 use crate::backend::{Commands, Failure, Timeouts, Topology};
-use crate::clock::{Drift, random};
+use crate::clock::Drift;
 use crate::config_error::ConfigError;
 use crate::error::{BackendError, BackendErrorKind, ConnectError};
 use crate::event::{Event, Events};
@@ -21,6 +21,7 @@ use crate::handle::{Core, SessionHandle, Settings};
 use crate::ops::check_runtime;
 use crate::options::Quarantine;
 use crate::plan::Identity;
+use crate::random::{new_id, random};
 use crate::worker::{self, Start};
 
 /// How long [`SessionBuilder::run`] waits for the shutdown.
@@ -371,21 +372,19 @@ impl SessionBuilder {
         #[cfg(not(feature = "token-based-authentication"))]
         let topology = self.topology;
         crate::telemetry::describe();
-        let id = uuid::Uuid::new_v4().simple().to_string();
+        let id = new_id();
         let (host, pid) = host_and_pid();
         let identity = Identity {
             inbox: leasehold_lua::keys::inbox_channel(&self.settings.prefix, &id),
             trace: random(),
-            next_trace: random().into(),
             host,
             pid,
-            random: Default::default(),
         };
         let commands = self.commands.map(|commands| commands.reporting_to(&self.events));
         let core = Arc::new(Core::new(self.settings, identity, topology, commands, self.events));
         let (tasks, taken) = mpsc::unbounded_channel();
         worker::start(core.clone(), taken, start).map_err(|error| no_worker(&error))?;
-        Ok(Session { handle: SessionHandle { core, tasks } })
+        Ok(Session { handle: SessionHandle::new(core, tasks) })
     }
 
     fn validate(&self) -> Result<(), ConfigError> {

@@ -32,6 +32,11 @@ use crate::handle::SessionHandle;
 /// another reason, the session is closed: guards report [`Shutdown`](crate::LostReason::Shutdown), acquires fail with
 /// [`Closed`](crate::AcquireError::Closed), and [`shutdown`](Self::shutdown) reports the locks that were not released.
 ///
+/// # After a fork
+/// A forked process does not inherit that thread, so it has to open a new session. The calls of an inherited one fail
+/// with the kind [`Closed`](crate::BackendErrorKind::Closed). Dropping it, or one of its guards, leaves the parent's
+/// locks alone. Any other use of an inherited guard is not supported.
+///
 /// # At the end of a process
 /// Dropped guards are released in the background, and a process that exits does not wait for that. [`run`](Self::run)
 /// and [`shutdown`](Self::shutdown) do.

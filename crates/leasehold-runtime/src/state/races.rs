@@ -39,11 +39,10 @@ impl Wake for Counter {
 
 /// A hold with the token 1, and the number of its reported losses.
 fn hold_until(deadline: Moment) -> (Arc<HoldState>, Arc<Counter>) {
-    let (inbox, next_trace, host, random) = Default::default();
-    let identity = Identity { inbox, trace: 0, next_trace, host, pid: 0, random };
+    let identity = Identity { inbox: Vec::new(), trace: 0, host: String::new(), pid: 0 };
     let spec = Spec::new(&leasehold_lua::mutex::VERBS, b"", "a".into(), LockOptions::default());
     let spec = Arc::new(spec.expect("the default options"));
-    let acquisition = Acquisition::new(Uuid::nil(), &identity, &spec, None);
+    let acquisition = Acquisition::new(Some(Uuid::nil()), &identity, &spec, None);
     let losses = Arc::new(Counter::default());
     let count = Waker::from(losses.clone());
     let events = Events(Some(Arc::new(move |_: &Event| count.wake_by_ref())));

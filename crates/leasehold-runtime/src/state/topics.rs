@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use uuid::Uuid;
 
 use super::schedule::{Job, Run, Schedule};
 use crate::backend::Failure;
@@ -17,6 +16,7 @@ use crate::clock::{Backoff, Moment, now};
 use crate::error::BackendError;
 use crate::mutex::Mutex;
 use crate::plan::{Ended, Look, News, ONGOING, Topic, WaitError};
+use crate::random::new_id;
 
 /// Notifies a task of how its wait ended.
 type Sender = oneshot::Sender<Result<Ended, WaitError>>;
@@ -108,9 +108,8 @@ impl Topics {
         }
         table.waiters += 1;
         let number = table.waiters;
-        let uuid = || Uuid::new_v4().simple().to_string();
         let entry = table.entries.entry(topic.key().clone()).or_insert_with(|| Entry {
-            registration: Registration { topic: topic.clone(), uuid: uuid() },
+            registration: Registration { topic: topic.clone(), uuid: new_id() },
             waiters: Vec::new(),
             looks: 0,
             pushed: None,

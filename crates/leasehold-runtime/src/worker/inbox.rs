@@ -11,10 +11,11 @@ use tokio::sync::mpsc;
 use super::grants::Grants;
 use super::probe::probe;
 use crate::backend::{Address, Failure, Subscription, SubscriptionEvent};
-use crate::clock::{Backoff, now, random, sleep_until};
+use crate::clock::{Backoff, now, sleep_until};
 use crate::error::{BackendErrorKind, ConnectError};
 use crate::event::Event;
 use crate::handle::Core;
+use crate::random::random;
 
 /// While messages seem to be missing, the inbox is tested no more often than this.
 const BETWEEN_TESTS: Duration = Duration::from_secs(1);

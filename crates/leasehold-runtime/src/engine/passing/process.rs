@@ -340,6 +340,10 @@ pub(super) struct Use<M: Exclusive> {
 impl<M: Exclusive> Use<M> {
     /// Passes the lock to the next task. If nobody waits or the turn is over, returns it to be released.
     pub(super) fn pass(&mut self, turn: Turn<M>) -> Option<Guard<M>> {
+        if self.process.core().opener.is_elsewhere() {
+            self.hold = None;
+            return Some(turn.guard);
+        }
         let (hold, id) = (&turn.guard.hold, turn.guard.hold.state.plan.uuid());
         let may_pass = turn.passes > 0 && !turn.end.passed() && hold.check_validity().is_ok();
         let unpassed = self.process.change(|state| {

@@ -4,7 +4,6 @@ use std::future::Future;
 use std::sync::{Arc, OnceLock, Weak};
 
 use tokio_util::sync::CancellationToken;
-use uuid::Uuid;
 
 use super::nodes::{Nodes, majority_until};
 use crate::clock::{Backoff, Moment};
@@ -12,6 +11,7 @@ use crate::error::LostReason;
 use crate::handle::{SessionHandle, Task};
 use crate::mutex::Mutex;
 use crate::ops::Hold;
+use crate::random::new_uuid;
 use crate::state::HoldState;
 use crate::token::FencingToken;
 
@@ -205,7 +205,7 @@ async fn ask_again(majority: Weak<Majority>, at: usize) {
             return;
         }
         // Nobody waits for this, so it may take longer than usual.
-        if let Ok(Some(hold)) = this.nodes.ask(at, Uuid::new_v4(), lease / 10).await {
+        if let Ok(Some(hold)) = this.nodes.ask(at, new_uuid(), lease / 10).await {
             return this.add(at, hold);
         }
     }

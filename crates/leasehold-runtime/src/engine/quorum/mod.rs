@@ -146,6 +146,9 @@ impl Quorum {
 
 impl Drop for Quorum {
     fn drop(&mut self) {
+        if self.0.nodes.sessions().any(|session| session.core.opener.is_elsewhere()) {
+            return std::mem::forget(self.0.clone());
+        }
         // A server that is being asked again keeps the majority alive for a moment.
         drop(self.0.take());
     }

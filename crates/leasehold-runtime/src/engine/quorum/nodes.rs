@@ -24,6 +24,7 @@ use crate::name::Name;
 use crate::ops::{Hold, Wait, check_runtime};
 use crate::options::LockOptions;
 use crate::plan::Spec;
+use crate::random::new_uuid;
 use crate::session::Session;
 
 /// The same lock at several servers. Cheap to clone.
@@ -125,8 +126,9 @@ impl Nodes {
     /// Asking one after the other would take the time of the slow ones off the leases of the others, and two clients
     /// that begin at different ends would block each other.
     pub(super) async fn ask_all(&self) -> Result<Option<Vec<Option<Hold>>>, AcquireError> {
+        self.0.nodes.iter().try_for_each(|node| node.request.check_process())?;
         check_runtime().map_err(|error| self.failed(error))?;
-        let (uuid, began) = (Uuid::new_v4(), now());
+        let (uuid, began) = (new_uuid(), now());
         let ask = |at: usize| async move { (at, self.ask(at, uuid, self.timeout()).await) };
         let mut asking: FuturesUnordered<_> = (0..self.count()).map(ask).collect();
         let mut open: Vec<_> = self.0.nodes.iter().map(Some).collect();

@@ -3,9 +3,9 @@
 use leasehold_lua::{Call, Keys, ObjectName, Reply};
 
 use crate::backend::{Address, twice};
-use crate::clock::random;
 use crate::error::{BackendError, BackendErrorKind};
 use crate::handle::Core;
+use crate::random::random;
 
 #[derive(Clone, Copy)]
 pub(super) struct Examined<'a> {

@@ -13,11 +13,11 @@ use super::examined::{Examined, refusal};
 use super::findings::Severity::{Good, Note, Problem, Warning};
 use super::findings::Verdict;
 use crate::backend::SubscriptionEvent;
-use crate::clock::random;
 use crate::error::{BackendError, BackendErrorKind};
+use crate::random::random;
 
 /// Long enough for all calls of a trial, even if the server is far away.
-const LEASE_MS: u64 = 5_000;
+pub(super) const LEASE_MS: u64 = 5_000;
 
 /// If an address hides two shards, this many locks are at only one of them in less than one case of a hundred.
 const RENEWED: u16 = 8;
@@ -196,11 +196,11 @@ async fn renew(examined: Examined<'_>, locks: &[Keys], id: &[u8]) -> Result<usiz
     Ok(renewed)
 }
 
-fn acquisition(id: &[u8]) -> Acquisition<'_> {
+pub(super) fn acquisition(id: &[u8]) -> Acquisition<'_> {
     Acquisition { id, owner: "preflight", note: b"", lease_ms: LEASE_MS }
 }
 
-fn new_id(inbox: &[u8]) -> Vec<u8> {
+pub(super) fn new_id(inbox: &[u8]) -> Vec<u8> {
     acquisition_id(&new_name(), LEASE_MS, Share::Exclusive, inbox)
 }
 
