@@ -133,3 +133,30 @@ fn intervals_follow_the_wall_clock() {
     assert_eq!(next("*/30 2 * * *", "2040-03-24T01:00"), ["24 01:30", "26 00:00", "26 00:30"]);
     assert_eq!(next("*/30 2 * * *", "2040-10-28T00:00"), ["28 00:30", "28 01:00", "28 01:30"]);
 }
+
+/// The parser of robfig/cron takes a step of 1 after a star for no restriction, and Spring's star begins on Monday.
+#[test]
+fn days_differ_from_go_and_spring_as_documented() {
+    assert_eq!(days(Schedule::cron("0 9 */1 * MON"), 3), "01 02 03");
+    assert_eq!(days(Schedule::cron("0 9 * * MON"), 3), "02 09 16");
+    assert_eq!(days(Schedule::cron("0 9 15 * */1"), 3), "01 02 03");
+    assert_eq!(days(Schedule::cron("0 9 15 * *"), 2), "15 15");
+    assert_eq!(days(Schedule::cron("0 0 9 * * */2"), 5), "01 03 05 07 08");
+    assert_eq!(days(Schedule::cron("0 0 9 * * MON,WED,FRI,SUN"), 5), "01 02 04 06 08");
+    assert_eq!(times(&Schedule::cron("@every 1h").unwrap(), "2040-01-01T00:20", 1), ["01 01:00"]);
+}
+
+/// For Vixie's cron, times are fixed unless the minute or the hour begins with a star. It runs each that was skipped.
+#[test]
+fn clock_changes_differ_from_unix_as_documented() {
+    let next = |text, after| {
+        times(&Schedule::crontab(text).unwrap().in_zone("Europe/Berlin").unwrap(), after, 3)
+    };
+    let (spring, autumn) = ("2040-03-24T23:00", "2040-10-28T00:00");
+    let (step, list) = ("30 0-23/2 * * *", "30 0,2,4,6,8,10,12,14,16,18,20,22 * * *");
+    assert_eq!(next(step, spring), ["24 23:30", "25 02:30", "25 04:30"]);
+    assert_eq!(next(list, spring), ["24 23:30", "25 01:00", "25 02:30"]);
+    assert_eq!(next(step, autumn), ["28 00:30", "28 01:30", "28 03:30"]);
+    assert_eq!(next(list, autumn), ["28 00:30", "28 03:30", "28 05:30"]);
+    assert_eq!(next("0,30 2 * * *", spring), ["25 01:00", "26 00:00", "26 00:30"]);
+}
