@@ -4,49 +4,105 @@
 //! local clock adds this time to tokio's instead of using another clock, so it still follows tokio's paused time.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// Two clocks are never read at the same moment. A smaller step between them is no suspend.
-const NOISE: Duration = Duration::from_millis(1);
+const NOISE_US: i64 = 1000;
+
+/// How fast the two clocks can drift apart, in millionths. On Apple's systems, NTP adjusts only the uptime, by up to
+/// 500. Linux adjusts both alike.
+const DRIFT_PPM: i64 = if cfg!(target_vendor = "apple") { 500 } else { 0 };
 
 /// The time missed since the first call. It never decreases.
 #[expect(clippy::disallowed_methods, reason = "this is part of the one clock module")]
 pub(super) fn missed() -> Duration {
-    static FIRST: OnceLock<(Duration, Instant)> = OnceLock::new();
-    static MISSED: Missed = Missed(AtomicU64::new(0));
+    static GAP: OnceLock<Gap<Instant>> = OnceLock::new();
     /// The period of about a millisecond in which the clocks were last compared.
     static COMPARED_IN: AtomicU64 = AtomicU64::new(u64::MAX);
     let Some(uptime) = uptime() else { return Duration::ZERO };
-    // Reading the other clock takes time, and a suspend can hide only in a pause that is at least as long.
+    let gap = GAP.get_or_init(|| Gap::new(Instant::now(), DRIFT_PPM));
+    // Comparing takes time, and a suspend can hide only in a pause that is at least as long.
     let period = uptime.as_secs() << 10 | u64::from(uptime.subsec_nanos() >> 20);
-    if COMPARED_IN.load(Ordering::Acquire) == period {
-        return MISSED.known();
+    if COMPARED_IN.load(Ordering::Acquire) != period {
+        gap.compare();
+        COMPARED_IN.store(period, Ordering::Release);
     }
-    let (first_uptime, first) = FIRST.get_or_init(|| (uptime, Instant::now()));
-    let missed = MISSED.update(uptime.saturating_sub(*first_uptime), first.elapsed());
-    COMPARED_IN.store(period, Ordering::Release);
-    missed
+    gap.missed()
 }
 
-/// The missed time that is known so far, in microseconds.
-struct Missed(AtomicU64);
+/// Two clocks in microseconds, of which only `uptime` goes on during a suspend.
+trait Clocks {
+    fn uptime(&self) -> i64;
+    fn awake(&self) -> i64;
+}
 
-impl Missed {
-    fn known(&self) -> Duration {
-        Duration::from_micros(self.0.load(Ordering::Relaxed))
+impl Clocks for Instant {
+    fn uptime(&self) -> i64 {
+        micros(uptime().unwrap_or_default())
     }
 
-    /// Compares the time that has `passed` with the part of it in which the machine was `awake`. That one is read
-    /// second, so a thread that is interrupted in between finds too little, and never a suspend that did not happen.
-    fn update(&self, passed: Duration, awake: Duration) -> Duration {
-        let known = self.known();
-        let found = passed.saturating_sub(awake);
-        if found < known + NOISE {
-            return known;
+    fn awake(&self) -> i64 {
+        micros(self.elapsed())
+    }
+}
+
+fn micros(duration: Duration) -> i64 {
+    i64::try_from(duration.as_micros()).unwrap_or(i64::MAX)
+}
+
+/// How far the uptime is ahead of the time awake, in microseconds. A suspend widens this gap.
+struct Gap<C> {
+    clocks: C,
+    drift_ppm: i64,
+    /// The gap as it would be without any suspend.
+    baseline: AtomicI64,
+    missed: AtomicI64,
+    /// The time awake up to which the baseline has followed the drift.
+    followed: AtomicI64,
+}
+
+/// A thread can be paused between two readings, so the gap is only known to lie between two bounds.
+struct Reading {
+    least: i64,
+    most: i64,
+    awake: i64,
+}
+
+impl Reading {
+    fn of(clocks: &impl Clocks) -> Self {
+        let (before, awake, after) = (clocks.uptime(), clocks.awake(), clocks.uptime());
+        Self { least: before - awake, most: after - awake, awake }
+    }
+}
+
+impl<C: Clocks> Gap<C> {
+    fn new(clocks: C, drift_ppm: i64) -> Self {
+        // A pause in the only reading would hide that much of the first suspend.
+        let (first, second) = (Reading::of(&clocks), Reading::of(&clocks));
+        let (baseline, followed) = (first.most.min(second.most).into(), second.awake.into());
+        Self { clocks, drift_ppm, baseline, missed: 0.into(), followed }
+    }
+
+    fn missed(&self) -> Duration {
+        Duration::from_micros(self.missed.load(Ordering::Acquire).unsigned_abs())
+    }
+
+    /// Only the lower bound can show a suspend, and only the upper one can lower the baseline. So a pause never looks
+    /// like a suspend, now or later.
+    fn compare(&self) {
+        // These come first, because another thread may change them on the basis of a later reading.
+        let missed = self.missed.load(Ordering::Acquire);
+        let baseline = self.baseline.load(Ordering::Acquire);
+        let Reading { least, most, awake } = Reading::of(&self.clocks);
+        if least - baseline >= missed + NOISE_US {
+            self.missed.fetch_max(least - baseline, Ordering::AcqRel);
         }
-        let found = u64::try_from(found.as_micros()).unwrap_or(u64::MAX);
-        Duration::from_micros(self.0.fetch_max(found, Ordering::Relaxed).max(found))
+        // A gap that drifts shut would hide a part of the next suspend. One that drifts open counts as missed time,
+        // which only ends leases earlier.
+        let elapsed = (awake - self.followed.fetch_max(awake, Ordering::AcqRel)).max(0);
+        let allowed = (elapsed * self.drift_ppm + 999_999) / 1_000_000;
+        self.baseline.fetch_min((most - missed).max(baseline - allowed), Ordering::AcqRel);
     }
 }
 
@@ -69,19 +125,104 @@ fn uptime() -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
+
+    const SECOND: i64 = 1_000_000;
+    const DAY: i64 = 86_400 * SECOND;
+    const APPLE: i64 = 500;
+
+    #[derive(Default)]
+    struct Machine {
+        awake: Cell<i64>,
+        /// Suspends, and steps of the uptime.
+        added: Cell<i64>,
+        /// How much faster the uptime runs.
+        ppm: i64,
+        /// The thread is paused for a second after this many more readings.
+        pause_in: Cell<Option<u8>>,
+    }
+
+    impl Machine {
+        fn run(&self, time: i64) {
+            self.awake.update(|awake| awake + time);
+        }
+
+        fn read(&self) -> i64 {
+            if self.pause_in.get() == Some(0) {
+                self.run(SECOND);
+            }
+            self.pause_in.update(|left| left?.checked_sub(1));
+            self.awake.get()
+        }
+    }
+
+    impl Clocks for Machine {
+        fn uptime(&self) -> i64 {
+            let awake = self.read();
+            DAY + awake + awake * self.ppm / SECOND + self.added.get()
+        }
+
+        fn awake(&self) -> i64 {
+            self.read()
+        }
+    }
+
+    /// The missed time after the machine has run, and then been suspended.
+    fn after(gap: &Gap<Machine>, running: i64, suspended: i64) -> i64 {
+        gap.clocks.run(running);
+        gap.clocks.added.update(|added| added + suspended);
+        gap.compare();
+        micros(gap.missed())
+    }
 
     #[test]
     fn suspends_count_and_noise_does_not() {
-        let missed = Missed(AtomicU64::new(0));
-        let update = |passed, awake| {
-            missed.update(Duration::from_micros(passed), Duration::from_micros(awake)).as_micros()
-        };
-        assert_eq!(update(1_000_003, 1_000_000), 0);
-        assert_eq!(update(2_000_000, 2_050_000), 0, "the thread was interrupted");
-        assert_eq!(update(14_000_000, 3_000_000), 11_000_000);
-        assert_eq!(update(15_000_003, 4_000_000), 11_000_000);
-        assert_eq!(update(16_000_000, 5_050_000), 11_000_000, "the clock never goes back");
-        assert_eq!(update(19_000_000, 6_000_000), 13_000_000);
+        for drift_ppm in [0, APPLE] {
+            let gap = Gap::new(Machine::default(), drift_ppm);
+            assert_eq!(after(&gap, SECOND, 3), 0);
+            assert_eq!(after(&gap, SECOND, 11 * SECOND - 3), 11 * SECOND);
+            assert_eq!(after(&gap, SECOND, 3), 11 * SECOND);
+            assert_eq!(after(&gap, SECOND, 2 * SECOND - 3), 13 * SECOND);
+            assert_eq!(after(&gap, SECOND, -SECOND), 13 * SECOND, "the clock never goes back");
+        }
+    }
+
+    #[test]
+    fn drift_hides_no_part_of_a_suspend() {
+        for (ppm, step) in [(-20, SECOND), (-20, DAY), (-APPLE, SECOND), (-APPLE, 1100)] {
+            let gap = Gap::new(Machine { ppm, ..Machine::default() }, APPLE);
+            for _ in 0..(DAY / step).min(100_000) {
+                assert_eq!(after(&gap, step, 0), 0);
+            }
+            let missed = after(&gap, 0, 10 * SECOND);
+            assert!((missed - 10 * SECOND).abs() < 10, "{missed} µs at {ppm} ppm");
+        }
+    }
+
+    /// An uptime that falls behind for a moment must not look like a suspend when it recovers.
+    #[test]
+    fn baseline_moves_no_faster_than_clocks_drift() {
+        for drift_ppm in [0, APPLE] {
+            let gap = Gap::new(Machine::default(), drift_ppm);
+            after(&gap, DAY, 0);
+            after(&gap, 10 * SECOND, -SECOND);
+            assert_eq!(after(&gap, 0, SECOND), 10 * drift_ppm);
+        }
+    }
+
+    #[test]
+    fn paused_thread_is_no_suspend() {
+        for drift_ppm in [0, APPLE] {
+            for readings in 0..12 {
+                let machine = Machine { pause_in: Some(readings).into(), ..Machine::default() };
+                let gap = Gap::new(machine, drift_ppm);
+                for _ in 0..3 {
+                    assert_eq!(after(&gap, DAY, 0), 0, "after {readings} readings");
+                }
+                assert_eq!(after(&gap, 0, SECOND), SECOND, "after {readings} readings");
+            }
+        }
     }
 }
