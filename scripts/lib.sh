@@ -1,4 +1,5 @@
 # Functions for all scripts of this repository. Source this file, do not run it.
+# The scripts that the README names also run on macOS, so they and this file keep to bash 3.2 and to BSD tools.
 # shellcheck shell=bash
 
 # Prints a message to stderr, after the name of the script.
@@ -44,11 +45,6 @@ print_header() { sed -n '2,/^[^#]/{ s/^# \{0,1\}//p; }' "$1"; }
 
 # cargo_with_progress ARGS…: runs `cargo ARGS…`. Shows how far it is, and its errors and warnings.
 cargo_with_progress() {
-  # In the bash of macOS, `read` does not distinguish a timeout from the end of its input.
-  if ((BASH_VERSINFO[0] < 4)); then
-    cargo "$@"
-    return
-  fi
   CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=120 cargo --color=never "$@" 2>&1 |
     follow read_build $'\r' >&2
 }
@@ -58,7 +54,7 @@ read_build() {
   local line bar='^ *(Building|Downloading|Fetch) (\[[=> ]*\] +)?(.*[^ ]) *$'
   while IFS= read -r line; do
     if [[ $line =~ $bar ]]; then
-      activity="${BASH_REMATCH[1],} ${BASH_REMATCH[3]}"
+      activity="${BASH_REMATCH[1]} ${BASH_REMATCH[3]}"
     elif [[ ! $line =~ ^\ *((Compiling|Downloaded|Executable|Finished)\ |$) ]]; then
       print_line "$line"
     fi
@@ -70,9 +66,12 @@ read_build() {
 # or a file gets it every ten seconds, even if the input is silent.
 follow() {
   local activity=starting begin=$SECONDS shown=$SECONDS text='' part status=0
+  local -a options=(-d "${2:-$'\n'}")
+  # In the bash of macOS, `read` does not distinguish a timeout from the end of its input, so it has to wait.
+  if ((BASH_VERSINFO[0] >= 4)); then options+=(-t 1); fi
   while ((status != 1)); do
     status=0
-    IFS= read -r -t 1 -d "${2:-$'\n'}" part || status=$?
+    IFS= read -r "${options[@]}" part || status=$?
     text+=$part
     # A larger status means that the time is over. The rest of the line comes later.
     if ((status <= 1)); then

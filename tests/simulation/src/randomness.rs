@@ -2,8 +2,6 @@
 //! order of hash maps.
 
 use std::cell::RefCell;
-use std::fs::File;
-use std::io::Read;
 
 thread_local! {
     static SEEDED: RefCell<Option<fastrand::Rng>> = const { RefCell::new(None) };
@@ -28,7 +26,10 @@ unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) -> i
     fill(bytes).map_or(-1, |()| length.cast_signed())
 }
 
+#[cfg(target_os = "linux")]
 fn fill(bytes: &mut [u8]) -> std::io::Result<()> {
+    use std::fs::File;
+    use std::io::Read;
     // While a thread ends, its seed may already be gone.
     let seeded = SEEDED
         .try_with(|seeded| seeded.borrow_mut().as_mut().map(|random| random.fill(bytes)).is_some());

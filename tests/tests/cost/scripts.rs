@@ -277,6 +277,7 @@ fn permits_of_one_owner_need_no_more_commands() {
 
 /// Lua's `unpack` fails with about 8,000 values, so a script must not handle all expired entries at once.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "LD_PRELOAD needs Linux")]
 fn expired_holds_are_removed_in_steps() {
     /// How many expired entries a script removes at once.
     const STEP: u32 = 256;

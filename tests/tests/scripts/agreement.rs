@@ -10,6 +10,7 @@ use crate::{commands, play, records};
 
 /// Half of the sequences write foreign data into the keys.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "LD_PRELOAD needs Linux")]
 fn scripts_behave_as_in_redis() {
     if !clock_stands_still() {
         return;
@@ -28,6 +29,7 @@ fn scripts_behave_as_in_redis() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "LD_PRELOAD needs Linux")]
 fn commands_behave_as_in_redis() {
     if !clock_stands_still() {
         return;
@@ -53,6 +55,7 @@ fn commands_behave_as_in_redis() {
 
 /// I7, I16: the server refuses some calls because it is full or a replica. A replica may answer calls that only read.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "LD_PRELOAD needs Linux")]
 fn refused_calls_change_nothing() {
     if !clock_stands_still() {
         return;

@@ -40,6 +40,7 @@ async fn runs(server: &Server, folder: &Path, how: &str) -> BTreeMap<u64, usize>
 
 /// A plain lock lets a tick run more than once, which shows that the count proves something.
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "LD_PRELOAD needs Linux")]
 async fn each_tick_is_run_once_by_all_processes_together() {
     let (server, folder) = (Server::start(), tempfile::tempdir().expect("a folder"));
     let (job, lock) =

@@ -39,6 +39,7 @@ async fn settings_of_a_server_are_judged() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "LD_PRELOAD needs Linux")]
 async fn roles_and_clocks_are_judged() {
     let (master, replica) = (Server::builder().clock_shim().start(), Server::start());
     assert_eq!(worst(&preflight(&master).await, Subject::Clock), Severity::Good);

@@ -1,5 +1,7 @@
 //! Tests of the test helpers whose bugs could hide failures elsewhere, and of the scripts that find servers.
 
+mod portability;
+
 use std::fs::Permissions;
 use std::io::{BufRead, BufReader, ErrorKind};
 use std::net::{TcpListener, TcpStream};
@@ -40,6 +42,7 @@ async fn server_counts_its_commands() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux refuses connections to a bound port")]
 fn closed_port_refuses_connections_and_stays_reserved() {
     let closed = ClosedPort::reserve();
     assert_eq!(TcpListener::bind(closed.addr()).unwrap_err().kind(), ErrorKind::AddrInUse);

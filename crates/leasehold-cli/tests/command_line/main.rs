@@ -1,4 +1,6 @@
-//! The command `leasehold`, with real commands and a real server.
+//! The command `leasehold`, with real commands and a real server. These tests need Linux and its tools.
+
+#![cfg(target_os = "linux")]
 
 mod child;
 mod connection;
