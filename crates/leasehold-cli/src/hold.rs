@@ -17,7 +17,7 @@ use crate::messages::say;
 use crate::pattern::name;
 use crate::program::{self, Program};
 use crate::supervisor::{End, GRACE, Lease, Patience, Setup, Supervisor};
-use crate::times::{self, uptime};
+use crate::times::{self, FOREVER, uptime};
 
 /// The default of `--ttl`, unless another flag needs a shorter or a longer one.
 const TTL: Duration = Duration::from_secs(30);
@@ -72,8 +72,8 @@ pub(crate) struct Common {
     /// The lease: how long the lock stays taken after a crash. It is renewed after each third of this time [default: 30s]
     #[arg(short, long, value_name = "TIME", value_parser = times::parse)]
     ttl: Option<Duration>,
-    /// Stop the command after this time, which can be at most 7 days. `lead` then waits to become the leader again
-    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = times::parse)]
+    /// Stop the command after this time: at most 7 days, or `forever`. `lead` then waits to become the leader again
+    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = times::parse_limit)]
     max_hold: Duration,
     /// Time between SIGTERM and SIGKILL: for the command and its children if the lock cannot be renewed, and for children
     /// that outlive the command after a stop [default: 5s, or a quarter of --ttl if that is shorter]
@@ -200,8 +200,7 @@ impl<'a> Work<'a> {
             return Err(Failure::usage("--ttl is longer than the lease of --quarantine"));
         }
         let label = common.label.clone().unwrap_or_else(|| program::label(&command));
-        let options = LockOptions::default().lease(ttl).hold_at_most(common.max_hold);
-        let options = options.hold_at_least(at_least).label(label);
+        let options = options(ttl, common.max_hold).hold_at_least(at_least).label(label);
         Spec::new(&VERBS, b"", name(&common.name)?, options.clone())?;
         let grace = common.grace.unwrap_or(GRACE.min(ttl / 4));
         if grace > ttl / 2 {
@@ -231,8 +230,8 @@ impl<'a> Work<'a> {
             say(format!("getting the lock took {:.6} seconds", (uptime() - began).as_secs_f64()));
             say(format!("executing {}", program::label(&self.command)));
         }
-        let lease =
-            Lease { guard: &guard, reserve: self.ttl / 20, limit: uptime() + self.common.max_hold };
+        let limit = uptime().saturating_add(self.common.max_hold);
+        let lease = Lease { guard: &guard, reserve: self.ttl / 20, limit };
         let environment = self.environment(&guard, acquirer);
         let setup = Setup { environment, grace: self.grace, lease: Some(lease) };
         let ended = self.supervisor.run(&self.command, setup).await;
@@ -259,5 +258,22 @@ impl<'a> Work<'a> {
             ("LEASEHOLD_FENCE", fence.map(|token| token.to_string().into())),
         ];
         variables.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+    }
+}
+
+fn options(ttl: Duration, max_hold: Duration) -> LockOptions {
+    let options = LockOptions::default().lease(ttl);
+    if max_hold == FOREVER { options.hold_forever() } else { options.hold_at_most(max_hold) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The simulation shows that such a hold outlasts a week.
+    #[test]
+    fn forever_removes_the_limit_of_the_hold() {
+        let options = options(TTL, times::parse_limit("forever").unwrap());
+        assert_eq!(options, LockOptions::default().lease(TTL).hold_forever());
     }
 }

@@ -6,6 +6,9 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::messages::say;
 
+/// No limit.
+pub(crate) const FOREVER: Duration = Duration::MAX;
+
 /// Reads `1h 30m` or `500ms`. A bare number is seconds, as for flock and sleep.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     if let Ok(seconds) = text.trim().parse() {
@@ -17,6 +20,11 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
         say(format!("the M in {text} means months; for minutes, write {}", text.replace('M', "m")));
     }
     Ok(duration)
+}
+
+/// Reads a time, or `forever`.
+pub(crate) fn parse_limit(text: &str) -> Result<Duration, String> {
+    if text == "forever" { Ok(FOREVER) } else { parse(text) }
 }
 
 /// A duration in a short form, such as `9.9s` or `1m 1s`.

@@ -99,6 +99,15 @@ fn command_is_stopped_after_max_hold() {
     assert!(code == 9 && said.contains("--max-hold is almost over"), "{said}");
 }
 
+#[test]
+fn max_hold_can_be_forever() {
+    let server = Server::start();
+    for verb in ["lead", "lock"] {
+        let words = [verb, "a", "--max-hold", "forever", "-c", "echo $LEASEHOLD_TTL_MS"];
+        assert_eq!(ended(&server, &words), (0, "30000\n".into(), String::new()));
+    }
+}
+
 #[tokio::test]
 async fn leader_starts_again_in_its_next_term() {
     let server = Server::start();
