@@ -190,6 +190,17 @@ fn lines_from_crontabs_run_as_under_flock() {
 }
 
 #[test]
+fn script_without_an_interpreter_needs_a_shell() {
+    let (server, folder) = (Server::start(), tempfile::tempdir().unwrap());
+    let script = format!("{}/job", folder.path().display());
+    // Another process writes it, because a child of this one could inherit the open file and keep it busy.
+    let write = ["-c", "echo 'exit 3' >\"$0\"; chmod +x \"$0\"", &script];
+    assert!(Command::new("sh").args(write).status().unwrap().success());
+    assert_eq!(ended(&server, &["lock", "a", &script]).0, 126);
+    assert_eq!(ended(&server, &["lock", "a", "-c", &script]).0, 3);
+}
+
+#[test]
 fn errors_name_the_flag() {
     let server = Server::start();
     let label = "x".repeat(129);
