@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
 use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, ready};
 use std::time::Duration;
@@ -72,9 +74,7 @@ impl Signals {
     /// Begins to receive the signals, except for those that the caller has switched off: `nohup` does that, and the
     /// command inherits it.
     pub(crate) fn receive() -> io::Result<Self> {
-        let ignored = ignored();
-        let wanted = forwarded().into_iter().filter(|number| ignored & (1 << (number - 1)) == 0);
-        let numbers = wanted.chain([Signal::CHILD.as_raw()]);
+        let numbers = not_ignored(forwarded()).into_iter().chain([Signal::CHILD.as_raw()]);
         let (reader, writer) = UnixStream::pair()?;
         reader.set_nonblocking(true)?;
         let alarm = tokio::net::UnixStream::from_std(reader.try_clone()?)?;
@@ -172,9 +172,25 @@ pub(crate) fn die_after_ctrl_c(code: u8) {
     }
 }
 
-/// The signals that this process was started to ignore, one bit each. Only Linux says so.
-fn ignored() -> u128 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
+/// Those of these signals that this process was not started to ignore. Asking `sigaction` would need unsafe code.
+fn not_ignored(numbers: Vec<i32>) -> Vec<i32> {
+    ask_proc(&numbers).or_else(|| ask_shell(&numbers)).unwrap_or(numbers)
+}
+
+fn ask_proc(numbers: &[i32]) -> Option<Vec<i32>> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
+    let ignored = u128::from_str_radix(mask.trim(), 16).ok()?;
+    Some(numbers.iter().copied().filter(|number| ignored & (1 << (number - 1)) == 0).collect())
+}
+
+/// A shell inherits which signals are ignored, and POSIX forbids it to trap those. So it sends itself each signal, and
+/// prints the ones that arrive.
+fn ask_shell(numbers: &[i32]) -> Option<Vec<i32>> {
+    let script = r#"for n in "$@"; do trap "echo $n" $n; kill -$n $$; done"#;
+    let mut shell = Command::new("/bin/sh");
+    // In a group of its own, it gets no signal that is meant for this process.
+    shell.args(["-c", script, "sh"]).args(numbers.iter().map(i32::to_string)).process_group(0);
+    let output = shell.env_clear().output().ok().filter(|output| output.status.success())?;
+    str::from_utf8(&output.stdout).ok()?.lines().map(|number| number.parse().ok()).collect()
 }

@@ -6,6 +6,7 @@ use std::io::{self, IoSlice, IsTerminal, stdin};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
@@ -233,10 +234,7 @@ impl Family {
 
 /// Starts the warden, and sends it the standard input.
 fn start_warden(shares_group: bool) -> io::Result<(Pid, UnixStream)> {
-    // The link leads to the program even if the file has been replaced meanwhile.
-    let link = std::path::Path::new("/proc/self/exe");
-    let mut command =
-        Command::new(if link.exists() { link.into() } else { std::env::current_exe()? });
+    let mut command = Command::new(own_program()?);
     if !shares_group {
         command.process_group(0);
     }
@@ -249,6 +247,21 @@ fn start_warden(shares_group: bool) -> io::Result<(Pid, UnixStream)> {
     let ours = UnixStream::from_std(ours)?;
     let warden = command.arg0(NAME).stdin(OwnedFd::from(theirs)).spawn()?;
     Ok((Pid::from_child(&warden), ours))
+}
+
+#[cfg(target_os = "linux")]
+fn own_program() -> io::Result<PathBuf> {
+    use std::os::unix::ffi::OsStrExt;
+    // The link leads to the program even if the file has been replaced meanwhile.
+    let link = PathBuf::from("/proc/self/exe");
+    // `current_exe` needs `/proc` too. The path that `exec` got may be relative, and must not be looked up in PATH.
+    let started = std::ffi::OsStr::from_bytes(rustix::param::linux_execfn().to_bytes());
+    Ok(if link.exists() { link } else { PathBuf::from(".").join(started) })
+}
+
+#[cfg(not(target_os = "linux"))]
+fn own_program() -> io::Result<PathBuf> {
+    std::env::current_exe()
 }
 
 async fn next_report(reports: &mut Lines<BufReader<OwnedReadHalf>>) -> Option<Report> {

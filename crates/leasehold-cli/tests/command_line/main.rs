@@ -16,6 +16,7 @@ mod settings;
 mod signals;
 mod supervision;
 mod terminal;
+mod without_proc;
 
 use std::process::{Command, Output};
 

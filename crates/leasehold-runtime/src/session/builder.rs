@@ -456,9 +456,11 @@ fn host_and_pid() -> (String, u32) {
     if crate::simulation::is_running() {
         return ("simulation".to_owned(), 1);
     }
-    let name =
-        std::fs::read_to_string("/proc/sys/kernel/hostname").or_else(|_| std::env::var("HOSTNAME"));
-    let host = name.unwrap_or_default().trim().replace('|', "_").chars().take(64).collect();
+    #[cfg(unix)]
+    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    #[cfg(not(unix))]
+    let name = std::env::var("HOSTNAME").or(std::env::var("COMPUTERNAME")).unwrap_or_default();
+    let host = name.trim().replace('|', "_").chars().take(64).collect();
     (host, std::process::id())
 }
 
