@@ -29,6 +29,12 @@ const LONGEST_SILENCE: Duration = Duration::from_millis(100);
 /// A distant server may be silent for this many times as long as connecting to it took.
 const SILENCE_PER_CONNECT: u32 = 2;
 
+/// After this long without a call, a connection may have died unnoticed: a firewall may have forgotten it, for example.
+const IDLE: Duration = Duration::from_secs(2);
+
+/// Such a connection gets one of this many parts of a call's time.
+const PARTS_OF_A_CALL: u32 = 4;
+
 pub(super) struct Connections {
     server: Endpoint,
     liveness: Arc<Liveness>,
@@ -76,6 +82,8 @@ pub(super) struct Open {
 struct Silence {
     since: Moment,
     is_asked: bool,
+    /// The connection was [`IDLE`] before that call.
+    was_idle: bool,
 }
 
 impl Connections {
@@ -217,26 +225,45 @@ impl Line {
 
 impl Open {
     fn new(connection: Connection, connecting_took: Duration) -> Self {
-        let silence = Arc::new(Mutex::new(Silence { since: now(), is_asked: false }));
+        let silence = Arc::new(Mutex::new(Silence::after_reply(now())));
         let longest_silence = LONGEST_SILENCE.max(connecting_took * SILENCE_PER_CONNECT);
         Self { connection, silence, longest_silence }
     }
 
-    /// A call is sent.
-    pub(super) fn asked(&self, at: Moment) {
+    /// A call is sent. Returns whether the connection has given no reply since it was idle.
+    pub(super) fn asked(&self, at: Moment) -> bool {
         let mut silence = self.silence.lock();
         if !silence.is_asked {
-            *silence = Silence { since: at, is_asked: true };
+            *silence =
+                Silence { since: at, is_asked: true, was_idle: at.since(silence.since) >= IDLE };
         }
+        silence.was_idle
     }
 
     /// A reply has arrived, whatever it says.
     pub(super) fn replied(&self, at: Moment) {
-        *self.silence.lock() = Silence { since: at, is_asked: false };
+        *self.silence.lock() = Silence::after_reply(at);
+    }
+
+    /// Resolves if a connection that was idle still gives no reply, early in the `time` that a call has.
+    pub(super) async fn until_stale(&self, time: Duration) {
+        // In two steps, because a runtime that was blocked during the first may not have sent the call yet.
+        for _ in 0..2 {
+            tokio::time::sleep(self.longest_silence.max(time / PARTS_OF_A_CALL) / 2).await;
+        }
+        if !self.silence.lock().was_idle {
+            std::future::pending().await
+        }
     }
 
     /// Whether to presume that the connection is dead, if a call on it has got no reply.
     pub(super) fn is_silent(&self) -> bool {
         now().since(self.silence.lock().since) >= self.longest_silence
+    }
+}
+
+impl Silence {
+    fn after_reply(at: Moment) -> Self {
+        Self { since: at, is_asked: false, was_idle: false }
     }
 }

@@ -42,6 +42,8 @@ pub(crate) struct Failure {
     pub(crate) transient: bool,
     /// No reply came in time.
     pub(crate) timed_out: bool,
+    /// The call was cut short, because its connection had been idle and seems dead.
+    pub(super) is_stale: bool,
     /// The failure shows that the server lacks something that a session can do without.
     pub(super) lack: Option<Lack>,
 }
@@ -71,6 +73,7 @@ impl Failure {
             is_refusal: false,
             transient,
             timed_out: false,
+            is_stale: false,
             lack: None,
             error,
         }
@@ -79,6 +82,11 @@ impl Failure {
     /// The call was sent, and no reply came in time.
     pub(crate) fn timed_out() -> Self {
         Self { may_have_run: true, timed_out: true, ..Self::new(BackendError::timed_out()) }
+    }
+
+    /// The call was sent over a connection that had been idle, and no reply came soon.
+    pub(super) fn stale() -> Self {
+        Self { is_stale: true, ..Self::timed_out() }
     }
 
     /// The call may be stuck behind a blocked thread, and needs another connection.
@@ -152,7 +160,7 @@ impl Failure {
     /// Whether the connection is useless: it is broken, or leads to a server that has become a replica.
     pub(crate) fn needs_new_connection(&self) -> bool {
         let kind = self.error.kind();
-        kind == Kind::ReadOnly || (kind == Kind::Unreachable && !self.timed_out)
+        kind == Kind::ReadOnly || (kind == Kind::Unreachable && !self.timed_out) || self.is_stale
     }
 
     /// The slot is on its way to another node, and neither node has all keys of the call.

@@ -32,6 +32,9 @@ const BETWEEN_RECONNECTS: Duration = Duration::from_millis(100);
 /// From then on, a call looks out for a blocked thread. Most calls end sooner, and pay nothing for that.
 const OVERDUE: Duration = Duration::from_millis(50);
 
+/// The scripts that a wait depends on. Their callers send them again, and any copy gives the same answer.
+const WAITED_FOR: [&str; 3] = ["/acquire", "/check", "latch/wait"];
+
 /// A server, and the connections to it.
 pub(super) struct Node {
     pub(super) renewals: Arc<Semaphore>,
@@ -81,7 +84,7 @@ impl Node {
         let exchange = async |open: &Open| way.reply(&open.connection, call).await;
         match eagerly(pin!(self.exchange(&line, time, Sends::Call(call), exchange))).await {
             // The connection was opened just as the caller gave up, so the queued call may have been sent.
-            Err(failure) if failure.timed_out && line.opened().is_some() => {
+            Err(failure) if failure.timed_out && !failure.is_stale && line.opened().is_some() => {
                 Err(Failure::timed_out())
             }
             reply => reply,
@@ -109,6 +112,7 @@ impl Node {
         let exchange = async |open: &Open| {
             let run = async |call| script::run(&mut open.connection.clone(), call, false).await;
             let replies = join_all(calls.iter().map(run)).await;
+            open.replied(now()); // The connection works, however long `WAIT` takes.
             let failures = replies.iter().filter_map(|reply| reply.as_ref().err());
             if let Some(failure) = failures.into_iter().find(|it| it.needs_new_connection()) {
                 return Err(failure.clone());
@@ -171,9 +175,16 @@ impl Node {
                 (open.inspect_err(|failure| ended(now(), Some(failure)))?, now())
             }
         };
-        open.asked(asked);
+        let was_idle = open.asked(asked);
         let unanswered = ReplaceIfSilent { connections: &self.connections, line, open: &open };
-        let reply = self.within(line, sends, asked..time.end, pin!(exchange(&open))).await;
+        let reply = {
+            let exchanging = pin!(exchange(&open));
+            let step = pin!(self.within(line, sends, asked..time.end, exchanging));
+            match was_idle {
+                true => Box::pin(self.after_idling(line, &open, sends, time.end, step)).await,
+                false => step.await,
+            }
+        };
         let reply = reply.unwrap_or_else(|| Err(Failure::timed_out()));
         let (failure, at) = (reply.as_ref().err(), now());
         ended(at, failure);
@@ -200,6 +211,32 @@ impl Node {
             Ok(ended) => Some(ended),
             Err(_) if !looks_out || time.end.passed() => None,
             Err(_) => Box::pin(self.overdue(line, sends, time.end, step)).await,
+        }
+    }
+
+    /// Runs a step on a connection that has been idle, and replaces the connection if no reply comes soon. Then the step
+    /// fails, unless it is a call whose second copy may not learn what the first one did (I7).
+    async fn after_idling<T>(
+        &self,
+        line: &Line,
+        open: &Open,
+        sends: Sends<'_>,
+        until: Moment,
+        step: impl Future<Output = Option<Result<T, Failure>>>,
+    ) -> Option<Result<T, Failure>> {
+        let stale = async {
+            open.until_stale(until.left()).await;
+            self.connections.close(line);
+            if let Sends::Call(call) = sends
+                && !WAITED_FOR.iter().any(|verb| call.script.name().ends_with(verb))
+            {
+                std::future::pending().await
+            }
+        };
+        tokio::select! {
+            biased;
+            ended = step => ended,
+            () = stale => Some(Err(Failure::stale())),
         }
     }
 
