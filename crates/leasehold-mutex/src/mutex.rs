@@ -128,7 +128,7 @@ impl Mutex {
     }
 
     /// Acquires the lock if it is free and nobody waits for it. Otherwise returns `None`. One round trip, and a second
-    /// one if the reply is lost.
+    /// one if the reply is lost. Fails at once while the session knows that Redis is down.
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire), except those about waiting.

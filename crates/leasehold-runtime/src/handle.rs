@@ -13,7 +13,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::backend::{Address, Commands, Failure, Router, Timeouts, Topology};
 use crate::clock::{Drift, Moment, Sample, ServerClock, now};
-use crate::error::{BackendErrorKind, ShutdownError};
+use crate::error::{BackendError, BackendErrorKind, ShutdownError};
 use crate::event::{Event, Events};
 use crate::fork::Opener;
 use crate::mutex::Mutex;
@@ -21,6 +21,7 @@ use crate::options::{LockOptions, Quarantine, whole_ms};
 use crate::plan::{Calls, Identity, Plan, Spec};
 use crate::state::{
     Acquisitions, Cleanup, Gate, Outages, Registration, Replication, Schedule, Topics, Turn, Turns,
+    Watch,
 };
 
 /// A session that has reported this many differing limits forgets them.
@@ -273,6 +274,24 @@ impl Core {
     pub(crate) fn ask_about_everything(&self) {
         self.clocks.lock().clear();
         self.schedule.ask_about_all();
+    }
+
+    pub(crate) fn watch_of(&self, server: &Address) -> Arc<Watch> {
+        self.outages.watch(server, || self.topology.liveness(server))
+    }
+
+    /// If an outage would cause this error, the worker finds out whether the server is down.
+    pub(crate) fn suspect(&self, server: &Address, error: &BackendError) {
+        if error.is_outage() {
+            self.outages.suspect(&self.watch_of(server));
+        }
+    }
+
+    /// Why calls for this key fail, if its master is known to be down. A backlog never causes that.
+    pub(crate) fn known_outage(&self, key: &[u8]) -> Option<BackendError> {
+        let watch = self.outages.are_any().then(|| self.watch_of(&self.topology.master_of(key)))?;
+        let cause = || self.topology.opening.error().or_else(|| watch.liveness.last_failure());
+        watch.is_down().then(|| cause().unwrap_or_else(BackendError::timed_out))
     }
 
     /// If the server has become a replica, grants are published elsewhere.

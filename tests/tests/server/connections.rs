@@ -9,14 +9,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use deadpool_redis::{Config, Pool, Runtime};
 use leasehold::{
-    AcquireError, BackendErrorKind, Commands, ConnectError, Event, LockOptions, Session,
+    AcquireError, BackendErrorKind, Commands, ConnectError, Event, LockOptions, Mutex, Session,
 };
 use leasehold_tests::lock::Lock;
 use leasehold_tests::order::burst_runs_in_order;
 use leasehold_tests::rig::{dropped_after, kill_connections, moment};
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{EventLog, TIMEOUT, run_command, session};
-use leasehold_tests::{ClosedPort, Server, eventually, rounds};
+use leasehold_tests::{ClosedPort, FaultProxy, Pick, Server, eventually, rounds};
 use redis::AsyncCommands;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -198,4 +198,16 @@ async fn dropped_calls_shift_no_replies() {
     readers.join_all().await;
     assert!(dropped > 10, "only {dropped} calls were dropped");
     eventually(TIMEOUT, "all is released", async || session.statistics().tracked == 0).await;
+}
+
+/// One shard behind a proxy restarts. It has a lock, and also the first key that a probe could choose.
+#[tokio::test]
+async fn bad_shard_fails_only_its_own_tries() {
+    let server = Server::start();
+    let proxy = FaultProxy::to(&server);
+    let session = Session::connect(proxy.url()).await.unwrap();
+    let [bad, good] = ["probe-0", "a"].map(|name| Mutex::new(&session, name).unwrap());
+    proxy.replace_replies(Pick::any().containing("probe-0"), "-LOADING later");
+    assert!(bad.try_acquire().await.is_err());
+    assert!(good.try_acquire().await.unwrap().is_some());
 }

@@ -1,5 +1,6 @@
 //! A session that starts before it can find its masters.
 
+use futures_util::FutureExt;
 use leasehold::{BackendErrorKind, Event, LockOptions, Semaphore, Session, SessionBuilder};
 use leasehold_runtime::engine::acquire_or_bypass;
 use leasehold_tests::scene::{EventLog, TIMEOUT, run_command};
@@ -23,6 +24,9 @@ async fn assert_outlasts_outage_and_refusal(
     let options = LockOptions::default().max_wait(SECOND);
     let permit = Semaphore::with_options(&session, "a", 1, options).unwrap().many(1).unwrap();
     assert!(acquire_or_bypass(&permit).await.unwrap().is_none());
+
+    let fails_at_once = async || permit.try_acquire().now_or_never().is_some_and(|it| it.is_err());
+    eventually(TIMEOUT, "tries fail at once", fails_at_once).await;
 
     proxy.black_hole(false);
     let is_refusal =

@@ -1,5 +1,6 @@
 //! A cluster with proxies before its nodes. They lose replies, and make one master unreachable.
 
+use futures_util::FutureExt;
 use leasehold_multi_lock::{AcquireError, BackendErrorKind, MultiLock};
 use leasehold_mutex::{LockOptions, Mutex, ReleaseError, Session};
 use leasehold_tests::scene::{TIMEOUT, mutex};
@@ -97,4 +98,17 @@ async fn unreliable_connections_leave_no_locks() {
         silent_master_blocks_no_other(&members, silent).await;
     }
     members.all.acquire().await.unwrap().release().await.unwrap();
+}
+
+#[tokio::test]
+async fn tries_fail_at_once_only_at_a_dead_master() {
+    let Members { proxies, locks, .. } = &Members::start().await;
+    proxies[1].black_hole(true);
+    assert!(locks[1].try_acquire().await.is_err());
+    let fails_at_once =
+        async || locks[1].try_acquire().now_or_never().is_some_and(|it| it.is_err());
+    eventually(TIMEOUT, "tries fail at once", fails_at_once).await;
+    assert!(locks[0].try_acquire().await.unwrap().is_some());
+    proxies[1].black_hole(false);
+    eventually(TIMEOUT, "tries work again", async || locks[1].try_acquire().await.is_ok()).await;
 }

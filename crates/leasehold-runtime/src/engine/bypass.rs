@@ -1,21 +1,20 @@
 //! Going on without a lock while its server is unreachable.
 //!
 //! A caller can't tell an outage from a backlog, or from its own lack of CPU time. So it goes on only with the word of
-//! the server's [`watcher`](super::watcher). Once that has found the server down, callers stop waiting for it until it
+//! the server's watcher, a task of the worker. Once that has found the server down, callers stop waiting for it until it
 //! answers again. So no caller pays for finding out whether an outage is over.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::request::Request;
-use super::watcher::{PATIENCE, Watcher};
 use crate::error::AcquireError;
 use crate::event::Event;
 use crate::guard::{Guard, Mode};
 use crate::handle::{Core, SessionHandle};
 use crate::ops::SHORTEST_WAIT;
 use crate::plan::Spec;
-use crate::state::Watch;
+use crate::state::{PATIENCE, Watch};
 use crate::telemetry;
 
 /// Acquires a lock as [`Request::acquire`] does, but returns `None` if its server is unreachable. The caller is expected
@@ -59,8 +58,7 @@ pub async fn acquire_or_bypass<M: Mode>(
 }
 
 fn watch_of(core: &Core, spec: &Spec) -> Arc<Watch> {
-    let master = core.topology.master_of(spec.key());
-    core.outages.watch(&master, || core.topology.liveness(&master))
+    core.watch_of(&core.topology.master_of(spec.key()))
 }
 
 /// A quarter of the wait. The probe begins after one, and needs another. That leaves half of the wait for late timers.
@@ -117,9 +115,7 @@ impl<'a> Caller<'a> {
         watch: &'a Arc<Watch>,
         patience: Duration,
     ) -> Self {
-        if watch.enter(spec, patience) {
-            Watcher::start(session, watch.clone());
-        }
+        session.core.outages.enter(watch, spec, patience);
         Self { watch, patience }
     }
 }

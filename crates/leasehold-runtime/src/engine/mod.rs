@@ -20,7 +20,6 @@ mod scan;
 mod shutdown;
 mod survey;
 mod topic;
-mod watcher;
 
 use std::time::Duration;
 

@@ -63,7 +63,8 @@ impl<M: Mode> Request<M> {
 
     /// Acquires the lock if it is free and nobody waits for it; `None` if not. One round trip.
     ///
-    /// If no reply comes within the session's response timeout, this asks once more and waits as long again.
+    /// If no reply comes within the session's response timeout, this asks once more and waits as long again. Once the
+    /// session knows that Redis is down, which takes it one to six seconds, this fails at once.
     ///
     /// # Errors
     /// As [`acquire_within`](Self::acquire_within), except those about waiting.

@@ -85,9 +85,10 @@ impl Drop for Direct<'_> {
 pub(crate) async fn enter(session: &SessionHandle, plan: Arc<Plan>, wait: Wait) -> Asked {
     let (core, spec) = (&*session.core, &*plan.spec);
     let (backlog, direct) = (Backlog::of(core), Direct::begin(core, once(spec)));
-    // The worker's calls have their own bound, and their own connection.
+    // The worker's calls have their own bound, and their own connection. In an outage, a try fails without a call.
     if direct.is_none()
         && wait.caller != Caller::Worker
+        && (wait.caller != Caller::Trying || core.known_outage(spec.key()).is_none())
         && let Some(sender) = backlog.sender(core, spec)
     {
         return Box::pin(wait_in_line(sender, session, &plan, wait)).await;

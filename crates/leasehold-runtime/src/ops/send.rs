@@ -20,7 +20,7 @@ const SHORTEST_TRY: Duration = Duration::from_millis(10);
 pub(crate) enum Caller {
     User,
     /// A user who tries to acquire a lock. The time limit covers only one copy. If that gets no reply, another one has
-    /// as long again to find out whether it acquired the lock.
+    /// as long again to find out whether it acquired the lock. No copy is sent to a master that is known to be down.
     Trying,
     /// The worker may have tens of thousands of calls at a time. They take turns, so that renewals need not wait for
     /// all of them.
@@ -65,12 +65,19 @@ pub(crate) async fn send(
     let mut pauses = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
     let (mut doubtful, mut unanswered, mut hurried) = (false, false, false);
     let mut earlier: Option<BackendError> = None;
+    let is_try = caller == Caller::Trying;
     loop {
+        if is_try && let Some(error) = core.known_outage(key_of(call)) {
+            return Err(NoAnswer { error, doubtful, unanswered });
+        }
         let (sent, failure) = match send_once(core, caller, call, until).await {
             (sent, Ok(reply)) => return Ok(Answer { reply, sent, doubtful }),
             (sent, Err(failure)) => (sent, failure),
         };
         core.note_failure(&failure);
+        if is_try {
+            core.suspect(&core.topology.master_of(key_of(call)), &failure.error);
+        }
         let needs_new_connection = failure.needs_new_connection();
         if failure.may_have_run {
             doubtful = true;

@@ -13,7 +13,7 @@ mod turns;
 pub(crate) use acquisitions::{Acquisitions, Cleanup, Outcome, QueuePlace};
 pub(crate) use hold_state::{Evidence, HoldState};
 pub(crate) use lines::{FOR_A_LOCK, Item, Lines, Shares, Step, Verdict};
-pub(crate) use outages::{Finding, Outages, Watch};
+pub(crate) use outages::{Finding, Outages, PATIENCE, Watch};
 pub(crate) use quarantine::{Ask, Gate, Unconfirmed};
 pub(crate) use replication::{Acknowledged, ReplicaWaiters, Replication, Request};
 pub(crate) use schedule::{Job, Run, Schedule};

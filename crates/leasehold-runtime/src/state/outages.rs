@@ -1,7 +1,8 @@
-//! Which servers are unreachable, for callers that go on without their locks in an outage.
+//! Which servers are unreachable, for callers that do not wait for the end of an outage.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -11,6 +12,12 @@ use crate::clock::{Moment, now};
 use crate::mutex::Mutex;
 use crate::plan::Spec;
 
+/// The longest time without an answer before a server is probed, and how long probes have to fail before it is down.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The same time for a server that is suspected.
+const PATIENCE_IF_SUSPECTED: Duration = Duration::from_millis(250);
+
 /// Bypassed requests cause an event at most this often, however often the server comes and goes.
 const BETWEEN_REPORTS: Duration = Duration::from_secs(10);
 
@@ -18,6 +25,11 @@ const BETWEEN_REPORTS: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(crate) struct Outages {
     watches: Mutex<HashMap<Address, Arc<Watch>>>,
+    /// The watches that need a watcher.
+    unwatched: Mutex<Vec<Arc<Watch>>>,
+    watcher_needed: Notify,
+    /// How many servers were found down. Usually none was, and then there is no watch to look for.
+    down: Arc<AtomicUsize>,
     reports: Mutex<Reports>,
 }
 
@@ -41,8 +53,53 @@ impl Outages {
         // Forget those that nobody uses, or former masters would pile up.
         watches.retain(|_, watch| Arc::strong_count(watch) > 1);
         let (went_down, hurry, state) = Default::default();
-        let watch = Watch { server: server.clone(), liveness: liveness(), went_down, hurry, state };
+        let (liveness, down) = (liveness(), self.down.clone());
+        let watch = Watch { server: server.clone(), liveness, went_down, hurry, down, state };
         watches.entry(server.clone()).or_insert(watch.into()).clone()
+    }
+
+    /// Whether any server may be down.
+    pub(crate) fn are_any(&self) -> bool {
+        self.down.load(Ordering::Relaxed) > 0
+    }
+
+    /// Adds a caller that waits for this lock, and has its server watched until it [leaves](Watch::leave).
+    pub(crate) fn enter(&self, watch: &Arc<Watch>, lock: &Arc<Spec>, patience: Duration) {
+        self.watch_for(watch, patience, |state| {
+            *state.callers.entry(patience).or_default() += 1;
+            state.lock = Some(lock.clone());
+        });
+    }
+
+    /// Has a server watched until it answers a call.
+    pub(crate) fn suspect(&self, watch: &Arc<Watch>) {
+        self.watch_for(watch, PATIENCE_IF_SUSPECTED, |state| state.is_suspected = true);
+    }
+
+    fn watch_for(&self, watch: &Arc<Watch>, patience: Duration, change: impl FnOnce(&mut State)) {
+        let mut state = watch.state.lock();
+        change(&mut state);
+        let known = state.patience;
+        state.patience = Some(patience.min(known.unwrap_or(patience)));
+        drop(state);
+        match known {
+            Some(known) if patience < known => watch.hurry.notify_one(),
+            Some(_) => {}
+            None => {
+                self.unwatched.lock().push(watch.clone());
+                self.watcher_needed.notify_one();
+            }
+        }
+    }
+
+    /// Waits until a server needs a watcher.
+    pub(crate) async fn next_unwatched(&self) -> Arc<Watch> {
+        loop {
+            if let Some(watch) = self.unwatched.lock().pop() {
+                return watch;
+            }
+            self.watcher_needed.notified().await;
+        }
     }
 
     /// Counts a bypassed request. If an event is due, returns how many there were since the last one.
@@ -65,6 +122,7 @@ pub(crate) struct Watch {
     pub(crate) went_down: Notify,
     /// Wakes the watcher, because a caller has less patience than it knows of.
     pub(crate) hurry: Notify,
+    down: Arc<AtomicUsize>,
     state: Mutex<State>,
 }
 
@@ -72,8 +130,12 @@ pub(crate) struct Watch {
 struct State {
     /// How many callers have each patience: the time without an answer after which they need a probe.
     callers: BTreeMap<Duration, usize>,
-    /// The lock of the latest caller, and the patience that the watcher goes by. `None` if there is no watcher.
-    watched: Option<(Arc<Spec>, Duration)>,
+    /// The lock of the latest caller.
+    lock: Option<Arc<Spec>>,
+    /// Something has failed as it would in an outage, since the watcher last went on.
+    is_suspected: bool,
+    /// The patience that the watcher goes by. `None` if there is no watcher.
+    patience: Option<Duration>,
     finding: Option<Finding>,
 }
 
@@ -88,19 +150,6 @@ pub(crate) struct Finding {
 }
 
 impl Watch {
-    /// Adds a caller. Returns `true` if it has to start the watcher.
-    pub(crate) fn enter(&self, spec: &Arc<Spec>, patience: Duration) -> bool {
-        let mut state = self.state.lock();
-        *state.callers.entry(patience).or_default() += 1;
-        let known = state.watched.as_ref().map(|(_, known)| *known);
-        state.watched = Some((spec.clone(), patience.min(known.unwrap_or(patience))));
-        drop(state);
-        if known.is_some_and(|known| patience < known) {
-            self.hurry.notify_one();
-        }
-        known.is_none()
-    }
-
     pub(crate) fn leave(&self, patience: Duration) {
         let callers = &mut self.state.lock().callers;
         match callers.get_mut(&patience) {
@@ -109,20 +158,28 @@ impl Watch {
         }
     }
 
-    /// The lock to probe, and the least patience of any caller since the watcher last went on.
-    pub(crate) fn watched(&self) -> Option<(Arc<Spec>, Duration)> {
-        self.state.lock().watched.clone()
+    /// The lock of the latest caller.
+    pub(crate) fn lock(&self) -> Option<Arc<Spec>> {
+        self.state.lock().lock.clone()
     }
 
-    pub(crate) fn has_callers(&self) -> bool {
-        !self.state.lock().callers.is_empty()
+    /// The least patience of any caller since the watcher last went on.
+    pub(crate) fn patience(&self) -> Option<Duration> {
+        self.state.lock().patience
     }
 
-    /// The watcher goes on for the present callers, or ends if there are none.
-    pub(crate) fn go_on(&self) {
+    /// Whether callers wait, or the server is suspected.
+    pub(crate) fn is_wanted(&self) -> bool {
+        let state = self.state.lock();
+        state.is_suspected || !state.callers.is_empty()
+    }
+
+    /// The watcher goes on for the present callers. Returns `false` if there are none, and it has to end.
+    pub(crate) fn go_on(&self) -> bool {
         let mut state = self.state.lock();
-        let least = state.callers.first_key_value().map(|(patience, _)| *patience);
-        state.watched = state.watched.take().map(|(spec, _)| spec).zip(least);
+        state.is_suspected = false;
+        state.patience = state.callers.first_key_value().map(|(patience, _)| *patience);
+        state.patience.is_some()
     }
 
     /// What the probe has found, unless the server has answered a call since it began.
@@ -137,8 +194,12 @@ impl Watch {
     /// Records what the probe has found; `None` when it ends.
     pub(crate) fn found(&self, finding: Option<Finding>) {
         let before = std::mem::replace(&mut self.state.lock().finding, finding);
-        if finding.is_some_and(|it| it.is_down) && !before.is_some_and(|it| it.is_down) {
+        let [was_down, is_down] = [before, finding].map(|it| it.is_some_and(|it| it.is_down));
+        if is_down && !was_down {
+            self.down.fetch_add(1, Ordering::Relaxed);
             self.went_down.notify_waiters();
+        } else if was_down && !is_down {
+            self.down.fetch_sub(1, Ordering::Relaxed);
         }
     }
 }

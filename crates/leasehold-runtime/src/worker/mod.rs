@@ -13,6 +13,7 @@ mod probe;
 mod quarantine;
 mod renewals;
 mod run;
+mod watcher;
 
 pub(crate) use opening::{Start, check_commands};
 pub(crate) use run::start;

@@ -104,6 +104,7 @@ fn report(core: &Core, error: &ConnectError) {
     let is_known = opening.error().is_some_and(|known| {
         known.kind() == kind && (cause.is_outage() || known.detail() == cause.detail())
     });
+    core.suspect(&core.topology.master_of(b""), &cause);
     opening.ended(Err(cause));
     if !is_known {
         core.events.emit(&Event::NotConnected { kind, reason });

@@ -5,6 +5,7 @@ use leasehold_lua::trial::{self, Probed};
 use leasehold_lua::{Call, Keys, ObjectName, Reply};
 
 use crate::backend::{Address, Failure};
+use crate::clock::random;
 use crate::error::BackendErrorKind;
 use crate::handle::Core;
 
@@ -41,14 +42,26 @@ pub(super) async fn probe(
     mute.map_or(Ok(sent), |why| Err(Failure::mute(&format!("scripts send no messages: {why}"))))
 }
 
+/// A probe that sends no message, for this server or for a master that is unknown. `None` if it is a former master.
+///
+/// The key varies, so that one bad shard behind a proxy does not look like an outage of all.
+pub(super) fn empty_probe(core: &Core, server: &Address) -> Option<Call> {
+    let first = u32::from(random().to_le_bytes()[0]);
+    let mut candidates = core.topology.spread(server, 1, |number| keys_of(core, first + number));
+    candidates.push(keys_of(core, first));
+    let keys = candidates.iter().find(|keys| core.topology.master_of(&keys.holds) == *server)?;
+    Some(trial::probe(keys, b"", ""))
+}
+
 fn calls(core: &Core, server: &Address, channel: &[u8], message: &str) -> Vec<Call> {
-    let keys_of = |number| {
-        let (prefix, name) = (&core.settings.prefix, format!("probe-{number}"));
-        Keys::new(ObjectName { prefix, kind: "mutex", group: None, name: name.as_bytes() })
-    };
-    let is_alone = core.topology.masters().len() == 1;
-    let all = core.topology.spread(server, if is_alone { SLOTS } else { 1 }, keys_of);
+    let count = if core.topology.masters().len() == 1 { SLOTS } else { 1 };
+    let all = core.topology.spread(server, count, |number| keys_of(core, number));
     all.iter().map(|keys| trial::probe(keys, channel, message)).collect()
+}
+
+fn keys_of(core: &Core, number: u32) -> Keys {
+    let (prefix, name) = (&core.settings.prefix, format!("probe-{number}"));
+    Keys::new(ObjectName { prefix, kind: "mutex", group: None, name: name.as_bytes() })
 }
 
 /// Sends a script with keys of several slots. If the server refuses it, the router learns from that.

@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::cleanup::End;
 use super::opening::Start;
-use super::{JoinSet, checks, cleanup, grants, looks, opening, quarantine, renewals};
+use super::{JoinSet, checks, cleanup, grants, looks, opening, quarantine, renewals, watcher};
 use crate::error::ShutdownError;
 use crate::handle::{Core, Task};
 use crate::state::{Job, Run};
@@ -79,6 +79,7 @@ async fn work(core: Arc<Core>, tasks: &mut mpsc::UnboundedReceiver<Task>, start:
         background: JoinSet::new(),
         given_up: 0,
     };
+    worker.background.spawn(watcher::serve(worker.core.clone()));
     match worker.serve(tasks).await {
         Some((within, done)) => worker.shut_down(tasks, within, done).await,
         None => worker.finish(tasks, &mut Vec::new()).await,

@@ -1,0 +1,148 @@
+//! Finds out whether a server is down. Then tries fail at once, and callers with `fail_open` go on without their locks.
+//!
+//! If such callers wait or the session suspects an outage, and the server answers no call, its watcher probes it. An
+//! answer to any call of the session ends the probe, which may itself be behind a backlog.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use leasehold_lua::Call;
+
+use super::probe::empty_probe;
+use crate::backend::{Router, Timeouts};
+use crate::clock::{jittered, now, sleep_until};
+use crate::handle::Core;
+use crate::state::{Finding, PATIENCE, Watch};
+
+/// While a server is down and a probe hangs, a new connection is tried this often.
+const BETWEEN_CONNECTIONS: Duration = Duration::from_millis(500);
+
+/// The pause after a failed probe.
+const BETWEEN_PROBES: Duration = Duration::from_millis(250);
+
+/// The resolution of timers, and so the shortest step in which the watcher listens.
+const TICK: Duration = Duration::from_millis(1);
+
+const LONGEST_STEP: Duration = Duration::from_millis(20);
+
+/// Runs the watchers that are asked for. A shutdown drops them, so a closed session bypasses nothing.
+pub(super) async fn serve(core: Arc<Core>) {
+    let mut watchers = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            biased;
+            watch = core.outages.next_unwatched() => watchers.push(Watcher { core: &core, watch }.run()),
+            Some(()) = watchers.next() => {}
+        }
+    }
+}
+
+/// The only watcher of a server.
+struct Watcher<'a> {
+    core: &'a Core,
+    watch: Arc<Watch>,
+}
+
+impl Watcher<'_> {
+    async fn run(self) {
+        let (watch, mut probed) = (&self.watch, now());
+        let due = |probed, patience| watch.liveness.last_answer().max(probed).plus(patience);
+        while let Some(patience) = watch.patience() {
+            tokio::select! {
+                biased;
+                () = watch.hurry.notified() => continue,
+                () = sleep_until(due(probed, patience)) => {}
+            }
+            // If the callers have given up already, the next ones need the result.
+            let is_wanted = watch.is_wanted() || !watch.liveness.silence().is_zero();
+            if is_wanted && due(probed, patience).passed() {
+                self.until_answered().await;
+                probed = now();
+            }
+            if !watch.go_on() {
+                return;
+            }
+        }
+    }
+
+    async fn until_answered(&self) {
+        let has_failed_twice = AtomicBool::new(false);
+        let probing = async {
+            // One failure may be that of a single connection, which is replaced then.
+            let mut has_failed = false;
+            while self.probe_fails().await {
+                has_failed_twice.store(std::mem::replace(&mut has_failed, true), Ordering::Relaxed);
+                sleep_until(now().plus(jittered(BETWEEN_PROBES))).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = probing => {}
+            () = self.listen(&has_failed_twice) => {}
+        }
+        self.watch.found(None);
+    }
+
+    async fn probe_fails(&self) -> bool {
+        let Some(call) = self.probe() else { return false };
+        let answer = tokio::select! {
+            biased;
+            answer = self.core.background.call(&call, self.core.settings.timeouts.response) => answer,
+            never = self.try_new_connections(&call) => match never {},
+        };
+        answer.is_err_and(|failure| failure.error.is_outage())
+    }
+
+    /// A script, because the Redis user may lack the right to `PING`. It inspects the lock of a caller, if there is one.
+    /// `None` after a failover: the call would go to another server, and say nothing about this one.
+    fn probe(&self) -> Option<Call> {
+        let (core, server) = (self.core, &self.watch.server);
+        match self.watch.lock().filter(|lock| core.topology.master_of(lock.key()) == *server) {
+            Some(lock) => Some(lock.verbs.inspect(lock.keys(), 0)),
+            None => empty_probe(core, server),
+        }
+    }
+
+    /// A probe that was lost in the outage would hide the server's return for a whole timeout. These calls are too
+    /// impatient to show an outage, but an answer to one ends it.
+    async fn try_new_connections(&self, call: &Call) -> Infallible {
+        let timeouts = Timeouts { connect: BETWEEN_CONNECTIONS, response: BETWEEN_CONNECTIONS };
+        let mut next = now().plus(BETWEEN_PROBES);
+        loop {
+            sleep_until(next).await;
+            next = now().plus(BETWEEN_CONNECTIONS);
+            if self.watch.is_down() {
+                let router = Router::new(&self.core.topology, None, timeouts);
+                drop(router.call(call, BETWEEN_CONNECTIONS).await);
+            }
+        }
+    }
+
+    /// Measures the silence of the server, until it answers a call.
+    ///
+    /// Silence counts only while this thread is awake to read an answer. So it sleeps in steps that are a small part of
+    /// what it has counted, and leaves out the time that it oversleeps. A step that ends very late counts as one tick.
+    async fn listen(&self, has_failed_twice: &AtomicBool) {
+        let (watch, mut listened) = (&self.watch, Duration::ZERO);
+        let last_answer = watch.liveness.last_answer();
+        while watch.liveness.last_answer() == last_answer {
+            let is_down = listened >= PATIENCE && has_failed_twice.load(Ordering::Relaxed);
+            watch.found(Some(Finding { last_answer, listened, is_down }));
+            let (began, step) = (now(), (listened / 4).clamp(TICK, LONGEST_STEP));
+            tokio::time::sleep(step).await;
+            let (slept, planned) = (now().since(began), step + TICK);
+            listened += if slept > planned * 2 { TICK } else { slept.min(planned) };
+        }
+    }
+}
+
+/// A server counts as down only while a probe can notice its return.
+impl Drop for Watcher<'_> {
+    fn drop(&mut self) {
+        self.watch.found(None);
+    }
+}
