@@ -20,6 +20,9 @@ use crate::random::random;
 /// While messages seem to be missing, the inbox is tested no more often than this.
 const BETWEEN_TESTS: Duration = Duration::from_secs(1);
 
+/// Proxies close a quiet connection, HAProxy often after 30 seconds. So the inbox is tested this often in any case.
+const BETWEEN_HEARTBEATS: Duration = Duration::from_secs(15);
+
 /// The longest pause between two tests of a mute server.
 const BETWEEN_TESTS_IF_MUTE: Duration = Duration::from_secs(60);
 
@@ -106,6 +109,7 @@ async fn reopen(grants: &Grants, server: &Address) -> Inbox {
             return do_without(core, server, failure);
         }
         core.topology.doubt();
+        core.suspect(server, &failure.error);
         tokio::time::sleep(pauses.pause()).await;
     }
 }
@@ -142,6 +146,7 @@ async fn while_mute(grants: &Grants, server: &Address) {
 /// may have stopped delivering without being closed.
 async fn until_lost(core: &Core, server: &Address, signals: &mut Signals) {
     let (mut next_test, mut pushed_before) = (now(), None);
+    let mut next_heartbeat = now().plus(BETWEEN_HEARTBEATS);
     loop {
         let doubted = async {
             sleep_until(next_test).await;
@@ -152,6 +157,16 @@ async fn until_lost(core: &Core, server: &Address, signals: &mut Signals) {
                 Some(Signal::Proof(_)) => continue,
                 Some(Signal::Down) | None => return,
             },
+            () = sleep_until(next_heartbeat) => {
+                match test(core, server, &core.identity.inbox, signals, false).await {
+                    Err(failure) if failure.is_mute() => return,
+                    // If the message could not be sent, that says nothing about the subscription.
+                    Err(failure) => core.suspect(server, &failure.error),
+                    Ok(()) => {}
+                }
+                next_heartbeat = now().plus(BETWEEN_HEARTBEATS);
+                continue;
+            }
             () = doubted => {}
         }
         // Scripts are in doubt only if no grant has arrived since the last test.
@@ -206,6 +221,7 @@ async fn test(
             match signals.recv().await {
                 Some(Signal::Proof(arrived)) => missing -= usize::from(arrived == nonce),
                 Some(Signal::Down) | None => {
+                    signals.close(); // The next reader has to learn that too.
                     return Err(Failure::no_master("the server closed the subscription"));
                 }
             }

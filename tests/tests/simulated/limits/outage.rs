@@ -117,7 +117,7 @@ fn first_request_after_an_outage_is_limited() {
         sleep(MINUTE).await;
         let commands = rig.simulation().1.commands();
         sleep(MINUTE).await;
-        assert_eq!(rig.simulation().1.commands(), commands, "the probes have ended");
+        assert_eq!(rig.simulation().1.commands() - commands, 4, "only the inbox is tested");
     });
 }
 
