@@ -27,6 +27,8 @@ pub(crate) struct World {
     pub(crate) is_busy: bool,
     /// Whether most processes have a `fence_memory` of zero.
     pub(crate) forgets_tokens: bool,
+    /// Whether the clients use their sessions before these have connected.
+    pub(crate) connects_lazily: bool,
     /// The longest lease, if the clients have a quarantine.
     pub(crate) quarantine: Option<Duration>,
     pub(crate) overload: Option<Overload>,
@@ -54,6 +56,7 @@ impl World {
             primitive,
             is_busy: false,
             forgets_tokens: seed.is_multiple_of(7),
+            connects_lazily: seed.is_multiple_of(3),
             quarantine: None,
             overload: None,
             network,

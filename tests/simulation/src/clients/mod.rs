@@ -266,6 +266,9 @@ async fn connect(world: &World, process: &Process, number: usize) -> Session {
             log!(listener, "{name} reports: {event:?}");
             listener.user_log.write();
         });
+        if world.connects_lazily {
+            return builder.connect_lazy().expect("legal options");
+        }
         if let Ok(session) = builder.connect().await {
             return session;
         }
