@@ -33,6 +33,7 @@ mod scenarios;
 mod semaphore;
 mod settings;
 mod several;
+mod short_waits;
 mod spans;
 mod stories;
 mod submission;
