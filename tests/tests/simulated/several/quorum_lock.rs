@@ -39,7 +39,7 @@ fn lock_is_held_at_every_server() {
         assert!(guard.is_held() && guard.remaining() > LEASE * 9 / 10);
         assert!(theirs.try_acquire().await.unwrap().is_none());
 
-        sleep(HOUR / 10).await;
+        sleep(HOUR / 10 + 5 * SECOND).await; // between two tests of the inboxes
         assert!(guard.is_held(), "the lock is renewed");
         let (token, before) = (guard.fencing_token(), servers.commands());
         let released = guard.release().await.unwrap();
