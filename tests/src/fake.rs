@@ -13,7 +13,8 @@ use crate::Server;
 #[derive(Debug)]
 pub struct Switch {
     addr: SocketAddr,
-    target: Arc<Mutex<Option<SocketAddr>>>,
+    /// New connections go to these in turn. Empty once the switch is dropped.
+    targets: Arc<Mutex<Vec<SocketAddr>>>,
     silence: Arc<Silence>,
 }
 
@@ -29,12 +30,13 @@ impl Switch {
     pub fn to(server: &Server) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let addr = listener.local_addr().expect("a bound socket");
-        let target = Arc::new(Mutex::new(Some(server.addr())));
+        let targets = Arc::new(Mutex::new(vec![server.addr()]));
         let silence = Arc::<Silence>::default();
-        let (current, shared) = (Arc::clone(&target), Arc::clone(&silence));
+        let (current, shared) = (Arc::clone(&targets), Arc::clone(&silence));
         thread::spawn(move || {
-            for client in listener.incoming().flatten() {
-                let target = *current.lock().expect("no panic inside");
+            for (number, client) in listener.incoming().flatten().enumerate() {
+                let target =
+                    current.lock().expect("no panic inside").iter().copied().cycle().nth(number);
                 let Some(target) = target else { return };
                 // If the server is down, the client's socket is dropped, which closes the connection.
                 if let Ok(server) = TcpStream::connect(target) {
@@ -43,12 +45,18 @@ impl Switch {
                 }
             }
         });
-        Self { addr, target, silence }
+        Self { addr, targets, silence }
     }
 
     /// Directs new connections to this server.
     pub fn switch_to(&self, server: &Server) {
-        *self.target.lock().expect("no panic inside") = Some(server.addr());
+        self.balance_over(&[server]);
+    }
+
+    /// Directs new connections to these servers in turn, as a load balancer does.
+    pub fn balance_over(&self, servers: &[&Server]) {
+        *self.targets.lock().expect("no panic inside") =
+            servers.iter().map(|it| it.addr()).collect();
     }
 
     /// From now on, all data is dropped, and neither side learns when the other one closes. The test fails if
@@ -72,7 +80,7 @@ impl Switch {
 
 impl Drop for Switch {
     fn drop(&mut self) {
-        *self.target.lock().expect("no panic inside") = None;
+        self.balance_over(&[]);
         // Connect once, so that the accepting thread notices the change and ends.
         TcpStream::connect(self.addr).ok();
         if self.silence.is_on.load(Ordering::Relaxed) && !thread::panicking() {

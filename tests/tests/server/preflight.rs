@@ -1,6 +1,7 @@
 //! `Session::preflight` reports problems of a server.
 
 use leasehold::{Preflight, Session, Severity, Subject};
+use leasehold_tests::fake::Switch;
 use leasehold_tests::rig::{kill_connections, server_without};
 use leasehold_tests::scene::{TIMEOUT, run_command, session};
 use leasehold_tests::{FaultProxy, Pick, Server, acl, eventually};
@@ -52,6 +53,45 @@ async fn roles_and_clocks_are_judged() {
     let session = session(&master.url()).await;
     master.kill();
     assert!(session.preflight().await.is_err());
+}
+
+/// The user has only the rights that locks need, so `INFO` can't tell the servers apart.
+#[tokio::test]
+async fn address_of_two_masters_is_a_problem() {
+    let (first, second) = (Server::start(), Server::start());
+    for server in [&first, &second] {
+        acl::user(server, "app", "").await;
+    }
+    let address = Switch::to(&first);
+    let url = acl::url(&first, "app")
+        .replace(&first.addr().port().to_string(), &address.port().to_string());
+    let session = session(&url).await;
+    let found = session.preflight().await.unwrap();
+    assert_eq!(found.about(Subject::Role).count(), 1, "{found}");
+    for (masters, missed) in [(&[&first, &second][..], "4 of 8"), (&[&second], "8 of 8")] {
+        address.balance_over(masters);
+        let found = session.preflight().await.unwrap();
+        assert_eq!(worst(&found, Subject::Role), Severity::Problem, "{found}");
+        let text = found.to_string();
+        assert!(text.contains("more than one master") && text.contains(missed), "{found}");
+        assert_eq!((first.dbsize().await, second.dbsize().await), (0, 0));
+    }
+}
+
+/// Neither a replica nor a connection that the server refuses can grant anything.
+#[tokio::test]
+async fn connections_that_fail_are_no_second_master() {
+    let (master, small) = (Server::start(), Server::builder().arg("--maxclients", "8").start());
+    let replica = Server::builder().replica_of(&master.addr().port().to_string()).start();
+    let address = Switch::to(&master);
+    let sessions = [session(&address.url()).await, session(&small.url()).await];
+    sessions[0].preflight().await.unwrap(); // Now all of its own connections lead to the master.
+    address.balance_over(&[&master, &replica]);
+    for session in sessions {
+        let found = session.preflight().await.unwrap();
+        assert_eq!(worst(&found, Subject::Role), Severity::Note, "{found}");
+        assert!(found.to_string().contains("a new one fails"), "{found}");
+    }
 }
 
 /// If a missing right affects only some primitives, the finding is a warning that names them.

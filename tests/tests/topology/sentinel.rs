@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use leasehold_mutex::{ConnectError, LockOptions, Mutex, ReleaseError, Session};
+use leasehold_mutex::{ConnectError, LockOptions, Mutex, ReleaseError, Session, Severity, Subject};
 use leasehold_tests::rig::kill_connections;
 use leasehold_tests::scene::{TIMEOUT, mutex, run_command};
 use leasehold_tests::topology::{Sentinels, Topology};
@@ -29,6 +29,8 @@ async fn session_finds_the_master_by_one_sentinel() {
     redis::cmd("SELECT").arg(3).exec_async(&mut connection).await.unwrap();
     let keys: u64 = redis::cmd("DBSIZE").query_async(&mut connection).await.unwrap();
     assert!(keys > 0 && master.dbsize().await == 0);
+    let found = session.preflight().await.unwrap();
+    assert!(found.about(Subject::Role).all(|it| it.severity == Severity::Good), "{found}");
 
     let unknown = Session::sentinel_builder(sentinels.urls(), "nobody").unwrap().connect().await;
     let Err(ConnectError::Connect(error)) = unknown else { panic!("{unknown:?}") };

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{Job, Schedule};
+use leasehold_tests::fake::Switch;
 use leasehold_tests::scene::{queued, session};
 use leasehold_tests::{Server, eventually};
 use serde_json::{Value, json};
@@ -211,6 +212,15 @@ fn doctor_judges_the_server() {
     let (code, out, said) = ended(&old, &["doctor"]);
     assert!(code == 1 && out.contains("6.2 or newer"), "{code} {out} {said}");
     assert!(!out.contains("lacks a feature"), "the finding repeats the kind of the error: {out}");
+}
+
+#[test]
+fn doctor_fails_for_an_address_of_two_masters() {
+    let (first, second) = (Server::start(), Server::start());
+    let address = Switch::to(&first);
+    address.balance_over(&[&first, &second]);
+    let (code, out, said) = crate::read(&leasehold(&address.url(), &["doctor"]).output().unwrap());
+    assert!(code == 1 && out.contains("more than one master"), "{code} {out} {said}");
 }
 
 #[test]

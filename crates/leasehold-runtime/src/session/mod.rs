@@ -166,8 +166,9 @@ impl Session {
     }
 
     /// Checks whether the server is fit for locks: version, role, eviction, persistence, replicas, permissions, clock and
-    /// memory. It also hands a lock over, and renews several. Each finding says what it means. Run this when a service
-    /// starts, or by hand. It takes about seventy round trips for each master.
+    /// memory. It also hands a lock over, renews several, and checks that the address leads to only one master. Each
+    /// finding says what it means. Run this when a service starts, or by hand. For each master, it takes about eighty round
+    /// trips, and opens eight more connections for a moment.
     ///
     /// # Errors
     /// [`BackendError`] if the server is unreachable. What it refuses is a finding.

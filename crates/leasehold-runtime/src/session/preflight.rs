@@ -4,6 +4,7 @@ mod examined;
 mod findings;
 mod memory;
 mod quarantine;
+mod same_data;
 mod settings;
 mod trials;
 
@@ -48,5 +49,6 @@ async fn check(examined: Examined<'_>) -> Result<Vec<(Subject, Verdict)>, Backen
     found.push((Subject::Renewals, trials::renewals(examined).await?));
     found.push((Subject::Memory, memory::tokens(examined, &info).await?));
     found.extend(quarantine::verdict(examined.core).await?.map(|it| (Subject::Quarantine, it)));
+    found.extend(Box::pin(same_data::verdict(examined)).await.map(|it| (Subject::Role, it)));
     Ok(found)
 }

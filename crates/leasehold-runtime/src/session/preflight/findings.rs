@@ -8,7 +8,7 @@ use std::fmt;
 pub enum Subject {
     /// Server and version.
     Server,
-    /// Master or replica.
+    /// Master or replica, and whether the address leads to only one master.
     Role,
     /// The eviction policy at `maxmemory`.
     Eviction,
