@@ -5,9 +5,9 @@ use leasehold_lua::trial::{self, Probed};
 use leasehold_lua::{Call, Keys, ObjectName, Reply};
 
 use crate::backend::{Address, Failure};
-use crate::clock::random;
 use crate::error::BackendErrorKind;
 use crate::handle::Core;
+use crate::random::random;
 
 /// One address may stand for several shards that behave differently, so the probe runs in this many slots there.
 const SLOTS: u16 = 8;
