@@ -22,6 +22,8 @@ pub(crate) struct Database {
     /// Whether the present command or script has written. A full server lets such a script finish.
     pub(crate) has_written: bool,
     pub(crate) history: History,
+    /// The links of replicas that `INFO` lists, dead ones included. If there are none, it only counts the replicas.
+    pub(crate) links: Vec<String>,
 }
 
 /// What `INFO` says about the past and the replicas of a server.

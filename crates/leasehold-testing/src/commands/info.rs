@@ -4,15 +4,28 @@ use super::{Arguments, Outcome};
 use crate::database::{Database, History};
 use crate::reply::Reply;
 
-/// Returns all sections, whichever were asked for.
-pub(super) fn info(database: &mut Database, _: Arguments<'_>) -> Outcome {
+/// Returns the sections that were asked for, or all of them if the arguments name none.
+pub(super) fn info(database: &mut Database, wanted: Arguments<'_>) -> Outcome {
     let History { run, promotions, evictions, attached, replicas } = database.history;
     let role = if database.is_read_only { "slave" } else { "master" };
-    Ok(Reply::bulk(format!(
-        "# Server\r\nredis_version:7.0.15\r\nredis_mode:standalone\r\nrun_id:{run:040x}\r\n\
-         # Memory\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction\r\n\
-         # Persistence\r\naof_enabled:0\r\n\
-         # Stats\r\nsync_full:{attached}\r\nsync_partial_ok:0\r\nevicted_keys:{evictions}\r\n\
-         # Replication\r\nrole:{role}\r\nconnected_slaves:{replicas}\r\nmaster_replid:{promotions:040x}\r\n"
-    )))
+    let replicas = replicas.max(database.links.len());
+    let line = |(number, link)| format!("slave{number}:{link}\r\n");
+    let links = database.links.iter().enumerate().map(line).collect::<Vec<_>>().concat();
+    let sections = [
+        ("Server", format!("redis_version:7.0.15\r\nredis_mode:standalone\r\nrun_id:{run:040x}")),
+        ("Memory", "maxmemory:0\r\nmaxmemory_policy:noeviction".into()),
+        ("Persistence", "aof_enabled:0".into()),
+        ("Stats", format!("sync_full:{attached}\r\nsync_partial_ok:0\r\nevicted_keys:{evictions}")),
+        (
+            "Replication",
+            format!(
+                "role:{role}\r\nconnected_slaves:{replicas}\r\n{links}master_replid:{promotions:040x}"
+            ),
+        ),
+    ];
+    let is_named = |name: &str| wanted.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
+    let wants_all = !sections.iter().any(|(name, _)| is_named(name));
+    let shown = sections.iter().filter(|(name, _)| wants_all || is_named(name));
+    let shown: Vec<_> = shown.map(|(name, fields)| format!("# {name}\r\n{fields}\r\n")).collect();
+    Ok(Reply::bulk(shown.concat()))
 }

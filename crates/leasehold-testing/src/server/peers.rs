@@ -43,6 +43,11 @@ impl Server {
         history.replicas = replicas;
     }
 
+    /// Sets the links that `INFO` lists, such as `ip=a,port=1,state=online,offset=1,lag=0`.
+    pub fn set_links(&mut self, links: Vec<String>) {
+        self.database.lock().links = links;
+    }
+
     /// Makes commands that need memory fail with `OOM`. As in Redis, a script that has written already may go on.
     pub fn set_full(&mut self, is_full: bool) {
         self.database.lock().is_full = is_full;
