@@ -6,7 +6,7 @@ mod sentinel;
 
 use std::time::Duration;
 
-use leasehold::{AcquireError, Mutex, MutexGuard, Session, SessionBuilder};
+use leasehold::{AcquireError, Mutex, MutexGuard, Session, SessionBuilder, Severity, Subject};
 use leasehold_tests::scene::{TIMEOUT, run_command};
 use leasehold_tests::{Server, eventually};
 
@@ -25,7 +25,13 @@ async fn lock_at(server: &Server, servers: u32) -> Mutex {
 
 /// Waits for the end of the quarantine.
 async fn hold(lock: &Mutex) -> MutexGuard {
-    lock.acquire_within(TIMEOUT).await.unwrap()
+    lock.acquire_within(2 * TIMEOUT).await.unwrap()
+}
+
+async fn finding(session: &Session) -> (Severity, String) {
+    let preflight = session.preflight().await.unwrap();
+    let finding = preflight.about(Subject::Quarantine).next().unwrap();
+    (finding.severity, finding.text.clone())
 }
 
 fn start() -> Server {

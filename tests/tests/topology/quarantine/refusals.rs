@@ -2,20 +2,13 @@
 
 use leasehold::rwlock::UpgradeError;
 use leasehold::{
-    AdoptError, BackendErrorKind, ConnectError, Event, Mutex, QuorumLock, RwLock, Session,
-    Severity, Subject,
+    AdoptError, BackendErrorKind, ConnectError, Event, Mutex, QuorumLock, RwLock, Session, Severity,
 };
 use leasehold_tests::scene::{EventLog, TIMEOUT, run_command, session};
 use leasehold_tests::topology::start_together;
 
-use super::{LEASE, builder, follow, hold, start};
+use super::{LEASE, builder, finding, follow, hold, start};
 use crate::shared_cluster;
-
-async fn finding(session: &Session) -> (Severity, String) {
-    let preflight = session.preflight().await.unwrap();
-    let finding = preflight.about(Subject::Quarantine).next().unwrap();
-    (finding.severity, finding.text.clone())
-}
 
 #[tokio::test]
 async fn sessions_acquires_and_the_preflight_name_the_remedy() {
@@ -26,7 +19,7 @@ async fn sessions_acquires_and_the_preflight_name_the_remedy() {
         let (severity, found) = finding(&session).await;
         assert_eq!(severity, Severity::Problem, "{found}");
         let connect = builder(server, 1).connect().await.unwrap_err().to_string();
-        let acquire = lock.acquire_within(TIMEOUT).await.unwrap_err().to_string();
+        let acquire = lock.acquire_within(LEASE).await.unwrap_err().to_string();
         for text in [found, connect, acquire] {
             assert!(text.contains(remedy), "{text}");
         }
@@ -39,12 +32,13 @@ async fn sessions_acquires_and_the_preflight_name_the_remedy() {
     is_refused("needs INFO").await;
     run_command(server, &["ACL", "SETUSER", "default", "+info"]).await;
 
-    server.flushall().await;
+    // The open session would replace a deleted marker with its own.
+    run_command(server, &["HSET", "lh1:quarantine", "servers", "2"]).await;
     let two = builder(server, 2).connect().await.unwrap();
     is_refused("have declared 2 servers and a lease of 2s").await;
     assert!(finding(&two).await.1.contains("1 of 2 servers"));
 
-    server.flushall().await;
+    run_command(server, &["HSET", "lh1:quarantine", "servers", "1"]).await;
     follow(replica, server.addr().port()).await;
     is_refused("declare all of them").await;
 }
