@@ -10,6 +10,8 @@ static MARKER: Script = script!("quarantine/marker");
 /// How long a marker outlasts its last use, so that a job that runs once a month finds it.
 pub const LIFE_MS: u64 = 32 * 24 * 3_600_000;
 
+const CAUSES: [&str; 4] = ["restart", "promotion", "eviction", "replica"];
+
 pub(crate) fn scripts() -> [&'static Script; 1] {
     [&MARKER]
 }
@@ -32,7 +34,7 @@ pub struct Marker {
     pub now_us: u64,
     /// Since then it has lost nothing, and gained no replica.
     pub since_us: u64,
-    /// How many replicas are connected.
+    /// How many replicas are in service.
     pub replicas: u64,
 }
 
@@ -43,7 +45,7 @@ pub enum Unfit {
     Hidden(String),
     /// It is a node of a cluster.
     Cluster,
-    /// It has this many replicas, which is more than were declared.
+    /// It has this many replicas in service, which is more than were declared.
     Crowded(u64),
     /// Other processes have declared this many servers, and this lease in milliseconds.
     OtherNumbers(u64, u64),
@@ -65,5 +67,42 @@ impl Marker {
             4 => Err(Unfit::OtherNumbers(fields.number()?, fields.number()?)),
             _ => return Err(fields.unknown_code()),
         })
+    }
+}
+
+/// The rest of a reply that contains a [`Marker`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Past {
+    /// How often a replica has attached since the server started.
+    pub attachments: u64,
+    /// If markers have followed each other closely, when the first of them began. Otherwise, when this one did.
+    pub first_us: u64,
+    /// What began the marker, if that is known: `restart`, `promotion`, `eviction` or `replica`.
+    pub cause: Option<&'static str>,
+    since_us: u64,
+    history: Vec<u8>,
+}
+
+impl Past {
+    /// Reads the reply to [`read`].
+    ///
+    /// # Errors
+    /// [`DecodeError`] on anything else, and if the server is [`Unfit`].
+    pub fn decode(reply: &Reply) -> Result<Self, DecodeError> {
+        let mut fields = Fields::of(reply, "marker")?;
+        let (_now_us, 0) = (fields.number()?, fields.number()?) else {
+            return Err(fields.unknown_code());
+        };
+        let (since_us, _replicas) = (fields.number()?, fields.number()?);
+        let (attachments, first_us, cause) = (fields.number()?, fields.number()?, fields.bytes()?);
+        let cause = CAUSES.into_iter().find(|known| known.as_bytes() == cause);
+        Ok(Self { attachments, first_us, cause, since_us, history: fields.bytes()?.to_vec() })
+    }
+
+    /// Adds this to a call of [`read`], which can then name the cause even if the server has lost its marker.
+    pub fn add_to(&self, read: &mut Call) {
+        read.args.push(&*self.history);
+        read.args.push(self.since_us);
+        read.args.push(self.first_us);
     }
 }

@@ -116,8 +116,9 @@ pub enum AcquireError {
         acknowledged: u64,
     },
     /// The lock seems free, but Redis may have forgotten a holder that still relies on it. Only a session with a
-    /// [`quarantine`](crate::SessionBuilder::quarantine) reports this.
-    #[error("\"{name}\" was not acquired: {}; try again in {:?}", BackendErrorKind::Quarantined, rounded(*.retry_after))]
+    /// [`quarantine`](crate::SessionBuilder::quarantine) reports this. The [preflight](crate::Session::preflight) names
+    /// the cause.
+    #[error("\"{name}\" was not acquired: {}; {}", BackendErrorKind::Quarantined, after_quarantine(*.retry_after))]
     Quarantined {
         /// The lock.
         name: Name,
@@ -147,6 +148,14 @@ pub enum AcquireError {
         /// The cause.
         source: BackendError,
     },
+}
+
+/// The advice of an error that a quarantine has caused.
+pub(crate) fn after_quarantine(left: Duration) -> String {
+    format!(
+        "try again in {:?}, or ask the preflight (leasehold doctor) for the cause",
+        rounded(left)
+    )
 }
 
 impl AcquireError {

@@ -101,6 +101,12 @@ pub enum Event {
     },
     /// A session from [`connect_lazy`](crate::SessionBuilder::connect_lazy) has connected. Reported once.
     Connected,
+    /// Follows [`Quarantined`](Self::Quarantined) if it is known what began that quarantine. It is unknown after a flush,
+    /// on first use, and if a process of an earlier release has noticed the change first.
+    QuarantineCause {
+        /// `"restart"`, `"promotion"` of a replica, `"eviction"`, or a `"replica"` or a backup that has connected.
+        cause: &'static str,
+    },
 }
 
 impl Event {
@@ -120,6 +126,7 @@ impl Event {
             | Self::Connected
             | Self::Polling { .. }
             | Self::PoolExhausted { .. }
+            | Self::QuarantineCause { .. }
             | Self::Quarantined { .. } => None,
         }
     }
@@ -161,6 +168,7 @@ fn trace(event: &Event) {
         Event::Polling { reason } => tracing::warn!(reason, "redis sends no messages, polling"),
         Event::PoolExhausted { size } => tracing::warn!(size, "the connection pool is too small"),
         Event::Quarantined { left } => tracing::warn!(?left, "redis is in quarantine"),
+        Event::QuarantineCause { cause } => tracing::warn!(cause, "cause of the quarantine"),
         Event::Bypassed { requests, .. } => {
             tracing::warn!(lock, requests, "redis is unreachable, serving without a permit");
         }

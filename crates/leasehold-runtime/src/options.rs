@@ -211,6 +211,9 @@ impl LockOptions {
     /// the fencing token. To rule out a second holder after a failover, use a
     /// [`quarantine`](crate::SessionBuilder::quarantine) instead.
     ///
+    /// Redis counts connections, not servers. With a `count` of 2 or more, a replica that reconnects during the wait can be
+    /// counted twice, so fewer servers may have the grant.
+    ///
     /// Waiting for the replicas costs two further round trips and may take up to `within` (100 ms if it is `None`; allowed are
     /// 1 ms to half the lease), beyond `max_wait` if necessary. Locks acquired at the same time share the wait. If too
     /// few replicas acknowledge the grant, the lock is released and the error is

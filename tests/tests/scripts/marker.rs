@@ -1,6 +1,6 @@
 //! The marker of a quarantine. The suite `topology` changes the history of real servers.
 
-use leasehold_lua::quarantine::{self, Marker, Unfit};
+use leasehold_lua::quarantine::{self, Marker, Past, Unfit};
 use redis::cmd;
 
 use crate::server::{InMemory, Redis, evaluate, reply};
@@ -66,4 +66,41 @@ fn replica_with_a_dead_link_counts_once() {
         let mut server = InMemory::start(&[("local function field(", &listing)]);
         assert_eq!(read(&mut server, 3, 500).map(|marker| marker.replicas), counted);
     }
+}
+
+#[test]
+fn only_replicas_in_service_count() {
+    for (link, counted) in [
+        ("port=2,state=online,offset=9,lag=2", 2),
+        ("port=2,state=online,offset=0,lag=0,type=replica", 2),
+        ("port=2,state=online,offset=9,lag=3", 1),
+        ("port=2,state=wait_bgsave,offset=0,lag=0", 1),
+        ("port=0,state=online,offset=0,lag=0", 1),
+        // `WAIT` counts a tool that acknowledges.
+        ("port=0,state=online,offset=9,lag=0", 2),
+        // A dead link does not hide the live one with its address.
+        ("port=1,state=online,offset=9,lag=30", 1),
+    ] {
+        let lines =
+            format!("\\nslave0:ip=a,{link}\\r\\nslave1:ip=a,port=1,state=online,offset=9,lag=0");
+        let listing =
+            format!("info = '\\nconnected_slaves:2{lines}\\r\\n' .. info\nlocal function field(");
+        let mut server = InMemory::start(&[("local function field(", &listing)]);
+        assert_eq!(read(&mut server, 3, 500).map(|marker| marker.replicas), Ok(counted), "{link}");
+    }
+}
+
+/// Earlier releases read and write these four fields, and no others.
+#[test]
+fn marker_of_an_earlier_release_stays_as_it_is() {
+    let mut server = InMemory::start(&[]);
+    server.set_time(START_US + 10);
+    let (zeros, since) = ("0".repeat(40), START_US.to_string());
+    let history = format!("master {zeros} {zeros} 0 0 0 ");
+    let fields = ["history", &history, "since", &since, "servers", "1", "lease", "500"];
+    server.ask(cmd("HSET").arg(KEY).arg(&fields)).expect("a reply");
+    assert_eq!(read(&mut server, 1, 500).map(|marker| marker.since_us), Ok(START_US));
+    let answer = server.ask(&evaluate(&quarantine::read(KEY, 1, 500))).expect("a reply");
+    let past = Past::decode(&reply(&answer.reply).expect("no error")).expect("a marker");
+    assert_eq!((past.cause, past.first_us), (None, START_US));
 }

@@ -79,6 +79,7 @@ fn log_of(event: &Event) -> (Level, &'static str) {
         Event::Bypassed { .. } => (Level::WARN, "serving without a permit"),
         Event::PoolExhausted { .. } => (Level::WARN, "pool is too small"),
         Event::Quarantined { .. } => (Level::WARN, "in quarantine"),
+        Event::QuarantineCause { .. } => (Level::WARN, "cause of the quarantine"),
         other => panic!("a new event: {other:?}"),
     }
 }

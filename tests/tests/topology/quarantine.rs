@@ -1,6 +1,8 @@
 //! With a quarantine, a lock has one holder whatever becomes of its servers (I24).
 
+mod causes;
 mod histories;
+mod links;
 mod refusals;
 mod sentinel;
 

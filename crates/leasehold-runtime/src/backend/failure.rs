@@ -25,6 +25,9 @@ const OUT_OF_SERVICE: [&str; 3] = ["LOADING", "CLUSTERDOWN", "MASTERDOWN"];
 /// A script meets these errors at its first write, or not at all. So it has changed nothing.
 const BEFORE_ANY_WRITE: [&str; 4] = ["READONLY", "OOM", "NOREPLICAS", "MISCONF"];
 
+/// Only a quarantine has this error. It passes when a dead link is recognised, or a replica is detached.
+const CROWDED: &str = "which is more than were declared";
+
 /// The remedy if a single address redirects calls.
 const USE_CLUSTER: &str =
     "the address is a node of a cluster: use Session::cluster_builder, or --cluster in the command";
@@ -102,6 +105,14 @@ impl Failure {
     /// Locks cannot work on this server.
     pub(crate) fn unfit(why: &str) -> Self {
         Self::new(BackendError::new(Kind::Unsupported, why))
+    }
+
+    /// The master has more replicas than its quarantine allows. Repeating the call at once would not help.
+    pub(crate) fn crowded(servers: u64) -> Self {
+        let remedy = "declare all of them, or detach a replica";
+        let why =
+            format!("no quarantine is possible: there are {servers} servers, {CROWDED}; {remedy}");
+        Self { transient: false, ..Self::unfit(&why) }
     }
 
     /// A script has caught this error for one of its elements.
@@ -241,6 +252,12 @@ impl BackendError {
         matches!(self.kind(), Kind::Unreachable | Kind::ReadOnly)
             || TRANSIENT.split(' ').any(|code| has_code(self.detail(), code))
             || TRANSIENT_PHRASES.iter().any(|phrase| self.detail().contains(phrase))
+            || self.is_crowded()
+    }
+
+    /// Whether it comes from [`Failure::crowded`].
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.kind() == Kind::Unsupported && self.detail().contains(CROWDED)
     }
 
     /// Whether an outage would cause this error. A backlog causes some of them too.

@@ -147,9 +147,10 @@ impl SessionBuilder {
 
     /// Keeps a lock from having two holders after a failover, a restart or an eviction. Default: off.
     ///
-    /// `servers` counts the master and all its replicas, even those that are down: 1 for a single server. No lease may
-    /// be longer than `longest_lease` (10 ms to 24 h), and a default one is shortened to it. **Every process with the
-    /// same prefix needs this option, with the same numbers.**
+    /// `servers` counts the master and all its replicas, even those that are down. Declare 1 for a single server, and 3
+    /// for a master with one replica or with two. No lease may be longer than `longest_lease` (10 ms to 24 h), and a
+    /// default one is shortened to it. **Every process with the same prefix needs this option, with the same numbers**, so
+    /// a running fleet can't change them.
     ///
     /// * A guard lasts only while a majority of the servers confirms its renewals. So with two servers, nothing is
     ///   granted or renewed unless both are up. With three, a hold can outlast a failover.
@@ -171,6 +172,9 @@ impl SessionBuilder {
     ///   total for all members.
     /// * Adoptions and upgrades don't wait, but fail with the kind [`Quarantined`](BackendErrorKind::Quarantined). A
     ///   detached hold has usually expired when the quarantine ends.
+    /// * While the master has more replicas in service than declared, nothing is granted or renewed, and acquires wait. A
+    ///   replica that has died counts for up to 3 s, so `connect` waits that long before it refuses.
+    /// * An idle session sends one request every third of `longest_lease`, so that a quarantine begins soon after its cause.
     /// * `extend` refuses more than `longest_lease`.
     /// * A server whose messages stop arriving counts as unreachable until they arrive again.
     ///

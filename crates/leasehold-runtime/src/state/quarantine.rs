@@ -5,12 +5,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_lua::Call;
+use leasehold_lua::quarantine::Past;
 use tokio::sync::{Notify, oneshot};
 
 use super::hold_state::HoldState;
 use crate::backend::{Failure, Router};
 use crate::clock::{Moment, now};
-use crate::error::{BackendError, BackendErrorKind, rounded};
+use crate::error::{BackendError, BackendErrorKind, after_quarantine};
 use crate::mutex::Mutex;
 use crate::options::Quarantine;
 
@@ -23,13 +25,18 @@ pub(crate) struct Gate {
     seen: Mutex<Seen>,
 }
 
-/// What the last replies have shown. It explains errors, and decides nothing.
+/// What the last replies have shown. It explains errors, and lets no guard pass.
 #[derive(Default)]
 struct Seen {
     /// The beginning of the marker on the server's clock, and the end of its quarantine on ours.
     marker: Option<(u64, Moment)>,
     /// How many replicas acknowledged the last write, if they were too few.
     too_few: Option<u64>,
+    /// The refusal of a master with too many replicas.
+    crowded: Option<Failure>,
+    past: Option<Past>,
+    /// When the last read of the marker was sent.
+    asked: Option<Moment>,
 }
 
 /// A renewal that has to be confirmed.
@@ -61,9 +68,7 @@ impl Unconfirmed {
         use BackendErrorKind::{Quarantined, Server, Unreachable};
         match self {
             Self::Gone => BackendError::new(Server, "the hold ended before it was confirmed"),
-            Self::Young(left) => {
-                BackendError::new(Quarantined, format!("try again in {:?}", rounded(left)))
-            }
+            Self::Young(left) => BackendError::new(Quarantined, after_quarantine(left)),
             Self::TooFew(_) => {
                 BackendError::new(Unreachable, "no majority of the servers has confirmed it")
             }
@@ -99,10 +104,28 @@ impl Gate {
         waiting
     }
 
+    /// Notes that this read of the marker is sent now, and adds to it what the last one has shown.
+    pub(crate) fn begin_read(&self, mut read: Call) -> Call {
+        let mut seen = self.seen.lock();
+        seen.asked = Some(now());
+        seen.past.iter().for_each(|past| past.add_to(&mut read));
+        read
+    }
+
+    pub(crate) fn last_read(&self) -> Option<Moment> {
+        self.seen.lock().asked
+    }
+
     /// Returns whether this marker is news.
-    pub(crate) fn saw_marker(&self, since_us: u64, left: Duration) -> bool {
-        let before = self.seen.lock().marker.replace((since_us, now().plus(left)));
+    pub(crate) fn saw_marker(&self, since_us: u64, left: Duration, past: Past) -> bool {
+        let mut seen = self.seen.lock();
+        (seen.past, seen.crowded) = (Some(past), None);
+        let before = seen.marker.replace((since_us, now().plus(left)));
         before.is_none_or(|(known_us, _)| known_us != since_us)
+    }
+
+    pub(crate) fn saw_refusal(&self, failure: &Failure) {
+        self.seen.lock().crowded = failure.error.is_crowded().then(|| failure.clone());
     }
 
     /// Whether the server has shown a marker before.
@@ -114,10 +137,16 @@ impl Gate {
         self.seen.lock().too_few = too_few;
     }
 
+    /// How much is left of the last quarantine that was seen.
+    pub(crate) fn left(&self) -> Duration {
+        self.seen.lock().marker.map(|(_, end)| end.left()).unwrap_or_default()
+    }
+
     /// The known reason why nothing is granted at present, if there is one.
     pub(crate) fn hindrance(&self) -> Option<Unconfirmed> {
+        let young = Some(self.left()).filter(|left| !left.is_zero()).map(Unconfirmed::Young);
         let seen = self.seen.lock();
-        let left = seen.marker.map(|(_, end)| end.left()).filter(|left| !left.is_zero());
-        left.map(Unconfirmed::Young).or(seen.too_few.map(Unconfirmed::TooFew))
+        let crowded = seen.crowded.clone().map(Unconfirmed::Failed);
+        crowded.or(young).or(seen.too_few.map(Unconfirmed::TooFew))
     }
 }

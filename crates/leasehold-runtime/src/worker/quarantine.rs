@@ -1,4 +1,4 @@
-//! Confirms the renewals of a session with a quarantine, all that wait in one pipeline (I24).
+//! Confirms the renewals of a session with a quarantine, all that wait in one pipeline (I24), and watches its marker.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,29 +8,50 @@ use leasehold_lua::{Call, Reply};
 
 use super::renewals::LARGEST_BATCH;
 use crate::backend::Failure;
-use crate::clock::{Moment, now};
+use crate::clock::{Moment, now, sleep_until};
 use crate::handle::Core;
-use crate::ops::{Renewed, Replies, left_at, send_pipeline};
+use crate::ops::{Renewed, Replies, left_at, read_marker, send_pipeline};
 use crate::options::whole_ms;
 use crate::state::{Ask, Evidence, Gate, Unconfirmed};
 
 /// One hold that is about to end must not cut the confirmation of all others short.
 const LEAST_PATIENCE: Duration = Duration::from_millis(50);
 
-/// Serves the gate for as long as the session lasts. After a reconnection it reads the marker unasked, so that a
-/// quarantine begins with the failover, and not with the next acquire.
+/// However short the longest lease is, an idle session reads the marker no more often than this.
+const LEAST_PAUSE: Duration = Duration::from_millis(100);
+
+/// Runs for as long as the session lasts. No confirmation waits for a read of the marker, which may get no reply.
 pub(super) async fn serve(core: Arc<Core>) {
     let Some(gate) = &core.gate else { return };
-    loop {
-        let is_back = tokio::select! {
-            biased;
-            () = gate.knocked.notified() => false,
-            () = core.came_back.notified() => true,
-        };
-        let asks = gate.take_waiting();
-        if is_back || !asks.is_empty() {
-            confirm(&core, gate, asks).await;
+    let confirming = async {
+        loop {
+            gate.knocked.notified().await;
+            let asks = gate.take_waiting();
+            if !asks.is_empty() {
+                confirm(&core, gate, asks).await;
+            }
         }
+    };
+    tokio::select! {
+        biased;
+        never = confirming => never,
+        never = watch(&core, gate) => never,
+    }
+}
+
+/// Reads the marker after a reconnection and while the session is idle, so that a quarantine begins with its cause, and
+/// not with the next acquire. The first read is left to the opening of the session.
+async fn watch(core: &Core, gate: &Gate) {
+    let every = (gate.quarantine.lease / 3).max(LEAST_PAUSE);
+    let due = || gate.last_read().unwrap_or_else(now).plus(every);
+    loop {
+        tokio::select! {
+            biased;
+            () = core.came_back.notified() => gate.saw_replicas(None),
+            () = sleep_until(due()) => if !due().passed() { continue },
+        }
+        // The next acquire reports a failure.
+        drop(read_marker(core, gate, false).await);
     }
 }
 
@@ -45,8 +66,7 @@ async fn confirm(core: &Core, gate: &Gate, asks: Vec<Ask>) {
     core.counters.renewals.fetch_add(calls.len() as u64, Ordering::Relaxed);
     let sent = now();
     let replies = send_pipeline(core, gate, calls, within, wait).await;
-    let acknowledged =
-        replies.as_ref().ok().and_then(|replies| replies.replicas).filter(|_| !groups.is_empty());
+    let acknowledged = replies.as_ref().ok().and_then(|replies| replies.replicas);
     let too_few = acknowledged.filter(|count| *count < gate.quarantine.replicas().into());
     gate.saw_replicas(too_few);
     if too_few.is_some() {
@@ -113,7 +133,7 @@ impl Confirmation<'_> {
         if ask.is_new && !left.is_zero() {
             return Err(Unconfirmed::Young(left));
         }
-        // Without a marker nothing was written, but now there is one.
+        // The next attempt will find a marker to write to, and count each replica once.
         let replicas =
             self.replies.replicas.ok_or_else(|| Unconfirmed::Failed(Failure::timed_out()))?;
         if replicas < quarantine.replicas().into() {

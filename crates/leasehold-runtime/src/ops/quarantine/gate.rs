@@ -15,8 +15,8 @@ use crate::options::validate_lease;
 use crate::state::{Evidence, Gate, HoldState, Unconfirmed};
 use crate::telemetry;
 
-/// The pause before another acquire, if no majority has confirmed the last one.
-const WITHOUT_MAJORITY: Duration = Duration::from_millis(100);
+/// The pause before another acquire, if the master had too few replicas for the last one, or too many.
+const FOR_REPLICAS: Duration = Duration::from_millis(100);
 
 /// Lets a grant pass the gate, if the session has one, and gives it the full lease.
 pub(crate) async fn admit(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
@@ -93,7 +93,9 @@ pub(crate) fn pause_after(core: &Core, error: &AcquireError) -> Option<Duration>
     if let AcquireError::Quarantined { retry_after, .. } = error {
         return Some(*retry_after);
     }
-    matches!(error, AcquireError::NotReplicated { .. }).then(|| jittered(WITHOUT_MAJORITY))
+    let is_crowded = matches!(error, AcquireError::Backend { source, .. } if source.is_crowded());
+    (is_crowded || matches!(error, AcquireError::NotReplicated { .. }))
+        .then(|| jittered(FOR_REPLICAS))
 }
 
 /// Gives up a refused grant and pauses, but not beyond `until` or a shutdown. Returns the error as it is then.
@@ -112,7 +114,8 @@ pub(crate) async fn sit_out(
         () = sleep_until(end.min(until)) => {}
     }
     if let AcquireError::Quarantined { retry_after, .. } = &mut error {
-        *retry_after = end.left();
+        // The quarantine may have begun again meanwhile.
+        *retry_after = core.gate.iter().map(Gate::left).fold(end.left(), Duration::max);
     }
     error
 }
@@ -127,10 +130,12 @@ pub(crate) async fn await_majority(
 ) -> Result<(), Unconfirmed> {
     let mut pauses = Backoff::new(Duration::from_millis(5), Duration::from_millis(200));
     let mut last = Failure::timed_out();
+    // A grant can be given back, but a guard has to outlast a dead link.
+    let may_pass = |failure: &Failure| failure.transient || !is_new && failure.error.is_crowded();
     let asking = async {
         loop {
             match gate.ask(state, lease, is_new, until).await {
-                Err(Unconfirmed::Failed(failure)) if failure.transient => last = failure,
+                Err(Unconfirmed::Failed(failure)) if may_pass(&failure) => last = failure,
                 answer => return answer,
             }
             sleep_until(now().plus(pauses.pause())).await;

@@ -2,23 +2,29 @@
 
 use std::time::Duration;
 
-use leasehold_lua::quarantine::{self, LIFE_MS, Marker, Unfit};
+use leasehold_lua::quarantine::{self, LIFE_MS, Marker, Past, Unfit};
 use leasehold_lua::{Call, Reply, Words};
 
 use crate::backend::{Failure, Step, twice};
+use crate::clock::{now, sleep_until};
 use crate::error::BackendErrorKind::{NoPermission, Unsupported};
 use crate::event::Event;
 use crate::handle::Core;
 use crate::options::{Quarantine, whole_ms};
 use crate::state::Gate;
 
+/// A dead link counts as a replica for up to 3 s. A master that has too many for longer than this really has them.
+const DEAD_LINK: Duration = Duration::from_millis(3500);
+
 /// The replies to the steps of a pipeline.
 pub(crate) struct Replies {
     /// One reply for each call.
     pub(crate) renewals: Vec<Reply>,
-    /// How many replicas have followed the server since then. `None` if there was nothing to write.
+    /// How many replicas have followed the server since then. `None` if the count proves nothing: there was nothing to
+    /// write, or a replica may have been counted twice.
     pub(crate) replicas: Option<u64>,
     pub(crate) marker: Marker,
+    pub(crate) past: Past,
 }
 
 /// Sends the pipeline once. It has to be answered `within` this time, and may use `wait` of that for the replicas.
@@ -31,6 +37,7 @@ pub(crate) async fn send_pipeline(
 ) -> Result<Replies, Failure> {
     let Quarantine { servers, lease } = gate.quarantine;
     let (key, count) = (quarantine::key(&core.settings.prefix), renewals.len());
+    let read = gate.begin_read(quarantine::read(&key, servers, whole_ms(lease)));
     if core.topology.is_mute_at(&key) && gate.was_fit() {
         // Lost messages look the same, and the inbox tests the server again soon.
         return Err(Failure::no_master("no messages arrive, so a proxy may hide several servers"));
@@ -38,31 +45,54 @@ pub(crate) async fn send_pipeline(
     if !core.topology.mixes_keys() {
         return Err(refusal(&Unfit::Cluster, &key));
     }
+    let wanted = if wait.is_zero() { 0 } else { gate.quarantine.replicas().into() };
     let mut steps: Vec<_> = renewals.into_iter().map(Step::Script).collect();
+    // `WAIT` counts links. They are different servers only if no replica attaches from here until its end.
+    if wanted > 1 {
+        steps.push(Step::Script(read.clone()));
+    }
     // The renewal of an extended hold writes nothing, and then `WAIT` would count replicas that have left long ago.
     steps.push(Step::Command(Words::new().with("PEXPIRE").with(&*key).with_all([LIFE_MS])));
     if servers > 1 {
-        let wanted = if wait.is_zero() { 0 } else { gate.quarantine.replicas().into() };
         let words = Words::new().with("WAIT").with_all([wanted, whole_ms(wait).max(1)]);
         steps.push(Step::Command(words));
     }
     // It comes last, so that it shows a replica that has attached during the wait.
-    steps.push(Step::Script(quarantine::read(&key, servers, whole_ms(lease))));
+    steps.push(Step::Script(read));
     let mut renewals =
         gate.router.in_order(&steps, within).await.map_err(|failure| explained(core, failure))?;
-    let marker = Marker::decode(&renewals.pop().unwrap_or(Reply::Nil));
-    let marker = marker.map_err(Failure::unreadable)?;
-    let marker = marker.map_err(|unfit| refusal(&unfit, &key))?;
-    let replicas = match *renewals.split_off(count.min(renewals.len())) {
-        [Reply::Int(1), Reply::Int(replicas)] => Some(replicas.unsigned_abs()),
+    let (marker, past) = note_marker(core, gate, &renewals.pop().unwrap_or(Reply::Nil), &key)?;
+    let has_same_links =
+        |it: &Reply| Past::decode(it).is_ok_and(|it| it.attachments == past.attachments);
+    let replicas = match &*renewals.split_off(count.min(renewals.len())) {
         [Reply::Int(1)] => Some(0),
+        [Reply::Int(1), Reply::Int(links)] => Some(links.unsigned_abs()),
+        [before, Reply::Int(1), Reply::Int(links)] if has_same_links(before) => {
+            Some(links.unsigned_abs())
+        }
         _ => None,
     };
+    Ok(Replies { renewals, replicas, marker, past })
+}
+
+/// Reads the reply of the marker's script, and reports a new quarantine.
+fn note_marker(
+    core: &Core,
+    gate: &Gate,
+    reply: &Reply,
+    key: &[u8],
+) -> Result<(Marker, Past), Failure> {
+    let marker = Marker::decode(reply).map_err(Failure::unreadable)?;
+    let marker = marker.map_err(|it| refusal(&it, key)).inspect_err(|it| gate.saw_refusal(it))?;
+    let past = Past::decode(reply).map_err(Failure::unreadable)?;
     let left = left_at(gate.quarantine, marker, marker.now_us);
-    if gate.saw_marker(marker.since_us, left) && !left.is_zero() {
+    if gate.saw_marker(marker.since_us, left, past.clone()) && !left.is_zero() {
         core.events.emit(&Event::Quarantined { left });
+        if let Some(cause) = past.cause {
+            core.events.emit(&Event::QuarantineCause { cause });
+        }
     }
-    Ok(Replies { renewals, replicas, marker })
+    Ok((marker, past))
 }
 
 /// Sends the pipeline without renewals, which proves nothing about any hold. Without `waits`, it asks no replicas.
@@ -75,9 +105,15 @@ pub(crate) async fn read_marker(core: &Core, gate: &Gate, waits: bool) -> Result
 /// Checks that the server of a new session is fit, and begins its quarantine. Trouble that passes is left to the acquires.
 pub(crate) async fn check_fitness(core: &Core) -> Result<(), Failure> {
     let Some(gate) = &core.gate else { return Ok(()) };
-    match read_marker(core, gate, false).await {
-        Err(failure) if !failure.transient => Err(failure),
-        Ok(_) | Err(_) => Ok(()),
+    let until = now().plus(DEAD_LINK);
+    loop {
+        match read_marker(core, gate, false).await {
+            Err(failure) if failure.error.is_crowded() && !until.passed() => {
+                sleep_until(now().plus(DEAD_LINK / 10)).await;
+            }
+            Err(failure) if !failure.transient => return Err(failure),
+            Ok(_) | Err(_) => return Ok(()),
+        }
     }
 }
 
@@ -101,8 +137,8 @@ fn explained(core: &Core, mut failure: Failure) -> Failure {
 fn refusal(unfit: &Unfit, key: &[u8]) -> Failure {
     let why = match unfit {
         Unfit::Hidden(field) => format!("INFO does not show {field}, so a loss could go unnoticed; use another server"),
-        Unfit::Cluster => "this address leads to a cluster, or to a proxy that may hide several servers; use a single master".into(),
-        Unfit::Crowded(replicas) => format!("there are {} servers, which is more than were declared; declare all of them, or detach a replica", replicas + 1),
+        Unfit::Cluster => "this address leads to a cluster, or to a proxy that may hide several servers; keep the locks on a single master of their own, or use a quorum lock".into(),
+        Unfit::Crowded(replicas) => return Failure::crowded(replicas + 1),
         Unfit::OtherNumbers(servers, lease_ms) => format!(
             "other processes have declared {servers} servers and a lease of {:?}; use these numbers, or stop those processes and delete the key {}",
             Duration::from_millis(*lease_ms),
