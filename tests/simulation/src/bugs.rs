@@ -224,6 +224,12 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
         "",
     ),
     marker_bug(
+        Topology::Sentinel,
+        "replica-is-counted-twice",
+        "field('sync_full') + field('sync_partial_ok')",
+        "0",
+    ),
+    marker_bug(
         Topology::Single,
         "marker-begins-again-for-nothing",
         "since <= now_us then",

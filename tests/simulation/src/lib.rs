@@ -34,10 +34,10 @@ pub use process::Process;
 pub use promises::{Cases, Promise, Tally};
 pub use randomness::seed_this_thread;
 pub use run::{Report, SEEDS_PER_QUARANTINE, run, run_with};
-pub use server::{Loss, Server};
+pub use server::{Address, Loss, Server};
 pub use simulate::simulate;
 pub use summary::Summary;
-pub use topology::Topology;
+pub use topology::{Replicated, Topology};
 
 /// With the allocator of the C library, a quarter of a run's time would go into allocation.
 #[global_allocator]

@@ -2,7 +2,7 @@
 //! it.
 
 /// All situations that `leasehold-runtime`, the checker or a server reports.
-pub(crate) const RARE: [&str; 12] = [
+pub(crate) const RARE: [&str; 14] = [
     "a push arrived for nobody",
     "a cancel met a grant",
     "a grant ran out before its waiter heard of it",
@@ -15,4 +15,6 @@ pub(crate) const RARE: [&str; 12] = [
     "a completed tick was not recorded in time",
     "a former primary had a hold",
     "a wait ended in a quarantine",
+    "a run had a group of five",
+    "WAIT counted a replica twice",
 ];

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_runtime::simulation::take_marks;
+use leasehold_runtime::simulation::{mark, take_marks};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -36,6 +36,9 @@ const RUNS_PER_DISTANT_CLIENT: u32 = 10;
 
 /// In the runs of seeds that are multiples of this, the clients have a quarantine.
 pub const SEEDS_PER_QUARANTINE: u64 = 5;
+
+/// A third of those have a primary with four replicas.
+const SEEDS_PER_GROUP_OF_FIVE: u64 = 3 * SEEDS_PER_QUARANTINE;
 
 /// The result of a run.
 #[derive(Debug)]
@@ -86,7 +89,13 @@ fn run_one(
         let mut seeds = fastrand::Rng::with_seed(seed);
         let wants_quarantine = seed.is_multiple_of(SEEDS_PER_QUARANTINE);
         let wants_overload = seed.is_multiple_of(SEEDS_PER_OVERLOAD);
-        let drawn = draw_setting(wants_quarantine, wants_overload, &mut seeds);
+        let wants_five = seed.is_multiple_of(SEEDS_PER_GROUP_OF_FIVE);
+        let drawn = loop {
+            let drawn = draw_setting(wants_quarantine, wants_overload, &mut seeds);
+            if !wants_five || matches!(drawn.1, Topology::Sentinel | Topology::Managed) {
+                break drawn;
+            }
+        };
         let (primitive, topology) = given.unwrap_or(drawn);
         let overload = (wants_overload && Overload::PRIMITIVES.contains(&primitive))
             .then(|| Overload::draw(primitive, &mut seeds));
@@ -96,11 +105,12 @@ fn run_one(
             .then(|| Duration::from_secs(if seeds.u32(0..4) > 0 { 1 } else { 5 }));
         // A quarantine matters only to holds that outlast a fault.
         let is_busy = seeds.bool() && (quarantine.is_none() || seeds.bool());
+        let group = if wants_five && quarantine.is_some() { 5 } else { 3 };
         let world = World {
             is_busy,
             quarantine,
             overload,
-            ..World::new(primitive, topology, seed, with_log)
+            ..World::new(primitive, topology, group, seed, with_log)
         };
         world.watch_servers();
         log!(
@@ -158,6 +168,10 @@ fn draw_setting(
 
 /// Lets the first quarantine of each server pass.
 async fn sit_out(world: &World, longest: Duration) {
+    if world.replicated().is_some_and(|group| group.servers.len() == 5) {
+        log!(world, "the group has five servers");
+        mark("a run had a group of five");
+    }
     world.checker.expect_quarantine(longest);
     world.checker.history_changed(&world.deployment.servers());
     let process = Process::new("first client", &world.network);

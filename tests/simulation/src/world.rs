@@ -49,9 +49,15 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(primitive: Primitive, topology: Topology, seed: u64, with_log: bool) -> Self {
+    pub(crate) fn new(
+        primitive: Primitive,
+        topology: Topology,
+        group: u32,
+        seed: u64,
+        with_log: bool,
+    ) -> Self {
         let (network, log) = (Network::new(seed), Log::new(with_log));
-        let deployment = Arc::new(topology.deploy(&network, seed));
+        let deployment = Arc::new(topology.deploy(&network, group, seed));
         let world = Self {
             primitive,
             is_busy: false,
@@ -94,9 +100,10 @@ impl World {
             (None, _) => self.deployment.session(number),
             (Some(longest), None) => self.deployment.session(number).quarantine(1, longest),
             // Clients that ask different sentinels are at different primaries for a while.
-            (Some(longest), Some(_)) => {
+            (Some(longest), Some(group)) => {
+                let servers = u32::try_from(group.servers.len()).expect("a few servers");
                 let own = self.processes.lock().iter().position(|it| it.name() == process.name());
-                self.deployment.session(own.unwrap_or_default()).quarantine(3, longest)
+                self.deployment.session(own.unwrap_or_default()).quarantine(servers, longest)
             }
         }
     }

@@ -25,6 +25,7 @@ mod pace;
 mod panics;
 mod passing;
 mod positions;
+mod quarantine;
 mod recovery;
 mod refusals;
 mod renewal;

@@ -20,7 +20,7 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     obey(&arguments).unwrap_or_else(|| {
-        eprintln!("usage: simulate [--seconds N [--quarantine | --overload] | --seeds FIRST-LAST | --seed S]");
+        eprintln!("usage: simulate [(--seconds N | --seeds FIRST-LAST) [--quarantine | --overload] | --seed S]");
         ExitCode::from(64)
     })
 }
@@ -28,18 +28,21 @@ fn main() -> ExitCode {
 /// Returns `None` if the arguments are not valid.
 fn obey(arguments: &[&str]) -> Option<ExitCode> {
     let number = |text: &str| text.parse::<u64>().ok();
+    let (arguments, step) = match arguments {
+        [rest @ .., "--quarantine"] => (rest, SEEDS_PER_QUARANTINE),
+        [rest @ .., "--overload"] => (rest, SEEDS_PER_OVERLOAD),
+        all => (all, 1),
+    };
     Some(match *arguments {
-        [] => search(new_seeds(60, 1)),
-        ["--seconds", text] => search(new_seeds(number(text)?, 1)),
-        ["--seconds", text, "--quarantine"] => {
-            search(new_seeds(number(text)?, SEEDS_PER_QUARANTINE))
-        }
-        ["--seconds", text, "--overload"] => search(new_seeds(number(text)?, SEEDS_PER_OVERLOAD)),
+        [] => search(new_seeds(60, step)),
+        ["--seconds", text] => search(new_seeds(number(text)?, step)),
         ["--seeds", range] => {
             let (first, last) = range.split_once('-')?;
-            search(number(first)?..=number(last).filter(|last| Some(*last) >= number(first))?)
+            let (first, last) = (number(first)?, number(last)?);
+            let seeds = (first <= last).then_some(first..=last)?;
+            search(seeds.filter(move |seed| seed.is_multiple_of(step)))
         }
-        ["--seed", text] => replay(number(text)?),
+        ["--seed", text] if step == 1 => replay(number(text)?),
         _ => return None,
     })
 }

@@ -1,4 +1,4 @@
-//! Replicas that lag, and failovers.
+//! Replicas that lag or attach again, and failovers.
 
 use std::time::Duration;
 
@@ -10,8 +10,12 @@ use super::Faults;
 use crate::checker::Reach;
 use crate::lock_state::Entry;
 use crate::log::log;
+use crate::server::Address;
 use crate::topology::Replicated;
 use crate::world::World;
+
+/// For this long, a dead link looks like a replica in service.
+const DEAD_LINK: Duration = Duration::from_secs(3);
 
 /// The steps of a failover, and the pauses between them.
 #[derive(Debug)]
@@ -23,11 +27,13 @@ struct Failover {
     outage: Duration,
     /// The time from the failure to the promotion.
     detection: Duration,
-    /// The times from the promotion until the other replica, the former primary, the address and each sentinel follow it.
-    straggler: Duration,
+    /// The times from the promotion until each other replica, the former primary, the address and each sentinel follow it.
+    stragglers: Vec<Duration>,
     demotion: Duration,
     address: Duration,
     sentinels: Vec<Duration>,
+    /// How often the replicas that stay with the former primary lose their links and attach again.
+    relinks: Option<Duration>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -51,6 +57,20 @@ impl Faults {
         }
     }
 
+    /// Begins a new history. At the same address it excuses nothing. At a new one, the primary seems to have too many
+    /// replicas for a moment.
+    pub(super) fn relink(&mut self, _: Duration) {
+        let Some(group) = self.world.replicated() else { return };
+        let Some(replica) = self.random.choice(group.replicas()) else { return };
+        let address = if self.random.u32(0..4) == 0 { Address::New } else { Address::Same };
+        log!(self.world, "FAULT: {} leaves a dead link, address: {address:?}", replica.host());
+        if address == Address::New {
+            self.world.checker.outage(Reach::Everybody, Instant::now() + DEAD_LINK);
+        }
+        self.world.checker.history_changed([&group.primary()]);
+        group.relink(&replica, address);
+    }
+
     /// Excuses the same as a server that is down. If the new primary lacks writes, or the former one goes on, it also
     /// excuses what the guide lists under "What a failover can lose".
     pub(super) fn fail_over(&mut self, span: Duration) {
@@ -66,8 +86,10 @@ impl Faults {
         // Two primaries excuse much, but not with a quarantine.
         let is_split = self.random.u32(0..4) < if world.quarantine.is_some() { 3 } else { 1 };
         let demotion = if is_split { span / 2 } else { Duration::ZERO };
+        let straggler =
+            |_| if self.random.bool() { self.part_of(demotion) } else { Duration::ZERO };
         let failover = Failover {
-            straggler: if self.random.bool() { self.part_of(demotion) } else { Duration::ZERO },
+            stragglers: (2..group.servers.len()).map(straggler).collect(),
             lag,
             failure,
             outage: self.part_of(span / 2),
@@ -75,6 +97,10 @@ impl Faults {
             demotion,
             address: self.part_of(span / 2),
             sentinels: group.sentinels.iter().map(|_| self.part_of(span / 2)).collect(),
+            relinks: world
+                .quarantine
+                .filter(|_| self.random.bool())
+                .map(|longest| longest / 20 + self.part_of(longest / 4)),
         };
         log!(world, "FAULT: a failover begins: {failover:?}");
         self.relocate(Reach::Everybody, span, failover.run(world));
@@ -106,7 +132,14 @@ impl Failover {
         } else {
             world.checker.two_primaries_until(Instant::now() + self.demotion);
             world.check_deposed();
-            steps.spawn(after(self.straggler, world.clone(), gather));
+            if let Some(every) = self.relinks {
+                let until =
+                    Instant::now() + self.stragglers.iter().max().copied().unwrap_or_default();
+                steps.spawn(relink_stragglers(world.clone(), every, until));
+            }
+            for pause in self.stragglers {
+                steps.spawn(after(pause, world.clone(), gather));
+            }
             steps.spawn(after(self.demotion, world.clone(), demote));
         }
         if self.sentinels.is_empty() {
@@ -148,8 +181,17 @@ fn promote(world: &World) {
     }
 }
 
+async fn relink_stragglers(world: World, every: Duration, until: Instant) {
+    while Instant::now() + every < until {
+        sleep(every).await;
+        log!(world, "the replicas of the former primary leave dead links");
+        world.checker.history_changed(&group(&world).deposed());
+        group(&world).relink_stragglers();
+    }
+}
+
 fn gather(world: &World) {
-    log!(world, "the other replica follows the new primary");
+    log!(world, "another replica follows the new primary");
     group(world).gather();
     world.checker.history_changed(&group(world).servers);
 }

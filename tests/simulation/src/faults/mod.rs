@@ -125,6 +125,10 @@ impl Faults {
         };
         let count = self.random.usize(1..=elsewhere.len());
         let mut kinds = self.random.choose_multiple(elsewhere.iter().copied(), count);
+        // Only a quarantine looks at the links.
+        if self.world.quarantine.is_some() && self.random.bool() {
+            kinds.push(("replicas leave dead links", Faults::relink));
+        }
         match self.random.u32(0..6) {
             0 | 1 if self.random.bool() => {
                 kinds.push(("closed subscriptions", Faults::close_subscriptions));

@@ -62,6 +62,18 @@ impl Network {
         server
     }
 
+    /// Starts the servers `kind-1` to `kind-count`.
+    pub(crate) fn add_servers(&self, kind: &str, count: u32, seed: u64) -> Vec<Server> {
+        (1..=count).map(|number| self.add_server(&format!("{kind}-{number}"), seed)).collect()
+    }
+
+    /// Starts servers that share one clock.
+    pub(crate) fn add_related_servers(&self, count: u32, seed: u64) -> Vec<Server> {
+        let servers = self.add_servers("server", count, seed);
+        servers[1..].iter().for_each(|server| server.share_clock_of(&servers[0]));
+        servers
+    }
+
     /// From now on, new connections to a host lead to this server.
     pub(crate) fn point(&self, host: &str, server: &Server) {
         self.servers.lock().insert(host.to_owned(), server.clone());
@@ -91,6 +103,10 @@ impl Network {
         server.accept(link, Connection::new(to_server.clone(), to_process.clone()))?;
         Ok(Connection::new(to_process, to_server))
     }
+}
+
+pub(crate) fn url(server: &Server) -> String {
+    format!("redis://{}/", server.host())
 }
 
 impl Delays {

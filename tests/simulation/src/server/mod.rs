@@ -5,6 +5,7 @@ mod clock;
 mod cost;
 mod faults;
 mod injected;
+mod links;
 mod peers;
 mod relay;
 mod role;
@@ -27,6 +28,7 @@ pub(crate) use calls::{Acquire, Call};
 use clock::Clock;
 use cost::Cost;
 use injected::{Fault, Injected};
+pub use links::Address;
 pub(crate) use role::Role;
 use role::{Membership, Wait};
 pub(crate) use slots::{Slots, slot_of};
@@ -304,6 +306,7 @@ impl State {
         self.redis.set_time(time);
         self.redis.set_full(Instant::now() < self.full_until);
         let membership = &mut self.membership;
+        self.redis.set_links(membership.dead_links.list(membership.relays.keys()));
         let has_run = self.redis.run_next_or(id, |words, data| {
             membership.answer(id, words, data).map(String::into_bytes)
         });

@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold_testing::Bytes;
 use tokio::time::Instant;
 
+use super::links::{Address, DeadLinks};
 use super::relay::{Message, Relay};
 use super::{Role, Server, Slots};
 
@@ -25,15 +26,24 @@ impl Server {
         state.redis.set_read_only(matches!(role, Role::Replica { .. }));
         state.membership.role = role;
         state.membership.relays.clear();
+        state.membership.dead_links = DeadLinks::default();
         state.redis.set_replicas(0);
     }
 
     /// A replica no longer follows this server.
-    pub(crate) fn lose_replica(&self, replica: &Self) {
+    pub fn lose_replica(&self, replica: &Self) {
         let (host, mut state) = (replica.host(), self.0.lock());
         state.membership.relays.remove(&host);
         let replicas = state.membership.relays.len();
         state.redis.set_replicas(replicas);
+    }
+
+    /// A replica attaches to this server again. Its former link is dead, which this server does not notice.
+    pub(crate) fn relink(&self, replica: &Self, address: Address) {
+        let host = replica.host();
+        self.0.lock().membership.link_dies(&host, address);
+        self.lose_replica(replica);
+        replica.follow(self);
     }
 
     /// From now on, the subscribers at `peer` also get the messages that are published here.
@@ -61,7 +71,7 @@ impl Server {
     }
 
     /// Makes this server a replica. It loses its own data.
-    pub(crate) fn follow(&self, primary: &Self) {
+    pub fn follow(&self, primary: &Self) {
         self.set_role(Role::Replica { primary: primary.clone(), lags_until: Instant::now() });
         primary.relay_to(self);
         self.0.lock().membership.is_replicated = true;

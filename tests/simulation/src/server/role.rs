@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use leasehold_runtime::simulation::mark;
 use leasehold_testing::{ConnectionId, Data};
 use tokio::time::Instant;
 
+use super::links::{Address, DeadLinks};
 use super::relay::Relay;
 use super::slots::Slots;
 use super::{PORT, Server};
@@ -30,12 +32,22 @@ pub(super) struct Membership {
     pub(super) role: Role,
     /// The servers that get the messages of this one, by host: its replicas, or the other nodes of its cluster.
     pub(super) relays: BTreeMap<String, Relay>,
+    pub(super) dead_links: DeadLinks,
     /// It has, or had, a primary or replicas.
     pub(super) is_replicated: bool,
     /// The connections whose last command was `ASKING`.
     asking: BTreeSet<ConnectionId>,
-    /// The connections that `WAIT` blocks: for how many replicas, and until when.
-    waiting: BTreeMap<ConnectionId, (usize, Instant)>,
+    waiting: BTreeMap<ConnectionId, Blocked>,
+}
+
+/// A connection that `WAIT` blocks.
+#[derive(Debug, Clone, Copy)]
+struct Blocked {
+    /// For how many links it waits, and until when.
+    count: usize,
+    until: Instant,
+    /// How many links have acknowledged its write, and then died.
+    dead: usize,
 }
 
 /// The state of a `WAIT`.
@@ -51,12 +63,13 @@ const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
 impl Membership {
     pub(super) fn new(host: &str) -> Self {
-        let (relays, asking, waiting) = Default::default();
+        let (relays, dead_links, asking, waiting) = Default::default();
         Self {
             host: host.to_owned(),
             role: Role::Primary,
             is_replicated: false,
             relays,
+            dead_links,
             asking,
             waiting,
         }
@@ -74,7 +87,7 @@ impl Membership {
         let reply = match (&self.role, words) {
             (Role::Primary, [b"WAIT", count, limit_ms]) if self.is_replicated => {
                 let until = Instant::now() + Duration::from_millis(number(limit_ms)?);
-                self.waiting.insert(connection, (number(count)?, until));
+                self.waiting.insert(connection, Blocked { count: number(count)?, until, dead: 0 });
                 String::new()
             }
             (Role::Replica { .. }, [b"WAIT", ..]) => {
@@ -98,16 +111,30 @@ impl Membership {
         Some(reply)
     }
 
-    /// `WAIT` replies as soon as enough replicas have caught up, or at its limit. `None` if the connection is not blocked.
+    /// A replica has given up its link, and this server does not notice. What it has acknowledged still counts.
+    pub(super) fn link_dies(&mut self, host: &str, returns_at: Address) {
+        if self.relays.get(host).is_some_and(|relay| relay.held_until <= Instant::now()) {
+            self.waiting.values_mut().for_each(|blocked| blocked.dead += 1);
+        }
+        self.dead_links.add(host, returns_at);
+    }
+
+    /// `WAIT` replies as soon as enough links have caught up, or at its limit. `None` if the connection is not blocked.
     pub(super) fn wait(&mut self, connection: ConnectionId) -> Option<Wait> {
-        let (now, (count, until)) = (Instant::now(), *self.waiting.get(&connection)?);
+        let (now, Blocked { count, until, dead }) =
+            (Instant::now(), *self.waiting.get(&connection)?);
         let lagging = self.relays.values().map(|relay| relay.held_until).filter(|end| *end > now);
-        let caught_up = self.relays.len() - lagging.clone().count();
+        let caught_up = self.relays.len() - lagging.clone().count() + dead;
         let reply = match self.role {
             Role::Primary if caught_up < count && now < until => {
                 return Some(Wait::Until(lagging.fold(until.min(now + LOOK_AGAIN), Instant::min)));
             }
-            Role::Primary => format!(":{caught_up}\r\n"),
+            Role::Primary => {
+                if caught_up >= count && caught_up - dead < count {
+                    mark("WAIT counted a replica twice");
+                }
+                format!(":{caught_up}\r\n")
+            }
             Role::Replica { .. } | Role::Shard(_) | Role::Sentinel { .. } => {
                 "-UNBLOCKED force unblock from blocking operation, instance state changed\r\n"
                     .into()

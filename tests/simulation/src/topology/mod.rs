@@ -5,11 +5,11 @@ mod replicated;
 
 use leasehold_runtime::{Session, SessionBuilder};
 
-use crate::network::Network;
+use crate::network::{Network, url};
 use crate::primitive::Primitive;
 use crate::server::Server;
 pub(crate) use cluster::Cluster;
-pub(crate) use replicated::Replicated;
+pub use replicated::Replicated;
 
 /// The kind of deployment that a run uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,9 +20,9 @@ pub enum Topology {
     Quorum,
     /// A cluster of three shards, and a fourth node that has no slots at first.
     Cluster,
-    /// A primary, two replicas and three sentinels.
+    /// A primary, two or four replicas and three sentinels.
     Sentinel,
-    /// A primary and two replicas behind one address, as managed services have them.
+    /// A primary and its replicas behind one address, as managed services have them.
     Managed,
 }
 
@@ -53,27 +53,16 @@ impl Topology {
         }
     }
 
-    /// Starts the servers.
-    pub(crate) fn deploy(self, network: &Network, seed: u64) -> Deployment {
-        let start = |kind: &str, count: u32| -> Vec<Server> {
-            let start = |number| network.add_server(&format!("{kind}-{number}"), seed);
-            (1..=count).map(start).collect()
-        };
-        let start_related = |count| {
-            let servers = start("server", count);
-            servers[1..].iter().for_each(|server| server.share_clock_of(&servers[0]));
-            servers
-        };
-        let replicated = |sentinels| {
-            let (servers, sentinels) = (start_related(3), start("sentinel", sentinels));
-            Deployment::Replicated(Replicated::new(network, servers, sentinels))
-        };
+    /// Starts the servers. If they are a primary and its replicas, there are `group` of them.
+    pub(crate) fn deploy(self, network: &Network, group: u32, seed: u64) -> Deployment {
         match self {
-            Self::Single => Deployment::Independent(start("server", 1)),
-            Self::Quorum => Deployment::Independent(start("server", 3)),
-            Self::Cluster => Deployment::Cluster(Cluster::new(start_related(4))),
-            Self::Sentinel => replicated(3),
-            Self::Managed => replicated(0),
+            Self::Single => Deployment::Independent(network.add_servers("server", 1, seed)),
+            Self::Quorum => Deployment::Independent(network.add_servers("server", 3, seed)),
+            Self::Cluster => {
+                Deployment::Cluster(Cluster::new(network.add_related_servers(4, seed)))
+            }
+            Self::Sentinel => Deployment::Replicated(Replicated::start(network, seed, group, 3)),
+            Self::Managed => Deployment::Replicated(Replicated::start(network, seed, group, 0)),
         }
     }
 }
@@ -103,18 +92,11 @@ impl Deployment {
 
     /// Prepares one of these sessions. With sentinels, `number` picks the one that it asks first.
     pub(crate) fn session(&self, number: usize) -> SessionBuilder {
-        let url = |server: &Server| format!("redis://{}/", server.host());
         let builder = match self {
             Self::Independent(servers) => Session::builder(url(&servers[number])),
             // The session has to find the other nodes by itself.
             Self::Cluster(cluster) => Session::cluster_builder(cluster.nodes[..2].iter().map(url)),
-            Self::Replicated(group) if group.sentinels.is_empty() => {
-                Session::builder(format!("redis://{}/", replicated::ADDRESS))
-            }
-            Self::Replicated(group) => {
-                let sentinels = group.sentinels.iter().cycle().skip(number);
-                Session::sentinel_builder(sentinels.take(group.sentinels.len()).map(url), "primary")
-            }
+            Self::Replicated(group) => return group.session(number),
         };
         builder.expect("legal addresses")
     }

@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use leasehold_runtime::{Session, SessionBuilder};
+use tokio::time::{Instant, sleep};
 
-use crate::network::Network;
-use crate::server::{Role, Server};
+use crate::network::{Network, url};
+use crate::server::{Address, Role, Server};
 use crate::shared::Shared;
 
 /// The host that leads to the primary if there are no sentinels.
-pub(super) const ADDRESS: &str = "primary";
+const ADDRESS: &str = "primary";
 
 /// A primary, its replicas and its sentinels.
 #[derive(Debug)]
-pub(crate) struct Replicated {
+pub struct Replicated {
     pub(crate) servers: Vec<Server>,
     pub(crate) sentinels: Vec<Server>,
     network: Network,
@@ -27,17 +28,21 @@ struct State {
     replicas: Vec<(Server, Instant, Instant)>,
     /// A former primary that does not know yet that it was replaced.
     deposed: Option<Server>,
-    /// A replica that still follows it.
-    straggler: Option<Server>,
+    /// The replicas that still follow it.
+    stragglers: Vec<Server>,
 }
 
 impl Replicated {
-    pub(super) fn new(network: &Network, servers: Vec<Server>, sentinels: Vec<Server>) -> Self {
+    /// Starts this many servers, of which the first is the primary, and this many sentinels.
+    #[must_use]
+    pub fn start(network: &Network, seed: u64, servers: u32, sentinels: u32) -> Self {
+        let servers = network.add_related_servers(servers, seed);
+        let sentinels = network.add_servers("sentinel", sentinels, seed);
         let state = State {
             primary: servers[0].clone(),
             replicas: Vec::new(),
             deposed: None,
-            straggler: None,
+            stragglers: Vec::new(),
         };
         let group =
             Self { servers, sentinels, network: network.clone(), state: Shared::new(state) };
@@ -47,11 +52,29 @@ impl Replicated {
         group
     }
 
-    pub(crate) fn primary(&self) -> Server {
+    /// Prepares a session. With sentinels, `number` picks the one that it asks first.
+    ///
+    /// # Panics
+    ///
+    /// If the library refuses the addresses.
+    pub fn session(&self, number: usize) -> SessionBuilder {
+        let sentinels = self.sentinels.iter().cycle().skip(number).take(self.sentinels.len());
+        let builder = match self.sentinels.len() {
+            0 => Session::builder(format!("redis://{ADDRESS}/")),
+            _ => Session::sentinel_builder(sentinels.map(url), "primary"),
+        };
+        builder.expect("legal addresses")
+    }
+
+    /// The server that was promoted last.
+    #[must_use]
+    pub fn primary(&self) -> Server {
         self.state.lock().primary.clone()
     }
 
-    pub(crate) fn replicas(&self) -> Vec<Server> {
+    /// The servers that follow it.
+    #[must_use]
+    pub fn replicas(&self) -> Vec<Server> {
         self.state.lock().replicas.iter().map(|(replica, ..)| replica.clone()).collect()
     }
 
@@ -60,7 +83,7 @@ impl Replicated {
     }
 
     /// A replica gets nothing from the primary for a while.
-    pub(crate) fn lag(&self, replica: &Server, span: Duration) {
+    pub fn lag(&self, replica: &Server, span: Duration) {
         replica.lag(span);
         let (now, replicas) = (Instant::now(), &mut self.state.lock().replicas);
         for (_, start, end) in replicas.iter_mut().filter(|(it, ..)| it == replica) {
@@ -71,7 +94,38 @@ impl Replicated {
         }
     }
 
-    /// Promotes the replica that has received the most. The other one stays with the former primary until it is
+    /// A replica attaches to the primary again, and leaves a dead link there.
+    pub fn relink(&self, replica: &Server, address: Address) {
+        self.primary().relink(replica, address);
+        let replicas = &mut self.state.lock().replicas;
+        replicas.iter_mut().filter(|(it, ..)| it == replica).for_each(|it| it.2 = Instant::now());
+    }
+
+    /// The same for the replicas of the former primary.
+    pub(crate) fn relink_stragglers(&self) {
+        let stragglers = self.state.lock().stragglers.clone();
+        let Some(deposed) = self.deposed() else { return };
+        stragglers.iter().for_each(|straggler| deposed.relink(straggler, Address::Same));
+    }
+
+    /// Shuts a replica down, and returns when it follows the primary again.
+    pub async fn restart_replica(&self, replica: &Server, down: Duration) {
+        self.state.lock().replicas.retain(|(it, ..)| it != replica);
+        self.primary().lose_replica(replica);
+        replica.restart(down);
+        sleep(down).await;
+        self.add_replica(replica);
+    }
+
+    /// A failover that an operator has ordered, and of which all servers learn at once.
+    pub fn switch_over(&self) {
+        self.promote();
+        self.demote();
+        self.sentinels.iter().for_each(|sentinel| self.inform(sentinel));
+        self.update_address();
+    }
+
+    /// Promotes the replica that has received the most. The others stay with the former primary until they are
     /// [gathered](Self::gather), and that goes on until it is [demoted](Self::demote).
     pub(crate) fn promote(&self) {
         let (now, mut state) = (Instant::now(), self.state.lock());
@@ -82,19 +136,21 @@ impl Replicated {
         promoted.set_role(Role::Primary);
         state.primary.lose_replica(&promoted);
         state.deposed = Some(std::mem::replace(&mut state.primary, promoted));
-        state.straggler = replicas.pop().map(|(replica, ..)| replica);
+        state.stragglers = replicas.into_iter().map(|(replica, ..)| replica).collect();
     }
 
-    /// The other replica follows the new primary.
+    /// One more replica follows the new primary.
     pub(crate) fn gather(&self) {
-        let Some(straggler) = self.state.lock().straggler.take() else { return };
+        let Some(straggler) = self.state.lock().stragglers.pop() else { return };
         self.deposed().inspect(|deposed| deposed.lose_replica(&straggler));
         self.add_replica(&straggler);
     }
 
     /// Makes the former primary a replica. Sentinels also close its connections; a managed service leaves them open.
     pub(crate) fn demote(&self) {
-        self.gather();
+        while !self.state.lock().stragglers.is_empty() {
+            self.gather();
+        }
         let Some(deposed) = self.state.lock().deposed.take() else { return };
         self.add_replica(&deposed);
         if !self.sentinels.is_empty() {
