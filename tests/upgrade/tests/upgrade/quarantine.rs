@@ -43,6 +43,29 @@ async fn versions_share_one_quarantine() {
     .await;
 }
 
+/// Each version writes the marker of the same history, and then leaves that of the other one as it is.
+#[tokio::test]
+async fn versions_write_the_same_marker() {
+    both_ways_since("d29e679", async |fleet| {
+        let mut connection = fleet.server.connection().await;
+        let mut marker = async || -> [String; 4] {
+            let fields = ["lh1:quarantine", "since", "history", "servers", "lease"];
+            redis::cmd("HMGET").arg(&fields).query_async(&mut connection).await.unwrap()
+        };
+        let mut a = with_quarantine(fleet, fleet.a("permit").await).await;
+        let of_a = marker().await;
+        fleet.server.flushall().await;
+        let _b = with_quarantine(fleet, fleet.b("permit").await).await;
+        let of_b = marker().await;
+        assert_eq!(of_a[1..], of_b[1..]);
+        let [first, second] = [&of_a, &of_b].map(|it| it[0].parse::<u64>().unwrap());
+        assert!((first + 1..first + 60_000_000).contains(&second), "{first} {second}");
+        assert_eq!(a.ask("quarantine-left").await, "60");
+        assert_eq!(marker().await, of_b);
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn versions_take_turns_after_a_quarantine() {
     both_ways_since("d29e679", async |fleet| {
