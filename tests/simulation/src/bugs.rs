@@ -4,6 +4,7 @@
 use leasehold_lua::scripts;
 
 use crate::primitive::Primitive::{self, FairLock, Latch, MultiLock, Mutex, RwLock, Semaphore};
+use crate::run::{SEEDS_PER_GROUP_OF_FIVE, SEEDS_PER_QUARANTINE};
 use crate::topology::Topology;
 
 /// A bug that the server makes by replacing a text in every script.
@@ -15,8 +16,8 @@ pub struct ScriptBug {
     pub primitive: Primitive,
     /// The servers that they have to use.
     pub topology: Topology,
-    /// Whether they need a quarantine.
-    pub needs_quarantine: bool,
+    /// Only the seeds that are multiples of this have the setting that it needs.
+    pub step: u64,
     pub(crate) from: &'static str,
     pub(crate) to: &'static str,
 }
@@ -27,14 +28,7 @@ const fn bug(
     from: &'static str,
     to: &'static str,
 ) -> ScriptBug {
-    ScriptBug {
-        name,
-        primitive,
-        topology: Topology::simplest_for(primitive),
-        needs_quarantine: false,
-        from,
-        to,
-    }
+    ScriptBug { name, primitive, topology: Topology::simplest_for(primitive), step: 1, from, to }
 }
 
 const fn marker_bug(
@@ -43,7 +37,7 @@ const fn marker_bug(
     from: &'static str,
     to: &'static str,
 ) -> ScriptBug {
-    ScriptBug { topology, needs_quarantine: true, ..bug(Mutex, name, from, to) }
+    ScriptBug { topology, step: SEEDS_PER_QUARANTINE, ..bug(Mutex, name, from, to) }
 }
 
 /// All bugs in scripts.
@@ -223,12 +217,15 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
         " sync_full sync_partial_ok",
         "",
     ),
-    marker_bug(
-        Topology::Sentinel,
-        "replica-is-counted-twice",
-        "field('sync_full') + field('sync_partial_ok')",
-        "0",
-    ),
+    ScriptBug {
+        step: SEEDS_PER_GROUP_OF_FIVE,
+        ..marker_bug(
+            Topology::Sentinel,
+            "replica-is-counted-twice",
+            "field('sync_full') + field('sync_partial_ok')",
+            "0",
+        )
+    },
     marker_bug(
         Topology::Single,
         "marker-begins-again-for-nothing",

@@ -38,7 +38,7 @@ const RUNS_PER_DISTANT_CLIENT: u32 = 10;
 pub const SEEDS_PER_QUARANTINE: u64 = 5;
 
 /// A third of those have a primary with four replicas.
-const SEEDS_PER_GROUP_OF_FIVE: u64 = 3 * SEEDS_PER_QUARANTINE;
+pub(crate) const SEEDS_PER_GROUP_OF_FIVE: u64 = 3 * SEEDS_PER_QUARANTINE;
 
 /// The result of a run.
 #[derive(Debug)]

@@ -53,8 +53,7 @@ fn read_setting(text: &str) -> Option<(Primitive, Topology)> {
 
 fn catch_script_bug(bug: &'static ScriptBug) -> bool {
     assert!(bug.fits(), "{}: no script contains the text to replace", bug.name);
-    let step = if bug.needs_quarantine { SEEDS_PER_QUARANTINE } else { 1 };
-    catch(bug.name, (bug.primitive, bug.topology), step, Some(bug))
+    catch(bug.name, (bug.primitive, bug.topology), bug.step, Some(bug))
 }
 
 /// Runs multiples of `step` until the checker finds a broken promise, and prints it. Without a [`ScriptBug`], the clients of this

@@ -86,8 +86,16 @@ impl Faults {
         // Two primaries excuse much, but not with a quarantine.
         let is_split = self.random.u32(0..4) < if world.quarantine.is_some() { 3 } else { 1 };
         let demotion = if is_split { span / 2 } else { Duration::ZERO };
-        let straggler =
-            |_| if self.random.bool() { self.part_of(demotion) } else { Duration::ZERO };
+        // Of four replicas, two give the new primary a majority, and one that attaches again may seem to give the former one.
+        let relinks = world
+            .quarantine
+            .filter(|_| group.servers.len() == 5 && self.random.u32(0..3) > 0)
+            .map(|longest| longest / 50 + self.part_of(longest / 8));
+        let straggler = |number| match relinks {
+            Some(_) if number == 2 => demotion,
+            None if self.random.bool() => self.part_of(demotion),
+            Some(_) | None => Duration::ZERO,
+        };
         let failover = Failover {
             stragglers: (2..group.servers.len()).map(straggler).collect(),
             lag,
@@ -97,10 +105,7 @@ impl Faults {
             demotion,
             address: self.part_of(span / 2),
             sentinels: group.sentinels.iter().map(|_| self.part_of(span / 2)).collect(),
-            relinks: world
-                .quarantine
-                .filter(|_| self.random.bool())
-                .map(|longest| longest / 20 + self.part_of(longest / 4)),
+            relinks,
         };
         log!(world, "FAULT: a failover begins: {failover:?}");
         self.relocate(Reach::Everybody, span, failover.run(world));
@@ -133,9 +138,11 @@ impl Failover {
             world.checker.two_primaries_until(Instant::now() + self.demotion);
             world.check_deposed();
             if let Some(every) = self.relinks {
-                let until =
-                    Instant::now() + self.stragglers.iter().max().copied().unwrap_or_default();
-                steps.spawn(relink_stragglers(world.clone(), every, until));
+                steps.spawn(relink_stragglers(
+                    world.clone(),
+                    every,
+                    Instant::now() + self.demotion,
+                ));
             }
             for pause in self.stragglers {
                 steps.spawn(after(pause, world.clone(), gather));
