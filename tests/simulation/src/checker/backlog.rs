@@ -45,6 +45,12 @@ impl Backlog {
 }
 
 impl Checker {
+    /// Whether a quarantine keeps leases so short that a call has waited for longer than a renewal could.
+    pub(super) fn outlasts_renewals(&self) -> bool {
+        let State { backlog, quarantine, .. } = &*self.state.lock();
+        quarantine.longest_lease().is_some_and(|lease| backlog.longest_delay >= lease / 3)
+    }
+
     /// Notes how long a call has waited, and that its process gets a reply.
     pub(super) fn note_delay(&self, Call { process, sent, .. }: &Call<'_>) {
         let State { backlog, excuses, .. } = &mut *self.state.lock();

@@ -62,8 +62,10 @@ impl Checker {
 
     /// Checks a renewed hold that was requested at `since`.
     pub(crate) fn check_lasts(&self, label: &str, since: Instant, is_held: bool) {
+        let is_too_slow = self.outlasts_renewals();
         let excuses = &self.state.lock().excuses;
         self.case(Promise::HoldsLast)
+            .excused_if(is_too_slow)
             .excused_if(excuses.forgotten.contains(label) || excuses.holds_hit(label, since))
             .fails_if(!is_held, format_args!("{label} loses its hold on a healthy server"));
     }

@@ -34,6 +34,10 @@ pub(super) struct Quarantine {
 }
 
 impl Quarantine {
+    pub(super) fn longest_lease(&self) -> Option<Duration> {
+        self.length
+    }
+
     pub(super) fn was_in_force(&self, since: Instant) -> bool {
         self.until.is_some_and(|until| since <= until)
     }

@@ -52,7 +52,8 @@ impl Checker {
         self.log.add(format_args!("the locks were in use for {percent:.0} % of the time"));
         // A grant then goes to a waiter that has given up, but whose call to leave is still in the backlog.
         let is_wasted = overload.has_only_own_places() && self.state.lock().backlog.was_saturated();
-        self.case(Promise::InUse).excused_if(self.was_disturbed(since) || is_wasted).fails_if(
+        let is_excused = self.was_disturbed(since) || is_wasted || self.outlasts_renewals();
+        self.case(Promise::InUse).excused_if(is_excused).fails_if(
             percent < LEAST_PERCENT,
             format_args!("an overloaded lock is in use for only {percent:.0} % of the time"),
         );
