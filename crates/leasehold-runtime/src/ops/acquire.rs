@@ -13,7 +13,7 @@ use super::in_flight::{Granted, InFlight};
 use super::quarantine::{pause_after, sit_out};
 use super::replicate::replicated;
 use super::unanswered::liveness;
-use super::wait::{LEAVING, SHORTEST_WAIT, Wait, leaving};
+use super::wait::{SHORTEST_WAIT, Wait, leaving};
 use crate::clock::{now, sleep_until};
 use crate::error::AcquireError;
 use crate::handle::SessionHandle;
