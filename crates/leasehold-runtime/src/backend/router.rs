@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use leasehold_lua::{Call, Reply};
 use rustc_hash::FxHashMap;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::address::Address;
 use super::commands::Commands;
@@ -28,6 +28,9 @@ use crate::mutex::Mutex;
 
 /// A call that is redirected more often than this is going in circles.
 const MOST_REDIRECTS: usize = 4;
+
+/// A call that knows no master looks this often whether another call has found one.
+const UNTIL_LOOKED_UP: Duration = Duration::from_millis(5);
 
 /// The servers of a session, with connections of its own to each.
 pub(crate) struct Router {
@@ -247,8 +250,12 @@ impl Router {
 
     /// Asks one server after the other for the masters, if they are unknown or in doubt, or if `refresh` is set.
     async fn look_up_masters(&self, refresh: bool) -> Result<(), Failure> {
-        if !self.topology.needs_lookup(refresh) {
-            return Ok(());
+        while !self.topology.needs_lookup(refresh) {
+            if !self.topology.masters().is_empty() {
+                return Ok(());
+            }
+            // If every waiting call asked, they would flood the sentinels with connections, and none would get a reply.
+            sleep(UNTIL_LOOKED_UP).await;
         }
         let mut last = unknown_master();
         for source in self.topology.sources() {

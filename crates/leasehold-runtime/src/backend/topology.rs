@@ -254,16 +254,16 @@ impl Topology {
         self.state.lock().slots.masters()
     }
 
-    /// Whether the caller must look up the masters now, because they are unknown or in doubt. `refresh`: look them up
-    /// in any case, unless somebody has just done so.
+    /// Whether the caller must look up the masters now, because they are unknown or in doubt, or for a `refresh`. It
+    /// must not if somebody has just begun to.
     pub(super) fn needs_lookup(&self, refresh: bool) -> bool {
         if self.is_one_server() {
             return false;
         }
         let mut state = self.state.lock();
         let is_recent = state.looked_up.is_some_and(|at| !at.plus(BETWEEN_LOOKUPS).passed());
-        let is_wanted = refresh || state.doubted.is_some();
-        let needs_lookup = state.slots == Slots::default() || (is_wanted && !is_recent);
+        let is_wanted = refresh || state.doubted.is_some() || state.slots == Slots::default();
+        let needs_lookup = is_wanted && !is_recent;
         if needs_lookup {
             state.looked_up = Some(now());
         }

@@ -72,6 +72,12 @@ impl Replicated {
         self.state.lock().primary.clone()
     }
 
+    /// The sentinels that watch it.
+    #[must_use]
+    pub fn sentinels(&self) -> &[Server] {
+        &self.sentinels
+    }
+
     /// The servers that follow it.
     #[must_use]
     pub fn replicas(&self) -> Vec<Server> {
