@@ -180,6 +180,30 @@ fn many_busy_locks_stay_in_use_on_a_slow_server() {
     });
 }
 
+/// The waiters of the first second would need as much of the server for their checks as they did to join the queues.
+#[test]
+fn holds_are_renewed_while_the_first_waiters_give_up() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (clients, options) = ([rig.client().await, rig.client().await], LockOptions::default());
+        let lock = move |client: &Client, number: u32| {
+            Lock::named(client, &format!("{}", number % 5), options.clone().lease(5 * SECOND))
+        };
+        let holds = join_all((0..5).map(async |it| lock(&clients[0], it).acquire().await)).await;
+        rig.simulation().1.set_cost(MS);
+        let loads = clients.each_ref().map(|client| {
+            let (own, lock) = (client.clone(), lock.clone());
+            offer(client, (1, 6 * SECOND), move |number| {
+                let lock = lock(&own, number);
+                async move { lock.acquire_within(SECOND).await.is_ok() }
+            })
+        });
+        let granted = join_all(loads).await.into_iter().flat_map(Result::unwrap);
+        assert_eq!(granted.filter(|it| *it).count(), 0, "a hold was lost");
+        join_all(holds.into_iter().map(Hold::release)).await;
+        join_all(clients.iter().map(Client::is_idle)).await;
+    });
+}
+
 #[test]
 fn calls_that_know_no_master_share_its_lookup() {
     simulate(1, || async {

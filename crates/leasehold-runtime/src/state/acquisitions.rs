@@ -81,12 +81,15 @@ pub(crate) struct QueuePlace {
     pub(crate) ticket: u64,
     /// The server's time until which a fair lock waits for it if it is absent; 0 if it does not.
     pub(crate) promised_ms: u64,
+    /// When the session learned this. `None` if the server has yet to give it a place.
+    pub(crate) heard: Option<Moment>,
 }
 
 impl QueuePlace {
     /// After a call that ran at `now_us`, and asked the lock to wait for `absent_ms`.
     pub(crate) fn new(ticket: u64, now_us: u64, absent_ms: u64) -> Self {
-        Self { ticket, promised_ms: if absent_ms == 0 { 0 } else { now_us / 1000 + absent_ms } }
+        let promised_ms = if absent_ms == 0 { 0 } else { now_us / 1000 + absent_ms };
+        Self { ticket, promised_ms, heard: Some(now()) }
     }
 
     /// Sorts like the queue, so the tail comes last.
@@ -369,13 +372,22 @@ impl Acquisitions {
     }
 
     /// A check of these acquisitions is about to be sent. Returns those that still wait.
-    pub(crate) fn asking(&self, plans: &[Arc<Plan>]) -> Vec<(Arc<Plan>, QueuePlace)> {
-        let mut table = self.table.lock();
+    ///
+    /// Apart from the first, it leaves out those of which the session has heard within the time to `spare` them.
+    pub(crate) fn asking(
+        &self,
+        plans: &[Arc<Plan>],
+        spare: Duration,
+    ) -> Vec<(Arc<Plan>, QueuePlace)> {
+        let (mut table, at) = (self.table.lock(), now());
         let mut waiting = Vec::with_capacity(plans.len());
         for plan in plans {
             let tracked = table.tracked.get_mut(&plan.uuid());
             let still_waits = |tracked: &&mut Tracked| matches!(tracked.phase, Phase::Waiting(_));
-            if let Some(tracked) = tracked.filter(still_waits) {
+            let is_due = |tracked: &&mut Tracked| {
+                waiting.is_empty() || tracked.place.heard.is_none_or(|it| at.since(it) >= spare)
+            };
+            if let Some(tracked) = tracked.filter(still_waits).filter(is_due) {
                 tracked.in_flight += 1;
                 waiting.push((plan.clone(), tracked.place));
             }

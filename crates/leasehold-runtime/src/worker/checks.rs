@@ -133,7 +133,7 @@ async fn check_chunk(
     let _turn = core.turn(spec.key()).await;
     // Choose the waiters after the pause. One that has left meanwhile would be put back into the queue, and the lock
     // would be granted to nobody (I9).
-    let asked = core.acquisitions.asking(plans);
+    let asked = core.acquisitions.asking(plans, time_to_spare(core, spec.key()));
     if asked.is_empty() {
         return Break(());
     }
@@ -176,6 +176,13 @@ async fn check_chunk(
     let check_ms = shortest_lease(asked.iter().map(|(plan, _)| plan), reply.check_ms);
     seen.due = seen.due.min(now().plus(pause(core, check_ms)));
     if reply.again { Continue(()) } else { Break(()) }
+}
+
+/// Checking a waiter costs the server about as much as an acquire, and renewals wait behind it. So while the server is
+/// behind, a waiter that gets messages is checked only as often as its deadline requires.
+fn time_to_spare(core: &Core, key: &[u8]) -> Duration {
+    let is_behind = core.topology.liveness(&core.topology.master_of(key)).is_behind();
+    if is_behind && core.hears_of(key) { core.settings.waiter_deadline / 3 } else { Duration::ZERO }
 }
 
 fn read(reply: &Reply, count: usize) -> Result<CheckReply, Failure> {
