@@ -207,6 +207,30 @@ fn release_waits_for_a_slow_idle_connection() {
     });
 }
 
+/// The runtime is blocked most of the time, and the server has to be sent the script first.
+#[test]
+fn starved_runtime_keeps_its_idle_connection() {
+    play(Kind::Mutex, async |rig| {
+        let client = rig.client().await;
+        sleep(3 * SECOND).await;
+        let connections = rig.connections(&client);
+        let starve = async {
+            loop {
+                sleep(MS).await;
+                tokio::time::advance(300 * MS).await;
+            }
+        };
+        let lock = client.lock();
+        let hold = tokio::select! {
+            biased;
+            hold = lock.acquire() => hold,
+            () = starve => unreachable!(),
+        };
+        assert_eq!(rig.connections(&client), connections);
+        hold.release().await;
+    });
+}
+
 #[test]
 fn try_outlasts_a_stall_after_an_idle_time() {
     play(Kind::Mutex, async |rig| {

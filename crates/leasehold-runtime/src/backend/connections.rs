@@ -247,9 +247,10 @@ impl Open {
 
     /// Resolves if a connection that was idle still gives no reply, early in the `time` that a call has.
     pub(super) async fn until_stale(&self, time: Duration) {
-        // In two steps, because a runtime that was blocked during the first may not have sent the call yet.
-        for _ in 0..2 {
-            tokio::time::sleep(self.longest_silence.max(time / PARTS_OF_A_CALL) / 2).await;
+        // In steps, because a task that is rarely polled needs several polls to send a call and read its reply.
+        const STEPS: u32 = 10;
+        for _ in 0..STEPS {
+            tokio::time::sleep(self.longest_silence.max(time / PARTS_OF_A_CALL) / STEPS).await;
         }
         if !self.silence.lock().was_idle {
             std::future::pending().await
