@@ -170,8 +170,8 @@ fn short_wait_leaves_a_dead_idle_connection() {
 #[test]
 fn confirmation_leaves_a_dead_idle_connection() {
     play(Kind::Mutex, async |rig| {
-        let client = rig.client_with(|builder| builder.quarantine(1, 5 * SECOND)).await;
-        sleep(8 * SECOND).await;
+        let client = rig.client_with(|builder| builder.quarantine(1, 15 * SECOND)).await;
+        sleep(18 * SECOND).await; // The marker is read every 5 s.
         forget_connections(rig, &client);
         client.lock().acquire_within(SECOND).await.unwrap().release().await;
         rig.simulation().1.heal();
