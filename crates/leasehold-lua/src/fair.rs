@@ -24,7 +24,7 @@ pub fn cancel(keys: &Keys, caller: &str, ids: &[&[u8]], terms: Terms) -> Call {
     VERBS.end(&CANCEL, keys, caller, ids, terms)
 }
 
-/// As [`Verbs::acquire`], for a waiter that is not passed for `absent_ms` after the call, even if it does not listen.
+/// As [`Verbs::acquire`], for a waiter that is not skipped for `absent_ms` after the call, even if it does not listen.
 pub fn acquire_patiently(
     keys: &Keys,
     acquisition: Acquisition<'_>,

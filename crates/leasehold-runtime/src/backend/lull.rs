@@ -23,7 +23,7 @@ pub(super) async fn lull() {
 /// When a task wakes several others, tokio rouses an idle thread for each of them. If the kernel puts that thread on the
 /// same core, it interrupts the task, runs the one that is ready and goes back to sleep: two context switches for each.
 /// In a lull, tokio collects all that are woken, and rouses another thread once. On two cores, that makes 64 tasks with
-/// free mutexes about 15 % faster. Semaphores, busy locks and a few tasks gain nothing.
+/// uncontended mutexes about 15 % faster. Semaphores, busy locks and a few tasks gain nothing.
 pub(super) async fn in_lull(wake_others: impl FnOnce() + Send + 'static) {
     let work = Arc::new(Work { once: Mutex::new(Some(wake_others)), task: AtomicWaker::new() });
     let (waker, mut waiting) = (Waker::from(work.clone()), pin!(lull()));

@@ -362,7 +362,7 @@ impl Acquisitions {
         ended.into_iter().filter_map(notify).collect()
     }
 
-    /// The first `most` waiters for one lock, in the order of their tickets. If they were passed, they return in this
+    /// The first `most` waiters for one lock, in the order of their tickets. If they were skipped, they return in this
     /// order, and the first may get the lock before the others are back.
     pub(crate) fn waiters(&self, key: &Arc<[u8]>, most: usize) -> Vec<Arc<Plan>> {
         let table = self.table.lock();
