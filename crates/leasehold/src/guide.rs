@@ -25,7 +25,7 @@
 //! * [Addresses, TLS and credentials](tls): certificates, IAM tokens
 //! * [Cluster, Sentinel and failover](topologies): replicas, Redlock
 //! * [Quarantine](quarantine): one holder after a failover
-//! * [Hosted services](hosted): what works where
+//! * [Hosted services](hosted): what works where, and which allow a quarantine
 //! * [Upgrades](upgrades): what stays compatible
 //!
 //! # Operate
@@ -60,6 +60,7 @@ macro_rules! pages {
         /// [operations]: operations
         /// [owners]: owners
         /// [quarantine]: quarantine
+        /// [runtimes]: runtimes
         /// [tls]: tls
         /// [topologies]: topologies
         /// [troubleshooting]: troubleshooting
