@@ -54,6 +54,8 @@ pub(super) struct Excuses {
     suspends: Vec<(Instant, Duration)>,
     /// The processes that have died. Their holds and places stay until they expire.
     dead: Ends,
+    /// When a session that was in use already has connected. Earlier calls keep no order, as in any outage.
+    pub(super) connected: BTreeMap<String, Instant>,
     /// The last time when the server lost a key of the lock.
     lost_data: Option<Instant>,
     /// A session does not open if its first subscription is closed before it was tested.
@@ -110,6 +112,11 @@ impl Excuses {
     /// The same, if the effect of an outage lasts for `span` after its end.
     pub(super) fn calls_hit_within(&self, span: Duration, label: &str, since: Instant) -> bool {
         self.is_dead(label) || self.outages.of_calls(label).is_some_and(|end| since < end + span)
+    }
+
+    /// Whether a request that began at this time may have waited for its session to connect.
+    pub(super) fn was_not_connected(&self, label: &str, since: Instant) -> bool {
+        self.connected.iter().any(|(it, at)| since <= *at && label.starts_with(&format!("{it} ")))
     }
 
     pub(super) fn was_ever_hit(&self, label: &str) -> bool {

@@ -52,7 +52,9 @@ impl Arrivals {
                 self.scripts = Scripts::Reloaded(Instant::now());
             }
             let lacked_script = matches!(self.scripts, Scripts::Reloaded(time) if began <= time);
-            let is_excused = lacked_script || excuses.calls_hit(label, began);
+            let is_excused = lacked_script
+                || excuses.calls_hit(label, began)
+                || excuses.was_not_connected(label, began);
             self.calls.insert(label.clone(), Call { number: self.calls.len(), is_excused });
         }
     }
@@ -62,6 +64,11 @@ impl Checker {
     /// The calls that the server refuses for lack of their script are sent again.
     pub(crate) fn lost_scripts(&self) {
         self.state.lock().arrivals.scripts = Scripts::Forgotten;
+    }
+
+    /// A session of this process was in use before it has connected now.
+    pub(crate) fn connected(&self, process: &str) {
+        self.state.lock().excuses.connected.insert(process.to_owned(), Instant::now());
     }
 
     /// Checks requests that one task has polled in this order.

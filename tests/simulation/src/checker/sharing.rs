@@ -167,6 +167,7 @@ impl Checker {
             self.case(Promise::OldestFirst)
                 .excused_if(excuses.was_disturbed(*since) || quarantine.was_in_force(*since))
                 .excused_if(sharing.has_changed_connection(name, *since))
+                .excused_if(excuses.was_not_connected(name, *since))
                 .fails_if(
                     behind > LONGEST_REPLY,
                     format_args!("{name} waits for {behind:?} after a later one has got the lock"),
@@ -188,6 +189,7 @@ impl Checker {
                 .excused_if(
                     excuses.calls_hit(hold, since) || sharing.has_changed_connection(hold, since),
                 )
+                .excused_if(excuses.was_not_connected(hold, since))
                 .fails_if(second < first, format_args!("{later} arrives before {earlier}"));
         }
     }

@@ -264,6 +264,9 @@ async fn connect(world: &World, process: &Process, number: usize) -> Session {
         }
         let builder = builder.on_event(move |event: &Event| {
             log!(listener, "{name} reports: {event:?}");
+            if matches!(event, Event::Connected) {
+                listener.checker.connected(&name);
+            }
             listener.user_log.write();
         });
         if world.connects_lazily {
