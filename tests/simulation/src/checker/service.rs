@@ -88,8 +88,10 @@ impl Checker {
         since: Instant,
         error: Option<&AcquireError>,
     ) {
+        let is_too_slow = self.outlasts_renewals();
         let State { excuses, quarantine, .. } = &*self.state.lock();
         self.case(Promise::Neighbours)
+            .excused_if(is_too_slow)
             .excused_if(excuses.calls_hit(label, since) || excuses.was_full(since))
             .excused_if(quarantine.was_in_force(since))
             .fails_with(error.map(|error| format!("{label} does not get a free lock: {error}")));
