@@ -27,6 +27,7 @@ const BETWEEN_HEARTBEATS: Duration = Duration::from_secs(15);
 const BETWEEN_TESTS_IF_MUTE: Duration = Duration::from_secs(60);
 
 /// During a failover, a server may seem mute for a moment. So an open session believes it only after this many tests.
+/// So does a new one with a quarantine, which would refuse such a server.
 const MUTE_TESTS: u32 = 3;
 
 /// A report of the connection to the worker itself.
@@ -77,7 +78,13 @@ pub(super) async fn keep(grants: Grants, server: Address, mut opened: Option<Inb
 /// Opens the inbox of a new session.
 pub(super) async fn open(grants: &Grants, server: &Address) -> Result<Inbox, Failure> {
     let (core, inbox) = (&grants.core, &grants.core.identity.inbox);
-    match listen(grants, server, inbox).await {
+    let mut opened = listen(grants, server, inbox).await;
+    for _ in 1..MUTE_TESTS {
+        if core.has_quarantine() && opened.as_ref().is_err_and(Failure::is_mute) {
+            opened = listen(grants, server, inbox).await;
+        }
+    }
+    match opened {
         // If there was no subscription, the server has not been probed yet.
         Err(failure) if failure.is_mute() => match probe(core, server, inbox, "").await {
             Err(unfit) if !unfit.is_mute() => Err(unfit),
