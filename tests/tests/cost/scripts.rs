@@ -275,6 +275,27 @@ fn permits_of_one_owner_need_no_more_commands() {
     assert_same_costs("of one owner", &few, &many);
 }
 
+/// Lua's `unpack` fails with about 8,000 values, and an adoption has two for each hold.
+#[test]
+fn adoption_takes_thousands_of_holds() {
+    let server = Server::start();
+    let mut meter = Meter { connection: server.client().get_connection().expect("a connection") };
+    let (crowd, count) = (CROWDS[4], 4_100);
+    let (verbs, keys, heir) = (crowd.verbs, crowd.keys(), crowd.id(count));
+    meter.send((0..count).map(|member| {
+        let id = crowd.id(member);
+        verbs.acquire(&keys, crowd.limit(), crowd.acquisition(&id, "one"), Mode::Try, TERMS)
+    }));
+    let (adopted, _) = meter.run(&semaphore::adopt(&keys, crowd.acquisition(&heir, "one")));
+    let (.., permits): (u32, u64, u64, u64, u32) =
+        redis::from_redis_value(adopted).expect("adopted");
+    assert_eq!(permits, 2 * count);
+    meter.run(&crowd.release(count));
+    let left: Vec<String> =
+        cmd("ZRANGE").arg(&*keys.holds).arg(&[0, -1]).query(&mut meter.connection).expect("a list");
+    assert_eq!(left, ["#l"]);
+}
+
 /// Lua's `unpack` fails with about 8,000 values, so a script must not handle all expired entries at once.
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "LD_PRELOAD needs Linux")]

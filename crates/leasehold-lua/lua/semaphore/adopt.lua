@@ -25,6 +25,9 @@ local id, owner, note, lease_ms = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
 --#include semaphore
 --#include adopt
 
+-- The holds of an owner have no bound, but `unpack` fails with about 8,000 values.
+local MOST_MOVED = 1000
+
 local lock = Semaphore.open(nil, holds, queue, gone, nil, notes)
 begin_writing(lock)
 if not lock:holds_id(id) then
@@ -32,17 +35,20 @@ if not lock:holds_id(id) then
   if not is_new(lock, id) or lock:cools(id) or redis.call('ZSCORE', holds, id) then return { CANCELLED, now_text } end
   local earlier = entries_of(lock, owner)
   if #earlier == 0 then return { NOT_HELD, NO_HOLD, now_text } end
-  local weight, first, latest, moved = 0, now_ms, now_ms + lease_ms, {}
-  for _, entry in ipairs(earlier) do
-    local since = note_of(lock, entry)
-    weight, latest = weight + lock:weight_of(entry), math.max(latest, score(lock, entry))
-    if since > 0 then first = math.min(first, since) end
-    moved[#moved + 1], moved[#moved + 2] = '0', '=' .. entry
+  local weight, first, latest = 0, now_ms, now_ms + lease_ms
+  for from = 1, #earlier, MOST_MOVED do
+    local part, moved = { unpack(earlier, from, math.min(from + MOST_MOVED - 1, #earlier)) }, {}
+    for _, entry in ipairs(part) do
+      local since = note_of(lock, entry)
+      weight, latest = weight + lock:weight_of(entry), math.max(latest, score(lock, entry))
+      if since > 0 then first = math.min(first, since) end
+      moved[#moved + 1], moved[#moved + 2] = '0', '=' .. entry
+    end
+    -- A hold is never shortened: the new one keeps the latest end of those that it replaces. Their permits move to it in
+    -- one step, so a failure before the next line counts none of them twice and forgets none.
+    add(lock, id, first, '0', owner, note, latest, text(weight), '=' .. id, unpack(moved))
+    remove(lock, part)
   end
-  -- A hold is never shortened: the new one keeps the latest end of those that it replaces. The permits move to it in
-  -- one step, so a failure before the next line counts none of them twice and forgets none.
-  add(lock, id, first, '0', owner, note, latest, text(weight), '=' .. id, unpack(moved))
-  remove(lock, earlier)
   replaced(lock, earlier)
 end
 return { TAKEN, '0', lock:left_of(id), now_text, lock:weight_of(id) }

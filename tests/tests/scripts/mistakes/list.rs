@@ -470,7 +470,7 @@ pub(crate) const IN_SCRIPTS: &[(&str, &str)] = mistakes! {
     "not (known[1] or known[2]) and " => "";
     " and tonumber(share_of(id)) <= in_force" => "";
     // semaphore/adopt.lua
-    "  remove(lock, earlier)\n" => "";
+    "    remove(lock, part)\n" => "";
     "moved[#moved + 1], moved[#moved + 2] = '0', '=' .. entry" => "";
     "if not lock:holds_id(id) then\n  -- An expired" => "if true then\n  -- An expired";
     "if not is_new(lock, id) or lock:cools(id) or redis.call('ZSCORE', holds, id) then return { CANCELLED, now_text } end\n  local earlier"
