@@ -66,17 +66,14 @@ pub(crate) struct Entry {
 pub(crate) struct Names(BTreeMap<String, (String, String)>);
 
 impl Names {
-    pub(crate) fn remember(&mut self, lock: &LockState) {
-        for (label, hold) in lock.holds.iter().filter(|(_, hold)| !hold.is_cooling()) {
-            self.0.insert(hold.id.clone(), (label.clone(), hold.trace.clone()));
-        }
-    }
-
-    /// The owners stay unknown, as they are to the scripts.
-    pub(crate) fn restore(&self, lock: &mut LockState) {
-        for (label, hold) in lock.holds.iter_mut().filter(|(_, hold)| hold.has_lost_note) {
-            if let Some(names) = self.0.get(&hold.id) {
-                (*label, hold.trace) = names.clone();
+    /// Names the holds whose notes are gone, and remembers the others. The owners stay unknown, as they are to the scripts.
+    pub(crate) fn complete(&mut self, lock: &mut LockState) {
+        for (label, hold) in &mut lock.holds {
+            match self.0.get(&hold.id) {
+                Some(names) if hold.has_lost_note => (*label, hold.trace) = names.clone(),
+                Some((known, trace)) if known == label && *trace == hold.trace => {}
+                _ if hold.is_cooling() => {}
+                _ => drop(self.0.insert(hold.id.clone(), (label.clone(), hold.trace.clone()))),
             }
         }
     }

@@ -177,8 +177,6 @@ impl World {
             let data = self.deciding_servers().iter().flat_map(Server::snapshot).collect();
             Stored::new(self.primitive, self.lock_state(), &data)
         };
-        let lock = self.lock_state();
-        self.names.lock().remember(&lock);
         let before = stored();
         self.checker.upset_begins();
         change();
@@ -215,7 +213,7 @@ impl World {
 
     fn read_lock(&self, data: &View<'_>, time: Duration) -> LockState {
         let mut lock = LockState::read(self.primitive, data, time);
-        self.names.lock().restore(&mut lock);
+        self.names.lock().complete(&mut lock);
         lock
     }
 
