@@ -73,6 +73,8 @@ fn log_of(event: &Event) -> (Level, &'static str) {
         Event::HeldLong { .. } => (Level::WARN, "held for long"),
         Event::ReleaseUnknown { .. } => (Level::WARN, "release not confirmed"),
         Event::LimitDiffers { .. } => (Level::WARN, "another limit"),
+        Event::NotConnected { .. } => (Level::WARN, "not connected"),
+        Event::Connected => (Level::INFO, "connected to redis"),
         Event::InboxDown => (Level::WARN, "receiving no messages"),
         Event::InboxUp => (Level::WARN, "receiving messages again"),
         Event::Polling { .. } => (Level::WARN, "polling"),

@@ -94,6 +94,7 @@ async fn ctrl_c_arrives_once_although_the_start_is_noticed_late() {
     let script = "trap 'echo int' INT; trap 'exit 5' USR1; (trap '' USR1; echo ready; exec sleep 60) & while :; do wait; done";
     let words = [PROGRAM, "lock", "a", "bash", "-c", script];
     let (mut running, mut keys) = Setting::Terminal.start(&server.url(), &words);
+    #[expect(clippy::disallowed_methods, reason = "a test on real time")]
     let (pid, began) = (running.pid().as_raw_pid(), Instant::now());
     // This does not sleep, because the warden starts within milliseconds.
     let until = |file: String, text: &str| loop {

@@ -57,7 +57,6 @@ async fn examine(server: &ConnectionAddr) -> io::Result<Option<String>> {
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the client's enum is open")]
 async fn open(server: &ConnectionAddr) -> io::Result<Box<dyn Stream>> {
     Ok(match server {
         ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {

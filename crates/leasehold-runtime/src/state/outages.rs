@@ -95,7 +95,8 @@ impl Outages {
     /// Waits until a server needs a watcher.
     pub(crate) async fn next_unwatched(&self) -> Arc<Watch> {
         loop {
-            if let Some(watch) = self.unwatched.lock().pop() {
+            let next = self.unwatched.lock().pop();
+            if let Some(watch) = next {
                 return watch;
             }
             self.watcher_needed.notified().await;

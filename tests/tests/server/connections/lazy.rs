@@ -10,14 +10,14 @@ use crate::{SECOND, quick_session};
 
 /// Returns the cause of a refusal.
 pub(super) async fn refusal(session: &Session, kind: BackendErrorKind) -> String {
-    let refused = Mutex::new(session, "a").unwrap().acquire_within(TIMEOUT).await;
+    let refused = Mutex::new(session, "a").expect("a name").acquire_within(TIMEOUT).await;
     let Err(AcquireError::Backend { source, .. }) = refused else { panic!("{refused:?}") };
     assert_eq!(source.kind(), kind, "{source}");
     source.to_string()
 }
 
 pub(super) async fn assert_works_soon(session: &Session) {
-    let mutex = Mutex::new(session, "a").unwrap();
+    let mutex = Mutex::new(session, "a").expect("a name");
     eventually(TIMEOUT, "it acquires", async || matches!(mutex.try_acquire().await, Ok(Some(_))))
         .await;
 }
