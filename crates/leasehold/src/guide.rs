@@ -10,7 +10,7 @@
 //! # Build
 //!
 //! * [Choosing options](leases): recipes by workload
-//! * [Errors](errors): which to retry
+//! * [Errors](errors): which to retry; starting while Redis is down
 //! * [Cancellation and shutdown](cancel_safety): dropped futures, SIGTERM
 //! * [Runtimes and platforms](runtimes): synchronous code, Windows, Lambda, fork
 //! * [Owners](owners): reentrant locks, moving a lock
