@@ -9,7 +9,7 @@ use leasehold_tests::scene::{TIMEOUT, run_command};
 use leasehold_tests::topology::start_together;
 use leasehold_tests::{Server, eventually};
 
-use super::{LEASE, attach, builder, follow, hold, lock_at, promote, start};
+use super::{LEASE, builder, follow, hold, lock_at, promote, start};
 use crate::{SECOND, info};
 
 /// The value that follows `name` in the section on replication.
@@ -17,6 +17,15 @@ async fn replication(server: &Server, name: &str) -> String {
     let info = info(server, "replication").await;
     let (_, rest) = info.split_once(name).unwrap();
     rest.chars().take_while(char::is_ascii_digit).collect()
+}
+
+/// Has the only live link acknowledge all writes so far. By itself, it does that once a second, which is too late for a
+/// confirmation that waits.
+async fn await_acknowledgement(master: &Server) {
+    let mut pipeline = redis::pipe();
+    pipeline.incr("writes", 1).ignore().cmd("WAIT").arg(1).arg(5_000);
+    let (links,): (u32,) = pipeline.query_async(&mut master.connection().await).await.unwrap();
+    assert_eq!(links, 1);
 }
 
 /// Of five servers, the master keeps one replica. That acknowledges a renewal, and then again over a new link.
@@ -30,14 +39,12 @@ async fn replica_that_reconnects_during_the_wait_counts_once() {
     let guard = hold(&Mutex::new(&builder.connect().await.unwrap(), "a").unwrap()).await;
     promote(leaves).await;
     let reconnecting = async {
-        eventually(TIMEOUT, "the replica acknowledges while the master waits", async || {
-            info(master, "clients").await.contains("blocked_clients:1")
-                && replication(master, ",offset=").await
-                    == replication(master, "master_repl_offset:").await
-        })
-        .await;
+        let is_waiting = async || info(master, "clients").await.contains("blocked_clients:1");
+        eventually(TIMEOUT, "the master waits", is_waiting).await;
+        await_acknowledgement(master).await;
         link.fall_silent();
-        attach(stays, master.addr().port()).await;
+        follow(stays, master.addr().port()).await;
+        await_acknowledgement(master).await;
     };
     let (extended, ()) = tokio::join!(guard.extend(3 * LEASE), reconnecting);
     assert!(
