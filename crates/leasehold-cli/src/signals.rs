@@ -74,11 +74,10 @@ impl Signals {
     /// Begins to receive the signals, except for those that the caller has switched off: `nohup` does that, and the
     /// command inherits it.
     pub(crate) fn receive() -> io::Result<Self> {
-        let numbers = not_ignored(forwarded()).into_iter().chain([Signal::CHILD.as_raw()]);
         let (reader, writer) = UnixStream::pair()?;
         reader.set_nonblocking(true)?;
         let alarm = tokio::net::UnixStream::from_std(reader.try_clone()?)?;
-        let delivery = SignalDelivery::with_pipe(reader, writer, WithRawSiginfo, numbers)?;
+        let delivery = deliver(reader, writer, &not_ignored(forwarded()))?;
         let mut each_second = interval(Duration::from_secs(1));
         each_second.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let terminal_polls = if has_terminal() { TERMINAL_POLLS } else { 0 };
@@ -137,6 +136,23 @@ impl Signals {
     }
 }
 
+/// Catches `SIGCHLD`, and those of these signals that the system allows: Valgrind keeps a real-time signal for itself.
+fn deliver(
+    reader: UnixStream,
+    writer: UnixStream,
+    numbers: &[i32],
+) -> io::Result<SignalDelivery<UnixStream, WithRawSiginfo>> {
+    let delivery =
+        SignalDelivery::with_pipe(reader, writer, WithRawSiginfo, [Signal::CHILD.as_raw()])?;
+    for number in numbers {
+        match delivery.handle().add_signal(*number) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
+            added => added?,
+        }
+    }
+    Ok(delivery)
+}
+
 /// The numbers of the signals that are for the command.
 fn forwarded() -> Vec<i32> {
     // At a terminal, Ctrl-Z has to stop this process too, or the shell would go on waiting for it.
@@ -193,4 +209,18 @@ fn ask_shell(numbers: &[i32]) -> Option<Vec<i32>> {
     shell.args(["-c", script, "sh"]).args(numbers.iter().map(i32::to_string)).process_group(0);
     let output = shell.env_clear().output().ok().filter(|output| output.status.success())?;
     str::from_utf8(&output.stdout).ok()?.lines().map(|number| number.parse().ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The system refuses a handler for the number 100, as it does for a reserved signal.
+    #[test]
+    fn reserved_signal_is_left_out() {
+        let ((reader, writer), urgent) = (UnixStream::pair().unwrap(), Signal::URG.as_raw());
+        let mut delivery = deliver(reader, writer, &[100, urgent]).unwrap();
+        signal_hook::low_level::raise(urgent).unwrap();
+        assert!(delivery.pending().any(|info| info.si_signo == urgent));
+    }
 }
