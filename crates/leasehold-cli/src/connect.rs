@@ -81,7 +81,7 @@ pub(crate) struct Connection {
         value_name = "TIME",
         env = "LEASEHOLD_WAIT_FOR_REDIS",
         default_value = "0s",
-        value_parser = times::parse,
+        value_parser = parse_or_zero,
         global = true
     )]
     wait_for_redis: Duration,
@@ -185,6 +185,11 @@ fn split(list: &str) -> Vec<&str> {
         ends.map(|end| list[std::mem::replace(&mut start, end)..end].trim_matches(is_around));
     let urls: Vec<_> = urls.filter(|url| !url.is_empty()).collect();
     if urls.is_empty() { vec![""] } else { urls }
+}
+
+/// Reads a time. It may be empty, as a variable often is.
+fn parse_or_zero(text: &str) -> Result<Duration, String> {
+    if text.trim().is_empty() { Ok(Duration::ZERO) } else { times::parse(text) }
 }
 
 fn invalid(source: &str, error: &ConfigError) -> Failure {

@@ -158,3 +158,12 @@ async fn mistakes_signals_and_time_end_the_wait_for_redis() {
     standby.signal(Signal::TERM);
     assert_eq!(standby.end().await.code(), Some(128 + 15));
 }
+
+/// Compose writes `${NAME:-}` like this.
+#[test]
+fn empty_variable_means_no_wait_for_redis() {
+    let closed = ClosedPort::reserve();
+    let mut command = leasehold(&closed.url(), &["ls"]);
+    let (code, _, said) = read(&command.env("LEASEHOLD_WAIT_FOR_REDIS", "").output().unwrap());
+    assert!(code == 69 && !said.contains("still trying"), "{code} {said}");
+}
