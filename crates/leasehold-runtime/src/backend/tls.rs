@@ -70,7 +70,7 @@ pub(super) fn has_crypto_provider() -> bool {
 pub(super) fn refusal(error: &RedisError) -> Option<String> {
     const UNTRUSTED: &str = "no trusted authority has signed the server's certificate";
     const UNACCEPTED: &str = "the server does not accept the client's certificate";
-    const CAUSES: [(&str, &str); 9] = [
+    const CAUSES: [(&str, &str); 10] = [
         ("UnknownIssuer", UNTRUSTED),
         ("BadSignature", UNTRUSTED),
         (
@@ -83,6 +83,10 @@ pub(super) fn refusal(error: &RedisError) -> Option<String> {
         ("AlertReceived(BadCertificate", UNACCEPTED),
         ("AlertReceived(CertificateExpired", UNACCEPTED),
         ("AlertReceived(DecryptError", UNACCEPTED),
+        (
+            "AlertReceived(UnsupportedCertificate",
+            "the server does not accept this kind of certificate from the client; its extendedKeyUsage needs clientAuth",
+        ),
     ];
     let cause = io_error(error)?.get_ref()?.downcast_ref::<rustls::Error>()?;
     let name = format!("{cause:?}");
@@ -103,4 +107,17 @@ pub(super) fn has_crypto_provider() -> bool {
 #[cfg(not(feature = "tokio-rustls-comp"))]
 pub(super) fn refusal(_: &RedisError) -> Option<String> {
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The words of the client library. The workspace turns that feature on, so no connection in a test can fail so.
+    #[test]
+    fn missing_feature_is_named() {
+        let text = "Cannot create insecure client without tls-rustls-insecure feature";
+        let cause = unusable_setting(&(ErrorKind::InvalidClientConfig, text).into()).unwrap();
+        assert!(cause.starts_with("skipping verification needs the feature"), "{cause}");
+    }
 }

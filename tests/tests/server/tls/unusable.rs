@@ -86,9 +86,20 @@ async fn sound_certificate_gets_no_recipe() {
 async fn flaws_of_a_client_certificate_are_named() {
     let authority = Authority::new();
     let server = Server::builder().arg("--tls-auth-clients", "yes").tls(&authority).start();
+    let with = |change: fn(&mut CertificateParams)| issued(&authority, change);
+    let nonsense = |label| pem::encode(&pem::Pem::new(label, [0x30, 0]));
+    let unaccepted = "the server does not accept the client's certificate";
     for ((certificate, key), cause) in [
         (of_version_1(&authority), "the client's certificate has X.509 version 1"),
-        (issued(&Authority::new(), |_| {}), "the server does not accept the client's certificate"),
+        ((nonsense("CERTIFICATE"), with(|_| {}).1), "the client's certificate is malformed"),
+        ((with(|_| {}).0, nonsense("PRIVATE KEY")), "rustls does not support the client's key"),
+        (issued(&Authority::new(), |_| {}), unaccepted),
+        (with(|it| it.not_after = date_time_ymd(2001, 1, 1)), unaccepted),
+        (with(|it| it.not_before = date_time_ymd(4000, 1, 1)), unaccepted),
+        (
+            with(|it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]),
+            "extendedKeyUsage needs clientAuth",
+        ),
     ] {
         let mut certificates = authority.certificates();
         let client = certificates.client_tls.as_mut().unwrap();
