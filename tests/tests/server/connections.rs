@@ -89,6 +89,7 @@ async fn pool_without_a_connection_is_reported() {
     let refused = session_over(&server, pool.clone()).await.unwrap_err();
     let ConnectError::Connect(cause) = refused else { panic!("{refused:?}") };
     assert_eq!(cause.kind(), BackendErrorKind::Pool);
+    assert!(cause.to_string().contains("all of its connections are in use"), "{cause}");
     drop(taken);
     let session = session_over(&server, pool.clone()).await.unwrap();
     pool.close();

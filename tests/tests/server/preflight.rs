@@ -2,6 +2,7 @@
 
 use leasehold::{Preflight, Session, Severity, Subject};
 use leasehold_tests::fake::Switch;
+use leasehold_tests::proxy::Profile;
 use leasehold_tests::rig::{kill_connections, server_without};
 use leasehold_tests::scene::{TIMEOUT, run_command, session};
 use leasehold_tests::{FaultProxy, Pick, Server, acl, eventually};
@@ -16,22 +17,29 @@ fn worst(found: &Preflight, subject: Subject) -> Severity {
     found.about(subject).map(|finding| finding.severity).max().expect("a finding")
 }
 
+#[track_caller]
+fn assert_says(found: &Preflight, subject: Subject, severity: Severity, words: &str) {
+    let mut findings = found.about(subject);
+    assert!(findings.any(|it| it.severity == severity && it.text.contains(words)), "{found}");
+}
+
 /// Eviction is one of these settings.
 #[tokio::test]
 async fn settings_of_a_server_are_judged() {
     let memory = [("--maxmemory", "100mb"), ("--maxmemory-policy", "volatile-lru")];
-    let cases: [(&[_], _, _); 4] = [
-        (&[], Subject::Persistence, Severity::Note),
-        (&[("--appendonly", "yes")], Subject::Persistence, Severity::Good),
-        (&memory, Subject::Eviction, Severity::Warning),
-        (&memory[..1], Subject::Eviction, Severity::Good),
+    let cases: [(&[_], _, _, _); 4] = [
+        (&[], Subject::Persistence, Severity::Note, "a restart forgets locks"),
+        (&[("--appendonly", "yes")], Subject::Persistence, Severity::Good, "not yet written"),
+        (&memory, Subject::Eviction, Severity::Warning, "may evict a held lock"),
+        (&memory[..1], Subject::Eviction, Severity::Good, "renewals and releases work"),
     ];
-    for (arguments, subject, expected) in cases {
+    for (arguments, subject, expected, words) in cases {
         let builder =
             arguments.iter().fold(Server::builder(), |it, (name, value)| it.arg(name, value));
         let server = builder.start();
         let found = preflight(&server).await;
         assert_eq!(worst(&found, subject), expected, "{found}");
+        assert_says(&found, subject, expected, words);
         let others = found.findings.iter().filter(|finding| finding.subject != subject);
         let warnings = others.filter(|finding| finding.severity > Severity::Note);
         assert_eq!(warnings.count(), 0, "{found}");
@@ -48,8 +56,9 @@ async fn roles_and_clocks_are_judged() {
     assert_eq!(worst(&preflight(&replica).await, Subject::Role), Severity::Problem);
     let seen = async || worst(&preflight(&master).await, Subject::Replicas) == Severity::Note;
     eventually(TIMEOUT, "the master knows its replica", seen).await;
+    assert_says(&preflight(&master).await, Subject::Replicas, Severity::Note, "write is not set");
     master.clock().forward(600 * SECOND);
-    assert_eq!(worst(&preflight(&master).await, Subject::Clock), Severity::Note);
+    assert_says(&preflight(&master).await, Subject::Clock, Severity::Note, "only the server's");
     let session = session(&master.url()).await;
     master.kill();
     assert!(session.preflight().await.is_err());
@@ -149,6 +158,53 @@ async fn every_missing_right_is_a_finding() {
     acl::change(&server, "app", "-eval").await;
     let found = session.preflight().await.unwrap();
     assert_eq!(found.worst(), Severity::Problem, "with the scripts loaded: {found}");
+}
+
+#[tokio::test]
+async fn findings_say_what_a_missing_right_costs() {
+    let server = Server::start();
+    for (right, subject, severity, words) in [
+        ("time", Subject::Clock, Severity::Problem, "may not call TIME, so no script can run"),
+        ("zrandmember", Subject::Rights, Severity::Warning, "some calls fail, because ZRANDMEMBER"),
+        ("eval", Subject::Rights, Severity::Problem, "once the server has forgotten the scripts"),
+        ("subscribe", Subject::Messages, Severity::Warning, "waiters get no messages"),
+    ] {
+        acl::user(&server, "app", "").await;
+        let session = session(&acl::url(&server, "app")).await;
+        session.preflight().await.unwrap(); // Now the server has all scripts.
+        acl::change(&server, "app", &format!("-{right}")).await;
+        assert_says(&session.preflight().await.unwrap(), subject, severity, words);
+    }
+}
+
+/// The service changes after the session has opened.
+#[tokio::test]
+async fn lost_message_of_a_release_is_a_warning() {
+    let server = Server::start();
+    let proxy = FaultProxy::to(&server);
+    let session = session(proxy.url()).await;
+    proxy.imitate(Profile::ShardedMessages);
+    let found = session.preflight().await.unwrap();
+    assert_says(&found, Subject::Messages, Severity::Warning, "up to a second late");
+}
+
+#[tokio::test]
+async fn failed_renewals_are_findings() {
+    let server = Server::start();
+    let proxy = FaultProxy::to(&server);
+    let session = session(proxy.url()).await;
+    let renew = leasehold_lua::scripts().into_iter().find(|it| it.name() == "mutex/renew").unwrap();
+    let renewals = || Pick::any().containing(redis::Script::new(renew.source()).get_hash());
+
+    proxy.replace_replies(renewals(), "*3\r\n:1\r\n:0\r\n:0"); // The lock is absent.
+    let found = session.preflight().await.unwrap();
+    assert_says(&found, Subject::Renewals, Severity::Problem, "may lead to several servers");
+    assert_says(&found, Subject::Role, Severity::Note, "a lock has vanished");
+
+    proxy.replace_replies(renewals(), "-ERR out of order");
+    let found = session.preflight().await.unwrap();
+    assert_says(&found, Subject::Renewals, Severity::Problem, "renewing several locks fails");
+    assert!(!found.to_string().contains("several servers"), "{found}");
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! No command runs without its lock, whatever happens to this program, the network or the lock.
 
+use std::fs::File;
+
 use leasehold::{Any, Guard, LockOptions, Mutex};
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{mutex, session};
@@ -22,6 +24,8 @@ struct Scene {
     server: Server,
     running: Running,
     command: Pipe,
+    /// The standard error of this program.
+    said: Pipe,
     lock: Mutex,
     next: JoinHandle<Guard<Any>>,
 }
@@ -32,12 +36,18 @@ async fn scene(server: Server, url: &str, when_warned: &str) -> Scene {
     let path = command.path();
     let script = ["--", "sh", "-c", TWO_PROCESSES, &path, when_warned];
     let arguments = [&["lock", "a", "--ttl", "6s"], &script[..]].concat();
-    let running = Running::start(&mut leasehold(url, &arguments));
+    let (running, said) = start_with_messages(url, &arguments);
     command.hear("ready").await;
     let session = session(&server.url()).await;
     let lock = mutex(&session, "a", LockOptions::default());
     let next = Kind::Mutex.lock(&session, "a", LockOptions::default()).waiter(1).await;
-    Scene { server, running, command, lock, next }
+    Scene { server, running, command, said, lock, next }
+}
+
+fn start_with_messages(url: &str, arguments: &[&str]) -> (Running, Pipe) {
+    let said = Pipe::new();
+    let pipe = File::create(said.path()).expect("the pipe");
+    (Running::start(leasehold(url, arguments).stderr(pipe)), said)
 }
 
 #[tokio::test]
@@ -53,6 +63,8 @@ async fn command_is_warned_and_killed_before_its_lease_ends() {
         assert!(scene.command.is_closed(), "all of its processes are dead");
         assert_eq!(scene.running.wait().code(), Some(79));
         next.release().await.expect("still held");
+        scene.said.hear("the lease cannot be renewed").await;
+        assert_eq!(scene.said.count("--max-hold"), 0, "{}", scene.said.heard);
     }
 }
 
@@ -97,6 +109,22 @@ fn command_is_stopped_after_max_hold() {
     let limit = ["lock", "a", "--ttl", "2s", "--max-hold", "2s", "--lost-exit-code", "9"];
     let (code, _, said) = ended(&server, &[&limit[..], &["--", "sleep", "1000"]].concat());
     assert!(code == 9 && said.contains("--max-hold is almost over"), "{said}");
+}
+
+#[tokio::test]
+async fn max_hold_that_ends_during_a_pause_is_named() {
+    let server = Server::start();
+    let limit = ["lock", "a", "--ttl", "6s", "--max-hold", "6s", "-c"];
+    let script = ["trap '' TERM; echo; exec sleep 1000"];
+    let (mut running, mut said) =
+        start_with_messages(&server.url(), &[&limit[..], &script].concat());
+    running.hear().await.unwrap();
+    running.signal(Signal::STOP);
+    let lock = mutex(&session(&server.url()).await, "a", LockOptions::default());
+    let _next = lock.acquire_within(PATIENCE).await.unwrap();
+    running.signal(Signal::CONT);
+    assert_eq!(running.end().await.code(), Some(79));
+    assert_eq!(said.count("for as long as --max-hold allows"), 1, "{}", said.heard);
 }
 
 #[test]

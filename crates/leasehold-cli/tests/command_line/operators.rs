@@ -119,7 +119,8 @@ async fn limit_is_shown_set_and_taken_back() {
     let limit = |arguments: &[&str]| {
         document(&server, &[&["limit", "gpu"], arguments].concat())["locks"][0]["limit"].take()
     };
-    assert_eq!(ended(&server, &["limit", "gpu"]).0, 1, "it has none yet");
+    let (code, _, said) = ended(&server, &["limit", "gpu"]);
+    assert!(code == 1 && said.contains("its next use sets one"), "{code} {said}");
     assert_eq!(ended(&server, &["limit", "gpu", "--reset"]).0, 1);
     let service = ["semaphore", "gpu", "-N", "1", "--lowest-limit"];
     let mut first = start(&server, &service).await;
@@ -155,7 +156,8 @@ async fn cancel_removes_exactly_the_waiter_that_was_seen() {
     let (code, out, _) = ended(&server, &cancel);
     assert!(code == 0 && out.contains("two on "), "{out}");
     assert_eq!(waiters[1].end().await.code(), Some(75));
-    assert_eq!(ended(&server, &cancel).0, 1);
+    let (code, _, said) = ended(&server, &cancel);
+    assert!(code == 1 && said.contains("other kinds cannot cancel a wait"), "{code} {said}");
     let all = document(&server, &["cancel", "a", "--all"])["locks"][0].take();
     assert_eq!([&all["waiters"][0]["label"], &all["waiters"][1]["label"]], ["one", "three"]);
     assert_eq!(queue()["holders"][0]["label"], "holder");

@@ -96,6 +96,7 @@ fn job_goes_on_after_a_wrong_clock_is_corrected() {
         sleep(10 * SECOND).await;
         assert_eq!(log.done().len(), before + 10);
         assert!(matches!(*log.reports(), [TickError::FromTheFuture { .. }]), "{:?}", log.reports());
+        assert!(log.reports()[0].to_string().ends_with("check the clock of redis"));
     });
 }
 
