@@ -220,7 +220,7 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
     ScriptBug {
         step: SEEDS_PER_GROUP_OF_FIVE,
         ..marker_bug(
-            Topology::Sentinel,
+            Topology::Managed,
             "replica-is-counted-twice",
             "field('sync_full') + field('sync_partial_ok')",
             "0",

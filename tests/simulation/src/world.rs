@@ -1,10 +1,12 @@
 //! The parts of a run that clients, faults and checker share.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_runtime::{SessionBuilder, simulation};
 use leasehold_testing::ConnectionId;
+use tokio::time::Instant;
 
 use crate::checker::{Checker, Stored};
 use crate::lock_state::{LOCKS, LockState, Names};
@@ -42,6 +44,8 @@ pub(crate) struct World {
     pub(crate) detached: Shared<Vec<leasehold_runtime::Owner>>,
     /// The length of a suspend that begins when the next client is in the last step of its work.
     pub(crate) next_suspend: Shared<Option<Duration>>,
+    /// The time of the last partition of five servers. Who has the lock when it begins keeps its guard until it ends.
+    pub(crate) partition: Shared<Option<Range<Instant>>>,
     pub(crate) names: Shared<Names>,
     pub(crate) user_log: UserLog,
     pub(crate) log: Log,
@@ -71,6 +75,7 @@ impl World {
             processes: Shared::default(),
             detached: Shared::default(),
             next_suspend: Shared::default(),
+            partition: Shared::default(),
             names: Shared::default(),
             user_log: UserLog::default(),
             checker: Checker::new(&log),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_lua::Share;
 use leasehold_runtime::{AdoptError, BackendError, Guard, Mode, Owner};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Client;
 use super::request::Request;
@@ -80,7 +80,13 @@ impl Client {
 
     async fn keep_lock(&mut self) {
         let longest = self.one_of_or_busy(&[50, 50, 50, 1_000, 12_000], 50);
+        let since = Instant::now();
         sleep(longest.mul_f64(self.random.f64())).await;
+        // Few holds would outlast the quarantine of the new primary by themselves.
+        let partition = self.world.partition.lock().clone();
+        if let Some(partition) = partition.filter(|it| since <= it.start) {
+            sleep_until(partition.end).await;
+        }
     }
 
     /// Holds the lock for a while, and sometimes extends it.

@@ -17,6 +17,9 @@ use crate::world::World;
 /// For this long, a dead link looks like a replica in service.
 const DEAD_LINK: Duration = Duration::from_secs(3);
 
+/// About as long as a renewal of the shortest lease waits for replicas. A replica that attaches this often is counted twice by most.
+const RELINK: Duration = Duration::from_millis(50);
+
 /// The steps of a failover, and the pauses between them.
 #[derive(Debug)]
 struct Failover {
@@ -32,7 +35,8 @@ struct Failover {
     demotion: Duration,
     address: Duration,
     sentinels: Vec<Duration>,
-    /// How often the replicas that stay with the former primary lose their links and attach again.
+    /// Only in a [partition](Faults::draw_partition): how often the replica that stays with the former primary loses its link and
+    /// attaches again.
     relinks: Option<Duration>,
 }
 
@@ -81,22 +85,25 @@ impl Faults {
             Some(longest) => span.max(self.part_of(longest * 16)).min(self.until - Instant::now()),
             None => span,
         };
+        let failover = if group.servers.len() == 5 && self.random.u32(0..3) > 0 {
+            *world.partition.lock() = Some(Instant::now()..Instant::now() + span);
+            self.draw_partition(group, span)
+        } else {
+            self.draw_failover(group, span)
+        };
+        log!(world, "FAULT: a failover begins: {failover:?}");
+        self.relocate(Reach::Everybody, span, failover.run(world));
+    }
+
+    fn draw_failover(&mut self, group: &Replicated, span: Duration) -> Failover {
         let failure = [Failure::None, Failure::Dies, Failure::Freezes][self.random.usize(0..3)];
         let lag = if self.random.u32(0..4) == 0 { self.part_of(span / 4) } else { Duration::ZERO };
         // Two primaries excuse much, but not with a quarantine.
-        let is_split = self.random.u32(0..4) < if world.quarantine.is_some() { 3 } else { 1 };
+        let is_split = self.random.u32(0..4) < if self.world.quarantine.is_some() { 3 } else { 1 };
         let demotion = if is_split { span / 2 } else { Duration::ZERO };
-        // Of four replicas, two give the new primary a majority, and one that attaches again may seem to give the former one.
-        let relinks = world
-            .quarantine
-            .filter(|_| group.servers.len() == 5 && self.random.u32(0..3) > 0)
-            .map(|longest| longest / 50 + self.part_of(longest / 8));
-        let straggler = |number| match relinks {
-            Some(_) if number == 2 => demotion,
-            None if self.random.bool() => self.part_of(demotion),
-            Some(_) | None => Duration::ZERO,
-        };
-        let failover = Failover {
+        let straggler =
+            |_| if self.random.bool() { self.part_of(demotion) } else { Duration::ZERO };
+        Failover {
             stragglers: (2..group.servers.len()).map(straggler).collect(),
             lag,
             failure,
@@ -105,10 +112,25 @@ impl Faults {
             demotion,
             address: self.part_of(span / 2),
             sentinels: group.sentinels.iter().map(|_| self.part_of(span / 2)).collect(),
-            relinks,
-        };
-        log!(world, "FAULT: a failover begins: {failover:?}");
-        self.relocate(Reach::Everybody, span, failover.run(world));
+            relinks: None,
+        }
+    }
+
+    /// Splits a group of five for `span`. Two replicas give the new primary a majority, and the third may seem to give the
+    /// former one a majority too, because it keeps attaching again. The holders stay there, and the other clients leave.
+    fn draw_partition(&mut self, group: &Replicated, span: Duration) -> Failover {
+        let sentinel = |_| if self.random.bool() { span } else { Duration::ZERO };
+        Failover {
+            lag: Duration::ZERO,
+            failure: Failure::None,
+            outage: Duration::ZERO,
+            detection: Duration::ZERO,
+            stragglers: vec![Duration::ZERO, Duration::ZERO, span],
+            demotion: span,
+            address: Duration::ZERO,
+            sentinels: group.sentinels.iter().map(sentinel).collect(),
+            relinks: Some(RELINK / 5 + self.part_of(RELINK)),
+        }
     }
 }
 
@@ -155,6 +177,9 @@ impl Failover {
         for (number, pause) in self.sentinels.into_iter().enumerate() {
             steps.spawn(after(pause, world.clone(), move |world| inform(world, number)));
         }
+        if self.relinks.is_some() {
+            steps.spawn(after(self.address, world.clone(), cut_off_all_but_holders));
+        }
         steps.join_all().await;
     }
 }
@@ -194,6 +219,19 @@ async fn relink_stragglers(world: World, every: Duration, until: Instant) {
         log!(world, "the replicas of the former primary leave dead links");
         world.checker.history_changed(&group(&world).deposed());
         group(&world).relink_stragglers();
+    }
+}
+
+/// Otherwise they would go on waiting at the former primary, where nothing tells them of the new one.
+fn cut_off_all_but_holders(world: &World) {
+    let Some(deposed) = group(world).deposed() else { return };
+    log!(world, "only the holders stay connected to the former primary");
+    let holds = world.lock_state().holds;
+    for connection in deposed.connections() {
+        let Some(process) = deposed.process_of(connection) else { continue };
+        if !holds.iter().any(|(label, _)| label.starts_with(&format!("{process} "))) {
+            deposed.cut(connection);
+        }
     }
 }
 
