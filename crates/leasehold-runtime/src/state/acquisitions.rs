@@ -81,7 +81,7 @@ pub(crate) struct QueuePlace {
     pub(crate) ticket: u64,
     /// The server's time until which a fair lock waits for it if it is absent; 0 if it does not.
     pub(crate) promised_ms: u64,
-    /// When the session learned this. `None` if the server has yet to give it a place.
+    /// When the session learned this. `None` if no check may leave it out: it has no place, or a promise to renew.
     pub(crate) heard: Option<Moment>,
 }
 
@@ -89,7 +89,7 @@ impl QueuePlace {
     /// After a call that ran at `now_us`, and asked the lock to wait for `absent_ms`.
     pub(crate) fn new(ticket: u64, now_us: u64, absent_ms: u64) -> Self {
         let promised_ms = if absent_ms == 0 { 0 } else { now_us / 1000 + absent_ms };
-        Self { ticket, promised_ms, heard: Some(now()) }
+        Self { ticket, promised_ms, heard: (absent_ms == 0).then(now) }
     }
 
     /// Sorts like the queue, so the tail comes last.

@@ -105,7 +105,7 @@ pub(super) async fn check_all(grants: Grants, key: Arc<[u8]>, run: Run) {
 
 /// How many waiters count as the first ones. Polls are frequent, so they ask for fewer.
 fn first_few(grants: &Grants, key: &[u8]) -> usize {
-    if grants.core.hears_of(key) && !grants.pace.polls(key) { LARGEST_CHECK } else { FIRST_FEW }
+    if gets_messages(grants, key) { LARGEST_CHECK } else { FIRST_FEW }
 }
 
 /// A waiter has to find its grant before that ends, so it checks at least once in its own lease.
@@ -133,7 +133,7 @@ async fn check_chunk(
     let _turn = core.turn(spec.key()).await;
     // Choose the waiters after the pause. One that has left meanwhile would be put back into the queue, and the lock
     // would be granted to nobody (I9).
-    let asked = core.acquisitions.asking(plans, time_to_spare(core, spec.key()));
+    let asked = core.acquisitions.asking(plans, time_to_spare(grants, spec.key()));
     if asked.is_empty() {
         return Break(());
     }
@@ -180,9 +180,18 @@ async fn check_chunk(
 
 /// Checking a waiter costs the server about as much as an acquire, and renewals wait behind it. So while the server is
 /// behind, a waiter that gets messages is checked only as often as its deadline requires.
-fn time_to_spare(core: &Core, key: &[u8]) -> Duration {
+fn time_to_spare(grants: &Grants, key: &[u8]) -> Duration {
+    let core = &grants.core;
     let is_behind = core.topology.liveness(&core.topology.master_of(key)).is_behind();
-    if is_behind && core.hears_of(key) { core.settings.waiter_deadline / 3 } else { Duration::ZERO }
+    if is_behind && gets_messages(grants, key) {
+        core.settings.waiter_deadline / 3
+    } else {
+        Duration::ZERO
+    }
+}
+
+fn gets_messages(grants: &Grants, key: &[u8]) -> bool {
+    grants.core.hears_of(key) && !grants.pace.polls(key)
 }
 
 fn read(reply: &Reply, count: usize) -> Result<CheckReply, Failure> {
