@@ -24,6 +24,9 @@ const AT_LEAST: usize = FOR_A_CONNECTION / 16;
 /// An answer is late if it takes this much longer than the fastest has. The server is slow, or busy with other sessions.
 const LATE: Duration = Duration::from_millis(25);
 
+/// If answers stay late at the lowest bound, the server may have moved away. So each one raises the fastest time by this.
+const DRIFT: Duration = Duration::from_micros(5);
+
 /// Waiters give up in numbers if this many equal ones do within a period.
 const MANY: usize = 16;
 
@@ -167,7 +170,8 @@ impl<L: PartialEq, T: Ord + Copy> Lines<L, T> {
     /// The server has answered a call after this time. If `cancels_wait` for their turns, that counts as late too: calls
     /// are sent faster than their dropped callers leave the queues, and locks are granted to nobody.
     pub(crate) fn took(&mut self, time: Duration, cancels_wait: bool) {
-        self.fastest = self.fastest.min(time);
+        let drift = if self.most_unanswered == AT_LEAST { DRIFT } else { Duration::ZERO };
+        self.fastest = time.min(self.fastest.saturating_add(drift));
         self.most_unanswered = match cancels_wait || time > self.fastest + LATE {
             true => AT_LEAST.max(self.most_unanswered - 1),
             false => FOR_A_CONNECTION.min(self.most_unanswered + 1),

@@ -275,6 +275,18 @@ fn late_answers_lower_the_bound_of_the_connection_and_timely_ones_raise_it() {
 }
 
 #[test]
+fn bound_recovers_if_the_server_has_moved_away() {
+    let mut lines = rig_for_many_locks(1).lines;
+    lines.took(LATE, false);
+    let mut bound_after = |answers| {
+        (0..answers).for_each(|_| lines.took(3 * LATE, false));
+        lines.most_unanswered
+    };
+    assert_eq!(bound_after(1000), AT_LEAST);
+    assert_eq!(bound_after(5000), FOR_A_CONNECTION);
+}
+
+#[test]
 fn locks_that_nobody_waits_for_are_forgotten_while_no_answer_comes() {
     let mut rig = rig_for_many_locks(FOR_A_CONNECTION + 100);
     (1..=rig.waiters.len()).for_each(|waiter| drop(rig.play(Leave(waiter))));
