@@ -17,6 +17,7 @@ mod late_calls;
 mod lazy;
 mod leader;
 mod limits;
+mod lookups;
 mod lost_messages;
 mod order;
 mod outages;

@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 use leasehold_multi_lock::MultiLock;
 use leasehold_mutex::Mutex;
 use leasehold_runtime::{AcquireError, LockOptions, Owner};
-use leasehold_simulation::{Network, Process, Replicated, Server, simulate};
 use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -201,27 +200,6 @@ fn holds_are_renewed_while_the_first_waiters_give_up() {
         assert_eq!(granted.filter(|it| *it).count(), 0, "a hold was lost");
         join_all(holds.into_iter().map(Hold::release)).await;
         join_all(clients.iter().map(Client::is_idle)).await;
-    });
-}
-
-#[test]
-fn calls_that_know_no_master_share_its_lookup() {
-    simulate(1, || async {
-        let network = Network::new(1);
-        let run = async {
-            let group = Replicated::start(&network, 1, 3, 3);
-            let session = group.session(0).connect().await.unwrap();
-            let calls = || group.sentinels().iter().map(Server::calls).sum::<u64>();
-            group.switch_over();
-            let before = calls();
-            let acquire = async |number: u32| {
-                let lock = Mutex::new(&session, number.to_string()).unwrap();
-                lock.acquire_within(SECOND).await.unwrap().release().await.unwrap();
-            };
-            join_all((0..100).map(acquire)).await;
-            assert!(calls() - before < 30, "{} commands", calls() - before);
-        };
-        Box::pin(Process::new("test", &network).run(run)).await;
     });
 }
 

@@ -250,9 +250,10 @@ impl Router {
 
     /// Asks one server after the other for the masters, if they are unknown or in doubt, or if `refresh` is set.
     async fn look_up_masters(&self, refresh: bool) -> Result<(), Failure> {
+        let began = now();
         while !self.topology.needs_lookup(refresh) {
-            if !self.topology.masters().is_empty() {
-                return Ok(());
+            if let Some(outcome) = self.topology.looked_up_since(began) {
+                return outcome;
             }
             // If every waiting call asked, they would flood the sentinels with connections, and none would get a reply.
             sleep(UNTIL_LOOKED_UP).await;
@@ -271,6 +272,7 @@ impl Router {
                 Err(_) => {}
             }
         }
+        self.topology.lookup_failed(&last);
         Err(last)
     }
 

@@ -75,6 +75,8 @@ struct State {
     /// The last failure that a change of masters would explain, unless a later lookup has settled it.
     doubted: Option<Moment>,
     looked_up: Option<Moment>,
+    /// When a lookup has last failed, and why.
+    not_found: Option<(Moment, Failure)>,
     changed: Moment,
 }
 
@@ -121,6 +123,7 @@ impl Topology {
             sources: named.iter().map(Address::of).collect(),
             doubted: None,
             looked_up: None,
+            not_found: None,
             changed: now(),
         };
         let (named, template) = (named.into_iter().map(tuned).collect(), tuned(template));
@@ -270,6 +273,22 @@ impl Topology {
         needs_lookup
     }
 
+    /// Keeps the failure of a lookup for the calls that wait for it.
+    pub(super) fn lookup_failed(&self, failure: &Failure) {
+        self.state.lock().not_found = Some((now(), failure.clone()));
+    }
+
+    /// The outcome of other calls' lookups, if the masters are known or one has failed since then.
+    pub(super) fn looked_up_since(&self, since: Moment) -> Option<Result<(), Failure>> {
+        let State { slots, not_found, .. } = &*self.state.lock();
+        let failure = not_found.as_ref().filter(|(at, _)| *at > since);
+        if *slots == Slots::default() {
+            failure.map(|(_, it)| Err(it.clone()))
+        } else {
+            Some(Ok(()))
+        }
+    }
+
     /// The servers to ask for the masters, one after the other until one answers.
     pub(super) fn sources(&self) -> Vec<Address> {
         let mut state = self.state.lock();
@@ -349,7 +368,7 @@ impl Topology {
             None => None,
         };
         if failure.error.kind() == BackendErrorKind::ReadOnly {
-            // The server has become a replica. Until there is a new master, calls fail without being sent.
+            // The server has become a replica. Until there is a new master, no call is sent.
             state.slots = Slots::default();
         }
         drop(state);
