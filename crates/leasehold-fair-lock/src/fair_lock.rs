@@ -79,8 +79,8 @@ pub type FairLockGuard = Guard<Held>;
 /// * A grant that has too little of its lease left is released, and its caller joins the end of the queue, or fails with
 ///   [`ValidityTooShort`](AcquireError::ValidityTooShort). The same goes for a grant that can't be renewed to its
 ///   full lease, or that too few replicas acknowledge.
-/// * Calls of one task can overtake each other on their way: if one is sent again, if a connection that seemed dead was
-///   replaced meanwhile, or if your own commands fill a [connection](crate::SessionBuilder::commands) that you share. A
+/// * Calls of one task can overtake each other on their way: if one is sent again, if a connection that seemed dead or
+///   blocked was replaced meanwhile, or if your own commands fill a [connection](crate::SessionBuilder::commands) that you share. A
 ///   call is sent again if it gets no reply, if Redis is loading, busy or failing over, has forgotten its scripts or
 ///   refuses to run calls together, if a slot has moved, and if a thread that is blocked or gets no CPU time holds up the
 ///   connection. Awaiting [`enqueue`](Self::enqueue) before the next call avoids all of that.

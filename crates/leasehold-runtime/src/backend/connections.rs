@@ -32,8 +32,11 @@ const SILENCE_PER_CONNECT: u32 = 2;
 /// After this long without a call, a connection may have died unnoticed: a firewall may have forgotten it, for example.
 const IDLE: Duration = Duration::from_secs(2);
 
-/// Such a connection gets one of this many parts of a call's time.
+/// Such a connection gets one of this many parts of a call's time. So does one that a blocked thread may hold up.
 const PARTS_OF_A_CALL: u32 = 4;
+
+/// A thread that has not moved for this long is blocked, however much time a call has.
+const LONGEST_HOLD_UP: Duration = Duration::from_secs(1);
 
 pub(super) struct Connections {
     server: Endpoint,
@@ -154,7 +157,15 @@ impl Connections {
 
     /// Resolves when a blocked thread seems to hold up a call that is overdue, and replaces the connection. That is
     /// when a thread has not moved for a while, and neither has any call that goes the same way.
-    pub(super) async fn until_held_up(&self, line: &Line, call: Option<&Arc<Call>>) {
+    ///
+    /// A thread that merely lacks CPU time looks the same, and a second copy may overtake other calls. So this waits for
+    /// as much of the `time` of the call as it can spare.
+    pub(super) async fn until_held_up(
+        &self,
+        line: &Line,
+        call: Option<&Arc<Call>>,
+        time: Duration,
+    ) {
         let queue =
             || line.shared.gathering.queue().filter(|_| call.is_some_and(|it| group::takes(it)));
         // A queue may be stuck while its connection answers others.
@@ -162,7 +173,8 @@ impl Connections {
             Some(queue) => (Some(queue.progress()), None),
             None => (None, line.opened().map(|open| open.silence.lock().since)),
         };
-        let mut pause = line.opened().map_or(LONGEST_SILENCE, |open| open.longest_silence) / 2;
+        let silence = line.opened().map_or(LONGEST_SILENCE, |open| open.longest_silence);
+        let mut pause = (silence / 2).max(LONGEST_HOLD_UP.min(time / PARTS_OF_A_CALL));
         loop {
             let (busy, before) = (stints(), progress());
             tokio::time::sleep(pause).await;

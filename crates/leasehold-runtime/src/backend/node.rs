@@ -253,7 +253,7 @@ impl Node {
     ) -> Option<Result<T, Failure>> {
         let call = if let Sends::Call(call) = sends { Some(call) } else { None };
         let held_up = async {
-            self.connections.until_held_up(line, call).await;
+            self.connections.until_held_up(line, call, until.left()).await;
             let may_repeat = |call: &Arc<Call>| {
                 call.script.name().ends_with("/acquire") || line.has_not_sent(call)
             };
