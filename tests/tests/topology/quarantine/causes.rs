@@ -76,7 +76,10 @@ async fn restart_from_a_snapshot_is_no_promotion() {
     let [master, replica] = &*start_together(2, start) else { unreachable!() };
     follow(replica, master.addr().port()).await;
     open(master.url(), &EventLog::default()).await.shutdown(TIMEOUT).await.unwrap();
-    run_command(master, &["SAVE"]).await;
+    // The master may still be busy with the snapshot for its replica.
+    let saves =
+        async || redis::cmd("SAVE").exec_async(&mut master.connection().await).await.is_ok();
+    eventually(TIMEOUT, "it saves", saves).await;
     sleep(LEASE).await; // Redis counts its uptime in whole seconds.
     master.restart();
     let events = EventLog::default();
