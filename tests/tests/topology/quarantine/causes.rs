@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::{Event, Session};
+use leasehold::{Event, Session, Severity};
 use leasehold_tests::scene::{EventLog, TIMEOUT, run_command};
 use leasehold_tests::topology::start_together;
 use leasehold_tests::{Server, eventually};
@@ -29,6 +29,13 @@ async fn assert_reported(events: &EventLog, cause: &'static str) {
     );
 }
 
+/// Makes the marker the last of a minute of them, which is a problem.
+async fn assert_remedy(server: &Server, session: &Session, remedy: &str) {
+    run_command(server, &["HINCRBY", "lh1:quarantine", "first", "-60000000"]).await;
+    let (severity, text) = finding(session).await;
+    assert!(severity == Severity::Problem && text.ends_with(remedy), "{text}");
+}
+
 async fn evict_all(server: &Server) {
     run_command(server, &["CONFIG", "SET", "maxmemory-policy", "volatile-ttl"]).await;
     run_command(server, &["CONFIG", "SET", "maxmemory", "1"]).await;
@@ -38,7 +45,7 @@ async fn evict_all(server: &Server) {
 /// The server loses its marker too.
 #[tokio::test]
 async fn restart_and_eviction_are_named() {
-    let upset = async |cause| {
+    let upset = async |cause, remedy| {
         let (server, events) = (start(), EventLog::default());
         let builder = events.record(super::builder(&server, 1)).quarantine(1, LONG_LEASE);
         let session = builder.connect().await.unwrap();
@@ -50,8 +57,9 @@ async fn restart_and_eviction_are_named() {
         assert_reported(&events, cause).await;
         let (_, text) = finding(&session).await;
         assert!(text.ends_with(cause), "{text}");
+        assert_remedy(&server, &session, remedy).await;
     };
-    tokio::join!(upset("restart"), upset("eviction"));
+    tokio::join!(upset("restart", "why it restarts"), upset("eviction", "to noeviction"));
 }
 
 #[tokio::test]
@@ -65,9 +73,18 @@ async fn replica_and_promotion_are_named() {
     assert!(text.ends_with("a replica has connected"), "{text}");
 
     promote(replica).await;
+    follow(master, replica.addr().port()).await;
     let events = EventLog::default();
-    let _session = open(replica.url(), &events).await;
+    let session = open(replica.url(), &events).await;
     assert_reported(&events, "promotion").await;
+    assert_remedy(replica, &session, "why they fail over").await;
+}
+
+#[tokio::test]
+async fn unknown_cause_has_a_remedy_too() {
+    let server = start();
+    let builder = super::builder(&server, 1).quarantine(1, LONG_LEASE);
+    assert_remedy(&server, &builder.connect().await.unwrap(), "for evictions and flushes").await;
 }
 
 /// Such a master remembers its former replication id, as a promoted replica does.
