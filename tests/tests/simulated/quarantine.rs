@@ -195,6 +195,23 @@ fn sick_replica_is_a_problem_with_a_remedy() {
     });
 }
 
+/// The wait ends just before the quarantine that it has met would, but another one has begun by then.
+#[test]
+fn refusal_names_the_end_of_the_latest_quarantine() {
+    with_group(LEASE, async |scene| {
+        scene.reconnect_replica(Address::Same);
+        let lock = scene.lock("a");
+        let reconnecting = async {
+            sleep(LEASE / 2).await;
+            scene.reconnect_replica(Address::Same);
+        };
+        let (refused, ()) = tokio::join!(lock.acquire_within(LEASE - 100 * MS), reconnecting);
+        let refused = refused.unwrap_err();
+        let AcquireError::Quarantined { retry_after, .. } = refused else { panic!("{refused}") };
+        assert!((LEASE / 2..LEASE).contains(&retry_after), "{retry_after:?}");
+    });
+}
+
 /// The guide has these figures.
 #[test]
 fn rolling_restart_costs_three_to_four_leases_and_no_hold() {
