@@ -14,10 +14,10 @@ use crate::server::{Meter, Server, busy_machine};
 use crate::table::Table;
 
 pub const SECTION: &str = "The command, with 100,000 held mutexes";
-pub const LS_SERVER: &str = "ls: processor time of Redis, in ms";
+pub const LS_SERVER: &str = "ls: CPU time of Redis, in ms";
 pub const LS_FIRST: &str = "ls: time until the first row, in ms";
 pub const TOP_FIRST: &str = "top: time until the first row, in ms";
-pub const TOP_SERVER: &str = "top: processor time of Redis, in % of a core";
+pub const TOP_SERVER: &str = "top: CPU time of Redis, in % of a core";
 
 const LOCKS: usize = 100_000;
 const ROUNDS: usize = 3;

@@ -14,12 +14,12 @@ use crate::{Result, rounds};
 
 pub const SECTION: &str = "Beside 9957db0: acquired and released per second";
 
-pub const ONE_TASK: &str = "free mutexes, 1 task";
-pub const EIGHT_TASKS: &str = "free mutexes, 8 tasks";
-pub const MUTEXES: &str = "free mutexes, 64 tasks";
-pub const NO_FENCE_MEMORY: &str = "free mutexes, 64 tasks, fence_memory zero";
-pub const CLUSTER: &str = "free mutexes, 64 tasks, cluster";
-pub const PERMITS: &str = "free permits, 64 tasks";
+pub const ONE_TASK: &str = "uncontended mutexes, 1 task";
+pub const EIGHT_TASKS: &str = "uncontended mutexes, 8 tasks";
+pub const MUTEXES: &str = "uncontended mutexes, 64 tasks";
+pub const NO_FENCE_MEMORY: &str = "uncontended mutexes, 64 tasks, fence_memory zero";
+pub const CLUSTER: &str = "uncontended mutexes, 64 tasks, cluster";
+pub const PERMITS: &str = "uncontended permits, 64 tasks";
 pub const SEMAPHORE: &str = "one semaphore, 256 tasks";
 const IN_USE: &str = "one semaphore, permits in use in %";
 pub const BUSY: &str = "32 busy mutexes, 64 tasks";

@@ -23,7 +23,7 @@ use steps::{GROUP, Kind, SLICES, Step};
 pub const REDIS: &str = "Instructions of Redis for each acquired and released lock";
 pub const CLIENT: &str = "Instructions of the client for the same";
 
-pub const GROUPS: &str = "free mutexes, groups of 16";
+pub const GROUPS: &str = "uncontended mutexes, groups of 16";
 pub const HAND_OVER: &str = "hand-over of a mutex, 1 waiter";
 
 type Load = (&'static str, Kind, Step);
@@ -31,13 +31,13 @@ type Load = (&'static str, Kind, Step);
 /// The loads beside the release 9957db0.
 const LOADS: [Load; 13] = [
     (GROUPS, Kind::Mutex, Step::Group(GROUP)),
-    ("free permits, groups of 16", Kind::Permit, Step::Group(GROUP)),
-    ("free read locks, groups of 16", Kind::Read, Step::Group(GROUP)),
-    ("free write locks, groups of 16", Kind::Write, Step::Group(GROUP)),
-    ("free mutex, alone", Kind::Mutex, Step::Alone),
-    ("free permit, alone", Kind::Permit, Step::Alone),
-    ("free read lock, alone", Kind::Read, Step::Alone),
-    ("free write lock, alone", Kind::Write, Step::Alone),
+    ("uncontended permits, groups of 16", Kind::Permit, Step::Group(GROUP)),
+    ("uncontended read locks, groups of 16", Kind::Read, Step::Group(GROUP)),
+    ("uncontended write locks, groups of 16", Kind::Write, Step::Group(GROUP)),
+    ("uncontended mutex, alone", Kind::Mutex, Step::Alone),
+    ("uncontended permit, alone", Kind::Permit, Step::Alone),
+    ("uncontended read lock, alone", Kind::Read, Step::Alone),
+    ("uncontended write lock, alone", Kind::Write, Step::Alone),
     (HAND_OVER, Kind::Mutex, Step::HandOver(1)),
     ("hand-over of a mutex, 7 waiters", Kind::Mutex, Step::HandOver(7)),
     ("hand-over of a permit, 1 waiter", Kind::Permit, Step::HandOver(1)),

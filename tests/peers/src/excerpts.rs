@@ -41,7 +41,7 @@ pub fn locks(table: &Table) -> Result<String> {
     let (mutex, permit) = (held(MUTEX)?, held(PERMIT)?);
     let waiter = figure(table, PRIMITIVES, "memory in Redis for a waiter, in bytes", MUTEX)?;
     let name = figure(table, LEFT, BYTES_LEFT, MUTEX)?;
-    let renewals = figure(table, LEASES, "processor time of Redis, in % of a core", MUTEX)?;
+    let renewals = figure(table, LEASES, "CPU time of Redis, in % of a core", MUTEX)?;
     Ok(format!(
         "{}:\n\n\
          | | leasehold | {RSLOCK} | leasehold{DISTANT} | {RSLOCK}{DISTANT} |\n|---|--:|--:|--:|--:|\n{rows}\n\

@@ -26,11 +26,11 @@ enum Bound {
 /// The section, a word for it, the row, and the bound for `Mutex` / bare commands. These limits are wide, because the
 /// ratios differ between machines. They catch big mistakes.
 const COMPARED_WITH_BARE: [(&str, &str, &str, Bound); 6] = [
-    (FREE, "free locks per second", "1 task", AtLeast(0.8 / 6.0)),
-    (FREE, "free locks per second", "64 tasks", AtLeast(0.1)),
+    (FREE, "uncontended locks per second", "1 task", AtLeast(0.8 / 6.0)),
+    (FREE, "uncontended locks per second", "64 tasks", AtLeast(0.1)),
     // With one more round trip for each call, this would be 0.5.
-    (FREE, "free locks per second", "1 task, 1 ms away", AtLeast(1.0 / 1.5)),
-    (PRIMITIVES, "free locks", SERVER_TIME, AtMost(8.0)),
+    (FREE, "uncontended locks per second", "1 task, 1 ms away", AtLeast(1.0 / 1.5)),
+    (PRIMITIVES, "uncontended locks", SERVER_TIME, AtMost(8.0)),
     // Most of this time is spent on waking threads. If waiters got the lock by their next check instead of a message,
     // the ratio would be more than 100.
     (HAND_OVER, "time of a hand-over", "median", AtMost(8.0)),
@@ -59,7 +59,7 @@ const GAINS: [(&str, f64); 7] = [
     (compare::BUSY, 1.4),
 ];
 
-/// How many times less processor time of Redis `ls` takes than in that release.
+/// How many times less CPU time of Redis `ls` takes than in that release.
 const LS_GAIN: f64 = 5.0;
 
 /// The same speed, within the noise of a measurement.
@@ -103,7 +103,7 @@ const LARGEST: [(&str, &str, &str, &str, f64); 8] = [
 /// The names in the table of `quarantine.rs`, which not every build has.
 pub mod quarantine {
     pub const SECTION: &str = "Three servers: acquired and released per second";
-    pub const FREE: &str = "free locks, 64 tasks";
+    pub const FREE: &str = "uncontended locks, 64 tasks";
     pub const BUSY: &str = "one busy lock, 8 tasks";
     pub const REPLICAS: &str = "wait_replicas(1)";
     pub const QUARANTINE: &str = "quarantine";

@@ -61,7 +61,7 @@ pub struct Sample {
     /// How long all tasks together have held their locks, with [`Work::For`].
     pub held: Duration,
     pub lost: usize,
-    /// The processor time of this process during the window.
+    /// The CPU time of this process during the window.
     pub cpu: Duration,
     /// What the server did while the tasks began, during the window, and while they released their locks.
     pub begin: Usage,

@@ -39,7 +39,7 @@ pub enum Network {
     Cluster,
 }
 
-pub const FREE: &str = "Free locks: acquired and released per second";
+pub const FREE: &str = "Uncontended locks: acquired and released per second";
 pub const HAND_OVER: &str =
     "Busy locks: time from a release until the next task has the lock, in ms";
 pub const BUSY: &str = "One busy lock, released as soon as it is acquired";
@@ -48,9 +48,9 @@ pub const PRIMITIVES: &str = "The primitives of leasehold";
 pub const LEFT: &str = "What released names leave in Redis";
 pub const LEASES: &str = "100,000 locks, held by one process for 30 s";
 pub const GROWTH: &str = "How cost grows: time of the scripts for each lock, in µs";
-const CLUSTER: &str = "One server or a cluster: free locks of 64 tasks";
+const CLUSTER: &str = "One server or a cluster: uncontended locks of 64 tasks";
 
-pub const SERVER_TIME: &str = "processor time of Redis for each of them, in µs";
+pub const SERVER_TIME: &str = "CPU time of Redis for each of them, in µs";
 pub const KEYS_LEFT: &str = "keys left";
 pub const BYTES_LEFT: &str = "bytes left for each name";
 
@@ -149,11 +149,15 @@ fn primitives() -> Vec<Run> {
     let memory = |sample: &Sample| sample.begin.memory / sample.acquired.len() as f64;
     let run = |load, row: &str, figure| Run::new(PRIMITIVES, load).row(row, figure);
     [
-        run(free(1), "free locks of 1 task: acquired and released per second", per_second)
+        run(free(1), "uncontended locks of 1 task: acquired and released per second", per_second)
             .with(&[&[BARE], OURS]),
-        run(free(64), "free locks of 64 tasks: acquired and released per second", per_second)
-            .row(SERVER_TIME, server_us)
-            .with(&[&[BARE], OURS]),
+        run(
+            free(64),
+            "uncontended locks of 64 tasks: acquired and released per second",
+            per_second,
+        )
+        .row(SERVER_TIME, server_us)
+        .with(&[&[BARE], OURS]),
         run(in_turn(), "from a release until the next task has the lock, in ms", median_hand_over)
             .with(&[&[BARE], OURS]),
         run(hold, "memory in Redis for a held lock, in bytes", memory)
@@ -182,11 +186,11 @@ fn leases() -> Vec<Run> {
     Run::new(LEASES, load)
         .once()
         .row("lost locks", |sample| sample.lost as f64)
-        .row("processor time of the process, in % of a core", |sample| percent(sample, sample.cpu))
-        .row("processor time of Redis for each renewal, in µs", |sample| {
+        .row("CPU time of the process, in % of a core", |sample| percent(sample, sample.cpu))
+        .row("CPU time of Redis for each renewal, in µs", |sample| {
             sample.during.cpu.as_secs_f64() * 1e6 / (3.0 * sample.acquired.len() as f64)
         })
-        .row("processor time of Redis, in % of a core", |sample| percent(sample, sample.during.cpu))
+        .row("CPU time of Redis, in % of a core", |sample| percent(sample, sample.during.cpu))
         .with(&[&[MUTEX]])
 }
 
@@ -221,7 +225,7 @@ fn cluster() -> Vec<Run> {
         Run { column: column.into(), ..Run::new(CLUSTER, Load { window: SECOND, ..free(64) }) }
             .at(network)
             .row("acquired and released per second", per_second)
-            .row("processor time of each server for one lock, in µs", server_us)
+            .row("CPU time of each server for one lock, in µs", server_us)
             .with(&[&[MUTEX]])
     };
     [run(Network::Loopback, "one server"), run(Network::Cluster, "three masters")].concat()

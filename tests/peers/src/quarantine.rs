@@ -20,7 +20,7 @@ const LEASE: Duration = Duration::from_secs(10);
 
 /// Each row, with its tasks and its locks.
 const LOADS: [(&str, usize, usize); 3] =
-    [("free locks, 1 task", 1, 1), (FREE, 64, 64), (BUSY, 8, 1)];
+    [("uncontended locks, 1 task", 1, 1), (FREE, 64, 64), (BUSY, 8, 1)];
 
 pub async fn measure() -> Result<Table> {
     let mut table = Table::new(format!("{}. Medians of {ROUNDS} rounds.", busy_machine()?));

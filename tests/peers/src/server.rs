@@ -220,7 +220,7 @@ pub struct Usage {
     pub commands: f64,
     /// How long the scripts ran, in µs.
     pub script_us: f64,
-    /// The processor time of a server: the average, if there are several.
+    /// The CPU time of a server: the average, if there are several.
     pub cpu: Duration,
     /// In bytes, without the buffers of connections.
     pub memory: f64,
