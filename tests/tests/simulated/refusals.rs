@@ -139,12 +139,14 @@ fn replica_is_asked_again_until_the_deadline() {
         assert!(!scene.process.run(scene.lock.is_locked()).await.unwrap());
 
         let start = Instant::now();
-        let (acquired, commands) =
-            scene.refused(ERROR, scene.lock.acquire_within(3 * SECOND)).await;
+        scene.server.start_recording();
+        let (acquired, _) = scene.refused(ERROR, scene.lock.acquire_within(3 * SECOND)).await;
         assert_eq!(kind_of(&acquired.unwrap_err()), BackendErrorKind::ReadOnly);
         assert!((3000 * MS..3010 * MS).contains(&start.elapsed()), "{:?}", start.elapsed());
-        // Each call opens a new connection, which takes three commands.
-        assert!(commands <= 4 * 12, "{commands} commands in 3 s");
+        // The session also tests its inbox, at most once a second.
+        let sent = String::from_utf8_lossy(&scene.server.take_recording()).into_owned();
+        let counts = ["{lock}:queue", "HELLO", "PUBLISH"].map(|word| sent.matches(word).count());
+        assert!(matches!(counts, [1..=12, 1..=12, 1..=3]), "calls, connections, tests: {counts:?}");
     });
 }
 
