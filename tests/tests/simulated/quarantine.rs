@@ -244,3 +244,23 @@ fn rolling_restart_costs_three_to_four_leases_and_no_hold() {
         });
     }
 }
+
+#[test]
+fn server_that_stops_sending_messages_may_be_a_proxy() {
+    with_group(LEASE, async |scene| {
+        let (primary, began) = (scene.group.primary(), Instant::now());
+        let losing = async {
+            while began.elapsed() < 30 * SECOND {
+                primary.lose_message("test");
+                sleep(100 * MS).await;
+            }
+        };
+        let refused = async {
+            sleep(27 * SECOND).await;
+            scene.lock("a").try_acquire().await.unwrap_err()
+        };
+        let ((), refused) = tokio::join!(losing, refused);
+        assert!(refused.to_string().contains("so a proxy may hide several servers"), "{refused}");
+        scene.lock("a").acquire_within(HOUR).await.unwrap().release().await.unwrap();
+    });
+}
