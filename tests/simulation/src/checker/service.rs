@@ -25,15 +25,20 @@ pub(super) struct Usage {
     time: Duration,
     /// Until when each lock is held, by its key. Readers that hold it together count once.
     ends: BTreeMap<String, Instant>,
+    /// The ends and the permits of holds that are longer than a period, and so can fill one in which nothing is granted.
+    long: Vec<(Instant, u32)>,
 }
 
 impl Checker {
     /// A request has got its lock, and holds it for this long.
     pub(crate) fn serves(&self, Arrival { class, .. }: &Arrival, hold: Duration) {
-        let Usage { time, ends } = &mut self.state.lock().usage;
+        let Usage { time, ends, long } = &mut self.state.lock().usage;
         let (now, end) = (Instant::now(), Instant::now() + hold);
         *time += match class.share.parse::<u32>() {
-            Ok(permits) => hold * permits,
+            Ok(permits) => {
+                long.extend((hold > Overload::PERIOD).then_some((end, permits)));
+                hold * permits
+            }
             Err(_) => end - ends.insert(class.key.clone(), end).unwrap_or(now).max(now),
         };
     }
@@ -41,7 +46,8 @@ impl Checker {
     /// Begins a period for which [`check_use`](Self::check_use) and [`check_work`](Self::check_work) are called.
     pub(crate) fn period_begins(&self) {
         let State { usage, backlog, .. } = &mut *self.state.lock();
-        usage.time = Duration::ZERO;
+        let left = |(end, permits): &(Instant, u32)| (*end - Instant::now()) * *permits;
+        usage.time = usage.long.iter().map(left).sum();
         backlog.acquires.clear();
     }
 
