@@ -49,7 +49,7 @@ async fn versions_write_the_same_marker() {
     both_ways_since("d29e679", async |fleet| {
         let mut connection = fleet.server.connection().await;
         let mut marker = async || -> [String; 4] {
-            let fields = ["lh1:quarantine", "since", "history", "servers", "lease"];
+            let fields = ["app:lh1:quarantine", "since", "history", "servers", "lease"];
             redis::cmd("HMGET").arg(&fields).query_async(&mut connection).await.unwrap()
         };
         let mut a = with_quarantine(fleet, fleet.a("permit").await).await;
