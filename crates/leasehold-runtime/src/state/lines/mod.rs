@@ -18,8 +18,9 @@ pub(crate) const FOR_A_LOCK: usize = 128;
 /// The same for all lines together, so one lock never takes all of them.
 const FOR_A_CONNECTION: usize = 2 * FOR_A_LOCK;
 
-/// While answers are late, that bound sinks as far as this: half of a batch, so that cancellations get more of the server.
-const AT_LEAST: usize = FOR_A_CONNECTION / 16;
+/// While answers are late, that bound sinks as far as this. With fewer, a busy process could not keep a limit in use.
+/// Only while cancellations wait does it sink to half of that, because new waiters would queue behind dead ones.
+const AT_LEAST: usize = FOR_A_CONNECTION / 8;
 
 /// An answer is late if it takes this much longer than the fastest has. The server is slow, or busy with other sessions.
 const LATE: Duration = Duration::from_millis(25);
@@ -128,7 +129,7 @@ impl<L: PartialEq, T: Ord + Copy> Lines<L, T> {
     /// A waiter gives up. Returns the number of a place that nobody else may have, so that it can leave that too.
     pub(crate) fn leave(&mut self, waiter: &Item) -> Option<u64> {
         // In a jam, a call is sent for the oldest waiter just before that gives up. So it has to be of use to the next.
-        let many = if self.most_unanswered == AT_LEAST { 1 } else { MANY };
+        let many = if self.most_unanswered <= AT_LEAST { 1 } else { MANY };
         let (place, sleep) = self.change(&waiter.lock, |line| {
             let class = line.classes.get_mut(waiter.class)?;
             let (task, place) = class.leave(waiter.number)?;
@@ -167,15 +168,17 @@ impl<L: PartialEq, T: Ord + Copy> Lines<L, T> {
         self.change(&call.lock, answer).unwrap_or_default()
     }
 
-    /// The server has answered a call after this time. If `cancels_wait` for their turns, that counts as late too: calls
+    /// The server has answered a call after this time. If `cancels_wait` for their turns, the bound sinks too: calls
     /// are sent faster than their dropped callers leave the queues, and locks are granted to nobody.
     pub(crate) fn took(&mut self, time: Duration, cancels_wait: bool) {
-        let drift = if self.most_unanswered == AT_LEAST { DRIFT } else { Duration::ZERO };
+        let drift = if self.most_unanswered <= AT_LEAST { DRIFT } else { Duration::ZERO };
         self.fastest = time.min(self.fastest.saturating_add(drift));
-        self.most_unanswered = match cancels_wait || time > self.fastest + LATE {
-            true => AT_LEAST.max(self.most_unanswered - 1),
-            false => FOR_A_CONNECTION.min(self.most_unanswered + 1),
+        let goal = match (cancels_wait, time > self.fastest + LATE) {
+            (true, _) => AT_LEAST / 2,
+            (false, true) => AT_LEAST,
+            (false, false) => FOR_A_CONNECTION,
         };
+        self.most_unanswered = goal.clamp(self.most_unanswered - 1, self.most_unanswered + 1);
     }
 
     /// A place was granted, or has failed. Returns the waiter that learns of that, unless one has left with it.
