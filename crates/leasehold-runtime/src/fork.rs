@@ -6,22 +6,22 @@
 
 use crate::error::{BackendError, BackendErrorKind};
 
-/// The process that has opened a session. Each question takes a system call.
-#[derive(Clone, Copy)]
-pub(crate) struct Opener(u32);
+/// The process that has opened a session. It counts forks, because asking for the pid would slow every call down.
+pub(crate) struct Opener(forkguard::Guard);
 
 impl Opener {
     pub(crate) fn this_process() -> Self {
-        Self(std::process::id())
+        Self(forkguard::new())
     }
 
     /// Whether the caller is in another process, which has inherited the session.
-    pub(crate) fn is_elsewhere(self) -> bool {
-        std::process::id() != self.0
+    pub(crate) fn is_elsewhere(&self) -> bool {
+        // A guard reports a fork only once, so a copy is asked.
+        self.0.clone().detected_fork()
     }
 
     /// Fails in such a process.
-    pub(crate) fn check(self) -> Result<(), BackendError> {
+    pub(crate) fn check(&self) -> Result<(), BackendError> {
         if self.is_elsewhere() { Err(inherited()) } else { Ok(()) }
     }
 }
