@@ -189,11 +189,11 @@ rules! {
         Join(20, WAIT, 1) => "w1 sends c1 … w20 sends c20";
     in_a_jam_one_waiter_that_gives_up_in_the_line_is_an_overload:
         Jam => "", GaveUp(1, WAIT) => "sleep 250ms",
-        Join(AT_LEAST + 3, WAIT, 1) => "w1 sends c1 … w32 sends c32",
-        Leave(33) => "",
-        Answer(1, Queued) => "place c33",
-        Leave(34) => "",
-        Decide(33) => "w35 gets c33";
+        Join(AT_LEAST / 2 + 3, WAIT, 1) => "w1 sends c1 … w16 sends c16",
+        Leave(17) => "",
+        Answer(1, Queued) => "place c17",
+        Leave(18) => "",
+        Decide(17) => "w19 gets c17";
     under_overload_the_oldest_waiter_gets_the_grant_of_one_of_a_few_places:
         OVERLOAD => "sleep 250ms",
         Join(20, WAIT, 1) => "place c1 … place c8",
