@@ -205,7 +205,8 @@ fn guard_can_end_anywhere() {
         // The timeout is much shorter than the lease of 30 s, so the lock was released.
         let released = async || session.statistics().tracked == 0;
         runtime.block_on(eventually(TIMEOUT, place, released));
-        assert!(runtime.block_on(lock.try_acquire()).unwrap().is_some(), "{place}");
+        let next = runtime.block_on(lock.try_acquire()).unwrap().expect(place);
+        runtime.block_on(next.release()).unwrap();
     }
     assert_eq!(runtime.block_on(keys_left(&server)), [""; 0]);
 }
