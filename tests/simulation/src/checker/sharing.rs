@@ -154,7 +154,7 @@ impl Checker {
     /// Checks such a request when it ends.
     pub(crate) fn leaves_equals(&self, arrival: &Arrival, is_served: bool, waits_until: Instant) {
         let Arrival { name, class, since, number } = arrival;
-        let State { sharing, excuses, quarantine, .. } = &mut *self.state.lock();
+        let State { sharing, excuses, quarantine, backlog, .. } = &mut *self.state.lock();
         let Some(waiting) = sharing.waiting.get_mut(class) else { return };
         let Some(passed) = waiting.remove(number) else { return };
         let now = Instant::now();
@@ -164,12 +164,14 @@ impl Checker {
         }
         if is_served || passed.is_some() {
             let behind = passed.map_or(Duration::ZERO, |at| now.min(waits_until) - at);
+            // With a quarantine, grants that were made together may be confirmed by different calls.
+            let confirming = quarantine.longest_lease().map(|_| backlog.longest_delay);
             self.case(Promise::OldestFirst)
                 .excused_if(excuses.was_disturbed(*since) || quarantine.was_in_force(*since))
                 .excused_if(sharing.has_changed_connection(name, *since))
                 .excused_if(excuses.was_not_connected(name, *since))
                 .fails_if(
-                    behind > LONGEST_REPLY,
+                    behind > LONGEST_REPLY + confirming.unwrap_or_default(),
                     format_args!("{name} waits for {behind:?} after a later one has got the lock"),
                 );
         }
