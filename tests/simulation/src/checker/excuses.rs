@@ -56,6 +56,8 @@ pub(super) struct Excuses {
     dead: Ends,
     /// When a session that was in use already has connected. Earlier calls keep no order, as in any outage.
     pub(super) connected: BTreeMap<String, Instant>,
+    /// Until this time, sentinels or other nodes fail. A session that has not connected yet needs them.
+    pub(super) others_fail_until: Option<Instant>,
     /// The last time when the server lost a key of the lock.
     lost_data: Option<Instant>,
     /// A session does not open if its first subscription is closed before it was tested.
@@ -117,6 +119,14 @@ impl Excuses {
     /// Whether a request that began at this time may have waited for its session to connect.
     pub(super) fn was_not_connected(&self, label: &str, since: Instant) -> bool {
         self.connected.iter().any(|(it, at)| since <= *at && label.starts_with(&format!("{it} ")))
+    }
+
+    /// Whether other servers may have kept the session of this request from connecting since this time.
+    pub(super) fn could_not_connect(&self, label: &str, since: Instant) -> bool {
+        let had_connected =
+            |(it, at): (&String, &Instant)| *at < since && label.starts_with(&format!("{it} "));
+        self.others_fail_until.is_some_and(|end| since < end + RECOVERY)
+            && !self.connected.iter().any(had_connected)
     }
 
     pub(super) fn was_ever_hit(&self, label: &str) -> bool {

@@ -30,9 +30,15 @@ impl Checker {
         let excuses = &self.state.lock().excuses;
         self.case(Promise::AcquiresWork)
             .excused_if(excuses.calls_hit(label, since))
+            .excused_if(excuses.could_not_connect(label, since))
             .excused_if(kind == Some(BackendErrorKind::NoPermission) && excuses.lacks_right)
             .excused_if(kind == Some(BackendErrorKind::OutOfMemory) && excuses.was_full(since))
             .fails_with(failure.map(|error| format!("{label} fails on a healthy server: {error}")));
+    }
+
+    /// The servers that don't have the lock fail until this time, in a run whose sessions connect lazily.
+    pub(crate) fn others_fail_until(&self, end: Instant) {
+        self.state.lock().excuses.others_fail_until = Some(end);
     }
 
     /// Checks a session that began to open at `since`.

@@ -45,6 +45,9 @@ impl Faults {
         let others = self.world.other_servers();
         let count = if self.random.bool() { 1 } else { others.len() };
         self.others_fail_until = self.others_fail_until.max(Instant::now() + span);
+        if self.world.connects_lazily {
+            self.world.checker.others_fail_until(self.others_fail_until);
+        }
         if Instant::now() < self.sought_until {
             self.seek_until(Reach::Everybody, self.others_fail_until);
         }
