@@ -44,7 +44,8 @@ pub(crate) struct World {
     pub(crate) detached: Shared<Vec<leasehold_runtime::Owner>>,
     /// The length of a suspend that begins when the next client is in the last step of its work.
     pub(crate) next_suspend: Shared<Option<Duration>>,
-    /// The time of the last partition of five servers. Who has the lock when it begins keeps its guard until it ends.
+    /// When the latest network partition in a group of five servers begins and ends. A client that holds the lock at
+    /// its start keeps its guard until its end.
     pub(crate) partition: Shared<Option<Range<Instant>>>,
     pub(crate) names: Shared<Names>,
     pub(crate) user_log: UserLog,

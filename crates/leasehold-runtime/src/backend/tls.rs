@@ -22,7 +22,8 @@ pub(super) fn unusable_setting(error: &RedisError) -> Option<String> {
     }
 }
 
-/// What makes a certificate useless, whoever has signed it. rustls has only a name for most of these, and no variant.
+/// Flaws for which rustls rejects a certificate even if a trusted authority signed it. They are matched by their names
+/// in the error, because most of them have no enum variant.
 const FLAWS: [(&str, &str); 8] = [
     ("UnsupportedCertVersion", "has X.509 version 1, and rustls needs version 3"),
     ("CaUsedAsEndEntity", "is marked as that of an authority (CA:TRUE)"),
