@@ -44,10 +44,20 @@ async fn attach(replica: &Server, port: u16) {
     run_command(replica, &["REPLICAOF", "127.0.0.1", &port.to_string()]).await;
 }
 
+/// Waits for both ends of the link. The master may put a replica in service a second after that has its data.
 async fn follow(replica: &Server, port: u16) {
     attach(replica, port).await;
     let is_up = async || info(replica, "replication").await.contains("master_link_status:up");
     eventually(TIMEOUT, "the replica follows", is_up).await;
+    let master = redis::Client::open(("127.0.0.1", port)).unwrap();
+    let mut master = master.get_multiplexed_async_connection().await.unwrap();
+    let online = format!("port={},state=online", replica.addr().port());
+    eventually(TIMEOUT, "the master lists the replica as online", async || {
+        let links: String =
+            redis::cmd("INFO").arg("replication").query_async(&mut master).await.unwrap();
+        links.contains(&online)
+    })
+    .await;
 }
 
 async fn promote(replica: &Server) {
