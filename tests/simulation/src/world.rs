@@ -96,6 +96,8 @@ impl World {
             if self.overload.is_some() {
                 let checker = self.checker.clone();
                 server.before_each_call(move |call| checker.call_runs(call));
+                let checker = self.checker.clone();
+                server.after_unknown_script(move |process| checker.call_has_not_run(process));
             }
         }
     }

@@ -62,6 +62,13 @@ impl Checker {
         replies.drain(..replies.partition_point(|at| at.elapsed() > LONGEST_REPLY).max(1) - 1);
     }
 
+    /// The call that was just noted has not run. That reply does not show that the server is in service.
+    pub(crate) fn call_has_not_run(&self, process: &str) {
+        if let Some(replies) = self.state.lock().backlog.replies.get_mut(process) {
+            replies.retain(|at| *at != Instant::now());
+        }
+    }
+
     /// Whether a process may have had no reply for half of this wait, which it has to take for an outage. The server is
     /// that silent while it runs a large batch of calls.
     pub(crate) fn seems_silent(&self, process: &str, wait: Duration) -> bool {

@@ -82,6 +82,7 @@ struct State {
     recording: Option<Vec<u8>>,
     observer: Option<Observer<Changed>>,
     call_observer: Option<Observer<Called>>,
+    script_observer: Option<Observer<Missed>>,
 }
 
 /// A function of the checker.
@@ -93,6 +94,8 @@ const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Gets the time of the server after each change.
 type Changed = dyn Fn(Duration) + Send + Sync;
 type Called = dyn Fn(&Call<'_>) + Send + Sync;
+/// Gets the name of the process that has called.
+type Missed = dyn Fn(&str) + Send + Sync;
 
 impl<F: ?Sized> std::fmt::Debug for Observer<F> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -128,6 +131,7 @@ impl Server {
             recording: None,
             observer: None,
             call_observer: None,
+            script_observer: None,
         }))
     }
 
@@ -141,11 +145,16 @@ impl Server {
         self.0.lock().call_observer = Some(Observer(Arc::new(observe)));
     }
 
+    /// Calls a function whenever a call does not run, because the server lacks its script.
+    pub(crate) fn after_unknown_script(&self, observe: impl Fn(&str) + Send + Sync + 'static) {
+        self.0.lock().script_observer = Some(Observer(Arc::new(observe)));
+    }
+
     /// Lets go of the observers and of other servers, so that all of them can be freed.
     pub(crate) fn retire(&self) {
         self.set_role(Role::Primary);
         let mut state = self.0.lock();
-        (state.observer, state.call_observer) = (None, None);
+        (state.observer, state.call_observer, state.script_observer) = (None, None, None);
     }
 
     /// Accepts a connection, unless the server is down.
@@ -340,6 +349,11 @@ impl State {
                 self.lose_reply(id, &output);
             }
             let Some(link) = self.links.get(&output.connection) else { continue };
+            if let Some(Observer(observe)) = &self.script_observer
+                && output.bytes.starts_with(b"-NOSCRIPT")
+            {
+                observe(&link.process);
+            }
             if Some(output.connection) != caller && self.missing_message.remove(&link.process) {
                 self.injected.fire(&Fault::LostMessage(link.process.clone()));
             } else {
