@@ -1,6 +1,7 @@
 //! An overloaded lock is still in use, starves nobody, and is not bypassed. Other locks of its sessions work.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use leasehold_runtime::AcquireError;
@@ -18,43 +19,45 @@ const LEAST_PERCENT: f64 = 30.0;
 /// it, and the confirmation of its grant.
 const CALLS_IN_A_ROW: u32 = 4;
 
-/// How much the locks of an overloaded run have been used since the last check.
+/// When the locks of an overloaded run were in use.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
-    /// The sum of the times for which each lock, or each permit, was held.
-    time: Duration,
+    /// The time of each hold that has not ended before this period, and its permits.
+    holds: Vec<(Range<Instant>, u32)>,
     /// Until when each lock is held, by its key. Readers that hold it together count once.
     ends: BTreeMap<String, Instant>,
-    /// The ends and the permits of holds that are longer than a period, and so can fill one in which nothing is granted.
-    long: Vec<(Instant, u32)>,
+}
+
+impl Usage {
+    /// The sum of the times for which each lock, or each permit, has been held since then.
+    fn time_since(&self, since: Instant) -> Duration {
+        let within = |held: &Range<Instant>| held.end.min(Instant::now()) - held.start.max(since);
+        self.holds.iter().map(|(held, permits)| within(held) * *permits).sum()
+    }
 }
 
 impl Checker {
     /// A request has got its lock, and holds it for this long.
     pub(crate) fn serves(&self, Arrival { class, .. }: &Arrival, hold: Duration) {
-        let Usage { time, ends, long } = &mut self.state.lock().usage;
+        let Usage { holds, ends } = &mut self.state.lock().usage;
         let (now, end) = (Instant::now(), Instant::now() + hold);
-        *time += match class.share.parse::<u32>() {
-            Ok(permits) => {
-                long.extend((hold > Overload::PERIOD).then_some((end, permits)));
-                hold * permits
-            }
-            Err(_) => end - ends.insert(class.key.clone(), end).unwrap_or(now).max(now),
-        };
+        holds.push(match class.share.parse::<u32>() {
+            Ok(permits) => (now..end, permits),
+            Err(_) => (ends.insert(class.key.clone(), end).unwrap_or(now).max(now)..end, 1),
+        });
     }
 
     /// Begins a period for which [`check_use`](Self::check_use) and [`check_work`](Self::check_work) are called.
     pub(crate) fn period_begins(&self) {
         let State { usage, backlog, .. } = &mut *self.state.lock();
-        let left = |(end, permits): &(Instant, u32)| (*end - Instant::now()) * *permits;
-        usage.time = usage.long.iter().map(left).sum();
+        usage.holds.retain(|(held, _)| held.end > Instant::now());
         backlog.acquires.clear();
     }
 
     /// Checks what the locks have served in the period that began at `since`.
     pub(crate) fn check_use(&self, overload: &Overload, since: Instant) {
         let capacity = since.elapsed() * overload.locks * overload.limit;
-        let percent = 100.0 * self.state.lock().usage.time.div_duration_f64(capacity);
+        let percent = 100.0 * self.state.lock().usage.time_since(since).div_duration_f64(capacity);
         self.log.add(format_args!("the locks were in use for {percent:.0} % of the time"));
         // A grant then goes to a waiter that has given up, but whose call to leave is still in the backlog.
         let is_wasted = overload.has_only_own_places() && self.state.lock().backlog.was_saturated();
