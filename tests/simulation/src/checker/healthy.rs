@@ -27,10 +27,11 @@ impl Checker {
             None
         };
         let kind = failure.map(BackendError::kind);
+        let is_unreachable = kind == Some(BackendErrorKind::Unreachable);
         let excuses = &self.state.lock().excuses;
         self.case(Promise::AcquiresWork)
             .excused_if(excuses.calls_hit(label, since))
-            .excused_if(excuses.could_not_connect(label, since))
+            .excused_if(is_unreachable && excuses.could_not_connect(label, since))
             .excused_if(kind == Some(BackendErrorKind::NoPermission) && excuses.lacks_right)
             .excused_if(kind == Some(BackendErrorKind::OutOfMemory) && excuses.was_full(since))
             .fails_with(failure.map(|error| format!("{label} fails on a healthy server: {error}")));

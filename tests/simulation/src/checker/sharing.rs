@@ -165,7 +165,9 @@ impl Checker {
         if is_served || passed.is_some() {
             let behind = passed.map_or(Duration::ZERO, |at| now.min(waits_until) - at);
             // With a quarantine, grants that were made together may be confirmed by different calls.
-            let confirming = quarantine.longest_lease().map(|_| backlog.longest_delay);
+            let is_shared = class.share == "r" || class.share.parse::<u32>().is_ok();
+            let confirming =
+                quarantine.longest_lease().filter(|_| is_shared).map(|_| backlog.longest_delay);
             self.case(Promise::OldestFirst)
                 .excused_if(excuses.was_disturbed(*since) || quarantine.was_in_force(*since))
                 .excused_if(sharing.has_changed_connection(name, *since))

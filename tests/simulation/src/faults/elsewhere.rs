@@ -1,5 +1,5 @@
-//! Faults of servers that do not have the lock: other shards, and sentinels. They excuse nothing, unless the lock has
-//! just moved. Then clients need those servers to find it.
+//! Faults of servers that do not have the lock: other shards, and sentinels. They excuse nothing, unless clients need
+//! those servers to find the lock: because it has just moved, or because their session has not connected yet.
 
 use std::time::Duration;
 
