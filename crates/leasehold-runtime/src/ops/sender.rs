@@ -207,6 +207,9 @@ impl Sender {
         let mut table = self.table.lock();
         let refused = table.lines.answered(call, asked.map_or(Verdict::Failed, verdict));
         let refused: Vec<_> = refused.iter().filter_map(|it| table.waiters.remove(it)).collect();
+        if table.lines.has_step() {
+            self.changed.notify_one(); // A place that is queued does not end, so the task would not look again.
+        }
         drop(table);
         for Waiter { caller, .. } in refused {
             drop(caller.send(asked.map_or(Ok(None), same_refusal)));
