@@ -95,7 +95,8 @@ impl Router {
             let lookup = lookup.map_err(|_| Failure::connecting_timed_out())?;
             (server, at) = (self.topology.master_of(key), now());
             if server == Address::default() {
-                lookup?;
+                // Whatever became of the lookup's own commands, this call was not sent.
+                lookup.map_err(|failure| Failure { may_have_run: false, ..failure })?;
                 self.topology.doubt();
             }
         }
