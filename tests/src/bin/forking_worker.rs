@@ -83,7 +83,7 @@ fn call(parent: &Runtime, sessions: &[Session]) -> Outcome {
     Ok(parent.block_on(guard.release())?)
 }
 
-/// Children drop every kind of guard, and the sessions. During each fork, other threads are likely to hold the mutexes
+/// Children drop every kind of guard, a waiter, and the sessions. During each fork, other threads are likely to hold the mutexes
 /// that dropping needs in the parent.
 fn drop_everything(parent: &Runtime, sessions: Vec<Session>) -> Outcome {
     let mutex = |name| Mutex::new(&sessions[0], name);
@@ -92,23 +92,29 @@ fn drop_everything(parent: &Runtime, sessions: Vec<Session>) -> Outcome {
     let passing = parent.block_on(mutex("passing")?.passing().acquire())?;
     let multi = parent.block_on(MultiLock::of(&mutex("a")?).and(&mutex("b")?).acquire())?;
     let majority = parent.block_on(quorum(&sessions)?.acquire())?;
+    let wanted = mutex("passing")?;
+    let mut waiter = Box::pin(wanted.acquire());
+    while parent.block_on(wanted.queue())?.length == 0 {
+        assert!(parent.block_on(async { (&mut waiter).now_or_never() }).is_none());
+    }
     let (session, mut lost) = (sessions[0].clone(), single.lost());
     let mut majority_lost = Box::pin(majority.lost());
     keep_busy(move || session.statistics());
     keep_busy(move || ((&mut lost).now_or_never(), (&mut majority_lost).now_or_never()));
 
-    let mut all = (single, place, passing, multi, majority, sessions);
+    let mut all = (single, place, passing, waiter, multi, majority, sessions);
     for _ in 0..30 {
         all = in_child(all, async |all| {
             drop(all);
             Ok(())
         });
     }
-    let (single, place, passing, multi, majority, _sessions) = all;
+    let (single, place, passing, waiter, multi, majority, _sessions) = all;
     parent.block_on(async {
         single.release().await?;
         place.acquire_within(PATIENCE).await?.release().await?;
         passing.release().await?;
+        waiter.await?.release().await?;
         multi.release().await?;
         majority.release().await?;
         Ok(())

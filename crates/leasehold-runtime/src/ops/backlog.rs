@@ -197,6 +197,9 @@ impl Drop for InLine<'_> {
     /// I9: the worker cleans up, because nobody may drive the sender's runtime any more. The sender may also be about to
     /// send the call.
     fn drop(&mut self) {
+        if self.session.core.opener.is_elsewhere() {
+            return;
+        }
         self.leave();
         let Some(plan) = &self.plan else { return };
         plan.end_wait();
@@ -218,7 +221,8 @@ pub(super) struct Queued<'a> {
 impl Drop for Queued<'_> {
     fn drop(&mut self) {
         let Self { core, plan, wait } = *self;
-        if let shares @ Shares::Places(_) = shares(plan, wait)
+        if !core.opener.is_elsewhere()
+            && let shares @ Shares::Places(_) = shares(plan, wait)
             && let Some(sender) = Backlog::of(core).sender(core, &plan.spec)
         {
             sender.change(|table| table.lines.gave_up(plan.spec.key(), shares));
