@@ -7,7 +7,8 @@ use tokio::sync::watch;
 /// How many waiters are ahead, while a call waits for a lock.
 ///
 /// It costs no command: the reply to the acquire contains the position, and so does each check that a waiting session
-/// sends anyway, at least once a second. Dead waiters count until the server notices them, so a position can also grow.
+/// sends anyway: once a second, or less often while Redis is behind. Dead waiters count until the server notices them, so a
+/// position can also grow.
 ///
 /// It follows the waits of one request. If that request waits several times at once, it shows whichever position
 /// arrived last, so create a request for each wait.

@@ -35,7 +35,7 @@ const IDLE: Duration = Duration::from_secs(2);
 /// Such a connection gets one of this many parts of a call's time. So does one that a blocked thread may hold up.
 const PARTS_OF_A_CALL: u32 = 4;
 
-/// A thread that has not moved for this long is blocked, however much time a call has.
+/// The first look for a blocked thread takes at most this long, however much time a call has.
 const LONGEST_HOLD_UP: Duration = Duration::from_secs(1);
 
 pub(super) struct Connections {

@@ -102,6 +102,7 @@ impl SessionBuilder {
     /// How often waiters ask the server, in case a message was lost. Allowed: 1 ms to 1 s, at most half the
     /// [`grant_lease`](Self::grant_lease), and at most a third of the [`waiter_deadline`](Self::waiter_deadline).
     /// Default: the longest pause that is allowed, usually a second. All waiters of the session for one lock ask together.
+    /// While Redis is behind, those that are not the first may wait for a third of their deadline.
     pub fn check_every(mut self, pause: Duration) -> Self {
         self.check_every = Some(pause);
         self
