@@ -1,6 +1,7 @@
 //! The calls that sessions send, and the commands that their scripts run. Only a real server shows the latter.
 
-use leasehold::{LockOptions, Session};
+use futures_util::future::join_all;
+use leasehold::{AcquireError, LockOptions, Session};
 use leasehold_tests::lock::Lock;
 use leasehold_tests::rig::Monitor;
 use leasehold_tests::scenarios::Kind;
@@ -104,6 +105,25 @@ async fn free_locks_of_many_tasks_share_calls() {
         let work = Work::recorded(&monitor, &server).await;
         assert!(work.calls < TASKS * ROUNDS && work.messages == 0, "{kind:?}: {work:?}");
         assert!(work.commands <= TASKS * ROUNDS * budget(kind).0, "{kind:?}: {work:?}");
+    }
+}
+
+/// The sample shows whether the queue is full of absent waiters.
+#[tokio::test]
+async fn refusals_that_travel_together_share_a_sample() {
+    let server = server().await;
+    let session = session(&server).await;
+    for kind in [Kind::Mutex, Kind::FairLock, Kind::Write, Kind::AllPermits] {
+        let lock = kind.lock(&session, format!("{kind:?}"), LockOptions::default().max_waiters(1));
+        let _guard = lock.acquire_within(TIMEOUT).await.expect("it is free");
+        let waiter = lock.waiter(1).await;
+        server.reset_stats().await;
+        for refused in join_all((0..30).map(|_| lock.acquire_within(TIMEOUT))).await {
+            assert!(matches!(refused, Err(AcquireError::Saturated { .. })), "{kind:?}");
+        }
+        let calls = server.command_calls().await;
+        assert!((1..=calls.of(&["evalsha"])).contains(&calls.of(&["zrandmember"])), "{calls:?}");
+        waiter.abort();
     }
 }
 

@@ -4,18 +4,17 @@
 --#include marks
 --#include waiters
 --#include queue
+--#include sample
 --#include settle
 
 local function taken(lock, id) return { TAKEN, lock:token_of(id), lock:left_of(id), now_text } end
 
--- Returns whether the queue is full, and 1 if the client should repeat the call. Absent waiters don't count, so it first
--- removes those at the head of the queue, and those among 16 random others.
+-- Returns whether the queue is full, and 1 if the client should repeat the call. It first removes the absent waiters
+-- at the head of the queue, and those in a sample.
 local function full(lock, id, most)
   if not most or redis.call('ZCARD', lock.queue) < most then return false, 0 end
   local again = settle(lock, {})
-  for _, member in ipairs(redis.call('ZRANDMEMBER', lock.queue, 16)) do
-    if not is_present(member, waiter(lock, member)) then leave(lock, member) end
-  end
+  for _, member in ipairs(absent_in_sample(lock) or {}) do leave(lock, member) end
   local length = redis.call('ZCARD', lock.queue)
   if length == 0 and lock:fits(id) == 1 then return false, 0 end -- the caller doesn't have to wait
   return length >= most, again

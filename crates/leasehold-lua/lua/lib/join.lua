@@ -1,13 +1,26 @@
--- A short path: new waiters join the queue of a lock that is busy. It leaves the same data as lib/acquire, without the
--- cost of defining that. It stops at the first call that is unusual in any way.
+-- A short path: new waiters join the queue of a lock that is busy, or find it full. It leaves the same data as
+-- lib/acquire, without the cost of defining that. It stops at the first call that is unusual in any way.
 --#include codes
 --#include clock
 --#include failure
 --#include ids
 --#include group
 --#include waiters
+--#include sample
 
--- `left_ms`: until the first hold ends. `has_to_wait(id)`: whether a waiter does not fit now, but will some day.
+local function refuse(group, lock, first, last, left_ms, is_newcomer)
+  local absent = absent_in_sample(lock)
+  if not absent or absent[1] then return end
+  for call = first, last do
+    local id, owner = words_of(group, call)
+    if not is_newcomer(id, owner) then return end
+    if redis.call('ZSCORE', lock.queue, id) or redis.call('ZSCORE', lock.gone, id) then return end
+    group.replies[call] = string.format('%d %d 0 ', QUEUE_FULL, left_ms) .. now_text
+  end
+end
+
+-- `lock.most`: the length of the longest queue to join, if there is one. `left_ms`: until the first hold ends.
+-- `has_to_wait(id)`: whether a waiter does not fit now, but will some day.
 -- `is_newcomer(id, owner)`: whether the holds give no reason to treat this call differently.
 local function join(group, lock, first, last, left_ms, has_to_wait, is_newcomer)
   local head = redis.call('ZRANGE', lock.queue, '0', '0')[1]
@@ -28,7 +41,9 @@ local function join(group, lock, first, last, left_ms, has_to_wait, is_newcomer)
     local position = head and redis.call('ZRANK', lock.queue, id) or call - first
     group.replies[call] = QUEUED_TEXT .. string.format('%d %d ', position, check_ms) .. place .. ' 0 ' .. now_text
   end
+  local first_refused = lock.most and first + lock.most - redis.call('ZCARD', lock.queue) or last + 1
   for call = first, last do
+    if call >= first_refused then return refuse(group, lock, call, last, left_ms, is_newcomer) end
     local id, owner, note = words_of(group, call)
     if not (is_newcomer(id, owner) and listening(inbox_of(id))) or redis.call('ZSCORE', lock.gone, id) then return end
     ticket = ticket + 1

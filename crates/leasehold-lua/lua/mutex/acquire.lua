@@ -73,12 +73,12 @@ local group = read_group(keys, words, sizes, 4, 3, replies)
 terms = read_terms(terms)
 
 -- The next most usual case: another owner holds it.
-if mode == 'wait' and terms.absent_ms == 0 then
+if mode ~= 'try' and terms.absent_ms == 0 then
   local reply = each_lock(group, function(at, first, last)
     local holds, queue, gone, _, timeouts = keys_of(group, at)
     local holder, left_ms = redis.call('HGET', holds, 'owner'), redis.call('PTTL', holds)
     if not holder or left_ms <= 0 then return end
-    local lock = { terms = terms, queue = queue, gone = gone, timeouts = timeouts }
+    local lock = { terms = terms, queue = queue, gone = gone, timeouts = timeouts, most = tonumber(mode) }
     join(group, lock, first, last, left_ms, function() return true end, function(_, owner) return owner ~= holder end)
   end)
   if reply then return reply end

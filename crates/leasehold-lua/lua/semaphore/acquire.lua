@@ -92,7 +92,7 @@ if quick then return quick end
 terms = read_terms(terms)
 
 -- The next most usual case: the first waiter does not fit, and no hold has expired.
-if mode == 'wait' then
+if mode ~= 'try' then
   local reply = each_lock(group, function(at, first, last)
     local holds, queue, gone, timeouts = keys_of(group, at)
     local found = redis.call('ZMSCORE', holds, '#u', '#l')
@@ -108,7 +108,7 @@ if mode == 'wait' then
       local known = redis.call('ZMSCORE', holds, id, '-' .. id)
       return not (known[1] or known[2]) and tonumber(share_of(id)) <= in_force
     end
-    local lock = { terms = terms, queue = queue, gone = gone, timeouts = timeouts }
+    local lock = { terms = terms, queue = queue, gone = gone, timeouts = timeouts, most = tonumber(mode) }
     join(group, lock, first, last, left_ms, has_to_wait, is_newcomer)
   end)
   if reply then return reply end

@@ -7,7 +7,7 @@ macro_rules! mistakes {
 /// In the pieces that scripts share.
 pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     // lib/acquire.lua
-    "if not is_present(member, waiter(lock, member)) then leave(lock, member) end" => "";
+    "for _, member in ipairs(absent_in_sample(lock) or {}) do leave(lock, member) end" => "";
     "return length >= most, again" => "return length > most, again";
     "if lock:holds_id(id) then return taken(lock, id) end"
         => "if lock:holds_id(id) then\n  lock:reenter(id .. '2', owner, note, lease_ms)\n  return taken(lock, id)\nend";
@@ -22,7 +22,6 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "  local again = settle(lock, {})\n  local room = lock:fits(id)"
         => "  local again, room = 0, lock:fits(id)\n  if room == 1 then\n    lock:take(id, owner, note, lease_ms, lock:token_for(id))\n    return taken()\n  end";
     "and redis.call('EXISTS', lock.queue) == 0 then" => "then";
-    "if not is_present(member, waiter(lock, member)) then" => "if waiter(lock, member) <= now_ms then";
     // lib/adopt.lua
     "    mark(lock, id)\n    mark(lock, 'adopted" => "    mark(lock, 'adopted";
     "    mark(lock, 'adopted|' .. id)\n" => "";
@@ -71,7 +70,12 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "math.max(tonumber(found[1] or 0), now_us - 1)" => "now_us - 1";
     "is_newcomer(id, owner) and listening(inbox_of(id))" => "is_newcomer(id, owner)";
     "is_newcomer(id, owner) and listening" => "listening";
-    " or redis.call('ZSCORE', lock.gone, id) then" => " then";
+    ")) or redis.call('ZSCORE', lock.gone, id) then" => ")) then";
+    "if not absent or absent[1] then return end" => "";
+    "if not is_newcomer(id, owner) then return end" => "";
+    "if redis.call('ZSCORE', lock.queue, id) or redis.call(" => "if redis.call(";
+    "lock.queue, id) or redis.call('ZSCORE', lock.gone, id) then" => "lock.queue, id) then";
+    "if call >= first_refused then" => "if call > first_refused then";
     "lock.queue, 'NX', place, id) == 0" => "lock.queue, place, id) == 7";
     "if call == first and (head or found[1]) then\n      keep_queue(lock, deadline)" => "if head or found[1] then";
     "      redis.call('PEXPIREAT', lock.timeouts, deadline)\n" => "";
@@ -199,6 +203,8 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "if lock:is_crowded(owner) then return false end" => "";
     "token_of_writer(lock, entries_of(lock, owner)) or " => "";
     "found[id] or known[i]" => "found[id]";
+    // lib/sample.lua
+    "if not is_present(sample[i], read_waiter(entry)) then" => "if read_waiter(entry) <= now_ms then";
     // lib/semaphore.lua
     "freed = freed + (tonumber(weights[i] or share_of(id)) or 0)" => "freed = freed + 1";
     "weights[i] or share_of(id)" => "share_of(id)";
