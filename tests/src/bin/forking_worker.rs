@@ -33,15 +33,18 @@ fn main() -> Outcome {
     }
 }
 
-/// Two children open their own sessions. Each prints a new owner, and whether it has got the mutex, which it keeps.
+/// Two children open their own sessions. Each prints a new owner, whether it has got a mutex through its own session,
+/// and whether it has got another one through the inherited session. It keeps what it gets.
 fn compete(parent: &Runtime, session: &Session, url: &str) -> Outcome {
     parent.block_on(Mutex::new(session, "used")?.by(&Owner::new()).acquire()).map(drop)?;
+    let inherited = Mutex::new(session, "inherited")?;
     for _ in 0..2 {
         in_child((), async |()| {
             let owner = Owner::new();
             let mutex = Mutex::new(&Session::connect(url).await?, "wanted")?;
             let kept = mutex.by(&owner).try_acquire().await?.map(|guard| guard.detach());
-            println!("{} {}", owner.as_str(), kept.is_some());
+            let also = inherited.try_acquire().await.ok().flatten().map(|guard| guard.detach());
+            println!("{} {} {}", owner.as_str(), kept.is_some(), also.is_some());
             Ok(())
         });
     }

@@ -14,12 +14,15 @@ fn output_of(case: &str) -> Vec<String> {
     String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect()
 }
 
-/// With the same owner, the second child would enter the hold of the first.
+/// With the same owner, or the same id from an inherited session, the second child would enter the hold of the first.
 #[test]
 fn children_get_different_owners_and_exclude_each_other() {
     let lines = output_of("compete");
     let children: Vec<_> = lines.iter().filter_map(|line| line.split_once(' ')).collect();
-    assert!(matches!(children[..], [(one, "true"), (two, "false")] if one != two), "{lines:?}");
+    assert!(
+        matches!(children[..], [(one, "true false"), (two, "false false")] if one != two),
+        "{lines:?}"
+    );
 }
 
 #[test]
