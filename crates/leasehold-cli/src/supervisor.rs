@@ -113,8 +113,10 @@ impl Supervisor {
                     grace_ends.get_or_insert(uptime() + grace);
                 }
                 Action::Kill => {
+                    let is_overdue = event == Some(Event::Overdue) || family.is_overdue();
                     family.kill();
-                    if event == Some(Event::Overdue) && !has_warned {
+                    // If there is a grace, a process that runs warns the command before its time is up.
+                    if is_overdue && !has_warned && !grace.is_zero() {
                         say(
                             "this process was paused for too much of the lease (--ttl), so the command was killed",
                         );
@@ -193,7 +195,7 @@ impl Lease<'_> {
     /// Passes renewals on to the warden. Returns an event if no more than `reserved` is left, and when to check again.
     fn check(
         &self,
-        family: &Family,
+        family: &mut Family,
         reserved: Duration,
         machine: &Machine,
     ) -> (Option<Event>, Duration) {
@@ -202,10 +204,13 @@ impl Lease<'_> {
         }
         // The clock comes first: if this process is frozen in between, the time is too short and not too long.
         let (now, left) = (uptime(), self.left());
+        if left.is_zero() {
+            return (Some(Event::LeaseOver), NEVER);
+        }
         family.allow(now + left);
-        let event = if left.is_zero() { Event::LeaseOver } else { Event::LeaseEnding };
+        let event = (left <= reserved).then_some(Event::LeaseEnding);
         // The warden has to learn of renewals long before its time is up.
-        ((left <= reserved).then_some(event), left.saturating_sub(reserved).min(left / 8))
+        (event, left.saturating_sub(reserved).min(left / 8))
     }
 
     fn warning(&self) -> &'static str {

@@ -22,6 +22,7 @@ use super::warden::{NAME, Report, Start};
 use crate::failure::Failure;
 use crate::messages::say;
 use crate::signals::{Received, Signals, has_terminal};
+use crate::times::uptime;
 
 pub(super) struct Family {
     /// `None` when it has ended.
@@ -29,6 +30,8 @@ pub(super) struct Family {
     /// Then the processes of the command have become those of this one.
     was_warden_killed: bool,
     orders: OwnedWriteHalf,
+    /// The uptime until which the warden was last told to let the command run.
+    until: Duration,
     /// `None` after the last one.
     reports: Option<Lines<BufReader<OwnedReadHalf>>>,
     /// The command itself; `None` when it has ended.
@@ -83,6 +86,7 @@ impl Family {
             warden: Some(warden),
             was_warden_killed: false,
             orders,
+            until,
             reports: Some(reports),
             program,
             own_group: (!shares_group).then_some(warden),
@@ -95,9 +99,15 @@ impl Family {
     /// Lets the command run until this uptime, and no longer unless this is called again.
     ///
     /// If somebody has killed the warden, this process goes on alone.
-    pub(super) fn allow(&self, until: Duration) {
+    pub(super) fn allow(&mut self, until: Duration) {
+        self.until = until;
         let order = serde_json::to_string(&until).unwrap_or_default() + "\n";
         rustix::io::write(self.orders.as_ref(), order.as_bytes()).ok();
+    }
+
+    /// Whether the time that was allowed has passed. The warden's report of that may still be unread.
+    pub(super) fn is_overdue(&self) -> bool {
+        uptime() >= self.until
     }
 
     /// Waits for the next report of the warden.

@@ -19,6 +19,8 @@ const TWO_PROCESSES: &str = "exec >\"$0\"; trap \"echo warned; $1\" TERM
     (trap '' TERM; setsid sh -c 'echo ready; while [ -p \"$0\" ]; do sleep 0.1; done' \"$0\" &)
     while [ -p \"$0\" ]; do sleep 0.1; done";
 
+const PAUSED: &str = "this process was paused for too much of the lease (--ttl)";
+
 /// A command under the lock `a`, and somebody else who waits for that lock.
 struct Scene {
     server: Server,
@@ -64,7 +66,9 @@ async fn command_is_warned_and_killed_before_its_lease_ends() {
         assert_eq!(scene.running.wait().code(), Some(79));
         next.release().await.expect("still held");
         scene.said.hear("the lease cannot be renewed").await;
-        assert_eq!(scene.said.count("--max-hold"), 0, "{}", scene.said.heard);
+        for other_cause in ["--max-hold", PAUSED] {
+            assert_eq!(scene.said.count(other_cause), 0, "{}", scene.said.heard);
+        }
     }
 }
 
@@ -91,6 +95,37 @@ async fn command_of_a_frozen_program_dies_before_its_lease_ends() {
     next.release().await.expect("still held");
 }
 
+/// The pause lasts until the warden has killed the command, or until somebody else has the lock.
+#[tokio::test]
+async fn pause_is_named_as_the_cause_of_a_kill() {
+    let pause = async |outlasts_lease: bool| {
+        let server = Server::start();
+        let url = server.url();
+        let mut scene = scene(server, &url, ":").await;
+        scene.running.signal(Signal::STOP);
+        eventually(PATIENCE, "the command is dead", async || scene.command.is_closed()).await;
+        if outlasts_lease {
+            drop(scene.next.await.unwrap());
+        }
+        scene.running.signal(Signal::CONT);
+        assert_eq!(scene.running.end().await.code(), Some(79));
+        assert_eq!(scene.said.count(PAUSED), 1, "{}", scene.said.heard);
+    };
+    tokio::join!(pause(false), pause(true));
+}
+
+/// Nothing comes before the kill here, just as after a pause.
+#[tokio::test]
+async fn outage_without_a_grace_is_not_called_a_pause() {
+    let server = Server::start();
+    let words = ["lock", "a", "--ttl", "3s", "--grace", "0s", "-c", "echo; exec sleep 1000"];
+    let (mut running, mut said) = start_with_messages(&server.url(), &words);
+    running.hear().await.unwrap();
+    server.kill();
+    assert_eq!(running.end().await.code(), Some(79));
+    assert_eq!(said.count(PAUSED), 0, "{}", said.heard);
+}
+
 #[tokio::test]
 async fn command_dies_when_its_lock_is_taken_away() {
     let server = Server::start();
@@ -101,6 +136,7 @@ async fn command_dies_when_its_lock_is_taken_away() {
     assert_eq!(scene.running.wait().code(), Some(79));
     assert!(scene.command.is_closed(), "all of its processes are dead");
     scene.next.await.unwrap().release().await.expect("still held");
+    assert_eq!(scene.said.count(PAUSED), 0, "{}", scene.said.heard);
 }
 
 #[test]
