@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use clap::builder::FalseyValueParser;
+use clap::builder::{FalseyValueParser, OsStringValueParser, TypedValueParser};
 use leasehold::{ConfigError, Server};
 use redis::{Client, ClientTlsConfig, ConnectionAddr, IntoConnectionInfo, TlsCertificates};
 
@@ -12,13 +12,13 @@ use crate::failure::{CONFIG, Failure};
 #[derive(Args)]
 pub(super) struct Tls {
     /// Certificates to trust in place of those of the system, as a PEM file
-    #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_CA", global = true)]
+    #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_CA", value_parser = any_path(), global = true)]
     tls_ca: Option<PathBuf>,
     /// Certificate to show to the server, as a PEM file
-    #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_CERT", global = true)]
+    #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_CERT", value_parser = any_path(), global = true)]
     tls_cert: Option<PathBuf>,
     /// Key of that certificate, as a PEM file
-    #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_KEY", global = true)]
+    #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_KEY", value_parser = any_path(), global = true)]
     tls_key: Option<PathBuf>,
     /// Accept any certificate, such as a self-signed one. Whoever can intercept the connection can then read the password
     #[arg(long, env = "LEASEHOLD_TLS_INSECURE", value_parser = FalseyValueParser::new(), global = true)]
@@ -50,7 +50,7 @@ impl Tls {
                 ));
             }
             *insecure |= self.tls_insecure;
-            if *insecure && self.tls_ca.is_some() {
+            if *insecure && given(self.tls_ca.as_deref()).is_some() {
                 return Err(Failure::usage(
                     "--tls-ca has no effect with --tls-insecure or #insecure",
                 ));
@@ -68,8 +68,10 @@ impl Tls {
     }
 
     fn certificates(&self) -> Result<Option<TlsCertificates>, Failure> {
-        let root_cert = self.tls_ca.as_deref().map(|file| read("--tls-ca", file)).transpose()?;
-        let client_tls = match (&self.tls_cert, &self.tls_key) {
+        let [authority, certificate, key] =
+            [&self.tls_ca, &self.tls_cert, &self.tls_key].map(|file| given(file.as_deref()));
+        let root_cert = authority.map(|file| read("--tls-ca", file)).transpose()?;
+        let client_tls = match (certificate, key) {
             (Some(certificate), Some(key)) => Some(ClientTlsConfig {
                 client_cert: read("--tls-cert", certificate)?,
                 client_key: read("--tls-key", key)?,
@@ -91,6 +93,16 @@ impl Tls {
         let named = format!("{option} {}", file.clone().unwrap_or_default().display());
         Failure::new(CONFIG, error.message_with(|_| &named))
     }
+}
+
+/// Unlike clap's parser for paths, it accepts an empty one.
+fn any_path() -> impl TypedValueParser<Value = PathBuf> {
+    OsStringValueParser::new().map(PathBuf::from)
+}
+
+/// `None` if the name is empty, as a variable often is.
+fn given(file: Option<&Path>) -> Option<&Path> {
+    file.filter(|file| !file.to_string_lossy().trim().is_empty())
 }
 
 fn read(option: &str, file: &Path) -> Result<Vec<u8>, Failure> {

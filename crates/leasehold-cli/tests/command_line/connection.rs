@@ -167,3 +167,18 @@ fn empty_variable_means_no_wait_for_redis() {
     let (code, _, said) = read(&command.env("LEASEHOLD_WAIT_FOR_REDIS", "").output().unwrap());
     assert!(code == 69 && !said.contains("still trying"), "{code} {said}");
 }
+
+/// The help lists the variables, so a new one is tested too.
+#[test]
+fn empty_variables_count_as_unset() {
+    let server = Server::start();
+    let help = run(&server.url(), &["--help"]).1;
+    let words = help.split(|it: char| !it.is_ascii_uppercase() && it != '_');
+    let variables: Vec<_> = words.filter(|word| word.starts_with("LEASEHOLD_")).collect();
+    assert!(variables.contains(&"LEASEHOLD_TLS_CA"), "{help}");
+    for variable in variables {
+        let mut command = leasehold(&server.url(), &["lock", "a", "echo", "runs"]);
+        let ended = read(&command.env(variable, "").output().unwrap());
+        assert_eq!(ended, (0, "runs\n".into(), String::new()), "{variable}");
+    }
+}
