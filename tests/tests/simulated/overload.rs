@@ -1,6 +1,7 @@
 //! More acquires come than a lock or its server can serve, and none waits for the answer to an earlier one.
 
 mod plain;
+mod sender;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -277,31 +278,6 @@ fn session_keeps_a_few_places_until_the_overload_ends() {
         assert_eq!(lock.waiters().await, 20);
         hold.release().await;
         assert!(join_all(patient).await.iter().all(Result::is_ok));
-    });
-}
-
-/// The connection has room for 256 of these 320 places at first. No grant, arrival or timer follows their answers.
-#[test]
-fn answer_to_a_place_makes_room_for_the_next() {
-    simulated(&[Kind::Mutex], async |rig| {
-        let client = rig.client().await;
-        let lock = |number| Lock::named(&client, &format!("{number}"), LockOptions::default());
-        let locks: Vec<_> = (0..40).map(lock).collect();
-        let _holds = join_all(locks.iter().map(Lock::acquire)).await;
-        let wait_for_each = |waiters, wait| {
-            let each =
-                locks.iter().flat_map(move |lock| std::iter::repeat_n(lock.clone(), waiters));
-            let waiter =
-                |lock: Lock| spawn(&client, async move { lock.acquire_within(wait).await });
-            join_all(each.map(waiter))
-        };
-        wait_for_each(16, 20 * MS).await;
-        let _waiting = wait_for_each(8, SECOND);
-        sleep(20 * MS).await;
-        let queue = async |number| {
-            client.lock_with(&format!("{number}"), LockOptions::default()).queue().await.length
-        };
-        assert_eq!(join_all((0..40).map(queue)).await, [8; 40]);
     });
 }
 

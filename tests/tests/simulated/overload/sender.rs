@@ -1,0 +1,62 @@
+//! The task that sends the calls of the lines keeps going, whatever their answers are.
+
+use futures_util::future::join_all;
+use leasehold_runtime::LockOptions;
+use leasehold_tests::scenarios::{Kind, simulated};
+use tokio::time::{sleep, timeout};
+
+use super::plain::Lock;
+use crate::client::{MS, SECOND, spawn};
+
+/// The connection has room for 256 of these 320 places at first. No grant, arrival or timer follows their answers.
+#[test]
+fn answer_to_a_place_makes_room_for_the_next() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let client = rig.client().await;
+        let lock = |number| Lock::named(&client, &format!("{number}"), LockOptions::default());
+        let locks: Vec<_> = (0..40).map(lock).collect();
+        let _holds = join_all(locks.iter().map(Lock::acquire)).await;
+        let wait_for_each = |waiters, wait| {
+            let each =
+                locks.iter().flat_map(move |lock| std::iter::repeat_n(lock.clone(), waiters));
+            let waiter =
+                |lock: Lock| spawn(&client, async move { lock.acquire_within(wait).await });
+            join_all(each.map(waiter))
+        };
+        wait_for_each(16, 20 * MS).await;
+        let _waiting = wait_for_each(8, SECOND);
+        sleep(20 * MS).await;
+        let queue = async |number| {
+            client.lock_with(&format!("{number}"), LockOptions::default()).queue().await.length
+        };
+        assert_eq!(join_all((0..40).map(queue)).await, [8; 40]);
+    });
+}
+
+/// The script removes only 32 dead waiters, and then asks to be called again. By then, the caller has given up.
+#[test]
+fn answer_for_a_dropped_acquire_fails_no_other() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (client, dead) = (rig.client().await, Lock::of(&rig.client().await));
+        let _hold = Lock::of(&rig.client().await).acquire().await;
+        for lock in std::iter::repeat_n(dead.clone(), 50) {
+            spawn(dead.client(), async move { lock.acquire().await });
+        }
+        sleep(20 * MS).await;
+        dead.client().process().kill();
+        sleep(20 * MS).await;
+        rig.simulation().1.set_cost(MS);
+        let free = |number| Lock::named(&client, &format!("{number}"), LockOptions::default());
+        let take =
+            async |number| free(number).acquire_within(SECOND).await.unwrap().release().await;
+        let busy = Lock::of(&client);
+        // The first 128 send their calls themselves, and the others join lines.
+        let (_, dropped, _) = tokio::join!(
+            biased;
+            join_all((0..128).map(take)),
+            timeout(20 * MS, busy.acquire()),
+            join_all((128..200).map(take)),
+        );
+        assert!(dropped.is_err());
+    });
+}
