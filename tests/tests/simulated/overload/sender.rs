@@ -43,9 +43,12 @@ fn answer_for_a_dropped_acquire_fails_no_other() {
             spawn(dead.client(), async move { lock.acquire().await });
         }
         sleep(20 * MS).await;
-        dead.client().process().kill();
+        rig.kill(dead.client());
         sleep(20 * MS).await;
-        rig.simulation().1.set_cost(MS);
+        // The second connection is that of the session's thread. So its cancellation comes after the acquire.
+        let (_, server) = rig.simulation();
+        server.silence(rig.connections(&client)[1], SECOND);
+        server.set_cost(MS);
         let free = |number| Lock::named(&client, &format!("{number}"), LockOptions::default());
         let take =
             async |number| free(number).acquire_within(SECOND).await.unwrap().release().await;
