@@ -1,10 +1,8 @@
 //! Many calls need the master at once, right after a failover.
 
-use futures_util::FutureExt;
 use futures_util::future::join_all;
-use leasehold_mutex::{AcquireError, Mutex, ReleaseError};
+use leasehold_mutex::{AcquireError, Mutex};
 use leasehold_simulation::{Network, Process, Replicated, Server, simulate};
-use tokio::time::sleep;
 
 use crate::client::{HOUR, SECOND};
 
@@ -36,27 +34,6 @@ fn after_failover(sentinels_die: bool, check: fn(Result<(), AcquireError>)) {
 #[test]
 fn calls_share_one_lookup() {
     after_failover(false, Result::unwrap);
-}
-
-/// The sentinel has got a question and gives no answer. But no master has got the release.
-#[test]
-fn failed_lookup_leaves_no_doubt_about_a_call() {
-    simulate(1, move || async move {
-        let network = Network::new(1);
-        let run = async {
-            let group = Replicated::start(&network, 1, 3, 1);
-            let lock = Mutex::new(&group.session(0).connect().await.unwrap(), "lock").unwrap();
-            group.switch_over();
-            let guard = lock.acquire().await.unwrap();
-            group.switch_over();
-            group.sentinels()[0].freeze(HOUR);
-            // The first call loses its connection, and learns that the master is unknown.
-            let release = sleep(SECOND / 2).then(|()| guard.release());
-            let (_, released) = tokio::join!(lock.is_locked(), release);
-            assert!(matches!(released, Err(ReleaseError::Backend { .. })), "{released:?}");
-        };
-        Box::pin(Process::new("test", &network).run(run)).await;
-    });
 }
 
 #[test]

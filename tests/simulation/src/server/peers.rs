@@ -120,7 +120,7 @@ impl Server {
     }
 
     /// Stops the server's process for a while. Its machine still accepts connections and bytes.
-    pub fn freeze(&self, span: Duration) {
+    pub(crate) fn freeze(&self, span: Duration) {
         let mut state = self.0.lock();
         state.frozen_until = state.frozen_until.max(Instant::now() + span);
     }
