@@ -160,13 +160,15 @@ end
 -- waited for itself.
 local MOST_ASKED = 64
 function Shares.who_holds(lock, waiting)
-  local inbox = inbox_of(waiting)
-  local found, which = first_to_end(lock, MOST_ASKED), nil
-  for i = 1, #found, 2 do
-    local other = inbox_of(found[i]) -- nil for a value of the kind
-    if other and (other == inbox or not which) then which = i end
+  local inbox, which = inbox_of(waiting), nil
+  -- Without their scores, which take the server longer to print than all the rest of leaving.
+  local members = redis.call('ZRANGEBYSCORE', lock.holds, '(' .. text(now_ms), '+inf', 'LIMIT', '0', MOST_ASKED)
+  for _, member in ipairs(members) do
+    local other = inbox_of(member) -- nil for a value of the kind
+    if other and (other == inbox or not which) then which = member end
+    if other and other == inbox then break end
   end
-  return which and lock:describe(found[which], found[which + 1])
+  return which and lock:describe(which, score(lock, which))
 end
 
 -- The ids that hold or cool down.
