@@ -91,7 +91,7 @@ pub(crate) async fn enter(session: &SessionHandle, plan: Arc<Plan>, wait: Wait) 
         && (wait.caller != Caller::Trying || core.known_outage(spec.key()).is_none())
         && let Some(sender) = backlog.sender(core, spec)
     {
-        return Box::pin(wait_in_line(sender, session, &plan, wait)).await;
+        return wait_in_line(sender, session, &plan, wait).await;
     }
     let asked = ask(session, &plan, wait).await;
     drop(direct);
