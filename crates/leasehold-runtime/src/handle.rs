@@ -89,6 +89,8 @@ pub(crate) struct Core {
     /// For cleanups, which keep their turns during the pauses between their calls.
     cancels: Turns,
     releases: Turns,
+    /// For waiters whose time is up.
+    leaves: Turns,
     clocks: Mutex<FxHashMap<Address, ServerClock>>,
     /// All but the floor, which is `highest_token`.
     terms: Terms,
@@ -144,9 +146,10 @@ impl Core {
             events,
             came_back: Notify::new(),
             counters: Counters::default(),
-            calls: Turns::default(),
-            cancels: Turns::default(),
-            releases: Turns::default(),
+            calls: Turns::for_calls(),
+            cancels: Turns::for_cancels(),
+            releases: Turns::for_calls(),
+            leaves: Turns::for_calls(),
             clocks: Mutex::default(),
             highest_token: AtomicU64::new(0),
             reported_limits: Mutex::default(),
@@ -173,6 +176,12 @@ impl Core {
     pub(crate) async fn cleanup_turn(&self, key: &[u8], cleanup: Cleanup) -> Turn {
         let turns = if cleanup == Cleanup::Cancel { &self.cancels } else { &self.releases };
         turns.take(self.topology.master_of(key)).await
+    }
+
+    /// Waits until another waiter may ask to leave. Thousands may give up at once, and all other calls of their
+    /// connection would wait behind theirs.
+    pub(crate) async fn leaving_turn(&self, key: &[u8]) -> Turn {
+        self.leaves.take(self.topology.master_of(key)).await
     }
 
     /// Whether another cancellation at the server of this key would have to wait for its turn.

@@ -1,5 +1,6 @@
 //! More acquires come than a lock or its server can serve, and none waits for the answer to an earlier one.
 
+mod onset;
 mod plain;
 mod sender;
 
@@ -142,90 +143,6 @@ fn free_locks_are_granted_although_the_server_cannot_keep_up() {
             assert!(served >= 1000, "{mode:?}: {served}, where the server has time for 2,500");
             client.is_idle().await;
         }
-    });
-}
-
-/// Too few give up on each lock to count as an overload, and a full backlog takes longer than leaving may. The waiters of
-/// the first second keep this server busy for a while, so only the time after that counts.
-#[test]
-fn many_busy_locks_stay_in_use_on_a_slow_server() {
-    simulated(&[Kind::Mutex], async |rig| {
-        // The server gets to know the script of a check, or it would be charged for twice.
-        let lock = Lock::of(&rig.client().await);
-        let _hold = lock.acquire().await;
-        lock.acquire_within(2 * SECOND).await.map(drop).unwrap_err();
-        rig.simulation().1.set_cost(MS);
-        for is_dropped in [false, true] {
-            let (client, late) = (rig.client().await, Instant::now() + 5 * SECOND);
-            let lock = |number| Lock::named(&client, &format!("{number}"), LockOptions::default());
-            let locks: Vec<_> = (0..100).map(lock).collect();
-            let request = move |lock: Lock| async move {
-                let _hold = match is_dropped {
-                    true => timeout(SECOND, lock.acquire()).await.ok()?.into(),
-                    false => lock.acquire_within(SECOND).await.ok(),
-                }?;
-                let granted = Instant::now();
-                sleep(SECOND).await;
-                Some(granted)
-            };
-            let load = offer(&client, (2, 7 * SECOND), move |number| {
-                request(locks[number as usize % 100].clone())
-            });
-            let steady = late..late + 2 * SECOND;
-            let served =
-                load.await.unwrap().into_iter().flatten().filter(|at| steady.contains(at)).count();
-            assert!(served >= 120, "dropped: {is_dropped}, {served} of at most 200");
-            client.is_idle().await;
-        }
-    });
-}
-
-/// The waiters of the first second would need as much of the server for their checks as they did to join the queues.
-#[test]
-fn holds_are_renewed_while_the_first_waiters_give_up() {
-    simulated(&[Kind::Mutex], async |rig| {
-        let (clients, options) = ([rig.client().await, rig.client().await], LockOptions::default());
-        let lock = move |client: &Client, number: u32| {
-            Lock::named(client, &format!("{}", number % 5), options.clone().lease(5 * SECOND))
-        };
-        let holds = join_all((0..5).map(async |it| lock(&clients[0], it).acquire().await)).await;
-        rig.simulation().1.set_cost(MS);
-        let loads = clients.each_ref().map(|client| {
-            let (own, lock) = (client.clone(), lock.clone());
-            offer(client, (1, 6 * SECOND), move |number| {
-                let lock = lock(&own, number);
-                async move { lock.acquire_within(SECOND).await.is_ok() }
-            })
-        });
-        let granted = join_all(loads).await.into_iter().flat_map(Result::unwrap);
-        assert_eq!(granted.filter(|it| *it).count(), 0, "a hold was lost");
-        join_all(holds.into_iter().map(Hold::release)).await;
-        join_all(clients.iter().map(Client::is_idle)).await;
-    });
-}
-
-/// A call to leave that gets no reply in time is followed by a cancellation, which would double the backlog.
-#[test]
-fn waiter_leaves_with_one_call_if_the_server_is_behind() {
-    simulated(&[Kind::Mutex, Kind::FairLock], async |rig| {
-        let (_hold, lock) =
-            (Lock::of(&rig.client().await).acquire().await, Lock::of(&rig.client().await));
-        let (server, start) = (&rig.simulation().1, Instant::now());
-        lock.acquire_within(10 * MS).await.map(drop).unwrap_err();
-        let slow_calls = async {
-            sleep(10 * MS).await;
-            server.set_cost(150 * MS);
-            drop(tokio::join!(lock.try_acquire(), lock.try_acquire()));
-            server.set_cost(300 * MS);
-            server.calls()
-        };
-        let (waited, before) = tokio::join!(lock.acquire_within(400 * MS), slow_calls);
-        assert!(matches!(waited, Err(AcquireError::TimedOut { .. })));
-        assert!(start.elapsed() < 450 * MS);
-        sleep(SECOND).await;
-        assert_eq!(server.calls() - before, 1);
-        server.set_cost(Duration::ZERO);
-        lock.client().is_idle().await;
     });
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_lua::reply::ReleaseReply;
+use tokio::time::timeout;
 
 use super::ask::Entered;
 use super::backlog::{Queued, enter};
@@ -91,14 +92,20 @@ async fn queued(
         return Err(timed_out(&flight, wait, position, None));
     }
     let (ended, asking) = (now(), leaving(&core).saturating_sub(overdue));
-    match flight.withdraw(now().plus(asking)).await {
-        Ok(reply) => Err(timed_out(&flight, wait, position, reply)),
-        Err(Granted) => {
-            let mut hold = flight.decided().await?;
-            hold.overdue = now().since(ended);
-            Ok(hold)
+    let outcome = tokio::select! {
+        biased;
+        outcome = flight.decision() => outcome,
+        turn = timeout(asking / 2, core.leaving_turn(plan.spec.key())) => {
+            let Ok(_turn) = turn else { return Err(timed_out(&flight, wait, position, None)) };
+            match flight.withdraw(ended.plus(asking)).await {
+                Ok(reply) => return Err(timed_out(&flight, wait, position, reply)),
+                Err(Granted) => flight.decision().await,
+            }
         }
-    }
+    };
+    let mut hold = flight.decide(outcome)?;
+    hold.overdue = now().since(ended);
+    Ok(hold)
 }
 
 fn timed_out(

@@ -125,12 +125,6 @@ impl InFlight {
         decided.unwrap_or_else(closed)
     }
 
-    /// Waits for the worker's decision, and takes it.
-    pub(crate) async fn decided(mut self) -> Result<Hold, AcquireError> {
-        let outcome = self.decision().await;
-        self.decide(outcome)
-    }
-
     /// The worker's decision, if there is one already.
     pub(crate) fn try_decision(&mut self) -> Option<Outcome> {
         self.outcome.try_recv().ok()

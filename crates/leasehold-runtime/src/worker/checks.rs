@@ -179,11 +179,11 @@ async fn check_chunk(
 }
 
 /// Checking a waiter costs the server about as much as an acquire, and renewals wait behind it. So while the server is
-/// behind, a waiter that gets messages is checked only as often as its deadline requires.
+/// behind, or the session with its cancellations, a waiter that gets messages is checked only as its deadline requires.
 fn time_to_spare(grants: &Grants, key: &[u8]) -> Duration {
     let core = &grants.core;
     let is_behind = core.topology.liveness(&core.topology.master_of(key)).is_behind();
-    if is_behind && gets_messages(grants, key) {
+    if (is_behind || core.cancels_wait(key)) && gets_messages(grants, key) {
         core.settings.waiter_deadline / 3
     } else {
         Duration::ZERO

@@ -1,0 +1,143 @@
+//! The first waiters of an overload have places of their own, and all of them have to leave the queue again.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use leasehold_runtime::{AcquireError, Event, LockOptions};
+use leasehold_tests::scenarios::{Client, Kind, simulated};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::offer;
+use super::plain::{Hold, Lock};
+use crate::client::{MS, SECOND};
+
+/// Too few give up on each lock to count as an overload, and a full backlog takes longer than leaving may. The waiters of
+/// the first second keep this server busy for a while, so only the time after that counts.
+#[test]
+fn many_busy_locks_stay_in_use_on_a_slow_server() {
+    simulated(&[Kind::Mutex], async |rig| {
+        // The server gets to know the script of a check, or it would be charged for twice.
+        let lock = Lock::of(&rig.client().await);
+        let _hold = lock.acquire().await;
+        lock.acquire_within(2 * SECOND).await.map(drop).unwrap_err();
+        rig.simulation().1.set_cost(MS);
+        for is_dropped in [false, true] {
+            let (client, late) = (rig.client().await, Instant::now() + 5 * SECOND);
+            let lock = |number| Lock::named(&client, &format!("{number}"), LockOptions::default());
+            let locks: Vec<_> = (0..100).map(lock).collect();
+            let request = move |lock: Lock| async move {
+                let _hold = match is_dropped {
+                    true => timeout(SECOND, lock.acquire()).await.ok()?.into(),
+                    false => lock.acquire_within(SECOND).await.ok(),
+                }?;
+                let granted = Instant::now();
+                sleep(SECOND).await;
+                Some(granted)
+            };
+            let load = offer(&client, (2, 7 * SECOND), move |number| {
+                request(locks[number as usize % 100].clone())
+            });
+            let steady = late..late + 2 * SECOND;
+            let served =
+                load.await.unwrap().into_iter().flatten().filter(|at| steady.contains(at)).count();
+            assert!(served >= 120, "dropped: {is_dropped}, {served} of at most 200");
+            client.is_idle().await;
+        }
+    });
+}
+
+/// The waiters of the first second would need as much of the server for their checks as they did to join the queues.
+#[test]
+fn holds_are_renewed_while_the_first_waiters_give_up() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (clients, options) = ([rig.client().await, rig.client().await], LockOptions::default());
+        let lock = move |client: &Client, number: u32| {
+            Lock::named(client, &format!("{}", number % 5), options.clone().lease(5 * SECOND))
+        };
+        let holds = join_all((0..5).map(async |it| lock(&clients[0], it).acquire().await)).await;
+        rig.simulation().1.set_cost(MS);
+        let loads = clients.each_ref().map(|client| {
+            let (own, lock) = (client.clone(), lock.clone());
+            offer(client, (1, 6 * SECOND), move |number| {
+                let lock = lock(&own, number);
+                async move { lock.acquire_within(SECOND).await.is_ok() }
+            })
+        });
+        let granted = join_all(loads).await.into_iter().flat_map(Result::unwrap);
+        assert_eq!(granted.filter(|it| *it).count(), 0, "a hold was lost");
+        join_all(holds.into_iter().map(Hold::release)).await;
+        join_all(clients.iter().map(Client::is_idle)).await;
+    });
+}
+
+/// These renewals alone take a third of the server's time, and share their connection with the cancellations.
+#[test]
+fn many_holds_are_renewed_while_dropped_waiters_are_cancelled() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let clients = [rig.client().await, rig.client().await];
+        let lock = |client: &Client, number: u32| {
+            Lock::named(client, &format!("{number}"), LockOptions::default().lease(5 * SECOND))
+        };
+        let hold = async |number: u32| lock(&clients[number as usize % 2], number).acquire().await;
+        let holds = join_all((0..500).map(hold)).await;
+        rig.simulation().1.set_cost(MS);
+        let loads = clients.each_ref().map(|client| {
+            let own = client.clone();
+            offer(client, (1, 6 * SECOND), move |number| {
+                let lock = lock(&own, number % 100);
+                async move { timeout(SECOND, lock.acquire()).await.is_ok() }
+            })
+        });
+        join_all(loads).await;
+        let losses = |client: &Client| client.reported(|event| matches!(event, Event::Lost { .. }));
+        assert_eq!(clients.each_ref().map(losses), [0, 0]);
+        join_all(holds.into_iter().map(Hold::release)).await;
+        join_all(clients.iter().map(Client::is_idle)).await;
+    });
+}
+
+/// Leaving takes these waiters 200 ms of the server's time.
+#[test]
+fn free_lock_does_not_wait_for_all_waiters_that_leave() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (_hold, lock) =
+            (Lock::of(&rig.client().await).acquire().await, Lock::of(&rig.client().await));
+        let free = Lock::named(lock.client(), "free", LockOptions::default());
+        lock.acquire_within(10 * MS).await.map(drop).unwrap_err();
+        let waiting = join_all((0..4000).map(|_| lock.acquire_within(SECOND / 2)));
+        let beside = async {
+            sleep(SECOND / 2 - 10 * MS).await;
+            rig.simulation().1.set_cost(MS / 20);
+            sleep(20 * MS).await;
+            free.acquire_within(50 * MS).await.expect("it is free").release().await;
+        };
+        let (waited, ()) = tokio::join!(waiting, beside);
+        assert!(waited.iter().all(|it| matches!(it, Err(AcquireError::TimedOut { .. }))));
+        lock.client().is_idle().await;
+    });
+}
+
+/// A call to leave that gets no reply in time is followed by a cancellation, which would double the backlog.
+#[test]
+fn waiter_leaves_with_one_call_if_the_server_is_behind() {
+    simulated(&[Kind::Mutex, Kind::FairLock], async |rig| {
+        let (_hold, lock) =
+            (Lock::of(&rig.client().await).acquire().await, Lock::of(&rig.client().await));
+        let (server, start) = (&rig.simulation().1, Instant::now());
+        lock.acquire_within(10 * MS).await.map(drop).unwrap_err();
+        let slow_calls = async {
+            sleep(10 * MS).await;
+            server.set_cost(150 * MS);
+            drop(tokio::join!(lock.try_acquire(), lock.try_acquire()));
+            server.set_cost(300 * MS);
+            server.calls()
+        };
+        let (waited, before) = tokio::join!(lock.acquire_within(400 * MS), slow_calls);
+        assert!(matches!(waited, Err(AcquireError::TimedOut { .. })));
+        assert!(start.elapsed() < 450 * MS);
+        sleep(SECOND).await;
+        assert_eq!(server.calls() - before, 1);
+        server.set_cost(Duration::ZERO);
+        lock.client().is_idle().await;
+    });
+}
