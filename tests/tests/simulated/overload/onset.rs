@@ -34,13 +34,13 @@ fn many_busy_locks_stay_in_use_on_a_slow_server() {
                 sleep(SECOND).await;
                 Some(granted)
             };
-            let load = offer(&client, (2, 7 * SECOND), move |number| {
+            let load = offer(&client, (2, 15 * SECOND), move |number| {
                 request(locks[number as usize % 100].clone())
             });
-            let steady = late..late + 2 * SECOND;
+            let steady = late..late + 10 * SECOND;
             let served =
                 load.await.unwrap().into_iter().flatten().filter(|at| steady.contains(at)).count();
-            assert!(served >= 120, "dropped: {is_dropped}, {served} of at most 200");
+            assert!(served >= 600, "dropped: {is_dropped}, {served} of at most 1,000");
             client.is_idle().await;
         }
     });
