@@ -17,6 +17,12 @@ use crate::server::{Acquire, Call};
 /// lines, and a few that keep the order of their tasks.
 const MOST_UNANSWERED: [usize; 2] = [280, 410];
 
+/// How many more there may be from the lines of another master.
+const FROM_LINES: usize = 256;
+
+/// The calls that have waited for a session to connect are sent within this time.
+const CONNECTING: Duration = Duration::from_millis(500);
+
 /// The most places that a session owns in a queue: 8 each for readers and writers, and as many for grants that came at once.
 const MOST_PLACES: f64 = 32.0;
 
@@ -82,6 +88,9 @@ impl Checker {
     pub(super) fn check_unanswered(&self, call: &Call<'_>, acquire: &Acquire<'_>) {
         let State { backlog, excuses, .. } = &mut *self.state.lock();
         let process = call.process;
+        // Its calls have waited in the lines of an unknown master, and then in those of the one that it has found.
+        let has_just_connected =
+            excuses.was_not_connected(&format!("{process} "), call.sent - CONNECTING);
         *backlog.acquires.entry(process.to_owned()).or_default() += 1;
         for (key, most) in [Some(acquire.key), None].into_iter().zip(MOST_UNANSWERED) {
             let runs =
@@ -91,6 +100,7 @@ impl Checker {
             let (count, locks) = (runs.len(), key.unwrap_or("its locks"));
             self.case(Promise::FewUnanswered)
                 .excused_if(excuses.calls_hit(&format!("{process} "), call.sent))
+                .excused_if(key.is_none() && has_just_connected && count <= most + FROM_LINES)
                 .fails_if(
                     count > most,
                     format_args!("{process} has {count} unanswered acquires for {locks}"),
