@@ -3,8 +3,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use leasehold_fair_lock::{FairLock, LockOptions};
+use leasehold_runtime::AcquireError;
 use leasehold_rwlock::RwLock;
 use leasehold_semaphore::Semaphore;
 use leasehold_testing::Value;
@@ -80,6 +81,23 @@ fn killed_waiters_leave_room_at_once() {
         hold.release().await;
         first.served_in_order().await;
         newcomer.await.unwrap().0.release().await;
+    });
+}
+
+/// One sample shows only 16 of them, and these newcomers travel together.
+#[test]
+fn many_killed_waiters_leave_room_for_a_group() {
+    simulated(Kind::EXCLUSIVE, async |rig| {
+        let lock = rig.lock_with(LockOptions::default().max_waiters(50)).await;
+        let dying = rig.lock().await;
+        let _hold = lock.acquire().await;
+        let _first = line_up(&[&lock], 1).await;
+        let _dead = line_up(&[&dying], 49).await;
+        rig.kill(dying.client());
+        sleep(10 * MS).await;
+        for waited in join_all((0..30).map(|_| lock.acquire_within(100 * MS))).await {
+            assert!(matches!(waited, Err(AcquireError::TimedOut { .. })), "{:?}", waited.err());
+        }
     });
 }
 

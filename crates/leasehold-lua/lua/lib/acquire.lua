@@ -14,7 +14,10 @@ local function taken(lock, id) return { TAKEN, lock:token_of(id), lock:left_of(i
 local function full(lock, id, most)
   if not most or redis.call('ZCARD', lock.queue) < most then return false, 0 end
   local again = settle(lock, {})
-  for _, member in ipairs(absent_in_sample(lock) or {}) do leave(lock, member) end
+  for _, member in ipairs(absent_in_sample(lock) or {}) do
+    leave(lock, member)
+    samples[lock.queue] = nil -- there may be more
+  end
   local length = redis.call('ZCARD', lock.queue)
   if length == 0 and lock:fits(id) == 1 then return false, 0 end -- the caller doesn't have to wait
   return length >= most, again

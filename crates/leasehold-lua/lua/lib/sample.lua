@@ -1,8 +1,8 @@
 -- Absent waiters don't count towards a full queue. Looking at all waiters would take too long (I18).
 --#include waiters
 
--- The absent ones among 16 random waiters. The calls of a group share these 16, so that the general path finds those
--- that have stopped a short path. `nil` if the queue is empty.
+-- The absent ones among 16 random waiters. The calls of a group share these 16 until some are removed. So the general
+-- path finds those that have stopped a short path. `nil` if the queue is empty.
 local samples = {}
 local function absent_in_sample(lock)
   local sample, absent = samples[lock.queue] or redis.call('ZRANDMEMBER', lock.queue, 16), {}

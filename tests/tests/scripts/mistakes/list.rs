@@ -7,7 +7,7 @@ macro_rules! mistakes {
 /// In the pieces that scripts share.
 pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     // lib/acquire.lua
-    "for _, member in ipairs(absent_in_sample(lock) or {}) do leave(lock, member) end" => "";
+    "ipairs(absent_in_sample(lock) or {})" => "ipairs({})";
     "return length >= most, again" => "return length > most, again";
     "if lock:holds_id(id) then return taken(lock, id) end"
         => "if lock:holds_id(id) then\n  lock:reenter(id .. '2', owner, note, lease_ms)\n  return taken(lock, id)\nend";
