@@ -153,7 +153,7 @@ impl Failure {
     }
 
     /// The time was over before there was a connection.
-    pub(super) fn connecting_timed_out() -> Self {
+    pub(crate) fn connecting_timed_out() -> Self {
         Self { timed_out: true, ..Self::no_master("no connection in time") }
     }
 

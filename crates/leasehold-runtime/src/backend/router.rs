@@ -126,10 +126,16 @@ impl Router {
     }
 
     /// Holds a call back while the session is not open. For its master, that counts as a call without an answer.
-    async fn until_open(&self, key: &[u8], asked: Moment, until: Moment) -> Result<(), Failure> {
+    pub(crate) async fn until_open(
+        &self,
+        key: &[u8],
+        asked: Moment,
+        until: Moment,
+    ) -> Result<(), Failure> {
         let liveness = self.topology.liveness(&self.topology.master_of(key));
         liveness.asked(asked);
-        let opened = self.topology.opening.check(until).await;
+        let opened =
+            self.topology.opening.check(until.min(asked.plus(self.timeouts.response))).await;
         opened.inspect_err(|failure| liveness.ended(asked, now(), Some(failure)))
     }
 

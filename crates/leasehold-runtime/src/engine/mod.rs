@@ -59,7 +59,7 @@ pub async fn ask(
 ) -> Result<Reply, BackendError> {
     let core = &session.handle.core;
     let until = now().plus(core.settings.timeouts.response);
-    let answer = send(core, Caller::User, &call(core.terms()).into(), until, || ()).await;
+    let answer = send(core, Caller::User, &call(core.terms()).into(), until).await;
     answer.map(|answer| answer.reply).map_err(|failed| failed.error)
 }
 

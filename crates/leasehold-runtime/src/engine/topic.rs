@@ -52,7 +52,7 @@ impl TopicLine {
             return Err(AskError::Closed);
         }
         let until = now().plus(core.settings.timeouts.response);
-        let answer = send(core, Caller::User, &call.clone().into(), until, || ()).await;
+        let answer = send(core, Caller::User, &call.clone().into(), until).await;
         answer.map_err(|NoAnswer { error, doubtful, .. }| AskError::Failed { error, doubtful })
     }
 

@@ -41,7 +41,7 @@ pub(crate) async fn extend(
         };
     }
     let call = state.plan.renew(whole_ms(lease).max(1));
-    let answer = send(core, Caller::User, &call.into(), until, || ()).await;
+    let answer = send(core, Caller::User, &call.into(), until).await;
     let answer = answer.map_err(|failed| not_extended(state, failed.error, failed.unanswered))?;
     // The hold may have been lost while the reply was on its way.
     match (Renewed::one(&answer.reply).apply(core, state, answer.sent, lease), state.lost()) {

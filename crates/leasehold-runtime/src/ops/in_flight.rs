@@ -17,7 +17,7 @@ use leasehold_lua::reply::{AcquireReply, ReleaseReply};
 use tokio::sync::oneshot;
 
 use super::hold::Hold;
-use super::send::{Answer, Caller, NoAnswer, send};
+use super::send::{Answer, Caller, NoAnswer, send, send_while};
 use crate::clock::Moment;
 use crate::eager::eagerly;
 use crate::error::{AcquireError, BackendError, LostReason};
@@ -94,12 +94,14 @@ impl InFlight {
         others.iter_mut().for_each(|it| it.known = true);
         let sent = || all().for_each(|uuid| core.acquisitions.sent(uuid));
         sent();
+        // A copy that follows the cancellation would be refused only by a mark, and a failover may lose that.
+        let is_wanted = || !core.acquisitions.has_ended(own);
         let decided = &mut self.outcome;
         let first = pin!(async {
             tokio::select! {
                 biased;
                 Ok(outcome) = decided => Err(outcome),
-                answer = send(core, caller, call, until, sent) => Ok(answer),
+                answer = send_while(core, caller, call, until, is_wanted, sent) => Ok(answer),
             }
         });
         let answer = match eagerly(first).await {
@@ -141,7 +143,7 @@ impl InFlight {
         // I9: this call ends no hold. So until its reply is read, dropping has the worker send one that does.
         self.withdrawn = Some(calls);
         let call = self.plan.leave(calls, core.terms());
-        let Ok(answer) = send(core, Caller::User, &call.into(), until, || ()).await else {
+        let Ok(answer) = send(core, Caller::User, &call.into(), until).await else {
             return Ok(None);
         };
         if let Ok(AcquireReply::Taken { token, left_ms, .. }) = AcquireReply::decode(&answer.reply)

@@ -60,7 +60,7 @@ impl Releasing {
         let call = plan.release(self.calls, core.terms());
         let until = now().plus(core.settings.timeouts.response * 2);
         self.cleanup = Some(Cleanup::ReleaseAndReport { doubtful: true });
-        let answer = send(&core, Caller::User, &call.into(), until, || ()).await;
+        let answer = send(&core, Caller::User, &call.into(), until).await;
         // The caller learns the result, so the worker need not report anything.
         self.cleanup = Some(Cleanup::Release);
         let name = || plan.name().clone();

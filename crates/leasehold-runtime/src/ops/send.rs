@@ -48,16 +48,28 @@ pub(crate) struct NoAnswer {
 }
 
 /// Sends a call, and sends it again while that may help, until `until`. Every script replies to a second copy as it did
-/// to the first (I6). `copy_lost` is called whenever a copy got no reply and may still arrive.
+/// to the first (I6).
 ///
 /// The first command after an idle connection broke always fails, so it is repeated at once; so is a call to a server
 /// that has become a replica, which leads to a new connection and perhaps to the new master. That happens once. An
 /// address may follow a failover late, so further failures that may pass are followed by pauses.
-pub(crate) async fn send(
+pub(crate) fn send<'a>(
+    core: &'a Core,
+    caller: Caller,
+    call: &'a Arc<Call>,
+    until: Moment,
+) -> impl Future<Output = Result<Answer, NoAnswer>> {
+    send_while(core, caller, call, until, || true, || ())
+}
+
+/// The same, but no further copy is sent unless the call `is_wanted`. `copy_lost` is called whenever a copy got no reply
+/// and may still arrive.
+pub(super) async fn send_while(
     core: &Core,
     mut caller: Caller,
     call: &Arc<Call>,
     mut until: Moment,
+    is_wanted: impl Fn() -> bool,
     mut copy_lost: impl FnMut(),
 ) -> Result<Answer, NoAnswer> {
     let may_send = core.opener.check().and_then(|()| check_runtime());
@@ -70,7 +82,7 @@ pub(crate) async fn send(
         if is_try && let Some(error) = core.known_outage(key_of(call)) {
             return Err(NoAnswer { error, doubtful, unanswered });
         }
-        let (sent, failure) = match send_once(core, caller, call, until).await {
+        let (sent, failure) = match send_once(core, caller, call, until, &is_wanted).await {
             (sent, Ok(reply)) => return Ok(Answer { reply, sent, doubtful }),
             (sent, Err(failure)) => (sent, failure),
         };
@@ -92,7 +104,7 @@ pub(crate) async fn send(
             Some(earlier) if failure.timed_out && until.passed() => earlier,
             Some(_) | None => failure.error,
         };
-        if !failure.transient || until.passed() {
+        if !failure.transient || until.passed() || !is_wanted() {
             return Err(NoAnswer { error, doubtful, unanswered });
         }
         if needs_new_connection && !std::mem::replace(&mut hurried, true) {
@@ -103,9 +115,12 @@ pub(crate) async fn send(
             Box::pin(sleep_until(until)).await;
             return Err(NoAnswer { error, doubtful, unanswered });
         }
-        earlier = Some(error);
         // Boxed, because few calls get here and every caller's future would contain it.
         Box::pin(timeout(resume.left(), core.came_back.notified())).await.unwrap_or_default();
+        if !is_wanted() {
+            return Err(NoAnswer { error, doubtful, unanswered });
+        }
+        earlier = Some(error);
     }
 }
 
@@ -114,11 +129,20 @@ async fn send_once(
     caller: Caller,
     call: &Arc<Call>,
     until: Moment,
+    is_wanted: impl Fn() -> bool,
 ) -> (Moment, Result<Reply, Failure>) {
     let (router, _turn) = match caller {
         Caller::User | Caller::Trying => (&core.commands, None),
         Caller::Worker => (&core.background, Box::pin(core.turn(key_of(call))).await),
     };
+    // What ends before the session is open gets no cancellation, so its call must not leave afterwards.
+    if !core.topology.opening.is_open() {
+        let asked = now();
+        let opened = Box::pin(router.until_open(key_of(call), asked, until)).await;
+        if let Some(failure) = opened.err().or((!is_wanted()).then(Failure::connecting_timed_out)) {
+            return (asked, Err(failure));
+        }
+    }
     let sent = now();
     (sent, router.call_until(call, sent, until).await)
 }

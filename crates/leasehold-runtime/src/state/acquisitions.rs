@@ -272,6 +272,11 @@ impl Acquisitions {
         }
     }
 
+    /// Whether it is being ended, or has been.
+    pub(crate) fn has_ended(&self, uuid: Uuid) -> bool {
+        self.table.lock().tracked.get(&uuid).is_none_or(|it| matches!(it.phase, Phase::Ending))
+    }
+
     /// The acquisition is about to end. `None` if somebody else is ending it.
     pub(crate) fn end(&self, uuid: Uuid) -> Option<Calls> {
         let ended = self.advance(uuid, Phase::Ending, |phase| !matches!(phase, Phase::Ending));

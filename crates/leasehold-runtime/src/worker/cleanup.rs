@@ -79,7 +79,7 @@ async fn ask(
         let is_dated = cleanup != Cleanup::Cancel && !plan.options().hold_at_least.is_zero();
         let fresh_for = core.settings.timeouts.response;
         let stale = if is_dated { until.min(now().plus(fresh_for)) } else { until };
-        let answer = match send(core, Caller::Worker, &call.into(), stale, || ()).await {
+        let answer = match send(core, Caller::Worker, &call.into(), stale).await {
             Ok(answer) => answer,
             Err(failed) if stale.passed() && !until.passed() => {
                 doubtful |= failed.doubtful;

@@ -52,5 +52,5 @@ pub(super) async fn leave(core: Arc<Core>, registration: Registration) {
     }
     let call = registration.topic.leave(listener(&core, &registration));
     let until = now().plus(core.settings.waiter_deadline);
-    drop(send(&core, Caller::Worker, &call.into(), until, || ()).await);
+    drop(send(&core, Caller::Worker, &call.into(), until).await);
 }

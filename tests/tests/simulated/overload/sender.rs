@@ -63,3 +63,34 @@ fn answer_for_a_dropped_acquire_fails_no_other() {
         assert!(dropped.is_err());
     });
 }
+
+/// The calls of the lines have no time limit of their own.
+#[test]
+fn call_is_not_sent_again_after_its_caller_has_given_up() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (lock, (_, server)) = (Lock::of(&rig.client().await), rig.simulation());
+        lock.acquire().await.release().await;
+        server.answer_scripts(Some("-LOADING the data"));
+        let waited = join_all((0..300).map(|_| lock.acquire_within(100 * MS))).await;
+        assert!(waited.iter().all(Result::is_err));
+        server.answer_scripts(None);
+        let calls = server.calls();
+        lock.client().is_idle().await;
+        sleep(3 * SECOND).await;
+        assert!(server.calls() - calls <= 128 + 10, "{}", server.calls() - calls);
+    });
+}
+
+/// Nobody would cancel it, and the lock would be granted to nobody.
+#[test]
+fn call_is_not_sent_if_its_caller_has_given_up_before_the_session_is_open() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (holder, client) = (rig.lock().await, rig.lazy_client(|builder| builder).await);
+        rig.silence(&client, 300 * MS);
+        let (_hold, lock) = (holder.acquire().await, Lock::of(&client));
+        let waited = join_all((0..300).map(|_| lock.acquire_within(100 * MS))).await;
+        assert!(waited.iter().all(Result::is_err));
+        sleep(SECOND).await;
+        assert_eq!(holder.queue().await.length, 0);
+    });
+}
