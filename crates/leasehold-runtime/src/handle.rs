@@ -146,10 +146,10 @@ impl Core {
             events,
             came_back: Notify::new(),
             counters: Counters::default(),
-            calls: Turns::for_calls(),
-            cancels: Turns::for_cancels(),
-            releases: Turns::for_calls(),
-            leaves: Turns::for_calls(),
+            calls: Turns::default(),
+            cancels: Turns::default(),
+            releases: Turns::default(),
+            leaves: Turns::default(),
             clocks: Mutex::default(),
             highest_token: AtomicU64::new(0),
             reported_limits: Mutex::default(),
@@ -174,8 +174,15 @@ impl Core {
     /// Waits until the worker may begin another cleanup at the server of this key. Without a limit, all of them would
     /// keep calling a server that is down. A release does not wait for the turns of waiters that have given up.
     pub(crate) async fn cleanup_turn(&self, key: &[u8], cleanup: Cleanup) -> Turn {
-        let turns = if cleanup == Cleanup::Cancel { &self.cancels } else { &self.releases };
-        turns.take(self.topology.master_of(key)).await
+        let master = self.topology.master_of(key);
+        if cleanup != Cleanup::Cancel {
+            return self.releases.take(master).await;
+        }
+        // Thousands of waiters give up when the server is slowest, and renewals wait behind them. Only a distant server
+        // that keeps up needs all turns.
+        let server = self.topology.liveness(&master);
+        let count = if server.is_distant() && !server.is_behind() { 1 } else { 4 };
+        self.cancels.take_many(master, count).await
     }
 
     /// Waits until another waiter may ask to leave. Thousands may give up at once, and all other calls of their

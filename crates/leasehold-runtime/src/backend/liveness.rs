@@ -16,6 +16,9 @@ use crate::mutex::Mutex;
 /// A server is behind if calls take longer than this, and for as long afterwards.
 pub(crate) const BEHIND: Duration = Duration::from_millis(250);
 
+/// A server is near if it has ever answered this fast.
+const NEAR: Duration = Duration::from_millis(10);
+
 /// What has become of the latest calls to one server. Every call writes it, so only a failure takes a lock.
 pub(crate) struct Liveness {
     /// When the server last ran a call, or refused it for a reason that is no outage.
@@ -26,6 +29,7 @@ pub(crate) struct Liveness {
     refuses: AtomicBool,
     /// Until when the server counts as [`BEHIND`].
     behind: AtomicMoment,
+    is_near: AtomicBool,
     /// The latest error that may pass, other than a timeout, and when it came.
     failure: Mutex<Option<(Moment, BackendError)>>,
 }
@@ -51,6 +55,11 @@ impl Liveness {
         !self.behind.get().passed()
     }
 
+    /// Whether all calls so far have taken longer than [`NEAR`].
+    pub(crate) fn is_distant(&self) -> bool {
+        !self.is_near.load(Ordering::Relaxed)
+    }
+
     /// Why calls are being sent again, if that is the last thing that the server has said.
     pub(crate) fn last_failure(&self) -> Option<BackendError> {
         let failure = self.failure.lock();
@@ -64,6 +73,7 @@ impl Liveness {
 
     /// Calls that travelled together have been answered at `at`.
     pub(super) fn took(&self, asked: Moment, at: Moment) {
+        self.is_near.fetch_or(at.since(asked) <= NEAR, Ordering::Relaxed);
         if at.since(asked) > BEHIND {
             self.behind.set(at.plus(BEHIND));
         }
@@ -108,6 +118,7 @@ impl Livenesses {
             answered: AtomicMoment::new(Moment::FIRST),
             asked: AtomicMoment::new(if is_unknown { Moment::FIRST } else { Moment::NEVER }),
             behind: AtomicMoment::new(Moment::FIRST),
+            is_near: false.into(),
             refuses: is_unknown.into(),
             failure: Mutex::default(),
         });

@@ -87,16 +87,15 @@ async fn queued(
         }
         () = sleep_until(wait.until) => drop(gives_up),
     }
-    if liveness(&core, &plan.spec).is_behind() {
-        // The reply would come too late, and then the worker would have to cancel it too.
-        return Err(timed_out(&flight, wait, position, None));
-    }
     let (ended, asking) = (now(), leaving(&core).saturating_sub(overdue));
     let outcome = tokio::select! {
         biased;
         outcome = flight.decision() => outcome,
         turn = timeout(asking / 2, core.leaving_turn(plan.spec.key())) => {
-            let Ok(_turn) = turn else { return Err(timed_out(&flight, wait, position, None)) };
+            if turn.is_err() || liveness(&core, &plan.spec).is_behind() {
+                // The reply would come too late, and then the worker would have to cancel it too.
+                return Err(timed_out(&flight, wait, position, None));
+            }
             match flight.withdraw(ended.plus(asking)).await {
                 Ok(reply) => return Err(timed_out(&flight, wait, position, reply)),
                 Err(Granted) => flight.decision().await,

@@ -141,3 +141,41 @@ fn waiter_leaves_with_one_call_if_the_server_is_behind() {
         lock.client().is_idle().await;
     });
 }
+
+/// With 64 at a time, these cancellations would take 1.6 s.
+#[test]
+fn distant_server_gets_more_cancellations_at_a_time() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (holder, client) = (rig.lock().await, rig.client().await);
+        let (_hold, lock, (_, server)) =
+            (holder.acquire().await, Lock::of(&client), rig.simulation());
+        rig.connections(&client).into_iter().for_each(|id| server.delay(id, 25 * MS));
+        timeout(2 * SECOND, join_all((0..2000).map(|_| lock.acquire())))
+            .await
+            .map(drop)
+            .unwrap_err();
+        assert_eq!(holder.queue().await.length, 2000);
+        sleep(700 * MS).await;
+        assert_eq!(holder.queue().await.length, 0);
+    });
+}
+
+/// The calls of the first 256 get no reply in time, so the others get no turn.
+#[test]
+fn waiter_keeps_a_grant_while_it_waits_for_its_turn_to_leave() {
+    simulated(&[Kind::Read], async |rig| {
+        let (writer, lock) = (rig.client().await, Lock::of(&rig.client().await));
+        let writing = Kind::Write.lock(writer.session(), "lock", LockOptions::default());
+        let guard = writer.run(writing.try_acquire()).await.unwrap().unwrap();
+        let releasing = async {
+            sleep(490 * MS).await;
+            let last = *rig.connections(lock.client()).last().unwrap();
+            rig.simulation().1.silence(last, 400 * MS);
+            sleep(20 * MS).await;
+            writer.run(guard.release()).await.unwrap();
+        };
+        let waiting = join_all((0..300).map(|_| lock.acquire_within(500 * MS)));
+        let (waited, ()) = tokio::join!(waiting, releasing);
+        assert_eq!(waited.iter().flatten().count(), 300 - 256);
+    });
+}
