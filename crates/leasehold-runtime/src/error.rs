@@ -63,7 +63,8 @@ pub enum AcquireError {
         waited: Duration,
         /// The option that set this limit, if an option did: `"max_wait"`.
         option: Option<&'static str>,
-        /// How many waiters were ahead at the end, if the server answered in time.
+        /// How many waiters were ahead at the end, or when it joined the queue if the server did not answer in time. `None`
+        /// if the server has reported no place.
         position: Option<u64>,
         /// The holder of the lock, if the server answered in time.
         holder: Option<Box<Holder>>,
