@@ -6,13 +6,12 @@ use std::time::Duration;
 use leasehold_lua::reply::ReleaseReply;
 use tokio::time::timeout;
 
-use super::ask::Entered;
+use super::ask::{Entered, Grant};
 use super::backlog::{Queued, enter};
-use super::extend::lengthen_grant;
+use super::extend::check_usable;
 use super::hold::Hold;
 use super::in_flight::{Granted, InFlight};
 use super::quarantine::{pause_after, sit_out};
-use super::replicate::replicated;
 use super::unanswered::liveness;
 use super::wait::{SHORTEST_WAIT, Wait, leaving};
 use crate::clock::{now, sleep_until};
@@ -48,12 +47,16 @@ pub(crate) async fn acquire(
         let Some(Entered { flight, grant, position, overdue }) = entered.take() else {
             return Ok(None);
         };
+        let is_checked = matches!(grant, Some(Grant::Held { is_usable: true, .. }));
         let mut hold = match grant {
-            Some(state) => flight.decide(Outcome::Granted(state))?,
+            Some(Grant::Held { hold, .. }) => hold,
+            Some(Grant::New(state)) => flight.decide(Outcome::Granted(state))?,
             None => Box::pin(queued(flight, wait, position, overdue)).await?,
         };
         hold.overdue += overdue;
-        let Err(mut error) = check_usable(&hold, wait).await else { return Ok(Some(hold)) };
+        let usable =
+            if is_checked { hold.check_validity() } else { check_usable(&hold, wait).await };
+        let Err(mut error) = usable else { return Ok(Some(hold)) };
         let pause = pause_after(&session.core, &error);
         // The grant was gone before anybody could use it, perhaps with its server, or the gate has refused it.
         if !wait.queues || pause.is_none() && !error.may_pass() {
@@ -129,15 +132,4 @@ fn timed_out(
         holder: found.map(Box::new),
         remaining,
     }
-}
-
-/// Checks that a grant is of use: it passes the gate, enough of its lease is left, and enough replicas have it.
-async fn check_usable(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
-    lengthen_grant(hold, wait).await?;
-    // This step is boxed, because few locks need it and every caller's future would contain it.
-    if hold.state.plan.options().replicas.is_some() {
-        Box::pin(replicated(hold)).await?;
-    }
-    // The grant may have waited for this future to be polled.
-    hold.check_validity()
 }

@@ -12,8 +12,8 @@ use super::send::{Caller, send};
 use super::wait::{LEAVING, Wait};
 use crate::clock::now;
 use crate::error::{AcquireError, BackendError, ExtendError};
-use crate::handle::SessionHandle;
-use crate::options::{validate_lease, whole_ms};
+use crate::handle::{Core, SessionHandle};
+use crate::options::{LockOptions, validate_lease, whole_ms};
 use crate::state::{HoldState, Unconfirmed};
 
 /// Makes a hold last at least `by` from now. Never shortens it.
@@ -53,8 +53,24 @@ pub(crate) async fn extend(
     }
 }
 
+/// Checks that a grant is of use: it passes the gate, enough of its lease is left, and enough replicas have it.
+pub(super) async fn check_usable(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
+    lengthen_grant(hold, wait).await?;
+    // This step is boxed, because few locks need it and every caller's future would contain it.
+    if hold.state.plan.options().replicas.is_some() {
+        Box::pin(replicated(hold)).await?;
+    }
+    // The grant may have waited for this future to be polled.
+    hold.check_validity()
+}
+
+/// Whether [`check_usable`] may have to ask the server.
+pub(super) fn takes_a_call(core: &Core, options: &LockOptions) -> bool {
+    core.has_quarantine() || !options.renewed || options.replicas.is_some()
+}
+
 /// Gives a grant the lease that its guard needs. The steps are boxed, because few locks need them.
-pub(super) async fn lengthen_grant(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
+async fn lengthen_grant(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
     if hold.session.core.has_quarantine() {
         Box::pin(admit(hold, wait)).await
     } else if hold.is_short(Duration::ZERO) {

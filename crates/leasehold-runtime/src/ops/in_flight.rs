@@ -199,7 +199,7 @@ impl InFlight {
     }
 
     /// Takes what the worker has decided.
-    pub(crate) fn decide(self, outcome: Outcome) -> Result<Hold, AcquireError> {
+    pub(crate) fn decide(mut self, outcome: Outcome) -> Result<Hold, AcquireError> {
         match outcome {
             Outcome::Granted(state) if state.known_loss() == Some(LostReason::Shutdown) => {
                 Err(AcquireError::Closed { name: self.plan.name().clone() })
@@ -209,7 +209,8 @@ impl InFlight {
         }
     }
 
-    fn granted(mut self, state: Arc<HoldState>) -> Hold {
+    /// From now on, the hold ends the acquisition.
+    pub(super) fn granted(&mut self, state: Arc<HoldState>) -> Hold {
         self.finished = true;
         Hold::new(self.session.clone(), state)
     }

@@ -192,7 +192,7 @@ impl Sender {
             let decided = tokio::select! {
                 biased;
                 () = &mut whose => Ok(()),
-                decided = entered.granted() => decided,
+                decided = entered.granted(wait) => decided,
             };
             asked = decided.and(asked);
         }

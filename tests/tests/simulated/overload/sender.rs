@@ -2,10 +2,11 @@
 
 use futures_util::future::join_all;
 use leasehold_runtime::LockOptions;
-use leasehold_tests::scenarios::{Kind, simulated};
-use tokio::time::{sleep, timeout};
+use leasehold_tests::scenarios::{Client, Kind, simulated};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::plain::Lock;
+use super::{Mode, POOLED, offer, serve};
 use crate::client::{MS, SECOND, spawn};
 
 /// The connection has room for 256 of these 320 places at first. No grant, arrival or timer follows their answers.
@@ -92,5 +93,27 @@ fn call_is_not_sent_if_its_caller_has_given_up_before_the_session_is_open() {
         assert!(waited.iter().all(Result::is_err));
         sleep(SECOND).await;
         assert_eq!(holder.queue().await.length, 0);
+    });
+}
+
+/// The oldest waiter has less than a millisecond left, and each of these locks needs another call after its grant.
+#[test]
+fn grant_is_checked_before_it_goes_to_a_waiter_that_may_be_dropped() {
+    simulated(POOLED, async |rig| {
+        let stays_in_use = async |client: &Client, options| {
+            rig.connections(client).into_iter().for_each(|id| rig.simulation().1.delay(id, MS));
+            let (lock, late) = (Lock::named(client, "hot", options), Instant::now() + SECOND);
+            let load =
+                offer(client, (1, 2 * SECOND), move |_| serve(lock.clone(), Mode::IsDropped));
+            let served = load.await.unwrap().into_iter().flatten().filter(|at| *at > late).count();
+            assert!(served >= 35, "{served} of at most 100");
+            client.is_idle().await;
+        };
+        let careful = rig.client_with(|builder| builder.quarantine(1, 5 * SECOND)).await;
+        sleep(6 * SECOND).await;
+        stays_in_use(&careful, LockOptions::default()).await;
+        careful.run(careful.session().shutdown(SECOND)).await.unwrap();
+        rig.lose_data().await; // The marker would outlast the test.
+        stays_in_use(&rig.client().await, LockOptions::default().fixed(5 * SECOND)).await;
     });
 }
