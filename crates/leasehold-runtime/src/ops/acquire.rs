@@ -15,7 +15,7 @@ use super::quarantine::{pause_after, sit_out};
 use super::unanswered::liveness;
 use super::wait::{SHORTEST_WAIT, Wait, leaving};
 use crate::clock::{now, sleep_until};
-use crate::error::AcquireError;
+use crate::error::{AcquireError, LostReason};
 use crate::handle::SessionHandle;
 use crate::holder::Holder;
 use crate::plan::Plan;
@@ -49,13 +49,22 @@ pub(crate) async fn acquire(
         };
         let is_checked = matches!(grant, Some(Grant::Held { is_usable: true, .. }));
         let mut hold = match grant {
+            Some(Grant::Held { hold, .. })
+                if hold.state.known_loss() == Some(LostReason::Shutdown) =>
+            {
+                return Err(AcquireError::Closed { name: hold.state.plan.name().clone() });
+            }
             Some(Grant::Held { hold, .. }) => hold,
             Some(Grant::New(state)) => flight.decide(Outcome::Granted(state))?,
             None => Box::pin(queued(flight, wait, position, overdue)).await?,
         };
         hold.overdue += overdue;
-        let usable =
-            if is_checked { hold.check_validity() } else { check_usable(&hold, wait).await };
+        // A fixed lease begins again if this future was polled late.
+        let usable = if is_checked && !hold.is_short(Duration::ZERO) {
+            hold.check_validity()
+        } else {
+            check_usable(&hold, wait).await
+        };
         let Err(mut error) = usable else { return Ok(Some(hold)) };
         let pause = pause_after(&session.core, &error);
         // The grant was gone before anybody could use it, perhaps with its server, or the gate has refused it.

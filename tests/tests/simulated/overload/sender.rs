@@ -1,6 +1,9 @@
 //! The task that sends the calls of the lines keeps going, whatever their answers are.
 
+use std::pin::pin;
+
 use futures_util::future::join_all;
+use leasehold_mutex::Mutex;
 use leasehold_runtime::LockOptions;
 use leasehold_tests::scenarios::{Client, Kind, simulated};
 use tokio::time::{Instant, sleep, timeout};
@@ -115,5 +118,22 @@ fn grant_is_checked_before_it_goes_to_a_waiter_that_may_be_dropped() {
         careful.run(careful.session().shutdown(SECOND)).await.unwrap();
         rig.lose_data().await; // The marker would outlast the test.
         stays_in_use(&rig.client().await, LockOptions::default().fixed(5 * SECOND)).await;
+    });
+}
+
+#[test]
+fn fixed_lease_of_such_a_grant_begins_again_if_its_waiter_is_polled_late() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (holder, client) = (rig.lock().await, rig.client().await);
+        let hold = holder.acquire().await;
+        let mutex =
+            Mutex::with_options(client.session(), "lock", LockOptions::default().fixed(SECOND));
+        let mutex = mutex.unwrap();
+        client.run(join_all((0..16).map(|_| mutex.acquire_within(10 * MS)))).await;
+        let mut waiter = pin!(client.run(mutex.acquire()));
+        timeout(10 * MS, &mut waiter).await.map(drop).unwrap_err();
+        hold.release().await;
+        sleep(400 * MS).await;
+        assert!(waiter.await.unwrap().remaining() > 900 * MS);
     });
 }
