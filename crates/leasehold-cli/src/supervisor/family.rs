@@ -30,7 +30,7 @@ pub(super) struct Family {
     /// Then the processes of the command have become those of this one.
     was_warden_killed: bool,
     orders: OwnedWriteHalf,
-    /// The uptime until which the warden was last told to let the command run.
+    /// The deadline at which the warden kills the command, measured as the machine's uptime.
     until: Duration,
     /// `None` after the last one.
     reports: Option<Lines<BufReader<OwnedReadHalf>>>,
@@ -105,7 +105,7 @@ impl Family {
         rustix::io::write(self.orders.as_ref(), order.as_bytes()).ok();
     }
 
-    /// Whether the time that was allowed has passed. The warden's report of that may still be unread.
+    /// Whether the command's deadline has passed, even if the warden has not reported it yet.
     pub(super) fn is_overdue(&self) -> bool {
         uptime() >= self.until
     }
