@@ -3,8 +3,9 @@
 //! On Linux, a process can adopt the orphans among its descendants. Then none of them gets out of sight, whatever group or
 //! session it moves to. Other systems offer only process groups.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fs;
+use std::path::Path;
 
 use rustix::process::{
     Pid, Signal, WaitOptions, WaitStatus, getpgid, getpid, getsid, kill_process, wait,
@@ -70,9 +71,11 @@ pub(super) fn leads_session() -> bool {
 /// All descendants of `root`, each after its parent, except for `strangers` and theirs. Those that have ended count until
 /// they are reaped.
 pub(super) fn descendants(root: Pid, strangers: &[Pid]) -> Vec<Process> {
+    if !are_visible() {
+        return Vec::new();
+    }
     let mut children: HashMap<Pid, Vec<Process>> = HashMap::new();
-    let entries = fs::read_dir("/proc").into_iter().filter(|_| are_visible()).flatten().flatten();
-    for process in entries.filter_map(|entry| read(entry.file_name().to_str()?.parse().ok()?)) {
+    for process in candidates(root).into_iter().filter_map(read) {
         if process.pid != root && !strangers.contains(&process.pid) {
             children.entry(process.parent).or_default().push(process);
         }
@@ -83,6 +86,30 @@ pub(super) fn descendants(root: Pid, strangers: &[Pid]) -> Vec<Process> {
         next += 1;
     }
     found
+}
+
+/// The processes that may descend from `root`. Reading all those of a busy machine can take longer than a lease has left,
+/// so that is only for a kernel that does not list children.
+fn candidates(root: Pid) -> BTreeSet<i32> {
+    if !Path::new("/proc/thread-self/children").exists() {
+        return numbers_in("/proc").collect();
+    }
+    // The root is read again at the end, because it adopts the children of a process that ends meanwhile.
+    let (mut found, mut parents) = (BTreeSet::new(), vec![root.as_raw_pid(); 2]);
+    while let Some(parent) = parents.pop() {
+        for thread in numbers_in(format!("/proc/{parent}/task")) {
+            let list = fs::read_to_string(format!("/proc/{parent}/task/{thread}/children"));
+            let children =
+                list.iter().flat_map(|it| it.split(' ')).filter_map(|it| it.parse().ok());
+            parents.extend(children.filter(|child| found.insert(*child)));
+        }
+    }
+    found
+}
+
+fn numbers_in(folder: impl AsRef<Path>) -> impl Iterator<Item = i32> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
 fn read(pid: i32) -> Option<Process> {
@@ -107,4 +134,29 @@ pub(super) fn pid_of(number: i32) -> Option<Pid> {
 /// Returns `false` if this user may not send it. It is no failure if the process has ended.
 pub(super) fn send(pid: Pid, signal: Signal) -> bool {
     kill_process(pid, signal) != Err(rustix::io::Errno::PERM)
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::io::{BufRead, BufReader};
+    use std::process::{Command, Stdio};
+
+    use super::*;
+
+    #[test]
+    fn search_reads_no_other_process_if_the_kernel_lists_children() {
+        let script = "sh -c 'sleep 60 & echo $$ $!; wait' & wait";
+        let mut root =
+            Command::new("sh").args(["-c", script]).stdout(Stdio::piped()).spawn().unwrap();
+        let line = BufReader::new(root.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+        let family: Vec<i32> = line.split(' ').map(|pid| pid.parse().unwrap()).collect();
+        let pid = Pid::from_child(&root);
+        let (read, found) = (candidates(pid), descendants(pid, &[]));
+        send(pid_of(family[1]).unwrap(), Signal::KILL);
+        root.wait().unwrap();
+        assert_eq!(found.iter().map(|it| it.pid.as_raw_pid()).collect::<Vec<_>>(), family);
+        let lists_children =
+            Path::new(&format!("/proc/self/task/{}/children", getpid().as_raw_pid())).exists();
+        assert_eq!(read == BTreeSet::from_iter(family), lists_children);
+    }
 }
