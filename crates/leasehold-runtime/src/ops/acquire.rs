@@ -6,16 +6,16 @@ use std::time::Duration;
 use leasehold_lua::reply::ReleaseReply;
 use tokio::time::timeout;
 
-use super::ask::{Entered, Grant};
+use super::ask::Entered;
 use super::backlog::{Queued, enter};
-use super::extend::check_usable;
 use super::hold::Hold;
 use super::in_flight::{Granted, InFlight};
 use super::quarantine::{pause_after, sit_out};
 use super::unanswered::liveness;
+use super::usable::check_usable;
 use super::wait::{SHORTEST_WAIT, Wait, leaving};
 use crate::clock::{now, sleep_until};
-use crate::error::{AcquireError, LostReason};
+use crate::error::AcquireError;
 use crate::handle::SessionHandle;
 use crate::holder::Holder;
 use crate::plan::Plan;
@@ -44,26 +44,19 @@ pub(crate) async fn acquire(
                 (result, _) => result?,
             };
         }
-        let Some(Entered { flight, grant, position, overdue }) = entered.take() else {
+        let Some(Entered { flight, grant, checked, position, overdue }) = entered.take() else {
             return Ok(None);
         };
-        let is_checked = matches!(grant, Some(Grant::Held { is_usable: true, .. }));
         let mut hold = match grant {
-            Some(Grant::Held { hold, .. })
-                if hold.state.known_loss() == Some(LostReason::Shutdown) =>
-            {
-                return Err(AcquireError::Closed { name: hold.state.plan.name().clone() });
-            }
-            Some(Grant::Held { hold, .. }) => hold,
-            Some(Grant::New(state)) => flight.decide(Outcome::Granted(state))?,
+            Some(state) => flight.decide(Outcome::Granted(state))?,
             None => Box::pin(queued(flight, wait, position, overdue)).await?,
         };
         hold.overdue += overdue;
-        // A fixed lease begins again if this future was polled late.
-        let usable = if is_checked && !hold.is_short(Duration::ZERO) {
-            hold.check_validity()
-        } else {
-            check_usable(&hold, wait).await
+        let usable = match checked {
+            Some(Err(error)) => Err(error),
+            // A fixed lease begins again if this future was polled late.
+            Some(Ok(())) if !hold.is_short(Duration::ZERO) => hold.check_validity(),
+            Some(Ok(())) | None => check_usable(&hold, wait).await,
         };
         let Err(mut error) = usable else { return Ok(Some(hold)) };
         let pause = pause_after(&session.core, &error);

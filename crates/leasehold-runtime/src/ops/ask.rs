@@ -6,10 +6,9 @@ use std::time::Duration;
 use leasehold_lua::Mode;
 use leasehold_lua::reply::AcquireReply;
 
-use super::extend::{check_usable, takes_a_call};
-use super::hold::Hold;
 use super::in_flight::{InFlight, Reply};
 use super::send::Answer;
+use super::usable::check_early;
 use super::wait::Wait;
 use crate::clock::{Sample, now};
 use crate::error::AcquireError;
@@ -27,46 +26,30 @@ pub(super) type Asked = Result<Option<Entered>, AcquireError>;
 pub(crate) struct Entered {
     pub(super) flight: InFlight,
     /// The grant, if it has come already.
-    pub(super) grant: Option<Grant>,
+    pub(super) grant: Option<Arc<HoldState>>,
+    /// The result of the grant's check, if the session has made that for the waiter.
+    pub(super) checked: Option<Result<(), AcquireError>>,
     pub(super) position: u64,
     /// How long after the end of its wait the caller has got this.
     pub(super) overdue: Duration,
 }
 
-/// The grant of an [`Entered`].
-pub(super) enum Grant {
-    New(Arc<HoldState>),
-    /// The session has begun to check it, before it has a waiter.
-    Held {
-        hold: Hold,
-        is_usable: bool,
-    },
-}
-
 impl Entered {
     fn new(flight: InFlight, grant: Option<Arc<HoldState>>, position: u64) -> Self {
-        Self { flight, grant: grant.map(Grant::New), position, overdue: Duration::ZERO }
+        Self { flight, grant, checked: None, position, overdue: Duration::ZERO }
     }
 
     /// Waits for the grant of a place, and checks it if that takes a call. Its waiter is the oldest one, and would
-    /// often be dropped during that call. If the check fails or is interrupted, the waiter repeats it.
+    /// often be dropped during that call.
     pub(super) async fn granted(&mut self, wait: Wait) -> Result<(), AcquireError> {
-        if self.grant.is_none() {
-            match self.flight.decision().await {
-                Outcome::Granted(state) => self.grant = Some(Grant::New(state)),
+        let state = match &self.grant {
+            Some(state) => state,
+            None => match self.flight.decision().await {
+                Outcome::Granted(state) => self.grant.insert(state),
                 Outcome::Refused(error) => return Err(error),
-            }
-        }
-        if let Some(Grant::New(state)) = &self.grant
-            && takes_a_call(&self.flight.session.core, state.plan.options())
-            && state.is_held()
-        {
-            let hold = self.flight.granted(state.clone());
-            self.grant = Some(Grant::Held { hold, is_usable: false });
-        }
-        if let Some(Grant::Held { hold, is_usable }) = &mut self.grant {
-            *is_usable = check_usable(hold, wait).await.is_ok();
-        }
+            },
+        };
+        self.checked = check_early(&self.flight.session, state, wait).await;
         Ok(())
     }
 }

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use tokio::{runtime, task};
 
 use super::ask::{Asked, ask, verdict};
+use super::delivery::Delivery;
 use super::send::Caller;
 use super::sender::{Sender, Waiter};
 use super::unanswered::{is_backlog, liveness};
@@ -140,7 +141,7 @@ async fn wait_in_line(
         biased;
         asked = &mut in_line.answer => {
             (in_line.item, in_line.plan) = (None, None);
-            return asked.map_err(no_runtime)?;
+            return asked.map_err(no_runtime)?.take();
         }
         () = time_is_up(core, spec, wait) => in_line.leave(),
     }
@@ -151,7 +152,7 @@ async fn wait_in_line(
         true => timeout(leaving(core), &mut in_line.answer).await.ok().and_then(Result::ok),
         false => in_line.answer.try_recv().ok(),
     };
-    let mut asked = late.ok_or_else(|| failed(source))?;
+    let mut asked = late.ok_or_else(|| failed(source))?.take();
     in_line.plan = None;
     if let Ok(Some(entered)) = &mut asked {
         entered.overdue = now().since(ended);
@@ -171,7 +172,7 @@ async fn time_is_up(core: &Core, spec: &Spec, wait: Wait) {
 struct InLine<'a> {
     session: &'a SessionHandle,
     sender: Arc<Sender>,
-    answer: oneshot::Receiver<Asked>,
+    answer: oneshot::Receiver<Delivery>,
     /// `None` once it has left the line.
     item: Option<Item>,
     /// The acquisition that may have been sent for it: its own, or the place that it has left with.

@@ -156,6 +156,22 @@ impl Hold {
     }
 }
 
+/// A hold for a grant that stays with its acquisition. Dropping it stops the renewals, and ends nothing.
+pub(super) struct Borrowed(pub(super) Hold);
+
+impl Borrowed {
+    pub(super) fn new(session: &SessionHandle, state: &Arc<HoldState>) -> Self {
+        Self(Hold::new(session.clone(), state.clone()))
+    }
+}
+
+impl Drop for Borrowed {
+    fn drop(&mut self) {
+        self.0.finished = true;
+        self.0.session.core.schedule.remove(&self.0.job());
+    }
+}
+
 /// Runs a step of an acquire that has these holds already. They are renewed only as long as this is polled.
 pub(crate) async fn attending<F: Future>(holds: &[Hold], step: F) -> F::Output {
     let attend = async {

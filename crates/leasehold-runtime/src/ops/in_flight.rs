@@ -210,7 +210,7 @@ impl InFlight {
     }
 
     /// From now on, the hold ends the acquisition.
-    pub(super) fn granted(&mut self, state: Arc<HoldState>) -> Hold {
+    fn granted(&mut self, state: Arc<HoldState>) -> Hold {
         self.finished = true;
         Hold::new(self.session.clone(), state)
     }

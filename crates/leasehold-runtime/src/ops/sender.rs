@@ -18,6 +18,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task;
 
 use super::ask::{Asked, ask, same_refusal, verdict};
+use super::delivery::{Delivery, deliver};
 use super::wait::Wait;
 use crate::backend::{share_woken, spawn_for_others};
 use crate::clock::{Moment, now, sleep_until};
@@ -27,7 +28,7 @@ use crate::plan::{Acquisition, Like, Plan};
 use crate::state::{Item, Lines, Step, Verdict};
 
 /// Where the answer to an acquire goes.
-type Caller = oneshot::Sender<Asked>;
+type Caller = oneshot::Sender<Delivery>;
 
 /// An acquire in a line.
 pub(super) struct Waiter {
@@ -199,7 +200,7 @@ impl Sender {
         self.decided(&call);
         (&mut whose).await;
         if let Some(Ok(caller)) = Pin::new(&mut whose).take_output() {
-            drop(caller.send(asked));
+            deliver(caller, asked).await;
         }
     }
 
@@ -212,7 +213,7 @@ impl Sender {
         }
         drop(table);
         for Waiter { caller, .. } in refused {
-            drop(caller.send(asked.map_or(Ok(None), same_refusal)));
+            drop(caller.send(asked.map_or(Ok(None), same_refusal).into()));
         }
     }
 

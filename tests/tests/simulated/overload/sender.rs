@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use leasehold_mutex::Mutex;
 use leasehold_runtime::LockOptions;
@@ -136,4 +137,34 @@ fn fixed_lease_of_such_a_grant_begins_again_if_its_waiter_is_polled_late() {
         sleep(400 * MS).await;
         assert!(waiter.await.unwrap().remaining() > 900 * MS);
     });
+}
+
+/// The session has given these grants their full lease, by the check or by the acquire of a lock that has become free.
+#[test]
+fn waiter_that_is_no_longer_polled_blocks_the_lock_for_a_grant_lease() {
+    for is_queued in [true, false] {
+        simulated(&[Kind::Mutex], async move |rig| {
+            let options = LockOptions::default();
+            let options = if is_queued { options.fixed(30 * SECOND) } else { options };
+            let (other, client) = (rig.lock().await, rig.client().await);
+            let hold = other.acquire().await;
+            let mutex = Mutex::with_options(client.session(), "lock", options).unwrap();
+            client.run(join_all((0..16).map(|_| mutex.acquire_within(10 * MS)))).await;
+            let mut waiter = pin!(client.run(mutex.acquire_within(60 * SECOND)));
+            if is_queued {
+                timeout(10 * MS, &mut waiter).await.map(drop).unwrap_err();
+                hold.release().await;
+            } else {
+                hold.release().await;
+                assert!(waiter.as_mut().now_or_never().is_none());
+            }
+            sleep(100 * MS).await;
+            let asked = Instant::now();
+            let hold = other.acquire_within(3 * SECOND).await.unwrap();
+            assert!(asked.elapsed() > SECOND, "the waiter had the grant");
+            timeout(100 * MS, &mut waiter).await.map(drop).unwrap_err();
+            hold.release().await;
+            assert!(waiter.await.unwrap().remaining() > SECOND);
+        });
+    }
 }
