@@ -17,7 +17,9 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
 use super::machine::Event;
-use super::processes::{Process, are_visible, descendants, is_in_our_group, pid_of, reap, send};
+use super::processes::{
+    Process, are_visible, descendants, is_in_our_group, pid_of, reap, send, sweep,
+};
 use super::warden::{NAME, Report, Start};
 use crate::failure::Failure;
 use crate::messages::say;
@@ -191,9 +193,13 @@ impl Family {
     pub(super) fn kill(&mut self) {
         self.allow(Duration::ZERO);
         self.warden.map(|warden| send(warden, Signal::CONT)); // It has to reap them.
-        let members = self.members().into_iter().map(|member| member.pid).chain(self.program);
-        let refused = members.filter(|pid| !send(*pid, Signal::KILL)).collect::<Vec<_>>();
-        if let Some(pid) = refused.first().filter(|_| !self.has_complained) {
+        let mut refused = None;
+        let mut kill = |pid| refused = refused.or((!send(pid, Signal::KILL)).then_some(pid));
+        self.program.into_iter().for_each(&mut kill);
+        if let Some((root, strangers)) = self.root() {
+            sweep(root, strangers, kill);
+        }
+        if let Some(pid) = refused.filter(|_| !self.has_complained) {
             say(format!(
                 "process {} belongs to another user and cannot be killed",
                 pid.as_raw_pid()
@@ -232,12 +238,16 @@ impl Family {
         self.asked.extend(targets.iter().filter(|_| signal == Signal::TERM));
     }
 
-    /// The first process of a container also adopts orphans that have nothing to do with the command.
     fn members(&self) -> Vec<Process> {
+        self.root().map_or_else(Vec::new, |(root, strangers)| descendants(root, strangers))
+    }
+
+    /// The process above the command's, and its children that are none of those. The first process of a container also
+    /// adopts orphans that have nothing to do with the command.
+    fn root(&self) -> Option<(Pid, &[Pid])> {
         match self.warden {
-            Some(warden) => descendants(warden, &[]),
-            None if self.was_warden_killed => descendants(getpid(), &self.strangers),
-            None => Vec::new(),
+            Some(warden) => Some((warden, &[])),
+            None => self.was_warden_killed.then(|| (getpid(), &*self.strangers)),
         }
     }
 }

@@ -3,7 +3,7 @@
 //! On Linux, a process can adopt the orphans among its descendants. Then none of them gets out of sight, whatever group or
 //! session it moves to. Other systems offer only process groups.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::path::Path;
 
@@ -71,11 +71,9 @@ pub(super) fn leads_session() -> bool {
 /// All descendants of `root`, each after its parent, except for `strangers` and theirs. Those that have ended count until
 /// they are reaped.
 pub(super) fn descendants(root: Pid, strangers: &[Pid]) -> Vec<Process> {
-    if !are_visible() {
-        return Vec::new();
-    }
     let mut children: HashMap<Pid, Vec<Process>> = HashMap::new();
-    for process in candidates(root).into_iter().filter_map(read) {
+    let all = are_visible().then(|| numbers_in("/proc")).into_iter().flatten();
+    for process in all.filter_map(read) {
         if process.pid != root && !strangers.contains(&process.pid) {
             children.entry(process.parent).or_default().push(process);
         }
@@ -88,26 +86,35 @@ pub(super) fn descendants(root: Pid, strangers: &[Pid]) -> Vec<Process> {
     found
 }
 
-/// The processes that may descend from `root`. Reading all those of a busy machine can take longer than a lease has left,
-/// so that is only for a kernel that does not list children.
-fn candidates(root: Pid) -> BTreeSet<i32> {
-    if !Path::new("/proc/thread-self/children").exists() {
-        return numbers_in("/proc").collect();
+/// Calls `kill` for the same processes as soon as each is found. It may miss one whose relatives end meanwhile, so it has
+/// to be repeated.
+///
+/// [`descendants`] reads all processes, and on a busy machine that takes longer than a lease has left. This follows the
+/// kernel's lists of children instead, if it has those.
+pub(super) fn sweep(root: Pid, strangers: &[Pid], mut kill: impl FnMut(Pid)) {
+    if !are_visible() || !Path::new("/proc/thread-self/children").exists() {
+        return descendants(root, strangers).into_iter().for_each(|process| kill(process.pid));
     }
-    // The root is read again at the end, because it adopts the children of a process that ends meanwhile.
-    let (mut found, mut parents) = (BTreeSet::new(), vec![root.as_raw_pid(); 2]);
+    // The root is read again at the end, because it adopts the children of those that have died.
+    let (mut seen, mut parents) =
+        (HashSet::<Pid>::from_iter(strangers.iter().copied()), vec![root; 2]);
     while let Some(parent) = parents.pop() {
-        for thread in numbers_in(format!("/proc/{parent}/task")) {
-            let list = fs::read_to_string(format!("/proc/{parent}/task/{thread}/children"));
-            let children =
-                list.iter().flat_map(|it| it.split(' ')).filter_map(|it| it.parse().ok());
-            parents.extend(children.filter(|child| found.insert(*child)));
+        for child in children_of(parent).into_iter().filter(|child| seen.insert(*child)) {
+            kill(child);
+            parents.push(child);
         }
     }
-    found
 }
 
-fn numbers_in(folder: impl AsRef<Path>) -> impl Iterator<Item = i32> {
+/// Each thread has a list of its own.
+fn children_of(parent: Pid) -> Vec<Pid> {
+    let threads = format!("/proc/{}/task", parent.as_raw_pid());
+    let list = |thread| fs::read_to_string(format!("{threads}/{thread}/children")).ok();
+    let lists: String = numbers_in(&threads).filter_map(list).collect();
+    lists.split(' ').filter_map(|child| pid_of(child.parse().ok()?)).collect()
+}
+
+fn numbers_in(folder: &str) -> impl Iterator<Item = i32> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
@@ -143,20 +150,29 @@ mod tests {
 
     use super::*;
 
+    /// How often this thread has read from a file, if the kernel counts that.
+    fn reads() -> Option<usize> {
+        let counts = fs::read_to_string("/proc/thread-self/io").ok()?;
+        counts.lines().find_map(|line| line.strip_prefix("syscr: ")?.parse().ok())
+    }
+
     #[test]
-    fn search_reads_no_other_process_if_the_kernel_lists_children() {
-        let script = "sh -c 'sleep 60 & echo $$ $!; wait' & wait";
-        let mut root =
-            Command::new("sh").args(["-c", script]).stdout(Stdio::piped()).spawn().unwrap();
+    fn sweep_finds_a_family_without_reading_other_processes() {
+        let start = |script| Command::new("sh").args(["-c", script]).stdout(Stdio::piped()).spawn();
+        let others: Vec<_> = (0..50).map(|_| start("exec sleep 60").unwrap()).collect();
+        let mut root = start("sh -c 'sleep 60 & echo $$ $!; wait' & wait").unwrap();
         let line = BufReader::new(root.stdout.take().unwrap()).lines().next().unwrap().unwrap();
-        let family: Vec<i32> = line.split(' ').map(|pid| pid.parse().unwrap()).collect();
-        let pid = Pid::from_child(&root);
-        let (read, found) = (candidates(pid), descendants(pid, &[]));
-        send(pid_of(family[1]).unwrap(), Signal::KILL);
-        root.wait().unwrap();
-        assert_eq!(found.iter().map(|it| it.pid.as_raw_pid()).collect::<Vec<_>>(), family);
-        let lists_children =
-            Path::new(&format!("/proc/self/task/{}/children", getpid().as_raw_pid())).exists();
-        assert_eq!(read == BTreeSet::from_iter(family), lists_children);
+        let family: Vec<_> = line.split(' ').filter_map(|pid| pid_of(pid.parse().ok()?)).collect();
+        let (before, mut found) = (reads(), Vec::new());
+        sweep(Pid::from_child(&root), &[], |pid| found.push(pid));
+        let read = reads().zip(before).map(|(after, before)| after - before);
+        sweep(Pid::from_child(&root), &family[..1], |pid| found.push(pid));
+        send(family[1], Signal::KILL);
+        for mut process in others.into_iter().chain([root]) {
+            process.kill().and_then(|()| process.wait()).unwrap();
+        }
+        assert_eq!(found, family, "and nothing below a stranger");
+        let has_lists = Path::new("/proc/thread-self/children").exists();
+        assert!(!has_lists || read.is_none_or(|read| read < 50), "{read:?}");
     }
 }

@@ -22,7 +22,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::WriteHalf;
 use tokio::time::{sleep, timeout};
 
-use super::processes::{adopt_orphans, are_visible, descendants, reap, send};
+use super::processes::{adopt_orphans, are_visible, reap, send, sweep};
 use crate::signals::Signals;
 use crate::times::uptime;
 
@@ -156,10 +156,8 @@ async fn report(reports: &mut WriteHalf<'_>, report: Report) -> io::Result<()> {
 
 /// Returns whether it is worth another round.
 fn kill_all(program: Option<Pid>, shares_group: bool) -> bool {
-    let others = descendants(getpid(), &[]).into_iter().map(|process| process.pid);
-    for pid in program.into_iter().chain(others) {
-        send(pid, Signal::KILL);
-    }
+    program.map(|program| send(program, Signal::KILL));
+    sweep(getpid(), &[], |pid| _ = send(pid, Signal::KILL));
     if are_visible() || program.is_some() {
         return true;
     }
