@@ -52,7 +52,7 @@ pub(crate) async fn acquire(
             None => Box::pin(queued(flight, wait, position, overdue)).await?,
         };
         hold.overdue += overdue;
-        let usable = match checked {
+        let usable = match checked.map(|checked| *checked) {
             Some(Err(error)) => Err(error),
             // A fixed lease begins again if this future was polled late.
             Some(Ok(())) if !hold.is_short(Duration::ZERO) => hold.check_validity(),

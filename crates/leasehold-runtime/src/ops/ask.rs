@@ -22,13 +22,13 @@ const UNHEARD: Duration = Duration::from_millis(10);
 /// `None` if the lock is busy, and the acquire does not queue.
 pub(super) type Asked = Result<Option<Entered>, AcquireError>;
 
-/// An acquisition that the server has queued or granted. A grant is not renewed before it becomes a hold.
+/// An acquisition that the server has queued or granted. Nobody renews a grant while it waits here.
 pub(crate) struct Entered {
     pub(super) flight: InFlight,
     /// The grant, if it has come already.
     pub(super) grant: Option<Arc<HoldState>>,
-    /// The result of the grant's check, if the session has made that for the waiter.
-    pub(super) checked: Option<Result<(), AcquireError>>,
+    /// The result of the grant's check, if the session has made that for the waiter. Few have one, so it is boxed.
+    pub(super) checked: Option<Box<Result<(), AcquireError>>>,
     pub(super) position: u64,
     /// How long after the end of its wait the caller has got this.
     pub(super) overdue: Duration,
@@ -49,7 +49,7 @@ impl Entered {
                 Outcome::Refused(error) => return Err(error),
             },
         };
-        self.checked = check_early(&self.flight.session, state, wait).await;
+        self.checked = check_early(&self.flight.session, state, wait).await.map(Box::new);
         Ok(())
     }
 }

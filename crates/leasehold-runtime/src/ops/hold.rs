@@ -168,7 +168,9 @@ impl Borrowed {
 impl Drop for Borrowed {
     fn drop(&mut self) {
         self.0.finished = true;
-        self.0.session.core.schedule.remove(&self.0.job());
+        if !self.0.session.core.opener.is_elsewhere() {
+            self.0.session.core.schedule.remove(&self.0.job());
+        }
     }
 }
 

@@ -18,7 +18,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task;
 
 use super::ask::{Asked, ask, same_refusal, verdict};
-use super::delivery::{Delivery, deliver};
+use super::delivery::Delivery;
 use super::wait::Wait;
 use crate::backend::{share_woken, spawn_for_others};
 use crate::clock::{Moment, now, sleep_until};
@@ -200,7 +200,7 @@ impl Sender {
         self.decided(&call);
         (&mut whose).await;
         if let Some(Ok(caller)) = Pin::new(&mut whose).take_output() {
-            deliver(caller, asked).await;
+            drop(caller.send(if wait.queues { Delivery::expiring(asked) } else { asked.into() }));
         }
     }
 

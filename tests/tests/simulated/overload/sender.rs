@@ -168,3 +168,24 @@ fn waiter_that_is_no_longer_polled_blocks_the_lock_for_a_grant_lease() {
         });
     }
 }
+
+/// The server has given the grant its full lease, although the session does not count on that.
+#[test]
+fn so_does_one_whose_grant_the_gate_has_refused() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let other = rig.lock().await;
+        let client = rig.client_with(|builder| builder.quarantine(1, 30 * SECOND)).await;
+        let (hold, lock) = (other.acquire().await, Lock::of(&client));
+        join_all((0..16).map(|_| lock.acquire_within(10 * MS))).await;
+        let mut waiter = Box::pin(lock.acquire_within(60 * SECOND));
+        timeout(10 * MS, &mut waiter).await.map(drop).unwrap_err();
+        hold.release().await;
+        sleep(100 * MS).await;
+        let asked = Instant::now();
+        other.acquire_within(3 * SECOND).await.unwrap().release().await;
+        assert!(asked.elapsed() > SECOND, "the waiter had the grant");
+        drop(waiter);
+        client.run(client.session().shutdown(SECOND)).await.unwrap();
+        rig.lose_data().await; // The marker would outlast the test.
+    });
+}
