@@ -146,6 +146,9 @@ impl Supervisor {
             say("the warden was killed, so the command is killed too");
             return Some(Event::LeaseOver);
         }
+        if machine.is_killing() {
+            family.kill();
+        }
         let reserved = if machine.has_warned() { Duration::ZERO } else { grace };
         let (alarm, pause) =
             lease.map_or((None, NEVER), |lease| lease.check(family, reserved, &machine));
@@ -163,10 +166,7 @@ impl Supervisor {
             biased;
             received = self.signals.next() => self.event_of(received).or_else(|| family.reap()),
             event = family.report() => event,
-            () = sleep(KILL_AGAIN), if machine.is_killing() => {
-                family.kill();
-                None
-            }
+            () = sleep(KILL_AGAIN), if machine.is_killing() => None,
             () = &mut lost, if !machine.is_killing() => Some(Event::LeaseOver),
             () = sleep(grace_left), if !machine.is_killing() => Some(Event::GraceOver),
             () = sleep(pause) => None,

@@ -86,11 +86,11 @@ pub(super) fn descendants(root: Pid, strangers: &[Pid]) -> Vec<Process> {
     found
 }
 
-/// Calls `kill` for the same processes as soon as each is found. It may miss one whose relatives end meanwhile, so it has
+/// Calls `kill` for each of the [`descendants`], parents first. It may miss one whose relatives end meanwhile, so it has
 /// to be repeated.
 ///
-/// [`descendants`] reads all processes, and on a busy machine that takes longer than a lease has left. This follows the
-/// kernel's lists of children instead, if it has those.
+/// On a busy machine, reading all processes takes longer than a lease has left. So this follows the kernel's lists of
+/// children, if it has those.
 pub(super) fn sweep(root: Pid, strangers: &[Pid], mut kill: impl FnMut(Pid)) {
     if !are_visible() || !Path::new("/proc/thread-self/children").exists() {
         return descendants(root, strangers).into_iter().for_each(|process| kill(process.pid));
@@ -99,10 +99,11 @@ pub(super) fn sweep(root: Pid, strangers: &[Pid], mut kill: impl FnMut(Pid)) {
     let (mut seen, mut parents) =
         (HashSet::<Pid>::from_iter(strangers.iter().copied()), vec![root; 2]);
     while let Some(parent) = parents.pop() {
-        for child in children_of(parent).into_iter().filter(|child| seen.insert(*child)) {
-            kill(child);
-            parents.push(child);
+        let children = children_of(parent); // A dead process has none.
+        if parent != root {
+            kill(parent);
         }
+        parents.extend(children.into_iter().filter(|child| seen.insert(*child)));
     }
 }
 
@@ -163,15 +164,23 @@ mod tests {
         let mut root = start("sh -c 'sleep 60 & echo $$ $!; wait' & wait").unwrap();
         let line = BufReader::new(root.stdout.take().unwrap()).lines().next().unwrap().unwrap();
         let family: Vec<_> = line.split(' ').filter_map(|pid| pid_of(pid.parse().ok()?)).collect();
-        let (before, mut found) = (reads(), Vec::new());
-        sweep(Pid::from_child(&root), &[], |pid| found.push(pid));
+        let (top, mut found) = (Pid::from_child(&root), Vec::new());
+        let before = reads();
+        sweep(top, &[], |pid| found.push(pid));
         let read = reads().zip(before).map(|(after, before)| after - before);
-        sweep(Pid::from_child(&root), &family[..1], |pid| found.push(pid));
-        send(family[1], Signal::KILL);
+        sweep(top, &family[..1], |pid| panic!("{pid:?} is a stranger, or below one"));
+        let mut killed = Vec::new();
+        sweep(top, &[], |pid| {
+            send(pid, Signal::KILL);
+            killed.push(pid);
+            while !children_of(pid).is_empty() {
+                std::thread::yield_now();
+            }
+        });
         for mut process in others.into_iter().chain([root]) {
             process.kill().and_then(|()| process.wait()).unwrap();
         }
-        assert_eq!(found, family, "and nothing below a stranger");
+        assert_eq!([&found, &killed], [&family; 2]);
         let has_lists = Path::new("/proc/thread-self/children").exists();
         assert!(!has_lists || read.is_none_or(|read| read < 50), "{read:?}");
     }
