@@ -143,6 +143,9 @@ impl Sender {
     /// Returns the future of a step.
     fn prepare(self: &Arc<Self>, table: &mut Table, step: Step) -> Option<BoxFuture<'static, ()>> {
         let (this, (heir, whose)) = (self.clone(), oneshot::channel());
+        // The answer to a waiter's own call is the same as without a line.
+        let deliver =
+            if matches!(step, Step::Place { .. }) { Delivery::expiring } else { Delivery::from };
         let (call, session, plan, wait) = match step {
             Step::Send { call, waiter } => {
                 let Waiter { session, plan, wait, caller } = table.waiters.remove(&waiter)?;
@@ -165,7 +168,7 @@ impl Sender {
         };
         // Waiters watch the time themselves.
         let wait = Wait { until: Moment::NEVER, ..wait };
-        Some(this.call(call, session, plan, wait, maybe_done(whose)).boxed())
+        Some(this.call(call, session, plan, wait, maybe_done(whose), deliver).boxed())
     }
 
     /// Sends a call, and gives its answer to the caller that it turns out to have. Until then, a place stays here.
@@ -176,6 +179,7 @@ impl Sender {
         plan: Arc<Plan>,
         wait: Wait,
         mut whose: MaybeDone<oneshot::Receiver<Caller>>,
+        deliver: fn(Asked) -> Delivery,
     ) {
         let sent = now();
         let answer = tokio::select! {
@@ -200,7 +204,7 @@ impl Sender {
         self.decided(&call);
         (&mut whose).await;
         if let Some(Ok(caller)) = Pin::new(&mut whose).take_output() {
-            drop(caller.send(if wait.queues { Delivery::expiring(asked) } else { asked.into() }));
+            drop(caller.send(deliver(asked)));
         }
     }
 

@@ -171,7 +171,7 @@ fn waiter_that_is_no_longer_polled_blocks_the_lock_for_a_grant_lease() {
 
 /// The server has given the grant its full lease, although the session does not count on that.
 #[test]
-fn so_does_one_whose_grant_the_gate_has_refused() {
+fn grant_that_the_gate_has_refused_is_released_if_its_waiter_is_not_polled() {
     simulated(&[Kind::Mutex], async |rig| {
         let other = rig.lock().await;
         let client = rig.client_with(|builder| builder.quarantine(1, 30 * SECOND)).await;
@@ -187,5 +187,19 @@ fn so_does_one_whose_grant_the_gate_has_refused() {
         drop(waiter);
         client.run(client.session().shutdown(SECOND)).await.unwrap();
         rig.lose_data().await; // The marker would outlast the test.
+    });
+}
+
+/// The first 128 send their calls themselves, and the others must fare no worse.
+#[test]
+fn free_locks_are_acquired_although_their_answers_are_polled_late() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let client = rig.client().await;
+        let lock = |number| Mutex::new(client.session(), format!("{number}")).unwrap();
+        let acquires = (0..200).map(|number| lock(number).acquire_within(SECOND));
+        let mut all = pin!(client.run(join_all(acquires)));
+        assert!(all.as_mut().now_or_never().is_none());
+        sleep(3 * SECOND).await;
+        assert_eq!(all.await.into_iter().flatten().count(), 200);
     });
 }
