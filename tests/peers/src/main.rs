@@ -91,7 +91,8 @@ async fn run(arguments: &[&str]) -> Result<()> {
             report(LAST_RELEASE, &last_release::measure(text).await?, text)? == Passed::All
         }
         (["--overload"], _) => {
-            report(OVERLOAD, &overload::measure(text, 1).await?, text)? == Passed::All
+            let rounds = if text.is_empty() { ROUNDS } else { 1 };
+            report(OVERLOAD, &overload::measure(text, rounds).await?, text)? == Passed::All
         }
         (["--command"], "") => report(COMMAND, &command::measure().await?, "")? == Passed::All,
         #[cfg(feature = "quarantine")]
