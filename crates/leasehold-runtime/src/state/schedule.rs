@@ -36,6 +36,14 @@ impl Hash for Job {
     }
 }
 
+/// When a job is due.
+type Due = (Moment, u64, Job);
+
+/// Many renewals are due at the same moment. The number sorts them like their uuids, and is faster to compare.
+fn due_at(at: Moment, job: Job) -> Due {
+    (at, if let Job::Renew(uuid) = job { uuid.as_u64_pair().0 } else { u64::MAX }, job)
+}
+
 /// One run of a job. It schedules the next one. If it is dropped before that, it counts as failed.
 ///
 /// The job may be removed and added again while it runs. Then it has other runs, and this one schedules nothing.
@@ -79,7 +87,7 @@ pub(crate) struct Schedule {
 #[derive(Default)]
 struct Table {
     entries: FxHashMap<Job, Entry>,
-    due: BTreeSet<(Moment, Job)>,
+    due: BTreeSet<Due>,
     /// Until when the worker sleeps.
     sleeps_until: Moment,
     /// How many runs have begun, which numbers them.
@@ -136,7 +144,7 @@ impl Schedule {
     pub(crate) fn remove(&self, job: &Job) {
         let mut table = self.table.lock();
         if let Some(entry) = table.entries.remove(job) {
-            table.due.remove(&(entry.at, job.clone()));
+            table.due.remove(&due_at(entry.at, job.clone()));
         }
     }
 
@@ -153,12 +161,12 @@ impl Schedule {
     fn set(&self, mut table: MutexGuard<'_, Table>, job: &Job, at: Moment) {
         let Some(entry) = table.entries.get_mut(job) else { return };
         let before = std::mem::replace(&mut entry.at, at);
-        table.due.remove(&(before, job.clone()));
+        table.due.remove(&due_at(before, job.clone()));
         self.enter(table, job.clone(), at);
     }
 
     fn enter(&self, mut table: MutexGuard<'_, Table>, job: Job, at: Moment) {
-        table.due.insert((at, job));
+        table.due.insert(due_at(at, job));
         if at < table.sleeps_until {
             table.sleeps_until = at;
             drop(table);
@@ -187,8 +195,8 @@ impl Schedule {
     pub(super) fn take_due(self: &Arc<Self>) -> Result<Vec<Run>, Moment> {
         let (mut table, at) = (self.table.lock(), now());
         let mut taken = Vec::new();
-        while table.due.first().is_some_and(|(first, _)| *first <= at) {
-            let Some((due, job)) = table.due.pop_first() else { break };
+        while table.due.first().is_some_and(|(first, ..)| *first <= at) {
+            let Some((due, _, job)) = table.due.pop_first() else { break };
             table.runs += 1;
             let number = table.runs;
             if let Some(entry) = table.entries.get_mut(&job) {
@@ -201,7 +209,7 @@ impl Schedule {
         }
         // The worker keeps a time even if its job is gone. Otherwise each short hold would wake it for its first renewal.
         let kept = if table.sleeps_until > at { table.sleeps_until } else { Moment::NEVER };
-        table.sleeps_until = table.due.first().map_or(kept, |(first, _)| kept.min(*first));
+        table.sleeps_until = table.due.first().map_or(kept, |(first, ..)| kept.min(*first));
         Err(table.sleeps_until)
     }
 
