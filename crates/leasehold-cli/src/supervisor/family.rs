@@ -18,7 +18,7 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
 use super::machine::Event;
 use super::processes::{
-    Process, are_visible, descendants, is_in_our_group, pid_of, reap, send, sweep,
+    Process, are_visible, descendants, is_in_our_group, kill_family, pid_of, reap, send,
 };
 use super::warden::{NAME, Report, Start};
 use crate::failure::Failure;
@@ -193,12 +193,7 @@ impl Family {
     pub(super) fn kill(&mut self) {
         self.allow(Duration::ZERO);
         self.warden.map(|warden| send(warden, Signal::CONT)); // It has to reap them.
-        let mut refused = None;
-        let mut kill = |pid| refused = refused.or((!send(pid, Signal::KILL)).then_some(pid));
-        self.program.into_iter().for_each(&mut kill);
-        if let Some((root, strangers)) = self.root() {
-            sweep(root, strangers, kill);
-        }
+        let refused = kill_family(self.program, self.root());
         if let Some(pid) = refused.filter(|_| !self.has_complained) {
             say(format!(
                 "process {} belongs to another user and cannot be killed",
@@ -242,8 +237,8 @@ impl Family {
         self.root().map_or_else(Vec::new, |(root, strangers)| descendants(root, strangers))
     }
 
-    /// The process above the command's, and its children that are none of those. The first process of a container also
-    /// adopts orphans that have nothing to do with the command.
+    /// The process above the command, and those of its children that do not belong to the command. The first process of a
+    /// container also adopts orphans that have nothing to do with the command.
     fn root(&self) -> Option<(Pid, &[Pid])> {
         match self.warden {
             Some(warden) => Some((warden, &[])),

@@ -86,13 +86,29 @@ pub(super) fn descendants(root: Pid, strangers: &[Pid]) -> Vec<Process> {
     found
 }
 
-/// Calls `kill` for each of the [`descendants`], parents first. It may miss one whose relatives end meanwhile, so it has
-/// to be repeated.
-///
-/// On a busy machine, reading all processes takes longer than a lease has left. So this follows the kernel's lists of
-/// children, if it has those.
-pub(super) fn sweep(root: Pid, strangers: &[Pid], mut kill: impl FnMut(Pid)) {
-    if !are_visible() || !Path::new("/proc/thread-self/children").exists() {
+/// Kills `program` and the [`descendants`] of a root. It may miss one whose relatives end meanwhile, so it has to be
+/// repeated. Returns a process that this user may not kill.
+pub(super) fn kill_family(program: Option<Pid>, root: Option<(Pid, &[Pid])>) -> Option<Pid> {
+    // Its work has to end at once. But if it died now, its children would get out of sight wherever adoption is refused.
+    program.map(|program| send(program, Signal::STOP));
+    let mut refused = None;
+    let mut kill = |pid| refused = refused.or((!send(pid, Signal::KILL)).then_some(pid));
+    if let Some((root, strangers)) = root {
+        sweep(root, strangers, &mut kill);
+    }
+    program.map(kill);
+    refused
+}
+
+/// Whether the kernel lists the children of a process. On a busy machine, reading all processes instead takes longer than
+/// a lease has left.
+fn has_lists() -> bool {
+    are_visible() && Path::new("/proc/thread-self/children").exists()
+}
+
+/// Calls `kill` for each of the [`descendants`], parents first.
+fn sweep(root: Pid, strangers: &[Pid], mut kill: impl FnMut(Pid)) {
+    if !has_lists() {
         return descendants(root, strangers).into_iter().for_each(|process| kill(process.pid));
     }
     // The root is read again at the end, because it adopts the children of those that have died.
@@ -144,12 +160,17 @@ pub(super) fn send(pid: Pid, signal: Signal) -> bool {
     kill_process(pid, signal) != Err(rustix::io::Errno::PERM)
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use std::io::{BufRead, BufReader};
-    use std::process::{Command, Stdio};
+    use std::process::{Child, Command, Stdio};
 
     use super::*;
+
+    fn start(script: &str) -> Child {
+        Command::new("sh").args(["-c", script]).stdout(Stdio::piped()).spawn().unwrap()
+    }
 
     /// How often this thread has read from a file, if the kernel counts that.
     fn reads() -> Option<usize> {
@@ -159,9 +180,8 @@ mod tests {
 
     #[test]
     fn sweep_finds_a_family_without_reading_other_processes() {
-        let start = |script| Command::new("sh").args(["-c", script]).stdout(Stdio::piped()).spawn();
-        let others: Vec<_> = (0..50).map(|_| start("exec sleep 60").unwrap()).collect();
-        let mut root = start("sh -c 'sleep 60 & echo $$ $!; wait' & wait").unwrap();
+        let others: Vec<_> = (0..50).map(|_| start("exec sleep 60")).collect();
+        let mut root = start("sh -c 'sleep 60 & echo $$ $!; wait' & wait");
         let line = BufReader::new(root.stdout.take().unwrap()).lines().next().unwrap().unwrap();
         let family: Vec<_> = line.split(' ').filter_map(|pid| pid_of(pid.parse().ok()?)).collect();
         let (top, mut found) = (Pid::from_child(&root), Vec::new());
@@ -181,7 +201,21 @@ mod tests {
             process.kill().and_then(|()| process.wait()).unwrap();
         }
         assert_eq!([&found, &killed], [&family; 2]);
-        let has_lists = Path::new("/proc/thread-self/children").exists();
-        assert!(!has_lists || read.is_none_or(|read| read < 50), "{read:?}");
+        assert!(!has_lists() || read.is_none_or(|read| read < 50), "{read:?}");
+    }
+
+    #[test]
+    fn children_of_the_program_are_killed_although_nobody_adopts_them() {
+        // The program has time to die while the sweep deals with its younger siblings.
+        let mut root = start(
+            "sh -c '{ echo $$; sleep 20; echo survived; } & wait' &
+            for _ in $(seq 50); do sleep 20 & done; echo started; wait",
+        );
+        let mut lines = BufReader::new(root.stdout.take().unwrap()).lines().map(Result::unwrap);
+        let first: Vec<_> = lines.by_ref().take(2).collect();
+        let program = first.iter().find_map(|line| pid_of(line.parse().ok()?)).unwrap();
+        assert_eq!(kill_family(Some(program), Some((Pid::from_child(&root), &[]))), None);
+        assert_eq!(lines.next(), None);
+        root.wait().unwrap();
     }
 }

@@ -22,7 +22,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::WriteHalf;
 use tokio::time::{sleep, timeout};
 
-use super::processes::{adopt_orphans, are_visible, reap, send, sweep};
+use super::processes::{adopt_orphans, are_visible, kill_family, reap};
 use crate::signals::Signals;
 use crate::times::uptime;
 
@@ -156,8 +156,7 @@ async fn report(reports: &mut WriteHalf<'_>, report: Report) -> io::Result<()> {
 
 /// Returns whether it is worth another round.
 fn kill_all(program: Option<Pid>, shares_group: bool) -> bool {
-    program.map(|program| send(program, Signal::KILL));
-    sweep(getpid(), &[], |pid| _ = send(pid, Signal::KILL));
+    kill_family(program, Some((getpid(), &[])));
     if are_visible() || program.is_some() {
         return true;
     }
