@@ -18,7 +18,7 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
 use super::machine::Event;
 use super::processes::{
-    Process, are_visible, descendants, is_in_our_group, kill_family, pid_of, reap, send,
+    Process, are_visible, children, descendants, is_in_our_group, kill_family, pid_of, reap, send,
 };
 use super::warden::{NAME, Report, Start};
 use crate::failure::Failure;
@@ -146,12 +146,12 @@ impl Family {
 
     /// Whether the command is among the processes that this one can wait for.
     pub(super) fn sees_program(&self) -> bool {
-        self.members().iter().any(|member| Some(member.pid) == self.program)
+        self.program.is_some_and(|program| self.children().contains(&program))
     }
 
     /// The answer is exact, because a child of this process stays in sight until it is reaped here.
     pub(super) fn is_gone(&self) -> bool {
-        self.is_unguarded() && self.members().is_empty()
+        self.is_unguarded() && self.children().is_empty()
     }
 
     /// Sends a signal to the command and to those processes that are still in its group. At a terminal, the command gets
@@ -235,6 +235,10 @@ impl Family {
 
     fn members(&self) -> Vec<Process> {
         self.root().map_or_else(Vec::new, |(root, strangers)| descendants(root, strangers))
+    }
+
+    fn children(&self) -> Vec<Pid> {
+        self.root().map_or_else(Vec::new, |(root, strangers)| children(root, strangers))
     }
 
     /// The process above the command, and those of its children that do not belong to the command. The first process of a

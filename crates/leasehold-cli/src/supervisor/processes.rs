@@ -86,6 +86,14 @@ pub(super) fn descendants(root: Pid, strangers: &[Pid]) -> Vec<Process> {
     found
 }
 
+/// Those of the [`descendants`] whose parent is `root`.
+pub(super) fn children(root: Pid, strangers: &[Pid]) -> Vec<Pid> {
+    if has_lists() {
+        return children_of(root).into_iter().filter(|child| !strangers.contains(child)).collect();
+    }
+    descendants(root, strangers).iter().filter(|it| it.parent == root).map(|it| it.pid).collect()
+}
+
 /// Kills `program` and the [`descendants`] of a root. It may miss one whose relatives end meanwhile, so it has to be
 /// repeated. Returns a process that this user may not kill.
 pub(super) fn kill_family(program: Option<Pid>, root: Option<(Pid, &[Pid])>) -> Option<Pid> {
@@ -179,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn sweep_finds_a_family_without_reading_other_processes() {
+    fn family_is_found_without_reading_other_processes() {
         let others: Vec<_> = (0..50).map(|_| start("exec sleep 60")).collect();
         let mut root = start("sh -c 'sleep 60 & echo $$ $!; wait' & wait");
         let line = BufReader::new(root.stdout.take().unwrap()).lines().next().unwrap().unwrap();
@@ -187,6 +195,7 @@ mod tests {
         let (top, mut found) = (Pid::from_child(&root), Vec::new());
         let before = reads();
         sweep(top, &[], |pid| found.push(pid));
+        let direct = [children(top, &[]), children(top, &family[..1])];
         let read = reads().zip(before).map(|(after, before)| after - before);
         sweep(top, &family[..1], |pid| panic!("{pid:?} is a stranger, or below one"));
         let mut killed = Vec::new();
@@ -201,6 +210,7 @@ mod tests {
             process.kill().and_then(|()| process.wait()).unwrap();
         }
         assert_eq!([&found, &killed], [&family; 2]);
+        assert_eq!(direct, [&family[..1], &[]]);
         assert!(!has_lists() || read.is_none_or(|read| read < 50), "{read:?}");
     }
 
