@@ -22,8 +22,8 @@ impl From<Asked> for Delivery {
 }
 
 impl Delivery {
-    /// The answer to a place that the session has taken. The worker releases a grant that is not taken within a grant lease. The server
-    /// would not do that in time, because an acquire or a check may have given it the full lease.
+    /// The answer to one of the session's places. The worker releases a grant that is not taken within a grant lease. The
+    /// server would not do that in time, because an acquire or a check may have given it the full lease.
     pub(super) fn expiring(asked: Asked) -> Self {
         let Ok(Some(Entered { flight, grant: Some(state), .. })) = &asked else {
             return asked.into();

@@ -143,7 +143,7 @@ impl Sender {
     /// Returns the future of a step.
     fn prepare(self: &Arc<Self>, table: &mut Table, step: Step) -> Option<BoxFuture<'static, ()>> {
         let (this, (heir, whose)) = (self.clone(), oneshot::channel());
-        // The answer to a waiter's own call is the same as without a line.
+        // A waiter's own call keeps its grant, as it does without a line.
         let deliver =
             if matches!(step, Step::Place { .. }) { Delivery::expiring } else { Delivery::from };
         let (call, session, plan, wait) = match step {
