@@ -72,7 +72,8 @@ async fn every_primitive_works_with_the_documented_rights() {
 /// The session has an inbox on every master, and sends scripts again that a master has forgotten.
 #[tokio::test]
 async fn grants_and_losses_are_pushed_from_every_master() {
-    let cluster = shared_cluster().await;
+    // In the shared cluster, the calls of other tests would be sent again too, and lose their order.
+    let cluster = &Cluster::start(3, 0).await;
     let (one, two) = (session(cluster).await, session(cluster).await);
     for name in cluster.name_for_each_master("push").await {
         for node in cluster.nodes() {
