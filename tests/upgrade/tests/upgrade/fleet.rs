@@ -98,8 +98,10 @@ impl Fleet {
         eventually(PATIENCE, "the waiter checks", async || scripts().await > before).await;
     }
 
-    /// Moves the server's clock forward.
-    pub(crate) fn pass_minutes(&self, minutes: u64) {
+    /// Moves the server's clock forward, once it has run the calls that have reached it. Otherwise the last call of a
+    /// killed process could run hours later, and take a lock.
+    pub(crate) async fn pass_minutes(&self, minutes: u64) {
+        redis::cmd("PING").exec_async(&mut self.server.connection().await).await.expect("PING");
         self.server.clock().forward(Duration::from_secs(60 * minutes));
     }
 

@@ -62,7 +62,7 @@ async fn last_run_outlasts_its_latch_in_a_snapshot() {
         assert!(completed.starts_with(&format!("{midnight} 1 Completed ")), "{completed}");
         drop((a, gate));
         fleet.restart_from_snapshot().await;
-        fleet.pass_minutes(2 * 24 * 60);
+        fleet.pass_minutes(2 * 24 * 60).await;
 
         let (mut a, mut b) = (fleet.a("job").await, fleet.b("job").await);
         assert_eq!(b.ask("last-run").await, completed);
@@ -86,13 +86,13 @@ async fn due_tick_is_run_by_the_other_version() {
         a.hold("acquire mutex").await;
         b.run("job").await;
         record_has(fleet, "next", midnight).await;
-        fleet.pass_minutes(20);
+        fleet.pass_minutes(20).await;
         // A process reads the server's clock when it has connected again.
         proxy.cut();
         record_has(fleet, "due", midnight).await;
         drop((b, proxy));
         // The hold of A and the place of B in the queue expire.
-        fleet.pass_minutes(120);
+        fleet.pass_minutes(120).await;
 
         a.run("job").await;
         assert_eq!(next_tick(&mut a).await.attempt, format!("{midnight} first"));
@@ -110,7 +110,7 @@ async fn missed_tick_is_caught_up_by_the_other_version() {
         record_has(fleet, "next", midnight).await;
         drop(a);
         // Whatever A has held expires.
-        fleet.pass_minutes(130);
+        fleet.pass_minutes(130).await;
 
         b.run("catch-up").await;
         b.run("job").await;

@@ -10,7 +10,7 @@ use crate::fleet::{Client, Fleet, PATIENCE, both_ways_since};
 /// usage.
 async fn later_usage(fleet: &Fleet, client: &mut Client) -> String {
     for _ in 0..2 {
-        fleet.pass_minutes(2);
+        fleet.pass_minutes(2).await;
         let answer = client.ask("try permit").await;
         if answer != "busy" {
             assert!(answer.starts_with("held "), "{answer}");

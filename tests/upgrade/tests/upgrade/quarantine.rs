@@ -23,7 +23,7 @@ async fn pair(fleet: &Fleet, kind: &str) -> (Client, Client) {
 async fn sit_out_first_quarantine(fleet: &Fleet) {
     let mut a = with_quarantine(fleet, fleet.a("permit").await).await;
     assert_eq!(a.ask("quarantine-left").await, "60");
-    fleet.pass_minutes(60);
+    fleet.pass_minutes(60).await;
 }
 
 /// A version that did not recognise the marker would write a new one, and so begin another hour.
@@ -32,11 +32,11 @@ async fn versions_share_one_quarantine() {
     both_ways_since("d29e679", async |fleet| {
         let mut a = with_quarantine(fleet, fleet.a("permit").await).await;
         assert_eq!(a.ask("quarantine-left").await, "60");
-        fleet.pass_minutes(40);
+        fleet.pass_minutes(40).await;
         let mut b = with_quarantine(fleet, fleet.b("permit").await).await;
         assert_eq!(b.ask("quarantine-left").await, "20");
         assert_eq!(a.ask("quarantine-left").await, "20");
-        fleet.pass_minutes(20);
+        fleet.pass_minutes(20).await;
         assert_eq!(b.ask("quarantine-left").await, "0");
         assert_eq!(a.ask("quarantine-left").await, "0");
     })
@@ -100,7 +100,7 @@ async fn forgotten_hold_keeps_the_other_version_out() {
         a.hold("acquire permits").await;
         fleet.server.flushall().await;
         assert_eq!(b.ask("quarantine-left").await, "60");
-        fleet.pass_minutes(59);
+        fleet.pass_minutes(59).await;
         assert_eq!(b.ask("quarantine-left").await, "1");
         assert_eq!(a.ask("quarantine-left").await, "1");
     })
