@@ -21,6 +21,7 @@ thread_local! {
     static MARKS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
     static START: Cell<Option<Instant>> = const { Cell::new(None) };
     static SUSPENDED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    static HAS_ADMISSION_CONTROL: Cell<bool> = const { Cell::new(true) };
     static PROCESS: RefCell<Option<Arc<dyn Process>>> = const { RefCell::new(None) };
 }
 
@@ -59,6 +60,16 @@ pub(crate) fn time() -> Option<Duration> {
 /// The machine of all clients was suspended for `span`: their clock jumps, and their timers do not.
 pub fn suspend(span: Duration) {
     SUSPENDED.set(SUSPENDED.get() + span);
+}
+
+/// From now on, every acquire on this thread sends its own call at once. This makes the simulation a control run.
+pub fn disable_admission_control() {
+    HAS_ADMISSION_CONTROL.set(false);
+}
+
+/// Whether sessions may hold acquires back.
+pub(crate) fn has_admission_control() -> bool {
+    HAS_ADMISSION_CONTROL.get()
 }
 
 /// Counts a rare situation, so that a long run can say what it never met.

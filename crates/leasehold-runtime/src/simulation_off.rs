@@ -13,6 +13,10 @@ pub(crate) fn time() -> Option<Duration> {
     None
 }
 
+pub(crate) fn has_admission_control() -> bool {
+    true
+}
+
 pub(crate) fn mark(_situation: &'static str) {}
 
 pub(crate) fn here<F: Future>(future: F) -> F {

@@ -21,6 +21,7 @@ use crate::error::{AcquireError, BackendError, BackendErrorKind};
 use crate::handle::{Core, SessionHandle};
 use crate::mutex::Mutex;
 use crate::plan::{Calls, Like, Plan, Spec};
+use crate::simulation::has_admission_control;
 use crate::state::{Cleanup, FOR_A_LOCK, Item, Shares, Verdict};
 
 /// The acquires of a session that have not got their first answer.
@@ -40,8 +41,12 @@ impl Backlog {
         backlog.downcast_ref().expect("nobody else sets it")
     }
 
-    /// The sender for the connection from this runtime to the master of a lock; `None` outside a runtime.
+    /// The sender for the connection from this runtime to the master of a lock; `None` outside a runtime, and in a
+    /// control run of the simulation.
     fn sender(&self, core: &Core, spec: &Spec) -> Option<Arc<Sender>> {
+        if !has_admission_control() {
+            return None;
+        }
         let key = (runtime::Handle::try_current().ok()?.id(), core.topology.master_of(spec.key()));
         let mut senders = self.senders.lock();
         if let Some(sender) = senders.get(&key) {
@@ -72,7 +77,8 @@ impl<'a> Direct<'a> {
             return None;
         }
         let direct = Self(&backlog.direct);
-        (direct.0.fetch_add(1, Ordering::Relaxed) < FOR_A_LOCK).then_some(direct)
+        let has_room = direct.0.fetch_add(1, Ordering::Relaxed) < FOR_A_LOCK;
+        (has_room || !has_admission_control()).then_some(direct)
     }
 }
 
