@@ -5,6 +5,8 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::sync::Mutex;
+use std::thread;
 use std::time::Duration;
 
 use crate::marks::RARE;
@@ -15,6 +17,21 @@ use crate::topology::Topology;
 
 /// Asks the program to run one seed and print its report.
 const ARGUMENT: &str = "--report";
+
+/// Calls `run` with each seed, in one thread for each core.
+pub(crate) fn on_every_core(seeds: impl Iterator<Item = u64> + Send, run: impl Fn(u64) + Sync) {
+    let seeds = Mutex::new(seeds);
+    let next_seed = || seeds.lock().expect("no thread panics").next();
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(|| {
+                while let Some(seed) = next_seed() {
+                    run(seed);
+                }
+            });
+        }
+    });
+}
 
 /// Runs a seed in a new process of `program`, which has to call [`report_if_asked`]. The report contains no log.
 ///

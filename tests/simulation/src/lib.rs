@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod admission;
 mod bugs;
 mod checker;
 mod clients;
@@ -23,6 +24,7 @@ mod topology;
 mod user_log;
 mod world;
 
+pub use admission::{Admission, Search, Verdict, Workload};
 pub use bugs::{SCRIPT_BUGS, ScriptBug};
 pub use clients::drop_after;
 pub use isolated::report_if_asked;

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 use std::sync::Mutex;
-use std::thread;
 use std::time::Duration;
 
-use crate::isolated::run_isolated;
+use crate::isolated::{on_every_core, run_isolated};
 use crate::marks::RARE;
 use crate::primitive::Primitive;
 use crate::promises::{Cases, Promise, Tally};
@@ -35,17 +34,10 @@ impl Summary {
     /// [`report_if_asked`](crate::report_if_asked).
     #[must_use]
     pub fn of(program: &Path, seeds: impl Iterator<Item = u64> + Send) -> Self {
-        let (seeds, summary) = (Mutex::new(seeds), Mutex::new(Self::default()));
-        let next_seed = || seeds.lock().expect("no thread panics").next();
-        thread::scope(|scope| {
-            for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
-                scope.spawn(|| {
-                    while let Some(seed) = next_seed() {
-                        let report = run_isolated(program, seed);
-                        summary.lock().expect("no thread panics").add(seed, report);
-                    }
-                });
-            }
+        let summary = Mutex::new(Self::default());
+        on_every_core(seeds, |seed| {
+            let report = run_isolated(program, seed);
+            summary.lock().expect("no thread panics").add(seed, report);
         });
         let mut summary = summary.into_inner().expect("no thread panics");
         summary.problems.sort();

@@ -1,10 +1,12 @@
 //! Runs new seeds for a given time, or repeats one seed and prints its log.
 
+use std::ops::RangeInclusive;
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime};
 
 use leasehold_simulation::{
-    SEEDS_PER_OVERLOAD, SEEDS_PER_QUARANTINE, Summary, report_if_asked, run,
+    Admission, SEEDS_PER_OVERLOAD, SEEDS_PER_QUARANTINE, Search, Summary, Verdict, Workload,
+    report_if_asked, run,
 };
 
 /// The number of log lines to print after a search that found a problem.
@@ -21,14 +23,15 @@ fn main() -> ExitCode {
     }
     obey(&arguments).unwrap_or_else(|| {
         eprintln!("usage: simulate [(--seconds N | --seeds FIRST-LAST) [--quarantine | --overload] | --seed S]");
+        eprintln!("       simulate --admission [--seconds N | --seeds FIRST-LAST | --seed S | --workload NAME] [--controls]");
         ExitCode::from(64)
     })
 }
 
 /// Returns `None` if the arguments are not valid.
 fn obey(arguments: &[&str]) -> Option<ExitCode> {
-    let number = |text: &str| text.parse::<u64>().ok();
     let (arguments, step) = match arguments {
+        ["--admission", rest @ ..] | [rest @ .., "--admission"] => return check_admission(rest),
         [rest @ .., "--quarantine"] => (rest, SEEDS_PER_QUARANTINE),
         [rest @ .., "--overload"] => (rest, SEEDS_PER_OVERLOAD),
         all => (all, 1),
@@ -36,15 +39,49 @@ fn obey(arguments: &[&str]) -> Option<ExitCode> {
     Some(match *arguments {
         [] => search(new_seeds(60, step)),
         ["--seconds", text] => search(new_seeds(number(text)?, step)),
-        ["--seeds", range] => {
-            let (first, last) = range.split_once('-')?;
-            let (first, last) = (number(first)?, number(last)?);
-            let seeds = (first <= last).then_some(first..=last)?;
-            search(seeds.filter(move |seed| seed.is_multiple_of(step)))
-        }
+        ["--seeds", text] => search(range(text)?.filter(move |seed| seed.is_multiple_of(step))),
         ["--seed", text] if step == 1 => replay(number(text)?),
         _ => return None,
     })
+}
+
+/// Compares workloads with their controls. Returns `None` if the arguments are not valid.
+fn check_admission(arguments: &[&str]) -> Option<ExitCode> {
+    let (arguments, admission) = match arguments {
+        [rest @ .., "--controls"] => (rest, Admission::Disabled),
+        all => (all, Admission::Enabled),
+    };
+    let has_passed = match *arguments {
+        [] => check_workloads(new_seeds(60, 1), admission),
+        ["--seconds", text] => check_workloads(new_seeds(number(text)?, 1), admission),
+        ["--seeds", text] => check_workloads(range(text)?, admission),
+        ["--seed", text] => check_workload(&Workload::generate(number(text)?), admission),
+        ["--workload", name] => check_workload(&Workload::named(name)?, admission),
+        _ => return None,
+    };
+    Some(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn check_workloads(seeds: impl Iterator<Item = u64> + Send, admission: Admission) -> bool {
+    let program = std::env::current_exe().expect("this program has a path");
+    let search = Search::of(&program, seeds, admission);
+    print!("{search}");
+    search.has_passed()
+}
+
+fn check_workload(workload: &Workload, admission: Admission) -> bool {
+    let verdict = Verdict::of(workload, admission);
+    print!("{verdict}");
+    !verdict.is_violation()
+}
+
+fn number(text: &str) -> Option<u64> {
+    text.parse().ok()
+}
+
+fn range(text: &str) -> Option<RangeInclusive<u64>> {
+    let (first, last) = text.split_once('-')?;
+    Some(number(first)?..=number(last)?).filter(|seeds| !seeds.is_empty())
 }
 
 /// Repeats a seed and prints its whole log.

@@ -27,6 +27,8 @@ pub struct Network {
 #[derive(Debug)]
 pub struct Delays {
     random: fastrand::Rng,
+    /// Every packet takes at least this long.
+    latency: Duration,
     /// The number of slow packets in a thousand.
     pub slow_per_mille: u32,
     /// The longest delay of a slow packet.
@@ -47,7 +49,8 @@ impl Network {
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let random = fastrand::Rng::with_seed(seed);
-        let delays = Delays { random, slow_per_mille: 0, slowest: Duration::ZERO };
+        let delays =
+            Delays { random, latency: Duration::ZERO, slow_per_mille: 0, slowest: Duration::ZERO };
         Self {
             servers: Shared::default(),
             delays: Shared::new(delays),
@@ -85,6 +88,11 @@ impl Network {
         (delays.slow_per_mille, delays.slowest) = (per_mille, slowest);
     }
 
+    /// From now on, every round trip takes this much longer than on a fast network.
+    pub(crate) fn set_round_trip(&self, round_trip: Duration) {
+        self.delays.lock().latency = round_trip / 2;
+    }
+
     /// Each packet on a new connection of this process takes this much longer. That is no fault, so it never heals.
     pub(crate) fn set_distance(&self, process: &str, distance: Duration) {
         self.distances.lock().insert(process.to_owned(), distance);
@@ -112,11 +120,12 @@ pub(crate) fn url(server: &Server) -> String {
 impl Delays {
     /// Returns a delay in whole milliseconds, because timers are no more precise.
     fn draw(&mut self) -> Duration {
-        if self.random.u32(0..1000) < self.slow_per_mille {
+        let jitter = if self.random.u32(0..1000) < self.slow_per_mille {
             self.slowest.mul_f64(self.random.f64())
         } else {
             Duration::from_millis(self.random.u64(0..3) / 2)
-        }
+        };
+        self.latency + jitter
     }
 }
 

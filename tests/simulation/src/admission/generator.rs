@@ -1,0 +1,269 @@
+//! Draws a workload from a seed. Rates and waits follow the capacity of each lock, so that most workloads are healthy.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use super::workload::{Arrivals, Disturbance, Group, Lock, Patience, Workload, ms};
+
+/// A check of recovery lasts for several waits, so long ones cost much CPU time.
+const MAX_WAIT: Duration = Duration::from_secs(3);
+
+const MAX_SESSIONS: usize = 64;
+
+struct Generator {
+    random: fastrand::Rng,
+    sessions: usize,
+    /// The longer of the two round trips, with its jitter.
+    round_trip: Duration,
+    groups: Vec<Group>,
+}
+
+impl Workload {
+    /// The workload of a seed.
+    #[must_use]
+    pub fn generate(seed: u64) -> Self {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut round_trips = [(); 2].map(|()| ms(pick(&mut random, &[0, 0, 2, 10, 20, 40, 100])));
+        if random.u32(..4) == 0 {
+            round_trips[1] = round_trips[0];
+        }
+        let sessions = pick(&mut random, &[1, 1, 1, 2, 2, 4, 16, MAX_SESSIONS]);
+        let round_trip = round_trips[0].max(round_trips[1]) + ms(1);
+        let mut generator = Generator { random, sessions, round_trip, groups: Vec::new() };
+        for _ in 0..generator.pick(&[1, 1, 2, 2, 3]) {
+            generator.add_callers();
+        }
+        let disturbance = generator.one_in(2).then(|| generator.disturbance());
+        if sessions < MAX_SESSIONS && generator.one_in(25) {
+            generator.add_blocking_batch();
+        }
+        Self { seed, round_trips, groups: generator.groups, disturbance }
+    }
+}
+
+impl Generator {
+    fn add_callers(&mut self) {
+        match self.random.u32(..16) {
+            0..2 => self.add_free_locks(),
+            2..4 => self.add_batches(),
+            4 => self.add_busy_service(),
+            5 => self.add_coordination(),
+            6..8 => self.add_waiters(),
+            8..11 => self.add_shedding(),
+            11..14 => self.add_patient_rivals(),
+            14 => self.add_readers_and_writers(),
+            _ => self.add_second_choices(),
+        }
+    }
+
+    fn add_free_locks(&mut self) {
+        let arrivals = Arrivals::Poisson { per_second: self.pick(&[20, 50, 150]) };
+        let lock = self.any_lock();
+        let group = self.callers_of_free_locks(lock, arrivals);
+        self.groups.push(group);
+    }
+
+    fn add_batches(&mut self) {
+        let lock = self.any_lock();
+        let calls = self.pick(&[50, 200, 200, 600, 600, 1_500]);
+        let size = calls / calls_per_request(lock);
+        let group = self.callers_of_free_locks(lock, Arrivals::Batches { size });
+        self.groups.push(group);
+    }
+
+    /// One session with many calls in flight, which now and then come in bursts.
+    fn add_busy_service(&mut self) {
+        let per_second = self.pick(&[500, 800]);
+        for arrivals in [Arrivals::Poisson { per_second }, Arrivals::Batches { size: 200 }] {
+            let group = self.callers_of_free_locks(Lock::Mutex, arrivals);
+            self.groups.push(Group { sessions: 0..1, ..group });
+        }
+    }
+
+    /// It has a session of its own, because no wait beside it would be healthy.
+    fn add_blocking_batch(&mut self) {
+        let size = self.pick(&[300, 1_000]);
+        let arrivals = Arrivals::BlockingBatch { size, work: ms(self.pick(&[1, 8])) };
+        let sessions = self.sessions..self.sessions + 1;
+        self.groups.push(Group { sessions, ..Group::new(Lock::Mutex, arrivals, Patience::Try) });
+    }
+
+    fn add_coordination(&mut self) {
+        let lock = self.pick(&[Lock::Latch, Lock::Role, Lock::Job]);
+        let wait = if lock == Lock::Job { MAX_WAIT } else { self.wait(self.round_trip * 6) };
+        let arrivals = Arrivals::Poisson { per_second: 10 };
+        let group = Group::new(lock, arrivals, Patience::DropAfter(wait));
+        let sessions = self.some_sessions();
+        self.groups.push(Group { sessions, ..group });
+    }
+
+    /// Waiters, and perhaps tries, use a part of a lock's capacity.
+    fn add_waiters(&mut self) {
+        let lock = self.any_lock();
+        let hold = self.hold(lock);
+        let shared = Some(self.groups.len());
+        for is_first in [true, false].into_iter().take(self.random.usize(1..=2)) {
+            let arrivals = self.load(lock, hold, &[0.1, 0.25, 0.4]);
+            let turns = 1 + 8 / permits(lock);
+            let waits = is_first || self.one_in(2);
+            let expected = waits.then_some((hold + self.round_trip) * turns);
+            let group = self.callers(lock, arrivals, expected);
+            self.groups.push(Group { shared, hold, ..group });
+        }
+    }
+
+    /// Tries, or waiters with `max_waiters`, ask for about as much as a lock can serve, or for more.
+    fn add_shedding(&mut self) {
+        let lock = if self.one_in(2) { self.semaphore() } else { self.any_lock() };
+        let hold = self.hold(lock);
+        let arrivals = self.load(lock, hold, &[0.7, 1.2, 1.2, 2.0]);
+        let max_waiters = self.one_in(3).then(|| self.pick(&[1, 4, permits(lock)]));
+        let expected = max_waiters.map(|it| (hold + self.round_trip) * (2 + it / permits(lock)));
+        let group = self.callers(lock, arrivals, expected);
+        self.groups.push(Group { shared: Some(self.groups.len()), hold, max_waiters, ..group });
+    }
+
+    /// Requests use a part of a lock, and workers without a time limit keep its queue occupied.
+    fn add_patient_rivals(&mut self) {
+        let exclusive = self.pick(&[Lock::Mutex, Lock::Fair, Lock::Write]);
+        let limit = self.pick(&[3, 10, 10, 30]);
+        let lock = if self.one_in(4) { exclusive } else { Lock::Semaphore { limit } };
+        let hold = self.hold(lock);
+        let turn = hold + self.round_trip;
+        let mut turns = self.pick(&[2, 6, 6, 16]);
+        while turns > 2 && turn * turns * 5 > MAX_WAIT {
+            turns -= 1;
+        }
+        let arrivals = self.load(lock, hold, &[0.15, 0.3, 0.4]);
+        let requests = self.callers(lock, arrivals, Some(turn * (2 * turns + 4 / permits(lock))));
+        let workers = self.workers(lock, permits(lock) * turns);
+        let shared = Some(self.groups.len());
+        self.groups.extend([requests, workers].map(|group| Group { shared, hold, ..group }));
+    }
+
+    fn add_readers_and_writers(&mut self) {
+        let count = self.random.u32(1..=3);
+        let writers = Group { hold: ms(self.pick(&[10, 50])), ..self.workers(Lock::Write, count) };
+        let arrivals = Arrivals::Poisson { per_second: self.pick(&[50, 250]) };
+        let expected = (writers.hold + self.round_trip) * (2 * count + 1);
+        let readers = self.callers(Lock::Read, arrivals, Some(expected));
+        let shared = Some(self.groups.len());
+        self.groups.extend([readers, writers].map(|group| Group { shared, ..group }));
+    }
+
+    fn add_second_choices(&mut self) {
+        let busy = self.groups.len();
+        let holders = Group { hold: ms(100), ..self.workers(Lock::Mutex, 2) };
+        let tries = self.callers(Lock::Mutex, Arrivals::Batches { size: 4 }, None);
+        self.groups.extend([holders, tries].map(|group| Group { shared: Some(busy), ..group }));
+        let arrivals = Arrivals::Poisson { per_second: self.pick(&[30, 100]) };
+        let group = self.callers(Lock::SecondChoice { busy }, arrivals, None);
+        self.groups.push(group);
+    }
+
+    fn disturbance(&mut self) -> Disturbance {
+        let group = self.random.usize(..self.groups.len());
+        let Group { lock, shared, patience, .. } = self.groups[group];
+        if patience == Patience::Forever || self.one_in(4) {
+            return Disturbance::Stall { span: ms(self.pick(&[100, 500, 1_200, 2_500])) };
+        }
+        // A peak for free locks has to exceed the capacity of the server.
+        let (calls_per_second, millis) = match shared {
+            Some(_) => self.pick(&[(300, 2_000), (800, 2_000), (2_000, 500), (20_000, 50)]),
+            None => self.pick(&[(40_000, 15), (40_000, 60)]),
+        };
+        let per_second = calls_per_second / calls_per_request(lock);
+        Disturbance::Peak { group, per_second, span: ms(millis) }
+    }
+
+    fn callers_of_free_locks(&mut self, lock: Lock, arrivals: Arrivals) -> Group {
+        let expected = (!self.one_in(3)).then_some(self.round_trip * 3 + ms(30));
+        self.callers(lock, arrivals, expected)
+    }
+
+    /// Waiters whose longest wait should be about `expected`, or tries.
+    fn callers(&mut self, lock: Lock, arrivals: Arrivals, expected: Option<Duration>) -> Group {
+        let patience = expected.map_or(Patience::Try, |expected| {
+            let wait = self.wait(expected);
+            let other = self.pick(&[Patience::Deadline(wait), Patience::DropAfter(wait)]);
+            self.pick(&[Patience::MaxWait(wait), other])
+        });
+        Group {
+            sessions: self.some_sessions(),
+            max_waiters: self.one_in(8).then(|| self.pick(&[100, 400])),
+            has_labels: self.one_in(5),
+            cancel_percent: self.pick(&[0, 0, 0, 0, 5, 30]),
+            ..Group::new(lock, arrivals, patience)
+        }
+    }
+
+    fn workers(&mut self, lock: Lock, count: u32) -> Group {
+        let group = Group::new(lock, Arrivals::Workers { count }, Patience::Forever);
+        Group { sessions: self.some_sessions(), ..group }
+    }
+
+    fn wait(&mut self, expected: Duration) -> Duration {
+        (expected * self.pick(&[5, 5, 8]) / 2).clamp(ms(self.pick(&[100, 200, 1_000])), MAX_WAIT)
+    }
+
+    /// Longer with more permits, so that no lock serves more than a few hundred requests a second.
+    fn hold(&mut self, lock: Lock) -> Duration {
+        ms(self.pick(&[3, 5, 10])) * permits(lock) + ms(2)
+    }
+
+    /// Requests for one of these shares of a lock's capacity.
+    #[expect(clippy::cast_possible_truncation, reason = "a small rate, rounded up")]
+    fn load(&mut self, lock: Lock, hold: Duration, shares: &[f64]) -> Arrivals {
+        let capacity = f64::from(permits(lock)) / (hold + self.round_trip).as_secs_f64();
+        Arrivals::Poisson { per_second: (capacity * self.pick(shares)).ceil() as u32 }
+    }
+
+    fn any_lock(&mut self) -> Lock {
+        let semaphore = self.semaphore();
+        let multi = Lock::Multi { members: self.pick(&[2, 2, 4, 10]) };
+        let rare = self.pick(&[Lock::Read, Lock::Write, Lock::Quorum]);
+        self.pick(&[Lock::Mutex, Lock::Fair, semaphore, multi, rare])
+    }
+
+    fn semaphore(&mut self) -> Lock {
+        Lock::Semaphore { limit: self.pick(&[3, 10, 30, 100]) }
+    }
+
+    fn some_sessions(&mut self) -> Range<usize> {
+        match self.random.u32(..4) {
+            0 => 0..1,
+            1 => self.sessions / 2..self.sessions,
+            _ => 0..self.sessions,
+        }
+    }
+
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        pick(&mut self.random, choices)
+    }
+
+    fn one_in(&mut self, count: u32) -> bool {
+        self.random.u32(..count) == 0
+    }
+}
+
+fn pick<T: Copy>(random: &mut fastrand::Rng, choices: &[T]) -> T {
+    choices[random.usize(..choices.len())]
+}
+
+fn permits(lock: Lock) -> u32 {
+    if let Lock::Semaphore { limit } = lock { limit } else { 1 }
+}
+
+/// Roughly, as a multiple of the calls for a mutex.
+fn calls_per_request(lock: Lock) -> u32 {
+    match lock {
+        Lock::Multi { members } => members,
+        Lock::SecondChoice { .. } | Lock::Quorum | Lock::Latch | Lock::Job => 3,
+        Lock::Mutex
+        | Lock::Fair
+        | Lock::Read
+        | Lock::Write
+        | Lock::Semaphore { .. }
+        | Lock::Role => 1,
+    }
+}
