@@ -6,7 +6,7 @@ use crate::command;
 use crate::limits::quarantine;
 use crate::locks::{BARE, MUTEX, PASSING, PERMIT, RSLOCK};
 use crate::overload::load::{Limiter, Subject};
-use crate::overload::{Row, SERVED, TENANTS_RATE};
+use crate::overload::{DEADLINES, FLEETS, LABELS, Row, SERVED, TENANTS_RATE};
 use crate::plan::{BUSY, BYTES_LEFT, FREE, HAND_OVER, LEASES, LEFT, PRIMITIVES};
 use crate::table::{Table, readable};
 
@@ -71,6 +71,18 @@ pub fn overload(table: &Table) -> Result<String> {
             [Limiter::Tokio, Limiter::MaxWait, Limiter::Dropped].map(cell);
         let rslock = cell(Limiter::Rslock).unwrap_or_default();
         text += &format!("| {row} | {} | {} | {} | {rslock} |\n", tokio?, max_wait?, dropped?);
+    }
+    text += "\nFrom the third second of the overload on:\n\n| Offered | tokio | leasehold |\n|---|--:|--:|\n";
+    let titled = |row: Row, title| format!("{}, {title}", Row::near(row.subject, row.rate).name());
+    let rows = [
+        (FLEETS[0].name(), FLEETS[0], Limiter::MaxWait),
+        (FLEETS[1].name(), FLEETS[1], Limiter::MaxWait),
+        (titled(DEADLINES, "a `max_wait` for each request"), DEADLINES, Limiter::MaxWait),
+        (titled(LABELS, "a label for each request, `max_waiters`"), LABELS, Limiter::MaxWaiters),
+    ];
+    for (title, row, limiter) in rows {
+        let cell = |limiter: Limiter| figure(table, SERVED, &row.name(), limiter.name());
+        text += &format!("| {title} | {} | {} |\n", cell(Limiter::Tokio)?, cell(limiter)?);
     }
     Ok(text)
 }

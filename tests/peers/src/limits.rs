@@ -13,7 +13,7 @@ use crate::overload::{self, Row};
 use crate::plan::{
     BYTES_LEFT, FEW, FREE, GROWTH, HAND_OVER, KEYS_LEFT, LEFT, MANY, PRIMITIVES, SERVER_TIME,
 };
-use crate::table::{Table, quantile, readable};
+use crate::table::{Cell, Table, quantile, readable};
 use crate::{command, compare, count, last_release};
 use Bound::{AtLeast, AtMost};
 
@@ -73,14 +73,23 @@ const BESIDE_THE_LAST_RELEASE: [(&str, &str, Bound); 3] = [
 ];
 
 /// What each mode of leasehold has to serve under overload, as a share of what tokio's semaphore serves.
-const SHARE_OF_TOKIO: [(Row, f64); 6] = [
+const SHARE_OF_TOKIO: [(Row, f64); 10] = [
     (Row::near(Semaphore, 2_000), 0.8),
     (Row::near(Semaphore, 10_000), 0.8),
     (Row::near(Semaphore, 50_000), 0.8),
     (Row::distant(Semaphore, 2_000), 0.8),
     (Row::distant(Semaphore, 10_000), 0.8),
     (Row::near(Tenants, overload::TENANTS_RATE), 0.6),
+    (overload::FLEETS[0], 0.8),
+    (overload::FLEETS[1], 0.8),
+    (overload::DEADLINES, 0.8),
+    (overload::LABELS, 0.8),
 ];
+
+/// What each mode has to serve under overload, as a share of what the last release serves. At 50,000 requests a second
+/// the client lacks CPU time, so the rounds differ more.
+const MIN_SHARE_OF_RELEASE: f64 = 0.85;
+const MIN_SHARE_OF_RELEASE_AT_50_000: f64 = 0.7;
 
 /// The most CPU time of Redis under overload, in cores.
 const REDIS_UNDER_OVERLOAD: [(Row, f64); 2] =
@@ -129,6 +138,7 @@ pub fn check(table: &Table) -> Vec<Verdict> {
         largest(table),
         beside_the_last_release(table),
         under_overload(table),
+        overload_beside_the_last_release(table),
         in_every_round(table),
     ];
     verdicts.into_iter().flatten().chain(failures).collect()
@@ -203,7 +213,9 @@ fn under_overload(table: &Table) -> Vec<Verdict> {
     let verdict = |section, title, row: Row, bound: Bound| {
         let row = row.name();
         let value = |mode: Limiter| Some((mode.name(), table.value(section, &row, mode.name())?));
-        let values: Vec<_> = Limiter::OURS.into_iter().filter_map(value).collect();
+        // With `fail_open`, a fleet only has to keep its limit.
+        let modes = Limiter::OURS.into_iter().filter(|mode| !(mode.fails_open() && is_fleet(&row)));
+        let values: Vec<_> = modes.filter_map(value).collect();
         let all: Vec<_> = values.iter().map(|(mode, value)| format!("{mode} {value:.2}")).collect();
         (!all.is_empty()).then(|| Verdict {
             is_met: values.iter().all(|(_, value)| bound.allows(*value)),
@@ -217,6 +229,27 @@ fn under_overload(table: &Table) -> Vec<Verdict> {
     served.into_iter().chain(redis).flatten().collect()
 }
 
+/// Limits on the median share of each mode in each row, and on the average of those medians.
+fn overload_beside_the_last_release(table: &Table) -> Vec<Verdict> {
+    let cells = || table.cells.iter().filter(|cell| cell.section == overload::SHARE_OF_RELEASE);
+    let median = |cell: &Cell| quantile(&cell.values, 0.5);
+    let verdict = |title: &str, share: f64, bound: Bound| Verdict {
+        is_met: bound.allows(share),
+        text: format!("served / {LAST_RELEASE}, {title}: {share:.3}; {bound}"),
+    };
+    let each = |cell: &Cell| {
+        let is_heaviest = cell.row.contains("50,000/s");
+        let least = if is_heaviest { MIN_SHARE_OF_RELEASE_AT_50_000 } else { MIN_SHARE_OF_RELEASE };
+        verdict(&format!("{}, {}", cell.row, cell.column), median(cell), AtLeast(least))
+    };
+    let mut verdicts: Vec<_> = cells().map(each).collect();
+    if verdicts.len() > 1 {
+        let average = cells().map(median).sum::<f64>() / verdicts.len() as f64;
+        verdicts.push(verdict("average", average, AtLeast(NO_SLOWER)));
+    }
+    verdicts
+}
+
 /// What no run under overload may do: exceed its limit, or fail another lock beside one overloaded lock.
 fn in_every_round(table: &Table) -> Vec<Verdict> {
     let verdict = |section, title, applies: fn(&str) -> bool, bound: Bound| {
@@ -227,12 +260,17 @@ fn in_every_round(table: &Table) -> Vec<Verdict> {
         let run = if is_met { "all runs".into() } else { format!("{}, {}", cell.row, cell.column) };
         Some(Verdict { is_met, text: format!("{title}, {run}: {}; {bound}", readable(worst)) })
     };
-    let has_one_lock = |row: &str| !row.starts_with(Tenants.name());
+    // Many locks or many sessions can saturate Redis itself.
+    let spares_redis = |row: &str| !row.starts_with(Tenants.name()) && !is_fleet(row);
     let verdicts = [
         verdict(overload::AT_ONCE, "requests at once / the limit", |_| true, AtMost(1.0)),
-        verdict(overload::NEIGHBOUR, "failures of an uncontended mutex", has_one_lock, AtMost(0.0)),
+        verdict(overload::NEIGHBOUR, "failures of an uncontended mutex", spares_redis, AtMost(0.0)),
     ];
     verdicts.into_iter().flatten().collect()
+}
+
+fn is_fleet(row: &str) -> bool {
+    overload::FLEETS.iter().any(|fleet| fleet.name() == row)
 }
 
 impl Bound {

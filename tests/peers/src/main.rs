@@ -37,7 +37,7 @@ use std::process::ExitCode;
 
 use tokio::runtime::Builder;
 
-/// The rounds of a full run beside other crates, and of the overload in it.
+/// The rounds of a full run beside other crates.
 const ROUNDS: usize = 3;
 
 /// The names of the parts. Each one keeps its last complete results as `NAME.json` in the working directory.
@@ -91,7 +91,7 @@ async fn run(arguments: &[&str]) -> Result<()> {
             report(LAST_RELEASE, &last_release::measure(text).await?, text)? == Passed::All
         }
         (["--overload"], _) => {
-            let rounds = if text.is_empty() { ROUNDS } else { 1 };
+            let rounds = if text.is_empty() { overload::ROUNDS } else { 1 };
             report(OVERLOAD, &overload::measure(text, rounds).await?, text)? == Passed::All
         }
         (["--command"], "") => report(COMMAND, &command::measure().await?, "")? == Passed::All,
@@ -114,7 +114,7 @@ async fn run(arguments: &[&str]) -> Result<()> {
 async fn everything() -> Result<bool> {
     let mut passed = report(PEERS, &plan::measure("", ROUNDS).await?, "")?;
     passed = passed.min(report(COMPARE, &compare::measure("").await?, "")?);
-    passed = passed.min(report(OVERLOAD, &overload::measure("", ROUNDS).await?, "")?);
+    passed = passed.min(report(OVERLOAD, &overload::measure("", overload::ROUNDS).await?, "")?);
     passed = passed.min(report(COMMAND, &command::measure().await?, "")?);
     #[cfg(feature = "quarantine")]
     {

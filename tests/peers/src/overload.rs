@@ -9,16 +9,21 @@ pub mod arrivals;
 mod clients;
 pub mod load;
 
+use std::fmt;
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::build::{Build, LAST_RELEASE, TREE};
 use crate::server::{Meter, Server, busy_machine};
 use crate::table::{Failure, Table, readable};
 use crate::{Result, plan, rounds};
-use load::{Limiter, Load, Sample, Subject};
+use load::{Limiter, Load, Sample, Setting, Subject};
 
 pub const SERVED: &str = "Overload: requests served per second";
 pub const SHARE: &str = "The same, as a share of what tokio's semaphore serves";
+pub const SHARE_OF_RELEASE: &str = "The same, as a share of what the last release serves";
+const SERVED_BY_RELEASE: &str = "Requests served per second by the last release";
+const WARM_UP: &str = "The first two seconds of the rows that count from the third";
 pub const AT_ONCE: &str = "Most requests at once, as a share of the limit";
 pub const REDIS: &str = "CPU time of Redis, in cores";
 pub const NEIGHBOUR: &str = "Failures of an uncontended mutex on the same session";
@@ -32,91 +37,154 @@ pub const RATES: [u32; 4] = [500, 2_000, 10_000, 50_000];
 /// Ten times what the semaphores of the tenants can serve.
 pub const TENANTS_RATE: u32 = 20_000;
 
+/// The rounds of a complete run.
+pub const ROUNDS: usize = 5;
+
+/// Many sessions share one limit.
+pub const FLEETS: [Row; 2] =
+    [Row::semaphore(10_000, Setting::Fleet(64)), Row::semaphore(5_000, Setting::Fleet(200))];
+
+pub const DEADLINES: Row = Row::semaphore(10_000, Setting::Deadlines);
+pub const LABELS: Row = Row::semaphore(10_000, Setting::Labels);
+
 /// What is offered, and where.
 #[derive(Debug, Clone, Copy)]
 pub struct Row {
     pub subject: Subject,
     pub rate: u32,
-    /// Whether four sessions share the requests, and each round trip takes 1 ms longer.
-    pub is_distant: bool,
+    pub setting: Setting,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Run {
     row: Row,
     limiter: Limiter,
-    /// Whether a process of the last release gets half of the requests.
-    is_mixed: bool,
+    /// Each build gets a process, and an equal share of the requests.
+    builds: &'static [Build],
 }
 
 impl Row {
     pub const fn near(subject: Subject, rate: u32) -> Self {
-        Self { subject, rate, is_distant: false }
+        Self { subject, rate, setting: Setting::Near }
     }
 
     pub const fn distant(subject: Subject, rate: u32) -> Self {
-        Self { subject, rate, is_distant: true }
+        Self { subject, rate, setting: Setting::Distant }
+    }
+
+    pub const fn semaphore(rate: u32, setting: Setting) -> Self {
+        Self { subject: Subject::Semaphore, rate, setting }
     }
 
     /// For example "semaphore, 2,000/s, 1 ms away".
     pub fn name(self) -> String {
-        let place = if self.is_distant { ", 1 ms away" } else { "" };
-        format!("{}, {}/s{place}", self.subject.name(), readable(self.rate.into()))
+        let setting = match self.setting {
+            Setting::Near => "",
+            Setting::Distant => ", 1 ms away",
+            Setting::Fleet(sessions) => &format!(", {sessions} sessions"),
+            Setting::Deadlines => ", deadline",
+            Setting::Labels => ", labelled-bounded",
+        };
+        format!("{}, {}/s{setting}", self.subject.name(), readable(self.rate.into()))
+    }
+
+    /// The start of a run that is reported separately.
+    fn warm_up(self) -> Option<Duration> {
+        match self.setting {
+            Setting::Near | Setting::Distant => None,
+            Setting::Fleet(_) | Setting::Deadlines | Setting::Labels => {
+                Some(Duration::from_secs(2))
+            }
+        }
+    }
+
+    /// How long requests arrive. Heavy loads serve little at their start, which would dominate a short run.
+    fn window(self) -> Duration {
+        match self.warm_up() {
+            Some(warm_up) => warm_up + Duration::from_secs(3),
+            None if self.rate <= 2_000 => Duration::from_secs(2),
+            None => Duration::from_secs(4),
+        }
     }
 }
 
 impl Run {
     fn row(self) -> String {
-        self.row.name() + if self.is_mixed { ", two versions" } else { "" }
+        self.row.name() + if self.builds.len() > 1 { ", two versions" } else { "" }
     }
 
     fn name(self) -> String {
-        format!("{}, {}", self.row(), self.limiter.name())
+        let build = if self.builds == [Build::LastRelease] { ", last release" } else { "" };
+        format!("{}, {}{build}", self.row(), self.limiter.name())
+    }
+
+    /// In how many rounds it takes part. tokio's semaphore hardly varies, and no limit applies to the speed of rslock or
+    /// of two versions.
+    fn rounds(self) -> usize {
+        if !self.limiter.is_ours() || self.builds.len() > 1 {
+            1
+        } else if self.row.warm_up().is_some() {
+            3
+        } else {
+            ROUNDS
+        }
     }
 }
 
-/// Runs the loads whose names contain the text. Every other round goes backwards.
+/// Runs the loads that the text selects, and prints each result. Every other round goes backwards.
 pub async fn measure(text: &str, rounds: usize) -> Result<Table> {
     let mut plan = select(text);
     if plan.is_empty() {
         return Err(format!("no load has {text} in its name").into());
     }
     let medians = plan::count(rounds, "round");
-    let mut table = Table::new(format!("{}. Medians of {medians}.", busy_machine()?));
+    let mut table = Table::new(format!("{}. Medians of up to {medians}.", busy_machine()?));
     let server = Server::start(&[]).await;
     let distant = server.behind(Duration::from_millis(1));
     for round in 1..=rounds {
-        for run in &plan {
-            eprint!("\r\x1b[Kround {round} of {rounds}: {}", run.name());
-            let url = if run.row.is_distant { distant.clone() } else { server.url() };
-            if let Err(error) = offer(*run, &server, url, &mut table).await {
-                let (section, is_ours) = (SERVED.into(), run.limiter.is_ours());
-                let (what, why) = (run.name(), error.to_string());
-                table.failures.push(Failure { section, what, why, is_ours });
+        plan.retain(|run| round <= run.rounds());
+        for &run in &plan {
+            eprint!("round {round} of {rounds}: {}: ", run.name());
+            let is_distant = run.row.setting == Setting::Distant;
+            let url = if is_distant { distant.clone() } else { server.url() };
+            match offer(run, &server, url).await {
+                Ok(outcome) => {
+                    eprintln!("{outcome}");
+                    record(&mut table, run, &outcome);
+                }
+                Err(error) => {
+                    eprintln!("{error}");
+                    table.failures.push(Failure {
+                        section: SERVED.into(),
+                        what: run.name(),
+                        why: error.to_string(),
+                        is_ours: run.limiter.is_ours(),
+                    });
+                }
             }
         }
         plan.reverse();
     }
-    eprint!("\r\x1b[K");
     add_shares(&mut table);
     Ok(table)
 }
 
-/// The runs whose names contain the text, and tokio's semaphore in their rows.
-fn select(text: &str) -> Vec<Run> {
+/// The runs whose names contain one of the texts that `|` separates, and tokio's semaphore in their rows.
+fn select(texts: &str) -> Vec<Run> {
     let all = plan();
-    let is_chosen = |run: &Run| run.name().contains(text);
+    let is_chosen = |run: &Run| texts.split('|').any(|text| run.name().contains(text));
     let has_chosen = |row| all.iter().any(|run| is_chosen(run) && run.row() == row);
     let is_needed = |run: &Run| run.limiter == Limiter::Tokio && has_chosen(run.row());
     all.iter().copied().filter(|run| is_chosen(run) || is_needed(run)).collect()
 }
 
 fn plan() -> Vec<Run> {
-    use Limiter::{Dropped, FailOpen, MaxWait, MaxWaiters, Rslock, Tokio};
+    use Limiter::{Dropped, FailOpen, FailOpenUnbounded, MaxWait, MaxWaiters, Rslock, Tokio};
     use Subject::{Mutex, Semaphore, Tenants};
     let plotted = &[Tokio, MaxWait][..];
     let modes = &[Tokio, MaxWait, Dropped, MaxWaiters, FailOpen][..];
     let exclusive = &[Tokio, MaxWait, Dropped, Rslock][..];
+    let fleet = &[Tokio, MaxWait, FailOpen, FailOpenUnbounded][..];
     let [half, twice, ten_times, fifty_times] = RATES;
     let rows = [
         (Row::near(Semaphore, half), plotted),
@@ -131,62 +199,123 @@ fn plan() -> Vec<Run> {
         (Row::distant(Mutex, ten_times), exclusive),
         (Row::near(Tenants, TENANTS_RATE), exclusive),
         (Row::distant(Tenants, TENANTS_RATE), exclusive),
+        (FLEETS[0], fleet),
+        (FLEETS[1], fleet),
+        (DEADLINES, &[Tokio, MaxWait]),
+        (LABELS, &[Tokio, MaxWaiters]),
     ];
-    let alone = rows.into_iter().flat_map(|(row, limiters)| {
-        limiters.iter().map(move |&limiter| Run { row, limiter, is_mixed: false })
-    });
-    let mixed = |rate| Run { row: Row::near(Semaphore, rate), limiter: MaxWait, is_mixed: true };
-    alone.chain([twice, ten_times].map(mixed)).collect()
+    let mut plan = Vec::new();
+    for (row, limiters) in rows {
+        for &limiter in limiters {
+            plan.push(Run { row, limiter, builds: &[Build::Tree] });
+            if limiter.is_ours() && row.warm_up().is_none() {
+                plan.push(Run { row, limiter, builds: &[Build::LastRelease] });
+            }
+        }
+    }
+    for row in [twice, ten_times].map(|rate| Row::near(Semaphore, rate)) {
+        plan.push(Run { row, limiter: MaxWait, builds: &[Build::Tree, Build::LastRelease] });
+    }
+    plan
 }
 
-/// Starts a process for each version, and adds their figures to the table.
-async fn offer(run: Run, server: &Server, url: String, table: &mut Table) -> Result<()> {
-    let Run { row: Row { subject, rate, is_distant }, limiter, is_mixed } = run;
-    let builds = if is_mixed { &[Build::Tree, Build::LastRelease][..] } else { &[Build::Tree] };
-    let (rate, clients) = (rate / builds.len() as u32, if is_distant { 4 } else { 1 });
-    let load = Load { subject, limiter, rate, clients, url };
+/// What a run has measured.
+struct Outcome {
+    /// One for each build.
+    samples: Vec<Sample>,
+    /// The time after the warm-up, on the clock of the samples.
+    counted: Range<Duration>,
+    /// The CPU time of Redis, in cores.
+    redis: f64,
+}
+
+/// Starts a process for each build.
+async fn offer(run: Run, server: &Server, url: String) -> Result<Outcome> {
+    let Run { row: row @ Row { subject, rate, setting }, limiter, builds } = run;
+    let rate = rate / builds.len() as u32;
+    let load = Load { subject, limiter, rate, setting, window: row.window(), url };
     let commands = builds.iter().map(|build| build.command(&["offer"]));
     let commands = commands.collect::<Result<_>>()?;
 
     server.clear().await;
     let mut meter = Meter::connect(&[server.url()], &[]).await;
     let samples: Vec<Sample> = rounds::outputs(commands, &load).await?;
-    let redis = meter.end_phase().await.cpu.div_duration_f64(samples[0].window());
-
-    let (row, column) = (run.row(), limiter.name());
-    let at_once = load::most_at_once(&samples) as f64 / f64::from(subject.limit());
-    if let [ours, theirs] = &samples[..] {
-        let (ours, theirs) = (ours.per_second(), theirs.per_second());
-        table.add([AT_ONCE, &row, column], at_once);
-        table.add([VERSIONS, &row, TREE], ours);
-        table.add([VERSIONS, &row, LAST_RELEASE], theirs);
-        table.add([VERSIONS, &row, "share of leasehold"], ours / (ours + theirs));
-        table.add([VERSIONS, &row, "share of the last release"], theirs / (ours + theirs));
-        return Ok(());
-    }
-    let sample = &samples[0];
-    table.add([SERVED, &row, column], sample.per_second());
-    if limiter != Limiter::Tokio {
-        table.add([REDIS, &row, column], redis);
-    }
-    if limiter.is_ours() {
-        table.add([AT_ONCE, &row, column], at_once);
-        table.add([OUTAGES, &row, column], sample.outages.into());
-        table.add([NEIGHBOUR, &row, column], sample.neighbour.failures.into());
-        table.add([LONGEST_WAIT, &row, column], plan::ms(sample.neighbour.longest_wait));
-    }
-    Ok(())
+    let Sample { began, ended, .. } = samples[0];
+    let redis = meter.end_phase().await.cpu.div_duration_f64(ended - began);
+    Ok(Outcome { samples, counted: began + row.warm_up().unwrap_or_default()..ended, redis })
 }
 
-/// Divides what each limiter has served by what tokio's semaphore has served in the same round.
+fn record(table: &mut Table, run: Run, Outcome { samples, counted, redis }: &Outcome) {
+    let row = run.row();
+    let column = run.limiter.name();
+    let sample = &samples[0];
+    let served = sample.per_second(counted);
+    if run.builds == [Build::LastRelease] {
+        table.add([SERVED_BY_RELEASE, &row, column], served);
+        return;
+    }
+    let at_once = load::most_at_once(samples, counted) / f64::from(run.row.subject.limit());
+    if let [_, theirs] = &samples[..] {
+        let theirs = theirs.per_second(counted);
+        table.add([AT_ONCE, &row, column], at_once);
+        table.add([VERSIONS, &row, TREE], served);
+        table.add([VERSIONS, &row, LAST_RELEASE], theirs);
+        table.add([VERSIONS, &row, "share of leasehold"], served / (served + theirs));
+        table.add([VERSIONS, &row, "share of the last release"], theirs / (served + theirs));
+        return;
+    }
+    table.add([SERVED, &row, column], served);
+    if run.limiter != Limiter::Tokio {
+        table.add([REDIS, &row, column], *redis);
+    }
+    if !run.limiter.is_ours() {
+        return;
+    }
+    table.add([AT_ONCE, &row, column], at_once);
+    table.add([OUTAGES, &row, column], sample.outages.into());
+    table.add([NEIGHBOUR, &row, column], sample.neighbour.failures.into());
+    table.add([LONGEST_WAIT, &row, column], plan::ms(sample.neighbour.longest_wait));
+    let warm_up = sample.began..counted.start;
+    if !warm_up.is_empty() {
+        table.add([WARM_UP, &run.name(), "served per second"], sample.per_second(&warm_up));
+        table.add([WARM_UP, &run.name(), "most at once"], load::most_at_once(samples, &warm_up));
+    }
+}
+
+/// Divides what each limiter has served by the figure of tokio's semaphore, and by that of the last release in the same
+/// round.
 fn add_shares(table: &mut Table) {
-    let tokio = Limiter::Tokio.name();
-    for run in plan().into_iter().filter(|run| run.limiter != Limiter::Tokio) {
-        let (row, column) = (run.row(), run.limiter.name());
-        for share in table.ratios(SERVED, &row, column, tokio).unwrap_or_default() {
-            table.add([SHARE, &row, column], share);
+    let is_compared = |run: &Run| run.builds == [Build::Tree] && run.limiter != Limiter::Tokio;
+    for run in plan().into_iter().filter(is_compared) {
+        let row = run.row();
+        let column = run.limiter.name();
+        let [ours, release] = [SERVED, SERVED_BY_RELEASE]
+            .map(|section| table.values(section, &row, column).unwrap_or_default().to_vec());
+        let tokio = table.value(SERVED, &row, Limiter::Tokio.name()).unwrap_or(f64::NAN);
+        for served in &ours {
+            table.add([SHARE, &row, column], served / tokio);
+        }
+        for (served, release) in ours.iter().zip(release) {
+            table.add([SHARE_OF_RELEASE, &row, column], served / release);
         }
     }
-    // Right after what was served.
-    table.cells.sort_by_key(|cell| (cell.section != SERVED, cell.section != SHARE));
+    let first = [SERVED, SHARE, SHARE_OF_RELEASE, SERVED_BY_RELEASE];
+    table.cells.sort_by_key(|cell| first.map(|section| cell.section != section));
+}
+
+/// One line about the first process, with a figure for each whole second.
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let sample = &self.samples[0];
+        let served: Vec<_> = sample.seconds().map(|second| sample.per_second(&second)).collect();
+        let at_once: Vec<_> =
+            sample.seconds().map(|second| load::most_at_once(&self.samples, &second)).collect();
+        write!(
+            f,
+            "{:.0}/s {served:.0?}, at once {at_once:.0?}, Redis {:.2} cores, {} unreachable",
+            sample.per_second(&self.counted),
+            self.redis,
+            sample.outages
+        )
+    }
 }

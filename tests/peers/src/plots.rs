@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use crate::locks::{BARE, MUTEX, OTHERS};
-use crate::overload::load::{Limiter, Subject};
+use crate::overload::load::{Limiter, Setting};
 use crate::overload::{RATES, Row, SERVED};
 use crate::plan::{COMMANDS, FREE, HAND_OVER, count};
 use crate::table::{Table, readable};
@@ -136,9 +136,9 @@ fn hand_over(table: &Table) -> String {
 /// Served against offered requests, with `max_wait`.
 fn overload(table: &Table) -> String {
     let lines = [
-        ("limit", "tokio, in one process", Limiter::Tokio, false),
-        ("a", "leasehold, 1 ms away", Limiter::MaxWait, true),
-        ("ours", "leasehold, no delay", Limiter::MaxWait, false),
+        ("limit", "tokio, in one process", Limiter::Tokio, Setting::Near),
+        ("a", "leasehold, 1 ms away", Limiter::MaxWait, Setting::Distant),
+        ("ours", "leasehold, no delay", Limiter::MaxWait, Setting::Near),
     ];
     let x = Axis { from: (RATES[0].into(), 80.0), to: (RATES[RATES.len() - 1].into(), 520.0) };
     // 20 requests of 20 ms cannot be more than 1,000 a second. A limit that is exceeded leaves the picture.
@@ -153,9 +153,9 @@ fn overload(table: &Table) -> String {
     for rate in RATES.map(f64::from) {
         text(&mut svg, "middle", (x.place(rate), 285.0), &format!("{} offered", readable(rate)));
     }
-    let curve = |(class, name, limiter, is_distant): (_, _, Limiter, _)| {
+    let curve = |(class, name, limiter, setting): (_, _, Limiter, _)| {
         let point = |rate| {
-            let row = Row { subject: Subject::Semaphore, rate, is_distant }.name();
+            let row = Row::semaphore(rate, setting).name();
             Some((f64::from(rate), table.value(SERVED, &row, limiter.name())?))
         };
         Curve { class, name, points: RATES.into_iter().filter_map(point).collect() }

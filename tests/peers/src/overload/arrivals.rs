@@ -12,8 +12,6 @@ use super::clients::{self, WAIT};
 use super::load::{Admitted, Load, Neighbour, Sample, Subject};
 use crate::Result;
 
-const WINDOW: Duration = Duration::from_secs(4);
-
 static ADMITTED: Mutex<Vec<Admitted>> = Mutex::new(Vec::new());
 static OUTAGES: AtomicU32 = AtomicU32::new(0);
 
@@ -31,10 +29,10 @@ pub async fn put_load() -> Result<()> {
     let (locks, work) = if load.subject == Subject::Tenants { (1000, 500) } else { (1, 20) };
     let service = Service { locks, work: Duration::from_millis(work) };
     let (clients, session) = clients::connect(&load, service).await?;
-    let neighbour = session.map(|session| tokio::spawn(neighbour(session)));
+    let neighbour = session.map(|session| tokio::spawn(neighbour(session, load.window)));
 
     // All requests are offered. If this process falls behind, the window gets longer.
-    let (began, all) = (now(), (WINDOW * load.rate).as_secs() as usize);
+    let (began, all) = (now(), (load.window * load.rate).as_secs() as usize);
     let mut sent = 0;
     while sent < all {
         sleep(Duration::from_millis(1)).await;
@@ -76,11 +74,11 @@ pub fn count_outage() {
 }
 
 /// Acquires and releases an uncontended mutex, again and again.
-async fn neighbour(session: Session) -> Neighbour {
+async fn neighbour(session: Session, window: Duration) -> Neighbour {
     let name = format!("neighbour {}", std::process::id());
     let mutex = leasehold::Mutex::new(&session, name).expect("a valid lock");
     let (began, mut neighbour) = (Instant::now(), Neighbour::default());
-    while began.elapsed() < WINDOW {
+    while began.elapsed() < window {
         let asked = Instant::now();
         let guard = mutex.acquire_within(WAIT).await;
         neighbour.longest_wait = neighbour.longest_wait.max(asked.elapsed());

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use leasehold::{AcquireError, LimitError, LockOptions, Mutex, PermitLayer, Semaphore, Session};
@@ -10,7 +11,7 @@ use tokio::time::timeout;
 use tower::{Layer, ServiceExt, service_fn};
 
 use super::arrivals::{Service, count_outage};
-use super::load::{Limiter, Load, Subject};
+use super::load::{Limiter, Load, Setting, Subject};
 use crate::{Result, locks};
 
 /// How long a request waits for the limiter.
@@ -28,15 +29,20 @@ struct Request {
 
 /// Returns the clients of a load, and the first session if they use leasehold.
 pub async fn connect(load: &Load, service: Service) -> Result<(Vec<Client>, Option<Session>)> {
+    let count = match load.setting {
+        Setting::Near | Setting::Deadlines | Setting::Labels => 1,
+        Setting::Distant => 4,
+        Setting::Fleet(sessions) => sessions,
+    };
     match load.limiter {
         Limiter::Tokio => return Ok((vec![local(load, service)], None)),
         Limiter::Rslock => {
-            return Ok(((0..load.clients).map(|_| rslock(load, service)).collect(), None));
+            return Ok(((0..count).map(|_| rslock(load, service)).collect(), None));
         }
         _ => {}
     }
     let (mut clients, mut first) = (Vec::new(), None);
-    for _ in 0..load.clients {
+    for _ in 0..count {
         let session = Session::connect(&load.url).await?;
         clients.push(match load.subject {
             Subject::Mutex => mutex(load, &session, service).await?,
@@ -56,20 +62,37 @@ fn options(limiter: Limiter) -> LockOptions {
     }
 }
 
+/// The options of the next request.
+fn request_options(limiter: Limiter, setting: Setting) -> LockOptions {
+    static REQUESTS: AtomicU64 = AtomicU64::new(0);
+    let number = || REQUESTS.fetch_add(1, Ordering::Relaxed);
+    let options = options(limiter);
+    match setting {
+        // The prime scatters the waits between 180 and 200 ms.
+        Setting::Deadlines => {
+            options.max_wait(WAIT - Duration::from_micros(number() * 7919 % 20_000))
+        }
+        Setting::Labels => options.label(format!("request {}", number())),
+        Setting::Near | Setting::Distant | Setting::Fleet(_) => options,
+    }
+}
+
 async fn layer(load: &Load, session: &Session, service: Service) -> Result<Client> {
-    let (subject, limiter, session) = (load.subject, load.limiter, session.clone());
+    let Load { subject, limiter, setting, .. } = *load;
+    let session = session.clone();
     let create = move |name: String| {
-        Semaphore::with_options(&session, name, subject.limit(), options(limiter))
+        Semaphore::with_options(&session, name, subject.limit(), request_options(limiter, setting))
             .map(Semaphore::with_lowest_limit)
     };
     // The first use loads the scripts.
     create(format!("process {}", std::process::id()))?.acquire().await?.release().await?;
     let shared = create("reports".into())?;
-    let layer = PermitLayer::new(move |request: &Request| match subject {
-        Subject::Tenants => create(format!("tenant:{}", request.lock))?.many(1),
+    let layer = PermitLayer::new(move |request: &Request| match (subject, setting) {
+        (Subject::Tenants, _) => create(format!("tenant:{}", request.lock))?.many(1),
+        (_, Setting::Deadlines | Setting::Labels) => create("reports".into())?.many(1),
         _ => shared.many(1),
     });
-    let layer = if limiter == Limiter::FailOpen { layer.fail_open() } else { layer };
+    let layer = if limiter.fails_open() { layer.fail_open() } else { layer };
     let limited = layer.layer(service_fn(move |request: Request| async move {
         if let Some(admitted) = request.admitted {
             admitted.notify_one();

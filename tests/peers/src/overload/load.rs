@@ -1,5 +1,6 @@
 //! What a process is asked to offer, and what it reports.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -10,8 +11,9 @@ pub struct Load {
     pub limiter: Limiter,
     /// Requests per second.
     pub rate: u32,
-    /// How many sessions or connections share the requests.
-    pub clients: usize,
+    pub setting: Setting,
+    /// How long requests arrive.
+    pub window: Duration,
     pub url: String,
 }
 
@@ -26,6 +28,21 @@ pub enum Subject {
     Tenants,
 }
 
+/// Where the requests come from, and how they differ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Setting {
+    /// One session.
+    Near,
+    /// Four sessions, and each round trip takes 1 ms longer.
+    Distant,
+    /// This many sessions.
+    Fleet(usize),
+    /// One session, and each request has its own `max_wait`, as if it were computed from a deadline.
+    Deadlines,
+    /// One session, and each request has its own label.
+    Labels,
+}
+
 /// What enforces the limit. With each of them, a request waits for at most 200 ms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Limiter {
@@ -38,6 +55,8 @@ pub enum Limiter {
     MaxWaiters,
     /// The same, with `fail_open`.
     FailOpen,
+    /// `max_wait` and `fail_open`, without `max_waiters`.
+    FailOpenUnbounded,
     /// Only for a limit of one.
     Rslock,
 }
@@ -86,7 +105,8 @@ impl Subject {
 
 impl Limiter {
     /// The modes of leasehold.
-    pub const OURS: [Self; 4] = [Self::MaxWait, Self::Dropped, Self::MaxWaiters, Self::FailOpen];
+    pub const OURS: [Self; 5] =
+        [Self::MaxWait, Self::Dropped, Self::MaxWaiters, Self::FailOpen, Self::FailOpenUnbounded];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -95,8 +115,13 @@ impl Limiter {
             Self::Dropped => "dropped",
             Self::MaxWaiters => "max_waiters",
             Self::FailOpen => "fail_open",
+            Self::FailOpenUnbounded => "unbounded fail_open",
             Self::Rslock => "rslock",
         }
+    }
+
+    pub fn fails_open(self) -> bool {
+        matches!(self, Self::FailOpen | Self::FailOpenUnbounded)
     }
 
     pub fn is_ours(self) -> bool {
@@ -105,23 +130,29 @@ impl Limiter {
 }
 
 impl Sample {
-    pub fn window(&self) -> Duration {
-        self.ended - self.began
+    /// The whole seconds of the run.
+    pub fn seconds(&self) -> impl Iterator<Item = Range<Duration>> {
+        let after = |seconds| self.began + Duration::from_secs(seconds);
+        (0..(self.ended - self.began).as_secs()).map(move |second| after(second)..after(second + 1))
     }
 
-    /// How many requests were completed per second.
-    pub fn per_second(&self) -> f64 {
-        let served = self.admitted.iter().filter(|request| request.ended.is_some()).count();
-        served as f64 / self.window().as_secs_f64()
+    /// How many requests were completed per second during the period.
+    pub fn per_second(&self, period: &Range<Duration>) -> f64 {
+        let ends = self.admitted.iter().filter_map(|request| request.ended);
+        let served = ends.filter(|end| period.contains(end)).count();
+        served as f64 / (period.end - period.start).as_secs_f64()
     }
 }
 
-/// The most requests that were running under one lock at the same time, in all processes together.
-pub fn most_at_once(samples: &[Sample]) -> i64 {
+/// The most requests that were running under one lock at the same time during the period, in all processes together.
+pub fn most_at_once(samples: &[Sample], period: &Range<Duration>) -> f64 {
     let mut changes = Vec::new();
     for sample in samples {
         for &Admitted { lock, began, ended } in &sample.admitted {
-            changes.extend([(lock, began, 1), (lock, ended.unwrap_or(sample.ended), -1)]);
+            let ended = ended.unwrap_or(sample.ended);
+            if began < period.end && ended > period.start {
+                changes.extend([(lock, began, 1), (lock, ended, -1)]);
+            }
         }
     }
     changes.sort_unstable();
@@ -130,5 +161,5 @@ pub fn most_at_once(samples: &[Sample]) -> i64 {
         running += change;
         most = most.max(running);
     }
-    most
+    f64::from(most)
 }
