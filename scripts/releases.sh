@@ -54,7 +54,7 @@ END
 # build_peers_against COMMIT NAME OPTIONS…: builds the benchmark with that commit's crates, as the program NAME. The
 # options are for `cargo build`. It starts from the benchmark's lock file, so the two programs differ only in leasehold.
 build_peers_against() {
-  local sources project=$releases/peers-$1
+  local sources project=$releases/$2-$1
   sources=$(sources_of "$1") || exit
   mkdir -p "$project"
   cp tests/peers/Cargo.lock "$project"

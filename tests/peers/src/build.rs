@@ -20,6 +20,8 @@ pub enum Build {
     Release,
     /// With those of the release in `tests/upgrade/last_release`.
     LastRelease,
+    /// With those of the commit that follows `--also`.
+    Extra,
 }
 
 impl Build {
@@ -28,6 +30,7 @@ impl Build {
             Self::Tree => TREE,
             Self::Release => RELEASE,
             Self::LastRelease => LAST_RELEASE,
+            Self::Extra => "extra commit",
         }
     }
 
@@ -37,6 +40,7 @@ impl Build {
             Self::Tree => ours,
             Self::Release => ours.with_file_name("release-peers"),
             Self::LastRelease => ours.with_file_name("last-release-peers"),
+            Self::Extra => ours.with_file_name("extra-peers"),
         })
     }
 

@@ -1,8 +1,8 @@
-//! Uncontended mutexes beside the last release, timed as in `compare.rs` and counted as in `count.rs`.
+//! Uncontended mutexes beside the last release and rslock, timed as in `compare.rs` and counted as in `count.rs`.
 
 use crate::build::{Build, LAST_RELEASE, TREE};
 use crate::load::Work;
-use crate::locks::MUTEX;
+use crate::locks::{MUTEX, RSLOCK};
 use crate::plan::{self, Run};
 use crate::table::Table;
 use crate::{Result, compare, count, rounds, server};
@@ -12,24 +12,38 @@ pub const SECTION: &str = "Uncontended mutexes: acquired and released per second
 /// Selects the rows that need no valgrind.
 pub const TIMED: &str = "timed";
 
-/// Times and counts the loads whose names contain the text.
-pub async fn measure(text: &str) -> Result<Table> {
-    let mut plan = plan();
+/// Times and counts the loads whose names contain the text. `extra` names the commit of [`Build::Extra`], to time it too.
+pub async fn measure(text: &str, extra: Option<&str>) -> Result<Table> {
+    let mut plan = [1, 8, 64].map(|tasks| runs(tasks, extra)).concat();
     plan.retain(|run| run.rows[0].0.contains(text));
     let mut table = match plan.is_empty() {
         true => Table::new(format!("{}.", server::machine()?)),
         false => rounds::measure(plan, compare::ROUNDS).await?,
     };
     table.add_median_ratio(SECTION, TREE, LAST_RELEASE);
+    for column in [TREE, LAST_RELEASE].into_iter().chain(extra) {
+        table.add_median_ratio(SECTION, column, RSLOCK);
+    }
     count::add(&mut table, &count::TASKS, Build::LastRelease, text).await?;
     Ok(table)
 }
 
-fn plan() -> Vec<Run> {
-    let both = |tasks| {
-        let row = format!("{}, {TIMED}", plan::count(tasks, "task"));
-        let ours = compare::run(SECTION, &row, MUTEX, [tasks, tasks], Work::Nothing);
-        [ours.clone(), ours.with_build(Build::LastRelease)]
-    };
-    [1, 8, 64].map(both).concat()
+pub fn timed_row(tasks: usize) -> String {
+    format!("{}, {TIMED}", plan::count(tasks, "task"))
+}
+
+/// The working tree runs between the two that its limits refer to.
+fn runs(tasks: usize, extra: Option<&str>) -> Vec<Run> {
+    let run = |lock| compare::run(SECTION, &timed_row(tasks), lock, [tasks, tasks], Work::Nothing);
+    let mut runs = vec![
+        Run { column: RSLOCK.into(), ..run(RSLOCK) },
+        run(MUTEX),
+        run(MUTEX).with_build(Build::LastRelease),
+    ];
+    runs.extend(extra.map(|commit| Run {
+        column: commit.into(),
+        build: Build::Extra,
+        ..run(MUTEX)
+    }));
+    runs
 }

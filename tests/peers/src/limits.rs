@@ -169,6 +169,7 @@ fn in_any_round(table: &Table) -> Vec<Verdict> {
 
 /// Limits on ratios that have many rounds.
 fn in_the_median(table: &Table) -> Vec<Verdict> {
+    let many_tasks = last_release::timed_row(64);
     let verdict = |section, row, [above, below]: [&str; 2], bound: Bound| {
         let ratios = table.ratios(section, row, above, below).filter(|all| !all.is_empty())?;
         let [low, median, high] = [0.25, 0.5, 0.75].map(|share| quantile(&ratios, share));
@@ -180,11 +181,12 @@ fn in_the_median(table: &Table) -> Vec<Verdict> {
         GAINS.map(|(row, gain)| verdict(compare::SECTION, row, [TREE, RELEASE], AtLeast(gain)));
     let shares = SHARE_OF_RSLOCK
         .map(|(row, share)| verdict(compare::SECTION, row, [TREE, RSLOCK], AtLeast(share)));
+    let lead = verdict(last_release::SECTION, &many_tasks, [TREE, RSLOCK], AtLeast(1.0));
     let ls = verdict(command::SECTION, command::LS_SERVER, [TREE, RELEASE], AtMost(1.0 / LS_GAIN));
     let pair = [quarantine::QUARANTINE, quarantine::ETCD];
     let etcd = [quarantine::FREE, quarantine::BUSY]
         .map(|row| verdict(quarantine::SECTION, row, pair, BESIDE_ETCD));
-    gains.into_iter().chain(shares).chain([ls]).chain(etcd).flatten().collect()
+    gains.into_iter().chain(shares).chain([lead, ls]).chain(etcd).flatten().collect()
 }
 
 fn largest(table: &Table) -> Vec<Verdict> {

@@ -88,7 +88,11 @@ async fn run(arguments: &[&str]) -> Result<()> {
         (["--compare"], _) => report(COMPARE, &compare::measure(text).await?, text)? == Passed::All,
         (["--count"], _) => report(COUNT, &count::measure(text).await?, text)? == Passed::All,
         (["--last-release"], _) => {
-            report(LAST_RELEASE, &last_release::measure(text).await?, text)? == Passed::All
+            report(LAST_RELEASE, &last_release::measure(text, None).await?, text)? == Passed::All
+        }
+        (["--last-release", "--also", commit], _) => {
+            let table = last_release::measure(text, Some(commit)).await?;
+            report(LAST_RELEASE, &table, text)? == Passed::All
         }
         (["--overload"], _) => {
             let rounds = if text.is_empty() { overload::ROUNDS } else { 1 };
@@ -122,11 +126,12 @@ async fn everything() -> Result<bool> {
     }
     if count::has_valgrind() {
         passed = passed.min(report(COUNT, &count::measure("").await?, "")?);
-        passed = passed.min(report(LAST_RELEASE, &last_release::measure("").await?, "")?);
+        passed = passed.min(report(LAST_RELEASE, &last_release::measure("", None).await?, "")?);
     } else {
         eprintln!("The instruction counts are skipped: valgrind is missing.");
         let timed = last_release::TIMED;
-        passed = passed.min(report(LAST_RELEASE, &last_release::measure(timed).await?, timed)?);
+        passed =
+            passed.min(report(LAST_RELEASE, &last_release::measure(timed, None).await?, timed)?);
     }
     Ok(passed == Passed::All)
 }
