@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use leasehold_latch::Latch;
 use leasehold_multi_lock::MultiLock;
 use leasehold_mutex::{AcquireError, BackendErrorKind, Event, Mutex};
@@ -164,6 +165,21 @@ fn short_wait_leaves_a_dead_idle_connection() {
             rig.simulation().1.heal(); // The first copies arrive, and must not take the locks.
             sleep(SECOND).await;
         }
+    });
+}
+
+#[test]
+fn connection_becomes_idle_after_a_cancelled_call() {
+    play(Kind::Mutex, async |rig| {
+        let client = rig.client().await;
+        assert_try_works(&client).await;
+        let mutex = Mutex::new(client.session(), "a").unwrap();
+        assert!(client.run(async { mutex.acquire().now_or_never() }).await.is_none());
+        sleep(3 * SECOND).await;
+        forget_connections(rig, &client);
+        client.lock().acquire_within(SECOND).await.unwrap().release().await;
+        rig.simulation().1.heal();
+        sleep(SECOND).await;
     });
 }
 

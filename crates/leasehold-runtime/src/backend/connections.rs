@@ -85,7 +85,9 @@ pub(super) struct Open {
 struct Silence {
     since: Moment,
     is_asked: bool,
-    /// The connection was [`IDLE`] before that call.
+    /// The time of the latest call or reply. The reply to a cancelled call goes unnoticed.
+    last_used: Moment,
+    /// The connection has been [`IDLE`] at some time since its last reply.
     was_idle: bool,
 }
 
@@ -246,9 +248,11 @@ impl Open {
     pub(super) fn asked(&self, at: Moment) -> bool {
         let mut silence = self.silence.lock();
         if !silence.is_asked {
-            *silence =
-                Silence { since: at, is_asked: true, was_idle: at.since(silence.since) >= IDLE };
+            silence.since = at;
+            silence.is_asked = true;
         }
+        silence.was_idle |= at.since(silence.last_used) >= IDLE;
+        silence.last_used = at;
         silence.was_idle
     }
 
@@ -277,6 +281,6 @@ impl Open {
 
 impl Silence {
     fn after_reply(at: Moment) -> Self {
-        Self { since: at, is_asked: false, was_idle: false }
+        Self { since: at, is_asked: false, last_used: at, was_idle: false }
     }
 }
