@@ -183,6 +183,45 @@ fn connection_becomes_idle_after_a_cancelled_call() {
     });
 }
 
+/// Lets the client's connections become idle, and gives them a round trip of 400 ms.
+async fn idle_and_slow_down(rig: &Rig, client: &Client) {
+    assert_try_works(client).await;
+    sleep(3 * SECOND).await;
+    rig.connections(client).into_iter().for_each(|id| rig.simulation().1.delay(id, 200 * MS));
+}
+
+#[test]
+fn slow_reply_on_an_idle_connection_counts() {
+    simulated(Kind::ALL, async |rig| {
+        let client = rig.client().await;
+        idle_and_slow_down(rig, &client).await;
+        rig.simulation().1.refuse_connections(SECOND);
+        let start = Instant::now();
+        let hold = client.lock().acquire_within(SECOND).await.unwrap();
+        assert!(start.elapsed() < 410 * MS, "{:?}", start.elapsed());
+        rig.simulation().1.heal();
+        hold.release().await;
+    });
+}
+
+/// I2: the second copy is 250 ms younger.
+#[test]
+fn lease_counts_from_the_slow_copy() {
+    play(Kind::Mutex, async |rig| {
+        let client = rig.client().await;
+        let mutex = Mutex::new(client.session(), "a").unwrap();
+        let guard = client.run(mutex.acquire()).await.unwrap();
+        let usual = guard.remaining();
+        client.run(guard.release()).await.unwrap();
+        idle_and_slow_down(rig, &client).await;
+        rig.simulation().1.refuse_connections(SECOND);
+        let guard = client.run(mutex.acquire_within(SECOND)).await.unwrap();
+        assert!(guard.remaining() < usual - 390 * MS, "{:?} of {usual:?}", guard.remaining());
+        rig.simulation().1.heal();
+        client.run(guard.release()).await.unwrap();
+    });
+}
+
 #[test]
 fn confirmation_leaves_a_dead_idle_connection() {
     play(Kind::Mutex, async |rig| {

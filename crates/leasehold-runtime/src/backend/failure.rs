@@ -1,5 +1,7 @@
 //! The failure of a call, and what it means for the caller.
 
+use futures_util::future::{BoxFuture, Shared};
+use leasehold_lua::Reply;
 use redis::{ErrorKind, RedisError};
 
 use super::tls;
@@ -47,9 +49,14 @@ pub(crate) struct Failure {
     pub(crate) timed_out: bool,
     /// The call was cut short, because its connection had been idle and seems dead.
     pub(super) is_stale: bool,
+    /// The reply to such a call, which still arrives if the connection is only slow.
+    pub(crate) pending: Option<PendingReply>,
     /// The failure shows that the server lacks something that a session can do without.
     pub(super) lack: Option<Lack>,
 }
+
+/// The reply to a call in flight. Dropping the last clone abandons the call.
+pub(crate) type PendingReply = Shared<BoxFuture<'static, Result<Reply, Failure>>>;
 
 /// Something that a session can do without.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -77,6 +84,7 @@ impl Failure {
             transient,
             timed_out: false,
             is_stale: false,
+            pending: None,
             lack: None,
             error,
         }

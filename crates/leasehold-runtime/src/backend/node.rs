@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use leasehold_lua::{Call, Reply, group};
 use tokio::sync::Semaphore;
@@ -14,7 +15,8 @@ use super::commands::Commands;
 use super::connect::Timeouts;
 use super::connections::{Connections, Line, Open};
 use super::endpoint::Endpoint;
-use super::failure::Failure;
+use super::failure::{Failure, PendingReply};
+use super::gathering::Way;
 use super::liveness::Liveness;
 use super::script::{self, Step};
 use super::threads::has_other_threads;
@@ -74,26 +76,54 @@ impl Node {
         asking: bool,
     ) -> Result<Reply, Failure> {
         let line = self.connections.line();
-        if asking || !group::takes(call) {
-            let exchange =
-                async |open: &Open| script::run(&mut open.connection.clone(), call, asking).await;
+        let way = (!asking && group::takes(call)).then(|| line.join(call));
+        let has_joined = way.is_some();
+        let mut pending = None;
+        let exchange = async |open: &Open, was_idle: bool| match way {
+            way if was_idle => pending.insert(self.pending_reply(open, way, call, asking)).await,
+            Some(way) => way.reply(&open.connection, call).await,
             // What few calls need is boxed, so that the futures of all others are small.
-            return Box::pin(self.exchange(&line, time, Sends::Call(call), exchange)).await;
-        }
-        let way = line.join(call);
-        let exchange = async |open: &Open| way.reply(&open.connection, call).await;
-        match eagerly(pin!(self.exchange(&line, time, Sends::Call(call), exchange))).await {
+            None => Box::pin(script::run(&mut open.connection.clone(), call, asking)).await,
+        };
+        let reply = eagerly(pin!(self.exchange(&line, time, Sends::Call(call), exchange))).await;
+        match reply {
+            Err(failure) if failure.is_stale => Err(Failure { pending, ..failure }),
             // The connection was opened just as the caller gave up, so the queued call may have been sent.
-            Err(failure) if failure.timed_out && !failure.is_stale && line.opened().is_some() => {
+            Err(failure) if failure.timed_out && has_joined && line.opened().is_some() => {
                 Err(Failure::timed_out())
             }
             reply => reply,
         }
     }
 
+    /// Makes a call whose reply can still be awaited after its exchange was cut short, for up to a response timeout.
+    fn pending_reply(
+        &self,
+        open: &Open,
+        way: Option<Way>,
+        call: &Arc<Call>,
+        asking: bool,
+    ) -> PendingReply {
+        let mut connection = open.connection.clone();
+        let call = call.clone();
+        let liveness = self.liveness.clone();
+        let asked = now();
+        let reply = async move {
+            match way {
+                Some(way) => way.reply(&connection, &call).await,
+                None => script::run(&mut connection, &call, asking).await,
+            }
+        };
+        let reply = timeout(self.timeouts.response, reply).map(move |reply| {
+            let reply = reply.unwrap_or_else(|_| Err(Failure::timed_out()));
+            reply.inspect(|_| liveness.ended(asked, now(), None))
+        });
+        reply.boxed().shared()
+    }
+
     /// Sends a command that is not a script. Takes one round trip.
     pub(super) async fn command(&self, words: &[&[u8]]) -> Result<Reply, Failure> {
-        let exchange = async |open: &Open| {
+        let exchange = async |open: &Open, _| {
             script::send(&mut open.connection.clone(), script::plain(words), false).await
         };
         self.exchange(&self.connections.line(), self.full_time(), Sends::Command, exchange).await
@@ -109,7 +139,7 @@ impl Node {
         replicas: u32,
         wait_ms: u64,
     ) -> Result<(Vec<Result<Reply, Failure>>, u64), Failure> {
-        let exchange = async |open: &Open| {
+        let exchange = async |open: &Open, _| {
             let run = async |call| script::run(&mut open.connection.clone(), call, false).await;
             let replies = join_all(calls.iter().map(run)).await;
             open.replied(now()); // The connection works, however long `WAIT` takes.
@@ -141,7 +171,7 @@ impl Node {
         within: Duration,
     ) -> Result<Vec<Reply>, Failure> {
         let exchange =
-            async |open: &Open| script::run_in_order(&mut open.connection.clone(), steps).await;
+            async |open: &Open, _| script::run_in_order(&mut open.connection.clone(), steps).await;
         self.exchange(&self.connections.line(), now()..now().plus(within), Sends::Scripts, exchange)
             .await
     }
@@ -152,13 +182,13 @@ impl Node {
     }
 
     /// Waits for the connection, and runs `exchange` over it, all within `time`, which begins now. A connection that turns
-    /// out to be useless is replaced by the next call.
+    /// out to be useless is replaced by the next call. The second argument of `exchange` is whether the connection was idle.
     async fn exchange<T>(
         &self,
         line: &Line,
         time: Range<Moment>,
         sends: Sends<'_>,
-        exchange: impl AsyncFnOnce(&Open) -> Result<T, Failure>,
+        exchange: impl AsyncFnOnce(&Open, bool) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let liveness = (!matches!(sends, Sends::Command)).then_some(&*self.liveness);
         liveness.inspect(|it| it.asked(time.start));
@@ -178,7 +208,7 @@ impl Node {
         let was_idle = open.asked(asked);
         let unanswered = ReplaceIfSilent { connections: &self.connections, line, open: &open };
         let reply = {
-            let exchanging = pin!(exchange(&open));
+            let exchanging = pin!(exchange(&open, was_idle));
             let step = pin!(self.within(line, sends, asked..time.end, exchanging));
             match was_idle {
                 true => Box::pin(self.after_idling(line, &open, sends, time.end, step)).await,

@@ -1,12 +1,17 @@
 //! Sending one call until it is answered.
 
+use std::future::poll_fn;
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use leasehold_lua::{Call, Reply};
 use tokio::time::timeout;
 
-use crate::backend::{Failure, key_of};
+use crate::backend::{Failure, PendingReply, key_of};
 use crate::clock::{Backoff, Moment, now, sleep_until};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::handle::Core;
@@ -34,7 +39,7 @@ pub struct Answer {
     pub reply: Reply,
     /// When the answered copy was sent. Leases count from here.
     pub(crate) sent: Moment,
-    /// An earlier copy of the call got no reply. It may have run, or may still run.
+    /// Another copy of the call got no reply. It may have run, or may still run.
     pub doubtful: bool,
 }
 
@@ -77,15 +82,21 @@ pub(super) async fn send_while(
     let mut pauses = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
     let (mut doubtful, mut unanswered, mut hurried) = (false, false, false);
     let mut earlier: Option<BackendError> = None;
+    let mut slow_copy = SlowCopy(None);
     let is_try = caller == Caller::Trying;
     loop {
         if is_try && let Some(error) = core.known_outage(key_of(call)) {
             return Err(NoAnswer { error, doubtful, unanswered });
         }
-        let (sent, failure) = match send_once(core, caller, call, until, &is_wanted).await {
-            (sent, Ok(reply)) => return Ok(Answer { reply, sent, doubtful }),
-            (sent, Err(failure)) => (sent, failure),
+        let outcome = slow_copy.race(pin!(send_once(core, caller, call, until, &is_wanted))).await;
+        let (sent, mut failure) = match outcome {
+            Continue((sent, Ok(reply))) => return Ok(Answer { reply, sent, doubtful }),
+            Continue((sent, Err(failure))) => (sent, failure),
+            Break(answer) => return Ok(answer),
         };
+        if let Some(reply) = failure.pending.take() {
+            slow_copy = SlowCopy(Some((sent, reply)));
+        }
         core.note_failure(&failure);
         if is_try {
             core.suspect(&core.topology.master_of(key_of(call)), &failure.error);
@@ -112,15 +123,44 @@ pub(super) async fn send_while(
         }
         let resume = now().max(sent).plus(pauses.pause());
         if resume.plus(SHORTEST_TRY) >= until {
-            Box::pin(sleep_until(until)).await;
-            return Err(NoAnswer { error, doubtful, unanswered });
+            let answer = slow_copy.race(Box::pin(sleep_until(until))).await.break_value();
+            return answer.ok_or(NoAnswer { error, doubtful, unanswered });
         }
         // Boxed, because few calls get here and every caller's future would contain it.
-        Box::pin(timeout(resume.left(), core.came_back.notified())).await.unwrap_or_default();
+        let pause = Box::pin(timeout(resume.left(), core.came_back.notified()));
+        if let Break(answer) = slow_copy.race(pause).await {
+            return Ok(answer);
+        }
         if !is_wanted() {
             return Err(NoAnswer { error, doubtful, unanswered });
         }
         earlier = Some(error);
+    }
+}
+
+/// A copy whose idle connection is presumed dead, and when it was sent. The connection may only be slow, so the next
+/// copy is a hedged request: the first reply to either one is the answer.
+struct SlowCopy(Option<(Moment, PendingReply)>);
+
+impl SlowCopy {
+    /// Runs `step`, unless the copy is answered first. A failure of the copy is ignored.
+    fn race<F: Future + Unpin>(
+        &mut self,
+        mut step: F,
+    ) -> impl Future<Output = ControlFlow<Answer, F::Output>> {
+        poll_fn(move |context| {
+            if let Some((sent, pending)) = &mut self.0
+                && let Poll::Ready(reply) = pending.poll_unpin(context)
+            {
+                let sent = *sent; // I2: the lease counts from this copy.
+                self.0 = None;
+                if let Ok(reply) = reply {
+                    // I9: this copy was reported as lost, which now stands for the later one.
+                    return Poll::Ready(Break(Answer { reply, sent, doubtful: true }));
+                }
+            }
+            step.poll_unpin(context).map(Continue)
+        })
     }
 }
 
