@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use leasehold_latch::Latch;
 use leasehold_multi_lock::MultiLock;
-use leasehold_mutex::{AcquireError, BackendErrorKind, Event, Mutex};
+use leasehold_mutex::{AcquireError, BackendErrorKind, Event, LockOptions, Mutex};
 use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
 use tokio::time::{Instant, sleep};
 
@@ -146,6 +146,33 @@ fn backlog_makes_no_try_fail_early() {
         }
         assert_try_works(&client).await;
         sleep(3 * MINUTE).await;
+    });
+}
+
+/// Renewals are answered all the time. Of 300 waiters, most never send a call of their own.
+#[test]
+fn waiters_report_a_refused_connection_beside_renewals() {
+    play(Kind::Mutex, async |rig| {
+        for count in [1, 300] {
+            let client = rig.client().await;
+            let server = rig.simulation().1;
+            let background = crate::client::background_connection(rig, &client);
+            let renewed = client.lock_with("renewed", LockOptions::default().lease(300 * MS));
+            let hold = renewed.acquire().await;
+            server.refuse_connections(MINUTE);
+            let is_users = |id: &_| *id != background && !server.is_subscribed(*id);
+            rig.connections(&client).into_iter().filter(is_users).for_each(|id| server.cut(id));
+            let mutex = Mutex::new(client.session(), "free").unwrap();
+            let waiters: Vec<_> =
+                (0..count).map(|_| spawn(&client, mutex.acquire_within(3 * SECOND))).collect();
+            for waiter in waiters {
+                let error = waiter.await.unwrap().unwrap_err();
+                assert!(error.to_string().contains("refused"), "one of {count}: {error}");
+            }
+            server.heal();
+            hold.release().await;
+            sleep(MINUTE).await;
+        }
     });
 }
 

@@ -201,6 +201,7 @@ impl Connections {
                 .await
                 .map(Connection::Multiplexed),
         };
+        self.liveness.connecting_ended(connection.as_ref().err());
         drop(self);
         let opened = connection.map(|connection| Open::new(connection, now().since(start)));
         let is_open = opened.is_ok();

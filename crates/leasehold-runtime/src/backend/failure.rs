@@ -30,6 +30,9 @@ const BEFORE_ANY_WRITE: [&str; 4] = ["READONLY", "OOM", "NOREPLICAS", "MISCONF"]
 /// Only a quarantine has this error. It passes when a dead link is recognised, or a replica is detached.
 const CROWDED: &str = "which is more than were declared";
 
+const NO_CONNECTION: &str = "no connection in time";
+const HELD_UP: &str = "a blocked thread holds up the connection";
+
 /// The remedy if a single address redirects calls.
 const USE_CLUSTER: &str =
     "the address is a node of a cluster: use Session::cluster_builder, or --cluster in the command";
@@ -102,7 +105,7 @@ impl Failure {
 
     /// The call may be stuck behind a blocked thread, and needs another connection.
     pub(super) fn held_up() -> Self {
-        Self { may_have_run: true, ..Self::no_master("a blocked thread holds up the connection") }
+        Self { may_have_run: true, ..Self::no_master(HELD_UP) }
     }
 
     /// The reply has an unknown layout.
@@ -162,7 +165,7 @@ impl Failure {
 
     /// The time was over before there was a connection.
     pub(crate) fn connecting_timed_out() -> Self {
-        Self { timed_out: true, ..Self::no_master("no connection in time") }
+        Self { timed_out: true, ..Self::no_master(NO_CONNECTION) }
     }
 
     /// No server is known that could run the call.
@@ -271,6 +274,13 @@ impl BackendError {
     /// Whether an outage would cause this error. A backlog causes some of them too.
     pub(crate) fn is_outage(&self) -> bool {
         self.kind() == Kind::Unreachable || OUT_OF_SERVICE.contains(&self.code())
+    }
+
+    /// Whether something has only taken too long, as it does behind a backlog.
+    pub(crate) fn is_timeout(&self) -> bool {
+        let source = std::error::Error::source(self).and_then(|it| it.downcast_ref());
+        [Self::timed_out().detail(), NO_CONNECTION, HELD_UP].contains(&self.detail())
+            || source.is_some_and(RedisError::is_timeout)
     }
 
     /// The first word of a server's error.

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use tokio::runtime;
+
 use super::address::Address;
 use super::failure::Failure;
 use crate::clock::{AtomicMoment, Moment, now};
@@ -32,6 +34,8 @@ pub(crate) struct Liveness {
     is_near: AtomicBool,
     /// The latest error that may pass, other than a timeout, and when it came.
     failure: Mutex<Option<(Moment, BackendError)>>,
+    /// Such an error of the latest attempt to connect, and the runtime that is left without a connection.
+    connect_failure: Mutex<Option<(runtime::Id, BackendError)>>,
 }
 
 impl Liveness {
@@ -60,10 +64,22 @@ impl Liveness {
         !self.is_near.load(Ordering::Relaxed)
     }
 
-    /// Why calls are being sent again, if that is the last thing that the server has said.
+    /// Why calls are being sent again, if that is the last thing that the server has said. If the calling runtime
+    /// cannot connect, answers on other connections do not hide that.
     pub(crate) fn last_failure(&self) -> Option<BackendError> {
         let failure = self.failure.lock();
-        failure.as_ref().filter(|(at, _)| *at >= self.answered.get()).map(|(_, it)| it.clone())
+        let latest = failure.as_ref().filter(|(at, _)| *at >= self.answered.get());
+        latest.map(|(_, error)| error.clone()).or_else(|| {
+            let (runtime, error) = self.connect_failure.lock().clone()?;
+            (runtime == runtime::Handle::try_current().ok()?.id()).then_some(error)
+        })
+    }
+
+    /// The calling runtime has opened a connection, or has failed to.
+    pub(super) fn connecting_ended(&self, failure: Option<&Failure>) {
+        let failure = failure.filter(|it| it.transient && !it.timed_out);
+        *self.connect_failure.lock() =
+            failure.map(|it| (runtime::Handle::current().id(), it.error.clone()));
     }
 
     /// A call is sent.
@@ -121,6 +137,7 @@ impl Livenesses {
             is_near: false.into(),
             refuses: is_unknown.into(),
             failure: Mutex::default(),
+            connect_failure: Mutex::default(),
         });
         servers.insert(server.clone(), liveness.clone());
         liveness

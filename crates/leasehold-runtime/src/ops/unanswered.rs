@@ -20,7 +20,8 @@ const TASKS_ON_THE_WAY: u32 = 3;
 /// that is [`BackendError::timed_out`].
 ///
 /// A waiting acquire has merely timed out, unless its master has owed the session an answer for half of the wait without
-/// giving any. A try keeps its error. So does `enqueue`, which does not come here.
+/// giving any. An error that is no timeout, such as a refused connection, is kept. A try keeps any error. So does
+/// `enqueue`, which does not come here.
 pub(crate) fn unanswered(
     core: &Core,
     spec: &Spec,
@@ -50,7 +51,7 @@ pub(crate) fn blame(core: &Core, spec: &Spec, wait: Wait, error: AcquireError) -
 
 /// Whether [`unanswered`] reports a timeout.
 pub(super) fn is_backlog(core: &Core, spec: &Spec, wait: Wait, error: &BackendError) -> bool {
-    wait.queues && error.is_outage() && !is_silent(core, spec, wait)
+    wait.queues && error.is_timeout() && !is_silent(core, spec, wait)
 }
 
 fn is_silent(core: &Core, spec: &Spec, wait: Wait) -> bool {
