@@ -141,6 +141,46 @@ fn quarantine_is_checked_and_begins_with_the_connection() {
     });
 }
 
+/// The refused session reads the marker far more often than the other one.
+#[test]
+fn refused_numbers_lock_nobody_out_after_a_loss() {
+    play(Kind::Mutex, async |rig| {
+        let right = rig.client_with(|builder| builder.quarantine(1, 15 * SECOND)).await;
+        let wrong = rig.lazy_client(|builder| builder.quarantine(1, SECOND)).await;
+        for restarts in [false, true, true] {
+            sleep(SECOND).await;
+            rig.lose_data().await;
+            sleep(SECOND).await;
+            if restarts {
+                rig.stop();
+                sleep(MINUTE).await;
+                rig.start_again();
+            }
+            sleep(30 * SECOND).await;
+            right.lock().acquire().await.release().await;
+            assert_eq!(kind_of(wrong.lock().try_acquire().await), BackendErrorKind::Unsupported);
+        }
+        rig.lose_data().await;
+    });
+}
+
+#[test]
+fn refused_numbers_apply_once_the_others_are_gone() {
+    play(Kind::Mutex, async |rig| {
+        let old = rig.client_with(|builder| builder.quarantine(1, 15 * SECOND)).await;
+        let first = rig.lazy_client(|builder| builder.quarantine(1, MINUTE)).await;
+        let second = rig.lazy_client(|builder| builder.quarantine(1, MINUTE)).await;
+        sleep(SECOND).await;
+        old.run(old.session().shutdown(SECOND)).await.unwrap();
+        rig.lose_data().await;
+        sleep(14 * SECOND).await;
+        assert_eq!([&first, &second].map(connections), [0, 0]);
+        sleep(3 * SECOND).await;
+        assert_eq!([&first, &second].map(connections), [1, 1]);
+        rig.lose_data().await;
+    });
+}
+
 #[test]
 fn role_and_job_outlast_an_outage_and_a_refusal() {
     play(Kind::Mutex, async |rig| {

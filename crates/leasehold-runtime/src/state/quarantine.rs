@@ -37,6 +37,10 @@ struct Seen {
     past: Option<Past>,
     /// When the last read of the marker was sent.
     asked: Option<Moment>,
+    /// The lease of the processes whose numbers have kept this session out from its start.
+    other_lease: Option<Duration>,
+    /// Since when the server has been reachable without their marker.
+    missing_since: Option<Moment>,
 }
 
 /// A renewal that has to be confirmed.
@@ -120,12 +124,35 @@ impl Gate {
     pub(crate) fn saw_marker(&self, since_us: u64, left: Duration, past: Past) -> bool {
         let mut seen = self.seen.lock();
         (seen.past, seen.crowded) = (Some(past), None);
+        seen.other_lease = None;
         let before = seen.marker.replace((since_us, now().plus(left)));
         before.is_none_or(|(known_us, _)| known_us != since_us)
     }
 
     pub(crate) fn saw_refusal(&self, failure: &Failure) {
         self.seen.lock().crowded = failure.error.is_crowded().then(|| failure.clone());
+    }
+
+    /// The marker has the numbers of other processes, with this lease.
+    pub(crate) fn saw_other_numbers(&self, lease: Duration) {
+        let mut seen = self.seen.lock();
+        seen.other_lease = seen.marker.is_none().then_some(lease);
+        seen.missing_since = None;
+    }
+
+    /// The lease of those processes, unless this session's numbers have ever been accepted.
+    pub(crate) fn other_lease(&self) -> Option<Duration> {
+        self.seen.lock().other_lease
+    }
+
+    /// Returns for how long their marker has been missing.
+    pub(crate) fn saw_no_marker(&self) -> Duration {
+        now().since(*self.seen.lock().missing_since.get_or_insert_with(now))
+    }
+
+    /// Nobody can restore a marker during an outage, so its time counts again from the end.
+    pub(crate) fn saw_outage(&self) {
+        self.seen.lock().missing_since = None;
     }
 
     /// Whether the server has shown a marker before.

@@ -105,6 +105,9 @@ fn report(core: &Core, error: &ConnectError) {
         known.kind() == kind && (cause.is_outage() || known.detail() == cause.detail())
     });
     core.suspect(&core.topology.master_of(b""), &cause);
+    if let Some(gate) = core.gate.as_ref().filter(|_| cause.is_outage()) {
+        gate.saw_outage();
+    }
     opening.ended(Err(cause));
     if !is_known {
         core.events.emit(&Event::NotConnected { kind, reason });

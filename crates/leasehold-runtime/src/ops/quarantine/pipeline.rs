@@ -45,6 +45,9 @@ pub(crate) async fn send_pipeline(
     if !core.topology.mixes_keys() {
         return Err(refusal(&Unfit::Cluster, &key));
     }
+    if let Some(other_lease) = gate.other_lease() {
+        Box::pin(defer_to_others(gate, &key, other_lease, within)).await?;
+    }
     let wanted = if wait.is_zero() { 0 } else { gate.quarantine.replicas().into() };
     let mut steps: Vec<_> = renewals.into_iter().map(Step::Script).collect();
     // `WAIT` counts links. They are different servers only if no replica attaches from here until its end.
@@ -75,6 +78,38 @@ pub(crate) async fn send_pipeline(
     Ok(Replies { renewals, replicas, marker, past })
 }
 
+/// Keeps a session that was refused for its numbers from writing the first marker after a loss of data, which would lock
+/// the other processes out. They read the marker three times per lease, so they are gone if it is missing for a whole one.
+async fn defer_to_others(
+    gate: &Gate,
+    key: &[u8],
+    other_lease: Duration,
+    within: Duration,
+) -> Result<(), Failure> {
+    let read = [Step::Command(Words::new().with("HMGET").with(key).with("servers").with("lease"))];
+    let replies = gate.router.in_order(&read, within).await.inspect_err(|_| gate.saw_outage())?;
+    let own = (gate.quarantine.servers.into(), whole_ms(gate.quarantine.lease));
+    match declared_numbers(&replies) {
+        Some(numbers) if numbers == own => Ok(()),
+        Some((servers, lease_ms)) => {
+            gate.saw_other_numbers(Duration::from_millis(lease_ms));
+            Err(refusal(&Unfit::OtherNumbers(servers, lease_ms), key))
+        }
+        None if gate.saw_no_marker() >= other_lease => Ok(()),
+        None => Err(Failure::unfit(&format!(
+            "no quarantine is possible yet: other processes had declared other numbers, and have {other_lease:?} to declare them again"
+        ))),
+    }
+}
+
+/// The marker's fields `servers` and `lease`, if it exists.
+fn declared_numbers(replies: &[Reply]) -> Option<(u64, u64)> {
+    let [Reply::List(fields)] = replies else { return None };
+    let [Reply::Bytes(servers), Reply::Bytes(lease_ms)] = &fields[..] else { return None };
+    let number = |field: &[u8]| String::from_utf8_lossy(field).parse().ok();
+    number(servers).zip(number(lease_ms))
+}
+
 /// Reads the reply of the marker's script, and reports a new quarantine.
 fn note_marker(
     core: &Core,
@@ -83,6 +118,9 @@ fn note_marker(
     key: &[u8],
 ) -> Result<(Marker, Past), Failure> {
     let marker = Marker::decode(reply).map_err(Failure::unreadable)?;
+    if let Err(Unfit::OtherNumbers(_, lease_ms)) = marker {
+        gate.saw_other_numbers(Duration::from_millis(lease_ms));
+    }
     let marker = marker.map_err(|it| refusal(&it, key)).inspect_err(|it| gate.saw_refusal(it))?;
     let past = Past::decode(reply).map_err(Failure::unreadable)?;
     let left = left_at(gate.quarantine, marker, marker.now_us);
