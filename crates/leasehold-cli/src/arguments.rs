@@ -14,6 +14,10 @@ use crate::release::{Cancel, ForceRelease};
 use crate::show::Show;
 use crate::top::Top;
 
+/// Ends the help of each subcommand that shows or counts waiters.
+const ONLY_IN_REDIS: &str = "Only the waiters in Redis are shown. Under overload, more callers wait inside\n\
+    their processes, where the gauge leasehold_throttled counts them.";
+
 /// Runs programs under distributed locks on Redis, and shows who holds them.
 #[derive(Parser)]
 #[command(name = "leasehold", version, after_help = EXIT_CODES)]
@@ -43,22 +47,27 @@ pub(crate) enum Verb {
     #[command(subcommand)]
     Latch(Latch),
     /// List the locks, permits and latches in use
+    #[command(after_help = ONLY_IN_REDIS)]
     Ls(Ls),
     /// Show who holds a lock, and who waits for it
+    #[command(after_help = ONLY_IN_REDIS)]
     Inspect(Show),
     /// Show who waits for a lock
+    #[command(after_help = ONLY_IN_REDIS)]
     Queue(Show),
     /// Take a lock away from its holder
     ForceRelease(ForceRelease),
     /// Take a waiter out of the queue of a fair lock
     Cancel(Cancel),
     /// Show the limit of a semaphore, set it, or take it back
+    #[command(after_help = ONLY_IN_REDIS)]
     Limit(Limit),
     /// Show the last and the next run of periodic jobs
     Job(Job),
     /// Check whether the server is fit for locks
     Doctor(Doctor),
     /// Watch all locks live
+    #[command(after_help = ONLY_IN_REDIS)]
     Top(Top),
     /// Print a completion script for a shell
     Completions {

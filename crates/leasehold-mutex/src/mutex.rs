@@ -247,6 +247,9 @@ impl Mutex {
 
     /// Returns who waits for the lock: at most 128 waiters, the next one first. One round trip.
     ///
+    /// This is the queue in Redis. Under overload, more callers wait in their processes: see the gauge
+    /// `leasehold_throttled`.
+    ///
     /// # Errors
     /// [`BackendError`] if Redis is unreachable, or refuses the call.
     pub async fn queue(&self) -> Result<Queue, BackendError> {

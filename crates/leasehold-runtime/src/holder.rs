@@ -102,7 +102,8 @@ impl fmt::Display for Trace {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Queue {
-    /// How many are waiting, including dead ones that the server has not noticed yet.
+    /// How many are waiting in Redis, including dead ones that the server has not noticed yet. Under overload, more
+    /// callers wait in their processes: see the gauge `leasehold_throttled`.
     pub length: u64,
     /// The first 128 of them, in the order in which they will get the lock.
     pub waiters: Vec<Waiter>,

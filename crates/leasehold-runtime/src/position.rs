@@ -10,6 +10,9 @@ use tokio::sync::watch;
 /// sends anyway: once a second, or less often while Redis is behind. Dead waiters count until the server notices them, so a
 /// position can also grow.
 ///
+/// Only the waiters in Redis count. Under overload, a call may first wait in its process, where it has no position yet.
+/// The gauge `leasehold_throttled` counts such calls.
+///
 /// It follows the waits of one request. If that request waits several times at once, it shows whichever position
 /// arrived last, so create a request for each wait.
 ///

@@ -267,6 +267,8 @@ impl Semaphore {
 
     /// Returns the limit, and how many permits are in use. One round trip.
     ///
+    /// [`Usage::waiting`] counts only the waiters in Redis, so it is no measure of overload.
+    ///
     /// # Errors
     /// [`BackendError`] if Redis is unreachable, or refuses the call.
     pub async fn usage(&self) -> Result<Usage, BackendError> {
@@ -310,6 +312,9 @@ impl Semaphore {
     }
 
     /// Returns who waits for permits: at most 128 waiters, the next one first. One round trip.
+    ///
+    /// This is the queue in Redis. Under overload, more callers wait in their processes: see the gauge
+    /// `leasehold_throttled`.
     ///
     /// # Errors
     /// [`BackendError`] if Redis is unreachable, or refuses the call.
@@ -360,7 +365,10 @@ pub struct Usage {
     /// How many permits are in use or [cool down](LockOptions::hold_at_least). After the limit was lowered, this can be
     /// more than the limit.
     pub used: u32,
-    /// How many calls wait. Crashed ones count until the server notices them.
+    /// How many calls wait in Redis. Crashed ones count until the server notices them.
+    ///
+    /// Under overload this number can fall, because most callers then wait in their processes. The gauge
+    /// `leasehold_throttled` counts those.
     pub waiting: u64,
 }
 
