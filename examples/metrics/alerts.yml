@@ -92,6 +92,20 @@ groups:
             lock became slower. If not, there are more callers than one lock can serve: hold it for less of the work, or
             use more locks with a narrower scope.
 
+      # An overloaded process may have nobody waiting at some scrapes, so this looks at the share of the time.
+      - alert: LeaseholdOverloaded
+        expr: >
+          avg_over_time((sum by (job, class) (leasehold_throttled) > bool 0)[5m:15s]) > 0.5
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} keeps throttling its acquires of class {{ $labels.class }}"
+          description: >
+            More callers arrive than the locks or Redis can serve, so they wait inside their processes. The queues in
+            Redis look short meanwhile. Check `leasehold_hold_seconds` and the load on Redis. Then raise the limit, use
+            more locks with a narrower scope, or shed load.
+
       - alert: LeaseholdLongWaits
         expr: >
           histogram_quantile(0.95,

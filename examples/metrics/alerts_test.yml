@@ -13,6 +13,8 @@ tests:
         values: "0x9 1x10"
       - series: leasehold_bypassed_total{job="shop", class="tenants", primitive="semaphore"}
         values: "0x9 40x10"
+      - series: leasehold_throttled{job="shop", class="tenants", primitive="semaphore"}
+        values: "600x19"
       - series: leasehold_renewal_failures_total{job="shop", class="checkout", primitive="mutex"}
         values: "0+5x19"
       - series: leasehold_renewal_lag_seconds_bucket{job="shop", class="checkout", primitive="mutex", le="5"}
@@ -53,6 +55,8 @@ tests:
             value: 1
           - labels: '{alertname="LeaseholdCallersGiveUp", class="checkout"}'
             value: 1
+          - labels: '{alertname="LeaseholdOverloaded", class="tenants"}'
+            value: 1
           - labels: '{alertname="LeaseholdLongWaits", class="checkout"}'
             value: 1
   - name: a healthy service
@@ -67,6 +71,8 @@ tests:
         values: "0+1x19"
       - series: leasehold_bypassed_total{job="shop", class="tenants", primitive="semaphore"}
         values: "40x19"
+      - series: leasehold_throttled{job="shop", class="tenants", primitive="semaphore"}
+        values: "0x19"
       # One renewal was lost and repeated.
       - series: leasehold_renewal_failures_total{job="shop", class="checkout", primitive="mutex"}
         values: "0x9 1x10"
@@ -87,4 +93,26 @@ tests:
     promql_expr_test:
       - expr: ALERTS
         eval_time: 15m
+        exp_samples: []
+  - name: an overload that ends, and bursts
+    interval: 1m
+    input_series:
+      - series: leasehold_throttled{job="shop", class="lasting", primitive="semaphore"}
+        values: "0x4 600x2 0 600x2 0 600x6 0x10"
+      - series: leasehold_throttled{job="shop", class="bursts", primitive="semaphore"}
+        values: "0x4 5000x1 0x4 5000x1 0x16"
+      # The series appears with its first burst.
+      - series: leasehold_throttled{job="shop", class="first_burst", primitive="semaphore"}
+        values: "_x5 5000x1 0x23"
+    promql_expr_test:
+      - expr: count by (alertname, class) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - labels: '{alertname="LeaseholdOverloaded", class="lasting"}'
+            value: 1
+      - expr: ALERTS
+        eval_time: 24m
+        exp_samples: []
+      - expr: count_over_time(ALERTS{alertstate="firing", class!="lasting"}[30m])
+        eval_time: 30m
         exp_samples: []
