@@ -144,7 +144,7 @@ fn refused_connection_lets_no_request_pass() {
             .filter(|id| *id != spared && !server.is_subscribed(*id))
             .for_each(|id| server.cut(id));
         server.refuse_connections(SECOND);
-        assert_timed_out(client.run(request(semaphore(&client, brief()))).await);
+        assert_failed(client.run(request(semaphore(&client, brief()))).await);
         sleep(MINUTE).await;
     });
 }
