@@ -8,6 +8,7 @@ mod latches;
 mod limits;
 mod locks;
 mod lowest_limit;
+mod marker_fields;
 mod quarantine;
 mod releases;
 mod rights;

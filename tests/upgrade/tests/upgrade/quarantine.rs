@@ -5,7 +5,7 @@ use leasehold_tests::acl;
 use crate::fleet::{Client, Fleet, both_ways_since, rival};
 use crate::locks::{QUEUED, check_turns};
 
-async fn with_quarantine(fleet: &Fleet, mut client: Client) -> Client {
+pub(crate) async fn with_quarantine(fleet: &Fleet, mut client: Client) -> Client {
     for user in ["basic", "full"] {
         acl::change(&fleet.server, user, "+info").await;
     }
