@@ -41,8 +41,11 @@ pub(super) struct Callers {
     pub(super) group: Group,
     pub(super) clients: Vec<Arc<Client>>,
     pub(super) start: Instant,
-    /// When requests begin.
+    /// When requests may begin.
     pub(super) period: Range<Duration>,
+    pub(super) measured_until: Duration,
+    /// How many requests of all groups began before that time, and still wait with a time limit.
+    pub(super) measured_waiters: Shared<usize>,
     pub(super) trace: Shared<Trace>,
 }
 
@@ -54,12 +57,20 @@ impl Callers {
             if time > self.start.elapsed() {
                 sleep_until(self.start + time).await;
             }
+            if time >= self.measured_until && self.is_over() {
+                break;
+            }
             let client = self.clients[random.usize(..self.clients.len())].clone();
             let callers = self.clone();
             let random = random.fork();
             tasks.spawn(async move { client.process.run(callers.task(&client, random)).await });
         }
         tasks.join_all().await;
+    }
+
+    /// The load goes on while a measured request waits. Otherwise a backlog would drain, and its requests be served.
+    fn is_over(&self) -> bool {
+        self.start.elapsed() >= self.measured_until && *self.measured_waiters.lock() == 0
     }
 
     fn task_starts(&self, mut random: Rng) -> Vec<Duration> {
@@ -95,7 +106,7 @@ impl Callers {
                 .await;
             }
             Arrivals::Workers { .. } => {
-                while self.start.elapsed() < self.period.end {
+                while !self.is_over() {
                     self.request(client, random.u64(..)).await;
                     // An acquire that fails at once would otherwise stop the clock.
                     sleep(ms(1)).await;
@@ -124,10 +135,13 @@ impl Callers {
 
         let began = self.start.elapsed();
         let blocked_before = *client.blocked.lock();
+        let is_measured_waiter = limit.is_some() && began < self.measured_until;
+        *self.measured_waiters.lock() += usize::from(is_measured_waiter);
         let acquired = match drop_after {
             Some(wait) => timeout(wait, request.acquire()).await.unwrap_or(Err(Outcome::Dropped)),
             None => request.acquire().await,
         };
+        *self.measured_waiters.lock() -= usize::from(is_measured_waiter);
         let answered = self.start.elapsed();
         let latency = (answered - began).saturating_sub(*client.blocked.lock() - blocked_before);
         let outcome = match acquired {

@@ -15,8 +15,8 @@ const MAX_EXTRA_LATENCY: Duration = Duration::from_millis(3);
 /// A shortfall of this many standard deviations is no accident.
 const MIN_DEVIATIONS: f64 = 5.0;
 
-/// A smaller sample says little about a median, or about whether the control serves every request.
-const MIN_REQUESTS: usize = 200;
+/// A smaller sample says little about a median.
+const MIN_TRIES: usize = 200;
 
 /// A median needs several rounds, because the tries of one batch share their luck.
 const MIN_ROUNDS: usize = 3;
@@ -38,7 +38,6 @@ pub(super) struct Comparison<'a> {
 
 #[derive(Debug, Default)]
 struct Service {
-    offered: usize,
     served: usize,
     /// The sorted latencies of tries, before and after the round trip changes.
     tries: [Vec<Duration>; 2],
@@ -93,12 +92,11 @@ impl<'a> Comparison<'a> {
         let served = self.run.served;
         let expected = self.control.served;
         let ratio = served as f64 / expected as f64;
-        // If the control serves all of the same arrivals, luck plays no part. Workers have no fixed arrivals.
-        let is_certain = expected == self.control.offered
-            && self.workload.groups[self.group].patience != Patience::Forever;
-        // Otherwise the two counts vary at most about as much as independent Poisson counts.
+        // A healthy control serves such waiters in half of their time, so bad luck explains no timeout.
+        let is_certain = self.workload.groups[self.group].fails_only_by_timeout();
+        // By chance, the two counts vary at most about as much as independent Poisson counts.
         let deviations = (expected as f64 - served as f64) / ((expected + served) as f64).sqrt();
-        let is_significant = is_certain && expected >= MIN_REQUESTS || deviations >= MIN_DEVIATIONS;
+        let is_significant = is_certain || deviations >= MIN_DEVIATIONS;
         let text = format!("is served {served} times instead of {expected} ({ratio:.3})");
         (ratio < MIN_SERVED_RATIO).then(|| self.harm(is_significant, &text))
     }
@@ -107,8 +105,7 @@ impl<'a> Comparison<'a> {
         let round_trip = self.workload.round_trips[phase];
         let median = self.run.median_try(phase)?;
         let expected = self.control.median_try(phase)?;
-        let is_significant =
-            self.rounds >= MIN_ROUNDS && self.run.tries[phase].len() >= MIN_REQUESTS;
+        let is_significant = self.rounds >= MIN_ROUNDS && self.run.tries[phase].len() >= MIN_TRIES;
         let text =
             format!("has a median try of {median:?} instead of {expected:?}, {round_trip:?} away");
         (median > expected + round_trip + MAX_EXTRA_LATENCY)
@@ -140,7 +137,6 @@ impl<'a> Comparison<'a> {
 impl Service {
     fn add<'a>(&mut self, requests: impl Iterator<Item = &'a Record>, are_tries: bool) {
         for request in requests {
-            self.offered += 1;
             self.served += usize::from(request.outcome == Outcome::Served);
             if are_tries && request.outcome != Outcome::Dropped {
                 self.tries[usize::from(request.began >= ROUND_TRIP_CHANGE)].push(request.latency);

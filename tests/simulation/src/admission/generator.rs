@@ -8,6 +8,9 @@ use super::workload::{Arrivals, Disturbance, Group, Lock, Patience, Workload, ms
 /// A check of recovery lasts for several waits, so long ones cost much CPU time.
 const MAX_WAIT: Duration = Duration::from_secs(3);
 
+/// Workloads with more calls a second rarely check recovery, for the same reason.
+const MAX_CHEAP_RATE: u32 = 250;
+
 const MAX_SESSIONS: usize = 64;
 
 struct Generator {
@@ -24,16 +27,18 @@ impl Workload {
     pub fn generate(seed: u64) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut round_trips = [(); 2].map(|()| ms(pick(&mut random, &[0, 0, 2, 10, 20, 40, 100])));
-        if random.u32(..4) == 0 {
-            round_trips[1] = round_trips[0];
+        match random.u32(..6) {
+            0 => round_trips[1] = round_trips[0],
+            1 => round_trips = [Duration::ZERO; 2],
+            _ => {}
         }
         let sessions = pick(&mut random, &[1, 1, 1, 2, 2, 4, 16, MAX_SESSIONS]);
         let round_trip = round_trips[0].max(round_trips[1]) + ms(1);
         let mut generator = Generator { random, sessions, round_trip, groups: Vec::new() };
-        for _ in 0..generator.pick(&[1, 1, 2, 2, 3]) {
+        for _ in 0..generator.pick(&[1, 1, 1, 1, 1, 2, 2, 3]) {
             generator.add_callers();
         }
-        let disturbance = generator.one_in(2).then(|| generator.disturbance());
+        let disturbance = generator.checks_recovery().then(|| generator.disturbance());
         if sessions < MAX_SESSIONS && generator.one_in(25) {
             generator.add_blocking_batch();
         }
@@ -128,10 +133,10 @@ impl Generator {
         let exclusive = self.pick(&[Lock::Mutex, Lock::Fair, Lock::Write]);
         let limit = self.pick(&[3, 10, 10, 30]);
         let lock = if self.one_in(4) { exclusive } else { Lock::Semaphore { limit } };
-        let hold = self.hold(lock);
+        let hold = ms(4) * permits(lock);
         let turn = hold + self.round_trip;
         let mut turns = self.pick(&[2, 6, 6, 16]);
-        while turns > 2 && turn * turns * 5 > MAX_WAIT {
+        while turns > 2 && turn * turns * 4 > MAX_WAIT {
             turns -= 1;
         }
         let arrivals = self.load(lock, hold, &[0.15, 0.3, 0.4]);
@@ -161,16 +166,23 @@ impl Generator {
         self.groups.push(group);
     }
 
+    fn checks_recovery(&mut self) -> bool {
+        let rate: u32 = self.groups.iter().map(calls_per_second).sum();
+        if rate <= MAX_CHEAP_RATE { !self.one_in(3) } else { self.one_in(6) }
+    }
+
     fn disturbance(&mut self) -> Disturbance {
-        let group = self.random.usize(..self.groups.len());
-        let Group { lock, shared, patience, .. } = self.groups[group];
-        if patience == Patience::Forever || self.one_in(4) {
+        let is_open_loop = |number: &usize| self.groups[*number].patience != Patience::Forever;
+        let candidates: Vec<_> = (0..self.groups.len()).filter(is_open_loop).collect();
+        let group = self.pick(&candidates);
+        let Group { lock, shared, .. } = self.groups[group];
+        if self.one_in(3) {
             return Disturbance::Stall { span: ms(self.pick(&[100, 500, 1_200, 2_500])) };
         }
         // A peak for free locks has to exceed the capacity of the server.
         let (calls_per_second, millis) = match shared {
-            Some(_) => self.pick(&[(300, 2_000), (800, 2_000), (2_000, 500), (20_000, 50)]),
-            None => self.pick(&[(40_000, 15), (40_000, 60)]),
+            Some(_) => self.pick(&[(300, 2_000), (800, 1_000), (2_000, 300), (20_000, 30)]),
+            None => self.pick(&[(40_000, 10), (40_000, 15), (40_000, 50)]),
         };
         let per_second = calls_per_second / calls_per_request(lock);
         Disturbance::Peak { group, per_second, span: ms(millis) }
@@ -252,6 +264,16 @@ fn pick<T: Copy>(random: &mut fastrand::Rng, choices: &[T]) -> T {
 
 fn permits(lock: Lock) -> u32 {
     if let Lock::Semaphore { limit } = lock { limit } else { 1 }
+}
+
+/// Without those of workers, whose rate depends on the lock.
+fn calls_per_second(group: &Group) -> u32 {
+    let requests = match group.arrivals {
+        Arrivals::Poisson { per_second } => per_second,
+        Arrivals::Batches { size } => size / 2,
+        Arrivals::BlockingBatch { .. } | Arrivals::Workers { .. } => 0,
+    };
+    requests * calls_per_request(group.lock)
 }
 
 /// Roughly, as a multiple of the calls for a mutex.

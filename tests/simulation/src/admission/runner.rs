@@ -23,9 +23,6 @@ use crate::simulate::simulate;
 /// About what a real Redis needs.
 const COST_PER_CALL: Duration = Duration::from_micros(30);
 
-/// Arrivals go on for this long after the measured time, so that the last measured requests have competitors too.
-const TAIL: Duration = Duration::from_millis(300);
-
 /// All requests have to end within this time of the last arrival.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -54,7 +51,7 @@ pub(super) fn run(workload: &Workload, admission: Admission, span: Duration, jit
         let clients = join_all(connecting).await;
 
         let trace = Shared::default();
-        let callers = start_callers(&workload, &clients, span + TAIL, &trace);
+        let callers = start_callers(&workload, &clients, span, &trace);
         let (drained, (), utilisation) = tokio::join!(
             timeout(span + DRAIN_TIMEOUT, callers.join_all()),
             change_conditions(&workload, &network, &servers),
@@ -89,14 +86,23 @@ fn start_callers(
 ) -> JoinSet<()> {
     let mut random = fastrand::Rng::with_seed(workload.seed);
     let mut tasks = JoinSet::new();
+    let measured_waiters = Shared::default();
     let mut spawn = |number, group: Group, period| {
         let clients = clients[group.sessions.clone()].to_vec();
-        let callers =
-            Callers { number, group, clients, start: Instant::now(), period, trace: trace.clone() };
+        let callers = Callers {
+            number,
+            group,
+            clients,
+            start: Instant::now(),
+            period,
+            measured_until: span,
+            measured_waiters: measured_waiters.clone(),
+            trace: trace.clone(),
+        };
         tasks.spawn(Arc::new(callers).run(random.fork()));
     };
     for (number, group) in workload.groups.iter().enumerate() {
-        spawn(number, group.clone(), Duration::ZERO..span);
+        spawn(number, group.clone(), Duration::ZERO..span + workload.longest_wait());
     }
     if let Some(peak @ Disturbance::Peak { group, per_second, .. }) = workload.disturbance {
         let extra =

@@ -151,12 +151,16 @@ fn recovered_control(
 ) -> Option<(Trace, Range<Duration>)> {
     let grace_period = MIN_GRACE_PERIOD.max(workload.longest_wait() * 3);
     let rest = grace_period + RECOVERED_SPAN;
-    let estimate = disturbance.end() + workload.longest_wait() * 2 + Duration::from_millis(500);
-    [estimate, RECOVERY_TIMEOUT].into_iter().find_map(|latest| {
-        let control = run(workload, Admission::Disabled, latest + rest, workload.seed);
+    let mut estimate = disturbance.end() + workload.longest_wait() + Duration::from_secs(1);
+    while estimate <= RECOVERY_TIMEOUT {
+        let control = run(workload, Admission::Disabled, estimate + rest, workload.seed);
         let recovered = recovery_time(&control, disturbance.end(), rest);
-        (recovered <= latest).then_some((control, recovered + grace_period..recovered + rest))
-    })
+        if recovered <= estimate {
+            return Some((control, recovered + grace_period..recovered + rest));
+        }
+        estimate = recovered + Duration::from_secs(1);
+    }
+    None
 }
 
 impl fmt::Display for Verdict {

@@ -122,6 +122,14 @@ impl Group {
             cancel_percent: 0,
         }
     }
+
+    /// Whether each request waits in a queue until it is served or its time is over. A quorum lock has no queue.
+    pub(super) fn fails_only_by_timeout(&self) -> bool {
+        self.patience.limit().is_some()
+            && self.max_waiters.is_none()
+            && self.cancel_percent == 0
+            && self.lock != Lock::Quorum
+    }
 }
 
 impl Patience {
