@@ -8,7 +8,7 @@ use super::workload::{Arrivals, Disturbance, Group, Lock, Patience, Workload, ms
 /// A check of recovery lasts for several waits, so long ones cost much CPU time.
 const MAX_WAIT: Duration = Duration::from_secs(3);
 
-/// Workloads with more calls a second rarely check recovery, for the same reason.
+/// Workloads with such a wait, or with more calls a second than this, rarely check recovery, for the same reason.
 const MAX_CHEAP_RATE: u32 = 250;
 
 const MAX_SESSIONS: usize = 64;
@@ -131,15 +131,15 @@ impl Generator {
     /// Requests use a part of a lock, and workers without a time limit keep its queue occupied.
     fn add_patient_rivals(&mut self) {
         let exclusive = self.pick(&[Lock::Mutex, Lock::Fair, Lock::Write]);
-        let limit = self.pick(&[3, 10, 10, 30]);
-        let lock = if self.one_in(4) { exclusive } else { Lock::Semaphore { limit } };
-        let hold = ms(4) * permits(lock);
+        let limit = self.pick(&[3, 5, 5, 10]);
+        let lock = if self.one_in(6) { exclusive } else { Lock::Semaphore { limit } };
+        let hold = ms(6) * permits(lock);
         let turn = hold + self.round_trip;
-        let mut turns = self.pick(&[2, 6, 6, 16]);
+        let mut turns = self.pick(&[2, 6, 6, 8, 8, 16]);
         while turns > 2 && turn * turns * 4 > MAX_WAIT {
             turns -= 1;
         }
-        let arrivals = self.load(lock, hold, &[0.15, 0.3, 0.4]);
+        let arrivals = self.load(lock, hold, &[0.2, 0.35, 0.4]);
         let requests = self.callers(lock, arrivals, Some(turn * (2 * turns + 4 / permits(lock))));
         let workers = self.workers(lock, permits(lock) * turns);
         let shared = Some(self.groups.len());
@@ -168,7 +168,8 @@ impl Generator {
 
     fn checks_recovery(&mut self) -> bool {
         let rate: u32 = self.groups.iter().map(calls_per_second).sum();
-        if rate <= MAX_CHEAP_RATE { !self.one_in(3) } else { self.one_in(6) }
+        let has_long_wait = self.groups.iter().any(|it| it.patience.limit() == Some(MAX_WAIT));
+        if rate > MAX_CHEAP_RATE || has_long_wait { self.one_in(8) } else { !self.one_in(4) }
     }
 
     fn disturbance(&mut self) -> Disturbance {
@@ -181,7 +182,7 @@ impl Generator {
         }
         // A peak for free locks has to exceed the capacity of the server.
         let (calls_per_second, millis) = match shared {
-            Some(_) => self.pick(&[(300, 2_000), (800, 1_000), (2_000, 300), (20_000, 30)]),
+            Some(_) => self.pick(&[(300, 2_000), (400, 2_000), (800, 1_000), (20_000, 30)]),
             None => self.pick(&[(40_000, 10), (40_000, 15), (40_000, 50)]),
         };
         let per_second = calls_per_second / calls_per_request(lock);
