@@ -120,7 +120,7 @@ impl Generator {
     /// Tries, or waiters with `max_waiters`, ask for about as much as a lock can serve, or for more.
     fn add_shedding(&mut self) {
         let lock = if self.one_in(2) { self.semaphore() } else { self.any_lock() };
-        let hold = self.hold(lock);
+        let hold = self.hold(lock).min(ms(150));
         let arrivals = self.load(lock, hold, &[0.7, 1.2, 1.2, 2.0]);
         let max_waiters = self.one_in(3).then(|| self.pick(&[1, 4, permits(lock)]));
         let expected = max_waiters.map(|it| (hold + self.round_trip) * (2 + it / permits(lock)));
@@ -176,17 +176,19 @@ impl Generator {
         let is_open_loop = |number: &usize| self.groups[*number].patience != Patience::Forever;
         let candidates: Vec<_> = (0..self.groups.len()).filter(is_open_loop).collect();
         let group = self.pick(&candidates);
-        let Group { lock, shared, .. } = self.groups[group];
+        let Group { lock, shared, patience, .. } = self.groups[group];
         if self.one_in(3) {
             return Disturbance::Stall { span: ms(self.pick(&[100, 500, 1_200, 2_500])) };
         }
-        // A peak for free locks has to exceed the capacity of the server.
-        let (calls_per_second, millis) = match shared {
-            Some(_) => self.pick(&[(300, 2_000), (400, 2_000), (800, 1_000), (20_000, 30)]),
-            None => self.pick(&[(40_000, 10), (40_000, 15), (40_000, 50)]),
+        // A session stays overloaded only if requests go on arriving while earlier ones time out.
+        let long = patience.limit().map_or(ms(1_000), |wait| (wait * 2).max(ms(1_000)));
+        let (calls_per_second, span) = match shared {
+            Some(_) => self.pick(&[(200, long), (300, long), (500, long), (20_000, ms(30))]),
+            // A peak for free locks has to exceed the capacity of the server.
+            None => (40_000, ms(self.pick(&[10, 15, 50]))),
         };
         let per_second = calls_per_second / calls_per_request(lock);
-        Disturbance::Peak { group, per_second, span: ms(millis) }
+        Disturbance::Peak { group, per_second, span }
     }
 
     fn callers_of_free_locks(&mut self, lock: Lock, arrivals: Arrivals) -> Group {
