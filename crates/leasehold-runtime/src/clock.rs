@@ -102,7 +102,10 @@ impl AtomicMoment {
 
     /// Keeps the earlier of the two moments.
     pub(crate) fn lower_to(&self, moment: Moment) {
-        self.0.fetch_min(moment.0, Ordering::Relaxed);
+        // Even a write that changes nothing takes the cache line away from the other cores.
+        if moment < self.get() {
+            self.0.fetch_min(moment.0, Ordering::Relaxed);
+        }
     }
 }
 

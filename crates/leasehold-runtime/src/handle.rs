@@ -230,7 +230,10 @@ impl Core {
 
     /// I5: the next token that this session causes is larger than all it has seen.
     pub(crate) fn saw_token(&self, token: u64) {
-        self.highest_token.fetch_max(token, Ordering::Relaxed);
+        // The locks of a group get the same token, so most calls need not write to this shared cache line.
+        if token > self.highest_token.load(Ordering::Relaxed) {
+            self.highest_token.fetch_max(token, Ordering::Relaxed);
+        }
     }
 
     /// The local deadline of a lease that had `left_ms` when the server ran a call sent at `sent`. If the server's

@@ -30,6 +30,10 @@ impl Address {
         }
     }
 
+    pub(super) fn is_unknown(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// `None` for a socket. The host may be an IPv6 address, which contains colons.
     pub(super) fn host_and_port(&self) -> Option<(&str, u16)> {
         let (host, port) = self.0.rsplit_once(':')?;

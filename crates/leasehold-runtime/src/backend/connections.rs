@@ -3,7 +3,7 @@
 //! A connection is driven by the runtime that opened it: it stalls while that runtime is blocked, and ends with it.
 //! With one connection each, runtimes do not depend on each other, and a session outlives all of them.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use leasehold_lua::{Call, group};
@@ -61,13 +61,15 @@ struct Table {
 /// A connection, from the moment when somebody asks for it. Clones share it.
 #[derive(Clone)]
 pub(super) struct Line {
-    /// The outcome of connecting, once there is one. The channel closes when connecting has failed or its runtime has
-    /// ended.
-    attempt: watch::Receiver<Option<Result<Open, Failure>>>,
     shared: Arc<Shared>,
 }
 
 struct Shared {
+    /// The outcome of connecting, once there is one. The channel closes when connecting has failed or its runtime has
+    /// ended.
+    attempt: watch::Receiver<Option<Result<Open, Failure>>>,
+    /// A successful outcome, for calls to borrow. Cloning it for each call makes threads contend for its reference counts.
+    open: OnceLock<Open>,
     gathering: Arc<Gathering>,
     /// Threads that were blocked before this connection was asked for, and so can't hold it up.
     blocked_before: Arc<[Stint]>,
@@ -101,12 +103,10 @@ impl Connections {
     ) -> Arc<Self> {
         let (given, pool) =
             commands.map_or((None, None), |commands| (commands.connection, commands.pool));
-        let given = given.map(|connection| Line {
-            attempt: watch::channel(Some(Ok(Open::new(connection, Duration::ZERO)))).1,
-            shared: Arc::new(Shared {
-                gathering: Gathering::new(groups, timeouts.response, liveness.clone()),
-                blocked_before: Arc::default(),
-            }),
+        let given = given.map(|connection| {
+            let (_, attempt) = watch::channel(Some(Ok(Open::new(connection, Duration::ZERO))));
+            let gathering = Gathering::new(groups, timeouts.response, liveness.clone());
+            Line::new(attempt, gathering, Arc::default())
         });
         let table =
             Mutex::new(Table { given, opened: FxHashMap::default(), blocked: Arc::default() });
@@ -123,7 +123,7 @@ impl Connections {
         }
         let (runtime, Table { opened, blocked, .. }) =
             (runtime::Handle::current().id(), &mut *table);
-        opened.retain(|_, line| line.attempt.has_changed().is_ok());
+        opened.retain(|_, line| line.shared.attempt.has_changed().is_ok());
         // A pool's connection serves all runtimes, but only once it is open: the one that opens it may never run again.
         if self.pool.is_some()
             && !opened.contains_key(&runtime)
@@ -141,10 +141,7 @@ impl Connections {
             drop(tokio::spawn(connecting));
             let liveness = self.liveness.clone();
             let gathering = Gathering::new(self.groups, self.timeouts.response, liveness);
-            Line {
-                attempt,
-                shared: Arc::new(Shared { gathering, blocked_before: blocked.clone() }),
-            }
+            Line::new(attempt, gathering, blocked.clone())
         });
         line.clone()
     }
@@ -213,17 +210,29 @@ impl Connections {
 }
 
 impl Line {
+    fn new(
+        attempt: watch::Receiver<Option<Result<Open, Failure>>>,
+        gathering: Arc<Gathering>,
+        blocked_before: Arc<[Stint]>,
+    ) -> Self {
+        let shared = Shared { attempt, open: OnceLock::new(), gathering, blocked_before };
+        Self { shared: Arc::new(shared) }
+    }
+
     /// Waits until the connection is open.
-    pub(super) async fn open(mut self) -> Result<Open, Failure> {
-        let outcome = self.attempt.wait_for(Option::is_some).await.ok();
-        outcome
-            .and_then(|done| done.clone())
-            .unwrap_or_else(|| Err(Failure::connecting_timed_out()))
+    pub(super) async fn open(&self) -> Result<&Open, Failure> {
+        let mut attempt = self.shared.attempt.clone();
+        let outcome = attempt.wait_for(Option::is_some).await.ok().and_then(|done| done.clone());
+        let open = outcome.unwrap_or_else(|| Err(Failure::connecting_timed_out()))?;
+        Ok(self.shared.open.get_or_init(|| open))
     }
 
     /// The connection, if it is open already.
-    pub(super) fn opened(&self) -> Option<Open> {
-        self.attempt.borrow().as_ref()?.as_ref().ok().cloned()
+    pub(super) fn opened(&self) -> Option<&Open> {
+        self.shared.open.get().or_else(|| {
+            let open = self.shared.attempt.borrow().as_ref()?.as_ref().ok()?.clone();
+            Some(self.shared.open.get_or_init(|| open))
+        })
     }
 
     /// Whether a call still waits in the queue of the calling runtime.
@@ -233,7 +242,8 @@ impl Line {
 
     /// Gives a call its place among those on this connection.
     pub(super) fn join(&self, call: &Arc<Call>) -> Way {
-        let connection = |line: Self| async move { Some(line.open().await.ok()?.connection) };
+        let connection =
+            |line: Self| async move { Some(line.open().await.ok()?.connection.clone()) };
         self.shared.gathering.join(call, || connection(self.clone()))
     }
 }

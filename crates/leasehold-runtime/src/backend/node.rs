@@ -198,7 +198,7 @@ impl Node {
         let (open, asked) = match line.opened() {
             Some(open) => (open, time.start),
             None => {
-                let connecting = Box::pin(line.clone().open());
+                let connecting = Box::pin(line.open());
                 let connecting =
                     Box::pin(self.within(line, sends, now()..time.end, connecting)).await;
                 let open = connecting.unwrap_or_else(|| Err(Failure::connecting_timed_out()));
@@ -206,12 +206,12 @@ impl Node {
             }
         };
         let was_idle = open.asked(asked);
-        let unanswered = ReplaceIfSilent { connections: &self.connections, line, open: &open };
+        let unanswered = ReplaceIfSilent { connections: &self.connections, line, open };
         let reply = {
-            let exchanging = pin!(exchange(&open, was_idle));
+            let exchanging = pin!(exchange(open, was_idle));
             let step = pin!(self.within(line, sends, asked..time.end, exchanging));
             match was_idle {
-                true => Box::pin(self.after_idling(line, &open, sends, time.end, step)).await,
+                true => Box::pin(self.after_idling(line, open, sends, time.end, step)).await,
                 false => step.await,
             }
         };

@@ -90,11 +90,11 @@ impl Router {
         let (mut server, mut asking) = (self.topology.master_of(key), false);
         // A master that is only in doubt gets the call, while the worker looks up the masters. Otherwise sentinels that
         // do not answer would use up the time of calls to a healthy master.
-        if server == Address::default() {
+        if server.is_unknown() {
             let lookup = Box::pin(timeout(end.left(), self.look_up_masters(false))).await;
             let lookup = lookup.map_err(|_| Failure::connecting_timed_out())?;
             (server, at) = (self.topology.master_of(key), now());
-            if server == Address::default() {
+            if server.is_unknown() {
                 // Whatever became of the lookup's own commands, this call was not sent.
                 lookup.map_err(|failure| Failure { may_have_run: false, ..failure })?;
                 self.topology.doubt();

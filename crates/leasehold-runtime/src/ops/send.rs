@@ -88,12 +88,12 @@ pub(super) async fn send_while(
         if is_try && let Some(error) = core.known_outage(key_of(call)) {
             return Err(NoAnswer { error, doubtful, unanswered });
         }
-        let outcome = slow_copy.race(pin!(send_once(core, caller, call, until, &is_wanted))).await;
-        let (sent, mut failure) = match outcome {
-            Continue((sent, Ok(reply))) => return Ok(Answer { reply, sent, doubtful }),
-            Continue((sent, Err(failure))) => (sent, failure),
-            Break(answer) => return Ok(answer),
-        };
+        let (sent, mut failure) =
+            match slow_copy.race(pin!(send_once(core, caller, call, until, &is_wanted))).await {
+                Continue((sent, Ok(reply))) => return Ok(Answer { reply, sent, doubtful }),
+                Continue((sent, Err(failure))) => (sent, failure),
+                Break(answer) => return Ok(answer),
+            };
         if let Some(reply) = failure.pending.take() {
             slow_copy = SlowCopy(Some((sent, reply)));
         }
