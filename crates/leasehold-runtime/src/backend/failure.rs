@@ -1,6 +1,8 @@
 //! The failure of a call, and what it means for the caller.
 
-use futures_util::future::{BoxFuture, Shared};
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
 use leasehold_lua::Reply;
 use redis::{ErrorKind, RedisError};
 
@@ -58,8 +60,11 @@ pub(crate) struct Failure {
     pub(super) lack: Option<Lack>,
 }
 
-/// The reply to a call in flight. Dropping the last clone abandons the call.
-pub(crate) type PendingReply = Shared<BoxFuture<'static, Result<Reply, Failure>>>;
+/// Returns the reply to a call in flight. Dropping the last clone abandons the call.
+#[derive(Clone)]
+pub(crate) struct PendingReply(pub(crate) Arc<dyn Fn() -> ReplyFuture + Send + Sync>);
+
+pub(crate) type ReplyFuture = BoxFuture<'static, Result<Reply, Failure>>;
 
 /// Something that a session can do without.
 #[derive(Clone, Copy, PartialEq, Eq)]

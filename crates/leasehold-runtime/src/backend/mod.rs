@@ -46,7 +46,7 @@ pub(crate) use connect::Timeouts;
 #[cfg(feature = "token-based-authentication")]
 pub(crate) use credentials::Credentials;
 pub(crate) use delegate::{share_woken, spawn_for_others};
-pub(crate) use failure::{Failure, PendingReply};
+pub(crate) use failure::{Failure, ReplyFuture};
 pub(crate) use liveness::{BEHIND, Liveness};
 pub(crate) use router::{Router, key_of, twice};
 pub(crate) use script::Step;

@@ -80,7 +80,9 @@ impl Node {
         let has_joined = way.is_some();
         let mut pending = None;
         let exchange = async |open: &Open, was_idle: bool| match way {
-            way if was_idle => pending.insert(self.pending_reply(open, way, call, asking)).await,
+            way if was_idle => {
+                pending.insert(self.pending_reply(open, way, call, asking)).0().await
+            }
             Some(way) => way.reply(&open.connection, call).await,
             // What few calls need is boxed, so that the futures of all others are small.
             None => Box::pin(script::run(&mut open.connection.clone(), call, asking)).await,
@@ -118,7 +120,8 @@ impl Node {
             let reply = reply.unwrap_or_else(|_| Err(Failure::timed_out()));
             reply.inspect(|_| liveness.ended(asked, now(), None))
         });
-        reply.boxed().shared()
+        let reply = reply.boxed().shared();
+        PendingReply(Arc::new(move || reply.clone().boxed()))
     }
 
     /// Sends a command that is not a script. Takes one round trip.

@@ -11,7 +11,7 @@ use futures_util::FutureExt;
 use leasehold_lua::{Call, Reply};
 use tokio::time::timeout;
 
-use crate::backend::{Failure, PendingReply, key_of};
+use crate::backend::{Failure, ReplyFuture, key_of};
 use crate::clock::{Backoff, Moment, now, sleep_until};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::handle::Core;
@@ -95,7 +95,7 @@ pub(super) async fn send_while(
                 Break(answer) => return Ok(answer),
             };
         if let Some(reply) = failure.pending.take() {
-            slow_copy = SlowCopy(Some((sent, reply)));
+            slow_copy = SlowCopy(Some((sent, reply.0())));
         }
         core.note_failure(&failure);
         if is_try {
@@ -140,7 +140,7 @@ pub(super) async fn send_while(
 
 /// A copy whose idle connection is presumed dead, and when it was sent. The connection may only be slow, so the next
 /// copy is a hedged request: the first reply to either one is the answer.
-struct SlowCopy(Option<(Moment, PendingReply)>);
+struct SlowCopy(Option<(Moment, ReplyFuture)>);
 
 impl SlowCopy {
     /// Runs `step`, unless the copy is answered first. A failure of the copy is ignored.
@@ -155,7 +155,7 @@ impl SlowCopy {
                 let sent = *sent; // I2: the lease counts from this copy.
                 self.0 = None;
                 if let Ok(reply) = reply {
-                    // I9: this copy was reported as lost, which now stands for the later one.
+                    // I9: one copy is counted as lost already. That is now the later copy, which may still arrive.
                     return Poll::Ready(Break(Answer { reply, sent, doubtful: true }));
                 }
             }
