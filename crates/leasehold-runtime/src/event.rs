@@ -7,6 +7,9 @@ use crate::error::{BackendErrorKind, LostReason};
 use crate::name::Name;
 use crate::shield::shielded;
 
+/// Events about a lasting condition come at most this often, however often the condition comes and goes.
+pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
 /// Something that operators may want to know. It contains neither passwords nor ids of acquisitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -107,6 +110,17 @@ pub enum Event {
         /// `"restart"`, `"promotion"` of a replica, `"eviction"`, or a `"replica"` or a backup that has connected.
         cause: &'static str,
     },
+    /// More acquires arrive than a lock or Redis can serve, so the session holds some back in the process. Redis does not
+    /// know of these, so `queue()` and `usage()` leave them out.
+    ///
+    /// Reported when such acquires time out or are refused, or when one is sent more than 250 ms late. Not reported again
+    /// before [`ThrottlingEnded`](Self::ThrottlingEnded).
+    ThrottlingStarted {
+        /// The lock of the first such acquire. Others may follow.
+        name: Name,
+    },
+    /// The session has throttled no acquire for 10 seconds. Not reported after a shutdown.
+    ThrottlingEnded,
 }
 
 impl Event {
@@ -119,11 +133,13 @@ impl Event {
             | Self::Lost { name, .. }
             | Self::LimitDiffers { name, .. }
             | Self::Bypassed { name, .. }
+            | Self::ThrottlingStarted { name }
             | Self::ReleaseUnknown { name } => Some(name),
             Self::InboxDown
             | Self::InboxUp
             | Self::NotConnected { .. }
             | Self::Connected
+            | Self::ThrottlingEnded
             | Self::Polling { .. }
             | Self::PoolExhausted { .. }
             | Self::QuarantineCause { .. }
@@ -169,6 +185,8 @@ fn trace(event: &Event) {
         Event::PoolExhausted { size } => tracing::warn!(size, "the connection pool is too small"),
         Event::Quarantined { left } => tracing::warn!(?left, "redis is in quarantine"),
         Event::QuarantineCause { cause } => tracing::warn!(cause, "cause of the quarantine"),
+        Event::ThrottlingStarted { .. } => tracing::warn!(lock, "overloaded, throttling acquires"),
+        Event::ThrottlingEnded => tracing::info!("no longer throttling acquires"),
         Event::Bypassed { requests, .. } => {
             tracing::warn!(lock, requests, "redis is unreachable, serving without a permit");
         }

@@ -1,6 +1,5 @@
 //! The handle of a session: everything that callers and the worker share, and the worker's tasks.
 
-use std::any::Any;
 use std::collections::{HashMap, HashSet};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,6 +16,7 @@ use crate::error::{BackendError, BackendErrorKind, ShutdownError};
 use crate::event::{Event, Events};
 use crate::fork::Opener;
 use crate::mutex::Mutex;
+use crate::ops::Admission;
 use crate::options::{LockOptions, Quarantine, whole_ms};
 use crate::plan::{Calls, Identity, Plan, Spec};
 use crate::state::{
@@ -75,8 +75,8 @@ pub(crate) struct Core {
     /// `None` without a quarantine.
     pub(crate) gate: Option<Gate>,
     pub(crate) outages: Outages,
-    /// Belongs to `ops/backlog.rs`. It contains acquisitions in flight, which this layer does not know.
-    pub(crate) backlog: OnceLock<Box<dyn Any + Send + Sync>>,
+    /// The one exception to the layers: it contains acquires in flight, which themselves refer to the session.
+    pub(crate) admission: Admission,
     inboxes: Mutex<Inboxes>,
     /// Messages may not arrive any more, although no connection has ended.
     pub(crate) inbox_doubted: Notify,
@@ -140,7 +140,7 @@ impl Core {
             topology,
             replication: Replication::default(),
             outages: Outages::default(),
-            backlog: OnceLock::new(),
+            admission: Admission::default(),
             inboxes: Mutex::default(),
             inbox_doubted: Notify::new(),
             events,

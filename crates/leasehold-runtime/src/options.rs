@@ -175,10 +175,10 @@ impl LockOptions {
         self
     }
 
-    /// How many callers may wait for the lock. Default: no limit.
+    /// How many callers may wait in the lock's queue in Redis. Default: no limit.
     ///
     /// Further callers get [`AcquireError::Saturated`](crate::AcquireError::Saturated) at once, so load is shed instead
-    /// of piling up.
+    /// of piling up. While Redis itself is saturated, that answer can take up to 250 ms longer.
     pub fn max_waiters(mut self, most: u32) -> Self {
         self.max_waiters = Some(most);
         self
@@ -186,6 +186,9 @@ impl LockOptions {
 
     /// A description for people who look at the lock, such as the name of the job. At most 128 bytes. It is stored in
     /// Redis.
+    ///
+    /// **If each request has its own label, also set [`max_waiters`](Self::max_waiters).** Waiters with different labels
+    /// can't share a place in the queue, so without a bound, an overload can keep Redis too busy to serve them.
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.label = label.into();
         self

@@ -18,6 +18,9 @@ const LAYERS: [&str; 11] = [
     "backend",
 ];
 
+/// The one import that runs upwards. A session owns its queued acquires, and these refer to the session.
+const EXCEPTION: (&str, &str) = ("handle", "ops::Admission");
+
 type Module = Vec<String>;
 
 #[test]
@@ -29,7 +32,8 @@ fn imports_run_downwards_and_never_in_a_circle() {
     let imports: BTreeMap<_, BTreeSet<_>> = files
         .iter()
         .map(|(module, (is_folder, text))| {
-            let paths = imported(module, *is_folder, text);
+            let mut paths = imported(module, *is_folder, text);
+            paths.retain(|path| (&*module.join("::"), &*path.join("::")) != EXCEPTION);
             let found = paths.iter().map(|path| owner(path, &files));
             (module, found.filter(|found| found != module).collect())
         })

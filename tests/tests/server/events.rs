@@ -82,6 +82,8 @@ fn log_of(event: &Event) -> (Level, &'static str) {
         Event::PoolExhausted { .. } => (Level::WARN, "pool is too small"),
         Event::Quarantined { .. } => (Level::WARN, "in quarantine"),
         Event::QuarantineCause { .. } => (Level::WARN, "cause of the quarantine"),
+        Event::ThrottlingStarted { .. } => (Level::WARN, "overloaded"),
+        Event::ThrottlingEnded => (Level::INFO, "no longer throttling"),
         other => panic!("a new event: {other:?}"),
     }
 }

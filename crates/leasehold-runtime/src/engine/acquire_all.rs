@@ -5,25 +5,24 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{select_all, try_join_all};
+use futures_util::future::{join_all, select_all, try_join_all};
 use leasehold_lua::Share;
-use leasehold_lua::multi::{self, Element, MultiReply};
+use tokio::time::timeout;
 
 use super::budget::{Allowance, Budget, UNLIMITED};
 use super::bundle::Bundle;
 use super::request::Request;
-use crate::clock::{Sample, now, sleep_until};
+use crate::clock::{Moment, now, sleep_until};
 use crate::config_error::ConfigError;
 use crate::error::{AcquireError, BackendErrorKind};
 use crate::guard::{Any, LostFuture, Mode};
 use crate::handle::SessionHandle;
 use crate::ops::{
-    Answer, Direct, Hold, InFlight, Reply, Wait, admit, attending, blame, pause_after, replicated,
-    restart_lease,
+    Entered, Hold, Wait, admit, attending, blame, cancel, enter_all, is_overloaded, pause_after,
+    replicated, restart_lease,
 };
-use crate::plan::{Plan, Spec};
+use crate::plan::Spec;
 use crate::session::Session;
-use crate::state::Cleanup;
 use crate::telemetry::Acquiring;
 
 /// A lock that a multi-lock can acquire together with others.
@@ -114,7 +113,7 @@ impl fmt::Debug for Member {
 }
 
 /// Acquires all members if they are free and nobody waits for them; `None` if not. One round trip if one call can
-/// acquire them, else one for each until one is busy.
+/// acquire them, else one for each until one is busy, and one to release the others.
 ///
 /// # Errors
 /// As [`Request::try_acquire`]. The error names the member.
@@ -123,9 +122,10 @@ impl fmt::Debug for Member {
 /// Dropping the future releases what was acquired.
 pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, AcquireError> {
     members.iter().try_for_each(|member| member.0.check_process())?;
-    if let Some((first, direct)) = begin_one_call(members) {
+    let began = now();
+    if let Some(first) = first_of_one_call(members) {
         let wait = Wait::trying(&first.handle().core);
-        let acquired = at_once(first, direct, members, wait).await;
+        let acquired = at_once(first, members, wait).await;
         if !acquired.as_ref().is_err_and(|error| needs_separate_calls(error, members)) {
             let Some(holds) = acquired? else { return Ok(None) };
             return bundle(holds, UNLIMITED).await.map(Some);
@@ -135,6 +135,7 @@ pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, Acqui
     for member in members {
         let wait = Wait::trying(&member.handle().core);
         let Some(hold) = attending(&holds, member.0.hold(wait, None)).await? else {
+            roll_back(holds, began).await;
             return Ok(None);
         };
         holds.push(hold);
@@ -159,7 +160,11 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
     let (began, mut budget) = (now(), Budget::new(now(), wait, has_quarantine));
     // Why the gate has refused the call for all members. That is the answer if the first one gets none in time.
     let mut refusal = None;
-    if let Some((first, direct)) = begin_one_call(members) {
+    // An overloaded member is busy, so a call for all members would only add to the load.
+    let is_busy = |member: &Member| is_overloaded(&member.handle().core, member.spec());
+    if let Some(first) = first_of_one_call(members)
+        && (budget.is_try || !members.iter().any(is_busy))
+    {
         let (core, whole) = (&first.handle().core, Wait::up_to(wait, &first.handle().core));
         // Each member can wait for the end of a quarantine, or for a server that confirms it.
         let can_wait = |error: &AcquireError| {
@@ -167,7 +172,7 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
                 && has_quarantine
                 && (error.may_pass() || pause_after(core, error).is_some())
         };
-        match watch(&mut budget, pin!(at_once(first, direct, members, whole))).await {
+        match watch(&mut budget, pin!(at_once(first, members, whole))).await {
             Ok(Some(holds)) => return bundle(holds, budget.for_restart(now())).await,
             Ok(None) => {}
             Err(error) if can_wait(&error) => refusal = Some(error),
@@ -189,6 +194,9 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
             acquired = attending(&holds, acquiring) => acquired,
             reason = lost => return Err(AcquireError::lost(name.clone(), reason)),
         };
+        if budget.is_try && matches!(acquired, Ok(None)) {
+            roll_back(std::mem::take(&mut holds), began).await;
+        }
         let refusal = refusal.take();
         let too_late =
             || refusal.unwrap_or_else(|| AcquireError::busy(name.clone(), Duration::ZERO));
@@ -201,6 +209,16 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
         holds.push(hold);
     }
     bundle(holds, budget.for_restart(now())).await
+}
+
+/// Releases the members that a failed try has acquired, or the caller's next try would find them busy. The worker takes
+/// over two response timeouts after the try `began`.
+async fn roll_back(holds: Vec<Hold>, began: Moment) {
+    let release_in_time = |hold: Hold| {
+        let until = began.plus(hold.session.core.settings.timeouts.response * 2);
+        timeout(until.left(), cancel(hold))
+    };
+    join_all(holds.into_iter().map(release_in_time)).await;
 }
 
 /// Runs a step, and begins the overtime if its confirmation outlasts the wait.
@@ -250,12 +268,6 @@ fn first_of_one_call(members: &[Member]) -> Option<&Member> {
     rest.iter().all(|member| member.shares_calls_with(first)).then_some(first)
 }
 
-/// The same, unless there is a backlog. Then each member goes through its line.
-fn begin_one_call(members: &[Member]) -> Option<(&Member, Direct<'_>)> {
-    let first = first_of_one_call(members)?;
-    Some((first, Direct::begin(&first.handle().core, members.iter().map(|it| &**it.spec()))?))
-}
-
 /// Whether the server has refused one call for all members because of their slots, which is news to the session.
 fn needs_separate_calls(error: &AcquireError, members: &[Member]) -> bool {
     let AcquireError::Backend { source, .. } = error else { return false };
@@ -265,7 +277,6 @@ fn needs_separate_calls(error: &AcquireError, members: &[Member]) -> bool {
 /// Acquires all members by one call, or none.
 async fn at_once(
     first: &Member,
-    _direct: Direct<'_>,
     members: &[Member],
     wait: Wait,
 ) -> Result<Option<Vec<Hold>>, AcquireError> {
@@ -283,80 +294,13 @@ async fn one_call(
     members: &[Member],
     wait: Wait,
 ) -> Result<Option<Vec<Hold>>, AcquireError> {
-    let mut flights = Vec::with_capacity(members.len());
-    for member in members {
-        let plan = member.0.plan(None);
-        let closed = || AcquireError::Closed { name: member.spec().name().clone() };
-        flights.push(InFlight::begin(session, plan, Cleanup::Cancel).ok_or_else(closed)?);
+    let plans = members.iter().map(|member| member.0.plan(None)).collect();
+    let granted = enter_all(session, plans, wait).await?;
+    if granted.is_empty() {
+        return Ok(None);
     }
-    let elements: Vec<_> = flights.iter().map(|flight| element(&flight.plan)).collect();
-    let call = Arc::new(multi::acquire(&elements, session.core.terms()));
-    let Some((first, others)) = flights.split_first_mut() else { return Ok(Some(vec![])) };
-    let (answer, reply) = loop {
-        let sent = first.send_with(others, wait.caller, &call, wait.until).await;
-        let Reply::Answer(answer) = sent.map_err(|failed| first.failed(failed.error))? else {
-            // These acquisitions do not queue, so the worker cannot have granted them: this is a shutdown.
-            return Err(AcquireError::Closed { name: first.plan.name().clone() });
-        };
-        let reply =
-            MultiReply::decode(&answer.reply).map_err(|error| first.failed(error.into()))?;
-        if !matches!(reply, MultiReply::Busy { again: true, .. }) {
-            break (answer, reply);
-        }
-    };
-    if let MultiReply::Taken { now_us, holds } = &reply
-        && holds.len() == flights.len()
-    {
-        let holds = held(session, flights, &answer, *now_us, holds)?;
-        try_join_all(holds.iter().map(|hold| admit(hold, wait))).await?;
-        try_join_all(holds.iter().map(replicated)).await?;
-        return Ok(Some(holds));
-    }
-    // An earlier copy may have acquired some of them. Those are released when the flights are dropped.
-    if !matches!(reply, MultiReply::Taken { .. } | MultiReply::Torn { .. }) {
-        flights.iter_mut().for_each(InFlight::nothing_left);
-    }
-    let name = |which: u64| {
-        let at = usize::try_from(which).unwrap_or_default();
-        members.get(at).unwrap_or(&members[0]).spec().name().clone()
-    };
-    match reply {
-        MultiReply::Taken { .. } | MultiReply::Torn { .. } | MultiReply::Busy { .. } => Ok(None),
-        MultiReply::Cancelled { which } => Err(AcquireError::Closed { name: name(which) }),
-        MultiReply::NeverFits { which } => Err(AcquireError::NeverFits { name: name(which) }),
-        MultiReply::TooManyEntries { which } => {
-            Err(AcquireError::TooManyEntries { name: name(which) })
-        }
-    }
-}
-
-fn held(
-    session: &SessionHandle,
-    flights: Vec<InFlight>,
-    answer: &Answer,
-    now_us: u64,
-    taken: &[multi::Taken],
-) -> Result<Vec<Hold>, AcquireError> {
-    let core = &session.core;
-    let mut holds = Vec::with_capacity(flights.len());
-    for (flight, taken) in flights.into_iter().zip(taken) {
-        let plan = flight.plan.clone();
-        core.read_clock(plan.spec.key(), Sample { sent: answer.sent, server_us: now_us });
-        if taken.limit > 0 && plan.spec.limit != Some(taken.limit) {
-            core.report_limit(&plan.spec, taken.limit);
-        }
-        let deadline = core.deadline(answer.sent, taken.left_ms, plan.options().lease);
-        let closed = |_| AcquireError::Closed { name: plan.name().clone() };
-        holds.push(flight.into_hold(taken.token, deadline).map_err(closed)?);
-    }
-    Ok(holds)
-}
-
-fn element(plan: &Plan) -> Element<'_> {
-    Element {
-        verbs: plan.spec.verbs,
-        keys: plan.spec.keys(),
-        acquisition: plan.acquisition.wire(),
-        limit: plan.spec.limit,
-    }
+    let holds = granted.into_iter().map(Entered::into_hold).collect::<Result<Vec<_>, _>>()?;
+    try_join_all(holds.iter().map(|hold| admit(hold, wait))).await?;
+    try_join_all(holds.iter().map(replicated)).await?;
+    Ok(Some(holds))
 }

@@ -13,7 +13,7 @@ pub(super) const OVERTIME: Duration = Duration::from_millis(200);
 pub(super) struct Budget {
     until: Moment,
     /// The caller does not wait, so each member gets one full attempt.
-    is_try: bool,
+    pub(super) is_try: bool,
     has_quarantine: bool,
     /// When the overtime ends, once it has begun.
     overtime: Option<Moment>,

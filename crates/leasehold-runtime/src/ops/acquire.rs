@@ -6,8 +6,8 @@ use std::time::Duration;
 use leasehold_lua::reply::ReleaseReply;
 use tokio::time::timeout;
 
+use super::admission::{Attempt, enter};
 use super::ask::Entered;
-use super::backlog::{Queued, enter};
 use super::hold::Hold;
 use super::in_flight::{Granted, InFlight};
 use super::quarantine::{pause_after, sit_out};
@@ -83,14 +83,14 @@ async fn queued(
     overdue: Duration,
 ) -> Result<Hold, AcquireError> {
     let (core, plan) = (flight.session.core.clone(), flight.plan.clone());
-    let gives_up = Queued { core: &core, plan: &plan, wait };
+    let attempt = Attempt::in_queue(&core, &plan, wait);
     tokio::select! {
         biased;
         outcome = flight.decision() => {
-            std::mem::forget(gives_up);
+            attempt.disarm();
             return flight.decide(outcome);
         }
-        () = sleep_until(wait.until) => drop(gives_up),
+        () = sleep_until(wait.until) => drop(attempt),
     }
     let (ended, asking) = (now(), leaving(&core).saturating_sub(overdue));
     let outcome = tokio::select! {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use leasehold_lua::Mode;
 use leasehold_lua::reply::AcquireReply;
 
+use super::hold::Hold;
 use super::in_flight::{InFlight, Reply};
 use super::send::Answer;
 use super::usable::check_early;
@@ -14,7 +15,7 @@ use crate::clock::{Sample, now};
 use crate::error::AcquireError;
 use crate::handle::{Core, SessionHandle};
 use crate::plan::Plan;
-use crate::state::{Cleanup, HoldState, Outcome, QueuePlace, Verdict};
+use crate::state::{Cleanup, HoldState, Outcome, QueuePlace};
 
 /// While no messages arrive, the first check comes this soon.
 const UNHEARD: Duration = Duration::from_millis(10);
@@ -35,8 +36,15 @@ pub(crate) struct Entered {
 }
 
 impl Entered {
-    fn new(flight: InFlight, grant: Option<Arc<HoldState>>, position: u64) -> Self {
+    pub(super) fn new(flight: InFlight, grant: Option<Arc<HoldState>>, position: u64) -> Self {
         Self { flight, grant, checked: None, position, overdue: Duration::ZERO }
+    }
+
+    /// The hold of a multi-lock's member. A member never queues, so only a shutdown leaves it without a grant.
+    pub(crate) fn into_hold(self) -> Result<Hold, AcquireError> {
+        let closed = || AcquireError::Closed { name: self.flight.plan.name().clone() };
+        let state = self.grant.ok_or_else(closed)?;
+        self.flight.decide(Outcome::Granted(state))
     }
 
     /// Waits for the grant of a place, and checks it if that takes a call. Its waiter is the oldest one, and would
@@ -52,21 +60,6 @@ impl Entered {
         self.checked = check_early(&self.flight.session, state, wait).await.map(Box::new);
         Ok(())
     }
-}
-
-pub(super) fn verdict(asked: &Asked) -> Verdict {
-    match asked {
-        Ok(Some(Entered { grant: Some(_), .. })) => Verdict::Granted,
-        Ok(Some(_)) => Verdict::Queued,
-        Ok(None) | Err(AcquireError::Saturated { .. }) => Verdict::Refused,
-        Err(_) => Verdict::Failed,
-    }
-}
-
-/// A copy of an answer whose verdict is [`Verdict::Refused`].
-pub(super) fn same_refusal(asked: &Asked) -> Asked {
-    let Err(AcquireError::Saturated { name, retry_after }) = asked else { return Ok(None) };
-    Err(AcquireError::Saturated { name: name.clone(), retry_after: *retry_after })
 }
 
 /// Asks for a lock, and joins its queue if necessary.

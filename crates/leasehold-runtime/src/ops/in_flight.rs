@@ -83,7 +83,7 @@ impl InFlight {
         call: &Arc<Call>,
         until: Moment,
     ) -> Result<Reply, NoAnswer> {
-        // The caller of an acquire in a line has ended it during an earlier call.
+        // The caller of an acquire in a local queue has ended it during an earlier call.
         if self.outcome.is_terminated() {
             return Ok(Reply::Decided(self.decision().await));
         }

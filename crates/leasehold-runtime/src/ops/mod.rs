@@ -2,10 +2,10 @@
 //! in flight, a hold, and the operations built on these.
 
 mod acquire;
+mod admission;
 mod adopt;
 mod ask;
-mod backlog;
-mod delivery;
+mod ask_all;
 mod exchange;
 mod extend;
 mod hold;
@@ -15,24 +15,22 @@ mod release;
 mod renewed;
 mod replicate;
 mod send;
-mod sender;
 mod unanswered;
 mod unawaited;
 mod usable;
 mod wait;
 
 pub(crate) use acquire::acquire;
+pub(crate) use admission::{Admission, enter, enter_all, is_overloaded};
 pub(crate) use adopt::adopt;
 pub(crate) use ask::Entered;
-pub(crate) use backlog::{Direct, enter};
 pub(crate) use exchange::{NotExchanged, exchange};
 pub(crate) use extend::extend;
 pub(crate) use hold::{Hold, attending};
-pub(crate) use in_flight::{InFlight, Reply};
 pub(crate) use quarantine::{
     Replies, admit, check_fitness, hindrance, left_at, pause_after, read_marker, send_pipeline,
 };
-pub(crate) use release::{Released, release};
+pub(crate) use release::{Released, cancel, release};
 pub(crate) use renewed::Renewed;
 pub(crate) use replicate::replicated;
 pub use send::Answer;

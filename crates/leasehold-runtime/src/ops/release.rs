@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use leasehold_lua::reply::ReleaseReply;
 
-use super::backlog::hurry;
+use super::admission::flush_task;
 use super::hold::Hold;
 use super::send::{Caller, send};
 use crate::clock::now;
@@ -20,6 +20,27 @@ pub(crate) async fn release(mut hold: Hold) -> Result<(), ReleaseError> {
     let (session, state) = (hold.session.clone(), hold.state.clone());
     let cleanup = Some(Cleanup::ReleaseAndReport { doubtful: false });
     Releasing { session, state, calls, cleanup }.send().await
+}
+
+/// Releases a hold that was never in a guard. Nobody has relied on it, so no loss or failure is reported.
+pub(crate) async fn cancel(mut hold: Hold) {
+    let Ok(calls) = hold.leave() else { return };
+    let core = &hold.session.core;
+    let plan = &hold.state.plan;
+    let mut releasing = Releasing {
+        session: hold.session.clone(),
+        state: hold.state.clone(),
+        calls,
+        cleanup: Some(Cleanup::Cancel),
+    };
+    let call = Arc::new(plan.cancel(calls, core.terms()));
+    let until = now().plus(core.settings.timeouts.response);
+    if let Ok(answer) = send(core, Caller::User, &call, until).await
+        && ReleaseReply::decode(&answer.reply).is_ok_and(|reply| !reply.again())
+    {
+        releasing.cleanup = None;
+        core.acquisitions.forget(plan.uuid());
+    }
 }
 
 /// What the reply to the release of a hold means.
@@ -56,7 +77,7 @@ struct Releasing {
 impl Releasing {
     async fn send(mut self) -> Result<(), ReleaseError> {
         let (core, plan) = (self.session.core.clone(), self.state.plan.clone());
-        hurry(&core, &plan.spec);
+        flush_task(&core, &plan.spec);
         let call = plan.release(self.calls, core.terms());
         let until = now().plus(core.settings.timeouts.response * 2);
         self.cleanup = Some(Cleanup::ReleaseAndReport { doubtful: true });

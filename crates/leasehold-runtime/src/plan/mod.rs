@@ -6,6 +6,6 @@ mod topic;
 
 pub use acquisition::{Acquisition, Plan};
 pub(crate) use acquisition::{Calls, Identity};
-pub(crate) use spec::Like;
+pub(crate) use spec::CoalescingKey;
 pub use spec::Spec;
 pub use topic::{Ended, Listener, Look, News, ONGOING, Topic, WaitError};

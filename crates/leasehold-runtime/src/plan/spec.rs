@@ -113,23 +113,48 @@ impl fmt::Debug for Spec {
     }
 }
 
-/// What an acquire asks of its lock. Two that are equal would send the same call, apart from their ids.
-pub(crate) struct Like {
+/// What an acquire asks of its lock. One call can answer several acquires with equal keys.
+pub(crate) struct CoalescingKey {
     spec: Arc<Spec>,
     queues: bool,
 }
 
-impl Like {
+impl CoalescingKey {
     pub(crate) fn new(spec: Arc<Spec>, queues: bool) -> Self {
         Self { spec, queues }
     }
+
+    /// Whether the acquire is a try, or has `max_waiters`. Such acquires share only refusals.
+    pub(crate) fn may_be_refused(&self) -> bool {
+        !self.queues || self.spec.options.max_waiters.is_some()
+    }
+
+    fn parts(&self) -> impl PartialEq {
+        let Spec { verbs, share, limit, options, .. } = &*self.spec;
+        // Each waiter watches its own `max_wait`, which Redis never sees.
+        let LockOptions {
+            max_wait: _,
+            given: _,
+            lease,
+            renewed,
+            hold_at_most,
+            hold_at_least,
+            max_waiters,
+            label,
+            class,
+            replicas,
+            absence,
+        } = options;
+        // A place stores its label, and a refusal stores nothing.
+        let label = (!self.may_be_refused()).then_some(label);
+        let request = (std::ptr::from_ref(*verbs), share, limit, self.queues, max_waiters, absence);
+        let hold = (lease, renewed, hold_at_most, hold_at_least, label, class, replicas);
+        (request, hold)
+    }
 }
 
-impl PartialEq for Like {
+impl PartialEq for CoalescingKey {
     fn eq(&self, other: &Self) -> bool {
-        let (one, two) = (&*self.spec, &*other.spec);
-        std::ptr::eq(one.verbs, two.verbs)
-            && (self.queues, one.share, one.limit) == (other.queues, two.share, two.limit)
-            && one.options == two.options
+        self.parts() == other.parts()
     }
 }

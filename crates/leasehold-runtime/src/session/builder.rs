@@ -337,7 +337,7 @@ impl SessionBuilder {
     ///
     /// No lock is granted before the server has passed the checks of [`connect`](Self::connect). Until then:
     /// * If Redis is unreachable, calls behave as in any other outage: they wait, or fail, or `fail_open` serves them.
-    ///   Those that wait side by side may reach Redis in any order.
+    ///   The acquires of one task for one lock keep their order.
     /// * If it refuses the session, as for a wrong password, calls fail with that cause, even with `fail_open`.
     ///
     /// Either way, the session emits [`Event::NotConnected`], and tries again twice a second. When it has succeeded, it

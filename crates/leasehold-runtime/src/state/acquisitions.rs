@@ -376,6 +376,12 @@ impl Acquisitions {
         waiters.map(|it| it.plan.clone()).collect()
     }
 
+    /// How many waiters the session has in the queue of one lock.
+    pub(crate) fn count_waiters(&self, key: &Arc<[u8]>) -> u32 {
+        let count = self.table.lock().groups.get(key).map_or(0, |group| group.members.len());
+        count.try_into().unwrap_or(u32::MAX)
+    }
+
     /// A check of these acquisitions is about to be sent. Returns those that still wait.
     ///
     /// Apart from the first, it leaves out those of which the session has heard within the time to `spare` them.

@@ -1,8 +1,8 @@
 //! The tables that callers and the worker of a session share. No I/O.
 
 mod acquisitions;
+mod admission;
 mod hold_state;
-mod lines;
 mod outages;
 mod quarantine;
 mod replication;
@@ -11,8 +11,11 @@ mod topics;
 mod turns;
 
 pub(crate) use acquisitions::{Acquisitions, Cleanup, Outcome, QueuePlace};
+pub(crate) use admission::{
+    Controller, Id, LatencySample, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, OBSERVATION_INTERVAL,
+    Permit, Setback, Shares, Step, Vacancy, Verdict,
+};
 pub(crate) use hold_state::{Evidence, HoldState};
-pub(crate) use lines::{FOR_A_LOCK, Item, Lines, Shares, Step, Verdict};
 pub(crate) use outages::{Finding, Outages, PATIENCE, Watch};
 pub(crate) use quarantine::{Ask, Gate, Unconfirmed};
 pub(crate) use replication::{Acknowledged, ReplicaWaiters, Replication, Request};

@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 
 use crate::backend::{Address, Liveness};
 use crate::clock::{Moment, now};
+use crate::event::REPORT_INTERVAL;
 use crate::mutex::Mutex;
 use crate::plan::Spec;
 
@@ -17,9 +18,6 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The same time for a server that is suspected.
 const PATIENCE_IF_SUSPECTED: Duration = Duration::from_millis(250);
-
-/// Bypassed requests cause an event at most this often, however often the server comes and goes.
-const BETWEEN_REPORTS: Duration = Duration::from_secs(10);
 
 /// The outages that a session knows of.
 #[derive(Default)]
@@ -107,7 +105,7 @@ impl Outages {
     pub(crate) fn count_bypass(&self) -> Option<u64> {
         let mut reports = self.reports.lock();
         reports.unreported += 1;
-        if reports.last.is_some_and(|last| !last.plus(BETWEEN_REPORTS).passed()) {
+        if reports.last.is_some_and(|last| !last.plus(REPORT_INTERVAL).passed()) {
             return None;
         }
         reports.last = Some(now());

@@ -17,6 +17,7 @@ use crate::plan::Spec;
 
 const ACQUIRES: &str = "leasehold_acquires_total";
 const WAITING: &str = "leasehold_waiting";
+const THROTTLED: &str = "leasehold_throttled";
 const WAIT: &str = "leasehold_wait_seconds";
 const HELD: &str = "leasehold_held";
 const HOLD: &str = "leasehold_hold_seconds";
@@ -30,6 +31,10 @@ const QUARANTINED: &str = "leasehold_quarantined_total";
 pub(crate) fn describe() {
     describe_counter!(ACQUIRES, "Calls that asked for a lock and have ended, by outcome.");
     describe_gauge!(WAITING, "Calls that are waiting for a lock.");
+    describe_gauge!(
+        THROTTLED,
+        "Waiting calls that are held back in this process, unknown to Redis."
+    );
     let waits = "How long calls waited for a lock, whatever their outcome but busy.";
     describe_histogram!(WAIT, Unit::Seconds, waits);
     describe_gauge!(HELD, "Locks and permits that this process holds.");
@@ -70,6 +75,23 @@ impl Waiting {
         if outcome != BUSY {
             histogram!(WAIT, &self.labels).record(waited);
         }
+    }
+}
+
+/// An acquire that admission control holds back, until it is dropped.
+pub(super) struct Throttled(Gauge);
+
+impl Throttled {
+    pub(super) fn new(spec: &Spec) -> Self {
+        let gauge = gauge!(THROTTLED, &labels_of(spec));
+        gauge.increment(1);
+        Self(gauge)
+    }
+}
+
+impl Drop for Throttled {
+    fn drop(&mut self) {
+        self.0.decrement(1);
     }
 }
 

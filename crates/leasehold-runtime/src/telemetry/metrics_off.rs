@@ -17,6 +17,14 @@ impl Waiting {
     pub(super) fn ended(&self, _: &str, _: Duration) {}
 }
 
+pub(super) struct Throttled;
+
+impl Throttled {
+    pub(super) fn new(_: &Spec) -> Self {
+        Self
+    }
+}
+
 pub(super) struct Held;
 
 impl Held {

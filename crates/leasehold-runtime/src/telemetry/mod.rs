@@ -78,6 +78,21 @@ fn outcome(acquired: Result<Option<FencingToken>, &AcquireError>) -> &'static st
     }
 }
 
+/// Counts an acquire that admission control holds back, until it is dropped.
+pub(crate) struct ThrottledGauge(Option<metrics::Throttled>);
+
+impl ThrottledGauge {
+    pub(crate) fn new(spec: &Spec) -> Self {
+        Self(shielded(|| metrics::Throttled::new(spec)))
+    }
+}
+
+impl Drop for ThrottledGauge {
+    fn drop(&mut self) {
+        shielded(|| self.0 = None);
+    }
+}
+
 /// A hold that is in a guard, until it is dropped.
 pub(crate) struct Held {
     metrics: Option<metrics::Held>,

@@ -1,31 +1,32 @@
-//! Passes an answer from the sender to its waiter, which may no longer be polled.
+//! Passes an answer from the dispatcher to its waiter, which may no longer be polled.
 
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::ask::{Asked, Entered};
-use super::hold::Hold;
 use crate::error::LostReason;
 use crate::handle::Task;
+use crate::ops::ask::Entered;
+use crate::ops::ask_all::AskedAll;
+use crate::ops::hold::Hold;
 
 /// An answer that its waiter has not taken yet.
 pub(super) struct Delivery {
-    asked: Asked,
+    asked: AskedAll,
     /// Tells the worker that the grant was taken.
     receipt: Option<oneshot::Sender<()>>,
 }
 
-impl From<Asked> for Delivery {
-    fn from(asked: Asked) -> Self {
+impl From<AskedAll> for Delivery {
+    fn from(asked: AskedAll) -> Self {
         Self { asked, receipt: None }
     }
 }
 
 impl Delivery {
-    /// The answer to one of the session's places. The worker releases a grant that is not taken within a grant lease. The
+    /// The answer to a shared place. The worker releases a grant that is not taken within a grant lease. The
     /// server would not do that in time, because an acquire or a check may have given it the full lease.
-    pub(super) fn expiring(asked: Asked) -> Self {
-        let Ok(Some(Entered { flight, grant: Some(state), .. })) = &asked else {
+    pub(super) fn expiring(asked: AskedAll) -> Self {
+        let Ok([Entered { flight, grant: Some(state), .. }]) = asked.as_deref() else {
             return asked.into();
         };
         let (session, state) = (flight.session.clone(), state.clone());
@@ -43,9 +44,9 @@ impl Delivery {
     }
 
     /// A grant that is taken too late has expired, even if the worker is still about to end it.
-    pub(super) fn take(self) -> Asked {
+    pub(super) fn take(self) -> AskedAll {
         if self.receipt.is_some_and(|receipt| receipt.send(()).is_err())
-            && let Ok(Some(Entered { grant: Some(state), .. })) = &self.asked
+            && let Ok([Entered { grant: Some(state), .. }]) = self.asked.as_deref()
         {
             state.lose(LostReason::Expired);
         }

@@ -1,0 +1,59 @@
+//! The call that an acquire in a local queue waits to send, and what its answer means for admission control.
+
+use std::sync::Arc;
+
+use crate::error::AcquireError;
+use crate::handle::{Core, SessionHandle};
+use crate::ops::ask::{Entered, ask};
+use crate::ops::ask_all::{AskedAll, ask_all};
+use crate::ops::wait::Wait;
+use crate::plan::{Plan, Spec};
+use crate::state::Verdict;
+
+#[derive(Clone)]
+pub(super) enum AcquireCall {
+    Lock(Arc<Plan>),
+    /// One or more members.
+    MultiLock(Arc<[Arc<Plan>]>),
+}
+
+impl AcquireCall {
+    pub(super) fn plans(&self) -> &[Arc<Plan>] {
+        match self {
+            Self::Lock(plan) => std::slice::from_ref(plan),
+            Self::MultiLock(plans) => plans,
+        }
+    }
+
+    /// The lock in whose local queue the call waits.
+    pub(super) fn spec(&self) -> &Arc<Spec> {
+        &self.plans()[0].spec
+    }
+
+    pub(super) async fn send(&self, session: &SessionHandle, wait: Wait) -> AskedAll {
+        match self {
+            Self::Lock(plan) => ask(session, plan, wait).await.map(Vec::from_iter),
+            Self::MultiLock(plans) => ask_all(session, plans, wait).await,
+        }
+    }
+
+    pub(super) fn verdict(&self, core: &Core, asked: &AskedAll) -> Verdict {
+        match asked.as_deref() {
+            Ok([]) => Verdict::Busy,
+            Ok([Entered { grant: None, .. }]) => Verdict::Queued,
+            Ok(_) => Verdict::Granted,
+            Err(AcquireError::Saturated { .. }) => {
+                let all = self.spec().options.max_waiters.unwrap_or_default();
+                let own = core.acquisitions.count_waiters(self.spec().key());
+                Verdict::QueueFull { sessions: all / own.max(1) }
+            }
+            Err(_) => Verdict::Failed,
+        }
+    }
+}
+
+/// Copies an answer whose verdict is [`Verdict::Busy`] or [`Verdict::QueueFull`].
+pub(super) fn copy_refusal(asked: &AskedAll) -> AskedAll {
+    let Err(AcquireError::Saturated { name, retry_after }) = asked else { return Ok(Vec::new()) };
+    Err(AcquireError::Saturated { name: name.clone(), retry_after: *retry_after })
+}

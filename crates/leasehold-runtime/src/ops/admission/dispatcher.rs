@@ -1,0 +1,408 @@
+//! The task that runs the steps of one connection's [`Controller`]: it sends calls, and routes their answers to waiters.
+//!
+//! The task runs in the runtime of those waiters. So its calls use the same connection as their other calls, and keep
+//! their order among them. It exists only while there is a local queue.
+
+use std::convert::Infallible;
+use std::future::{pending, ready};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, Waker};
+
+use futures_util::future::{BoxFuture, MaybeDone, maybe_done};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use rustc_hash::FxHashMap;
+use tokio::sync::{Notify, oneshot};
+use tokio::task;
+
+use super::call::{AcquireCall, copy_refusal};
+use super::delivery::Delivery;
+use super::report::{Throttled, report_throttling};
+use crate::backend::{share_woken, spawn_for_others};
+use crate::clock::{Moment, now, sleep_until};
+use crate::handle::SessionHandle;
+use crate::mutex::Mutex;
+use crate::ops::ask_all::AskedAll;
+use crate::ops::wait::Wait;
+use crate::plan::{Acquisition, CoalescingKey, Plan};
+use crate::state::{
+    Controller, Id, LatencySample, MAX_QUEUEING_DELAY, Permit, Step, Vacancy, Verdict,
+};
+
+/// Where the answer to an acquire goes.
+type ReplyTo = oneshot::Sender<Delivery>;
+
+/// An acquire in a local queue.
+pub(super) struct QueuedAcquire {
+    pub(super) session: SessionHandle,
+    pub(super) call: AcquireCall,
+    pub(super) wait: Wait,
+    pub(super) reply_to: ReplyTo,
+    /// `None` once the acquire has a shared place.
+    pub(super) throttled: Option<Throttled>,
+}
+
+/// The controller, and what the numbers of its ids stand for.
+#[derive(Default)]
+pub(super) struct DispatchTable {
+    /// A task is `None` in `block_on`.
+    pub(super) controller: Controller<CoalescingKey, Option<task::Id>>,
+    pub(super) waiters: FxHashMap<u64, QueuedAcquire>,
+    /// The shared places that are not yet assigned to a waiter, each with the channel that assigns it.
+    places: FxHashMap<u64, (AcquireCall, oneshot::Sender<ReplyTo>)>,
+    task: TaskState,
+}
+
+#[derive(Default, PartialEq)]
+enum TaskState {
+    #[default]
+    Absent,
+    /// The task will look at the table again.
+    Woken,
+    Asleep,
+}
+
+impl DispatchTable {
+    /// A waiter gives up. If it wastes a place, it gets the result of that place, whose call is returned.
+    pub(super) fn leave(&mut self, id: &Id) -> Option<AcquireCall> {
+        let leaving = self.waiters.remove(&id.number)?;
+        if let Some(throttled) = &leaving.throttled {
+            throttled.report_failure();
+        }
+        match self.controller.leave(id)? {
+            Vacancy::Wasted { call } => self.assign(call, leaving),
+            Vacancy::Filled { waiter } => {
+                self.waiters.get_mut(&waiter)?.throttled.take()?.report_failure();
+                None
+            }
+        }
+    }
+
+    /// Routes the result of a place to this waiter.
+    fn assign(&mut self, place: u64, waiter: QueuedAcquire) -> Option<AcquireCall> {
+        let (call, assign) = self.places.remove(&place)?;
+        drop(assign.send(waiter.reply_to));
+        Some(call)
+    }
+}
+
+/// See the module.
+pub(super) struct Dispatcher {
+    table: Mutex<DispatchTable>,
+    /// Calls that a caller has started, and whose replies the task has to await. This lock is held from when a call
+    /// leaves its local queue until it is on the connection, which keeps the calls in order.
+    started: Mutex<Vec<BoxFuture<'static, ()>>>,
+    changed: Notify,
+    /// How many dispatchers of the session have a task.
+    running: Arc<AtomicUsize>,
+}
+
+impl Dispatcher {
+    pub(super) fn new(running: Arc<AtomicUsize>) -> Arc<Self> {
+        Arc::new(Self {
+            table: Mutex::default(),
+            started: Mutex::default(),
+            changed: Notify::new(),
+            running,
+        })
+    }
+
+    pub(super) fn holds_back(&self, lock: &[u8]) -> bool {
+        self.table.lock().controller.holds_back(lock)
+    }
+
+    pub(super) fn is_overloaded(&self, lock: &[u8]) -> bool {
+        self.table.lock().controller.is_overloaded(lock)
+    }
+
+    pub(super) fn has_unsent(&self, lock: &[u8]) -> bool {
+        let _no_call_is_leaving = self.started.lock();
+        self.table.lock().controller.has_unsent(lock)
+    }
+
+    /// Changes the table from a caller's task.
+    pub(super) fn update<T>(self: &Arc<Self>, change: impl FnOnce(&mut DispatchTable) -> T) -> T {
+        let mut table = self.table.lock();
+        let result = change(&mut table);
+        let wake = self.wake_if(table.controller.has_step(), &mut table);
+        drop(table);
+        wake();
+        result
+    }
+
+    /// The same, but the calls that `change` returns are on the connection before this returns.
+    pub(super) fn update_and_send<T>(
+        self: &Arc<Self>,
+        change: impl FnOnce(&mut DispatchTable) -> (T, Vec<Step>),
+    ) -> T {
+        let mut started = self.started.lock();
+        let mut table = self.table.lock();
+        let (result, steps) = change(&mut table);
+        let mut calls = Vec::new();
+        for step in steps {
+            calls.extend(self.prepare(&mut table, step));
+        }
+        let wake = self.wake_if(!calls.is_empty() || table.controller.has_step(), &mut table);
+        drop(table);
+        for call in calls {
+            started.push(start(call));
+        }
+        drop(started);
+        wake();
+        result
+    }
+
+    /// Returns a closure that spawns or wakes the task. Call it once the table is unlocked.
+    fn wake_if(
+        self: &Arc<Self>,
+        has_work: bool,
+        table: &mut DispatchTable,
+    ) -> impl FnOnce() + use<'_> {
+        let before = has_work.then(|| std::mem::replace(&mut table.task, TaskState::Woken));
+        if before == Some(TaskState::Absent) {
+            self.running.fetch_add(1, Ordering::Relaxed);
+        }
+        move || match before {
+            Some(TaskState::Absent) => spawn_for_others(DispatchTask(Some(self.clone())).run()),
+            Some(TaskState::Asleep) => {
+                self.changed.notify_one();
+                share_woken();
+            }
+            Some(TaskState::Woken) | None => {}
+        }
+    }
+
+    /// Starts the next step, and adds it to `work` with those that callers have started. `false` if there was none.
+    fn start_next(self: &Arc<Self>, work: &mut FuturesUnordered<BoxFuture<'static, ()>>) -> bool {
+        let mut started = self.started.lock();
+        let mut table = self.table.lock();
+        let next = table.controller.next_step().and_then(|step| self.prepare(&mut table, step));
+        let has_work = next.is_some() || !started.is_empty();
+        table.task = if has_work { TaskState::Woken } else { TaskState::Asleep };
+        drop(table);
+        work.extend(started.drain(..));
+        if let Some(next) = next {
+            work.push(start(next));
+        }
+        has_work
+    }
+
+    /// Returns the future of a step.
+    fn prepare(
+        self: &Arc<Self>,
+        table: &mut DispatchTable,
+        step: Step,
+    ) -> Option<BoxFuture<'static, ()>> {
+        let dispatcher = self.clone();
+        match step {
+            Step::Send { call: id, permit, waiter } => {
+                let QueuedAcquire { session, call, wait, reply_to, .. } =
+                    table.waiters.remove(&waiter)?;
+                let dispatch = Dispatch { dispatcher, id, permit, session, call, wait };
+                Some(dispatch.run_own_call(reply_to).boxed())
+            }
+            Step::TakePlace { call: id, permit, waiter } => {
+                let waiter = table.waiters.get_mut(&waiter)?;
+                waiter.throttled = None;
+                let session = waiter.session.clone();
+                let spec = waiter.call.spec().clone();
+                let acquisition = Acquisition::new(None, &session.core.identity, &spec, None);
+                let call = AcquireCall::Lock(Arc::new(Plan { spec, acquisition }));
+                let (assign, assigned) = oneshot::channel();
+                table.places.insert(id.number, (call.clone(), assign));
+                let dispatch =
+                    Dispatch { dispatcher, id, permit, session, call, wait: waiter.wait };
+                Some(dispatch.run_place(maybe_done(assigned)).boxed())
+            }
+            Step::Sleep(id, timer, duration) => {
+                let fired = move |()| dispatcher.table.lock().controller.timer_fired(&id, timer);
+                Some(sleep_until(now().plus(duration)).map(fired).boxed())
+            }
+        }
+    }
+
+    /// Ends the task, unless a step has come meanwhile.
+    fn retire(&self) -> bool {
+        let mut table = self.table.lock();
+        if table.task == TaskState::Asleep {
+            table.task = TaskState::Absent;
+            self.running.fetch_sub(1, Ordering::Relaxed);
+        }
+        table.task == TaskState::Absent
+    }
+}
+
+/// The first poll puts a call on its connection.
+fn start(mut step: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+    let first = task::unconstrained(&mut step).poll_unpin(&mut Context::from_waker(Waker::noop()));
+    if first == Poll::Pending { step } else { ready(()).boxed() }
+}
+
+/// One call that the dispatcher sends.
+struct Dispatch {
+    dispatcher: Arc<Dispatcher>,
+    id: Id,
+    permit: Permit,
+    session: SessionHandle,
+    call: AcquireCall,
+    wait: Wait,
+}
+
+impl Dispatch {
+    async fn run_own_call(self, mut reply_to: ReplyTo) {
+        if let Some(asked) = self.send(reply_to.closed()).await {
+            drop(reply_to.send(asked.into()));
+        }
+    }
+
+    /// Takes a shared place, and keeps it until it is granted or a waiter leaves with it.
+    async fn run_place(self, mut assigned: MaybeDone<oneshot::Receiver<ReplyTo>>) {
+        let abandoned = async {
+            (&mut assigned).await;
+            if let Some(Ok(reply_to)) = Pin::new(&mut assigned).output_mut() {
+                reply_to.closed().await;
+            }
+        };
+        let Some(mut asked) = self.send(abandoned).await else { return };
+        if let Ok([entered]) = asked.as_deref_mut() {
+            let decided = tokio::select! {
+                biased;
+                () = &mut assigned => Ok(()),
+                decided = entered.granted(self.unlimited_wait()) => decided,
+            };
+            asked = decided.and(asked);
+        }
+        self.decided(asked.is_ok());
+        (&mut assigned).await;
+        if let Some(Ok(reply_to)) = Pin::new(&mut assigned).take_output() {
+            drop(reply_to.send(Delivery::expiring(asked)));
+        }
+    }
+
+    /// Sends the call, and reports its answer to the controller. `None` a response timeout after it was `abandoned`.
+    /// Until then it is in flight, or waiters that give up would make room for calls that the server has no time for.
+    async fn send(&self, abandoned: impl Future<Output = ()>) -> Option<AskedAll> {
+        let core = &self.session.core;
+        let mut is_abandoned = false;
+        let given_up = async {
+            abandoned.await;
+            is_abandoned = true;
+            sleep_until(now().plus(core.settings.timeouts.response)).await;
+        };
+        let sent = now();
+        let mut awake_until = sent;
+        let asked = tokio::select! {
+            biased;
+            asked = self.call.send(&self.session, self.unlimited_wait()) => Some(asked),
+            () = given_up => None,
+            never = self.heartbeat(&mut awake_until) => match never {},
+        };
+        let cancels_wait = core.cancels_wait(self.call.spec().key());
+        let sample = LatencySample {
+            permit: self.permit,
+            latency: now().since(sent),
+            was_blocked: has_missed_a_beat(awake_until),
+            is_abandoned,
+            cancels_wait,
+        };
+        self.answered(asked.as_ref(), sample);
+        asked
+    }
+
+    /// Records until when this task has run without a gap, because a blocked thread delays replies too. Reports a stall.
+    async fn heartbeat(&self, awake_until: &mut Moment) -> Infallible {
+        let end = now().plus(self.session.core.settings.timeouts.response);
+        let mut stalls_at = self.permit.stall_timeout().map(|timeout| now().plus(timeout));
+        while !has_missed_a_beat(*awake_until) && !end.passed() {
+            if stalls_at.take_if(|at| at.passed()).is_some() {
+                self.dispatcher.table.lock().controller.stalled();
+            }
+            *awake_until = now();
+            sleep_until(awake_until.plus(MAX_QUEUEING_DELAY)).await;
+        }
+        pending().await
+    }
+
+    /// Waiters watch the time themselves.
+    fn unlimited_wait(&self) -> Wait {
+        Wait { until: Moment::NEVER, ..self.wait }
+    }
+
+    fn answered(&self, asked: Option<&AskedAll>, sample: LatencySample) {
+        let verdict = asked.map_or(Verdict::Failed, |it| self.call.verdict(&self.session.core, it));
+        let mut table = self.dispatcher.table.lock();
+        let is_open = self.session.core.topology.opening.is_open();
+        let mut refused = Vec::new();
+        for waiter in table.controller.answered(&self.id, verdict, sample, is_open) {
+            refused.extend(table.waiters.remove(&waiter));
+        }
+        if table.controller.has_step() {
+            // The step of a queued place does not end here, so the task would not look again.
+            self.dispatcher.changed.notify_one();
+        }
+        drop(table);
+        let Some(refusal) = asked.filter(|_| !refused.is_empty()) else { return };
+        report_throttling(&self.session, self.call.spec());
+        for waiter in refused {
+            drop(waiter.reply_to.send(copy_refusal(refusal).into()));
+        }
+    }
+
+    fn decided(&self, is_granted: bool) {
+        let mut table = self.dispatcher.table.lock();
+        if let Some(waiter) = table.controller.decided(&self.id, is_granted)
+            && let Some(waiter) = table.waiters.remove(&waiter)
+        {
+            table.assign(self.id.number, waiter);
+        }
+    }
+}
+
+fn has_missed_a_beat(awake_until: Moment) -> bool {
+    now().since(awake_until) > MAX_QUEUEING_DELAY * 2
+}
+
+/// The dispatcher's task. If its runtime ends first, dropping it fails the waiters.
+struct DispatchTask(Option<Arc<Dispatcher>>);
+
+impl DispatchTask {
+    async fn run(mut self) {
+        let Some(dispatcher) = self.0.clone() else { return };
+        let mut work = FuturesUnordered::new();
+        loop {
+            while dispatcher.start_next(&mut work) {}
+            if work.is_empty() && dispatcher.retire() {
+                self.0 = None;
+                return;
+            }
+            // All replies that have arrived are delivered before this task yields, because the first caller may then
+            // block the thread until the time of the others is up. The window bounds their number.
+            task::unconstrained(async {
+                tokio::select! {
+                    biased;
+                    Some(()) = work.next() => {}
+                    () = dispatcher.changed.notified() => {}
+                }
+            })
+            .await;
+        }
+    }
+}
+
+impl Drop for DispatchTask {
+    fn drop(&mut self) {
+        let Some(dispatcher) = &self.0 else { return };
+        let mut started = dispatcher.started.lock();
+        let mut table = dispatcher.table.lock();
+        table.controller.clear();
+        table.task = TaskState::Absent;
+        let waiters = std::mem::take(&mut table.waiters);
+        let places = std::mem::take(&mut table.places);
+        dispatcher.running.fetch_sub(1, Ordering::Relaxed);
+        drop(table);
+        drop((waiters, places));
+        started.clear();
+    }
+}

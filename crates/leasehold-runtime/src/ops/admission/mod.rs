@@ -1,0 +1,241 @@
+//! The way of an acquire to the server: on the fast path, or through a local queue. `state/admission` has the algorithm.
+//!
+//! The caller of a queued acquire waits in `waiting`. The `dispatcher` of its connection sends the `call`, and passes the
+//! answer back as a `delivery`. Meanwhile, `report` informs operators.
+
+mod call;
+mod delivery;
+mod dispatcher;
+mod report;
+mod waiting;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::{runtime, task};
+
+use self::call::AcquireCall;
+use self::dispatcher::Dispatcher;
+use self::report::Episode;
+use self::waiting::wait_in_queue;
+use super::ask::{Asked, ask};
+use super::ask_all::{AskedAll, ask_all};
+use super::send::Caller;
+use super::wait::Wait;
+use crate::backend::Address;
+use crate::clock::{Moment, now};
+use crate::error::AcquireError;
+use crate::handle::{Core, SessionHandle};
+use crate::mutex::Mutex;
+use crate::plan::{CoalescingKey, Plan, Spec};
+use crate::simulation::has_admission_control;
+use crate::state::{MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, Setback, Shares};
+
+/// A runtime's connection to a master. Until the session is open, the master is unknown.
+type ConnectionKey = (runtime::Id, Option<Address>);
+
+/// The admission control of a session.
+#[derive(Default)]
+pub(crate) struct Admission {
+    /// The calls in flight on the fast path. They are not part of any window, because an acquire that is no longer
+    /// polled goes on counting.
+    direct_calls: AtomicUsize,
+    /// How many dispatchers have a task. Usually none has, and then there is no local queue to look for.
+    running: Arc<AtomicUsize>,
+    dispatchers: Mutex<HashMap<ConnectionKey, Arc<Dispatcher>>>,
+    episode: Episode,
+}
+
+impl Admission {
+    pub(crate) fn is_throttling(&self) -> bool {
+        self.episode.is_ongoing()
+    }
+}
+
+/// Asks for a lock, and joins its queue if necessary. `None` if it is busy and `wait` does not queue.
+pub(crate) async fn enter(session: &SessionHandle, plan: Arc<Plan>, wait: Wait) -> Asked {
+    let core = &*session.core;
+    let spec = &*plan.spec;
+    let _direct = match route(core, spec, wait) {
+        Route::Direct(direct) => direct,
+        Route::Queued(dispatcher) => {
+            let call = AcquireCall::Lock(plan.clone());
+            let waiting = wait_in_queue(dispatcher, session, call, shares(&plan, wait), wait);
+            return Ok(waiting.await?.pop());
+        }
+    };
+    let attempt = Attempt { core, plan: &plan, wait, queued_at: None };
+    let asked = ask(session, &plan, wait).await;
+    match &asked {
+        Ok(None) | Err(AcquireError::Saturated { .. }) => drop(attempt),
+        Err(AcquireError::Backend { source, .. }) if source.is_timeout() => drop(attempt),
+        Ok(Some(_)) | Err(_) => attempt.disarm(),
+    }
+    asked
+}
+
+/// Asks for all members of a multi-lock with one call, which takes its turn among those of the first member.
+pub(crate) async fn enter_all(
+    session: &SessionHandle,
+    plans: Arc<[Arc<Plan>]>,
+    wait: Wait,
+) -> AskedAll {
+    let core = &*session.core;
+    if core.topology.opening.is_open() {
+        for plan in &plans[1..] {
+            flush_task(core, &plan.spec);
+        }
+    }
+    match route(core, &plans[0].spec, wait) {
+        Route::Direct(_direct) => ask_all(session, &plans, wait).await,
+        Route::Queued(dispatcher) => {
+            let call = AcquireCall::MultiLock(plans);
+            wait_in_queue(dispatcher, session, call, Shares::Nothing, wait).await
+        }
+    }
+}
+
+/// Whether acquires of this lock wait in the process for a place in its queue.
+pub(crate) fn is_overloaded(core: &Core, spec: &Spec) -> bool {
+    running_dispatcher(core, spec).is_some_and(|dispatcher| dispatcher.is_overloaded(spec.key()))
+}
+
+/// The calling task is about to make another call for this lock. Its acquires in the local queue are sent first.
+pub(super) fn flush_task(core: &Core, spec: &Spec) {
+    if let Some(dispatcher) = running_dispatcher(core, spec) {
+        let task = task::try_id();
+        dispatcher.update_and_send(|table| ((), table.controller.flush_task(spec.key(), task)));
+    }
+}
+
+enum Route<'a> {
+    Direct(DirectCall<'a>),
+    Queued(Arc<Dispatcher>),
+}
+
+fn route<'a>(core: &'a Core, spec: &Spec, wait: Wait) -> Route<'a> {
+    let direct = DirectCall(&core.admission.direct_calls);
+    let has_room = direct.0.fetch_add(1, Ordering::Relaxed) < MAX_DIRECT_CALLS
+        && core.topology.opening.is_open()
+        && !running_dispatcher(core, spec).is_some_and(|it| it.holds_back(spec.key()));
+    // The worker's calls have their own bound, and their own connection. In an outage, a try fails without a call.
+    if !has_room
+        && wait.caller != Caller::Worker
+        && (wait.caller != Caller::Trying || core.known_outage(spec.key()).is_none())
+        && let Some(dispatcher) = dispatcher(core, spec)
+    {
+        return Route::Queued(dispatcher);
+    }
+    Route::Direct(direct)
+}
+
+/// Counts a call on the fast path until it is dropped.
+struct DirectCall<'a>(&'a AtomicUsize);
+
+impl Drop for DirectCall<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The dispatcher for the connection from this runtime to the master of a lock; `None` outside a runtime.
+fn dispatcher(core: &Core, spec: &Spec) -> Option<Arc<Dispatcher>> {
+    let runtime = runtime::Handle::try_current().ok().filter(|_| has_admission_control())?.id();
+    let Admission { dispatchers, running, .. } = &core.admission;
+    let master = core.topology.opening.is_open().then(|| core.topology.master_of(spec.key()));
+    // No acquire may overtake those that began before the session was open.
+    let early = dispatchers.lock().get(&(runtime, None)).cloned();
+    if let Some(early) = early.filter(|early| early.has_unsent(spec.key())) {
+        return Some(early);
+    }
+    let key = (runtime, master);
+    let mut dispatchers = dispatchers.lock();
+    if !dispatchers.contains_key(&key) {
+        // Forget those that nobody uses, or former runtimes and masters would pile up.
+        dispatchers.retain(|_, dispatcher| Arc::strong_count(dispatcher) > 1);
+    }
+    Some(dispatchers.entry(key).or_insert_with(|| Dispatcher::new(running.clone())).clone())
+}
+
+/// The same, if the session may have a local queue.
+fn running_dispatcher(core: &Core, spec: &Spec) -> Option<Arc<Dispatcher>> {
+    (core.admission.running.load(Ordering::Relaxed) > 0).then(|| dispatcher(core, spec))?
+}
+
+fn shares(plan: &Plan, wait: Wait) -> Shares<CoalescingKey> {
+    let key = CoalescingKey::new(plan.spec.clone(), wait.queues);
+    if !plan.acquisition.is_plain {
+        Shares::Nothing
+    } else if key.may_be_refused() {
+        Shares::Refusals(key)
+    } else if plan.spec.is_fair_lock() {
+        Shares::Nothing
+    } else {
+        Shares::Places(key)
+    }
+}
+
+/// The call of an acquire on the fast path, or any waiter's own place. Dropping this reports that it has failed.
+pub(super) struct Attempt<'a> {
+    core: &'a Core,
+    plan: &'a Plan,
+    wait: Wait,
+    /// When the waiter got its place; `None` for a call.
+    queued_at: Option<Moment>,
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn in_queue(core: &'a Core, plan: &'a Plan, wait: Wait) -> Self {
+        Self { core, plan, wait, queued_at: Some(now()) }
+    }
+
+    /// The attempt has succeeded, or has failed for another reason than load.
+    pub(super) fn disarm(self) {
+        std::mem::forget(self);
+    }
+
+    /// `None` if the failure is of no use to the controller. A wasted shared place was counted already, and shares nothing.
+    fn setback(&self, shares: &Shares<CoalescingKey>) -> Option<Setback> {
+        let Wait { began, until, queues, .. } = self.wait;
+        // A timeout says nothing about Redis if the wait was very short, was mostly spent in the process, or is noticed
+        // late because the thread was blocked.
+        let half = until.since(began) / 2;
+        let at_redis = until.since(self.queued_at.unwrap_or(began));
+        let has_timed_out =
+            until.passed() && at_redis > half.max(MAX_QUEUEING_DELAY) && now().since(until) < half;
+        // A caller that tries a lock again and again, beside no other, sets its own pace.
+        let is_lone_try = !queues && self.core.admission.direct_calls.load(Ordering::Relaxed) == 1;
+        match (shares, self.queued_at) {
+            (Shares::Nothing, _) | (Shares::Refusals(_), Some(_)) => None,
+            (_, None) if is_lone_try => None,
+            (_, None) if has_timed_out => Some(Setback::TimedOut),
+            (_, None) => Some(Setback::NotAccepted),
+            (Shares::Places(_), Some(_)) if has_timed_out && self.is_oldest() => {
+                Some(Setback::TimedOut)
+            }
+            (Shares::Places(_), Some(_)) => {
+                Some(Setback::WastedPlace { by_oldest: self.is_oldest() })
+            }
+        }
+    }
+
+    /// Whether this is the session's first waiter in the queue in Redis.
+    fn is_oldest(&self) -> bool {
+        let oldest = self.core.acquisitions.waiters(self.plan.spec.key(), 1).pop();
+        oldest.is_some_and(|oldest| oldest.uuid() == self.plan.uuid())
+    }
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        let spec = &self.plan.spec;
+        let shares = shares(self.plan, self.wait);
+        if !self.core.opener.is_elsewhere()
+            && let Some(setback) = self.setback(&shares)
+            && let Some(dispatcher) = dispatcher(self.core, spec)
+        {
+            dispatcher.update(|table| table.controller.failed(spec.key(), shares, setback));
+        }
+    }
+}

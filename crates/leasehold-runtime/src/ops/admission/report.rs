@@ -1,0 +1,85 @@
+//! Shows operators that a session throttles: a gauge of the acquires, and events when an episode starts and ends.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::clock::{Moment, now, sleep_until};
+use crate::event::{Event, REPORT_INTERVAL};
+use crate::handle::{SessionHandle, Task};
+use crate::mutex::Mutex;
+use crate::plan::Spec;
+use crate::state::{MAX_QUEUEING_DELAY, OBSERVATION_INTERVAL};
+use crate::telemetry::ThrottledGauge;
+
+/// When the current episode of throttling ends, unless another acquire is throttled. `None` between episodes.
+#[derive(Default)]
+pub(super) struct Episode(Mutex<Option<Moment>>);
+
+impl Episode {
+    pub(super) fn is_ongoing(&self) -> bool {
+        self.0.lock().is_some()
+    }
+
+    /// Returns the end of the episode, or ends it if that has come.
+    fn remaining(&self) -> Option<Moment> {
+        let mut end = self.0.lock();
+        end.take_if(|end| end.passed());
+        *end
+    }
+}
+
+/// An acquire that has neither a call nor a place, until this is dropped.
+pub(super) struct Throttled {
+    session: SessionHandle,
+    spec: Arc<Spec>,
+    /// [`Moment::NEVER`] if the acquire waits for the session to open, which is no overload.
+    since: Moment,
+    _gauge: ThrottledGauge,
+}
+
+impl Throttled {
+    pub(super) fn new(session: &SessionHandle, spec: &Arc<Spec>) -> Self {
+        let is_open = session.core.topology.opening.is_open();
+        Self {
+            session: session.clone(),
+            spec: spec.clone(),
+            since: if is_open { now() } else { Moment::NEVER },
+            _gauge: ThrottledGauge::new(spec),
+        }
+    }
+
+    /// This acquire gives up, or moves into the place of one that has.
+    pub(super) fn report_failure(&self) {
+        self.report_if_longer_than(MAX_QUEUEING_DELAY);
+    }
+
+    /// A short delay, as in a burst, is no news.
+    fn report_if_longer_than(&self, delay: Duration) {
+        if now().since(self.since) > delay {
+            report_throttling(&self.session, &self.spec);
+        }
+    }
+}
+
+impl Drop for Throttled {
+    fn drop(&mut self) {
+        self.report_if_longer_than(OBSERVATION_INTERVAL);
+    }
+}
+
+/// Starts or extends an episode. The worker emits the events, so the user's callback runs under no lock.
+pub(super) fn report_throttling(session: &SessionHandle, spec: &Spec) {
+    let end = now().plus(REPORT_INTERVAL);
+    if session.core.admission.episode.0.lock().replace(end).is_some() {
+        return;
+    }
+    let core = session.core.clone();
+    let started = Event::ThrottlingStarted { name: spec.name().clone() };
+    session.give(Task::Run(Box::pin(async move {
+        core.events.emit(&started);
+        while let Some(end) = core.admission.episode.remaining() {
+            sleep_until(end).await;
+        }
+        core.events.emit(&Event::ThrottlingEnded);
+    })));
+}

@@ -1,0 +1,147 @@
+//! The caller's side of an acquire in a local queue: it waits for the dispatcher's answer, and watches the time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::task;
+use tokio::time::timeout;
+
+use super::call::AcquireCall;
+use super::delivery::Delivery;
+use super::dispatcher::{Dispatcher, QueuedAcquire};
+use super::report::Throttled;
+use crate::backend::share_woken;
+use crate::clock::{now, sleep_until};
+use crate::error::{AcquireError, BackendError, BackendErrorKind};
+use crate::handle::{Core, SessionHandle};
+use crate::ops::ask_all::AskedAll;
+use crate::ops::send::Caller;
+use crate::ops::unanswered::{is_backlog, liveness};
+use crate::ops::wait::{Wait, leaving};
+use crate::plan::{Calls, CoalescingKey, Spec};
+use crate::state::{Cleanup, Id, Shares};
+
+pub(super) async fn wait_in_queue(
+    dispatcher: Arc<Dispatcher>,
+    session: &SessionHandle,
+    call: AcquireCall,
+    shares: Shares<CoalescingKey>,
+    wait: Wait,
+) -> AskedAll {
+    let core = &*session.core;
+    let spec = call.spec();
+    let mut pending = PendingAnswer::join(dispatcher, session, &call, shares, wait);
+    let failed = |source| AcquireError::Backend { name: spec.name().clone(), source };
+    let no_runtime = |_| failed(BackendError::new(BackendErrorKind::NoRuntime, ""));
+    let overslept = tokio::select! {
+        biased;
+        delivery = &mut pending.answer => {
+            pending.id = None;
+            pending.call = None;
+            return delivery.map_err(no_runtime)?.take();
+        }
+        overslept = time_is_up(core, spec, wait) => overslept,
+    };
+    pending.leave();
+    let ended = now();
+    let cause = core.topology.opening.error().or_else(|| liveness(core, spec).last_failure());
+    let cause = cause.unwrap_or_else(BackendError::timed_out);
+    // The waiter's call or place may be in flight, and has as long as leaving the queue would. A multi-lock keeps its
+    // own account of the time after its wait. After the thread was blocked, any acquire lets the dispatcher deliver the
+    // replies that have arrived meanwhile.
+    let may_linger = matches!(call, AcquireCall::Lock(_)) && is_backlog(core, spec, wait, &cause);
+    let grace = if may_linger { leaving(core) } else { overslept.min(leaving(core)) };
+    let late = match grace.is_zero() {
+        true => pending.answer.try_recv().ok(),
+        false => timeout(grace, &mut pending.answer).await.ok().and_then(Result::ok),
+    };
+    let mut asked = late.ok_or_else(|| failed(cause))?.take();
+    pending.call = None;
+    for entered in asked.iter_mut().flatten() {
+        entered.overdue = now().since(ended);
+    }
+    asked
+}
+
+/// Returns how late it has woken up. A try that gets no reply has a second response timeout, as on the fast path.
+async fn time_is_up(core: &Core, spec: &Spec, wait: Wait) -> Duration {
+    let mut until = wait.until;
+    sleep_until(until).await;
+    if wait.caller == Caller::Trying && !liveness(core, spec).refuses() {
+        until = until.plus(core.settings.timeouts.response);
+        sleep_until(until).await;
+    }
+    now().since(until)
+}
+
+/// An acquire that has joined a local queue, and has no answer. Dropping it gives up.
+struct PendingAnswer<'a> {
+    session: &'a SessionHandle,
+    dispatcher: Arc<Dispatcher>,
+    answer: oneshot::Receiver<Delivery>,
+    /// `None` once the acquire has left the local queue.
+    id: Option<Id>,
+    /// What may have to be undone on the server: the acquire's own call, or the place that it has left with.
+    call: Option<AcquireCall>,
+}
+
+impl<'a> PendingAnswer<'a> {
+    fn join(
+        dispatcher: Arc<Dispatcher>,
+        session: &'a SessionHandle,
+        call: &AcquireCall,
+        shares: Shares<CoalescingKey>,
+        wait: Wait,
+    ) -> Self {
+        let spec = call.spec();
+        let (reply_to, answer) = oneshot::channel();
+        let throttled = Some(Throttled::new(session, spec));
+        let waiter = QueuedAcquire {
+            session: session.clone(),
+            call: call.clone(),
+            wait,
+            reply_to,
+            throttled,
+        };
+        let id = dispatcher.update_and_send(|table| {
+            let is_open = session.core.topology.opening.is_open();
+            let (id, flushed) = table.controller.join(spec.key(), shares, task::try_id(), is_open);
+            table.waiters.insert(id.number, waiter);
+            (id, flushed)
+        });
+        Self { session, dispatcher, answer, id: Some(id), call: Some(call.clone()) }
+    }
+
+    fn leave(&mut self) {
+        if let Some(id) = self.id.take()
+            && let Some(place) = self.dispatcher.update(|table| table.leave(&id))
+        {
+            self.call = Some(place);
+            share_woken();
+        }
+    }
+}
+
+impl Drop for PendingAnswer<'_> {
+    /// I9: the worker cleans up, because nobody may drive the dispatcher's runtime any more. The dispatcher may also be
+    /// about to send the call.
+    fn drop(&mut self) {
+        if self.session.core.opener.is_elsewhere() {
+            return;
+        }
+        self.leave();
+        let mut was_sent = false;
+        for plan in self.call.iter().flat_map(AcquireCall::plans) {
+            plan.end_wait();
+            if self.session.core.acquisitions.end(plan.uuid()).is_some() {
+                self.session.end(plan, Calls::UnderWay, Cleanup::Cancel);
+                was_sent = true;
+            }
+        }
+        if was_sent {
+            self.answer.close();
+            share_woken();
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! The call budget of acquires that Redis may refuse: a token bucket that backs off while Redis is saturated.
+//!
+//! A refused call is of no use, except that it shows when the lock has room again. One session can afford a thousand of
+//! them a second, but a fleet cannot. No congestion window notices that, because each session has few calls in flight. Nor
+//! does latency alone, because a distant server is slow too. But the latency of a distant server is steady, and that of
+//! a saturated one jumps.
+
+use std::time::Duration;
+
+use super::feedback::Verdict;
+use super::window::LatencySample;
+
+/// The budget gets one call in each such interval, unless it has backed off. So a lock that has room is found at once.
+pub(super) const MIN_REFILL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// If the latencies of two replies in a row differ by more than this, calls queue at the server.
+pub(super) const MAX_JITTER: Duration = Duration::from_millis(5);
+
+pub(super) struct CallBudget {
+    calls: u32,
+    /// The budget saves the refills of this much time for a burst.
+    burst: Duration,
+    refill_interval: Duration,
+    last_latency: Option<Duration>,
+}
+
+impl CallBudget {
+    pub(super) fn new(burst: Duration) -> Self {
+        let mut budget =
+            Self { calls: 0, burst, refill_interval: MIN_REFILL_INTERVAL, last_latency: None };
+        budget.add(budget.capacity());
+        budget
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.calls == 0
+    }
+
+    pub(super) fn has_backed_off(&self) -> bool {
+        self.refill_interval > MIN_REFILL_INTERVAL
+    }
+
+    /// The time until the next refill; `None` if the budget is full.
+    pub(super) fn next_refill(&self) -> Option<Duration> {
+        (self.calls < self.capacity()).then_some(self.refill_interval)
+    }
+
+    pub(super) fn add(&mut self, calls: u32) {
+        self.calls = (self.calls + calls).min(self.capacity());
+    }
+
+    /// A call that keeps the order of its task is sent even if the budget is empty.
+    pub(super) fn spend(&mut self) {
+        self.calls = self.calls.saturating_sub(1);
+    }
+
+    /// An accepted call pays for itself, and usually for one more, so the budget follows what the lock can serve.
+    pub(super) fn answered(&mut self, verdict: Verdict, sample: LatencySample) {
+        let latency = sample.latency;
+        let last = if sample.was_blocked { None } else { self.last_latency.replace(latency) };
+        // A place or a grant for nobody earns no further calls.
+        let verdict = if sample.is_abandoned { Verdict::Failed } else { verdict };
+        let has_jumped = last.is_some_and(|last| last.abs_diff(latency) > MAX_JITTER);
+        let doubled = self.refill_interval * 2;
+        match verdict {
+            // The lock had room, so it may have stood idle for lack of calls.
+            Verdict::Granted => {
+                self.refill_interval = (self.refill_interval / 4).max(MIN_REFILL_INTERVAL);
+                self.add(2);
+            }
+            Verdict::Queued if has_jumped => self.add(1),
+            Verdict::Queued => {
+                self.recover();
+                self.add(2);
+            }
+            // A noisy network jumps too. So a session backs off only as far as others keep the queue full, and a try
+            // for two round trips.
+            Verdict::QueueFull { sessions } if has_jumped => {
+                self.back_off(doubled.min(MAX_JITTER * sessions))
+            }
+            Verdict::Busy | Verdict::Failed if has_jumped => {
+                self.back_off(doubled.min(latency * 2))
+            }
+            Verdict::QueueFull { .. } | Verdict::Busy | Verdict::Failed => self.recover(),
+        }
+    }
+
+    pub(super) fn back_off(&mut self, interval: Duration) {
+        self.refill_interval = interval.clamp(self.refill_interval, self.burst);
+        self.calls = self.calls.min(self.capacity());
+    }
+
+    /// Takes back a part of the backoff.
+    pub(super) fn recover(&mut self) {
+        self.refill_interval = (self.refill_interval * 7 / 8).max(MIN_REFILL_INTERVAL);
+    }
+
+    fn capacity(&self) -> u32 {
+        let refills = self.burst.as_micros() / self.refill_interval.as_micros();
+        refills.try_into().unwrap_or(u32::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FULL: Verdict = Verdict::QueueFull { sessions: 99 };
+
+    /// Returns the refill interval after 50 answers whose latencies alternate. All times are in milliseconds.
+    fn interval_after(budget: &mut CallBudget, verdict: Verdict, latencies: [u64; 2]) -> u128 {
+        for latency in latencies.repeat(25) {
+            let latency = Duration::from_millis(latency);
+            budget.answered(verdict, LatencySample { latency, ..LatencySample::default() });
+        }
+        budget.refill_interval.as_millis()
+    }
+
+    fn budget() -> CallBudget {
+        CallBudget::new(Duration::from_millis(250))
+    }
+
+    #[test]
+    fn backoff_lasts_while_the_latency_jumps() {
+        let mut budget = budget();
+        assert_eq!(interval_after(&mut budget, FULL, [10, 20]), 250);
+        assert_eq!(budget.calls, 1);
+        assert_eq!(interval_after(&mut budget, FULL, [100, 104]), 1);
+    }
+
+    #[test]
+    fn blocked_thread_causes_no_backoff() {
+        let mut budget = budget();
+        for latency in [100, 200].map(Duration::from_millis) {
+            let sample = LatencySample { latency, was_blocked: true, ..LatencySample::default() };
+            budget.answered(FULL, sample);
+        }
+        assert!(!budget.has_backed_off());
+    }
+
+    #[test]
+    fn only_session_hardly_backs_off() {
+        assert_eq!(interval_after(&mut budget(), Verdict::QueueFull { sessions: 1 }, [10, 20]), 5);
+    }
+
+    #[test]
+    fn tries_back_off_for_two_round_trips() {
+        assert_eq!(interval_after(&mut budget(), Verdict::Busy, [10, 20]), 40);
+    }
+
+    #[test]
+    fn accepted_calls_cause_no_backoff() {
+        for verdict in [Verdict::Granted, Verdict::Queued] {
+            assert_eq!(interval_after(&mut budget(), verdict, [10, 20]), 1);
+        }
+    }
+}

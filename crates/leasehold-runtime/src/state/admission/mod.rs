@@ -1,0 +1,284 @@
+//! Admission control: which acquires of a connection send a call now, and which wait in the process.
+//!
+//! # Problem
+//!
+//! If every acquire sent a call, Redis's work would grow with the offered load. Releases would wait behind that work,
+//! and locks would be granted to callers that have given up. Yet a service that Redis keeps up with must not be slowed
+//! down, however distant Redis is or busy the lock. So every limit here starts wide open, and follows
+//! feedback.
+//!
+//! # Algorithm
+//!
+//! Up to [`MAX_DIRECT_CALLS`] acquires of a session take the fast path, and send their own calls. The others join the
+//! *local queue* of their lock, which is divided into at most [`MAX_CLASSES`] *classes* of equal acquires.
+//!
+//! **The congestion window** (`window.rs`) bounds the calls in flight on the connection, between [`MIN_WINDOW`] and
+//! [`MAX_WINDOW`]. It shrinks while replies take [`MAX_QUEUEING_DELAY`] longer than the baseline latency, or if the first
+//! one takes a [`STALL_TIMEOUT`], and grows otherwise. The local queues take turns in it, and that of a busy lock gets
+//! only a part. While cancellations pile up, the window shrinks further, to half of its usual minimum.
+//!
+//! If [`FAILURE_THRESHOLD`] acquires of a class fail within an [`OBSERVATION_INTERVAL`], the class *coalesces*: all of
+//! its acquires join the local queue, and one call serves several of them (`class.rs`). One of two limits applies then:
+//!
+//! - **The place window** (`throttle.rs`), for waiters. The class owns that many places in the queue in Redis, and each
+//!   grant goes to its oldest waiter. The window grows by one for each grant with time to spare, and is halved when
+//!   the oldest waiter wastes a place.
+//! - **The call budget** (`budget.rs`), for acquires that may be refused. A refusal answers all that were waiting when
+//!   its call was sent. The budget gets two calls for each accepted one, and one every [`MIN_REFILL_INTERVAL`]. That
+//!   interval backs off while the latency jumps by more than [`MAX_JITTER`].
+//!
+//! Both restart from their minimum if a whole wait was not enough for an answer (`feedback.rs`).
+//!
+//! # Invariants
+//!
+//! - A call answers only equal acquires that began before it was sent, because any of those could have sent it.
+//! - The calls of one task for one lock keep their order, even if that exceeds a limit. A multi-lock's single call
+//!   has no part in that order.
+//! - A waiter that gives up before it has a call or a place narrows no limit, so throttling cannot sustain itself.
+//!
+//! This is a pure state machine: events go in and [steps](Step) come out, which `ops/admission` runs.
+//!
+//! [`MAX_CLASSES`]: queue::MAX_CLASSES
+//! [`STALL_TIMEOUT`]: window::STALL_TIMEOUT
+//! [`MIN_WINDOW`]: window::MIN_WINDOW
+//! [`FAILURE_THRESHOLD`]: throttle::FAILURE_THRESHOLD
+//! [`MIN_REFILL_INTERVAL`]: budget::MIN_REFILL_INTERVAL
+//! [`MAX_JITTER`]: budget::MAX_JITTER
+
+mod budget;
+mod class;
+mod feedback;
+mod queue;
+mod throttle;
+mod window;
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use self::class::Class;
+pub(crate) use self::class::{Shares, Vacancy};
+pub(crate) use self::feedback::{Setback, Verdict};
+use self::queue::LocalQueue;
+pub(crate) use self::throttle::OBSERVATION_INTERVAL;
+use self::throttle::Timer;
+pub(crate) use self::window::{LatencySample, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, Permit};
+use self::window::{MAX_WINDOW, Window};
+
+type LockKey = Arc<[u8]>;
+
+/// Names a waiter, a call or a timer.
+#[derive(Clone, Debug)]
+pub(crate) struct Id {
+    lock: LockKey,
+    class: usize,
+    /// Unique, and higher for later ids. So a call may answer exactly the waiters with lower numbers.
+    pub(crate) number: u64,
+}
+
+/// What the dispatcher has to do next.
+#[derive(Debug)]
+pub(crate) enum Step {
+    /// Send the waiter's own call, and report when it is [answered](Controller::answered).
+    Send { call: Id, permit: Permit, waiter: u64 },
+    /// Take a place with a copy of the waiter's call. Report its answer, and when it is [decided](Controller::decided).
+    TakePlace { call: Id, permit: Permit, waiter: u64 },
+    /// Report when the timer has [fired](Controller::timer_fired).
+    Sleep(Id, Timer, Duration),
+}
+
+/// The admission control of one connection. `K` is the key that equal acquires have in common, and `T` names a task.
+pub(crate) struct Controller<K, T> {
+    queues: HashMap<LockKey, LocalQueue<K, T>>,
+    /// The queues that have a call to send, in the order in which they began to wait for the window.
+    turns: BTreeMap<u64, LockKey>,
+    is_turn_of_newest: bool,
+    window: Window,
+    timers: VecDeque<Step>,
+    last_number: u64,
+}
+
+impl<K, T> Default for Controller<K, T> {
+    fn default() -> Self {
+        Self {
+            queues: HashMap::new(),
+            turns: BTreeMap::new(),
+            is_turn_of_newest: false,
+            window: Window::default(),
+            timers: VecDeque::new(),
+            last_number: 0,
+        }
+    }
+}
+
+impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
+    /// Whether an acquire of this lock has to join the local queue, and must not take the fast path.
+    pub(crate) fn holds_back(&self, lock: &[u8]) -> bool {
+        self.window.is_congested() || self.queues.get(lock).is_some_and(LocalQueue::is_busy)
+    }
+
+    /// Whether acquires of this lock wait for a place, which shows that the lock is busy.
+    pub(crate) fn is_overloaded(&self, lock: &[u8]) -> bool {
+        self.queues.get(lock).is_some_and(|queue| queue.classes.iter().any(Class::lacks_places))
+    }
+
+    /// Whether an acquire of this lock is not on the connection yet.
+    pub(crate) fn has_unsent(&self, lock: &[u8]) -> bool {
+        self.queues.get(lock).is_some_and(LocalQueue::has_unsent)
+    }
+
+    /// An acquire joins its local queue. Run the steps first, so that it overtakes no other acquire of its task.
+    pub(crate) fn join(
+        &mut self,
+        lock: &LockKey,
+        shares: Shares<K>,
+        task: T,
+        is_session_open: bool,
+    ) -> (Id, Vec<Step>) {
+        let queue = self.queues.entry(lock.clone()).or_default();
+        queue.is_opening |= !is_session_open;
+        let class = queue.class_for(shares);
+        // Within its own class, the acquire stays behind the earlier ones of its task.
+        let may_overtake = queue.class_of_task(task).is_some_and(|earlier| earlier != class);
+        let flushed = if may_overtake { self.flush_task(lock, task) } else { Vec::new() };
+        let waiter = self.new_id(lock, class);
+        self.update(lock, class, |class| class.join(waiter.number, task));
+        (waiter, flushed)
+    }
+
+    /// A task is about to make another call for this lock. Its waiters send theirs first, whatever the limits are.
+    pub(crate) fn flush_task(&mut self, lock: &LockKey, task: T) -> Vec<Step> {
+        let mut steps = Vec::new();
+        while let Some(queue) = self.queues.get(lock)
+            && let Some(class) = queue.class_of_task(task)
+            && let Some(waiter) = queue.classes[class].first_unsent_of(task)
+        {
+            steps.push(self.send_own(lock, class, waiter));
+        }
+        steps
+    }
+
+    /// A waiter in a local queue gives up. If it had a place, returns what becomes of that.
+    pub(crate) fn leave(&mut self, waiter: &Id) -> Option<Vacancy> {
+        let is_congested = self.window.is_congested();
+        self.update(&waiter.lock, waiter.class, |class| class.leave(waiter.number, is_congested))?
+    }
+
+    /// An acquire that is in no local queue has failed.
+    pub(crate) fn failed(&mut self, lock: &LockKey, shares: Shares<K>, setback: Setback) {
+        let class = self.queues.entry(lock.clone()).or_default().class_for(shares);
+        self.update(lock, class, |class| class.failed(setback));
+    }
+
+    /// A call has had no answer within its [`stall_timeout`](Permit::stall_timeout).
+    pub(crate) fn stalled(&mut self) {
+        self.window.stalled();
+    }
+
+    /// A call has got its first answer, or never will. Returns the waiters that share its refusal.
+    pub(crate) fn answered(
+        &mut self,
+        call: &Id,
+        verdict: Verdict,
+        sample: LatencySample,
+        is_session_open: bool,
+    ) -> Vec<u64> {
+        let Some(queue) = self.queues.get_mut(&call.lock) else { return Vec::new() };
+        if verdict != Verdict::Failed {
+            self.window.adjust(sample);
+        }
+        queue.is_opening &= !is_session_open;
+        queue.max_in_flight =
+            if verdict == Verdict::Queued { self.window.share_of_busy_lock() } else { MAX_WINDOW };
+        let refused = self
+            .update(&call.lock, call.class, |class| class.answered(call.number, verdict, sample));
+        self.window.release(!self.turns.is_empty());
+        refused.unwrap_or_default()
+    }
+
+    /// A place was granted, or has failed. Returns its waiter, unless one has left with it.
+    pub(crate) fn decided(&mut self, call: &Id, is_granted: bool) -> Option<u64> {
+        self.update(&call.lock, call.class, |class| class.decided(call.number, is_granted))?
+    }
+
+    /// The time of a [`Step::Sleep`] is over.
+    pub(crate) fn timer_fired(&mut self, id: &Id, timer: Timer) {
+        self.update(&id.lock, id.class, |class| class.timer_fired(timer));
+    }
+
+    pub(crate) fn has_step(&self) -> bool {
+        !self.timers.is_empty() || self.window.has_room() && !self.turns.is_empty()
+    }
+
+    /// The queues take turns: the one that has waited longest, so that none starves, and then the newest. If more comes
+    /// than the connection can carry, only the newest still has waiters with time for an answer.
+    pub(crate) fn next_step(&mut self) -> Option<Step> {
+        if !self.timers.is_empty() || !self.has_step() {
+            return self.timers.pop_front();
+        }
+        let (_, lock) =
+            if self.is_turn_of_newest { self.turns.pop_last() } else { self.turns.pop_first() }?;
+        self.is_turn_of_newest = !self.is_turn_of_newest;
+        let queue = self.queues.get_mut(&lock)?;
+        queue.turn = None;
+        let (waiter, class) = queue.next_waiter()?;
+        if !queue.classes[class].owns_places() {
+            return Some(self.send_own(&lock, class, waiter));
+        }
+        let call = self.new_id(&lock, class);
+        self.update(&lock, class, |class| class.take_place(call.number, waiter));
+        Some(Step::TakePlace { call, permit: self.window.acquire(), waiter })
+    }
+
+    /// Nobody runs the steps any more. The numbers go on, so that an earlier id is never taken for a later one.
+    pub(crate) fn clear(&mut self) {
+        *self = Self { last_number: self.last_number, ..Self::default() };
+    }
+
+    fn send_own(&mut self, lock: &LockKey, class: usize, waiter: u64) -> Step {
+        self.update(lock, class, |class| class.send_own(waiter));
+        Step::Send { call: self.new_id(lock, class), permit: self.window.acquire(), waiter }
+    }
+
+    fn new_id(&mut self, lock: &LockKey, class: usize) -> Id {
+        self.last_number += 1;
+        Id { lock: lock.clone(), class, number: self.last_number }
+    }
+
+    /// Changes a class, and starts the timers that it needs. Its queue then waits for a turn if it has a call to send,
+    /// and is forgotten if it is unused.
+    fn update<R>(
+        &mut self,
+        lock: &LockKey,
+        class: usize,
+        change: impl FnOnce(&mut Class<K, T>) -> R,
+    ) -> Option<R> {
+        let queue = self.queues.get_mut(lock)?;
+        let changed = queue.classes.get_mut(class)?;
+        let result = change(changed);
+        while let Some((timer, duration)) = changed.next_timer() {
+            self.last_number += 1;
+            let id = Id { lock: lock.clone(), class, number: self.last_number };
+            self.timers.push_back(Step::Sleep(id, timer, duration));
+        }
+        match (queue.turn, queue.next_waiter()) {
+            (None, Some(_)) => {
+                self.last_number += 1;
+                queue.turn = Some(self.last_number);
+                self.turns.insert(self.last_number, lock.clone());
+            }
+            (Some(turn), None) => {
+                queue.turn = None;
+                self.turns.remove(&turn);
+            }
+            (None, None) | (Some(_), Some(_)) => {}
+        }
+        if queue.classes.iter().all(Class::is_unused) {
+            self.queues.remove(lock);
+        }
+        Some(result)
+    }
+}
+
+#[cfg(test)]
+mod tests;

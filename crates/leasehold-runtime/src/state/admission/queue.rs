@@ -1,0 +1,66 @@
+//! The local queue of a lock: its acquires that wait in the process, in classes of equal ones.
+
+use super::class::{Class, Shares};
+use super::window::MAX_WINDOW;
+
+/// If a queue has this many classes, further kinds of acquires share nothing. Each event looks at all classes.
+pub(super) const MAX_CLASSES: usize = 16;
+
+pub(super) struct LocalQueue<K, T> {
+    pub(super) classes: Vec<Class<K, T>>,
+    /// The queue's key among those that wait for the congestion window.
+    pub(super) turn: Option<u64>,
+    /// A call may still be waiting for a lazy session to open. Several such calls would resume in any order, so the queue
+    /// has one class and one call in flight until the open session has answered.
+    pub(super) is_opening: bool,
+    /// Depends on whether the lock was busy at the latest answer.
+    pub(super) max_in_flight: usize,
+}
+
+impl<K, T> Default for LocalQueue<K, T> {
+    fn default() -> Self {
+        Self { classes: Vec::new(), turn: None, is_opening: false, max_in_flight: MAX_WINDOW }
+    }
+}
+
+impl<K: PartialEq, T: Ord + Copy> LocalQueue<K, T> {
+    pub(super) fn is_busy(&self) -> bool {
+        self.classes.iter().any(Class::is_busy)
+    }
+
+    pub(super) fn has_unsent(&self) -> bool {
+        self.is_opening || self.classes.iter().any(Class::has_unsent)
+    }
+
+    /// Finds or adds a class, and returns its index.
+    pub(super) fn class_for(&mut self, shares: Shares<K>) -> usize {
+        let shares = if self.is_opening { Shares::Nothing } else { shares };
+        if let Some(found) = self.classes.iter().position(|class| class.shares == shares) {
+            return found;
+        }
+        if let Some(unused) = self.classes.iter().position(Class::is_unused) {
+            self.classes[unused] = Class::new(shares);
+            return unused;
+        }
+        if self.classes.len() >= MAX_CLASSES && shares != Shares::Nothing {
+            return self.class_for(Shares::Nothing);
+        }
+        self.classes.push(Class::new(shares));
+        self.classes.len() - 1
+    }
+
+    /// The class that has the unsent waiters of a task. They are never in several.
+    pub(super) fn class_of_task(&self, task: T) -> Option<usize> {
+        self.classes.iter().position(|class| class.first_unsent_of(task).is_some())
+    }
+
+    /// The oldest waiter whose class may send a call, and that class.
+    pub(super) fn next_waiter(&self) -> Option<(u64, usize)> {
+        let max_in_flight = if self.is_opening { 1 } else { self.max_in_flight };
+        if self.classes.iter().map(Class::in_flight).sum::<usize>() >= max_in_flight {
+            return None;
+        }
+        let classes = self.classes.iter().enumerate();
+        classes.filter_map(|(index, class)| Some((class.next_waiter()?, index))).min()
+    }
+}

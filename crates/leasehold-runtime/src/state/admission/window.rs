@@ -1,0 +1,125 @@
+//! The congestion window of a connection: how many acquires may be in flight.
+//!
+//! A slow reply means either a queue at the server, which a smaller window shortens, or a long way, for which a large
+//! window is needed. The baseline latency tells them apart. As in BBR and in gradient limiters, it is measured again
+//! whenever few calls are in flight. So if the server moves away, the window shrinks at most once, and then reopens.
+
+use std::time::Duration;
+
+/// How many acquires of a session may be on the fast path at a time.
+pub(crate) const MAX_DIRECT_CALLS: usize = 128;
+
+/// The largest window, and the initial one. The batches of a connection carry no more calls at a time.
+pub(super) const MAX_WINDOW: usize = 1024;
+
+/// Late replies shrink the window as far as this: one batch. With less, a busy process could not keep a limit in use.
+pub(super) const MIN_WINDOW: usize = 32;
+
+/// A reply is late if it takes this much longer than the baseline. Releases wait as long behind the acquires.
+pub(crate) const MAX_QUEUEING_DELAY: Duration = Duration::from_millis(25);
+
+/// Without a first reply in this time, the window shrinks to a quarter. A very slow server would otherwise get seconds of
+/// work before any reply could show that.
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_millis(125);
+
+pub(super) struct Window {
+    size: usize,
+    in_flight: usize,
+    /// The lowest latency since the latest call that was sent with at most [`MIN_WINDOW`] in flight.
+    baseline: Duration,
+    /// The window was not fully open after the latest reply. A stall alone may be a dead connection.
+    is_congested: bool,
+}
+
+/// One call's share of the window.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Permit {
+    measures_baseline: bool,
+}
+
+impl Permit {
+    /// When to report a stall, if this call is among the first in flight.
+    pub(crate) fn stall_timeout(self) -> Option<Duration> {
+        self.measures_baseline.then_some(STALL_TIMEOUT)
+    }
+}
+
+/// What the dispatcher has observed about one reply.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LatencySample {
+    pub(crate) permit: Permit,
+    pub(crate) latency: Duration,
+    /// A caller has blocked the thread meanwhile, so the reply may have arrived much earlier.
+    pub(crate) was_blocked: bool,
+    /// The caller has given up meanwhile.
+    pub(crate) is_abandoned: bool,
+    /// Cancellations wait for their turns: dropped callers join the queues in Redis faster than they leave them.
+    pub(crate) cancels_wait: bool,
+}
+
+impl Default for Window {
+    fn default() -> Self {
+        Self { size: MAX_WINDOW, in_flight: 0, baseline: Duration::MAX, is_congested: false }
+    }
+}
+
+impl Window {
+    pub(super) fn has_room(&self) -> bool {
+        self.in_flight < self.size
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.in_flight == 0
+    }
+
+    pub(super) fn is_congested(&self) -> bool {
+        self.is_congested
+    }
+
+    /// How many calls may be in flight for a lock whose acquires have to queue. These are in no hurry, and would delay
+    /// the release that they wait for. A distant server gets more, so that the same rate of calls is possible.
+    pub(super) fn share_of_busy_lock(&self) -> usize {
+        let distance = self.late_after().as_millis() / MAX_QUEUEING_DELAY.as_millis();
+        MAX_DIRECT_CALLS.saturating_mul(distance.try_into().unwrap_or(usize::MAX))
+    }
+
+    /// A call is sent.
+    pub(super) fn acquire(&mut self) -> Permit {
+        self.in_flight += 1;
+        Permit { measures_baseline: self.in_flight <= MIN_WINDOW }
+    }
+
+    /// A call has ended. An idle connection is not congested, so its next burst gets the whole window.
+    pub(super) fn release(&mut self, has_waiters: bool) {
+        self.in_flight -= 1;
+        if self.is_idle() && !has_waiters {
+            self.size = MAX_WINDOW;
+            self.is_congested = false;
+        }
+    }
+
+    /// Shrinks or grows the window by one. It shrinks from the part that is in use, because only that has an effect.
+    pub(super) fn adjust(&mut self, sample: LatencySample) {
+        if sample.permit.measures_baseline || sample.latency < self.baseline {
+            self.baseline = sample.latency;
+        }
+        let smaller = self.size.min(self.in_flight) - 1;
+        if sample.cancels_wait {
+            // New waiters would only queue behind dead ones.
+            self.size = smaller.max(MIN_WINDOW / 2);
+        } else if sample.latency <= self.late_after() {
+            self.size = (self.size + 1).min(MAX_WINDOW);
+        } else if !sample.was_blocked {
+            self.size = smaller.max(MIN_WINDOW);
+        }
+        self.is_congested = self.size < MAX_WINDOW;
+    }
+
+    pub(super) fn stalled(&mut self) {
+        self.size = self.size.min(MAX_WINDOW / 4);
+    }
+
+    fn late_after(&self) -> Duration {
+        self.baseline.saturating_add(MAX_QUEUEING_DELAY)
+    }
+}
