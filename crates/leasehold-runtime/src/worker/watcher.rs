@@ -14,14 +14,14 @@ use leasehold_lua::Call;
 
 use super::probe::empty_probe;
 use crate::backend::{Router, Timeouts};
-use crate::clock::{jittered, now, sleep_until};
+use crate::clock::{Moment, jittered, now, sleep_until};
 use crate::handle::Core;
 use crate::state::{Finding, PATIENCE, Watch};
 
 /// While a server is down and a probe hangs, a new connection is tried this often.
 const BETWEEN_CONNECTIONS: Duration = Duration::from_millis(500);
 
-/// The pause after a failed probe.
+/// The pause after a failed probe, and the shortest one between the routine probes of a session that throttles.
 const BETWEEN_PROBES: Duration = Duration::from_millis(250);
 
 /// The resolution of timers, and so the shortest step in which the watcher listens.
@@ -49,17 +49,17 @@ struct Watcher<'a> {
 
 impl Watcher<'_> {
     async fn run(self) {
-        let (watch, mut probed) = (&self.watch, now());
-        let due = |probed, patience| watch.liveness.last_answer().max(probed).plus(patience);
+        let watch = &self.watch;
+        let mut probed = now();
         while let Some(patience) = watch.patience() {
             tokio::select! {
                 biased;
                 () = watch.hurry.notified() => continue,
-                () = sleep_until(due(probed, patience)) => {}
+                () = sleep_until(self.probe_due(probed, patience)) => {}
             }
             // If the callers have given up already, the next ones need the result.
             let is_wanted = watch.is_wanted() || !watch.liveness.silence().is_zero();
-            if is_wanted && due(probed, patience).passed() {
+            if is_wanted && self.probe_due(probed, patience).passed() {
                 self.until_answered().await;
                 probed = now();
             }
@@ -67,6 +67,18 @@ impl Watcher<'_> {
                 return;
             }
         }
+    }
+
+    /// A server is probed when it has answered nothing for `patience`. But a session that throttles makes few calls, and
+    /// the probes of a whole fleet would saturate the server. So it waits longer, unless an answer is owed.
+    fn probe_due(&self, probed: Moment, patience: Duration) -> Moment {
+        let liveness = &self.watch.liveness;
+        let last_contact = liveness.last_answer().max(probed);
+        if !self.core.admission.is_throttling() {
+            return last_contact.plus(patience);
+        }
+        let owed_since = now().minus(liveness.silence()).max(probed);
+        owed_since.plus(patience).min(last_contact.plus(patience.max(BETWEEN_PROBES)))
     }
 
     async fn until_answered(&self) {
