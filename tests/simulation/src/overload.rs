@@ -13,7 +13,7 @@ use crate::primitive::Primitive;
 /// The runs of seeds that are multiples of this are overloaded.
 pub const SEEDS_PER_OVERLOAD: u64 = 67;
 
-/// A session owns the places if 16 equal waiters give up within 250 ms. At this many a second, chance cannot prevent that.
+/// A session owns the places if four equal waiters give up within 250 ms. At this many a second, chance cannot prevent that.
 const IN_NUMBERS: f64 = 100.0;
 
 /// How the requests of a run give up.

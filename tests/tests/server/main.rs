@@ -3,6 +3,7 @@
 //!
 //! All tests run in one process at the same time, so they must not change any global state.
 
+mod admission;
 mod basics;
 mod blocked;
 mod causes;
@@ -13,7 +14,6 @@ mod events;
 mod forks;
 mod input;
 mod jobs;
-mod lines;
 mod metrics;
 mod preflight;
 mod processes;

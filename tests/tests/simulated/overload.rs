@@ -1,8 +1,8 @@
 //! More acquires come than a lock or its server can serve, and none waits for the answer to an earlier one.
 
+mod dispatcher;
 mod onset;
 mod plain;
-mod sender;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -183,13 +183,13 @@ fn session_keeps_a_few_places_until_the_overload_ends() {
         let (hold, lock) =
             (Lock::of(&rig.client().await).acquire().await, Lock::of(&rig.client().await));
         let load = overload(&lock, SECOND).await;
-        assert_eq!(lock.waiters().await, 8);
+        assert!((1..=2).contains(&lock.waiters().await), "one place, and one that leaves");
         let acquire =
             |lock: Lock| async move { lock.acquire_within(HOUR).await.unwrap().release().await };
         let patient: Vec<_> =
             (0..20).map(|_| spawn(lock.client(), acquire(lock.clone()))).collect();
         sleep(2 * WAIT).await;
-        assert_eq!(lock.waiters().await, 8);
+        assert!((1..=2).contains(&lock.waiters().await), "one place, and one that leaves");
         load.await.unwrap();
         sleep(SECOND).await;
         assert_eq!(lock.waiters().await, 20);
@@ -221,7 +221,7 @@ fn some_waiters_always_take_a_place_of_their_own() {
             }
         });
         sleep(3 * WAIT).await;
-        let plain = if rig.kind() == Kind::FairLock { 100 } else { 8 };
+        let plain = if rig.kind() == Kind::FairLock { 100 } else { 1 };
         assert!(Lock::of(&client).waiters().await.abs_diff(400 + plain) <= 10);
         assert!(!others.await.unwrap().contains(&true));
         load.await.unwrap();
@@ -267,7 +267,7 @@ fn tries_and_releases_of_one_task_keep_their_order() {
         let _busy = Lock::named(&client, "other", LockOptions::default()).acquire().await;
         let mut hold: Hold = lock.acquire().await;
         for crowd in [2, 20, 300] {
-            // Both locks have a line, whose calls meet the release in one batch.
+            // Both locks have a local queue, whose calls meet the release in one batch.
             let tries = |lock| join_all((0..crowd).map(move |_| Lock::try_acquire(lock)));
             tokio::join!(tries(&lock), tries(&other));
             let (before, (), after, _) = tokio::join!(biased; tries(&lock), hold.release(), lock.try_acquire(), tries(&other));
@@ -280,7 +280,7 @@ fn tries_and_releases_of_one_task_keep_their_order() {
 #[test]
 fn silent_server_gets_a_bounded_number_of_calls() {
     simulated(&[Kind::Mutex, Kind::FairLock], async |rig| {
-        for (locks, members, most) in [(1, 1, 256), (5000, 1, 384), (5000, 2, 512)] {
+        for (locks, members, most) in [(1, 1, 1152), (5000, 1, 1152), (5000, 2, 2 * 1152)] {
             let client = rig.client().await;
             Lock::of(&client).acquire().await.release().await;
             rig.connections(&client)
@@ -298,7 +298,7 @@ fn silent_server_gets_a_bounded_number_of_calls() {
                     }
                 }
             };
-            let load = offer(&client, (10, WAIT), acquire);
+            let load = offer(&client, (15, WAIT), acquire);
             sleep(2 * WAIT).await;
             assert_eq!(client.session().statistics().tracked, most);
             assert!(load.await.unwrap().iter().all(Result::is_ok));
@@ -313,7 +313,7 @@ fn acquires_that_are_not_polled_hold_up_no_others() {
     simulated(&[Kind::Mutex], async |rig| {
         let client = rig.client().await;
         let lock = |number: u32| Lock::named(&client, &number.to_string(), LockOptions::default());
-        let locks: Vec<_> = (0..1000).map(lock).collect();
+        let locks: Vec<_> = (0..1500).map(lock).collect();
         let mut parked: Vec<_> = locks.iter().map(|lock| Box::pin(lock.acquire())).collect();
         assert!(parked.iter_mut().all(|acquire| acquire.now_or_never().is_none()));
         for _ in 0..3 {

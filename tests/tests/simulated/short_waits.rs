@@ -104,7 +104,7 @@ fn waits_releases_and_renewals_keep_trying() {
         let [kept, released] = ["a", "b"].map(|name| client.lock_with(name, Default::default()));
         let (kept, released) = (kept.acquire().await, released.acquire().await);
         rig.simulation().1.restart(15 * SECOND);
-        // These fill the lock's line, in which a try must not wait.
+        // These fill the lock's local queue, in which a try must not wait.
         let wait = |lock: leasehold_tests::scenarios::Lock| async move {
             lock.acquire_within(MINUTE).await.unwrap().release().await;
         };

@@ -11,19 +11,13 @@ use super::{Checker, State};
 use crate::lock_state::{LockState, shared_label};
 use crate::overload::Overload;
 use crate::promises::Promise;
-use crate::server::{Acquire, Call};
+use crate::server::Call;
 
-/// The most unanswered acquires of a session, for one lock and for all: 128 that are sent at once, 128 or 256 from the
-/// lines, and a few that keep the order of their tasks.
-const MOST_UNANSWERED: [usize; 2] = [280, 410];
+/// The most unanswered acquires of a session: 128 on the fast path, 1,024 in the congestion window, and a few that keep
+/// the order of their tasks.
+const MOST_UNANSWERED: usize = 1178;
 
-/// How many more there may be from the lines of another master.
-const FROM_LINES: usize = 256;
-
-/// The calls that have waited for a session to connect are sent within this time.
-const CONNECTING: Duration = Duration::from_millis(500);
-
-/// The most places that a session owns in a queue: 8 each for readers and writers, and as many for grants that came at once.
+/// The most places that a session owns in a queue: these locks grant only a few within one wait.
 const MOST_PLACES: f64 = 32.0;
 
 /// A server whose calls wait this long cannot keep up with them.
@@ -34,8 +28,8 @@ const LEAVING: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// For each process, and for each of its locks, when the server ran the acquires that may not be answered yet.
-    runs: BTreeMap<(String, Option<String>), VecDeque<Instant>>,
+    /// For each process, when the server ran the acquires that may not be answered yet.
+    runs: BTreeMap<String, VecDeque<Instant>>,
     /// How many acquires of each process it has run in this period.
     pub(super) acquires: BTreeMap<String, u32>,
     /// For each process, when the server ran its latest calls. The reply to the first of them has arrived.
@@ -85,27 +79,20 @@ impl Checker {
     }
 
     /// Counts the acquires that the server had not run yet when this one was sent.
-    pub(super) fn check_unanswered(&self, call: &Call<'_>, acquire: &Acquire<'_>) {
+    pub(super) fn check_unanswered(&self, call: &Call<'_>) {
         let State { backlog, excuses, .. } = &mut *self.state.lock();
         let process = call.process;
-        // Its calls have waited in the lines of an unknown master, and then in those of the one that it has found.
-        let has_just_connected =
-            excuses.was_not_connected(&format!("{process} "), call.sent - CONNECTING);
         *backlog.acquires.entry(process.to_owned()).or_default() += 1;
-        for (key, most) in [Some(acquire.key), None].into_iter().zip(MOST_UNANSWERED) {
-            let runs =
-                backlog.runs.entry((process.to_owned(), key.map(str::to_owned))).or_default();
-            runs.drain(..runs.partition_point(|run| *run <= call.sent));
-            runs.push_back(Instant::now());
-            let (count, locks) = (runs.len(), key.unwrap_or("its locks"));
-            self.case(Promise::FewUnanswered)
-                .excused_if(excuses.calls_hit(&format!("{process} "), call.sent))
-                .excused_if(key.is_none() && has_just_connected && count <= most + FROM_LINES)
-                .fails_if(
-                    count > most,
-                    format_args!("{process} has {count} unanswered acquires for {locks}"),
-                );
-        }
+        let runs = backlog.runs.entry(process.to_owned()).or_default();
+        runs.drain(..runs.partition_point(|run| *run <= call.sent));
+        runs.push_back(Instant::now());
+        let count = runs.len();
+        self.case(Promise::FewUnanswered)
+            .excused_if(excuses.calls_hit(&format!("{process} "), call.sent))
+            .fails_if(
+                count > MOST_UNANSWERED,
+                format_args!("{process} has {count} unanswered acquires"),
+            );
     }
 
     /// Checks a process whose equal requests share their places, at the end of the period that began at `since`.

@@ -62,6 +62,14 @@ struct Seen {
 /// Grants that the server makes together may reach their waiters by a reply and by a message, and so in any order.
 pub(super) const LONGEST_REPLY: Duration = Duration::from_millis(10);
 
+impl Class {
+    /// Requests of a process share refusals whatever the rest of their labels is.
+    fn of_refusals(&self) -> Self {
+        let process = self.label.split(['(', '#']).next().unwrap_or_default();
+        Self { label: process.to_owned(), ..self.clone() }
+    }
+}
+
 impl fmt::Display for Class {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}, share {}, mode {}, as {:?}", self.key, self.share, self.mode, self.label)
@@ -104,14 +112,14 @@ impl Checker {
             mode: acquire.mode.to_owned(),
             share: id.split('|').nth(2).unwrap_or_default().to_owned(),
         };
-        let last = sharing.last_sent.entry(class.clone()).or_insert(*sent);
+        let last = sharing.last_sent.entry(class.of_refusals()).or_insert(*sent);
         *last = (*last).max(*sent);
         let label = label(acquire.note);
         excuses.begin(&label, *sent);
         let seen = Seen { id: (*id).to_owned(), class, sent: *sent, number };
         sharing.acquires.entry(label).or_insert(seen);
         drop(state);
-        self.check_unanswered(call, acquire);
+        self.check_unanswered(call);
     }
 
     /// A request is about to be polled for the first time.
@@ -136,7 +144,7 @@ impl Checker {
 
     /// Checks a request that has found the lock busy or its queue full.
     pub(crate) fn check_refusal(&self, Arrival { name, class, since, .. }: &Arrival) {
-        let last_sent = self.state.lock().sharing.last_sent.get(class).copied();
+        let last_sent = self.state.lock().sharing.last_sent.get(&class.of_refusals()).copied();
         self.case(Promise::OwnRefusal).fails_if(
             last_sent < Some(*since),
             format_args!(

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::bugs::ScriptBug;
 use crate::network::{Connection, Link};
 use crate::shared::Shared;
-pub(crate) use calls::{Acquire, Call};
+pub(crate) use calls::Call;
 use clock::Clock;
 use cost::Cost;
 use injected::{Fault, Injected};

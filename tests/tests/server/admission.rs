@@ -19,7 +19,7 @@ async fn mutex(server: &Server) -> Mutex {
     Mutex::new(&Session::connect(&server.url()).await.expect("a session"), "lock").expect("a name")
 }
 
-/// Lets 40 waiters time out, after which new acquires wait in a line.
+/// Lets 40 waiters time out, after which new acquires wait in the local queue.
 async fn overload(mutex: &Mutex) {
     assert!(
         join_all((0..40).map(|_| mutex.acquire_within(50 * MS))).await.iter().all(Result::is_err)
@@ -45,7 +45,7 @@ fn dropped_acquire_leaves_the_queue_although_its_runtime_is_idle() {
 }
 
 #[test]
-fn runtime_that_ends_leaves_no_line_behind() {
+fn runtime_that_ends_leaves_no_queue_behind() {
     let (server, ending, other) = (Server::start(), one_thread(), one_thread());
     let mutex = other.block_on(mutex(&server));
     let guard = other.block_on(mutex.acquire()).expect("it is free");
@@ -63,7 +63,7 @@ fn runtime_that_ends_leaves_no_line_behind() {
 }
 
 #[test]
-fn task_that_starts_a_line_and_blocks_holds_up_no_other() {
+fn task_that_starts_a_queue_and_blocks_holds_up_no_other() {
     let (server, (unblock, unblocked)) = (Server::start(), mpsc::channel::<()>());
     let runtime = Builder::new_multi_thread().worker_threads(3).enable_all().build();
     runtime.expect("a runtime").block_on(async {
@@ -90,7 +90,7 @@ fn task_that_starts_a_line_and_blocks_holds_up_no_other() {
 }
 
 #[test]
-fn task_that_gives_up_in_a_line_and_blocks_holds_up_no_other() {
+fn task_that_gives_up_in_a_queue_and_blocks_holds_up_no_other() {
     let (server, (unblock, unblocked)) = (Server::start(), mpsc::channel::<()>());
     let runtime = Builder::new_multi_thread().worker_threads(3).enable_all().build();
     runtime.expect("a runtime").block_on(async {

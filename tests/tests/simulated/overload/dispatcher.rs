@@ -1,4 +1,4 @@
-//! The task that sends the calls of the lines keeps going, whatever their answers are.
+//! The dispatcher keeps going, whatever the answers to its calls are.
 
 use std::pin::pin;
 
@@ -13,13 +13,13 @@ use super::plain::Lock;
 use super::{Mode, POOLED, offer, serve};
 use crate::client::{MS, SECOND, spawn};
 
-/// The connection has room for 256 of these 320 places at first. No grant, arrival or timer follows their answers.
+/// The connection has room for 1,024 of these 1,120 places at first. No grant, arrival or timer follows their answers.
 #[test]
 fn answer_to_a_place_makes_room_for_the_next() {
     simulated(&[Kind::Mutex], async |rig| {
         let client = rig.client().await;
         let lock = |number| Lock::named(&client, &format!("{number}"), LockOptions::default());
-        let locks: Vec<_> = (0..40).map(lock).collect();
+        let locks: Vec<_> = (0..140).map(lock).collect();
         let _holds = join_all(locks.iter().map(Lock::acquire)).await;
         let wait_for_each = |waiters, wait| {
             let each =
@@ -28,13 +28,13 @@ fn answer_to_a_place_makes_room_for_the_next() {
                 |lock: Lock| spawn(&client, async move { lock.acquire_within(wait).await });
             join_all(each.map(waiter))
         };
-        wait_for_each(16, 20 * MS).await;
+        wait_for_each(4, 20 * MS).await;
         let _waiting = wait_for_each(8, SECOND);
         sleep(20 * MS).await;
         let queue = async |number| {
             client.lock_with(&format!("{number}"), LockOptions::default()).queue().await.length
         };
-        assert_eq!(join_all((0..40).map(queue)).await, [8; 40]);
+        assert_eq!(join_all((0..140).map(queue)).await, [8; 140]);
     });
 }
 
@@ -58,7 +58,7 @@ fn answer_for_a_dropped_acquire_fails_no_other() {
         let take =
             async |number| free(number).acquire_within(SECOND).await.unwrap().release().await;
         let busy = Lock::of(&client);
-        // The first 128 send their calls themselves, and the others join lines.
+        // The first 128 send their calls themselves, and the others join local queues.
         let (_, dropped, _) = tokio::join!(
             biased;
             join_all((0..128).map(take)),
@@ -69,7 +69,7 @@ fn answer_for_a_dropped_acquire_fails_no_other() {
     });
 }
 
-/// The calls of the lines have no time limit of their own.
+/// The dispatcher's calls have no time limit of their own.
 #[test]
 fn call_is_not_sent_again_after_its_caller_has_given_up() {
     simulated(&[Kind::Mutex], async |rig| {
@@ -82,7 +82,8 @@ fn call_is_not_sent_again_after_its_caller_has_given_up() {
         let calls = server.calls();
         lock.client().is_idle().await;
         sleep(3 * SECOND).await;
-        assert!(server.calls() - calls <= 128 + 10, "{}", server.calls() - calls);
+        // One cancellation for each call of the dispatcher.
+        assert!(server.calls() - calls <= 300 - 128 + 10, "{}", server.calls() - calls);
     });
 }
 
