@@ -1,5 +1,6 @@
 //! Puts locks under load and serves their metrics to Prometheus: customers who wait for a product and sometimes give up,
-//! reports that share two permits, readers and a writer of a catalogue, and two jobs that keep losing their locks.
+//! reports that share two permits, readers and a writer of a catalogue, bursts of mail that are throttled, and two jobs
+//! that keep losing their locks.
 //!
 //! ```toml
 //! [dependencies]
@@ -57,6 +58,7 @@ async fn load(session: &Session) {
     start(&mut tasks, session, 4, write_a_report);
     start(&mut tasks, session, 4, read_the_catalogue);
     start(&mut tasks, session, 1, update_the_catalogue);
+    start(&mut tasks, session, 1, send_a_newsletter);
     start(&mut tasks, session, 1, export_until_the_operator_intervenes);
     start(&mut tasks, session, 1, hang_in_an_import);
     tasks.join_all().await;
@@ -112,6 +114,24 @@ async fn update_the_catalogue(session: Session, round: u64) -> Result<(), Error>
     let guard = catalogue.write().acquire().await?;
     work(round, 20 * MS).await;
     Ok(guard.release().await?)
+}
+
+/// Asks for so many permits at once that the session throttles the acquires: some wait in the process, not in Redis.
+async fn send_a_newsletter(session: Session, _: u64) -> Result<(), Error> {
+    let options = LockOptions::default().class("newsletter");
+    let relays = Semaphore::with_options(&session, "relays", 4, options)?.with_lowest_limit();
+    let mut mails = JoinSet::<Result<(), Error>>::new();
+    for recipient in 0..400 {
+        let acquire = relays.acquire();
+        mails.spawn(async move {
+            let permit = acquire.await?;
+            work(recipient, 50 * MS).await;
+            Ok(permit.release().await?)
+        });
+    }
+    let sent = mails.join_all().await;
+    sleep(10 * SECOND).await;
+    sent.into_iter().collect()
 }
 
 /// Loses its lock after a second, because an operator releases it by force.

@@ -10,6 +10,7 @@ use leasehold::{
 };
 use leasehold_runtime::engine::acquire_or_bypass;
 use metrics_exporter_prometheus::PrometheusBuilder;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
@@ -26,6 +27,7 @@ async fn main() -> Result<()> {
     }
     let session = sessions.first().ok_or("usage: metrics_listing URL URL URL")?;
     hold_each_primitive(session, &sessions).await?;
+    throttle(session).await?;
 
     let options = LockOptions::default().lease(3000 * MS);
     let _renewed = Mutex::with_options(session, "renewed", options)?.acquire().await?;
@@ -58,6 +60,19 @@ async fn hold_each_primitive(session: &Session, quorum: &[Session]) -> Result<()
     acquire_or_bypass(&Semaphore::new(session, "bypassed", 1)?.many(1)?).await?;
     let options = leasehold::QuorumOptions::default().node_timeout(2000 * MS);
     QuorumLock::with_options(quorum, "a", options)?.acquire().await?.release().await?;
+    Ok(())
+}
+
+/// Starts more acquires of one lock than a session sends to Redis at a time.
+async fn throttle(session: &Session) -> Result<()> {
+    let mutex = Mutex::with_options(session, "throttled", LockOptions::default().wait_forever())?;
+    let guard = mutex.acquire().await?;
+    let mut waiters: JoinSet<_> = (0..200).map(|_| mutex.acquire()).collect();
+    tokio::spawn(async {}).await?; // The only thread starts its tasks in order.
+    guard.release().await?;
+    while let Some(acquired) = waiters.join_next().await {
+        acquired??.release().await?;
+    }
     Ok(())
 }
 
