@@ -3,12 +3,16 @@
 use std::path::Path;
 use std::process::Command;
 
-use leasehold_simulation::Summary;
+use leasehold_simulation::{Admission, Search, Summary};
 
 /// These seeds take about a minute on two cores.
 const SEEDS: u64 = 1000;
 /// `scripts/test` without arguments runs only the first seeds.
 const QUICK_SEEDS: u64 = 100;
+
+/// The same two numbers for the workloads that test admission control.
+const WORKLOADS: u64 = 25;
+const QUICK_WORKLOADS: u64 = 5;
 
 #[test]
 fn fixed_seeds_keep_all_promises() {
@@ -32,4 +36,49 @@ fn seed_prints_the_same_log_in_every_process() {
         let [first, second] = [(); 2].map(|()| replay.output().expect("it starts").stdout);
         assert!(!first.is_empty() && first == second, "seed {seed}");
     }
+}
+
+#[test]
+fn generated_workloads_are_unharmed_and_recover() {
+    let program = Path::new(env!("CARGO_BIN_EXE_simulate"));
+    let is_quick = std::env::var_os("LEASEHOLD_QUICK").is_some();
+    let seeds = 1..=if is_quick { QUICK_WORKLOADS } else { WORKLOADS };
+    let search = Search::of(program, seeds, Admission::Enabled);
+    assert!(search.has_passed(), "{search}");
+    assert!(search.recoveries() > 0, "no workload checks recovery\n{search}");
+}
+
+#[test]
+fn service_recovers_beside_patient_workers() {
+    assert_verdict("peak-beside-workers", "no harm, and recovers");
+}
+
+#[test]
+fn multi_lock_never_refuses_free_locks() {
+    assert_verdict("second-choice", "no harm");
+}
+
+#[test]
+fn longer_round_trip_throttles_no_free_locks() {
+    assert_verdict("longer-round-trip", "no harm");
+}
+
+#[test]
+fn blocking_batch_gets_all_free_locks() {
+    assert_verdict("blocking-batch", "no harm");
+}
+
+#[test]
+fn tries_of_a_full_semaphore_stay_fast() {
+    assert_verdict("full-semaphore", "no harm");
+}
+
+#[track_caller]
+fn assert_verdict(workload: &str, expected: &str) {
+    let arguments = ["--admission", "--workload", workload];
+    let output = Command::new(env!("CARGO_BIN_EXE_simulate")).args(arguments).output();
+    let output = output.expect("it starts");
+    let text = String::from_utf8_lossy(&output.stderr) + String::from_utf8_lossy(&output.stdout);
+    let command = format!("scripts/simulate {}", arguments.join(" "));
+    assert!(text.lines().next() == Some(expected), "{text}\nTo repeat it, run {command}");
 }
