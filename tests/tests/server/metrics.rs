@@ -3,6 +3,7 @@
 
 use std::sync::OnceLock;
 
+use futures_util::future::join_all;
 use leasehold::{
     AcquireError, FairLock, LockOptions, LostReason, MultiLock, Mutex, RwLock, Semaphore, Session,
 };
@@ -11,7 +12,8 @@ use leasehold_tests::scene::{TIMEOUT, session};
 use leasehold_tests::{Server, eventually};
 use leasehold_tower::PermitLayer;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{sleep, timeout};
 use tower::{BoxError, Layer, ServiceExt, service_fn};
 
 use crate::{MS, SECOND};
@@ -246,6 +248,7 @@ async fn losses_are_counted_by_reason_and_without_names() {
     assert!(sum("leasehold_renewal_failures_total", &[("class", class)]) > 0.0);
     server.thaw();
     let guard = lock.acquire().await.unwrap();
+    join_all((0..200).map(|_| lock.try_acquire())).await; // A burst brings `leasehold_throttled` about.
     session.shutdown(TIMEOUT).await.unwrap();
     drop(guard);
     for reason in
@@ -256,7 +259,7 @@ async fn losses_are_counted_by_reason_and_without_names() {
     let rendered = rendered();
     assert!(!rendered.contains(PRIVATE), "{rendered}");
     let help = rendered.lines().filter(|line| line.starts_with("# HELP leasehold_"));
-    assert_eq!(help.count(), 10, "every metric has a help text: {rendered}");
+    assert_eq!(help.count(), 11, "every metric has a help text: {rendered}");
 }
 
 #[tokio::test]
@@ -283,4 +286,24 @@ async fn quarantine_is_counted_and_every_caller_learns_when_it_ends() {
             "{refused}"
         );
     }
+}
+
+#[tokio::test]
+async fn gauge_counts_throttled_acquires_until_they_end() {
+    let server = Server::start();
+    let mutex = mutex(&recorded_session(&server).await, options("throttled"));
+    let guard = mutex.acquire().await.expect("it is free");
+    let throttled = || sum("leasehold_throttled", &[("class", "throttled")]);
+    let mut waiters = JoinSet::new();
+    let keeps_most = async {
+        while throttled() < 20.0 {
+            waiters.spawn(mutex.acquire_within(200 * MS));
+            sleep(2 * MS).await;
+        }
+    };
+    timeout(TIMEOUT, keeps_most).await.expect("the session throttles");
+    assert!(throttled() <= waiting("throttled"));
+    assert!(waiters.join_all().await.iter().all(Result::is_err));
+    assert_eq!(throttled(), 0.0);
+    guard.release().await.expect("still held");
 }

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex as Lock};
 
+use futures_util::future::join_all;
 use leasehold_leader::{Job, Role, Schedule};
 use leasehold_mutex::{AcquireError, BackendErrorKind, ConnectError, Event, Mutex, Session};
 use leasehold_runtime::engine::acquire_or_bypass;
@@ -47,6 +48,27 @@ fn first_try_waits_for_a_healthy_server() {
         assert!(start.elapsed() < 50 * MS, "{:?}", start.elapsed());
         assert_eq!((client.reported(|_| true), connections(&client)), (1, 1));
         assert_eq!(rig.connections(&client).len(), 3);
+    });
+}
+
+/// Some jobs are submitted before the session is open, some while it opens, and some afterwards.
+#[test]
+fn jobs_of_one_task_keep_their_order() {
+    simulated(&[Kind::FairLock], async |rig| {
+        let client = lazy(rig).await;
+        let lock = client.lock();
+        let began = AtomicU32::new(0);
+        let ran = AtomicU32::new(0);
+        let job = async |delay: u32| {
+            if delay > 0 {
+                sleep(delay * MS).await;
+            }
+            let number = began.fetch_add(1, Ordering::Relaxed);
+            let hold = lock.acquire().await;
+            assert_eq!(ran.fetch_add(1, Ordering::Relaxed), number);
+            hold.release().await;
+        };
+        join_all((0..230_u32).map(|it| job(it.saturating_sub(200)))).await;
     });
 }
 

@@ -1,8 +1,12 @@
 //! More acquires come than a lock or its server can serve, and none waits for the answer to an earlier one.
 
 mod dispatcher;
+mod fleet;
+mod multi_lock;
 mod onset;
+mod per_request;
 mod plain;
+mod reports;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -369,5 +373,26 @@ fn waiter_in_the_process_reports_an_outage_in_time_and_with_its_cause() {
         rig.simulation().1.answer_scripts(None);
         lock.acquire().await.release().await;
         lock.client().is_idle().await;
+    });
+}
+
+/// Jumps in the latency look like a saturated server, but the short queue must not run empty because of them.
+#[test]
+fn noisy_network_keeps_a_short_queue_in_use() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let client = rig.client().await;
+        let lock = Lock::named(&client, "hot", LockOptions::default().max_waiters(2));
+        let mut served = Vec::new();
+        for delays in [[6; 7], [1, 11, 3, 9, 6, 0, 12]] {
+            let mut requests = Vec::new();
+            for delay in delays.repeat(60) {
+                let connections = rig.connections(&client);
+                connections.into_iter().for_each(|id| rig.simulation().1.delay(id, delay * MS));
+                requests.push(spawn(&client, serve(lock.clone(), Mode::FindsFullQueue)));
+                sleep(10 * MS).await;
+            }
+            served.push(join_all(requests).await.into_iter().flat_map(Result::unwrap).count());
+        }
+        assert!(served[1] >= served[0] * 9 / 10, "{served:?}");
     });
 }

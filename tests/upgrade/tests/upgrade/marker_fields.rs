@@ -11,7 +11,11 @@ use crate::releases::Release;
 async fn marker_after(fleet: &Fleet, client: Client) -> BTreeMap<String, String> {
     drop(with_quarantine(fleet, client).await);
     let mut connection = fleet.server.connection().await;
-    redis::cmd("HGETALL").arg("app:lh1:quarantine").query_async(&mut connection).await.unwrap()
+    redis::cmd("HGETALL")
+        .arg("app:lh1:quarantine")
+        .query_async(&mut connection)
+        .await
+        .expect("a hash")
 }
 
 /// Only the field `first` of the second marker shows the writer of the third when the series began.

@@ -1,0 +1,86 @@
+//! The single call of a multi-lock waits for its turn like any other.
+
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use leasehold_multi_lock::MultiLock;
+use leasehold_mutex::Mutex;
+use leasehold_tests::scenarios::{Client, Kind, simulated};
+use tokio::time::sleep;
+
+use super::plain::Lock;
+use super::{WAIT, offer};
+use crate::client::{MS, SECOND, background_connection};
+
+fn mutex(client: &Client, name: &str) -> Mutex {
+    Mutex::new(client.session(), name).unwrap()
+}
+
+fn order(client: &Client, number: u32) -> MultiLock {
+    MultiLock::all((0..5).map(|item| mutex(client, &format!("{number}:{item}"))))
+}
+
+#[test]
+fn burst_of_multi_locks_takes_one_round_trip() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let client = rig.client().await;
+        drop(client.run(order(&client, 999).acquire()).await.unwrap());
+        rig.connections(&client).into_iter().for_each(|id| rig.simulation().1.delay(id, 50 * MS));
+        let acquires = (0..200).map(async |it| order(&client, it).acquire_within(150 * MS).await);
+        assert!(client.run(join_all(acquires)).await.iter().all(Result::is_ok));
+        client.is_idle().await;
+    });
+}
+
+#[test]
+fn dropped_multi_locks_leave_no_member_behind() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let client = rig.client().await;
+        for pause in 0..3 {
+            let acquires = (0..200).map(async |it| order(&client, it).try_acquire().await);
+            let mut all = Box::pin(client.run(join_all(acquires)));
+            assert!(all.as_mut().now_or_never().is_none());
+            sleep(pause * MS).await;
+            drop(all);
+            client.is_idle().await;
+            assert!(client.run(order(&client, 199).try_acquire()).await.unwrap().is_some());
+            client.is_idle().await;
+        }
+    });
+}
+
+#[test]
+fn overloaded_member_spares_the_single_call() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let _hold = Lock::of(&rig.client().await).acquire().await;
+        let client = rig.client().await;
+        let both = MultiLock::of(&mutex(&client, "lock")).and(&mutex(&client, "other"));
+        let load = offer(&client, (1, SECOND), move |_| {
+            let both = both.clone();
+            async move { both.acquire_within(WAIT).await.is_ok() }
+        });
+        sleep(SECOND / 2).await;
+        let before = rig.simulation().1.calls();
+        assert!(!load.await.unwrap().contains(&true));
+        let calls = rig.simulation().1.calls() - before;
+        assert!(calls < 50, "{calls} calls for 500 requests");
+    });
+}
+
+/// Members of two sessions are acquired one by one. A release in the background would come too late.
+#[test]
+fn failed_try_has_released_its_first_members() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let first = rig.client_with(|builder| builder.named("a")).await;
+        let second = rig.client_with(|builder| builder.named("b")).await;
+        let _hold = Lock::of(&second).acquire().await;
+        rig.simulation().1.delay(background_connection(rig, &first), 50 * MS);
+        let free = Lock::named(&first, "free", Default::default());
+        let both = MultiLock::of(&mutex(&first, "free")).and(&mutex(&second, "lock"));
+        assert!(first.run(both.try_acquire()).await.unwrap().is_none());
+        free.try_acquire().await.unwrap().expect("it is free").release().await;
+        assert!(first.run(both.acquire_within(Duration::ZERO)).await.is_err());
+        free.try_acquire().await.unwrap().expect("it is free").release().await;
+    });
+}
