@@ -116,18 +116,19 @@ async fn update_the_catalogue(session: Session, round: u64) -> Result<(), Error>
     Ok(guard.release().await?)
 }
 
-/// Asks for so many permits at once that the session throttles the acquires: some wait in the process, not in Redis.
+/// Asks for permits faster than they are released, so the session throttles: most mails wait in the process, not in Redis.
 async fn send_a_newsletter(session: Session, _: u64) -> Result<(), Error> {
-    let options = LockOptions::default().class("newsletter");
+    let options = LockOptions::default().class("newsletter").max_wait(200 * MS);
     let relays = Semaphore::with_options(&session, "relays", 4, options)?.with_lowest_limit();
     let mut mails = JoinSet::<Result<(), Error>>::new();
-    for recipient in 0..400 {
+    for recipient in 0..2000 {
         let acquire = relays.acquire();
         mails.spawn(async move {
             let permit = acquire.await?;
             work(recipient, 50 * MS).await;
             Ok(permit.release().await?)
         });
+        sleep(2 * MS).await;
     }
     let sent = mails.join_all().await;
     sleep(10 * SECOND).await;
