@@ -77,6 +77,17 @@ groups:
             Redis was unreachable, and a layer with `fail_open` let requests through. Check Redis and the network, and
             watch the load on whatever the limit protects.
 
+      - alert: LeaseholdTurnMissed
+        expr: >
+          sum by (job, class) (increase(leasehold_missed_turns_total[10m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Jobs of class {{ $labels.class }} may have run out of order in {{ $labels.job }}"
+          description: >
+            A waiter of a fair lock did not use its grant in time, so later waiters went first. Look for a full worker
+            pool, a blocked runtime or a frozen process, and use or raise `keep_turn`.
+
       - alert: LeaseholdCallersGiveUp
         expr: >
           sum by (job, class) (rate(leasehold_acquires_total{outcome=~"timed_out|saturated"}[5m]))

@@ -13,6 +13,8 @@ tests:
         values: "0x9 1x10"
       - series: leasehold_bypassed_total{job="shop", class="tenants", primitive="semaphore"}
         values: "0x9 40x10"
+      - series: leasehold_missed_turns_total{job="shop", class="bookings", primitive="fair_lock"}
+        values: "0x9 1x10"
       - series: leasehold_throttled{job="shop", class="tenants", primitive="semaphore"}
         values: "600x19"
       - series: leasehold_renewal_failures_total{job="shop", class="checkout", primitive="mutex"}
@@ -59,6 +61,8 @@ tests:
             value: 1
           - labels: '{alertname="LeaseholdLongWaits", class="checkout"}'
             value: 1
+          - labels: '{alertname="LeaseholdTurnMissed", class="bookings"}'
+            value: 1
   - name: a healthy service
     interval: 1m
     input_series:
@@ -71,6 +75,8 @@ tests:
         values: "0+1x19"
       - series: leasehold_bypassed_total{job="shop", class="tenants", primitive="semaphore"}
         values: "40x19"
+      - series: leasehold_missed_turns_total{job="shop", class="bookings", primitive="fair_lock"}
+        values: "1x19"
       - series: leasehold_throttled{job="shop", class="tenants", primitive="semaphore"}
         values: "0x19"
       # One renewal was lost and repeated.

@@ -20,7 +20,7 @@ impl Exclusive for Held {}
 /// A held [`FairLock`]. Dropping it releases the lock.
 pub type FairLockGuard = Guard<Held>;
 
-/// A mutex on Redis that serves its waiters strictly in order of arrival. By default, [`acquire`](Self::acquire) gives
+/// A mutex on Redis that serves its waiters in order of arrival. By default, [`acquire`](Self::acquire) gives
 /// up after 5 seconds, and a lock that is held for 10 minutes is lost. Both can be changed with [`LockOptions`].
 ///
 /// Waiters can watch their [position](Self::with_position), and operators can [cancel](Self::cancel) a wait. It costs
@@ -42,6 +42,9 @@ pub type FairLockGuard = Guard<Held>;
 /// * You can drop futures and guards at any time. The lock is then released.
 ///
 /// # Not guaranteed
+/// **A place ends with its process.** After a deployment or a crash, a job that is submitted again runs behind later ones.
+/// To keep the order of jobs through that, store them in Redis: the guide's page on job queues shows how.
+///
 /// Two holders can work at the same time, and the order can break, after a failover that lost the lock, after Redis has
 /// evicted its key, or after the server's clock was changed. Two holders are also possible when a process was paused
 /// for longer than its lease. If that could damage data, let your database check the fencing token.
@@ -75,10 +78,10 @@ pub type FairLockGuard = Guard<Held>;
 ///   its old place back. With [`wait_for_absent`](Self::wait_for_absent), the others wait for it.
 /// * A waiter misses its turn if it was granted the lock, but does not react for a whole
 ///   [`grant_lease`](crate::SessionBuilder::grant_lease): its process is frozen or cut off, or its future is not
-///   polled. It goes to the end of the queue once it learns of that grant.
-/// * A grant that has too little of its lease left is released, and its caller joins the end of the queue, or fails with
-///   [`ValidityTooShort`](AcquireError::ValidityTooShort). The same goes for a grant that can't be renewed to its
-///   full lease, or that too few replicas acknowledge.
+///   polled. Once it learns of that grant, it goes to the end of the queue, and the session reports
+///   [`Event::MissedTurn`](crate::Event::MissedTurn). [`keep_turn`](Self::keep_turn) waits longer, and then fails instead.
+/// * The same happens if a grant has too little of its lease left, can't be renewed to its full lease, or meets a
+///   [quarantine](crate::SessionBuilder::quarantine). If too few replicas acknowledge it, the acquire fails.
 /// * Calls of one task can overtake each other on their way: if one is sent again, if a connection that seemed dead or
 ///   blocked was replaced meanwhile, or if your own commands fill a [connection](crate::SessionBuilder::commands) that you share. A
 ///   call is sent again if it gets no reply, if Redis is loading, busy or failing over, has forgotten its scripts or
@@ -149,6 +152,34 @@ impl FairLock {
         Ok(Self { request: self.request.of_fair_lock_waiting_for_absent(absence)? })
     }
 
+    /// Keeps the turn of a waiter that is not being polled, for `up_to` from its grant. Use it if a [`Place`] waits for a
+    /// free worker, or if jobs block the runtime. By default, such a waiter goes to the back of the queue after a
+    /// [`grant_lease`](crate::SessionBuilder::grant_lease) of 2 seconds, which is also the minimum here. No round trip.
+    ///
+    /// The session renews the grant by one grant lease at a time, while the place or future exists. So the option does not
+    /// add to the time for which a crashed process delays the queue. A future must have been polled until it has joined
+    /// the queue, which [`enqueue`](Self::enqueue) ensures.
+    ///
+    /// Such a waiter never goes to the back. If the time runs out, or the grant is lost or meets a quarantine, it fails
+    /// with [`MissedTurn`](AcquireError::MissedTurn). **Later jobs then run without it.** A waiter whose process has no
+    /// connection is still skipped, unless you also use [`wait_for_absent`](Self::wait_for_absent).
+    ///
+    /// # Errors
+    /// [`ConfigError`] if `up_to` is longer than 24 hours.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use leasehold_fair_lock::{ConfigError, FairLock, LockOptions, Session};
+    /// # fn jobs(session: &Session) -> Result<FairLock, ConfigError> {
+    /// let options = LockOptions::default().wait_forever();
+    /// FairLock::with_options(session, "jobs", options)?.keep_turn(Duration::from_secs(60))
+    /// # }
+    /// ```
+    pub fn keep_turn(self, up_to: Duration) -> Result<Self, ConfigError> {
+        Ok(Self { request: self.request.of_fair_lock_keeping_turn(up_to)? })
+    }
+
     /// Acquires the lock, waiting up to [`LockOptions::max_wait`]: 5 seconds by default.
     ///
     /// If the lock is free, this takes one round trip. Otherwise the call joins the queue, and the holder's release
@@ -160,6 +191,7 @@ impl FairLock {
     /// * [`TimedOut`](AcquireError::TimedOut): the lock was busy for the whole wait. The error names the holder, and
     ///   says how many were ahead.
     /// * [`Cancelled`](AcquireError::Cancelled): an operator [cancelled](Self::cancel) the wait.
+    /// * [`MissedTurn`](AcquireError::MissedTurn): only with [`keep_turn`](Self::keep_turn).
     /// * [`Saturated`](AcquireError::Saturated): too many others are waiting ([`LockOptions::max_waiters`]).
     /// * [`ValidityTooShort`](AcquireError::ValidityTooShort), [`NotReplicated`](AcquireError::NotReplicated): the lock
     ///   was granted too late, or too few replicas acknowledged it. It was released again.
@@ -204,7 +236,7 @@ impl FairLock {
     /// [`LockOptions::max_wait`]: 5 seconds by default, which is too short for most queues of jobs.
     ///
     /// Use it for jobs that are spawned: tasks start in any order, but places are served in the order in which they
-    /// were taken. Await [`Place::acquire`] soon, because a grant that nobody awaits is not renewed.
+    /// were taken. Await [`Place::acquire`] within 2 seconds of its turn, or use [`keep_turn`](Self::keep_turn).
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire), except those about waiting.

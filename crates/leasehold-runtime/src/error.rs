@@ -149,6 +149,13 @@ pub enum AcquireError {
         /// The cause.
         source: BackendError,
     },
+    /// A waiter of a fair lock with `keep_turn` was granted the lock, but did not collect it in time, or the grant was lost or
+    /// unusable. The waiter has left the queue, so later ones run without it. Acquiring again would put it behind them.
+    #[error("missed the turn for \"{name}\" (keep_turn); later waiters may have run already")]
+    MissedTurn {
+        /// The lock.
+        name: Name,
+    },
 }
 
 /// The advice of an error that a quarantine has caused.

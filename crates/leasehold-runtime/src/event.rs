@@ -121,6 +121,14 @@ pub enum Event {
     },
     /// The session has throttled no acquire for 10 seconds. Not reported after a shutdown.
     ThrottlingEnded,
+    /// A waiter of a fair lock was granted the lock, but did not collect it in time, or the grant was lost or unusable. So later
+    /// waiters go first. The waiter goes to the back of the queue, or fails if its lock has `keep_turn`.
+    ///
+    /// A waiter that is not being polled reports this when it is polled again.
+    MissedTurn {
+        /// The lock.
+        name: Name,
+    },
 }
 
 impl Event {
@@ -134,6 +142,7 @@ impl Event {
             | Self::LimitDiffers { name, .. }
             | Self::Bypassed { name, .. }
             | Self::ThrottlingStarted { name }
+            | Self::MissedTurn { name }
             | Self::ReleaseUnknown { name } => Some(name),
             Self::InboxDown
             | Self::InboxUp
@@ -187,6 +196,7 @@ fn trace(event: &Event) {
         Event::QuarantineCause { cause } => tracing::warn!(cause, "cause of the quarantine"),
         Event::ThrottlingStarted { .. } => tracing::warn!(lock, "overloaded, throttling acquires"),
         Event::ThrottlingEnded => tracing::info!("no longer throttling acquires"),
+        Event::MissedTurn { .. } => tracing::warn!(lock, "a waiter missed its turn"),
         Event::Bypassed { requests, .. } => {
             tracing::warn!(lock, requests, "redis is unreachable, serving without a permit");
         }

@@ -48,6 +48,8 @@ pub struct LockOptions {
     pub(crate) replicas: Option<Replicas>,
     /// How long a fair lock waits for a waiter that is absent; zero if it does not.
     pub(crate) absence: Duration,
+    /// How long the session keeps a fair lock's grant for a waiter that has not collected it.
+    pub(crate) keep_turn: Option<Duration>,
     pub(crate) given: Given,
 }
 
@@ -102,6 +104,7 @@ impl Default for LockOptions {
             class: "default",
             replicas: None,
             absence: Duration::ZERO,
+            keep_turn: None,
             given: Given::default(),
         }
     }
@@ -285,6 +288,7 @@ impl LockOptions {
                 "at most `hold_at_most`",
             ),
             ("wait_for_absent", self.absence, none..=self.lease, "at most the `lease`"),
+            ("keep_turn", self.keep_turn.unwrap_or_default(), none..=DAY, "at most 24 h"),
             ("wait_replicas", within, MS..=MS.max(self.lease / 2), "1 ms to half the `lease`"),
         ])?;
         if self.label.len() > 128 {

@@ -1,7 +1,8 @@
 //! A job queue on the fair lock: the jobs of one account run one at a time, in the order in which they were submitted by
 //! any process. Different accounts run side by side.
 //!
-//! Redis keeps the order, not the jobs. If a process dies, its places are skipped, so store jobs that must survive a crash.
+//! Redis keeps the places, not the jobs, and a place ends with its process. So the order does not survive a deployment or a
+//! crash, even if you submit the jobs again. The guide's page on job queues has a queue that does.
 //!
 //! ```toml
 //! [dependencies]
@@ -60,8 +61,11 @@ async fn submit(
 ) -> Result<(), Error> {
     // The default wait of 5 s is too short for a queue. If 100 jobs wait already, `enqueue` fails at once.
     let options = LockOptions::default().wait_forever().max_waiters(100);
+    // A job keeps its turn for a minute if the runtime is busy. After that it fails, instead of running behind later jobs.
+    let lock = FairLock::with_options(session, job.account, options)?
+        .keep_turn(Duration::from_secs(60))?;
     // Take the place before spawning, because tasks start in any order.
-    let place = FairLock::with_options(session, job.account, options)?.enqueue().await?;
+    let place = lock.enqueue().await?;
     match place.position().now() {
         Some(ahead) => {
             println!("{}: {} is queued, with {ahead} waiting ahead", job.account, job.action)

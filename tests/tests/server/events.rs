@@ -84,6 +84,7 @@ fn log_of(event: &Event) -> (Level, &'static str) {
         Event::QuarantineCause { .. } => (Level::WARN, "cause of the quarantine"),
         Event::ThrottlingStarted { .. } => (Level::WARN, "overloaded"),
         Event::ThrottlingEnded => (Level::INFO, "no longer throttling"),
+        Event::MissedTurn { .. } => (Level::WARN, "missed its turn"),
         other => panic!("a new event: {other:?}"),
     }
 }

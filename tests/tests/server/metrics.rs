@@ -248,6 +248,9 @@ async fn losses_are_counted_by_reason_and_without_names() {
     assert!(sum("leasehold_renewal_failures_total", &[("class", class)]) > 0.0);
     server.thaw();
     let guard = lock.acquire().await.unwrap();
+    drop(
+        leasehold::FairLock::new(&session, PRIVATE).unwrap().try_acquire().await.unwrap().unwrap(),
+    );
     join_all((0..200).map(|_| lock.try_acquire())).await; // A burst brings `leasehold_throttled` about.
     session.shutdown(TIMEOUT).await.unwrap();
     drop(guard);
@@ -259,7 +262,7 @@ async fn losses_are_counted_by_reason_and_without_names() {
     let rendered = rendered();
     assert!(!rendered.contains(PRIVATE), "{rendered}");
     let help = rendered.lines().filter(|line| line.starts_with("# HELP leasehold_"));
-    assert_eq!(help.count(), 11, "every metric has a help text: {rendered}");
+    assert_eq!(help.count(), 12, "every metric has a help text: {rendered}");
 }
 
 #[tokio::test]
@@ -306,4 +309,18 @@ async fn gauge_counts_throttled_acquires_until_they_end() {
     assert!(waiters.join_all().await.iter().all(Result::is_err));
     assert_eq!(throttled(), 0.0);
     guard.release().await.expect("still held");
+}
+
+#[tokio::test]
+async fn missed_turn_is_counted() {
+    let server = Server::start();
+    let session = recorded_session(&server).await;
+    let lock = leasehold::FairLock::with_options(&session, PRIVATE, options("missed")).unwrap();
+    let place = lock.clone().keep_turn(SECOND).unwrap().enqueue().await.unwrap();
+    let zero = r#"leasehold_missed_turns_total{class="missed",primitive="fair_lock"} 0"#;
+    assert!(rendered().contains(zero));
+    let _next = lock.acquire_within(TIMEOUT).await.unwrap();
+    place.acquire().await.unwrap_err();
+    assert_eq!(sum("leasehold_missed_turns_total", &[("class", "missed")]), 1.0);
+    assert_eq!(acquires("missed", "missed_turn"), 1.0);
 }

@@ -12,6 +12,7 @@ mod end_of_wait;
 mod exclusion;
 mod ids;
 mod jobs;
+mod kept_turns;
 mod latch;
 mod late_calls;
 mod lazy;

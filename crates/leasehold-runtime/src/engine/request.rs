@@ -13,7 +13,8 @@ use crate::config_error::ConfigError;
 use crate::error::{AcquireError, AdoptError};
 use crate::guard::{Guard, Mode};
 use crate::handle::Core;
-use crate::ops::{self, Entered, Hold, Unawaited, Wait};
+use crate::ops::{self, Entered, Hold, Parked, Wait};
+use crate::options::LockOptions;
 use crate::owner::Owner;
 use crate::plan::{Acquisition, Plan, Spec};
 use crate::position::{Position, Seat};
@@ -54,8 +55,21 @@ impl<M: Mode> Request<M> {
     /// See `FairLock::wait_for_absent`. The scripts of other kinds do not support it.
     #[doc(hidden)]
     pub fn of_fair_lock_waiting_for_absent(&self, absence: Duration) -> Result<Self, ConfigError> {
+        self.with_changed_options(|options| options.absence = absence)
+    }
+
+    /// See `FairLock::keep_turn`.
+    #[doc(hidden)]
+    pub fn of_fair_lock_keeping_turn(&self, up_to: Duration) -> Result<Self, ConfigError> {
+        self.with_changed_options(|options| options.keep_turn = Some(up_to))
+    }
+
+    fn with_changed_options(
+        &self,
+        change: impl FnOnce(&mut LockOptions),
+    ) -> Result<Self, ConfigError> {
         let mut spec = Spec::clone(&self.spec);
-        spec.options.absence = absence;
+        change(&mut spec.options);
         spec.options = spec.options.with_fitting_defaults();
         spec.options.validate()?;
         Ok(self.with_spec(Arc::new(spec)))
@@ -136,8 +150,7 @@ impl<M: Mode> Request<M> {
             let entered = acquiring.run(Box::pin(ops::enter(session, request.plan(None), wait)));
             match entered.await {
                 Ok(entered) => {
-                    let entered = Unawaited::new(entered, &position);
-                    Ok(Place { request, acquiring, entered, position })
+                    Ok(Place { parked: entered.map(Parked::new), request, acquiring, position })
                 }
                 Err(error) => {
                     acquiring.ended(Err(&error));
@@ -260,7 +273,7 @@ impl<M: Mode> fmt::Debug for Request<M> {
 /// The session keeps the place for as long as this value exists, but does not renew a grant that nobody awaits. So call
 /// [`acquire`](Self::acquire) soon. If the turn comes before that, others wait for one
 /// [`grant_lease`](crate::SessionBuilder::grant_lease), 2 seconds by default. After that the turn is missed, and
-/// `acquire` joins the end of the queue.
+/// `acquire` joins the end of the queue. `FairLock::keep_turn` keeps the turn for longer.
 ///
 /// # Examples
 /// ```no_run
@@ -281,7 +294,7 @@ impl<M: Mode> fmt::Debug for Request<M> {
 /// ```
 #[must_use = "dropping the place leaves the queue"]
 pub struct Place<M: Mode> {
-    entered: Unawaited,
+    parked: Option<Parked>,
     request: Request<M>,
     acquiring: Acquiring,
     position: Position,
@@ -318,9 +331,15 @@ impl<M: Mode> Place<M> {
         limit: Duration,
         option: Option<&'static str>,
     ) -> Result<Guard<M>, AcquireError> {
-        let Self { request, acquiring, entered, .. } = self;
+        let Self { request, acquiring, parked, .. } = self;
         request.check_process()?;
-        let entered = entered.take();
+        let entered = match parked.map_or(Ok(None), Parked::resume) {
+            Ok(entered) => entered,
+            Err(error) => {
+                acquiring.ended(Err(&error));
+                return Err(error);
+            }
+        };
         let wait = match entered {
             Some(_) => Wait::queued(limit),
             None => Wait::up_to(limit, &request.session.handle.core), // It has missed its turn.

@@ -12,6 +12,7 @@ use super::hold::Hold;
 use super::in_flight::{Granted, InFlight};
 use super::quarantine::{pause_after, sit_out};
 use super::unanswered::liveness;
+use super::uncollected::miss_turn;
 use super::usable::check_usable;
 use super::wait::{SHORTEST_WAIT, Wait, leaving};
 use crate::clock::{now, sleep_until};
@@ -63,6 +64,10 @@ pub(crate) async fn acquire(
         // The grant was gone before anybody could use it, perhaps with its server, or the gate has refused it.
         if !wait.queues || pause.is_none() && !error.may_pass() {
             return Err(error);
+        }
+        let spec = &hold.state.plan.spec;
+        if wait.until.left() >= SHORTEST_WAIT || spec.options.keep_turn.is_some() {
+            miss_turn(&session.core, spec)?;
         }
         if let Some(pause) = pause {
             error = Box::pin(sit_out(hold, error, pause, wait.until)).await;

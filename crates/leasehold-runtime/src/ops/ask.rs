@@ -23,7 +23,7 @@ const UNHEARD: Duration = Duration::from_millis(10);
 /// `None` if the lock is busy, and the acquire does not queue.
 pub(super) type Asked = Result<Option<Entered>, AcquireError>;
 
-/// An acquisition that the server has queued or granted. Nobody renews a grant while it waits here.
+/// An acquisition that the server has queued or granted. Its waiter has not collected the grant.
 pub(crate) struct Entered {
     pub(super) flight: InFlight,
     /// The grant, if it has come already.

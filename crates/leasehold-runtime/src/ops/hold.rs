@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::{Backoff, Moment, now, sleep_until};
+use crate::clock::{Moment, now, sleep_until};
 use crate::error::{AcquireError, Lost, LostReason};
 use crate::handle::SessionHandle;
 use crate::owner::Owner;
@@ -24,7 +24,6 @@ pub(crate) struct Hold {
 }
 
 impl Hold {
-    /// The first renewal is due after a third of the lease, or of what a short grant has left.
     pub(crate) fn new(session: SessionHandle, state: Arc<HoldState>) -> Self {
         let hold =
             Self { session, state, overdue: Duration::ZERO, guarded: false, finished: false };
@@ -33,8 +32,7 @@ impl Hold {
     }
 
     fn schedule(&self) {
-        let now = now();
-        self.renew_at(now.plus(self.lease().min(self.state.deadline().since(now)) / 3));
+        self.renew_at(self.state.first_renewal());
     }
 
     /// The gate has replaced the deadline, perhaps by an earlier one.
@@ -56,12 +54,7 @@ impl Hold {
     }
 
     fn renew_at(&self, due: Moment) {
-        let lease = self.lease();
-        let pauses = || {
-            let (first, most) = (Duration::from_millis(50), Duration::from_secs(1));
-            Backoff::new(first.min(lease / 16), most.min(lease / 6))
-        };
-        self.session.core.schedule.add(self.job(), self.state.next_due(due), pauses);
+        self.session.core.schedule.add_renewal(&self.state, due);
     }
 
     fn job(&self) -> Job {
@@ -71,6 +64,11 @@ impl Hold {
     /// Less than a tenth of the first lease is not worth having.
     pub(crate) fn check_validity(&self) -> Result<(), AcquireError> {
         let (plan, remaining) = (&self.state.plan, self.state.remaining());
+        if remaining.is_zero()
+            && let Some(reason) = self.state.known_loss()
+        {
+            return Err(AcquireError::lost(plan.name().clone(), reason));
+        }
         if remaining < self.session.core.settings.first_lease(plan.options()) / 10 {
             return Err(AcquireError::ValidityTooShort { name: plan.name().clone(), remaining });
         }

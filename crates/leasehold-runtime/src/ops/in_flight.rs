@@ -18,12 +18,13 @@ use tokio::sync::oneshot;
 
 use super::hold::Hold;
 use super::send::{Answer, Caller, NoAnswer, send, send_while};
+use super::uncollected::watch_grant;
 use crate::clock::Moment;
 use crate::eager::eagerly;
 use crate::error::{AcquireError, BackendError, LostReason};
 use crate::handle::SessionHandle;
 use crate::plan::{Calls, Plan};
-use crate::state::{Cleanup, HoldState, Outcome};
+use crate::state::{Cleanup, HoldState, Job, Outcome};
 
 /// An acquisition whose outcome is open. Dropping it cleans up.
 pub(crate) struct InFlight {
@@ -187,12 +188,13 @@ impl InFlight {
         }
     }
 
-    /// The same, but nobody renews the grant until it is [taken](Self::decide). `None` if the worker has decided.
+    /// The same, but the waiter has yet to [collect](Self::decide) the grant. `None` if the worker has decided.
     pub(crate) fn grant(&mut self, token: u64, deadline: Moment) -> Option<Arc<HoldState>> {
         let core = &self.session.core;
         core.saw_token(token);
         let (state, _waiter) =
             core.acquisitions.grant(&self.plan, token, deadline, &core.events)?;
+        watch_grant(core, &state);
         // Otherwise dropping the waiter would wake this very task, and tokio would wake another thread to run it.
         self.outcome.close();
         Some(state)
@@ -212,6 +214,10 @@ impl InFlight {
     /// From now on, the hold ends the acquisition.
     fn granted(&mut self, state: Arc<HoldState>) -> Hold {
         self.finished = true;
+        if state.collect() {
+            // The hold has a schedule of its own.
+            self.session.core.schedule.remove(&Job::Renew(self.plan.uuid()));
+        }
         Hold::new(self.session.clone(), state)
     }
 

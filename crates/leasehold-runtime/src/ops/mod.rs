@@ -16,7 +16,7 @@ mod renewed;
 mod replicate;
 mod send;
 mod unanswered;
-mod unawaited;
+mod uncollected;
 mod usable;
 mod wait;
 
@@ -36,6 +36,6 @@ pub(crate) use replicate::replicated;
 pub use send::Answer;
 pub(crate) use send::{Caller, NoAnswer, check_runtime, send};
 pub(crate) use unanswered::{blame, unanswered};
-pub(crate) use unawaited::Unawaited;
+pub(crate) use uncollected::{Parked, miss_turn, watch_grant};
 pub(crate) use usable::restart_lease;
 pub(crate) use wait::{SHORTEST_WAIT, TO_CONFIRM, Wait};

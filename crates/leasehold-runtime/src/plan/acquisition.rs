@@ -1,6 +1,7 @@
 //! One attempt to acquire something, and the calls that belong to it.
 
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -42,6 +43,8 @@ pub struct Acquisition {
     pub(crate) seat: Option<Seat>,
     /// Its caller has chosen neither its owner nor its id, and does not watch its position. So an equal one will do.
     pub(crate) is_plain: bool,
+    /// It belongs to a [`Place`](crate::Place) that nobody awaits yet.
+    is_parked: AtomicBool,
     /// The latest time at which the hold can end on the server, if that may be after its lease.
     latest_end: Mutex<Option<Moment>>,
     /// Empty as long as nobody has held the lock.
@@ -81,6 +84,7 @@ impl Acquisition {
             lease_ms,
             seat: None,
             is_plain: false,
+            is_parked: AtomicBool::new(false),
             latest_end: Mutex::default(),
             start: OnceLock::new(),
         }
@@ -129,6 +133,14 @@ impl Plan {
 
     pub(crate) fn options(&self) -> &LockOptions {
         &self.spec.options
+    }
+
+    pub(crate) fn is_parked(&self) -> bool {
+        self.acquisition.is_parked.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_parked(&self, is_parked: bool) {
+        self.acquisition.is_parked.store(is_parked, Ordering::SeqCst);
     }
 
     /// The latest time at which the hold can end on the server, if that may be after its lease.

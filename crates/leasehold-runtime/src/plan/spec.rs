@@ -131,9 +131,10 @@ impl CoalescingKey {
 
     fn parts(&self) -> impl PartialEq {
         let Spec { verbs, share, limit, options, .. } = &*self.spec;
-        // Each waiter watches its own `max_wait`, which Redis never sees.
+        // Each waiter watches its own `max_wait` and `keep_turn`, which Redis never sees.
         let LockOptions {
             max_wait: _,
+            keep_turn: _,
             given: _,
             lease,
             renewed,

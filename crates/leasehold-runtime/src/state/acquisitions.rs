@@ -280,7 +280,11 @@ impl Acquisitions {
     /// The acquisition is about to end. `None` if somebody else is ending it.
     pub(crate) fn end(&self, uuid: Uuid) -> Option<Calls> {
         let ended = self.advance(uuid, Phase::Ending, |phase| !matches!(phase, Phase::Ending));
-        ended.map(|(_, calls)| calls)
+        let (before, calls) = ended?;
+        if matches!(before, Phase::Held(state) if state.has_collection_deadline()) {
+            self.schedule.remove(&Job::Renew(uuid)); // I3
+        }
+        Some(calls)
     }
 
     /// Changes the phase if the present one is `right`, and returns that one.
@@ -415,9 +419,14 @@ impl Acquisitions {
         }
     }
 
-    /// The waiter missed its turn: the next check puts it at the tail of the queue, at once.
-    pub(crate) fn to_tail(&self, uuid: Uuid) {
-        self.table.lock().move_to(uuid, QueuePlace::default());
+    /// The waiter missed its turn: the next check puts it at the tail of the queue. Returns whether it had a place to lose.
+    #[must_use]
+    pub(crate) fn to_tail(&self, uuid: Uuid) -> bool {
+        let mut table = self.table.lock();
+        let has_place = |it: &Tracked| it.number.is_some() && it.place.ticket != 0;
+        let had_place = table.tracked.get(&uuid).is_some_and(has_place);
+        table.move_to(uuid, QueuePlace::default());
+        had_place
     }
 
     fn leave_group(&self, table: &mut Table, uuid: Uuid) {

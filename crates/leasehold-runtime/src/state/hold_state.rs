@@ -10,6 +10,7 @@ use crate::clock::{Moment, now};
 use crate::error::{Lost, LostReason};
 use crate::event::{Event, Events};
 use crate::mutex::Mutex;
+use crate::options::LockOptions;
 use crate::plan::Plan;
 use crate::telemetry;
 use crate::token::FencingToken;
@@ -29,6 +30,7 @@ pub(crate) struct HoldState {
 
 struct Inner {
     phase: Phase,
+    custody: Custody,
     /// I2: the hold counts as lost from this moment on, which is never later than the end of the lease on the server.
     deadline: Moment,
     /// I24: it has passed the gate of a quarantine, so only a majority moves its deadline.
@@ -58,6 +60,19 @@ enum Phase {
     Lost(LostReason),
 }
 
+/// How far a grant has come on its way to the caller.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Custody {
+    /// The waiter has not collected the grant.
+    Session,
+    /// The same, but the session gives the grant up at `deadline`. Until then, it renews it if `renew_by` is set.
+    Expiring { deadline: Moment, renew_by: Option<Duration> },
+    /// The acquire has the hold, and checks that it is usable.
+    Acquire,
+    /// The caller has got a guard.
+    Guard,
+}
+
 /// What shows that a hold lasts until a new deadline.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Evidence {
@@ -78,6 +93,7 @@ impl HoldState {
         };
         let inner = Inner {
             phase: Phase::Held,
+            custody: Custody::Session,
             deadline,
             is_admitted: false,
             limit: Moment::NEVER,
@@ -174,13 +190,68 @@ impl HoldState {
     /// When the worker has to act: to renew the hold, which is due at `renewal`, or because the hold ends. Renewals
     /// that are due at about the same time share a call, so one may be early by a 64th of the lease, at most 100 ms.
     pub(crate) fn next_due(&self, renewal: Moment) -> Moment {
-        let options = self.plan.options();
-        if !options.renewed {
-            return self.deadline();
+        let inner = self.inner.lock();
+        let renewal = inner.renewal_lease(self.plan.options()).map(|lease| {
+            let width = (lease / 64).clamp(Duration::from_millis(1), Duration::from_millis(100));
+            renewal.bucket(width).min(inner.deadline())
+        });
+        if let Custody::Expiring { deadline, .. } = inner.custody {
+            return renewal.unwrap_or(Moment::NEVER).min(deadline);
         }
-        let width =
-            (options.lease / 64).clamp(Duration::from_millis(1), Duration::from_millis(100));
-        renewal.bucket(width).min(self.deadline())
+        renewal.unwrap_or(inner.deadline())
+    }
+
+    /// The first renewal is due after a third of the lease, or of what a short grant has left.
+    pub(crate) fn first_renewal(&self) -> Moment {
+        let now = now();
+        now.plus(self.plan.options().lease.min(self.deadline().since(now)) / 3)
+    }
+
+    /// The lease that the next renewal asks for; `None` if the hold is not renewed.
+    pub(crate) fn renewal_lease(&self) -> Option<Duration> {
+        self.inner.lock().renewal_lease(self.plan.options())
+    }
+
+    /// The waiter has to collect the grant by `deadline`. Returns `false` if it has done so, or has a deadline already.
+    #[must_use]
+    pub(crate) fn set_collection_deadline(
+        &self,
+        deadline: Moment,
+        renew_by: Option<Duration>,
+    ) -> bool {
+        let mut inner = self.inner.lock();
+        let is_first = inner.custody == Custody::Session;
+        if is_first {
+            inner.custody = Custody::Expiring { deadline, renew_by };
+        }
+        is_first
+    }
+
+    pub(crate) fn has_collection_deadline(&self) -> bool {
+        matches!(self.inner.lock().custody, Custody::Expiring { .. })
+    }
+
+    /// Whether the waiter has let that deadline pass. If so, it can't [collect](Self::collect) the grant any more.
+    pub(crate) fn is_forfeited(&self) -> bool {
+        self.inner.lock().is_forfeited()
+    }
+
+    /// The waiter takes the grant. Returns whether it had a deadline for that. After the deadline, the grant is lost even
+    /// if the worker has not released it yet.
+    #[must_use]
+    pub(crate) fn collect(&self) -> bool {
+        let mut inner = self.inner.lock();
+        if inner.is_forfeited() {
+            drop(inner);
+            self.lose(LostReason::Expired);
+            return true;
+        }
+        let had_deadline = inner.custody != Custody::Session;
+        if had_deadline {
+            inner.attended = now();
+        }
+        inner.custody = Custody::Acquire;
+        had_deadline
     }
 
     /// The part of a lease that `hold_at_most` still allows.
@@ -208,12 +279,18 @@ impl HoldState {
     /// and must not keep others waiting for that.
     pub(crate) fn is_wanted(&self) -> bool {
         let inner = self.inner.lock();
-        inner.guarded.is_some() || !inner.attended.plus(self.plan.options().lease).passed()
+        match inner.custody {
+            Custody::Expiring { .. } | Custody::Guard => true,
+            Custody::Session | Custody::Acquire => {
+                !inner.attended.plus(self.plan.options().lease).passed()
+            }
+        }
     }
 
     /// A guard is handed out: from now on a loss is reported, or at once if the hold is lost already.
     pub(crate) fn hand_out(&self) {
         let mut inner = self.inner.lock();
+        inner.custody = Custody::Guard;
         if let Phase::Lost(reason) = inner.phase {
             drop(inner);
             self.report_loss(reason);
@@ -346,6 +423,19 @@ impl HoldState {
 impl Inner {
     fn deadline(&self) -> Moment {
         self.deadline.min(self.limit)
+    }
+
+    fn renewal_lease(&self, options: &LockOptions) -> Option<Duration> {
+        if let Custody::Expiring { renew_by, .. } = self.custody {
+            return renew_by;
+        }
+        options.renewed.then_some(options.lease)
+    }
+
+    /// A grant that a shutdown has ended was not missed by its waiter.
+    fn is_forfeited(&self) -> bool {
+        matches!(self.custody, Custody::Expiring { deadline, .. } if deadline.passed())
+            && self.phase != Phase::Lost(LostReason::Shutdown)
     }
 
     fn why_expired(&self) -> LostReason {

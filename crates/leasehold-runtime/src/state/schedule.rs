@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::collections::hash_map::Entry::Vacant;
 use std::hash::{BuildHasher, Hash, Hasher, RandomState};
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
+use super::hold_state::HoldState;
 use crate::clock::{Backoff, Moment, now, sleep_towards};
 use crate::mutex::{Mutex, MutexGuard};
 
@@ -113,6 +115,15 @@ impl Schedule {
         }
         drop(table);
         self.bring_forward(&job, at);
+    }
+
+    /// Adds the job that renews a hold, and that notices its end.
+    pub(crate) fn add_renewal(&self, state: &HoldState, due: Moment) {
+        let lease = state.renewal_lease().unwrap_or(state.plan.options().lease);
+        let first_pause = Duration::from_millis(50).min(lease / 16);
+        let longest_pause = Duration::from_secs(1).min(lease / 6);
+        let job = Job::Renew(state.plan.uuid());
+        self.add(job, state.next_due(due), || Backoff::new(first_pause, longest_pause));
     }
 
     /// Whether a job is due at some time, or runs.

@@ -24,6 +24,7 @@ const HOLD: &str = "leasehold_hold_seconds";
 const LOSSES: &str = "leasehold_losses_total";
 const RENEWAL_LAG: &str = "leasehold_renewal_lag_seconds";
 const RENEWAL_FAILURES: &str = "leasehold_renewal_failures_total";
+const MISSED_TURNS: &str = "leasehold_missed_turns_total";
 const BYPASSED: &str = "leasehold_bypassed_total";
 const QUARANTINED: &str = "leasehold_quarantined_total";
 
@@ -43,6 +44,7 @@ pub(crate) fn describe() {
     let lag = "How long after its due time a renewal was answered.";
     describe_histogram!(RENEWAL_LAG, Unit::Seconds, lag);
     describe_counter!(RENEWAL_FAILURES, "Renewals that got no answer or were refused.");
+    describe_counter!(MISSED_TURNS, "Turns that waiters of a fair lock have missed.");
     describe_counter!(QUARANTINED, "Grants that were given back because Redis was in quarantine.");
     describe_counter!(
         BYPASSED,
@@ -64,6 +66,10 @@ pub(super) struct Waiting {
 impl Waiting {
     pub(super) fn begin(spec: &Spec) -> Self {
         let labels = labels_of(spec);
+        if spec.is_fair_lock() {
+            // An alert on the first missed turn needs a counter that was zero before.
+            counter!(MISSED_TURNS, &labels).increment(0);
+        }
         let gauge = gauge!(WAITING, &labels);
         gauge.increment(1);
         Self { labels, gauge }
@@ -155,6 +161,10 @@ pub(crate) fn renewed(spec: &Spec, lag: Duration) {
 
 pub(crate) fn renewal_failed(spec: &Spec) {
     counter!(RENEWAL_FAILURES, &labels_of(spec)).increment(1);
+}
+
+pub(crate) fn missed_turn(spec: &Spec) {
+    counter!(MISSED_TURNS, &labels_of(spec)).increment(1);
 }
 
 pub(crate) fn bypassed(spec: &Spec, requests: u64) {

@@ -39,6 +39,8 @@ pub(crate) fn renewed(_: &Spec, _: Duration) {}
 
 pub(crate) fn renewal_failed(_: &Spec) {}
 
+pub(crate) fn missed_turn(_: &Spec) {}
+
 pub(crate) fn bypassed(_: &Spec, _: u64) {}
 
 pub(crate) fn quarantined(_: &Spec, _: u64) {}

@@ -68,6 +68,7 @@ fn outcome(acquired: Result<Option<FencingToken>, &AcquireError>) -> &'static st
         Err(AcquireError::ValidityTooShort { .. } | AcquireError::NotReplicated { .. }) => {
             "discarded"
         }
+        Err(AcquireError::MissedTurn { .. }) => "missed_turn",
         Err(AcquireError::Closed { .. }) => "closed",
         Err(AcquireError::Backend { .. }) => "redis_error",
         Err(
@@ -130,6 +131,10 @@ pub(crate) fn renewed(spec: &Spec, lag: Duration) {
 
 pub(crate) fn renewal_failed(spec: &Spec) {
     shielded(|| metrics::renewal_failed(spec));
+}
+
+pub(crate) fn missed_turn(spec: &Spec) {
+    shielded(|| metrics::missed_turn(spec));
 }
 
 /// A caller will go on without this lock if its server is unreachable.

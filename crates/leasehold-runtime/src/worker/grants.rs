@@ -12,7 +12,7 @@ use super::polling::Pace;
 use crate::clock::{Moment, Sample, now};
 use crate::error::{AcquireError, LostReason};
 use crate::handle::{Core, Task};
-use crate::ops::Renewed;
+use crate::ops::{Renewed, miss_turn, watch_grant};
 use crate::options::whole_ms;
 use crate::plan::{Calls, News, Plan};
 use crate::state::{Cleanup, Job, Outcome};
@@ -93,14 +93,14 @@ impl Grants {
         }
     }
 
-    /// A waiting acquisition becomes a hold. Nobody renews it until its future takes it, so a future that is never
-    /// polled again has the lock for one grant lease at most.
+    /// A waiting acquisition becomes a hold, which its waiter has yet to collect: see `ops/uncollected.rs`.
     pub(super) fn grant(&self, plan: &Arc<Plan>, token: u64, deadline: Moment) {
         let core = &self.core;
         core.saw_token(token);
         let granted = core.acquisitions.grant(plan, token, deadline, &core.events);
         let Some((state, waiter)) = granted else { return };
-        // If that happens, the session's other waiters may get the lock when the grant lease ends.
+        watch_grant(core, &state);
+        // If it never does, the session's other waiters may get the lock when the grant ends.
         core.schedule.bring_forward(&Job::Check(plan.spec.key().clone()), deadline);
         // If nobody receives it, its future was dropped just now, and has the worker end it.
         drop(waiter.send(Outcome::Granted(state)));
@@ -137,11 +137,30 @@ impl Grants {
         }
     }
 
-    /// A waiter missed its turn: its grant has run out. It joins the tail of the queue.
-    pub(super) fn missed(&self, plan: &Plan) {
+    /// A waiter missed its turn: its grant has run out. It joins the tail of the queue, or fails.
+    pub(super) fn missed(&self, plan: &Arc<Plan>) {
         mark!("a grant ran out before its waiter heard of it");
-        self.core.acquisitions.to_tail(plan.uuid());
+        let acquisitions = &self.core.acquisitions;
+        // A claim and a check may both report the same grant.
+        let is_news = match plan.options().keep_turn {
+            Some(_) => acquisitions.waiting(plan.uuid()).is_some(),
+            None => acquisitions.to_tail(plan.uuid()),
+        };
+        if is_news && let Err(error) = miss_turn(&self.core, &plan.spec) {
+            self.refuse(plan, true, error);
+        }
         self.check_now(plan);
+    }
+
+    /// Releases a grant that its waiter has not collected in time.
+    pub(super) fn release_if_forfeited(&self, uuid: Uuid) {
+        let acquisitions = &self.core.acquisitions;
+        if let Some(state) = acquisitions.held(uuid).filter(|state| state.is_forfeited())
+            && let Some(calls) = acquisitions.end(uuid)
+        {
+            state.lose(LostReason::Expired);
+            self.give(Task::End { plan: state.plan.clone(), calls, cleanup: Cleanup::Release });
+        }
     }
 
     fn check_now(&self, plan: &Plan) {

@@ -30,6 +30,7 @@ const URGENT: Duration = Duration::from_secs(4);
 pub(super) struct Renewal {
     state: Arc<HoldState>,
     run: Run,
+    lease: Duration,
 }
 
 /// Sorts the due holds into calls. Those that have ended are reported instead.
@@ -41,15 +42,15 @@ pub(super) fn batches(core: &Core, due: Vec<(Uuid, Run)>) -> Vec<Vec<Renewal>> {
             core.schedule.remove(&run.job);
             continue;
         };
-        if !state.plan.options().renewed {
-            run.next_at(state.deadline());
+        let Some(lease) = state.renewal_lease() else {
+            run.next_at(state.next_due(Moment::NEVER));
             continue;
-        }
+        };
         if !state.is_wanted() {
             run.next_soon(state.deadline());
             continue;
         }
-        renewals.push(Renewal { state, run });
+        renewals.push(Renewal { state, run, lease });
     }
     // Holds with about the same time left share a call, because a call waits only as long as its most urgent hold can.
     renewals.sort_by_key(|renewal| renewal.state.deadline());
@@ -77,7 +78,7 @@ pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
     let turn = core.background.renewal_turn(first.state.plan.spec.key());
     let _turn = tokio::time::timeout(spare, turn).await;
     // Meanwhile some may have been released, which ends their jobs, or lost.
-    batch.retain(|Renewal { state, run }| {
+    batch.retain(|Renewal { state, run, .. }| {
         let is_held = state.is_held();
         if state.known_loss().is_some() {
             core.schedule.remove(&run.job);
@@ -111,11 +112,11 @@ async fn renew_in_moving_slot(core: &Core, renewal: &Renewal) {
 
 /// I24: with a quarantine, only a confirmation counts as a renewal.
 async fn renew_at_gate(core: &Core, gate: &Gate, renewal: &Renewal) {
-    let Renewal { state, run } = renewal;
-    let (asked, lease) = (now(), state.plan.options().lease);
+    let Renewal { state, run, lease } = renewal;
+    let asked = now();
     let confirmed = tokio::select! {
         biased;
-        confirmed = gate.ask(state, state.allowed(lease), false, Moment::NEVER) => confirmed,
+        confirmed = gate.ask(state, state.allowed(*lease), false, Moment::NEVER) => confirmed,
         () = first_expiry(slice::from_ref(renewal)) => Err(Unconfirmed::Failed(Failure::timed_out())),
     };
     match confirmed {
@@ -138,8 +139,8 @@ async fn send(
     batch: &[Renewal],
     call_of: fn(&Plan, u64) -> Call,
 ) -> Result<(), Failure> {
-    let lease_ms = |state: &HoldState| whole_ms(state.allowed(state.plan.options().lease)).max(1);
-    let leases: Vec<_> = batch.iter().map(|renewal| lease_ms(&renewal.state)).collect();
+    let lease_ms = |renewal: &Renewal| whole_ms(renewal.state.allowed(renewal.lease)).max(1);
+    let leases: Vec<_> = batch.iter().map(lease_ms).collect();
     let sent = now();
     let mut calls =
         batch.iter().zip(&leases).map(|(it, lease_ms)| call_of(&it.state.plan, *lease_ms));
@@ -178,7 +179,7 @@ fn patience(batch: &[Renewal], sent: Moment) -> Duration {
     (left.unwrap_or_default() / 2).max(Duration::from_millis(1))
 }
 
-fn failed(core: &Core, Renewal { state, run }: &Renewal) {
+fn failed(core: &Core, Renewal { state, run, .. }: &Renewal) {
     telemetry::renewal_failed(&state.plan.spec);
     let failures = state.renewal_failed();
     run.next_soon(state.deadline());
@@ -187,8 +188,9 @@ fn failed(core: &Core, Renewal { state, run }: &Renewal) {
     }
 }
 
-fn succeeded(core: &Core, Renewal { state, run }: &Renewal, sent: Moment) {
-    let (every, by) = (state.plan.options().lease / 3, now().since(run.due));
+fn succeeded(core: &Core, Renewal { state, run, lease }: &Renewal, sent: Moment) {
+    let every = *lease / 3;
+    let by = now().since(run.due);
     run.next_at(state.next_due(sent.plus(every)));
     let name = || state.plan.name().clone();
     telemetry::renewed(&state.plan.spec, by);

@@ -139,7 +139,10 @@ impl Worker {
         let mut holds = Vec::new();
         for run in due {
             match run.job.clone() {
-                Job::Renew(uuid) => holds.push((uuid, run)),
+                Job::Renew(uuid) => {
+                    self.grants.release_if_forfeited(uuid);
+                    holds.push((uuid, run));
+                }
                 Job::Check(key) => {
                     self.running.spawn(checks::check(self.grants.clone(), key, run));
                 }

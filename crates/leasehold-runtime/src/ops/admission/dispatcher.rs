@@ -18,13 +18,14 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task;
 
 use super::call::{AcquireCall, copy_refusal};
-use super::delivery::Delivery;
 use super::report::{Throttled, report_throttling};
 use crate::backend::{share_woken, spawn_for_others};
 use crate::clock::{Moment, now, sleep_until};
 use crate::handle::SessionHandle;
 use crate::mutex::Mutex;
+use crate::ops::ask::Entered;
 use crate::ops::ask_all::AskedAll;
+use crate::ops::uncollected::expire_unless_collected;
 use crate::ops::wait::Wait;
 use crate::plan::{Acquisition, CoalescingKey, Plan};
 use crate::state::{
@@ -32,7 +33,7 @@ use crate::state::{
 };
 
 /// Where the answer to an acquire goes.
-type ReplyTo = oneshot::Sender<Delivery>;
+type ReplyTo = oneshot::Sender<AskedAll>;
 
 /// An acquire in a local queue.
 pub(super) struct QueuedAcquire {
@@ -253,7 +254,7 @@ struct Dispatch {
 impl Dispatch {
     async fn run_own_call(self, mut reply_to: ReplyTo) {
         if let Some(asked) = self.send(reply_to.closed()).await {
-            drop(reply_to.send(asked.into()));
+            drop(reply_to.send(asked));
         }
     }
 
@@ -277,7 +278,10 @@ impl Dispatch {
         self.decided(asked.is_ok());
         (&mut assigned).await;
         if let Some(Ok(reply_to)) = Pin::new(&mut assigned).take_output() {
-            drop(reply_to.send(Delivery::expiring(asked)));
+            if let Ok([Entered { grant: Some(state), .. }]) = asked.as_deref() {
+                expire_unless_collected(&self.session.core, state);
+            }
+            drop(reply_to.send(asked));
         }
     }
 
@@ -346,7 +350,7 @@ impl Dispatch {
         let Some(refusal) = asked.filter(|_| !refused.is_empty()) else { return };
         report_throttling(&self.session, self.call.spec());
         for waiter in refused {
-            drop(waiter.reply_to.send(copy_refusal(refusal).into()));
+            drop(waiter.reply_to.send(copy_refusal(refusal)));
         }
     }
 

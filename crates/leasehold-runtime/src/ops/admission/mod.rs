@@ -1,10 +1,9 @@
 //! The way of an acquire to the server: on the fast path, or through a local queue. `state/admission` has the algorithm.
 //!
 //! The caller of a queued acquire waits in `waiting`. The `dispatcher` of its connection sends the `call`, and passes the
-//! answer back as a `delivery`. Meanwhile, `report` informs operators.
+//! answer back. Meanwhile, `report` informs operators.
 
 mod call;
-mod delivery;
 mod dispatcher;
 mod report;
 mod waiting;

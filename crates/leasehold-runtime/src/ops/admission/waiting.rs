@@ -8,7 +8,6 @@ use tokio::task;
 use tokio::time::timeout;
 
 use super::call::AcquireCall;
-use super::delivery::Delivery;
 use super::dispatcher::{Dispatcher, QueuedAcquire};
 use super::report::Throttled;
 use crate::backend::share_woken;
@@ -36,10 +35,10 @@ pub(super) async fn wait_in_queue(
     let no_runtime = |_| failed(BackendError::new(BackendErrorKind::NoRuntime, ""));
     let overslept = tokio::select! {
         biased;
-        delivery = &mut pending.answer => {
+        asked = &mut pending.answer => {
             pending.id = None;
             pending.call = None;
-            return delivery.map_err(no_runtime)?.take();
+            return asked.map_err(no_runtime)?;
         }
         overslept = time_is_up(core, spec, wait) => overslept,
     };
@@ -56,7 +55,7 @@ pub(super) async fn wait_in_queue(
         true => pending.answer.try_recv().ok(),
         false => timeout(grace, &mut pending.answer).await.ok().and_then(Result::ok),
     };
-    let mut asked = late.ok_or_else(|| failed(cause))?.take();
+    let mut asked = late.ok_or_else(|| failed(cause))?;
     pending.call = None;
     for entered in asked.iter_mut().flatten() {
         entered.overdue = now().since(ended);
@@ -79,7 +78,7 @@ async fn time_is_up(core: &Core, spec: &Spec, wait: Wait) -> Duration {
 struct PendingAnswer<'a> {
     session: &'a SessionHandle,
     dispatcher: Arc<Dispatcher>,
-    answer: oneshot::Receiver<Delivery>,
+    answer: oneshot::Receiver<AskedAll>,
     /// `None` once the acquire has left the local queue.
     id: Option<Id>,
     /// What may have to be undone on the server: the acquire's own call, or the place that it has left with.
