@@ -356,6 +356,19 @@ pub struct ShutdownError {
     pub unanswered: usize,
 }
 
+/// A [drain](crate::Session::drain) that ran out of time, or that a shutdown has cut short.
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the drain ended with work left (guards in use: {guards}, releases without a reply: {unanswered})"
+)]
+#[non_exhaustive]
+pub struct DrainError {
+    /// How many guards had not been released or dropped. A multi-lock counts once for each member.
+    pub guards: usize,
+    /// How many releases got no reply.
+    pub unanswered: usize,
+}
+
 /// The kind of a [`BackendError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -484,5 +497,6 @@ debug_as_display!(
     ExtendError,
     AdoptError,
     ShutdownError,
+    DrainError,
     BackendError
 );

@@ -4,8 +4,8 @@ pub use crate::backend::Commands;
 pub use crate::config_error::ConfigError;
 pub use crate::engine::{Place, Request};
 pub use crate::error::{
-    AcquireError, AdoptError, BackendError, BackendErrorKind, ConnectError, ExtendError, Lost,
-    LostReason, ReleaseError, ShutdownError,
+    AcquireError, AdoptError, BackendError, BackendErrorKind, ConnectError, DrainError,
+    ExtendError, Lost, LostReason, ReleaseError, ShutdownError,
 };
 pub use crate::event::Event;
 pub use crate::guard::{Any, Guard, LostFuture};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
-use crate::error::{ExtendError, Lost, LostReason, ReleaseError};
+use crate::error::{AcquireError, ExtendError, Lost, LostReason, ReleaseError};
 use crate::holder::Trace;
 use crate::name::Name;
 use crate::ops::{self, Hold};
@@ -62,6 +62,13 @@ pub struct Guard<M: Mode = Any> {
 }
 
 impl<M: Mode> Guard<M> {
+    /// The guard of a new grant. Fails if a drain has just taken the grant back.
+    pub(crate) fn granted(hold: Hold) -> Result<Self, AcquireError> {
+        let guard = Self::new(hold);
+        guard.hold.state.check_not_revoked()?;
+        Ok(guard)
+    }
+
     pub(crate) fn new(hold: Hold) -> Self {
         Self { hold: hold.hand_out(), mode: PhantomData }
     }

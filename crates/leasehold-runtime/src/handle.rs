@@ -12,7 +12,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::backend::{Address, Commands, Failure, Router, Timeouts, Topology};
 use crate::clock::{Drift, Moment, Sample, ServerClock, now};
-use crate::error::{BackendError, BackendErrorKind, ShutdownError};
+use crate::error::{BackendError, BackendErrorKind};
 use crate::event::{Event, Events};
 use crate::fork::Opener;
 use crate::mutex::Mutex;
@@ -97,7 +97,7 @@ pub(crate) struct Core {
     highest_token: AtomicU64,
     reported_limits: Mutex<HashSet<ReportedLimit>>,
     /// What was left on the server when the worker died.
-    abandoned: OnceLock<ShutdownError>,
+    abandoned: OnceLock<Leftovers>,
 }
 
 #[derive(Default)]
@@ -199,12 +199,15 @@ impl Core {
     /// Closes the session because its worker has died: nothing would be renewed, checked or cleaned up any more. What
     /// the server has ends with its lease.
     pub(crate) fn abandon(&self) {
-        let unanswered = self.acquisitions.len();
-        if unanswered > 0 {
-            self.abandoned.get_or_init(|| ShutdownError { unanswered });
-        }
+        self.abandoned.get_or_init(|| self.leftovers());
         self.acquisitions.abandon();
         drop(self.topics.close());
+    }
+
+    /// What would stay on the server if the session ended now.
+    pub(crate) fn leftovers(&self) -> Leftovers {
+        let guards = self.acquisitions.count_guards();
+        Leftovers { guards, unanswered: self.acquisitions.len().saturating_sub(guards) }
     }
 
     /// The settings of this session that every script needs.
@@ -345,8 +348,31 @@ pub(crate) enum Task {
     Run(Pin<Box<dyn Future<Output = ()> + Send>>),
     /// Run this to its end. A shutdown waits for it.
     Finish(Pin<Box<dyn Future<Output = ()> + Send>>),
-    /// End everything, then stop.
-    Shutdown { within: Duration, done: oneshot::Sender<Result<(), ShutdownError>> },
+    /// End the session.
+    Stop(Stop),
+}
+
+/// A request to end the session.
+pub(crate) struct Stop {
+    pub(crate) kind: StopKind,
+    pub(crate) within: Duration,
+    pub(crate) done: oneshot::Sender<Leftovers>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StopKind {
+    /// Releases the locks of all guards.
+    Shutdown,
+    /// Waits for the guards.
+    Drain,
+}
+
+/// What a session has not finished when it ends.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Leftovers {
+    pub(crate) guards: usize,
+    /// Releases and cancellations without a reply.
+    pub(crate) unanswered: usize,
 }
 
 /// A handle to a session. The worker stops when the last one is gone.
@@ -393,17 +419,17 @@ impl SessionHandle {
         self.give(Task::End { plan: plan.clone(), calls, cleanup });
     }
 
-    pub(crate) async fn shutdown(&self, within: Duration) -> Result<(), ShutdownError> {
+    pub(crate) async fn stop(&self, kind: StopKind, within: Duration) -> Leftovers {
         if self.core.opener.is_elsewhere() {
-            return Ok(()); // All that the session holds belongs to the parent.
+            return Leftovers::default(); // All that the session holds belongs to the parent.
         }
         let (done, ended) = oneshot::channel();
-        self.give(Task::Shutdown { within, done });
+        self.give(Task::Stop(Stop { kind, within, done }));
         if let Ok(result) = ended.await {
             return result;
         }
         // The worker had stopped already, or has died. Closing its queue is the last thing that it does.
         self.worker.tasks.closed().await;
-        self.core.abandoned.get().cloned().map_or(Ok(()), Err)
+        self.core.abandoned.get().copied().unwrap_or_default()
     }
 }

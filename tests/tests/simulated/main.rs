@@ -7,6 +7,7 @@ mod cancellation;
 mod client;
 mod cost;
 mod crowds;
+mod drain;
 mod early_ends;
 mod end_of_wait;
 mod exclusion;

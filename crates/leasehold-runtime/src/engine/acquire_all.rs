@@ -254,7 +254,7 @@ async fn bundle(holds: Vec<Hold>, allowance: Allowance) -> Result<Bundle, Acquir
         // All members count only as long as the shortest of them.
         Ok(_) | Err(_) => holds.iter().try_for_each(Hold::check_validity)?,
     }
-    Ok(Bundle::new(holds))
+    Bundle::new(holds)
 }
 
 pub(super) fn is_silence(error: &AcquireError) -> bool {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::{join_all, select_all};
 
 use crate::clock::Moment;
-use crate::error::{ExtendError, Lost, ReleaseError};
+use crate::error::{AcquireError, ExtendError, Lost, ReleaseError};
 use crate::guard::LostFuture;
 use crate::handle::SessionHandle;
 use crate::mutex::Mutex;
@@ -28,8 +28,9 @@ fn take(holds: &Mutex<Vec<Hold>>) -> Vec<Hold> {
 }
 
 impl Bundle {
-    pub(crate) fn new(holds: Vec<Hold>) -> Self {
+    pub(crate) fn new(holds: Vec<Hold>) -> Result<Self, AcquireError> {
         let holds: Vec<_> = holds.into_iter().map(Hold::hand_out).collect();
+        holds.iter().try_for_each(|hold| hold.state.check_not_revoked())?;
         let member = |hold: &Hold| (hold.session.clone(), hold.state.clone());
         let members: Vec<_> = holds.iter().map(member).collect();
         let holds = Arc::new(Mutex::new(holds));
@@ -41,7 +42,7 @@ impl Bundle {
                 }
             });
         }
-        Self { members, holds }
+        Ok(Self { members, holds })
     }
 
     fn states(&self) -> impl Iterator<Item = &Arc<HoldState>> {

@@ -140,7 +140,7 @@ impl<M: Exclusive> Passing<M> {
         self.process.watch(&hold);
         let restarted = restart_lease(&hold, until.left().max(OVERTIME)).await;
         match restarted.and_then(|()| hold.check_validity()) {
-            Ok(()) => Ok(Some(Turn::begin(Guard::new(hold)))),
+            Ok(()) => Ok(Some(Turn::begin(Guard::granted(hold)?))),
             Err(error) if error.may_pass() => Ok(None),
             Err(error) => Err(error),
         }

@@ -180,7 +180,7 @@ impl<M: Mode> Request<M> {
         wait: impl FnOnce(&Core) -> Wait + Send,
     ) -> Result<Option<Guard<M>>, AcquireError> {
         let wait = wait(&self.session.handle.core);
-        Ok(self.hold(wait, None).await?.map(Guard::new))
+        self.hold(wait, None).await?.map(Guard::granted).transpose()
     }
 
     /// Acquires a hold that is not in a guard yet. Without `uuid`, each attempt gets a new one.
@@ -345,7 +345,7 @@ impl<M: Mode> Place<M> {
             None => Wait::up_to(limit, &request.session.handle.core), // It has missed its turn.
         };
         let hold = request.finish(acquiring, entered, Wait { option, ..wait }, None).await?;
-        hold.map(Guard::new).ok_or_else(|| AcquireError::busy(request.spec.name().clone(), limit))
+        Guard::granted(hold.ok_or_else(|| AcquireError::busy(request.spec.name().clone(), limit))?)
     }
 }
 

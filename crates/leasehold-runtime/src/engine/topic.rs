@@ -48,7 +48,7 @@ impl TopicLine {
     pub async fn ask(&self, call: &Call) -> Result<Answer, AskError> {
         let core = &self.session.handle.core;
         core.opener.check().map_err(|error| AskError::Failed { error, doubtful: false })?;
-        if core.topics.is_closed() {
+        if core.acquisitions.is_shut_down() {
             return Err(AskError::Closed);
         }
         let until = now().plus(core.settings.timeouts.response);

@@ -109,7 +109,9 @@ pub(super) async fn ask(session: &SessionHandle, plan: &Arc<Plan>, wait: Wait) -
             }
             let check_at = now().plus(first_check(core, plan, check_ms));
             let place = QueuePlace::new(ticket, now_us, plan.absent_ms(core.terms()));
-            core.acquisitions.queued(plan.uuid(), place, check_at);
+            if !core.acquisitions.queued(plan.uuid(), place, check_at) {
+                return Err(AcquireError::Closed { name });
+            }
             return Ok(Some(Entered::new(flight, None, position)));
         }
         AcquireReply::Busy { .. } => None,

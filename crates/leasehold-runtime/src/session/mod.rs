@@ -15,8 +15,8 @@ pub use preflight::{Finding, Preflight, Severity, Subject};
 pub use server::Server;
 
 use crate::backend::Topology;
-use crate::error::{BackendError, ConnectError, ShutdownError};
-use crate::handle::SessionHandle;
+use crate::error::{BackendError, ConnectError, DrainError, ShutdownError};
+use crate::handle::{Leftovers, SessionHandle, StopKind};
 
 /// A connection to Redis that all locks of a process share. Open one when the process starts. If it has to start even
 /// while Redis is down, use [`SessionBuilder::connect_lazy`].
@@ -39,7 +39,8 @@ use crate::handle::SessionHandle;
 ///
 /// # At the end of a process
 /// Dropped guards are released in the background, and a process that exits does not wait for that. [`run`](Self::run)
-/// and [`shutdown`](Self::shutdown) do.
+/// and [`shutdown`](Self::shutdown) do. They also release the locks that are still in use, whereas [`drain`](Self::drain)
+/// lets their holders finish.
 ///
 /// # Examples
 /// ```no_run
@@ -162,7 +163,36 @@ impl Session {
     /// # Cancel safety
     /// Dropping the future does not stop the shutdown.
     pub async fn shutdown(&self, within: Duration) -> Result<(), ShutdownError> {
-        self.handle.shutdown(within).await
+        let left = self.handle.stop(StopKind::Shutdown, within).await;
+        match left.guards + left.unanswered {
+            0 => Ok(()),
+            unanswered => Err(ShutdownError { unanswered }),
+        }
+    }
+
+    /// Lets the holders finish, and then stops the session, in at most `within`. Use it on SIGTERM if work can't be
+    /// cancelled, as in `spawn_blocking`: [`shutdown`](Self::shutdown) would hand its lock to the next waiter while it runs.
+    ///
+    /// Waiting calls end at once with [`Closed`](crate::AcquireError::Closed), grants that are not in a guard yet are
+    /// released, and roles and jobs drop their work. New acquires fail too, except that an [owner](crate::Owner) can acquire
+    /// a lock again that it holds in this session, if that needs no wait. Holders can also extend, upgrade and downgrade
+    /// their locks, and count latches down.
+    ///
+    /// The session renews each guard until it is released or dropped, so keep polling the tasks that own them. A
+    /// `shutdown` during the drain releases everything, as usual.
+    ///
+    /// # Errors
+    /// [`DrainError`] with the number of guards that are left after `within`. They report
+    /// [`Shutdown`](crate::LostReason::Shutdown), and their locks are **not released**, but expire with their leases. Exit
+    /// before then. (As after any loss, a multi-lock releases its members in other sessions.)
+    ///
+    /// # Cancel safety
+    /// Dropping the future does not stop the drain.
+    pub async fn drain(&self, within: Duration) -> Result<(), DrainError> {
+        match self.handle.stop(StopKind::Drain, within).await {
+            Leftovers { guards: 0, unanswered: 0 } => Ok(()),
+            Leftovers { guards, unanswered } => Err(DrainError { guards, unanswered }),
+        }
     }
 
     /// Checks whether the server is fit for locks: version, role, eviction, persistence, replicas, permissions, clock and

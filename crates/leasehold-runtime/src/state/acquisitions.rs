@@ -11,6 +11,8 @@
 //! in use, and then two would hold the lock. There is one way back from `Ending`: the reply to a waiter that leaves the
 //! queue may say that it holds.
 
+mod closing;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +22,11 @@ use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use self::closing::Status;
 use super::hold_state::HoldState;
 use super::schedule::{Job, Schedule};
 use crate::clock::{Backoff, Moment, now};
-use crate::error::{AcquireError, LostReason};
+use crate::error::AcquireError;
 use crate::event::Events;
 use crate::mutex::Mutex;
 use crate::plan::{Calls, Plan};
@@ -107,7 +110,7 @@ struct Group {
 
 #[derive(Default)]
 struct Table {
-    closed: bool,
+    status: Status,
     tracked: FxHashMap<Uuid, Tracked>,
     groups: HashMap<Arc<[u8]>, Group>,
 }
@@ -137,7 +140,7 @@ pub(crate) struct Acquisitions {
     schedule: Arc<Schedule>,
     /// The table has become empty.
     emptied: Notify,
-    /// Cancelled when the session is closed, for callers that pause between two acquisitions.
+    /// Cancelled when a shutdown or a drain begins, for callers that pause between two acquisitions.
     pub(crate) closed: CancellationToken,
 }
 
@@ -170,10 +173,11 @@ impl Acquisitions {
             check_by: Moment::NEVER,
             number: None,
         };
-        if !table.closed {
+        let is_accepted = table.accepts(plan);
+        if is_accepted {
             table.tracked.insert(plan.uuid(), tracked);
         }
-        !table.closed
+        is_accepted
     }
 
     /// A call of the acquisition is sent, or sent again.
@@ -191,12 +195,17 @@ impl Acquisitions {
     }
 
     /// The acquisition has joined the server's queue. Its first check is due at `check_at`.
-    pub(crate) fn queued(&self, uuid: Uuid, place: QueuePlace, check_at: Moment) {
+    /// Returns `false` if it must not wait, because the session drains.
+    #[must_use]
+    pub(crate) fn queued(&self, uuid: Uuid, place: QueuePlace, check_at: Moment) -> bool {
         let mut table = self.table.lock();
-        let Table { tracked, groups, .. } = &mut *table;
-        let Some(tracked) = tracked.get_mut(&uuid) else { return };
+        let Table { tracked, groups, status } = &mut *table;
+        let Some(tracked) = tracked.get_mut(&uuid) else { return true };
         if !matches!(tracked.phase, Phase::Waiting(_)) || tracked.number.is_some() {
-            return;
+            return true;
+        }
+        if *status != Status::Open {
+            return false;
         }
         let key = tracked.plan.spec.key();
         let group = groups.entry(key.clone()).or_default();
@@ -204,6 +213,7 @@ impl Acquisitions {
         (tracked.place, tracked.number) = (place, Some(group.next));
         group.next += 1;
         self.schedule.add(Job::Check(key.clone()), check_at.min(tracked.check_by), pauses);
+        true
     }
 
     /// A lock has more waiters than its checks ask for, so the others need checks of their own.
@@ -252,7 +262,7 @@ impl Acquisitions {
     /// that, and only before it has sent a release. Returns `false` after a shutdown.
     pub(crate) fn keep(&self, state: &Arc<HoldState>) -> bool {
         let mut table = self.table.lock();
-        let is_open = !table.closed;
+        let is_open = table.status == Status::Open;
         let tracked = table.tracked.get_mut(&state.plan.uuid()).filter(|_| is_open);
         tracked.map(|it| it.phase = Phase::Held(state.clone())).is_some()
     }
@@ -320,55 +330,6 @@ impl Acquisitions {
         if self.len() > 0 {
             emptied.await;
         }
-    }
-
-    /// Lets [`close`](Self::close) spare this hold. Returns `false` if it is too late for that.
-    pub(crate) fn spare(&self, uuid: Uuid) -> bool {
-        let mut table = self.table.lock();
-        let is_open = !table.closed;
-        table.tracked.get_mut(&uuid).filter(|_| is_open).map(|it| it.is_spared = true).is_some()
-    }
-
-    /// Closes the table, and spares no hold. Nothing is ended on the server any more.
-    pub(crate) fn abandon(&self) {
-        let mut table = self.table.lock();
-        table.closed = true;
-        table.tracked.values_mut().for_each(|it| it.is_spared = false);
-        drop(table);
-        drop(self.close());
-    }
-
-    /// From now on nothing can begin. Ends all waits and holds in this process, except those that are spared. Returns
-    /// those that have to be ended on the server.
-    pub(crate) fn close(&self) -> Vec<(Arc<Plan>, Calls, Cleanup)> {
-        let mut table = self.table.lock();
-        table.closed = true;
-        for (key, _) in table.groups.drain() {
-            self.schedule.remove(&Job::Check(key));
-        }
-        let end = |it: &mut Tracked| {
-            let phase = std::mem::replace(&mut it.phase, Phase::Ending);
-            (phase, it.plan.clone(), it.calls(), it.cleanup)
-        };
-        let ended: Vec<_> =
-            table.tracked.values_mut().filter(|it| !it.is_spared).map(end).collect();
-        drop(table);
-        self.closed.cancel();
-        let notify = |(phase, plan, calls, cleanup): (Phase, Arc<Plan>, _, _)| match phase {
-            Phase::Waiting(waiter) => {
-                plan.end_wait();
-                let closed = AcquireError::Closed { name: plan.name().clone() };
-                drop(waiter.send(Outcome::Refused(closed)));
-                Some((plan, calls, cleanup))
-            }
-            Phase::Held(state) => {
-                self.schedule.remove(&Job::Renew(plan.uuid())); // I3
-                state.lose(LostReason::Shutdown);
-                Some((plan, calls, Cleanup::Release))
-            }
-            Phase::Ending => None,
-        };
-        ended.into_iter().filter_map(notify).collect()
     }
 
     /// The first `most` waiters for one lock, in the order of their tickets. If they were skipped, they return in this

@@ -7,7 +7,7 @@ use leasehold_lua::Share;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::{Moment, now};
-use crate::error::{Lost, LostReason};
+use crate::error::{AcquireError, Lost, LostReason};
 use crate::event::{Event, Events};
 use crate::mutex::Mutex;
 use crate::options::LockOptions;
@@ -71,6 +71,8 @@ enum Custody {
     Acquire,
     /// The caller has got a guard.
     Guard,
+    /// A drain has taken the grant back before it reached a guard.
+    Revoked,
 }
 
 /// What shows that a hold lasts until a new deadline.
@@ -250,7 +252,9 @@ impl HoldState {
         if had_deadline {
             inner.attended = now();
         }
-        inner.custody = Custody::Acquire;
+        if inner.custody != Custody::Revoked {
+            inner.custody = Custody::Acquire;
+        }
         had_deadline
     }
 
@@ -281,15 +285,42 @@ impl HoldState {
         let inner = self.inner.lock();
         match inner.custody {
             Custody::Expiring { .. } | Custody::Guard => true,
-            Custody::Session | Custody::Acquire => {
+            Custody::Session | Custody::Acquire | Custody::Revoked => {
                 !inner.attended.plus(self.plan.options().lease).passed()
             }
         }
     }
 
+    pub(crate) fn has_guard(&self) -> bool {
+        self.inner.lock().custody == Custody::Guard
+    }
+
+    /// Takes the grant back, unless it is in a guard. The test and the change are one step, so no caller begins to work
+    /// under a grant that a drain releases.
+    #[must_use]
+    pub(crate) fn revoke(&self) -> bool {
+        let mut inner = self.inner.lock();
+        if inner.custody != Custody::Guard {
+            inner.custody = Custody::Revoked;
+        }
+        inner.custody == Custody::Revoked
+    }
+
+    /// Fails if the grant was revoked. An acquire checks this after it has made the guard, and before it returns it.
+    pub(crate) fn check_not_revoked(&self) -> Result<(), AcquireError> {
+        if self.inner.lock().custody == Custody::Revoked {
+            return Err(AcquireError::Closed { name: self.plan.name().clone() });
+        }
+        Ok(())
+    }
+
     /// A guard is handed out: from now on a loss is reported, or at once if the hold is lost already.
     pub(crate) fn hand_out(&self) {
         let mut inner = self.inner.lock();
+        if inner.custody == Custody::Revoked {
+            drop(inner);
+            return self.lose(LostReason::Shutdown);
+        }
         inner.custody = Custody::Guard;
         if let Phase::Lost(reason) = inner.phase {
             drop(inner);

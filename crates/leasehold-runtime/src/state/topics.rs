@@ -91,10 +91,6 @@ impl Topics {
         self.table.lock().entries.values().map(|entry| entry.waiters.len()).sum()
     }
 
-    pub(crate) fn is_closed(&self) -> bool {
-        self.table.lock().closed
-    }
-
     /// A task begins to wait, and a look is due. Returns the number of the task, or `None` after a shutdown.
     pub(crate) fn enter(
         &self,

@@ -1,18 +1,19 @@
-//! The loop of the worker, and the shutdown.
+//! The loop of the worker, the drain and the shutdown.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
 use super::cleanup::End;
 use super::opening::Start;
 use super::{JoinSet, checks, cleanup, grants, looks, opening, quarantine, renewals, watcher};
-use crate::error::ShutdownError;
-use crate::handle::{Core, Task};
-use crate::state::{Job, Run};
+use crate::clock::{Moment, now, sleep_until};
+use crate::handle::{Core, Leftovers, Stop, StopKind, Task};
+use crate::plan::{Calls, Plan};
+use crate::state::{Cleanup, Job, Run};
 
 /// Starts the worker, which opens the session.
 pub(crate) fn start(
@@ -38,7 +39,12 @@ pub(crate) fn start(
     outcome.recv().map_or(Ok(()), Err)
 }
 
-type ShutdownWaiter = oneshot::Sender<Result<(), ShutdownError>>;
+/// Why the worker's loop has ended.
+enum Exit {
+    HandlesDropped,
+    Drained,
+    Shutdown { within: Duration },
+}
 
 struct Worker {
     core: Arc<Core>,
@@ -51,8 +57,12 @@ struct Worker {
     cleanups: JoinSet<End>,
     /// Tasks for others. They are aborted when the worker stops.
     background: JoinSet<()>,
-    /// How many cleanups have given up during a shutdown.
+    /// How many cleanups have given up during a drain or a shutdown.
     given_up: usize,
+    /// The callers that wait for the end of the session.
+    stops: Vec<Stop>,
+    /// The deadline of the drain, once one has begun.
+    drain_until: Option<Moment>,
 }
 
 async fn run(core: Arc<Core>, mut tasks: mpsc::UnboundedReceiver<Task>, start: Start) {
@@ -78,41 +88,53 @@ async fn work(core: Arc<Core>, tasks: &mut mpsc::UnboundedReceiver<Task>, start:
         cleanups: JoinSet::new(),
         background: JoinSet::new(),
         given_up: 0,
+        stops: Vec::new(),
+        drain_until: None,
     };
     worker.background.spawn(watcher::serve(worker.core.clone()));
     match worker.serve(tasks).await {
-        Some((within, done)) => worker.shut_down(tasks, within, done).await,
-        None => worker.finish(tasks, &mut Vec::new()).await,
+        Exit::HandlesDropped => worker.finish(tasks).await,
+        Exit::Drained => worker.abandon(tasks, 0),
+        Exit::Shutdown { within } => worker.shut_down(tasks, within).await,
     }
     // The inbox closes last, because grants may still be on their way.
     receiving.shutdown().await;
 }
 
 impl Worker {
-    /// Runs until every handle is gone, or until a shutdown.
-    async fn serve(
-        &mut self,
-        tasks: &mut mpsc::UnboundedReceiver<Task>,
-    ) -> Option<(Duration, ShutdownWaiter)> {
+    /// Runs until every handle is gone, a drain has ended, or a shutdown begins.
+    async fn serve(&mut self, tasks: &mut mpsc::UnboundedReceiver<Task>) -> Exit {
         let core = self.core.clone();
         loop {
+            let drain_until = self.drain_until;
+            let is_idle = self.cleanups.is_empty() && self.running.is_empty();
             tokio::select! {
                 task = tasks.recv() => match task {
-                    None => return None,
-                    Some(Task::Shutdown { within, done }) => return Some((within, done)),
-                    Some(task) => drop(self.start(task)),
+                    None => return Exit::HandlesDropped,
+                    Some(Task::Stop(stop)) => {
+                        let Stop { kind, within, .. } = stop;
+                        self.stops.push(stop);
+                        match kind {
+                            StopKind::Drain => self.begin_drain(within),
+                            StopKind::Shutdown => return Exit::Shutdown { within },
+                        }
+                    }
+                    Some(task) => self.start(task),
                 },
-                Some(task) = self.own.recv() => drop(self.start(task)),
+                Some(task) = self.own.recv() => self.start(task),
                 due = core.schedule.due() => self.run_due(due),
                 Some(_) = self.running.join_next() => {}
-                Some(_) = self.cleanups.join_next() => {}
+                Some(end) = self.cleanups.join_next() => {
+                    let has_given_up = !matches!(end, Ok(End::Certain));
+                    self.given_up += usize::from(has_given_up && drain_until.is_some());
+                }
                 Some(_) = self.background.join_next() => {}
+                () = drained(&core, drain_until, is_idle) => return Exit::Drained,
             }
         }
     }
 
-    /// Starts a task. If it is a shutdown, returns its caller.
-    fn start(&mut self, task: Task) -> Option<ShutdownWaiter> {
+    fn start(&mut self, task: Task) {
         let core = self.core.clone();
         match task {
             Task::End { plan, calls, cleanup } => {
@@ -130,9 +152,8 @@ impl Worker {
             Task::Finish(task) => {
                 self.running.spawn(task);
             }
-            Task::Shutdown { done, .. } => return Some(done),
+            Task::Stop(stop) => self.stops.push(stop),
         }
-        None
     }
 
     fn run_due(&mut self, due: Vec<Run>) {
@@ -159,44 +180,52 @@ impl Worker {
         }
     }
 
+    /// The loop goes on, so holders notice nothing. Of several drains, the earliest deadline counts.
+    fn begin_drain(&mut self, within: Duration) {
+        self.drain_until = Some(now().plus(within).min(self.drain_until.unwrap_or(Moment::NEVER)));
+        self.end_on_server(self.core.acquisitions.drain());
+    }
+
     /// I20: ends everything, in at most `within`. What is not answered by then ends with its lease.
-    async fn shut_down(
-        &mut self,
-        tasks: &mut mpsc::UnboundedReceiver<Task>,
-        within: Duration,
-        done: ShutdownWaiter,
-    ) {
+    async fn shut_down(&mut self, tasks: &mut mpsc::UnboundedReceiver<Task>, within: Duration) {
         // The background tasks end first, so that none of them acquires anything any more.
         self.background.shutdown().await;
-        let core = self.core.clone();
-        for (plan, calls, cleanup) in core.acquisitions.close() {
+        let interrupted_guards = self.core.acquisitions.count_guards();
+        self.end_on_server(self.core.acquisitions.close());
+        drop(tokio::time::timeout(within, self.finish(tasks)).await);
+        self.abandon(tasks, interrupted_guards);
+    }
+
+    /// Ends these acquisitions, and all waits for latches.
+    fn end_on_server(&mut self, acquisitions: Vec<(Arc<Plan>, Calls, Cleanup)>) {
+        for (plan, calls, cleanup) in acquisitions {
             self.start(Task::End { plan, calls, cleanup });
         }
-        for registration in core.topics.close() {
+        for registration in self.core.topics.close() {
             self.start(Task::Leave(registration));
         }
-        let mut waiting = vec![done];
-        drop(tokio::time::timeout(within, self.finish(tasks, &mut waiting)).await);
-        let unanswered = self.given_up + core.acquisitions.len();
-        core.acquisitions.abandon(); // Work that has not stopped by now keeps its lock until the lease ends.
+    }
+
+    /// Work that has not stopped by now keeps its lock until the lease ends. A drain also reports the guards that a
+    /// shutdown has interrupted.
+    fn abandon(&mut self, tasks: &mut mpsc::UnboundedReceiver<Task>, interrupted_guards: usize) {
+        let Leftovers { guards, unanswered } = self.core.leftovers();
+        self.core.acquisitions.abandon();
         while let Ok(task) = tasks.try_recv() {
-            if let Task::Shutdown { done, .. } = task {
-                waiting.push(done);
+            if let Task::Stop(stop) = task {
+                self.stops.push(stop);
             }
         }
-        let result = if unanswered == 0 { Ok(()) } else { Err(ShutdownError { unanswered }) };
-        for done in waiting {
-            drop(done.send(result.clone()));
+        for Stop { kind, done, .. } in self.stops.drain(..) {
+            let guards =
+                if kind == StopKind::Drain { guards.max(interrupted_guards) } else { guards };
+            done.send(Leftovers { guards, unanswered: unanswered + self.given_up }).ok();
         }
     }
 
     /// Finishes what is under way, and what arrives meanwhile. A release that a user has begun is waited for too: if
     /// its future is dropped, the worker has to go on with it.
-    async fn finish(
-        &mut self,
-        tasks: &mut mpsc::UnboundedReceiver<Task>,
-        waiting: &mut Vec<ShutdownWaiter>,
-    ) {
+    async fn finish(&mut self, tasks: &mut mpsc::UnboundedReceiver<Task>) {
         let core = self.core.clone();
         loop {
             let idle = self.cleanups.is_empty() && self.running.is_empty();
@@ -217,8 +246,18 @@ impl Worker {
                 }
             };
             if !matches!(task, Task::Run(_) | Task::Claim { .. }) {
-                waiting.extend(self.start(task));
+                self.start(task);
             }
         }
+    }
+}
+
+/// Resolves at the deadline of a drain, or when the worker `is_idle` and all acquisitions have ended.
+async fn drained(core: &Core, until: Option<Moment>, is_idle: bool) {
+    let Some(until) = until else { return std::future::pending().await };
+    tokio::select! {
+        biased;
+        () = core.acquisitions.all_ended(), if is_idle => {}
+        () = sleep_until(until) => {}
     }
 }

@@ -345,7 +345,10 @@ impl<M: Exclusive> Use<M> {
             return Some(turn.guard);
         }
         let (hold, id) = (&turn.guard.hold, turn.guard.hold.state.plan.uuid());
-        let may_pass = turn.passes > 0 && !turn.end.passed() && hold.check_validity().is_ok();
+        let may_pass = turn.passes > 0
+            && !self.process.core().acquisitions.closed.is_cancelled()
+            && !turn.end.passed()
+            && hold.check_validity().is_ok();
         let unpassed = self.process.change(|state| {
             state.was_contended = state.line.first().is_some();
             if !matches!(state.lock, Lock::Used(used) if used == id) {

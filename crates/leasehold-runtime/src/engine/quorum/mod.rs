@@ -38,8 +38,10 @@ impl Quorum {
     /// # Cancel safety
     /// Dropping the future releases what was granted.
     pub async fn try_acquire(nodes: &Nodes) -> Result<Option<Self>, AcquireError> {
-        let holds = nodes.ask_all().await?;
-        Ok(holds.map(|holds| Self(Majority::begin(nodes.clone(), holds))))
+        let Some(holds) = nodes.ask_all().await? else { return Ok(None) };
+        let quorum = Self(Majority::begin(nodes.clone(), holds));
+        quorum.0.states().iter().try_for_each(|(_, state)| state.check_not_revoked())?;
+        Ok(Some(quorum))
     }
 
     /// Tries up to `retries` more times, with growing pauses. The last attempt begins when `wait` is over.

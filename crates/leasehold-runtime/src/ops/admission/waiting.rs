@@ -40,6 +40,10 @@ pub(super) async fn wait_in_queue(
             pending.call = None;
             return asked.map_err(no_runtime)?;
         }
+        // An acquire with an owner may be a re-entry, which a drain allows. It needs no budget, so its turn comes soon.
+        () = core.acquisitions.closed.cancelled(), if call.plans()[0].acquisition.is_plain => {
+            return Err(AcquireError::Closed { name: spec.name().clone() });
+        }
         overslept = time_is_up(core, spec, wait) => overslept,
     };
     pending.leave();

@@ -1,0 +1,150 @@
+//! How the table closes: by a drain, which spares the guards, or by a shutdown, which spares only roles and jobs.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use leasehold_lua::Share;
+use uuid::Uuid;
+
+use super::{Acquisitions, Cleanup, Outcome, Phase, Table, Tracked};
+use crate::error::{AcquireError, LostReason};
+use crate::mutex::MutexGuard;
+use crate::plan::{Calls, Plan};
+use crate::state::schedule::Job;
+
+/// An acquisition that has ended in this process, and has yet to end on the server.
+type Ended = (Arc<Plan>, Calls, Cleanup);
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Status {
+    #[default]
+    Open,
+    Draining,
+    Closed,
+}
+
+/// An acquisition can join a hold that has the same lock and owner. A semaphore has no re-entry.
+fn reentry_key(plan: &Plan) -> Option<(&[u8], &str)> {
+    let is_reentrant = !matches!(plan.spec.share(), Share::Weight(_));
+    is_reentrant.then(|| (&**plan.spec.key(), plan.acquisition.owner.as_str()))
+}
+
+impl Table {
+    /// Whether an acquisition may begin. An upgrade or a downgrade counts as a re-entry.
+    pub(super) fn accepts(&self, plan: &Plan) -> bool {
+        match self.status {
+            Status::Open => true,
+            Status::Draining if plan.acquisition.is_plain => false,
+            Status::Draining => {
+                reentry_key(plan).is_some_and(|key| self.reentry_keys().any(|held| held == key))
+            }
+            Status::Closed => false,
+        }
+    }
+
+    /// The keys of the guards that are not known to be lost.
+    fn reentry_keys(&self) -> impl Iterator<Item = (&[u8], &str)> {
+        self.tracked.values().filter_map(|tracked| match &tracked.phase {
+            Phase::Held(state) if state.has_guard() && state.known_loss().is_none() => {
+                reentry_key(&tracked.plan)
+            }
+            Phase::Held(_) | Phase::Waiting(_) | Phase::Ending => None,
+        })
+    }
+}
+
+impl Acquisitions {
+    /// `false` during a drain, in which holders may still count a latch down.
+    pub(crate) fn is_shut_down(&self) -> bool {
+        self.table.lock().status == Status::Closed
+    }
+
+    /// How many guards have not been released or dropped.
+    pub(crate) fn count_guards(&self) -> usize {
+        let has_guard =
+            |it: &&Tracked| matches!(&it.phase, Phase::Held(state) if state.has_guard());
+        self.table.lock().tracked.values().filter(has_guard).count()
+    }
+
+    /// Lets [`close`](Self::close) spare this hold. Returns `false` if it is too late for that.
+    pub(crate) fn spare(&self, uuid: Uuid) -> bool {
+        let mut table = self.table.lock();
+        let is_open = table.status == Status::Open;
+        let Some(tracked) = table.tracked.get_mut(&uuid).filter(|_| is_open) else { return false };
+        tracked.is_spared = true;
+        true
+    }
+
+    /// From now on only re-entries can begin. Ends all waits, and the grants that are not in a guard yet.
+    pub(crate) fn drain(&self) -> Vec<Ended> {
+        let mut table = self.table.lock();
+        table.status = Status::Draining;
+        let held: HashSet<_> = table.reentry_keys().collect();
+        let mut spared = HashSet::new();
+        for (uuid, tracked) in &table.tracked {
+            let reenters = tracked.number.is_none()
+                && reentry_key(&tracked.plan).is_some_and(|key| held.contains(&key));
+            // Cancelling an adoption or an exchange would release the hold that it continues.
+            let continues_a_hold = reenters || tracked.cleanup == Cleanup::Release;
+            let is_spared = match &tracked.phase {
+                _ if continues_a_hold => true,
+                Phase::Held(state) => !state.revoke(),
+                Phase::Waiting(_) | Phase::Ending => false,
+            };
+            if is_spared {
+                spared.insert(*uuid);
+            }
+        }
+        self.end_all(table, |tracked| spared.contains(&tracked.plan.uuid()))
+    }
+
+    /// From now on nothing can begin. Ends all waits and holds, except those of roles and jobs.
+    pub(crate) fn close(&self) -> Vec<Ended> {
+        let mut table = self.table.lock();
+        table.status = Status::Closed;
+        self.end_all(table, |tracked| tracked.is_spared)
+    }
+
+    /// Closes the table, and spares no hold. Nothing is ended on the server any more.
+    pub(crate) fn abandon(&self) {
+        let mut table = self.table.lock();
+        table.status = Status::Closed;
+        drop(self.end_all(table, |_| false));
+    }
+
+    fn end_all(
+        &self,
+        mut table: MutexGuard<'_, Table>,
+        is_spared: impl Fn(&Tracked) -> bool,
+    ) -> Vec<Ended> {
+        for (key, _) in table.groups.drain() {
+            self.schedule.remove(&Job::Check(key));
+        }
+        let mut ending = Vec::new();
+        for tracked in table.tracked.values_mut().filter(|tracked| !is_spared(tracked)) {
+            let phase = std::mem::replace(&mut tracked.phase, Phase::Ending);
+            ending.push((phase, tracked.plan.clone(), tracked.calls(), tracked.cleanup));
+        }
+        // The callbacks of a loss may lock the table.
+        drop(table);
+        self.closed.cancel();
+        let mut ended = Vec::new();
+        for (phase, plan, calls, cleanup) in ending {
+            match phase {
+                Phase::Waiting(waiter) => {
+                    plan.end_wait();
+                    let closed = AcquireError::Closed { name: plan.name().clone() };
+                    drop(waiter.send(Outcome::Refused(closed)));
+                    ended.push((plan, calls, cleanup));
+                }
+                Phase::Held(state) => {
+                    self.schedule.remove(&Job::Renew(plan.uuid())); // I3
+                    state.lose(LostReason::Shutdown);
+                    ended.push((plan, calls, Cleanup::Release));
+                }
+                Phase::Ending => {}
+            }
+        }
+        ended
+    }
+}
