@@ -55,6 +55,8 @@ promises! {
     NoReturn, 31_000: "a hold that has ended does not come back",
     Cleanup, 15_000: "a request that has given up is undone",
     Shutdown, 45_000: "a shutdown leaves nothing behind",
+    Drain, 100: "a drain ends with its last holder",
+    KeptTurn, 50: "`keep_turn` keeps the turn of a busy waiter",
     Quarantine, 5_600: "only a new history begins a quarantine",
     Gate, 3_000: "no guard is handed out during a quarantine",
     FullServer, 380: "a full server refuses new locks",

@@ -74,6 +74,8 @@ pub(super) struct Excuses {
     pub(super) prolonged: BTreeMap<String, (Duration, Instant)>,
     /// Requests whose tasks may stop being polled.
     pub(super) stalling: BTreeSet<String>,
+    /// The beginnings of the labels of requests whose sessions have begun to drain.
+    pub(super) drained: Vec<String>,
 }
 
 /// The end of the last fault of each [`Reach`].

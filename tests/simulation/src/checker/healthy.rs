@@ -14,7 +14,12 @@ impl Checker {
     pub(crate) fn acquire_ended(&self, label: &str, since: Instant, error: Option<&AcquireError>) {
         if matches!(error, Some(AcquireError::Closed { .. })) {
             let problem = format!("the session of {label} is closed before its shutdown");
-            return self.case(Promise::AcquiresWork).fails_with(Some(problem));
+            let is_drained =
+                self.state.lock().excuses.drained.iter().any(|it| label.starts_with(it));
+            return self
+                .case(Promise::AcquiresWork)
+                .excused_if(is_drained)
+                .fails_with(Some(problem));
         }
         self.check_quarantine(
             label,
@@ -35,6 +40,19 @@ impl Checker {
             .excused_if(kind == Some(BackendErrorKind::NoPermission) && excuses.lacks_right)
             .excused_if(kind == Some(BackendErrorKind::OutOfMemory) && excuses.was_full(since))
             .fails_with(failure.map(|error| format!("{label} fails on a healthy server: {error}")));
+    }
+
+    /// The session of the requests that this task makes begins to drain.
+    pub(crate) fn drains(&self, task: &str) {
+        self.state.lock().excuses.drained.push(format!("{task} "));
+    }
+
+    /// Checks a waiter with `keep_turn` that began at `since`, and was awaited in time.
+    pub(crate) fn check_kept_turn(&self, label: &str, since: Instant, has_missed: bool) {
+        let is_forgotten = self.state.lock().excuses.forgotten.contains(label);
+        self.case(Promise::KeptTurn)
+            .excused_if(is_forgotten || self.was_kept_out(label, since))
+            .fails_if(has_missed, format_args!("{label} misses its turn on a healthy server"));
     }
 
     /// The servers that don't have the lock fail until this time, in a run whose sessions connect lazily.

@@ -3,9 +3,11 @@
 mod arrivals;
 mod blocking;
 mod distant;
+mod drain;
 mod equal;
 mod exclusive;
 mod hold;
+mod kept_turn;
 mod latch;
 mod leader;
 mod multi_lock;
@@ -45,6 +47,12 @@ const REQUESTS_PER_SUBMISSION: u32 = 100;
 /// On average, a client blocks its runtime after one of this many requests.
 const REQUESTS_PER_BLOCK: u32 = 1_000;
 
+/// On average, one of this many requests for a fair lock keeps its turn, and is awaited late.
+const REQUESTS_PER_KEPT_TURN: u32 = 20;
+
+/// On average, a client drains its session after one of this many requests, if no other task uses it.
+const REQUESTS_PER_DRAIN: u32 = 40;
+
 /// One of this many clients also has a task that keeps acquiring new locks.
 const CLIENTS_PER_NEW_LOCKS: u32 = 8;
 
@@ -83,7 +91,7 @@ impl Client {
             let neighbour = client.fork(format!("{} (new locks)", client.name));
             client.spawn(&mut others, neighbour.use_new_locks());
         }
-        client.use_lock().await;
+        client.use_lock(others.is_empty()).await;
         others.join_all().await;
         client.shut_down().await;
     }
@@ -94,7 +102,16 @@ impl Client {
         Self { world, process, name, sessions: Vec::new(), random, attempts: 0, until }
     }
 
-    async fn use_lock(&mut self) {
+    async fn use_lock(&mut self, owns_session: bool) {
+        let drains = owns_session
+            && matches!(
+                self.world.primitive,
+                Primitive::Mutex
+                    | Primitive::FairLock
+                    | Primitive::RwLock
+                    | Primitive::Semaphore
+                    | Primitive::MultiLock
+            );
         // With several servers, a call may be redirected at any time, and then loses its place in the order.
         let is_alone = self.world.deployment.servers().len() == 1;
         let submits = self.world.primitive == Primitive::FairLock && is_alone;
@@ -115,6 +132,9 @@ impl Client {
             if self.one_in(REQUESTS_PER_BLOCK) {
                 self.drop_request_and_block().await;
             }
+            if drains && self.one_in(REQUESTS_PER_DRAIN) {
+                self.drain_and_reconnect().await;
+            }
             if self.one_in(3) {
                 self.pause(3_000).await;
             }
@@ -130,7 +150,13 @@ impl Client {
                     self.use_exclusively::<Mutex>().await;
                 }
             }
-            Primitive::FairLock => self.use_exclusively::<FairLock>().await,
+            Primitive::FairLock => {
+                if self.one_in(REQUESTS_PER_KEPT_TURN) {
+                    self.await_place_late().await;
+                } else {
+                    self.use_exclusively::<FairLock>().await;
+                }
+            }
             Primitive::RwLock => self.use_rwlock().await,
             Primitive::Semaphore => self.use_semaphore().await,
             Primitive::Latch => self.use_latch().await,
