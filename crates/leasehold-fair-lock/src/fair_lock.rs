@@ -220,6 +220,7 @@ impl FairLock {
     }
 
     /// Acquires the lock if it is free and nobody waits for it. Otherwise returns `None`. One round trip.
+    /// **Unlike in tokio, busy is `Ok(None)` and not an error**, so write `if let Some(guard) = ….await?`, never `if let Ok(…)`.
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire), except those about waiting.

@@ -131,6 +131,7 @@ impl MultiLock {
     }
 
     /// Acquires all members if they are free and nobody waits for them. Otherwise returns `None`.
+    /// **Unlike in tokio, busy is `Ok(None)` and not an error**, so write `if let Some(guard) = ….await?`, never `if let Ok(…)`.
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire), except those about waiting.

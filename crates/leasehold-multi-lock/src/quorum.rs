@@ -142,6 +142,7 @@ impl QuorumLock {
 
     /// Acquires the lock if a majority of the servers grants it at once. Returns `None` if too many of them are busy.
     /// One round trip.
+    /// **Unlike in tokio, busy is `Ok(None)` and not an error**, so write `if let Some(guard) = ….await?`, never `if let Ok(…)`.
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire), except `TimedOut`.

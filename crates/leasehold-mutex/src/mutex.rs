@@ -129,6 +129,7 @@ impl Mutex {
 
     /// Acquires the lock if it is free and nobody waits for it. Otherwise returns `None`. One round trip, and a second
     /// one if the reply is lost. Fails at once while the session knows that Redis is down.
+    /// **Unlike in tokio, busy is `Ok(None)` and not an error**, so write `if let Some(guard) = ….await?`, never `if let Ok(…)`.
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire), except those about waiting.

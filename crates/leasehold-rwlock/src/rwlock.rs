@@ -114,6 +114,7 @@ impl RwLock {
     }
 
     /// Returns the request to read: `lock.read().acquire()`, `acquire_within(…)` or `try_acquire()`.
+    /// **Unlike in tokio, `read()` alone locks nothing.** If the compiler advises removing `.await`, add `.acquire()` instead.
     ///
     /// Don't acquire the lock again while you read, or you wait for yourself as soon as a writer waits in between. Use
     /// `lock.read().by(guard.owner())` instead, which enters at once.
@@ -122,6 +123,7 @@ impl RwLock {
     }
 
     /// Returns the request to write: `lock.write().acquire()`, `acquire_within(…)` or `try_acquire()`.
+    /// **Unlike in tokio, `write()` alone locks nothing.** If the compiler advises removing `.await`, add `.acquire()` instead.
     pub fn write(&self) -> &Request<Write> {
         &self.write
     }

@@ -184,6 +184,7 @@ impl Semaphore {
     }
 
     /// Acquires a permit if one is free and nobody waits. Otherwise returns `None`. One round trip.
+    /// **Unlike in tokio, busy is `Ok(None)` and not an error**, so write `if let Some(guard) = ….await?`, never `if let Ok(…)`.
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire), except those about waiting.

@@ -45,6 +45,7 @@ impl<M: Exclusive> Passing<M> {
 
     /// Acquires the lock if it is free and nobody waits for it, neither here nor on the server; `None` if not. One
     /// round trip, or none if another task of this process has it.
+    /// **Unlike in tokio, busy is `Ok(None)` and not an error**, so write `if let Some(guard) = ….await?`, never `if let Ok(…)`.
     ///
     /// # Errors
     /// As [`Request::try_acquire`].

@@ -76,6 +76,7 @@ impl<M: Mode> Request<M> {
     }
 
     /// Acquires the lock if it is free and nobody waits for it; `None` if not. One round trip.
+    /// **Unlike in tokio, busy is `Ok(None)` and not an error**, so write `if let Some(guard) = ….await?`, never `if let Ok(…)`.
     ///
     /// If no reply comes within the session's response timeout, this asks once more and waits as long again. Once the
     /// session knows that Redis is down, which takes it one to six seconds, this fails at once.
