@@ -101,10 +101,16 @@ impl MultiLock {
         Self { members, max_wait: Duration::from_secs(5) }
     }
 
-    /// Sets how long [`acquire`](Self::acquire) waits for all members together. Default: 5 s.
+    /// Sets how long [`acquire`](Self::acquire) waits for all members together. Default: 5 s. The members' own
+    /// `max_wait` does not count.
     pub fn max_wait(mut self, wait: Duration) -> Self {
         self.max_wait = wait;
         self
+    }
+
+    /// Lets [`acquire`](Self::acquire) wait without a limit. Meanwhile it holds the members that it has acquired.
+    pub fn wait_forever(self) -> Self {
+        self.max_wait(Duration::MAX)
     }
 
     /// Acquires all members, waiting up to [`max_wait`](Self::max_wait): 5 seconds by default.
@@ -119,7 +125,11 @@ impl MultiLock {
     /// # Cancel safety
     /// Dropping the future gives up the place in the queue, and releases the members that were acquired.
     pub async fn acquire(&self) -> Result<MultiGuard, AcquireError> {
-        self.acquire_within(self.max_wait).await
+        let mut acquired = self.acquire_within(self.max_wait).await;
+        if let Err(AcquireError::TimedOut { option, .. }) = &mut acquired {
+            *option = Some("max_wait");
+        }
+        acquired
     }
 
     /// Acquires all members, waiting up to `wait`. Otherwise the same as [`acquire`](Self::acquire).

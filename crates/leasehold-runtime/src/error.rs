@@ -167,6 +167,30 @@ pub(crate) fn after_quarantine(left: Duration) -> String {
 }
 
 impl AcquireError {
+    /// Whether a later attempt may succeed without a change to the program or the setup: the lock was busy, or Redis is
+    /// down, failing over or full. Pause before you retry.
+    ///
+    /// A [missed turn](Self::MissedTurn) is not retryable, because the job would run behind later ones.
+    pub fn is_retryable(&self) -> bool {
+        use BackendErrorKind::{OutOfMemory, Pool, ReadOnly, Server, Unreachable};
+        match self {
+            Self::TimedOut { .. }
+            | Self::Saturated { .. }
+            | Self::Quarantined { .. }
+            | Self::ValidityTooShort { .. }
+            | Self::NotReplicated { .. } => true,
+            Self::Backend { source, .. } => {
+                matches!(source.kind(), Unreachable | ReadOnly | OutOfMemory | Pool | Server)
+            }
+            Self::NeverFits { .. }
+            | Self::TooManyEntries { .. }
+            | Self::Cancelled { .. }
+            | Self::Closed { .. }
+            | Self::Config(_)
+            | Self::MissedTurn { .. } => false,
+        }
+    }
+
     /// Whether another attempt may end differently.
     pub(crate) fn may_pass(&self) -> bool {
         if let Self::Backend { source, .. } = self {

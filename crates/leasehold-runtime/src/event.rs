@@ -1,9 +1,10 @@
 //! Events: what a session reports about its locks.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::error::{BackendErrorKind, LostReason};
+use crate::error::{BackendErrorKind, LostReason, rounded};
 use crate::name::Name;
 use crate::shield::shielded;
 
@@ -153,6 +154,43 @@ impl Event {
             | Self::PoolExhausted { .. }
             | Self::QuarantineCause { .. }
             | Self::Quarantined { .. } => None,
+        }
+    }
+}
+
+/// One line for a log. Its wording may change.
+impl fmt::Display for Event {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(name) = self.name() {
+            write!(f, "\"{name}\": ")?;
+        }
+        match self {
+            Self::RenewalFailed { failures, .. } => {
+                write!(f, "renewal failed ({failures} in a row)")
+            }
+            Self::Late { by, .. } => write!(f, "renewal was late by {:?}", rounded(*by)),
+            Self::HeldLong { held_for, .. } => write!(f, "held for {:?}", rounded(*held_for)),
+            Self::Lost { reason, .. } => write!(f, "lock lost: {reason}"),
+            Self::ReleaseUnknown { .. } => f.write_str("release not confirmed"),
+            Self::LimitDiffers { ours, server, .. } => {
+                write!(f, "the limit is {server} in redis, but {ours} in this process")
+            }
+            Self::NotConnected { reason, .. } => write!(f, "not connected to redis yet: {reason}"),
+            Self::Connected => f.write_str("connected to redis"),
+            Self::InboxDown => f.write_str("receiving no messages"),
+            Self::InboxUp => f.write_str("receiving messages again"),
+            Self::Polling { reason } => write!(f, "redis sends no messages, polling: {reason}"),
+            Self::PoolExhausted { size } => write!(f, "the connection pool of {size} is too small"),
+            Self::Quarantined { left } => {
+                write!(f, "redis is in quarantine for {:?}", rounded(*left))
+            }
+            Self::QuarantineCause { cause } => write!(f, "cause of the quarantine: {cause}"),
+            Self::ThrottlingStarted { .. } => f.write_str("overloaded, throttling acquires"),
+            Self::ThrottlingEnded => f.write_str("no longer throttling acquires"),
+            Self::MissedTurn { .. } => f.write_str("a waiter missed its turn"),
+            Self::Bypassed { requests, .. } => {
+                write!(f, "redis is unreachable, serving without a permit (requests: {requests})")
+            }
         }
     }
 }

@@ -8,7 +8,7 @@ pub use crate::error::{
     ExtendError, Lost, LostReason, ReleaseError, ShutdownError,
 };
 pub use crate::event::Event;
-pub use crate::guard::{Any, Guard, LostFuture};
+pub use crate::guard::{Any, Exclusive, Guard, LostFuture, Mode};
 pub use crate::holder::{Holder, Queue, Trace, Waiter};
 pub use crate::name::Name;
 pub use crate::options::LockOptions;

@@ -65,5 +65,5 @@ pub mod written; // This path was released, so it stays.
 
 #[doc(inline)]
 pub use exports::*;
-pub use guard::{Exclusive, Mode, Weighted};
+pub use guard::Weighted;
 pub use name::LONGEST_NAME;

@@ -63,6 +63,13 @@ impl<T: AsRef<[u8]> + ?Sized> From<&T> for Name {
     }
 }
 
+/// A clone, which keeps the group.
+impl From<&Self> for Name {
+    fn from(name: &Self) -> Self {
+        name.clone()
+    }
+}
+
 impl From<String> for Name {
     fn from(name: String) -> Self {
         Self::new(name)

@@ -22,6 +22,7 @@ mod limits;
 mod lookups;
 mod lost_messages;
 mod order;
+mod ordinary_code;
 mod outages;
 mod overload;
 mod pace;

@@ -196,7 +196,7 @@ impl SessionBuilder {
     }
 
     /// Sends your calls over a connection of yours: a `MultiplexedConnection`, or, with the features of these names, a
-    /// `ConnectionManager` or a `deadpool_redis::Pool`. It has to lead to the same server and database; clusters and
+    /// `ConnectionManager` or a `Pool` of deadpool-redis 0.23. It has to lead to the same server and database; clusters and
     /// sentinels are not supported. Renewals and messages keep connections of their own.
     ///
     /// The session keeps one connection of a pool for as long as it works, however many tasks wait for locks. If that was

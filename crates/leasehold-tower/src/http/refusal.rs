@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderValue, Response, StatusCode};
 use http_body::Body;
-use leasehold_runtime::{AcquireError, BackendErrorKind};
+use leasehold_runtime::AcquireError;
 
 use super::PermitBody;
 use crate::LimitError;
@@ -42,17 +42,11 @@ fn describe(error: &LimitError) -> (StatusCode, String) {
         return broken("this request needs more than the limit allows".to_owned());
     }
     if let AcquireError::Backend { source, .. } = error
-        && !may_pass(source.kind())
+        && !error.is_retryable()
     {
         return broken(source.kind().to_string());
     }
     (StatusCode::SERVICE_UNAVAILABLE, "temporarily unavailable".to_owned())
-}
-
-/// Whether the trouble can end without a change of the configuration.
-fn may_pass(kind: BackendErrorKind) -> bool {
-    use BackendErrorKind::{OutOfMemory, Pool, ReadOnly, Server, Unreachable};
-    matches!(kind, Unreachable | Pool | ReadOnly | OutOfMemory | Server)
 }
 
 /// Rounded up, and never 0, which would invite clients to retry in a loop.
