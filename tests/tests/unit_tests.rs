@@ -172,3 +172,30 @@ async fn daily_job_runs_when_the_clock_moves_on() {
         ended = tokio::time::timeout(LEASE, test) => ended.expect("no real time has to pass"),
     }
 }
+
+/// The paused runtime has to be the first to read the clock, so the test runs in a process of its own.
+#[test]
+fn paused_clock_does_not_affect_later_tests() {
+    const IS_CHILD: &str = "LEASEHOLD_TEST_CHILD";
+    if std::env::var_os(IS_CHILD).is_none() {
+        let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+        let output = child.arg("paused_clock").env(IS_CHILD, "1").output().unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        return assert!(text.contains("ok. 1 passed"), "{text}");
+    }
+    let runtime = |is_paused| {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        builder.enable_all().start_paused(is_paused).build().unwrap()
+    };
+    runtime(true).block_on(async {
+        tokio::time::sleep(100 * LEASE).await;
+        drop(Session::connect(TestServer::start().url()).await);
+    });
+    runtime(false).block_on(async {
+        let server = TestServer::start();
+        let guard = mutex_at(&server).await.acquire().await.unwrap();
+        let before = guard.remaining();
+        tokio::time::sleep(MOMENT).await;
+        assert!(guard.remaining() + MOMENT <= before, "the lease stands still");
+    });
+}

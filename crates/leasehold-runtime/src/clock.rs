@@ -10,9 +10,7 @@ mod suspend;
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
-
-use tokio::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::random::random;
 
@@ -20,7 +18,8 @@ use crate::random::random;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment(u64);
 
-/// Now.
+/// The current time. It ignores tokio's clock, which a test can pause or advance for one runtime, while the watchdog and
+/// Redis go on in real time.
 #[expect(clippy::disallowed_methods, reason = "this is the one clock module")]
 pub(crate) fn now() -> Moment {
     static ANCHOR: OnceLock<Instant> = OnceLock::new();

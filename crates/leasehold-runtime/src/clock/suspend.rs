@@ -1,7 +1,7 @@
 //! The time that `Instant` has missed because the machine was suspended.
 //!
 //! On Linux and on Apple's systems, `Instant` stands still during a suspend, while leases on the server run out. The
-//! local clock adds this time to tokio's instead of using another clock, so it still follows tokio's paused time.
+//! local clock adds this time to `Instant`, on which tokio's timers run.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
