@@ -103,8 +103,13 @@ impl Failure {
 
 /// Whether an error of Redis stays until somebody changes a user, a key, an address or a flag.
 pub(crate) fn is_permanent(error: &BackendError) -> bool {
-    use leasehold::BackendErrorKind::{Auth, CrossSlot, NoPermission, Tls, Unsupported, WrongType};
-    matches!(error.kind(), Auth | CrossSlot | NoPermission | Tls | Unsupported | WrongType)
+    use leasehold::BackendErrorKind::{
+        Auth, CrossSlot, NoPermission, NoThread, Tls, Unsupported, WrongType,
+    };
+    matches!(
+        error.kind(),
+        Auth | CrossSlot | NoPermission | NoThread | Tls | Unsupported | WrongType
+    )
 }
 
 /// The exit code that shells give to a program that a signal has ended.

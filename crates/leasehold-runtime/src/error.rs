@@ -426,6 +426,9 @@ pub enum BackendErrorKind {
     /// An adoption or an upgrade was refused during a [`quarantine`](crate::SessionBuilder::quarantine). Nothing has
     /// changed, but a detached hold may expire before the quarantine ends.
     Quarantined,
+    /// The session's thread could not be started, usually because the process has run out of file descriptors or threads.
+    /// Share one session instead of opening many.
+    NoThread,
 }
 
 impl fmt::Display for BackendErrorKind {
@@ -442,6 +445,7 @@ impl fmt::Display for BackendErrorKind {
             Self::CrossSlot => "the keys belong to different cluster slots",
             Self::Unsupported => "redis lacks a feature that is needed",
             Self::NoRuntime => "no tokio runtime: call this from a task of one",
+            Self::NoThread => "this process cannot run the session's thread",
             Self::Server => "redis replied with an error",
             Self::Closed => "the session is shut down",
             Self::Quarantined => "redis is in quarantine, because it may have forgotten a holder",

@@ -182,3 +182,18 @@ fn empty_variables_count_as_unset() {
         assert_eq!(ended, (0, "runs\n".into(), String::new()), "{variable}");
     }
 }
+
+#[test]
+fn lack_of_file_descriptors_is_named() {
+    let server = Server::start();
+    let mut errors = String::new();
+    for limit in 8..32 {
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", &format!("ulimit -n {limit}; exec \"$0\" inspect a"), crate::PROGRAM]);
+        let (code, _, error) = crate::read(&shell.env("REDIS_URL", server.url()).output().unwrap());
+        assert!(code == 0 || error.contains("Too many open files"), "{limit}: {error}");
+        errors += &error;
+    }
+    assert!(errors.contains("this process cannot run the session's thread"), "{errors}");
+    assert!(!errors.contains("redis lacks"), "{errors}");
+}

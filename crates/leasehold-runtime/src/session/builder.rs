@@ -453,8 +453,7 @@ async fn connect_to_masters(core: &Core) -> Result<(), Failure> {
 }
 
 fn no_worker(why: &dyn fmt::Display) -> ConnectError {
-    let text = format!("the session's thread does not run: {why}");
-    ConnectError::Connect(BackendError::new(BackendErrorKind::Unsupported, text))
+    ConnectError::Connect(BackendError::new(BackendErrorKind::NoThread, why.to_string()))
 }
 
 /// Identifies this process to people who look at a holder. A `|` would end the host name too early.
