@@ -16,6 +16,7 @@
 //! * [Owners](owners): reentrant locks, moving a lock
 //! * [Leaders and periodic jobs](leader): roles, jobs, cron
 //! * [Limits in a web service](limits): tower, changing a limit
+//! * [Combining limits](recipes): tenants, GPUs, priorities
 //! * [Unit tests without Redis](testing): an in-process server
 //! * [Coming from another library](migration): `SET NX`, rslock, Redisson, redlock
 //!
@@ -100,6 +101,7 @@ pages! {
     // Its example needs a web server, so `examples` tests it.
     #[cfg(not(doctest))]
     limits
+    recipes
     testing
     migration
 

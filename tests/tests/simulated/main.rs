@@ -30,6 +30,7 @@ mod panics;
 mod passing;
 mod positions;
 mod quarantine;
+mod recipes;
 mod recovery;
 mod refusals;
 mod renewal;
