@@ -39,7 +39,7 @@ fn only_temporary_errors_are_retryable() {
         assert!(is_retryable().await);
         finish(guard).await;
         for (reply, expected) in
-            [("OOM full", true), ("READONLY replica", true), ("NOPERM no", false)]
+            [("-OOM full", true), ("-READONLY replica", true), ("-NOPERM no", false)]
         {
             rig.simulation().1.answer_scripts(Some(reply));
             assert_eq!(is_retryable().await, expected, "{reply}");
