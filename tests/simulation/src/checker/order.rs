@@ -71,6 +71,11 @@ impl Checker {
         self.state.lock().excuses.connected.insert(process.to_owned(), Instant::now());
     }
 
+    /// This process replaces its session by one that has yet to connect.
+    pub(crate) fn reconnects(&self, process: &str) {
+        self.state.lock().excuses.connected.remove(process);
+    }
+
     /// Checks requests that one task has polled in this order.
     pub(crate) fn submitted(&self, labels: &[String]) {
         let calls = &self.state.lock().arrivals.calls;

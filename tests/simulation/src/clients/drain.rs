@@ -25,6 +25,7 @@ impl Client {
         let ((), error) = tokio::join!(biased; Box::pin(task.use_once()), drain);
         let problem = |error| format!("the drain of {name} fails: {error}");
         self.world.checker.case(Promise::Drain).fails_with(error.map(problem));
+        self.world.checker.reconnects(self.process.name());
         self.sessions[0] = self.process.run_in_thread(connect(&self.world, &self.process, 0)).await;
     }
 }
