@@ -145,6 +145,7 @@ fn headers_name_the_features_in_use() {
     for Example { name, header, code } in examples() {
         let dependencies = section(&header, "[dependencies]");
         let Some((_, line)) = dependencies.iter().find(|it| it.0 == "leasehold") else { continue };
+        let code = code.replace("tokio::sync::Mutex", "");
         let words: BTreeSet<_> = code.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
         let needed =
             FEATURES.iter().filter(|(_, names, _)| names.iter().any(|it| words.contains(it)));
