@@ -78,6 +78,7 @@ fn crates_in(code: &str) -> BTreeSet<&'static str> {
 fn examples_stand_alone_and_are_listed() {
     let programs = [
         include_str!("short_runs.rs"),
+        include_str!("durable_queue.rs"),
         include_str!("services.rs"),
         include_str!("metrics.rs"),
         include_str!("switch_over.rs"),

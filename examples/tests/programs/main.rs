@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "an error in a helper also fails the test")]
 
+mod durable_queue;
 mod headers;
 mod metrics;
 mod program;
