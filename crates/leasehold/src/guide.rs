@@ -15,6 +15,7 @@
 //! * [Runtimes and platforms](runtimes): synchronous code, Windows, Lambda, fork
 //! * [Owners](owners): reentrant locks, moving a lock
 //! * [Leaders and periodic jobs](leader): roles, jobs, cron
+//! * [Ordered job queues](job_queues): which example to copy
 //! * [Limits in a web service](limits): tower, changing a limit
 //! * [Combining limits](recipes): tenants, GPUs, priorities
 //! * [Unit tests without Redis](testing): an in-process server
@@ -52,6 +53,7 @@ macro_rules! pages {
         /// [errors]: errors
         /// [hosted]: hosted
         /// [hot_keys]: hot_keys
+        /// [job_queues]: job_queues
         /// [leader]: leader
         /// [leases]: leases
         /// [limits]: limits
@@ -98,6 +100,7 @@ pages! {
     runtimes
     owners
     leader
+    job_queues
     // Its example needs a web server, so `examples` tests it.
     #[cfg(not(doctest))]
     limits

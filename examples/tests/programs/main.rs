@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "an error in a helper also fails the test")]
 
 mod durable_queue;
+mod fencing_recipe;
 mod headers;
 mod metrics;
 mod program;
