@@ -85,7 +85,7 @@ fn ls(program: &Path, url: &str) -> Result<(Duration, Duration, f64)> {
 }
 
 /// Only Linux says so.
-fn peak_memory(child: &Child) -> Option<f64> {
+pub fn peak_memory(child: &Child) -> Option<f64> {
     let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
     Some(line.split_whitespace().next()?.parse::<f64>().ok()? * 1024.0 / 1e6)

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::table::Table;
-use crate::{COMMAND, COMPARE, COUNT, LAST_RELEASE, OVERLOAD, PEERS, QUARANTINE};
+use crate::{COMMAND, COMPARE, COUNT, LAST_RELEASE, OVERLOAD, PEERS, QUARANTINE, QUEUE};
 use crate::{Result, excerpts, limits, plots};
 
 /// The tables of a part end before this line.
@@ -29,7 +29,7 @@ pub fn update() -> Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let folder = root.join("crates/leasehold/src/guide/plots");
     let mut updated = false;
-    for part in [PEERS, OVERLOAD, LAST_RELEASE, COMPARE, COUNT, COMMAND, QUARANTINE] {
+    for part in [PEERS, OVERLOAD, LAST_RELEASE, COMPARE, COUNT, COMMAND, QUARANTINE, QUEUE] {
         let Ok(json) = fs::read(format!("{part}.json")) else {
             eprintln!("There is no {part}.json, so these tables stay as they are.");
             continue;

@@ -14,7 +14,7 @@ use crate::plan::{
     BYTES_LEFT, FEW, FREE, GROWTH, HAND_OVER, KEYS_LEFT, LEFT, MANY, PRIMITIVES, SERVER_TIME,
 };
 use crate::table::{Cell, Table, quantile, readable};
-use crate::{command, compare, count, last_release};
+use crate::{command, compare, count, last_release, queue};
 use Bound::{AtLeast, AtMost};
 
 #[derive(Debug, Clone, Copy)]
@@ -122,6 +122,10 @@ pub mod quarantine {
 /// The bound for the speed with a quarantine / that of etcd.
 const BESIDE_ETCD: Bound = AtLeast(3.0);
 
+/// The bounds for a backlog of jobs / one a tenth its size.
+const WITH_A_LARGER_BACKLOG: [(&str, Bound); 2] =
+    [(queue::RATE, AtLeast(0.8)), (queue::MEMORY, AtMost(1.1))];
+
 #[derive(Debug)]
 pub struct Verdict {
     pub is_met: bool,
@@ -186,7 +190,9 @@ fn in_the_median(table: &Table) -> Vec<Verdict> {
     let pair = [quarantine::QUARANTINE, quarantine::ETCD];
     let etcd = [quarantine::FREE, quarantine::BUSY]
         .map(|row| verdict(quarantine::SECTION, row, pair, BESIDE_ETCD));
-    gains.into_iter().chain(shares).chain([lead, ls]).chain(etcd).flatten().collect()
+    let backlog = WITH_A_LARGER_BACKLOG
+        .map(|(row, bound)| verdict(queue::SECTION, row, [queue::LARGE, queue::SMALL], bound));
+    gains.into_iter().chain(shares).chain([lead, ls]).chain(etcd).chain(backlog).flatten().collect()
 }
 
 fn largest(table: &Table) -> Vec<Verdict> {

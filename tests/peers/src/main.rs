@@ -1,10 +1,10 @@
 //! Compares the locks of leasehold with bare commands, with other crates and with earlier releases. `scripts/bench`
 //! runs it, and the README has the method and the figures.
 //!
-//! It has seven parts: `plan.rs` lists what is timed beside other crates, `compare.rs` what is timed beside the release
+//! It has eight parts: `plan.rs` lists what is timed beside other crates, `compare.rs` what is timed beside the release
 //! 9957db0, and `count.rs` whose instructions are counted. `last_release.rs` does both beside the last release.
-//! `overload.rs` offers more requests than a limit can serve, `command.rs` measures the command, and `quarantine.rs`
-//! that option. `limits.rs` says how fast leasehold has to be.
+//! `overload.rs` offers more requests than a limit can serve, `command.rs` measures the command, `quarantine.rs`
+//! that option, and `queue.rs` the example of a durable queue. `limits.rs` says how fast leasehold has to be.
 //!
 //! This process starts the servers, and another copy of itself for each load. To compare one more crate, implement
 //! `Lock` for it in `locks/others.rs`, and add its name in `locks.rs`.
@@ -27,6 +27,7 @@ mod plots;
 mod python;
 #[cfg(feature = "quarantine")]
 mod quarantine;
+mod queue;
 mod rounds;
 mod server;
 mod table;
@@ -48,6 +49,7 @@ const LAST_RELEASE: &str = "last_release";
 const OVERLOAD: &str = "overload";
 const COMMAND: &str = "command";
 const QUARANTINE: &str = "quarantine";
+const QUEUE: &str = "queue";
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -103,6 +105,7 @@ async fn run(arguments: &[&str]) -> Result<()> {
         (["--quarantine"], "") => {
             report(QUARANTINE, &quarantine::measure().await?, "")? == Passed::All
         }
+        (["--queue"], "") => report(QUEUE, &queue::measure().await?, "")? == Passed::All,
         (["--update"], "") => return guide::update(),
         #[cfg(feature = "timed")]
         (["load", lock], _) => return rounds::put_load(lock).await,
@@ -124,6 +127,7 @@ async fn everything() -> Result<bool> {
     {
         passed = passed.min(report(QUARANTINE, &quarantine::measure().await?, "")?);
     }
+    passed = passed.min(report(QUEUE, &queue::measure().await?, "")?);
     if count::has_valgrind() {
         passed = passed.min(report(COUNT, &count::measure("").await?, "")?);
         passed = passed.min(report(LAST_RELEASE, &last_release::measure("", None).await?, "")?);
