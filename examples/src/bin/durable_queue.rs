@@ -133,9 +133,8 @@ async fn work(url: &str, store: Store, slots: NonZeroUsize) -> Result<(), Error>
         _ = terminated.recv() => {}
         _ = interrupted.recv() => {}
     }
-    let finished = timeout(DRAIN_TIMEOUT, async { while turns.join_next().await.is_some() {} });
-    finished.await?;
-    Ok(worker.session.shutdown(RESPONSE_TIMEOUT).await?)
+    // The turns keep running, and the session renews their locks until they are released.
+    Ok(worker.session.drain(DRAIN_TIMEOUT).await?)
 }
 
 struct Worker {
