@@ -75,13 +75,15 @@ pub type FairLockGuard = Guard<Held>;
 /// * An owner that holds the lock acquires it again at once, because it would wait for itself: see [`by`](Self::by).
 /// * A waiter is skipped if its process has no connection, or has been silent for
 ///   [`waiter_deadline`](crate::SessionBuilder::waiter_deadline). If that process is alive after all, the waiter gets
-///   its old place back. With [`wait_for_absent`](Self::wait_for_absent), the others wait for it.
+///   its old place back. With [`wait_for_absent`](Self::wait_for_absent), the others wait for it. A session
+///   can't report that, nor a grant whose message was lost and that expired before the next check.
 /// * A waiter misses its turn if it was granted the lock, but does not react for a whole
 ///   [`grant_lease`](crate::SessionBuilder::grant_lease): its process is frozen or cut off, or its future is not
 ///   polled. Once it learns of that grant, it goes to the end of the queue, and the session reports
 ///   [`Event::MissedTurn`](crate::Event::MissedTurn). [`keep_turn`](Self::keep_turn) waits longer, and then fails instead.
 /// * The same happens if a grant has too little of its lease left, can't be renewed to its full lease, or meets a
-///   [quarantine](crate::SessionBuilder::quarantine). If too few replicas acknowledge it, the acquire fails.
+///   [quarantine](crate::SessionBuilder::quarantine). Otherwise, if [`wait_replicas`](LockOptions::wait_replicas) is not met,
+///   the acquire fails.
 /// * Calls of one task can overtake each other on their way: if one is sent again, if a connection that seemed dead or
 ///   blocked was replaced meanwhile, or if your own commands fill a [connection](crate::SessionBuilder::commands) that you share. A
 ///   call is sent again if it gets no reply, if Redis is loading, busy or failing over, has forgotten its scripts or
@@ -162,7 +164,8 @@ impl FairLock {
     ///
     /// Such a waiter never goes to the back. If the time runs out, or the grant is lost or meets a quarantine, it fails
     /// with [`MissedTurn`](AcquireError::MissedTurn). **Later jobs then run without it.** A waiter whose process has no
-    /// connection is still skipped, unless you also use [`wait_for_absent`](Self::wait_for_absent).
+    /// connection is still skipped without an error, and so is one whose session never hears of its grant. Against that,
+    /// also use [`wait_for_absent`](Self::wait_for_absent).
     ///
     /// # Errors
     /// [`ConfigError`] if `up_to` is longer than 24 hours.

@@ -206,3 +206,40 @@ fn overlong_time_is_refused() {
         assert!(error.to_string().contains("keep_turn"), "{error}");
     });
 }
+
+/// Its check may get the lock again before its claim has found the first grant expired.
+#[test]
+fn thawed_waiter_fails_although_the_lock_is_free() {
+    play(Kind::FairLock, async |rig| {
+        let other = rig.lock().await;
+        for _ in 0..10 {
+            let client = rig.client().await;
+            let hold = other.acquire().await;
+            let frozen = spawn(&client, keeping(&client, "lock").acquire());
+            sleep(1500 * MS).await;
+            client.process().freeze();
+            hold.release().await;
+            other.acquire().await.release().await;
+            client.process().thaw();
+            assert!(matches!(frozen.await.unwrap(), Err(AcquireError::MissedTurn { .. })));
+            assert_eq!(missed_turns(&client), 1);
+        }
+    });
+}
+
+#[test]
+fn turn_is_kept_while_a_fixed_lease_starts() {
+    play(Kind::FairLock, async |rig| {
+        let client = rig.client().await;
+        let hold = rig.lock().await.acquire().await;
+        let lock = client.lock_with("lock", LockOptions::default().fixed(20 * SECOND));
+        let lock = lock.fair().clone().keep_turn(MINUTE).unwrap();
+        let place = client.run(lock.enqueue()).await.unwrap();
+        hold.release().await;
+        sleep(10 * MS).await;
+        let mut acquire = Box::pin(client.run(place.acquire()));
+        assert!(leasehold_simulation::drop_after(1, &mut acquire).await.is_none());
+        sleep(3 * SECOND).await;
+        assert!(acquire.await.unwrap().is_held());
+    });
+}

@@ -31,6 +31,7 @@ pub(crate) async fn acquire(
     mut entered: Option<Entered>,
 ) -> Result<Option<Hold>, AcquireError> {
     let mut earlier = None;
+    let mut was_refused_by_gate = false;
     loop {
         if entered.is_none() {
             let is_cut_short =
@@ -66,7 +67,10 @@ pub(crate) async fn acquire(
             return Err(error);
         }
         let spec = &hold.state.plan.spec;
-        if wait.until.left() >= SHORTEST_WAIT || spec.options.keep_turn.is_some() {
+        // The gate may refuse ten times a second, which counts as one missed turn.
+        let is_repeat = was_refused_by_gate && pause.is_some();
+        was_refused_by_gate = pause.is_some();
+        if (wait.until.left() >= SHORTEST_WAIT && !is_repeat) || spec.options.keep_turn.is_some() {
             miss_turn(&session.core, spec)?;
         }
         if let Some(pause) = pause {

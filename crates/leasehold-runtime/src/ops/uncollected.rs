@@ -63,7 +63,7 @@ impl Parked {
         // The flag comes first, so that a concurrent grant either sees it or is seen here.
         plan.set_parked(true);
         if let Some(state) = core.acquisitions.held(plan.uuid()) {
-            expire_unless_collected(core, &state);
+            watch_grant(core, &state);
         }
         Self(entered)
     }

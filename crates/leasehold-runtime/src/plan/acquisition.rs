@@ -1,7 +1,7 @@
 //! One attempt to acquire something, and the calls that belong to it.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -45,6 +45,8 @@ pub struct Acquisition {
     pub(crate) is_plain: bool,
     /// It belongs to a [`Place`](crate::Place) that nobody awaits yet.
     is_parked: AtomicBool,
+    /// The token of a grant that the worker has yet to claim; 0 if there is none.
+    pub(crate) unclaimed_token: AtomicU64,
     /// The latest time at which the hold can end on the server, if that may be after its lease.
     latest_end: Mutex<Option<Moment>>,
     /// Empty as long as nobody has held the lock.
@@ -85,6 +87,7 @@ impl Acquisition {
             seat: None,
             is_plain: false,
             is_parked: AtomicBool::new(false),
+            unclaimed_token: AtomicU64::new(0),
             latest_end: Mutex::default(),
             start: OnceLock::new(),
         }

@@ -269,7 +269,9 @@ impl HoldState {
     /// Returns `true` once, when the hold is older than `age`.
     pub(crate) fn reports_long(&self, age: Duration) -> bool {
         let mut inner = self.inner.lock();
-        let reports = !inner.reported_long && self.since.plus(age).passed();
+        let reports = !inner.reported_long
+            && !matches!(inner.custody, Custody::Expiring { .. })
+            && self.since.plus(age).passed();
         inner.reported_long |= reports;
         reports
     }
@@ -460,7 +462,9 @@ impl Inner {
         if let Custody::Expiring { renew_by, .. } = self.custody {
             return renew_by;
         }
-        options.renewed.then_some(options.lease)
+        // A fixed lease begins with the guard. Until then, a kept turn must not depend on its future being polled.
+        let is_kept = self.custody == Custody::Acquire && options.keep_turn.is_some();
+        (options.renewed || is_kept).then_some(options.lease)
     }
 
     /// A grant that a shutdown has ended was not missed by its waiter.

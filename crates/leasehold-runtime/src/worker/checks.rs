@@ -18,7 +18,7 @@ use super::polling::{FIRST_FEW, Front};
 use crate::backend::Failure;
 use crate::clock::{Moment, Sample, jittered, now, sleep_until};
 use crate::error::{AcquireError, BackendError};
-use crate::handle::{Core, Task};
+use crate::handle::Core;
 use crate::plan::{Plan, Spec};
 use crate::state::{QueuePlace, Run};
 
@@ -239,7 +239,7 @@ fn settle(grants: &Grants, plan: &Arc<Plan>, sent: Moment, answer: &CheckAnswer)
             return if deadline.passed() {
                 grants.missed(plan);
             } else if Duration::from_millis(left_ms) < shortest {
-                grants.give(Task::Claim { plan: plan.clone(), token });
+                grants.start_claim(plan.clone(), token);
             } else {
                 grants.grant(plan, token, deadline);
             };

@@ -89,14 +89,27 @@ impl Grants {
             Some(deadline) if deadline.since(received) >= lease / 3 => {
                 self.grant(&plan, token, deadline);
             }
-            Some(_) | None => self.give(Task::Claim { plan, token }),
+            Some(_) | None => self.start_claim(plan, token),
         }
+    }
+
+    pub(super) fn start_claim(&self, plan: Arc<Plan>, token: u64) {
+        plan.acquisition.unclaimed_token.store(token, Ordering::Relaxed);
+        self.give(Task::Claim { plan, token });
     }
 
     /// A waiting acquisition becomes a hold, which its waiter has yet to collect: see `ops/uncollected.rs`.
     pub(super) fn grant(&self, plan: &Arc<Plan>, token: u64, deadline: Moment) {
         let core = &self.core;
         core.saw_token(token);
+        // A check can overtake the claim of an expired grant, and get the lock again after later waiters have had it.
+        let unclaimed = plan.acquisition.unclaimed_token.swap(0, Ordering::Relaxed);
+        if (1..token).contains(&unclaimed)
+            && core.acquisitions.waiting(plan.uuid()).is_some()
+            && let Err(error) = miss_turn(core, &plan.spec)
+        {
+            return self.refuse(plan, true, error);
+        }
         let granted = core.acquisitions.grant(plan, token, deadline, &core.events);
         let Some((state, waiter)) = granted else { return };
         watch_grant(core, &state);
@@ -141,6 +154,7 @@ impl Grants {
     pub(super) fn missed(&self, plan: &Arc<Plan>) {
         mark!("a grant ran out before its waiter heard of it");
         let acquisitions = &self.core.acquisitions;
+        plan.acquisition.unclaimed_token.store(0, Ordering::Relaxed);
         // A claim and a check may both report the same grant.
         let is_news = match plan.options().keep_turn {
             Some(_) => acquisitions.waiting(plan.uuid()).is_some(),
