@@ -199,3 +199,23 @@ fn paused_clock_does_not_affect_later_tests() {
         assert!(guard.remaining() + MOMENT <= before, "the lease stands still");
     });
 }
+
+/// The drain ends a wait, which makes the work return early.
+#[tokio::test]
+async fn run_lets_a_drain_finish_blocking_work() {
+    let server = TestServer::start();
+    let (report, was_held) = std::sync::mpsc::channel();
+    let ended = Session::run(server.url(), async |session| {
+        let mutex = Mutex::new(&session, "lock")?;
+        let guard = mutex.acquire().await?;
+        tokio::spawn(async move { session.drain(LEASE).await });
+        let next = mutex.acquire_within(LEASE).await;
+        tokio::task::spawn_blocking(move || {
+            std::thread::sleep(5 * MOMENT);
+            report.send(guard.is_held())
+        });
+        Ok::<_, Box<dyn std::error::Error>>(next?)
+    });
+    assert!(matches!(ended.await.unwrap_err().downcast_ref(), Some(AcquireError::Closed { .. })));
+    assert_eq!(was_held.try_recv(), Ok(true));
+}

@@ -365,6 +365,8 @@ pub(crate) enum StopKind {
     Shutdown,
     /// Waits for the guards.
     Drain,
+    /// The end of `Session::run`, which a drain may have caused by ending a wait.
+    ShutdownUnlessDraining,
 }
 
 /// What a session has not finished when it ends.

@@ -215,3 +215,19 @@ fn unanswered_release_is_reported() {
         rig.start_again();
     });
 }
+
+#[test]
+fn deadline_releases_no_member_in_another_session() {
+    play(Kind::Mutex, async |rig| {
+        let drained = rig.client_with(|session| session.named("drained")).await;
+        let open = rig.client_with(|session| session.named("open")).await;
+        let a = Mutex::new(drained.session(), "a").unwrap();
+        let b = Mutex::new(open.session(), "b").unwrap();
+        let guard = MultiLock::of(&a).and(&b).acquire().await.unwrap();
+        drained.session().drain(SECOND).await.unwrap_err();
+        sleep(SECOND).await;
+        assert!(!guard.is_held() && b.is_locked().await.unwrap());
+        sleep(MINUTE).await;
+        assert!(!b.is_locked().await.unwrap());
+    });
+}

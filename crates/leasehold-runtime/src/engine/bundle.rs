@@ -38,7 +38,7 @@ impl Bundle {
             let all = Arc::downgrade(&holds);
             state.on_loss(move || {
                 if let Some(all) = all.upgrade() {
-                    drop(take(&all));
+                    ops::end_after_loss(take(&all));
                 }
             });
         }

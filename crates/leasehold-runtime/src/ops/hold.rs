@@ -172,6 +172,18 @@ impl Drop for Borrowed {
     }
 }
 
+/// Ends the holds of a multi-lock or a quorum lock that is lost. They are released, unless a drain has given up on one of
+/// them. Then the work may still be running, so all of them are left to expire (I20).
+pub(crate) fn end_after_loss(holds: Vec<Hold>) {
+    let is_drained = holds.iter().any(|hold| hold.session.core.acquisitions.is_drained());
+    for hold in holds {
+        if is_drained {
+            hold.state.lose(LostReason::Shutdown);
+        }
+        drop(hold);
+    }
+}
+
 /// Runs a step of an acquire that has these holds already. They are renewed only as long as this is polled.
 pub(crate) async fn attending<F: Future>(holds: &[Hold], step: F) -> F::Output {
     let attend = async {

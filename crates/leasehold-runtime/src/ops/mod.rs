@@ -26,7 +26,7 @@ pub(crate) use adopt::adopt;
 pub(crate) use ask::Entered;
 pub(crate) use exchange::{NotExchanged, exchange};
 pub(crate) use extend::extend;
-pub(crate) use hold::{Hold, attending};
+pub(crate) use hold::{Hold, attending, end_after_loss};
 pub(crate) use quarantine::{
     Replies, admit, check_fitness, hindrance, left_at, pause_after, read_marker, send_pipeline,
 };

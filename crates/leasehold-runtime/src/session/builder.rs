@@ -17,7 +17,7 @@ use crate::clock::Drift;
 use crate::config_error::ConfigError;
 use crate::error::{BackendError, BackendErrorKind, ConnectError};
 use crate::event::{Event, Events};
-use crate::handle::{Core, SessionHandle, Settings};
+use crate::handle::{Core, SessionHandle, Settings, StopKind};
 use crate::ops::check_runtime;
 use crate::options::Quarantine;
 use crate::plan::Identity;
@@ -297,7 +297,7 @@ impl SessionBuilder {
     ) -> Result<T, E> {
         let session = self.connect().await?;
         let result = AssertUnwindSafe(work(session.clone())).catch_unwind().await;
-        drop(session.shutdown(SHUTDOWN).await); // `Session::run` says how to learn its result.
+        session.handle.stop(StopKind::ShutdownUnlessDraining, SHUTDOWN).await; // `Session::run` says how to learn its result.
         result.unwrap_or_else(|panic| resume_unwind(panic))
     }
 

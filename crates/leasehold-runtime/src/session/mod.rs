@@ -178,13 +178,14 @@ impl Session {
     /// a lock again that it holds in this session, if that needs no wait. Holders can also extend, upgrade and downgrade
     /// their locks, and count latches down.
     ///
-    /// The session renews each guard until it is released or dropped, so keep polling the tasks that own them. A
-    /// `shutdown` during the drain releases everything, as usual.
+    /// The session renews each guard until it is released or dropped. So **move the guard into the blocking closure**, and
+    /// keep polling the tasks that own one. Roles and jobs have no guard to move: tasks that they have spawned are not
+    /// protected. [`run`](Self::run) waits for a drain that is under way, but a call of `shutdown` releases everything.
     ///
     /// # Errors
     /// [`DrainError`] with the number of guards that are left after `within`. They report
     /// [`Shutdown`](crate::LostReason::Shutdown), and their locks are **not released**, but expire with their leases. Exit
-    /// before then. (As after any loss, a multi-lock releases its members in other sessions.)
+    /// before then.
     ///
     /// # Cancel safety
     /// Dropping the future does not stop the drain.

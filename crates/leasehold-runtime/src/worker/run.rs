@@ -116,7 +116,10 @@ impl Worker {
                         self.stops.push(stop);
                         match kind {
                             StopKind::Drain => self.begin_drain(within),
-                            StopKind::Shutdown => return Exit::Shutdown { within },
+                            StopKind::ShutdownUnlessDraining if drain_until.is_some() => {}
+                            StopKind::Shutdown | StopKind::ShutdownUnlessDraining => {
+                                return Exit::Shutdown { within };
+                            }
                         }
                     }
                     Some(task) => self.start(task),

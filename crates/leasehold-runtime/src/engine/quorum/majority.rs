@@ -10,7 +10,7 @@ use crate::clock::{Backoff, Moment};
 use crate::error::LostReason;
 use crate::handle::{SessionHandle, Task};
 use crate::mutex::Mutex;
-use crate::ops::Hold;
+use crate::ops::{Hold, end_after_loss};
 use crate::random::new_uuid;
 use crate::state::HoldState;
 use crate::token::FencingToken;
@@ -122,7 +122,7 @@ impl Majority {
         self.end.reason.get_or_init(|| reason);
         let holds = members.close();
         drop(members);
-        drop(holds);
+        end_after_loss(holds.into_iter().flatten().collect());
         self.end.reached.cancel();
     }
 

@@ -21,6 +21,8 @@ pub(super) enum Status {
     Open,
     Draining,
     Closed,
+    /// Closed by the end of a drain.
+    Drained,
 }
 
 /// An acquisition can join a hold that has the same lock and owner. A semaphore has no re-entry.
@@ -38,7 +40,7 @@ impl Table {
             Status::Draining => {
                 reentry_key(plan).is_some_and(|key| self.reentry_keys().any(|held| held == key))
             }
-            Status::Closed => false,
+            Status::Closed | Status::Drained => false,
         }
     }
 
@@ -56,7 +58,11 @@ impl Table {
 impl Acquisitions {
     /// `false` during a drain, in which holders may still count a latch down.
     pub(crate) fn is_shut_down(&self) -> bool {
-        self.table.lock().status == Status::Closed
+        matches!(self.table.lock().status, Status::Closed | Status::Drained)
+    }
+
+    pub(crate) fn is_drained(&self) -> bool {
+        self.table.lock().status == Status::Drained
     }
 
     /// How many guards have not been released or dropped.
@@ -83,6 +89,7 @@ impl Acquisitions {
         let mut spared = HashSet::new();
         for (uuid, tracked) in &table.tracked {
             let reenters = tracked.number.is_none()
+                && !tracked.plan.is_parked()
                 && reentry_key(&tracked.plan).is_some_and(|key| held.contains(&key));
             // Cancelling an adoption or an exchange would release the hold that it continues.
             let continues_a_hold = reenters || tracked.cleanup == Cleanup::Release;
@@ -108,7 +115,8 @@ impl Acquisitions {
     /// Closes the table, and spares no hold. Nothing is ended on the server any more.
     pub(crate) fn abandon(&self) {
         let mut table = self.table.lock();
-        table.status = Status::Closed;
+        table.status =
+            if table.status == Status::Draining { Status::Drained } else { Status::Closed };
         drop(self.end_all(table, |_| false));
     }
 
@@ -140,7 +148,13 @@ impl Acquisitions {
                 Phase::Held(state) => {
                     self.schedule.remove(&Job::Renew(plan.uuid())); // I3
                     state.lose(LostReason::Shutdown);
-                    ended.push((plan, calls, Cleanup::Release));
+                    // Nobody has worked under a revoked grant, so `hold_at_least` does not apply.
+                    let is_revoked = state.check_not_revoked().is_err();
+                    ended.push((
+                        plan,
+                        calls,
+                        if is_revoked { Cleanup::Cancel } else { Cleanup::Release },
+                    ));
                 }
                 Phase::Ending => {}
             }
