@@ -54,12 +54,19 @@ pub(crate) async fn acquire(
             None => Box::pin(queued(flight, wait, position, overdue)).await?,
         };
         hold.overdue += overdue;
-        let usable = match checked.map(|checked| *checked) {
+        let mut usable = match checked.map(|checked| *checked) {
             Some(Err(error)) => Err(error),
             // A fixed lease begins again if this future was polled late.
             Some(Ok(())) if !hold.is_short(Duration::ZERO) => hold.check_validity(),
             Some(Ok(())) | None => check_usable(&hold, wait).await,
         };
+        // The call of a future that was not polled times out, although the watchdog has kept its turn.
+        if hold.state.plan.options().keep_turn.is_some()
+            && matches!(&usable, Err(AcquireError::Backend { source, .. }) if source.is_timeout())
+            && hold.state.is_held()
+        {
+            usable = Box::pin(check_usable(&hold, wait)).await;
+        }
         let Err(mut error) = usable else { return Ok(Some(hold)) };
         let pause = pause_after(&session.core, &error);
         // The grant was gone before anybody could use it, perhaps with its server, or the gate has refused it.
