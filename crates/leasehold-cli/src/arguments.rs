@@ -57,7 +57,7 @@ pub(crate) enum Verb {
     Queue(Show),
     /// Take a lock away from its holder
     ForceRelease(ForceRelease),
-    /// Take a waiter out of the queue of a fair lock
+    /// Take waiters out of the queue of a fair lock
     Cancel(Cancel),
     /// Show the limit of a semaphore, set it, or take it back
     #[command(after_help = ONLY_IN_REDIS)]

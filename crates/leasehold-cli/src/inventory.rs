@@ -69,6 +69,25 @@ pub(crate) async fn named(
     Ok(read(session, &entries).await?.into_iter().flatten().collect())
 }
 
+/// Reads a lock's shortened lists again, in full.
+pub(crate) async fn complete(
+    session: &Session,
+    name: &Name,
+    lock: &mut Lock,
+) -> Result<(), Failure> {
+    let Some(inspect) = holds(session, lock.kind, name)? else { return Ok(()) };
+    if lock.holders_omitted > 0 {
+        lock.holders = inspect.all_holders().await?.into_iter().map(Holder::from).collect();
+        lock.holders_omitted = 0;
+    }
+    if lock.waiters_omitted > 0 {
+        lock.waiters = inspect.all_waiters().await?.into_iter().map(Waiter::from).collect();
+        lock.waiting = lock.waiters.len() as u64;
+        lock.waiters_omitted = 0;
+    }
+    Ok(())
+}
+
 /// Returns what can list and end the holds of a lock, or `None` for a latch, which nobody holds.
 pub(crate) fn holds(
     session: &Session,
@@ -84,12 +103,14 @@ pub(crate) fn holds(
 fn describe(Entry { kind, name }: &Entry, state: Surveyed) -> Option<Lock> {
     match state {
         Surveyed::Latch(count) => count.map(|_| Lock { count, ..Lock::new(*kind, name) }),
-        Surveyed::Lock { holders, queue, used, limit } => {
+        Surveyed::Lock { holders, holders_omitted, queue, used, limit } => {
             let is_semaphore = *kind == Kind::Semaphore && limit > 0;
             (is_semaphore || !holders.is_empty() || queue.length > 0).then(|| Lock {
                 used: is_semaphore.then_some(used),
                 limit: is_semaphore.then_some(limit),
                 holders: holders.into_iter().map(Holder::from).collect(),
+                holders_omitted,
+                waiters_omitted: queue.length.saturating_sub(queue.waiters.len() as u64),
                 waiting: queue.length,
                 waiters: queue.waiters.into_iter().map(Waiter::from).collect(),
                 ..Lock::new(*kind, name)

@@ -1,6 +1,6 @@
 //! `force-release` takes a lock away from its holder, and `cancel` ends a wait.
 
-use clap::{Args, ValueEnum};
+use clap::{ArgGroup, Args, ValueEnum};
 use leasehold::FairLock;
 
 use crate::connect::Connection;
@@ -16,28 +16,33 @@ use crate::show::Named;
 pub(crate) const NOTHING_DONE: u8 = 1;
 
 #[derive(Args)]
+#[command(group = ArgGroup::new("which").args(["trace", "all"]).required(true))]
 pub(crate) struct ForceRelease {
     #[command(flatten)]
     lock: Named,
     /// The hold to end, as `inspect` shows it. If it has ended meanwhile, the next holder keeps the lock
-    #[arg(long, required_unless_present = "all")]
+    #[arg(long)]
     trace: Option<String>,
     /// End all holds of this name
-    #[arg(long, conflicts_with = "trace")]
+    #[arg(long)]
     all: bool,
     #[command(flatten)]
     output: Output,
 }
 
 #[derive(Args)]
+#[command(group = ArgGroup::new("which").args(["trace", "label", "all"]).required(true))]
 pub(crate) struct Cancel {
     #[command(flatten)]
     lock: FullName,
     /// The waiter to remove, as `queue` shows it. A waiter that has got the lock meanwhile keeps the lock
-    #[arg(long, required_unless_present = "all")]
+    #[arg(long)]
     trace: Option<String>,
+    /// Remove the waiters with exactly this label
+    #[arg(long)]
+    label: Option<String>,
     /// Remove all waiters
-    #[arg(long, conflicts_with = "trace")]
+    #[arg(long)]
     all: bool,
     #[command(flatten)]
     output: Output,
@@ -78,17 +83,9 @@ pub(crate) async fn cancel(connection: &Connection, cancel: Cancel) -> Result<u8
     let lock = FairLock::new(&connection.open().await?, name.clone())?;
     let is_meant = |waiter: &leasehold::Waiter| {
         cancel.trace.as_ref().is_none_or(|trace| *trace == waiter.trace.to_string())
+            && cancel.label.as_ref().is_none_or(|label| *label == waiter.label)
     };
-    // A call removes only the first waiters. New ones may keep coming, so this ends after as many as there are now.
-    let (wanted, mut waiters) =
-        (if cancel.all { lock.queue().await?.length } else { 1 }, Vec::new());
-    while (waiters.len() as u64) < wanted {
-        let removed = lock.cancel(is_meant).await?;
-        if removed.is_empty() {
-            break;
-        }
-        waiters.extend(removed.into_iter().map(Waiter::from));
-    }
+    let waiters: Vec<_> = lock.cancel(is_meant).await?.into_iter().map(Waiter::from).collect();
     let (code, locks) = if waiters.is_empty() {
         say(format!(
             "no such waiter of the fair lock \"{name}\"; other kinds cannot cancel a wait"

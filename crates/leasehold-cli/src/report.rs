@@ -54,6 +54,9 @@ pub(crate) struct Lock {
     pub(crate) holders: Vec<Holder>,
     pub(crate) waiting: u64,
     pub(crate) waiters: Vec<Waiter>,
+    /// How many entries were left out of the two lists to keep them short.
+    pub(crate) holders_omitted: u64,
+    pub(crate) waiters_omitted: u64,
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -141,6 +144,8 @@ impl Lock {
             holders: Vec::new(),
             waiting: 0,
             waiters: Vec::new(),
+            holders_omitted: 0,
+            waiters_omitted: 0,
         }
     }
 
@@ -187,7 +192,7 @@ impl Lock {
             (None, None, []) => String::new(),
             (None, None, [one]) => one.title(),
             (None, None, [first, others @ ..]) => {
-                format!("{} and {} more", first.title(), others.len())
+                format!("{} and {} more", first.title(), others.len() as u64 + self.holders_omitted)
             }
         }
     }

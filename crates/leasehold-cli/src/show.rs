@@ -4,7 +4,7 @@ use clap::Args;
 
 use crate::connect::Connection;
 use crate::failure::Failure;
-use crate::inventory::named;
+use crate::inventory::{complete, named};
 use crate::kind::Kind;
 use crate::messages::say;
 use crate::pattern::FullName;
@@ -14,6 +14,9 @@ use crate::report::{Lock, Locks, Output, SUMMARY, table};
 pub(crate) struct Show {
     #[command(flatten)]
     lock: Named,
+    /// Show all holders and waiters, not only the first 128
+    #[arg(long)]
+    all: bool,
     #[command(flatten)]
     output: Output,
 }
@@ -29,7 +32,7 @@ pub(crate) struct Named {
 }
 
 pub(crate) async fn inspect(connection: &Connection, it: Show) -> Result<u8, Failure> {
-    let found = find(connection, &it.lock).await?;
+    let found = find(connection, &it).await?;
     if found.locks.is_empty() {
         say(format!("nobody holds or waits for \"{}\"", it.lock.name.read()?));
     }
@@ -37,7 +40,7 @@ pub(crate) async fn inspect(connection: &Connection, it: Show) -> Result<u8, Fai
 }
 
 pub(crate) async fn queue(connection: &Connection, it: Show) -> Result<u8, Failure> {
-    let found = find(connection, &it.lock).await?;
+    let found = find(connection, &it).await?;
     if found.locks.iter().all(|lock| lock.waiting == 0) {
         say(format!("nobody waits for \"{}\"", it.lock.name.read()?));
     }
@@ -47,21 +50,32 @@ pub(crate) async fn queue(connection: &Connection, it: Show) -> Result<u8, Failu
     })
 }
 
-async fn find(connection: &Connection, lock: &Named) -> Result<Locks, Failure> {
-    let name = lock.name.read()?;
+async fn find(connection: &Connection, it: &Show) -> Result<Locks, Failure> {
+    let name = it.lock.name.read()?;
     let session = connection.open().await?;
-    Ok(Locks { locks: named(&session, lock.kind, &name).await? })
+    let mut locks = named(&session, it.lock.kind, &name).await?;
+    if it.all {
+        for lock in &mut locks {
+            complete(&session, &name, lock).await?;
+        }
+    }
+    Ok(Locks { locks })
 }
 
 fn details(lock: &Lock) -> String {
     let first = table(SUMMARY, [lock.summary()]);
     let header = ["HOLDER", "TRACE", "HELD FOR", "LEASE", "PERMITS"];
     let holders = table(header, lock.holders.iter().map(|holder| holder.row()));
-    let parts = [first, holders, waiters(lock)];
+    let parts = [first, holders + &omission(lock.holders_omitted), waiters(lock)];
     parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n\n")
 }
 
 fn waiters(lock: &Lock) -> String {
     let header = ["AHEAD", "WAITER", "TRACE", "WAITING FOR", ""];
-    table(header, lock.waiters.iter().map(|waiter| waiter.row()))
+    table(header, lock.waiters.iter().map(|waiter| waiter.row())) + &omission(lock.waiters_omitted)
+}
+
+/// The last line of a shortened table.
+fn omission(omitted: u64) -> String {
+    if omitted == 0 { String::new() } else { format!("\nand {omitted} more (--all shows them)") }
 }

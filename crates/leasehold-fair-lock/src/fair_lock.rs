@@ -356,9 +356,15 @@ impl FairLock {
         Inspect::of(&self.request).force_release(which).await
     }
 
-    /// Removes the waiters that match `which`, and returns those that this call removed. Two round trips.
+    /// Removes the waiters that match `which`, and returns those that this call removed. Two round trips for up to 128
+    /// waiters.
     ///
     /// Their calls fail with [`Cancelled`](AcquireError::Cancelled). A waiter that got the lock meanwhile keeps it.
+    /// `which` sees every waiter that is in Redis's queue throughout the call.
+    ///
+    /// Redis remembers a lock's last 5,000 cancellations, for a minute. A waiter that has neither received its message nor
+    /// checked by then rejoins the queue. So this call works from the back of the queue, and after every 4,000 waiters it
+    /// sleeps for half a [`waiter_deadline`](crate::SessionBuilder::waiter_deadline): 5 seconds by default.
     ///
     /// # Errors
     /// [`BackendError`] if Redis is unreachable, or refuses the call. The waiters may have been removed.

@@ -46,6 +46,10 @@ impl<'a> Fields<'a> {
         Ok(Self { rest, text, what })
     }
 
+    pub(crate) fn of_array(rest: &'a [Reply], what: &'static str) -> Self {
+        Self { rest, text: &[], what }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.rest.is_empty() && self.text.is_empty()
     }

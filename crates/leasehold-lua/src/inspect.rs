@@ -38,9 +38,52 @@ impl Inspection {
             limit: fields.small()?,
             waiters: fields.number()?,
             ends_ms: fields.number()?,
-            holds: fields.rest().iter().map(Listed::decode).collect::<Result<_, _>>()?,
+            holds: split_holds(fields.rest())
+                .0
+                .iter()
+                .map(Listed::decode)
+                .collect::<Result<_, _>>()?,
         })
     }
+}
+
+/// The rest of the reply of an inspect script, for which [`Inspection`] has no fields.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Totals {
+    /// How many holds there are, whether they are listed or not.
+    pub holds: u64,
+}
+
+impl Totals {
+    /// Reads the reply of an inspect script. `None` for a mutex, which has at most 64 holds.
+    ///
+    /// # Errors
+    /// [`DecodeError`] on anything else.
+    pub fn decode(reply: &Reply) -> Result<Option<Self>, DecodeError> {
+        const FIELDS_BEFORE_HOLDS: usize = 6;
+        let rest = Fields::of(reply, "inspect")?.rest().get(FIELDS_BEFORE_HOLDS..);
+        let mut fields = Fields::of_array(split_holds(rest.unwrap_or_default()).1, "inspect");
+        if fields.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(Self { holds: fields.number()? }))
+    }
+
+    /// The same for the lock with this index in the reply to [`list`](crate::list::list).
+    ///
+    /// # Errors
+    /// [`DecodeError`] on anything else.
+    pub fn decode_listed(reply: &Reply, index: usize) -> Result<Option<Self>, DecodeError> {
+        let too_short = || DecodeError::new("list", "too short");
+        let object = Fields::of(reply, "list")?.rest().get(index).ok_or_else(too_short)?;
+        Self::decode(Fields::of(object, "list")?.rest().first().ok_or_else(too_short)?)
+    }
+}
+
+/// Separates the holds from the numbers that follow them.
+fn split_holds(fields: &[Reply]) -> (&[Reply], &[Reply]) {
+    fields.split_at(fields.iter().take_while(|field| matches!(field, Reply::List(_))).count())
 }
 
 /// One hold.

@@ -1,6 +1,7 @@
 //! The verbs of everything that can be held, and the calls that they make.
 
 use crate::call::{Call, Words};
+use crate::inspect::{Listed, Waiting};
 use crate::keys::Keys;
 use crate::script::Script;
 use crate::terms::{Acquisition, Limit, Mode, Share, Terms, alone};
@@ -141,10 +142,26 @@ impl Verbs {
         Call { script: self.inspect, keys: (self.keys)(keys), args: Words::from([most]) }
     }
 
+    /// The same for the holds after `last`. Some of those with its deadline may be listed again. A mutex has at most 64
+    /// holds, and ignores `last`.
+    #[doc(hidden)]
+    pub fn inspect_after(&self, keys: &Keys, most: u32, last: &Listed) -> Call {
+        let member = [if last.cooling { &b"-"[..] } else { b"" }, &last.id].concat();
+        let first = self.inspect(keys, most);
+        Call { args: first.args.with(last.deadline_ms).with(&*member), ..first }
+    }
+
     /// Lists the first `most` waiters. [`QueueReply`](crate::inspect::QueueReply) reads the reply.
     pub fn queue(&self, keys: &Keys, most: u32) -> Call {
         let keys = Words::from([&*keys.queue, &keys.timeouts]);
         Call { script: self.queue, keys, args: Words::from([most]) }
+    }
+
+    /// The same for the waiters after `last`.
+    #[doc(hidden)]
+    pub fn queue_after(&self, keys: &Keys, most: u32, last: &Waiting) -> Call {
+        let first = self.queue(keys, most);
+        Call { args: first.args.with(last.ticket).with(&*last.id), ..first }
     }
 
     /// Ends the holds of these acquisitions. `caller` is the id of this call and its copies: if several calls name the

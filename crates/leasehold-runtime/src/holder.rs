@@ -140,7 +140,7 @@ impl Queue {
 }
 
 impl Waiter {
-    fn new(position: u64, waiting: Waiting, now_us: u64) -> Self {
+    pub(crate) fn new(position: u64, waiting: Waiting, now_us: u64) -> Self {
         let note = Note::decode(&waiting.note).unwrap_or_default();
         Self {
             position,

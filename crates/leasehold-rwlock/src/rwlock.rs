@@ -256,7 +256,9 @@ impl RwLock {
         Inspect::of(&self.write).queue().await
     }
 
-    /// Ends the holds that match `which`, and returns those that this call ended. Two round trips.
+    /// Ends the holds that match `which`, and returns those that this call ended. Two round trips for up to 128 holds.
+    ///
+    /// `which` sees every hold that exists throughout the call, but none that is granted in place of those it selects.
     ///
     /// Their guards report [`ForceReleased`](LostReason::ForceReleased), and the next waiters get the lock. The former
     /// holders may still be working then: only the fencing token stops their writes.

@@ -323,7 +323,9 @@ impl Semaphore {
         Inspect::of(&self.one).queue().await
     }
 
-    /// Ends the holds that match `which`, and returns those that this call ended. Two round trips.
+    /// Ends the holds that match `which`, and returns those that this call ended. Two round trips for up to 128 holds.
+    ///
+    /// `which` sees every hold that exists throughout the call, but none that is granted in place of those it selects.
     ///
     /// Their permits report [`ForceReleased`](crate::LostReason::ForceReleased), and the next waiters get them. The
     /// former holders may still be working then.

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use leasehold_lua::inspect::Waiting;
 use leasehold_lua::latch::{self, Counter};
 use leasehold_lua::wire::acquisition_id;
 use leasehold_lua::{
@@ -87,6 +88,7 @@ impl Crowd {
     fn calls(&self, count: u32) -> Vec<(&'static str, Call)> {
         let (keys, middle, new) = (self.keys(), count / 2, count + 1);
         let wait = |max_waiters| Mode::Wait { max_waiters };
+        let last = Waiting { id: self.id(middle), ticket: 1, deadline_ms: 0, note: vec![] };
         let mut calls = vec![
             ("try", self.acquire(new, Mode::Try)),
             ("join a full queue", self.acquire(new + 1, wait(Some(5)))),
@@ -96,6 +98,7 @@ impl Crowd {
             ("check many", self.check(middle..middle + 32)),
             ("renew", self.verbs.renew(&keys, &self.id(0), 950_000)),
             ("list the queue", self.verbs.queue(&keys, 10)),
+            ("list a later page", self.verbs.queue_after(&keys, 10, &last)),
             ("release one in the middle", self.release(middle + 40)),
         ];
         let heir = self.id(new + 3);

@@ -7,6 +7,7 @@ mod calls;
 pub(crate) mod cases;
 mod changes;
 mod latch;
+mod pages;
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Write};

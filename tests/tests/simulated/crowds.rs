@@ -1,5 +1,7 @@
 //! Clients with many locks, and queues with many waiters.
 
+mod operators;
+
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

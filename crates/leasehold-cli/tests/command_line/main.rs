@@ -4,6 +4,7 @@
 
 mod child;
 mod connection;
+mod crowds;
 mod flock;
 mod held;
 mod lease;

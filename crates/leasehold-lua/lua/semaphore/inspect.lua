@@ -7,12 +7,14 @@ KEYS[3]  gone      zset: what has ended -> until when that is remembered, ms
 KEYS[4]  timeouts  hash: waiting id -> deadline, owner, note
 KEYS[5]  notes     hash: id -> since, token, owner, note
 ARGV[1]  most      number: how many holds to list
+ARGV[2]  deadline  number, optional: of the last hold that was listed, see lib/page
+ARGV[3]  last      text, optional: its member
 
-returns {again, now_us, used, limit, waiters, ends_ms, hold…}
+returns {again, now_us, used, limit, waiters, ends_ms, hold…, count}   count includes the holds that are not listed
 A lock is one permit. ends_ms is when the last hold ends, or 0. A hold is {id, cools, permits, deadline_ms, since_ms, note}.
 ]]
 local holds, queue, gone, timeouts, notes = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
-local most = tonumber(ARGV[1])
+local most, deadline, last = tonumber(ARGV[1]), ARGV[2], ARGV[3]
 
 --#include marks
 --#include semaphore
@@ -22,4 +24,4 @@ local lock = Semaphore.open(nil, holds, queue, gone, timeouts, notes)
 begin_writing(lock)
 lock:read_hold()
 local limit, used = permits(lock)
-return inspect(lock, most, used, limit)
+return inspect(lock, most, deadline, last, used, limit)

@@ -1,4 +1,13 @@
 //! For operators: listing the holders and waiters of a lock, and ending holds and waits by force.
+//!
+//! An action first lists all entries (`listing`), and then ends the selected ones by their ids, in batches. It doesn't
+//! list in between, because each forced release grants new holds, which the operator has not meant.
+//!
+//! A cancelled waiter that gets no message learns of it from its mark, and would rejoin the queue without one. A lock keeps
+//! 10,000 marks, and each cancellation leaves two. So a long queue is cancelled in rounds, and each round's waiters have
+//! time to check before the next round displaces their marks.
+
+mod listing;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,8 +15,8 @@ use std::time::Duration;
 use leasehold_lua::inspect::{EndedReply, Inspection, QueueReply};
 use leasehold_lua::{Call, Keys, Terms};
 
-use super::ask;
 use super::request::Request;
+use super::{ask, pause};
 use crate::error::BackendError;
 use crate::guard::Mode;
 use crate::holder::{Holder, Queue, Waiter};
@@ -17,6 +26,12 @@ use crate::session::Session;
 
 /// How many holders or waiters are listed.
 pub(super) const LISTED: u32 = 128;
+
+/// I18: one call ends at most this many holds or waiters.
+const MAX_ENDED_PER_CALL: usize = 128;
+
+/// Leaves a fifth of a lock's marks to other calls.
+const MAX_CANCELLED_PER_ROUND: usize = 4_000;
 
 /// Shows who holds a lock and who waits for it, and can end that.
 #[derive(Debug, Clone)]
@@ -76,7 +91,8 @@ impl Inspect {
         Ok(Queue::new(QueueReply::decode(&ask(&self.session, call).await?)?))
     }
 
-    /// Ends the holds that `which` selects, and returns those that this call has ended. Two round trips.
+    /// Ends the holds that `which` selects, and returns those that this call has ended. Two round trips for up to
+    /// 128 holds.
     ///
     /// # Errors
     /// [`BackendError`] if Redis refused the call or did not answer.
@@ -84,16 +100,16 @@ impl Inspect {
         &self,
         which: impl Fn(&Holder) -> bool,
     ) -> Result<Vec<Holder>, BackendError> {
-        let holders = self.holders().await?.into_iter().filter(which).collect();
+        let holders: Vec<_> = self.all_holders().await?.into_iter().filter(which).collect();
         let verbs = self.spec.verbs;
         let call = |caller: &str, ids: &[&[u8]], terms| {
             verbs.force_release(self.spec.keys(), caller, ids, terms)
         };
-        self.end(holders, |holder| &holder.id.0, call).await
+        self.end(&holders, |holder| &holder.id.0, call).await
     }
 
     /// Removes the waiters that `which` selects from the queue, and returns those that this call has removed. `call`
-    /// makes the call, for kinds that have a script for it. Two round trips.
+    /// makes the call, for kinds that have a script for it. Two round trips for up to 128 waiters.
     ///
     /// # Errors
     /// [`BackendError`] if Redis refused the call or did not answer.
@@ -102,31 +118,45 @@ impl Inspect {
         which: impl Fn(&Waiter) -> bool,
         call: EndCall,
     ) -> Result<Vec<Waiter>, BackendError> {
-        let waiters = self.queue().await?.waiters.into_iter().filter(which).collect();
+        let waiters: Vec<_> = self.all_waiters().await?.into_iter().filter(which).collect();
         let call = |caller: &str, ids: &[&[u8]], terms| call(self.spec.keys(), caller, ids, terms);
-        self.end(waiters, |waiter| &waiter.id.0, call).await
+        // Even a session that is behind checks each waiter within a third of its deadline.
+        let time_to_check = self.session.handle.core.settings.waiter_deadline / 2;
+        let mut rounds = Vec::new();
+        for round in waiters.rchunks(MAX_CANCELLED_PER_ROUND) {
+            if !rounds.is_empty() {
+                pause(&self.session, time_to_check).await?;
+            }
+            rounds.push(self.end(round, |waiter| &waiter.id.0, call).await?);
+        }
+        Ok(rounds.into_iter().rev().flatten().collect())
     }
 
-    async fn end<T>(
+    /// Ends these entries, and returns those that had not ended before. It works from the back, so that no selected waiter
+    /// gets the lock because those ahead of it were cancelled.
+    async fn end<T: Clone>(
         &self,
-        listed: Vec<T>,
+        listed: &[T],
         id: fn(&T) -> &[u8],
         call: impl Fn(&str, &[&[u8]], Terms) -> Call,
     ) -> Result<Vec<T>, BackendError> {
-        if listed.is_empty() {
-            return Ok(listed);
+        let mut all_ended = Vec::new();
+        for batch in listed.rchunks(MAX_ENDED_PER_CALL) {
+            let caller = new_id();
+            let ids: Vec<&[u8]> = batch.iter().map(id).collect();
+            let ended = loop {
+                let reply = ask(&self.session, |terms| call(&caller, &ids, terms)).await?;
+                let EndedReply { again, ended } = EndedReply::decode(&reply)?;
+                // A repeated call gets the same answer, and grants the lock to further waiters.
+                if !again {
+                    break ended;
+                }
+            };
+            let entries = batch.iter().zip(ended).filter(|(_, has_ended)| *has_ended);
+            all_ended.extend(entries.rev().map(|(entry, _)| entry.clone()));
         }
-        let caller = new_id();
-        let ended = loop {
-            let ids: Vec<&[u8]> = listed.iter().map(id).collect();
-            let reply = ask(&self.session, |terms| call(&caller, &ids, terms)).await?;
-            let EndedReply { again, ended } = EndedReply::decode(&reply)?;
-            // A repeated call gets the same answer, and grants the lock to further waiters.
-            if !again {
-                break ended;
-            }
-        };
-        Ok(listed.into_iter().zip(ended).filter_map(|(one, ended)| ended.then_some(one)).collect())
+        all_ended.reverse();
+        Ok(all_ended)
     }
 
     /// The state of the lock on the server, with at most `most` holds.
@@ -134,12 +164,6 @@ impl Inspect {
     /// # Errors
     /// [`BackendError`] if Redis refused the call or did not answer.
     pub async fn inspection(&self, most: u32) -> Result<Inspection, BackendError> {
-        loop {
-            let call = |_| self.spec.verbs.inspect(self.spec.keys(), most);
-            let found = Inspection::decode(&ask(&self.session, call).await?)?;
-            if !found.again {
-                return Ok(found);
-            }
-        }
+        Ok(self.page_of_holds(most, None).await?.0)
     }
 }

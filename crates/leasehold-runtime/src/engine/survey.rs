@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use futures_util::{StreamExt, stream};
+use leasehold_lua::inspect::Totals;
 use leasehold_lua::latch::State;
 use leasehold_lua::list::{Shown, glance, is_like_mutex, list};
 use leasehold_lua::{Keys, ObjectName};
@@ -27,6 +28,8 @@ pub enum Surveyed {
     Lock {
         /// At most 128 holders.
         holders: Vec<Holder>,
+        /// How many more there are.
+        holders_omitted: u64,
         /// Its queue.
         queue: Queue,
         /// How many permits are in use.
@@ -97,7 +100,7 @@ async fn read(
                 .into_iter();
         for at in mutexes {
             match shown.next().flatten() {
-                Some(shown) => found.push((at, shown)),
+                Some(shown) => found.push((at, Surveyed::of(shown, None))),
                 None => others.push(at),
             }
         }
@@ -106,22 +109,29 @@ async fn read(
         let batch = batch_of(&others);
         let call =
             list(&batch, LISTED).ok_or(BackendError::unexpected("an unknown kind of lock"))?;
-        found.extend(
-            others.into_iter().zip(Shown::decode_all(&ask(session, |_| call).await?, &batch)?),
-        );
+        let reply = ask(session, |_| call).await?;
+        for (index, shown) in Shown::decode_all(&reply, &batch)?.into_iter().enumerate() {
+            let totals = match shown {
+                Shown::Lock(..) => Totals::decode_listed(&reply, index)?,
+                Shown::Latch(_) => None,
+            };
+            found.push((others[index], Surveyed::of(shown, totals)));
+        }
     }
-    Ok(found.into_iter().filter_map(|(at, it)| Some((at, Surveyed::of(it)?))).collect())
+    Ok(found.into_iter().filter_map(|(at, it)| Some((at, it?))).collect())
 }
 
 impl Surveyed {
     /// `None` if the script has not removed all expired holds yet.
-    fn of(shown: Shown) -> Option<Self> {
+    fn of(shown: Shown, totals: Option<Totals>) -> Option<Self> {
         match shown {
             Shown::Latch(look) => Some(Self::Latch(
                 matches!(look.state, State::Waits | State::Open).then_some(look.left),
             )),
             Shown::Lock(found, _) if found.again => None,
             Shown::Lock(found, queue) => Some(Self::Lock {
+                holders_omitted: totals
+                    .map_or(0, |it| it.holds.saturating_sub(found.holds.len() as u64)),
                 holders: found.holds.into_iter().map(|it| Holder::new(it, found.now_us)).collect(),
                 queue: queue.map_or(Queue { length: 0, waiters: Vec::new() }, Queue::new),
                 used: found.used,

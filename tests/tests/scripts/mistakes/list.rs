@@ -64,6 +64,8 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "text(ends_ms > now_ms and ends_ms or 0)" => "text(ends_ms)";
     "if string.find(found[i], '|', 1, true) then" => "if true then";
     "if string.find(found[i], '|', 1, true) then" => "if string.sub(found[i], 1, 1) ~= '-' then";
+    "last and tonumber(last_deadline) > now_ms" => "last";
+    "if #reply == full_length then break end" => "";
     // lib/join.lua
     "if not has_to_wait(head or words_of(group, first)) then return end" => "";
     "if head and not is_present(head, read_waiter(found[2])) then return end" => "";
@@ -157,6 +159,9 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "count - 1, used + weights[count]" => "count - 1, used";
     "  redis.call('HDEL', lock.notes, unpack(ids, 1, count))\n" => "";
     "  redis.call('HDEL', lock.notes, unpack(fields, 1, count))\n" => "";
+    // lib/page.lua
+    "or -1) == tonumber(last_score) then" => "or -1) >= tonumber(last_score) then";
+    "ids, last_score, '+inf'" => "ids, '(' .. last_score, '+inf'";
     // lib/queue.lua
     "if not lock.lives_on then" => "if redis.call('ZCARD', lock.queue) == 1 then";
     "if ticket == 0 or ticket > math.max(last, now_us) then" => "if true then";

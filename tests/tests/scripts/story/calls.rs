@@ -39,7 +39,7 @@ impl Story<'_> {
             (_, 11..=14) => self.call_check(at),
             (_, 15..=19) => self.call_release(at),
             (_, 20 | 21) => self.call_renew(at),
-            (_, 22) => self.inspect(at),
+            (_, 22) => self.inspect(at).and_then(|()| self.list_pages(at)),
             (_, 23) => {
                 let most = self.random.u32(0..5);
                 let found = self.once(&VERBS[at].queue(&keys(at), most), QueueReply::decode)?;
