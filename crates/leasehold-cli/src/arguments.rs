@@ -10,6 +10,7 @@ use crate::jobs::Job;
 use crate::latch::Latch;
 use crate::limit::Limit;
 use crate::ls::Ls;
+use crate::pause::{Pause, Resume};
 use crate::release::{Cancel, ForceRelease};
 use crate::show::Show;
 use crate::top::Top;
@@ -62,6 +63,10 @@ pub(crate) enum Verb {
     /// Show the limit of a semaphore, set it, or take it back
     #[command(after_help = ONLY_IN_REDIS)]
     Limit(Limit),
+    /// Grant no permits of a semaphore for a while; holders finish, and waiters keep their order
+    Pause(Pause),
+    /// End the pause of a semaphore
+    Resume(Resume),
     /// Show the last and the next run of periodic jobs
     Job(Job),
     /// Check whether the server is fit for locks

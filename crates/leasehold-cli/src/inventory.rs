@@ -11,6 +11,7 @@ use crate::failure::Failure;
 use crate::kind::Kind;
 use crate::pattern::Pattern;
 use crate::report::{Holder, Lock, Waiter};
+use crate::times::millis;
 
 /// A lock that has a key, and has not been read yet.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -103,9 +104,11 @@ pub(crate) fn holds(
 fn describe(Entry { kind, name }: &Entry, state: Surveyed) -> Option<Lock> {
     match state {
         Surveyed::Latch(count) => count.map(|_| Lock { count, ..Lock::new(*kind, name) }),
-        Surveyed::Lock { holders, holders_omitted, queue, used, limit } => {
+        Surveyed::Lock { holders, holders_omitted, queue, used, limit, resumes_in } => {
             let is_semaphore = *kind == Kind::Semaphore && limit > 0;
-            (is_semaphore || !holders.is_empty() || queue.length > 0).then(|| Lock {
+            let is_in_use = !holders.is_empty() || queue.length > 0 || resumes_in.is_some();
+            (is_semaphore || is_in_use).then(|| Lock {
+                resumes_in_ms: resumes_in.map(millis),
                 used: is_semaphore.then_some(used),
                 limit: is_semaphore.then_some(limit),
                 holders: holders.into_iter().map(Holder::from).collect(),

@@ -12,6 +12,7 @@ use crate::messages::say;
 use crate::pattern::FullName;
 use crate::release::NOTHING_DONE;
 use crate::report::{Locks, Output, table};
+use crate::times::short;
 
 #[derive(Args)]
 pub(crate) struct Limit {
@@ -51,12 +52,16 @@ pub(crate) async fn run(connection: &Connection, it: Limit) -> Result<u8, Failur
             "the limit is the same as before; if the services want another one, name it with --reset",
         );
     }
+    if let Some(left) = locks.first().and_then(|semaphore| semaphore.resumes_in_ms) {
+        say(format!("\"{name}\" is paused for another {}", short(left)));
+    }
     it.output.print(Locks { locks }, |found| {
-        let rows = found.locks.iter().map(|semaphore| {
-            let [limit, used] =
-                [semaphore.limit, semaphore.used].map(|it| it.unwrap_or(0).to_string());
-            [semaphore.title(), limit, used, semaphore.waiting.to_string()]
-        });
+        let rows =
+            found.locks.iter().filter(|it| it.limit.is_some() || it.waiting > 0).map(|semaphore| {
+                let [limit, used] =
+                    [semaphore.limit, semaphore.used].map(|it| it.unwrap_or(0).to_string());
+                [semaphore.title(), limit, used, semaphore.waiting.to_string()]
+            });
         table(["NAME", "LIMIT", "IN USE", "QUEUE"], rows)
     })?;
     Ok(if limit.is_none() { NOTHING_DONE } else { 0 })

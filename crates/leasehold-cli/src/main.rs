@@ -2,8 +2,8 @@
 //!
 //! The contract of the commands that it runs is in the guide's `command_line.md` and in this crate's README. From the
 //! top:
-//! - `arguments` has all subcommands. `hold` and `latch` run commands; `ls`, `top`, `show`, `release`, `limit`, `jobs` and
-//!   `doctor` are for operators.
+//! - `arguments` has all subcommands. `hold` and `latch` run commands; `ls`, `top`, `show`, `release`, `limit`, `pause`,
+//!   `jobs` and `doctor` are for operators.
 //! - `supervisor` runs a command for as long as a lock is held, with the help of `signals`.
 //! - `inventory` asks Redis who holds and who waits, and `report` says it in JSON or, with `columns`, in tables.
 //! - `connect` opens the session, `failure` has the exit codes, and `messages` writes to standard error.
@@ -22,6 +22,7 @@ mod limit;
 mod ls;
 mod messages;
 mod pattern;
+mod pause;
 mod program;
 mod release;
 mod report;
@@ -84,6 +85,8 @@ async fn run(Arguments { connection, verb }: Arguments) -> Result<u8, Failure> {
         Verb::ForceRelease(force) => release::force(&connection, force).await,
         Verb::Cancel(cancel) => release::cancel(&connection, cancel).await,
         Verb::Limit(limit) => limit::run(&connection, limit).await,
+        Verb::Pause(it) => pause::pause(&connection, it).await,
+        Verb::Resume(it) => pause::resume(&connection, it).await,
         Verb::Job(job) => jobs::run(&connection, job).await,
         Verb::Doctor(doctor) => doctor::run(&connection, doctor).await,
         Verb::Top(top) => Box::pin(top::run(&connection, top)).await,

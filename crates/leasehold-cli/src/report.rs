@@ -49,6 +49,8 @@ pub(crate) struct Lock {
     /// The permits in use, and how many there are. `None` unless this is a semaphore.
     pub(crate) used: Option<u32>,
     pub(crate) limit: Option<u32>,
+    /// The rest of a semaphore's pause.
+    pub(crate) resumes_in_ms: Option<u64>,
     /// How many jobs the latch still waits for. `None` unless this is a latch.
     pub(crate) count: Option<u64>,
     pub(crate) holders: Vec<Holder>,
@@ -140,6 +142,7 @@ impl Lock {
             name: text(name.as_bytes()),
             used: None,
             limit: None,
+            resumes_in_ms: None,
             count: None,
             holders: Vec::new(),
             waiting: 0,
@@ -151,7 +154,10 @@ impl Lock {
 
     /// A free semaphore is not, although it still has a limit.
     pub(crate) fn is_in_use(&self) -> bool {
-        self.kind == Kind::Latch || !self.holders.is_empty() || self.waiting > 0
+        self.kind == Kind::Latch
+            || !self.holders.is_empty()
+            || self.waiting > 0
+            || self.resumes_in_ms.is_some()
     }
 
     /// The name, as `group/name` if it is in a group, without control characters.
@@ -166,7 +172,7 @@ impl Lock {
         [
             self.kind.as_str().to_owned(),
             self.title(),
-            self.held_by(),
+            self.state(),
             time(self.longest_hold()),
             time(self.holders.iter().map(|holder| holder.remaining_ms).min()),
             self.waiting.to_string(),
@@ -182,6 +188,14 @@ impl Lock {
     /// The longest time that a holder has held the lock, in milliseconds.
     pub(crate) fn longest_hold(&self) -> Option<u64> {
         self.holders.iter().map(|holder| holder.held_ms).max()
+    }
+
+    /// A pause comes first, because a narrow terminal cuts the text off.
+    fn state(&self) -> String {
+        let held_by = self.held_by();
+        let Some(left) = self.resumes_in_ms.map(short) else { return held_by };
+        let separator = if held_by.is_empty() { "" } else { "; " };
+        format!("paused, {left} left{separator}{held_by}")
     }
 
     fn held_by(&self) -> String {

@@ -53,6 +53,8 @@ impl Inspection {
 pub struct Totals {
     /// How many holds there are, whether they are listed or not.
     pub holds: u64,
+    /// How much longer a semaphore is paused, or 0.
+    pub pause_ms: u64,
 }
 
 impl Totals {
@@ -67,7 +69,9 @@ impl Totals {
         if fields.is_empty() {
             return Ok(None);
         }
-        Ok(Some(Self { holds: fields.number()? }))
+        let holds = fields.number()?;
+        let pause_ms = if fields.is_empty() { 0 } else { fields.number()? };
+        Ok(Some(Self { holds, pause_ms }))
     }
 
     /// The same for the lock with this index in the reply to [`list`](crate::list::list).
@@ -114,6 +118,12 @@ impl Listed {
             since_ms: fields.number()?,
             note: fields.bytes()?.to_vec(),
         })
+    }
+
+    /// Whether it stands for the pause of a semaphore. Only a waiter that leaves is shown such a hold.
+    #[doc(hidden)]
+    pub fn is_pause(&self) -> bool {
+        self.id.starts_with(b"pause|")
     }
 
     /// Whether it excludes all others.

@@ -41,7 +41,7 @@ pub fn scripts() -> Vec<&'static Script> {
         &fair::scripts(),
         &rwlock::scripts(),
         &semaphore::scripts(),
-        &[&semaphore::RESET_LIMIT],
+        &[&semaphore::RESET_LIMIT, &semaphore::PAUSE],
         &latch::scripts(),
         &job::scripts(),
         &list::scripts(),

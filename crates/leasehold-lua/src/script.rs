@@ -22,7 +22,7 @@ macro_rules! files {
 const PIECES: &[(&str, &str)] = files! { "../lua/lib/":
     "acquire" "adopt" "check" "clock" "codes" "each_call" "each_short_path" "failure" "force"
     "group" "hand_over" "hand_over_permits" "ids" "inspect" "job" "join" "latch" "limit" "marks"
-    "mutex" "notify_latch" "page" "queue" "release" "remind" "renew" "rwlock" "sample"
+    "mutex" "notify_latch" "page" "pause" "queue" "release" "remind" "renew" "rwlock" "sample"
     "semaphore" "settle" "shares" "sole_hold" "terms" "token" "waiters"
 };
 

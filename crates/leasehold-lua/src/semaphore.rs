@@ -17,6 +17,8 @@ static INSPECT: Script = script!("semaphore/inspect");
 static SET_LIMIT: Script = script!("semaphore/set_limit");
 /// [`scripts`] leaves it out.
 pub(crate) static RESET_LIMIT: Script = script!("semaphore/reset_limit");
+/// [`scripts`] leaves it out.
+pub(crate) static PAUSE: Script = script!("semaphore/pause");
 static ADOPT: Script = script!("semaphore/adopt");
 
 /// The largest limit and the largest number of permits. In the same key, larger numbers would look like deadlines.
@@ -25,7 +27,7 @@ pub const LARGEST: u32 = 999_999_999;
 /// How long a semaphore lasts at least after its limit was set: 30 days.
 const KEEP_LIMIT_MS: u64 = 30 * 24 * 3_600_000;
 
-/// Its scripts, except that of [`reset_limit`]. [`crate::scripts`] has them all.
+/// Its scripts, except those of [`reset_limit`] and of pauses. [`crate::scripts`] has them all.
 pub fn scripts() -> [&'static Script; 8] {
     [&ACQUIRE, &CHECK, &RELEASE, &RENEW, &FORCE_RELEASE, &INSPECT, &SET_LIMIT, &ADOPT]
 }
@@ -76,6 +78,35 @@ pub fn reset_limit(keys: &Keys, limit: u32, terms: Terms) -> Call {
 /// [`DecodeError`] on anything else.
 pub fn limit_set(reply: &Reply) -> Result<bool, DecodeError> {
     Fields::of(reply, "set_limit")?.flag()
+}
+
+/// Pauses the semaphore for `pause_ms` from now, which must be at most seven days. 0 resumes it. `caller` is the id of
+/// this call and its copies.
+#[doc(hidden)]
+pub fn pause(keys: &Keys, caller: &str, pause_ms: u64, terms: Terms) -> Call {
+    let args = Words::new().with(caller).with(pause_ms).with(terms);
+    Call { script: &PAUSE, keys: keys.permits(), args }
+}
+
+/// The reply to [`pause`].
+#[doc(hidden)]
+#[derive(Debug, PartialEq, Eq)]
+pub struct PauseReply {
+    /// The script reached its bound: call again at once.
+    pub again: bool,
+    /// The limit or the permits in use are too many for a pause.
+    pub refused: bool,
+}
+
+impl PauseReply {
+    /// Reads the reply.
+    ///
+    /// # Errors
+    /// [`DecodeError`] on anything else.
+    pub fn decode(reply: &Reply) -> Result<Self, DecodeError> {
+        let mut fields = Fields::of(reply, "pause")?;
+        Ok(Self { again: fields.flag()?, refused: fields.flag()? })
+    }
 }
 
 /// Adopts all permits of this acquisition's owner.

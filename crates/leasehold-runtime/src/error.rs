@@ -232,6 +232,12 @@ pub(crate) fn rounded(duration: Duration) -> Duration {
 
 fn details(option: Option<&str>, holder: Option<&Holder>, this_session: bool) -> String {
     let option = option.map(|option| format!(" ({option})")).unwrap_or_default();
+    if let Some(pause) = holder.filter(|holder| holder.paused) {
+        return format!(
+            "{option}; an operator has paused it for another {:?}",
+            rounded(pause.remaining)
+        );
+    }
     let session = if this_session { "this session itself, " } else { "" };
     let holder = holder.map(|holder| format!("; held by {session}{holder}")).unwrap_or_default();
     option + &holder

@@ -34,6 +34,9 @@ pub struct Holder {
     /// The lock was released earlier than [`LockOptions::hold_at_least`](crate::LockOptions::hold_at_least) allows.
     /// Nobody uses it any more, but nobody else can acquire it until `remaining` is over.
     pub cooling: bool,
+    /// This is no holder, but the pause of a semaphore, which ends after `remaining`. Only
+    /// [`TimedOut`](crate::AcquireError::TimedOut) reports a pause in this way.
+    pub paused: bool,
     pub(crate) session: u64,
     pub(crate) id: Id,
 }
@@ -50,6 +53,9 @@ impl fmt::Debug for Id {
 
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.paused {
+            return write!(f, "a pause that ends in {:?}", self.remaining);
+        }
         if !self.label.is_empty() {
             write!(f, "{} on ", Escaped(&self.label))?;
         }
@@ -75,6 +81,7 @@ impl Holder {
             exclusive: listed.is_exclusive(),
             permits: listed.permits,
             cooling: listed.cooling,
+            paused: listed.is_pause(),
             session: note.session,
             id: Id(listed.id),
         }

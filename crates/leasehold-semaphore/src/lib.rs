@@ -3,4 +3,4 @@
 mod semaphore;
 
 pub use leasehold_runtime::exports::*;
-pub use semaphore::{LimitError, Permit, Permits, Semaphore, Usage};
+pub use semaphore::{LimitError, PauseError, Permit, Permits, Semaphore, Usage};

@@ -1,5 +1,7 @@
 //! The semaphore.
 
+mod pause;
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +13,8 @@ use leasehold_runtime::{
     AcquireError, AdoptError, BackendError, ConfigError, Guard, Holder, LockOptions, Mode, Name,
     Owner, Queue, Request, Session, Weighted,
 };
+
+pub use pause::PauseError;
 
 /// The mode of a [`Permit`]: others can have permits, too.
 #[derive(Debug)]
@@ -134,7 +138,7 @@ impl Semaphore {
     /// * If a machine loses power, Redis notices the disconnection only after its setting `tcp-keepalive`.
     /// * Without messages, or without the permission for `PUBSUB NUMSUB`, a process counts only for about a minute after
     ///   each acquire.
-    /// * Redis only looks for ended processes while the semaphore is in use. If a process ends during a pause, its number
+    /// * Redis only looks for ended processes while the semaphore is in use. If a process ends while it is idle, its number
     ///   counts for about a minute after the next acquire.
     /// * Redis remembers the 32 processes with the lowest numbers. Any others count only while they acquire permits.
     /// * Redis forgets all processes if it loses its data, or when the semaphore has been unused for an hour (sooner if none
@@ -237,6 +241,7 @@ impl Semaphore {
     /// # Errors
     /// * [`Config`](LimitError::Config): the limit is not 1 to 999 999 999.
     /// * [`Backend`](LimitError::Backend): Redis was unreachable, or refused the call. The limit may have been changed.
+    ///   During a [pause](Self::pause), Redis refuses a limit of 500 000 000 or more.
     ///
     /// # Cancel safety
     /// If the future is dropped, the limit may or may not be changed.
@@ -273,9 +278,9 @@ impl Semaphore {
     /// # Errors
     /// [`BackendError`] if Redis is unreachable, or refuses the call.
     pub async fn usage(&self) -> Result<Usage, BackendError> {
-        let found = Inspect::of(&self.one).inspection(0).await?;
+        let (found, resumes_in) = Inspect::of(&self.one).usage().await?;
         let limit = if found.limit == 0 { self.limit } else { found.limit };
-        Ok(Usage { limit, used: found.used, waiting: found.waiters })
+        Ok(Usage { limit, used: found.used, waiting: found.waiters, resumes_in })
     }
 }
 
@@ -288,7 +293,7 @@ fn valid(setting: &'static str, number: u32) -> Result<u32, ConfigError> {
 
 /// For operators: who holds permits and who waits for them.
 impl Semaphore {
-    /// Returns whether no permit is free. One round trip.
+    /// Returns whether no permit is free, or the semaphore is [paused](Self::pause). One round trip.
     ///
     /// # Errors
     /// [`BackendError`] if Redis is unreachable, or refuses the call.
@@ -373,12 +378,14 @@ pub struct Usage {
     /// Under overload this number can fall, because most callers then wait in their processes. The gauge
     /// `leasehold_throttled` counts those.
     pub waiting: u64,
+    /// How much longer the semaphore is [paused](Semaphore::pause); `None` if it is not.
+    pub resumes_in: Option<Duration>,
 }
 
 impl Usage {
-    /// Returns how many permits are free. A newcomer does not get them while others wait.
+    /// Returns how many permits are free: none during a pause. A newcomer does not get them while others wait.
     pub fn available(&self) -> u32 {
-        self.limit.saturating_sub(self.used)
+        if self.resumes_in.is_some() { 0 } else { self.limit.saturating_sub(self.used) }
     }
 }
 

@@ -116,6 +116,8 @@ impl Crowd {
             "rwlock" => vec![("adopt", rwlock::adopt(&keys, adopts, TERMS))],
             _ => vec![
                 ("adopt", semaphore::adopt(&keys, adopts)),
+                ("pause", semaphore::pause(&keys, "pause", 60_000, TERMS)),
+                ("resume", semaphore::pause(&keys, "resume", 0, TERMS)),
                 ("reset the limit", semaphore::reset_limit(&keys, self.limit, TERMS)),
                 ("set the limit", semaphore::set_limit(&keys, self.limit, TERMS)),
             ],

@@ -11,6 +11,7 @@ use leasehold_testing::Snapshot;
 use redis::{Value, cmd};
 
 use crate::client::{Client, INBOXES};
+use crate::rules::PAUSE_ID;
 use crate::server::{InMemory, Outcome, Redis, reply};
 use crate::story::{START_US, is_reminder, message, same, terms_above};
 
@@ -73,8 +74,12 @@ impl Twins {
                     self.both().into_iter().for_each(|server| server.listen(inbox, is_on));
                 }
                 1 if crowd.verbs.kind == "semaphore" && crowd.sets_limits => {
-                    let call = crowd.new_limit();
-                    self.both().into_iter().try_for_each(|server| server.call(&call).map(drop))?;
+                    let call = crowd.limit_or_pause();
+                    for server in self.both() {
+                        server.call(&call)?;
+                        // The note of a pause records the keys' expiry, which may differ: see `without_slack`.
+                        server.ask(cmd("HDEL").arg(call.keys.iter().last()).arg(PAUSE_ID))?;
+                    }
                 }
                 1..=8 => self.compare(&crowd.acquires())?,
                 _ => self.compare(&crowd.releases())?,
@@ -205,8 +210,13 @@ impl Crowd {
         newcomer
     }
 
-    fn new_limit(&mut self) -> Call {
+    fn limit_or_pause(&mut self) -> Call {
         let (lock, limit) = (self.random.usize(0..self.locks), self.random.u32(1..6));
+        if self.random.u8(0..3) == 0 {
+            let caller = self.random.u64(..).to_string();
+            let pause_ms = [0, 500, 20_000][self.random.usize(0..3)];
+            return semaphore::pause(&self.keys(lock), &caller, pause_ms, terms_above(0));
+        }
         semaphore::set_limit(&self.keys(lock), limit, terms_above(0))
     }
 

@@ -7,6 +7,7 @@ mod changes;
 mod holds;
 mod latch;
 mod limit;
+mod pause;
 mod queue;
 mod several;
 mod verbs;
@@ -16,6 +17,7 @@ use std::ops::RangeInclusive;
 
 use crate::client::Client;
 pub(crate) use latch::{KEPT_MS, Latch};
+pub(crate) use pause::PAUSE_ID;
 pub(crate) use several::{Part, take_all};
 
 /// A waiter that has not called for this long counts as dead.
@@ -68,6 +70,8 @@ enum Mark {
     Forced(u32),
     /// The operator with the first number has ended the acquisition with the second one.
     EndedBy(u32, u32),
+    /// The call with this number has paused or resumed a semaphore.
+    PauseSet(u32),
 }
 
 /// One lock.
@@ -101,6 +105,7 @@ pub(crate) struct Lock {
     limit: Option<u32>,
     limit_until_ms: u64,
     origin: limit::Origin,
+    pause: Option<pause::Pause>,
     /// How many numbers of processes a semaphore remembers.
     pub(crate) most_processes: usize,
     /// Acquisitions and owners that have expired or were lost, but may still be in the data for a while.
@@ -122,6 +127,7 @@ impl Lock {
         let all = std::mem::take(&mut self.holds).into_iter();
         let (expired, holds): (Vec<Hold>, _) = all.partition(|hold| hold.until_ms <= now);
         self.holds = holds;
+        self.pause = self.pause.filter(|pause| pause.until_ms > now);
         self.leave_remains(expired.iter().map(|hold| hold.client));
         if self.queue_until_ms <= now {
             self.waiters.clear();
@@ -145,7 +151,7 @@ impl Lock {
         let others = [self.queue_until_ms, self.token_until_ms, self.marks_until_ms];
         let waiters =
             self.waiters.iter().flat_map(|one| [one.alive_until_ms, one.expected_until_ms]);
-        let holds = self.holds.iter().map(|hold| hold.until_ms);
+        let holds = self.deadlines_ms();
         let others = others.into_iter().chain(self.origin.ends_ms());
         holds.chain(waiters).chain(self.marks.values().copied()).chain(others).collect()
     }
@@ -167,6 +173,7 @@ impl Lock {
                 let lost = std::mem::take(&mut self.holds);
                 self.leave_remains(lost.iter().map(|hold| hold.client));
                 (self.limit, self.limit_until_ms) = (None, 0);
+                self.pause = None;
                 self.keeps_remains = true;
             }
             1 => {

@@ -140,6 +140,36 @@ async fn limit_is_shown_set_and_taken_back() {
 }
 
 #[tokio::test]
+async fn semaphore_is_paused_shown_and_resumed() {
+    let server = Server::start();
+    let (code, out, said) = ended(&server, &["pause", "gpu", "150m"]);
+    assert!(code == 0 && out.contains("paused, 2h") && said.contains("in use"), "{out} {said}");
+    let listed = || document(&server, &["ls"])["locks"][0].clone();
+    assert_eq!([&listed()["limit"], &listed()["holders"]], [&Value::Null, &json!([])]);
+    assert!(listed()["resumes_in_ms"].as_u64().unwrap() > 7_200_000);
+
+    let mut waiter = start(&server, &["semaphore", "gpu", "-N", "4"]).await;
+    eventually(PATIENCE, "it waits", async || listed()["waiting"] == 1).await;
+    assert_eq!(ended(&server, &["force-release", "gpu", "--all"]).0, 1);
+    let (code, _, said) = ended(&server, &["limit", "gpu", "500000000"]);
+    assert!(code == 69 && said.contains("paused semaphore must be below"), "{code} {said}");
+    for command in ["ls", "inspect"] {
+        let out = ended(&server, &[command, "gpu"]).1;
+        assert!(out.contains("paused, 2h") && out.contains("left; 0 of 4 permits"), "{out}");
+    }
+    assert_eq!(ended(&server, &["resume", "gpu"]).0, 0);
+    assert_eq!(waiter.hear().await.unwrap(), "ready");
+    assert_eq!(listed()["resumes_in_ms"], Value::Null);
+    assert_eq!(ended(&server, &["resume", "gpu"]).0, 1);
+
+    for duration in ["0", "8d", "soon"] {
+        assert_eq!(ended(&server, &["pause", "gpu", duration]).0, 64, "{duration}");
+    }
+    assert_eq!(ended(&server, &["limit", "gpu", "500000000"]).0, 0);
+    assert_eq!(ended(&server, &["pause", "gpu", "1m"]).0, 78);
+}
+
+#[tokio::test]
 async fn cancel_removes_exactly_the_waiter_that_was_seen() {
     let server = Server::start();
     let fair = |label| ["lock", "a", "--kind", "fair", "--label", label];

@@ -4,7 +4,7 @@
 --#include shares
 
 local function inspect(lock, most, last_deadline, last, used, limit)
-  local ends_ms = tonumber(redis.call('ZRANGE', lock.holds, -1, -1, 'WITHSCORES')[2] or 0)
+  local ends_ms = last_deadline_of(lock)
   local waiting = redis.call('ZCARD', lock.queue)
   local reply = { lock.unswept, now_text, used, limit, waiting, text(ends_ms > now_ms and ends_ms or 0) }
   -- One more, because one member may be no hold. All live holds come after a cursor that has expired.
@@ -13,10 +13,9 @@ local function inspect(lock, most, last_deadline, last, used, limit)
   local full_length = #reply + most
   for i = 1, #found, 2 do
     if #reply == full_length then break end
-    if string.find(found[i], '|', 1, true) then -- the other members are not holds
-      reply[#reply + 1] = lock:describe(found[i], found[i + 1])
-    end
+    if found[i] ~= lock.unlisted then reply[#reply + 1] = lock:describe(found[i], found[i + 1]) end
   end
-  reply[#reply + 1] = redis.call('ZCOUNT', lock.holds, '(' .. text(now_ms), '+inf') - (lock:holds_id('~w') and 1 or 0)
+  local live = redis.call('ZCOUNT', lock.holds, '(' .. text(now_ms), '+inf')
+  reply[#reply + 1] = lock:holds_id(lock.unlisted) and live - 1 or live
   return reply
 end

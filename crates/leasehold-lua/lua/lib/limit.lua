@@ -7,6 +7,7 @@
 -- expiry of `holds` as this code left them, so it notices when other code has stored a limit.
 --#include clock
 --#include ids
+--#include pause
 local KEPT_MS, REVIEW_MS, UNUSED_MS = 60000, 10000, 3600000
 local MOST_PROCESSES = 32
 local LONGEST_HOLD_MS = 8 * 86400000
@@ -87,6 +88,7 @@ local function store(lock, origin, fallback, least_ms)
   -- without them.
   local is_lowest = lowest and not origin.is_set and (origin.bound == 0 or lowest <= origin.bound)
   local limit = (is_lowest and lowest) or (origin.bound > 0 and origin.bound) or fallback
+  check_limit(lock, limit)
   local ends_ms = math.max(least_ms, now_ms + (is_lowest and UNUSED_MS or KEPT_MS))
   -- As in `set_up`: without a limit, the notes are those of permits that Redis has lost.
   if origin.limit == 0 and redis.call('HLEN', lock.notes) > 0 then redis.call('DEL', lock.notes) end

@@ -7,7 +7,7 @@
 --#include ids
 --#include token
 --#include shares
-local RwLock = setmetatable({ key_count = 6, idle_ms = 0 }, Shares)
+local RwLock = setmetatable({ key_count = 6, idle_ms = 0, unlisted = '~w' }, Shares)
 RwLock.__index = RwLock
 
 function RwLock.open(terms, holds, queue, gone, token, timeouts, notes)

@@ -5,8 +5,9 @@
 --#include codes
 --#include clock
 --#include ids
+--#include pause
 --#include shares
-local Semaphore = setmetatable({ key_count = 5, idle_ms = IDLE_MS }, Shares)
+local Semaphore = setmetatable({ key_count = 5, idle_ms = IDLE_MS, unlisted = PAUSE }, Shares)
 Semaphore.__index = Semaphore
 
 function Semaphore.open(terms, holds, queue, gone, timeouts, notes)
@@ -25,6 +26,24 @@ local function permits(lock)
     lock.limit, lock.used = tonumber(found[1] or 0), tonumber(found[2] or 0)
   end
   return lock.limit, lock.used
+end
+
+-- The deadline of the pause, if there is one. #u usually rules that out without a command.
+local function end_of_pause(lock)
+  local _, used = permits(lock)
+  return used >= PAUSE_WEIGHT and lock:holds_id(PAUSE)
+end
+
+-- Returns #l and #u without a pause.
+local function usage(lock)
+  local limit, used = permits(lock)
+  return limit, end_of_pause(lock) and used - PAUSE_WEIGHT or used
+end
+
+-- During a pause, no holder is to blame.
+function Semaphore.who_holds(lock, waiting)
+  local deadline = end_of_pause(lock)
+  return deadline and { PAUSE, 0, 0, text(deadline), '0', '' } or Shares.who_holds(lock, waiting)
 end
 
 -- Adds to the permits in use, and returns the score and member to store.
@@ -58,6 +77,7 @@ end
 -- this script for lack of memory.
 local function set_up(lock, limit)
   if permits(lock) > 0 then return end
+  check_limit(lock, limit)
   local stale = redis.pcall('HLEN', lock.notes)
   if type(stale) == 'number' and stale > 0 then redis.call('DEL', lock.notes) end
   redis.call('ZADD', lock.holds, text(limit), '#l')

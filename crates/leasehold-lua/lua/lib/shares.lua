@@ -6,7 +6,7 @@
 -- The kind defines the rest: `idle_ms` (how long the keys stay at least), `weight_of` (the permits of a hold), `forget`
 -- (called when holds are removed), `raised` (called when a deadline was moved), `cools_beside` (whether a hold cools
 -- down even if its owner has others), `cool` (called when a hold becomes a cool-down; returns until when) and `ended`
--- (called when a hold has ended).
+-- (called when a hold has ended). `unlisted` is its one member that has a deadline, but no holder.
 --#include codes
 --#include clock
 --#include ids
@@ -146,6 +146,12 @@ function Shares.end_now(lock, id) lock:drop_entry(lock:cools(id) and '-' .. id o
 -- The members that end first, each followed by its deadline.
 local function first_to_end(lock, most)
   return redis.call('ZRANGEBYSCORE', lock.holds, '(' .. text(now_ms), '+inf', 'WITHSCORES', 'LIMIT', '0', most)
+end
+
+-- The deadline of the last hold. It is in the past if there is none.
+local function last_deadline_of(lock)
+  local found = redis.call('ZRANGE', lock.holds, -2, -1, 'WITHSCORES')
+  return tonumber(found[found[#found - 1] == lock.unlisted and #found - 2 or #found] or 0)
 end
 
 function Shares.hold_left(lock) return math.max(tonumber(first_to_end(lock, 1)[2] or 0) - now_ms, 0) end

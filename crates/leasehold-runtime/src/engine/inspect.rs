@@ -12,7 +12,7 @@ mod listing;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_lua::inspect::{EndedReply, Inspection, QueueReply};
+use leasehold_lua::inspect::{EndedReply, Inspection, QueueReply, Totals};
 use leasehold_lua::{Call, Keys, Terms};
 
 use super::request::Request;
@@ -54,13 +54,23 @@ impl Inspect {
         Self::new(&request.session, request.spec.clone())
     }
 
-    /// Whether the lock cannot be acquired exclusively right now; for a semaphore, whether it has no free permit.
+    /// Whether the lock cannot be acquired exclusively right now; for a semaphore, whether it is full or paused.
     ///
     /// # Errors
     /// [`BackendError`] if Redis refused the call or did not answer.
     pub async fn is_locked(&self) -> Result<bool, BackendError> {
-        let found = self.inspection(0).await?;
-        Ok(found.used > 0 && found.used >= found.limit)
+        let (found, pause) = self.usage().await?;
+        Ok(pause.is_some() || (found.used > 0 && found.used >= found.limit))
+    }
+
+    /// The state of the lock without its holds, and the rest of a semaphore's pause.
+    ///
+    /// # Errors
+    /// [`BackendError`] if Redis refused the call or did not answer.
+    #[doc(hidden)]
+    pub async fn usage(&self) -> Result<(Inspection, Option<Duration>), BackendError> {
+        let (found, totals) = self.page_of_holds(0, None).await?;
+        Ok((found, totals.and_then(rest_of_pause)))
     }
 
     /// The holders: at most 128, those whose leases end first.
@@ -166,4 +176,8 @@ impl Inspect {
     pub async fn inspection(&self, most: u32) -> Result<Inspection, BackendError> {
         Ok(self.page_of_holds(most, None).await?.0)
     }
+}
+
+pub(super) fn rest_of_pause(totals: Totals) -> Option<Duration> {
+    (totals.pause_ms > 0).then(|| Duration::from_millis(totals.pause_ms))
 }

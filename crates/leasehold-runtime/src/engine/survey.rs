@@ -1,6 +1,7 @@
 //! For operators: reads many locks with few calls.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use leasehold_lua::inspect::Totals;
@@ -9,7 +10,7 @@ use leasehold_lua::list::{Shown, glance, is_like_mutex, list};
 use leasehold_lua::{Keys, ObjectName};
 
 use super::ask;
-use super::inspect::LISTED;
+use super::inspect::{LISTED, rest_of_pause};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::holder::{Holder, Queue};
 use crate::name::Name;
@@ -36,6 +37,8 @@ pub enum Surveyed {
         used: u32,
         /// How many there are; 0 if the server knows no limit.
         limit: u32,
+        /// The rest of a semaphore's pause.
+        resumes_in: Option<Duration>,
     },
     /// How many counts a latch still waits for; `None` if it is not armed.
     Latch(Option<u64>),
@@ -136,6 +139,7 @@ impl Surveyed {
                 queue: queue.map_or(Queue { length: 0, waiters: Vec::new() }, Queue::new),
                 used: found.used,
                 limit: found.limit,
+                resumes_in: totals.and_then(rest_of_pause),
             }),
         }
     }

@@ -62,8 +62,8 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "if second then redis.pcall('HDEL', timeouts, head) end" => "";
     // lib/inspect.lua
     "text(ends_ms > now_ms and ends_ms or 0)" => "text(ends_ms)";
-    "if string.find(found[i], '|', 1, true) then" => "if true then";
-    "if string.find(found[i], '|', 1, true) then" => "if string.sub(found[i], 1, 1) ~= '-' then";
+    "if found[i] ~= lock.unlisted then" => "if true then";
+    "if found[i] ~= lock.unlisted then" => "if string.sub(found[i], 1, 1) ~= '-' then";
     "last and tonumber(last_deadline) > now_ms" => "last";
     "if #reply == full_length then break end" => "";
     // lib/join.lua
@@ -491,6 +491,16 @@ pub(crate) const IN_SCRIPTS: &[(&str, &str)] = mistakes! {
     "math.max(latest, score(lock, entry))" => "latest";
     "first = math.min(first, since)" => "first = now_ms";
     "latest, text(weight), '=' .. id, unpack(moved))" => "latest)";
+    // semaphore/pause.lua
+    "if lock.unswept == 1 then return { 1, 0 } end" => "";
+    "paused_until and 0 or PAUSE_WEIGHT" => "PAUSE_WEIGHT";
+    "if not is_gone(lock, caller) then" => "if true then";
+    "  expire_at(unpaused_ms)" => "";
+    "tonumber(replaced_ms), last_deadline_of(lock)," => "tonumber(replaced_ms),";
+    "tonumber(replaced_ms), last_deadline_of(lock)," => "last_deadline_of(lock),";
+    "paused_until and is_replaced(expiry, paused_until)" => "paused_until";
+    "is_replaced(unpaused_ms, deadline) and unpaused_ms or 0" => "unpaused_ms";
+    "return { settle(lock, {}), 0 }" => "return { 0, 0 }";
     // semaphore/release.lua
     "redis.call('HDEL', notes, id, field)" => "";
     "if not are_calm and redis.call('EXISTS', queue) == 1 then return end" => "";

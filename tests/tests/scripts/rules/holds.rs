@@ -60,7 +60,7 @@ impl Lock {
             }
             (Kind::ReadWrite | Kind::Exclusive, _) => self.holds.is_empty(),
         };
-        if fits { Room::Free } else { Room::Taken }
+        if fits && self.pause.is_none() { Room::Free } else { Room::Taken }
     }
 
     /// Whether the client's owner already holds the lock, so that it need not queue.

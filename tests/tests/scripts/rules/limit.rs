@@ -73,7 +73,7 @@ impl Lock {
         self.notice_foreign_limit();
         self.review();
         self.origin.rule = Rule::Lowest;
-        self.limit_until_ms = self.holds.iter().map(|hold| hold.until_ms).max().unwrap_or(0);
+        self.limit_until_ms = self.deadlines_ms().max().unwrap_or(0);
         self.decide(limit);
         self.settle(&[]);
         false

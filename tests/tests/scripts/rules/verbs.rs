@@ -10,7 +10,7 @@ use crate::client::{Client, Request};
 impl Lock {
     /// How long other clients have to wait at least. All holds of a mutex end together, so the last one counts.
     pub(super) fn left_ms(&self) -> u64 {
-        let ends = self.holds.iter().map(|hold| hold.until_ms);
+        let ends = self.deadlines_ms();
         let end = if self.kind == Kind::Exclusive { ends.max() } else { ends.min() };
         end.map_or(0, |end| end - self.now_ms())
     }
@@ -214,6 +214,9 @@ impl Lock {
     /// The holder that is named to a waiter that leaves. A holder in the same process comes first, so that a caller
     /// learns that it waited for itself.
     fn holder_for(&self, client: &Client, actual: &ReleaseReply) -> Option<Listed> {
+        if let Some(pause) = self.pause {
+            return Some(pause.listed());
+        }
         let is_own = |hold: &&Hold| hold.client.inbox == client.inbox;
         let prefers_own =
             self.kind != Kind::Exclusive && self.holds.iter().any(|hold| is_own(&hold));

@@ -23,6 +23,8 @@ pub(crate) enum Step {
     /// Cancels an acquire that may still arrive.
     Cancel(Client),
     Adopt(Client),
+    /// The number of the call, and the length of the pause in seconds. 0 resumes.
+    Pause(u32, u64),
     SetLimit(u32),
     ResetLimit(u32),
     /// `set_limit` of an earlier release.
@@ -41,7 +43,7 @@ pub(crate) enum Step {
 }
 use Step::{
     Acquire, AcquireBehindTwo, Adopt, Cancel, Check, Disconnect, Do, Follow, Inspect, LoseNotes,
-    OverwriteLimit, Pass, Release, ResetLimit, SetLimit,
+    OverwriteLimit, Pass, Pause, Release, ResetLimit, SetLimit,
 };
 
 const fn client(number: u32, owner: u32, share: Share, lease_s: u64) -> Client {
@@ -189,6 +191,27 @@ pub(crate) const CASES: &[Case] = &[
         SetLimit(5), Acquire(permits(1, 10, 1, 200)), ResetLimit(2), Pass(190_000), Inspect, Pass(30_000), Inspect,
     ]),
     ("a latch forgets old calls", LATCH, false, &[Do(old_arms)]),
+    ("pausing again only moves the end, and a copy changes nothing", SEMAPHORE, false, &[
+        Pause(1, 900), Pause(2, 900), Pause(3, 5), Inspect, Acquire(permits(1, 10, 1, 30)), Pause(4, 0), Pause(1, 900),
+        Acquire(permits(1, 11, 2, 30)), Inspect,
+    ]),
+    ("a pause keeps the limit, and resuming lets it expire", SEMAPHORE, false, &[
+        Acquire(permits(1, 10, 1, 30)), Pause(1, 900), Pass(200_000), Inspect, Pause(2, 0), Pass(80_000), Inspect,
+    ]),
+    ("resuming keeps a long lease", SEMAPHORE, false, &[
+        Acquire(permits(1, 10, 1, 30)), Pause(1, 900), Adopt(permits(1, 11, 1, 500)), Pause(2, 0), Pass(200_000), Inspect,
+    ]),
+    ("resuming restores the expiry of the processes' numbers", SEMAPHORE, false, &[
+        Follow(0, 3), Pause(1, 9_000), Pause(2, 8_000), Pause(3, 0), Pass(3_000_000), Inspect, Pass(700_000), Inspect,
+    ]),
+    ("resuming keeps what was set or reset during the pause", SEMAPHORE, false, &[
+        Pause(1, 900), SetLimit(5), Pause(2, 0), Pass(2_000_000), Inspect,
+        Pause(3, 900), ResetLimit(2), Pause(4, 0), Pass(80_000), Inspect,
+    ]),
+    ("an expired pause is removed before the next begins", SEMAPHORE, true, &[
+        Acquire(permits(1, 10, 1, 1)), Acquire(permits(1, 11, 2, 1)), Pause(1, 2), Pass(3_000), Pause(2, 900), Inspect,
+        Acquire(permits(1, 12, 3, 30)),
+    ]),
     ("a latch forgets old outcomes", LATCH, false, &[Do(|story| story.use_many_generations())]),
     ("a reset does not hide an opening", LATCH, true, &[Do(|story| story.reset_while_notifying())]),
     ("a process that finds no latch stops waiting", LATCH, false, &[
@@ -218,6 +241,7 @@ impl Story<'_> {
             Release(client, at_least_ms) => self.release(at, client, false, at_least_ms),
             Cancel(client) => self.release(at, client, true, 0),
             Adopt(heir) => self.adopt(at, heir),
+            Pause(call, seconds) => self.set_pause(call, seconds * 1_000),
             SetLimit(limit) => self.set_limit(limit),
             ResetLimit(limit) => self.reset_limit(limit),
             OverwriteLimit(limit) => self.overwrite_limit(limit),

@@ -4,6 +4,7 @@ use leasehold_lua::inspect::EndedReply;
 use leasehold_lua::mutex;
 use leasehold_lua::reply::AdoptReply;
 use leasehold_lua::reply::ExchangeReply;
+use leasehold_lua::semaphore::PauseReply;
 use leasehold_lua::{Keys, Share, fair, rwlock, semaphore};
 use redis::cmd;
 
@@ -28,6 +29,11 @@ impl Story<'_> {
                 let new = Client { share, owner: old.owner, ..other };
                 let (old, new) = self.pair(at, 1, (old, new));
                 self.exchange(at, old, new)
+            }
+            (Kind::Semaphore, 6) => {
+                let call = self.random.u32(0..8);
+                let pause_ms = self.choose(&[0, 0, 0, 500, 4_000, 90_000, 7 * 86_400_000]);
+                self.set_pause(call, pause_ms)
             }
             (Kind::Semaphore, _) => {
                 let limit = self.random.u32(1..6);
@@ -93,6 +99,14 @@ impl Story<'_> {
         let rules = |story: &mut Self| story.locks[at].exchange(&old, &new);
         self.ask(&call, ExchangeReply::decode, again, rules)?;
         self.settle_all(at)
+    }
+
+    pub(crate) fn set_pause(&mut self, number: u32, pause_ms: u64) -> Outcome {
+        let at = super::SEMAPHORE;
+        let call =
+            semaphore::pause(&keys(at), &format!("call {number}"), pause_ms, self.terms(&[at]));
+        let rules = |story: &mut Self| story.locks[at].set_pause(number, pause_ms);
+        self.ask(&call, PauseReply::decode, |reply| reply.again, rules)
     }
 
     pub(crate) fn set_limit(&mut self, limit: u32) -> Outcome {

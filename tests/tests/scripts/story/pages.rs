@@ -45,7 +45,11 @@ impl Story<'_> {
         let call = VERBS[at].inspect_after(&keys(at), PAGE_LENGTH, last);
         let decode = |reply: &Reply| Ok((Inspection::decode(reply)?, Totals::decode(reply)?));
         let (found, totals) = self.once(&call, decode)?;
-        same(&totals.map(|it| it.holds), &Some(self.locks[at].holds.len() as u64))?;
+        let lock = &self.locks[at];
+        same(
+            &totals,
+            &Some(Totals { holds: lock.holds.len() as u64, pause_ms: lock.rest_of_pause_ms() }),
+        )?;
         same(&&*found.holds, &page_of(rest))
     }
 }

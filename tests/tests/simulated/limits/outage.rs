@@ -226,3 +226,18 @@ fn outage_fails_requests_by_default() {
         heal(rig);
     });
 }
+
+#[test]
+fn pause_lets_no_request_through() {
+    play(Kind::OnePermit, async |rig| {
+        let client = rig.client().await;
+        let operator = semaphore(&rig.client().await, brief());
+        operator.pause(HOUR).await.unwrap();
+        for _ in 0..50 {
+            assert!(matches!(refusal(&client, brief()).await, LimitError::Overloaded { .. }));
+        }
+        operator.resume().await.unwrap();
+        assert!(request(client.clone(), brief()).await.unwrap() <= HAND_OVER);
+        assert_eq!(reports(&client), 0);
+    });
+}

@@ -15,7 +15,7 @@ const CURRENT: &str = env!("CARGO_BIN_EXE_client");
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// No hold expires during a test, even if it moves the server's clock by minutes.
-const LEASE: Duration = Duration::from_secs(3600);
+pub(crate) const LEASE: Duration = Duration::from_secs(3600);
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 

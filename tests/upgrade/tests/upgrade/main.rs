@@ -9,6 +9,7 @@ mod limits;
 mod locks;
 mod lowest_limit;
 mod marker_fields;
+mod pauses;
 mod quarantine;
 mod releases;
 mod rights;
