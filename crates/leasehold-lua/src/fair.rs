@@ -1,8 +1,10 @@
 //! The fair lock: the scripts of the mutex under keys of its own, and one to cancel waiters. It can wait for waiters
 //! that are absent.
 
+use std::ptr;
+
 use crate::call::{Call, Word, Words};
-use crate::keys::Keys;
+use crate::keys::{Keys, LAYOUT};
 use crate::mutex;
 use crate::script::{Script, script};
 use crate::terms::{Acquisition, Mode, Terms};
@@ -50,7 +52,30 @@ pub fn check_patiently<'a>(
     Call { args: args.with_all(usual.args.iter().skip(1)), ..usual }
 }
 
-/// The terms of such a call. See `lib/terms.lua`.
+/// The same call for a master that has only just got the lock, so that waiters may not have subscribed there yet. It
+/// skips only those that have expired. `None` unless the call serves the queue of a fair lock.
+#[doc(hidden)]
+pub fn for_new_master(call: &Call) -> Option<Call> {
+    let places_of_terms = [
+        (VERBS.acquire, 0),
+        (VERBS.check, 0),
+        (VERBS.release, 0),
+        (VERBS.force_release, 1),
+        (&CANCEL, 1),
+    ];
+    let (_, place) = places_of_terms.into_iter().find(|(it, _)| ptr::eq(*it, call.script))?;
+    let before_name = call.keys.get(0).split(|byte| *byte == b'{').next()?;
+    if !before_name.ends_with(format!("{LAYOUT}:{}:", VERBS.kind).as_bytes()) {
+        return None;
+    }
+    let args = Words::new()
+        .with_all(call.args.iter().take(place))
+        .with(&*[call.args.get(place), b"!"].concat())
+        .with_all(call.args.iter().skip(place + 1));
+    Some(Call { script: call.script, keys: call.keys.clone(), args })
+}
+
+/// The terms of a patient call. See `lib/terms.lua`.
 fn patient(terms: Terms, absent_ms: u64, promised_ms: u64) -> Vec<u8> {
     let mut word = Vec::with_capacity(96);
     Terms { wait_ms: terms.wait_ms.max(absent_ms), ..terms }.write_to(&mut word);

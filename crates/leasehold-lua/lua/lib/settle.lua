@@ -3,6 +3,7 @@
 --#include clock
 --#include ids
 --#include marks
+--#include terms
 --#include waiters
 --#include queue
 --#include remind
@@ -13,6 +14,7 @@ local MOST_DEAD, MOST_GRANTS = 32, 128
 local function grant(lock, head, owner, note, callers, expected_ms)
   local uuid, lease, _, inbox = split_id(head)
   local is_notified = not callers[head] and listening(inbox)
+  if is_new_master then is_notified = not callers[head] and inbox ~= '' end -- another node may deliver the message
   local ms = callers[head] and lease or math.min(lease, math.max(lock.terms.grant_ms, expected_ms))
   local minted = lock:token_for(head) -- fails if the key has a wrong type, so it comes before any change
   leave(lock, head)

@@ -6,6 +6,7 @@
 -- deadline counts as dead.
 --#include clock
 --#include ids
+--#include terms
 
 -- Returns the deadline of a waiter and for how much longer it is expected. Then its owner and note.
 local function read_waiter(value)
@@ -25,6 +26,7 @@ end
 -- Whether a waiter is alive, and would learn of a grant. All others are skipped, whether they fit or not. If one is
 -- alive after all, its next check brings it back to its old place.
 local function is_present(id, deadline, expected_ms)
+  if is_new_master then return deadline > now_ms end -- its session may still subscribe at the former master
   return deadline > now_ms and (expected_ms > 0 or listening(inbox_of(id)))
 end
 
