@@ -31,16 +31,18 @@ pub(crate) async fn replicated(hold: &Hold) -> Result<(), AcquireError> {
 /// this connection has written, and the `WAIT` itself.
 async fn await_replicas(hold: &Hold, wanted: Replicas) -> Result<(), AcquireError> {
     let (core, state) = (&hold.session.core, &hold.state);
-    let server = core.topology.master_of(state.plan.spec.key());
-    let waiters = core.replication.at(server, wanted, || {
+    let router = || {
         let Timeouts { connect, response } = core.settings.timeouts;
         let response = response.saturating_add(wanted.within);
         Router::new(&core.topology, None, Timeouts { connect, response })
-    });
+    };
     let until = now().plus(wanted.within).plus(core.settings.timeouts.response);
     let mut pauses = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
     let (mut left_ms, name) = (0, state.plan.name().clone());
     loop {
+        // The slot may have moved since the last attempt.
+        let server = core.topology.master_of(state.plan.spec.key());
+        let waiters = core.replication.at(server, wanted, router);
         // The worker asks the server, so that no caller depends on another one being polled. This takes two exchanges
         // at most, each with its timeout: the one that is under way, and the next one.
         let (reply, replied) = oneshot::channel();
