@@ -130,6 +130,13 @@ pub enum Event {
         /// The lock.
         name: Name,
     },
+    /// No node of the session's cluster has run a script for 10 seconds, and an address given to
+    /// [`cluster_builder`](crate::Session::cluster_builder) leads to a cluster with other nodes. The session uses that one
+    /// from now on. Holds are lost unless it has their data.
+    ClusterReplaced {
+        /// That address, as `host:port`.
+        seed: String,
+    },
 }
 
 impl Event {
@@ -150,6 +157,7 @@ impl Event {
             | Self::NotConnected { .. }
             | Self::Connected
             | Self::ThrottlingEnded
+            | Self::ClusterReplaced { .. }
             | Self::Polling { .. }
             | Self::PoolExhausted { .. }
             | Self::QuarantineCause { .. }
@@ -177,6 +185,7 @@ impl fmt::Display for Event {
             }
             Self::NotConnected { reason, .. } => write!(f, "not connected to redis yet: {reason}"),
             Self::Connected => f.write_str("connected to redis"),
+            Self::ClusterReplaced { seed } => write!(f, "moved to a new cluster at {seed}"),
             Self::InboxDown => f.write_str("receiving no messages"),
             Self::InboxUp => f.write_str("receiving messages again"),
             Self::Polling { reason } => write!(f, "redis sends no messages, polling: {reason}"),
@@ -226,6 +235,7 @@ fn trace(event: &Event) {
         }
         Event::NotConnected { reason, .. } => tracing::warn!(reason, "not connected to redis yet"),
         Event::Connected => tracing::info!("connected to redis"),
+        Event::ClusterReplaced { seed } => tracing::warn!(seed, "moved to a new cluster"),
         Event::InboxDown => tracing::warn!("receiving no messages"),
         Event::InboxUp => tracing::warn!("receiving messages again"),
         Event::Polling { reason } => tracing::warn!(reason, "redis sends no messages, polling"),

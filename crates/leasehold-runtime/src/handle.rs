@@ -10,7 +10,7 @@ use leasehold_lua::{Terms, semaphore};
 use rustc_hash::FxHashMap;
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use crate::backend::{Address, Commands, Failure, Router, Timeouts, Topology};
+use crate::backend::{Address, Commands, Failure, Grace, Router, Timeouts, Topology};
 use crate::clock::{Drift, Moment, Sample, ServerClock, now};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::event::{Event, Events};
@@ -112,11 +112,12 @@ impl Core {
     pub(crate) fn new(
         settings: Settings,
         identity: Identity,
-        topology: Topology,
+        mut topology: Topology,
         commands: Option<Commands>,
         events: Events,
     ) -> Self {
         let (timeouts, schedule) = (settings.timeouts, Arc::new(Schedule::default()));
+        topology.grace = Grace::new(settings.grant_lease);
         let topology = Arc::new(topology);
         Self {
             commands: Router::new(&topology, commands, timeouts),

@@ -75,6 +75,7 @@ fn log_of(event: &Event) -> (Level, &'static str) {
         Event::LimitDiffers { .. } => (Level::WARN, "another limit"),
         Event::NotConnected { .. } => (Level::WARN, "not connected"),
         Event::Connected => (Level::INFO, "connected to redis"),
+        Event::ClusterReplaced { .. } => (Level::WARN, "new cluster"),
         Event::InboxDown => (Level::WARN, "receiving no messages"),
         Event::InboxUp => (Level::WARN, "receiving messages again"),
         Event::Polling { .. } => (Level::WARN, "polling"),

@@ -6,6 +6,9 @@ use std::sync::Arc;
 use redis::{ConnectionAddr, ConnectionInfo};
 
 /// The address of a server: `host:port`, or the path of a socket. Empty if the server is unknown.
+///
+/// A sentinel that the session has learned is `id@host:port`. So it is never taken for a master, whose credentials it
+/// must not get, and shares no connection with another server at its address.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Address(Arc<str>);
 
@@ -28,6 +31,16 @@ impl Address {
             (Some(("?", _)), _) => Self::default(),
             _ => to,
         }
+    }
+
+    /// The sentinel with this id at this address.
+    pub(super) fn of_sentinel(&self, id: &str) -> Self {
+        Self(format!("{id}@{self}").into())
+    }
+
+    /// The id and the plain address of a learned sentinel.
+    pub(super) fn as_sentinel(&self) -> Option<(&str, Self)> {
+        self.0.split_once('@').map(|(id, address)| (id, Self(address.into())))
     }
 
     pub(super) fn is_unknown(&self) -> bool {

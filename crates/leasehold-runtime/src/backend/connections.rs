@@ -11,6 +11,7 @@ use redis::AsyncConnectionConfig;
 use rustc_hash::FxHashMap;
 use tokio::runtime;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::commands::{Commands, Connection, Pool, check_out};
 use super::connect::{Timeouts, connect};
@@ -190,22 +191,32 @@ impl Connections {
     /// Connects, and keeps the channel open for as long as the table has the connection. The end of the runtime ends
     /// this task too, and so closes the channel.
     async fn connect(self: Arc<Self>, outcome: watch::Sender<Option<Result<Open, Failure>>>) {
-        let start = now();
-        let within = self.timeouts.connect;
-        let connection = match &self.pool {
-            Some(pool) => check_out(pool, within).await,
-            None => connect(&self.server, within, AsyncConnectionConfig::new())
-                .await
-                .map(Connection::Multiplexed),
-        };
-        self.liveness.connecting_ended(connection.as_ref().err());
+        let opened = self.open().await;
+        self.liveness.connecting_ended(opened.as_ref().err());
         drop(self);
-        let opened = connection.map(|connection| Open::new(connection, now().since(start)));
         let is_open = opened.is_ok();
         outcome.send_replace(Some(opened));
         if is_open {
             outcome.closed().await;
         }
+    }
+
+    async fn open(&self) -> Result<Open, Failure> {
+        let start = now();
+        let within = self.timeouts.connect;
+        let connection = match &self.pool {
+            Some(pool) => check_out(pool, within).await?,
+            None => Connection::Multiplexed(
+                connect(&self.server, within, AsyncConnectionConfig::new()).await?,
+            ),
+        };
+        let connecting_took = now().since(start);
+        if let Some(identity) = &self.server.identity {
+            let checked = timeout(within, identity.check(&mut connection.clone())).await;
+            checked.map_err(|_| Failure::connecting_timed_out())??;
+            self.liveness.set_foreign(false);
+        }
+        Ok(Open::new(connection, connecting_took))
     }
 }
 

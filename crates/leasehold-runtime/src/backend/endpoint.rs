@@ -5,6 +5,7 @@ use redis::ConnectionInfo;
 use super::address::Address;
 #[cfg(feature = "token-based-authentication")]
 use super::credentials::Credentials;
+use super::identity::Identity;
 use crate::shield::shielded;
 
 /// Returns the host and port at which a server with the announced host and port is reached.
@@ -13,6 +14,7 @@ type Mapping = dyn Fn(&str, u16) -> (String, u16) + Send + Sync;
 /// Everything that is needed to connect to one server.
 pub(super) struct Endpoint {
     pub(super) info: ConnectionInfo,
+    pub(super) identity: Option<Identity>,
     /// They replace the user and password of `info`.
     #[cfg(feature = "token-based-authentication")]
     pub(super) credentials: Option<Credentials>,
@@ -51,10 +53,10 @@ impl Access {
         Ok(())
     }
 
-    /// A master that the user has named.
     pub(super) fn master(&self, info: ConnectionInfo) -> Endpoint {
         Endpoint {
             info,
+            identity: None,
             #[cfg(feature = "token-based-authentication")]
             credentials: self.of_masters.clone(),
         }
@@ -63,22 +65,23 @@ impl Access {
     pub(super) fn sentinel(&self, info: ConnectionInfo) -> Endpoint {
         Endpoint {
             info,
+            identity: None,
             #[cfg(feature = "token-based-authentication")]
             credentials: self.of_sentinels.clone(),
         }
     }
 
-    /// A master that a cluster or a sentinel has announced. The session goes on knowing it by that address.
+    /// The settings for a server that a cluster or a sentinel has announced. The session goes on knowing it by that address.
     pub(super) fn announced(
         &self,
         server: &Address,
         template: &ConnectionInfo,
-    ) -> Option<Endpoint> {
+    ) -> Option<ConnectionInfo> {
         let (host, port) = server.host_and_port()?;
         let (host, port) = match &self.mapping {
             Some(mapping) => shielded(|| mapping(host, port))?,
             None => (host.to_owned(), port),
         };
-        Some(self.master(Address::new(&host, port).connection_info(template)?))
+        Address::new(&host, port).connection_info(template)
     }
 }

@@ -25,7 +25,11 @@ const NEAR: Duration = Duration::from_millis(10);
 pub(crate) struct Liveness {
     /// When the server last ran a call, or refused it for a reason that is no outage.
     answered: AtomicMoment,
-    /// The oldest call that is known to lack an answer since then; [`Moment::NEVER`] if there is none.
+    /// When it last ran a call.
+    served: AtomicMoment,
+    /// Its latest slot map was that of another cluster.
+    is_foreign: AtomicBool,
+    /// The oldest call that is known to lack an answer since the last one; [`Moment::NEVER`] if there is none.
     asked: AtomicMoment,
     /// Since then, the server has refused a connection, or has said that it is out of service.
     refuses: AtomicBool,
@@ -42,6 +46,24 @@ impl Liveness {
     /// When the server last answered a call.
     pub(crate) fn last_answer(&self) -> Moment {
         self.answered.get()
+    }
+
+    /// Whether the server has run a script since then, and belongs to the session's cluster.
+    pub(crate) fn has_served_since(&self, moment: Moment) -> bool {
+        self.served.get() > moment && !self.is_foreign.load(Ordering::Relaxed)
+    }
+
+    /// Whether the server has run scripts, and shows no sign of having stopped.
+    pub(super) fn works(&self) -> bool {
+        let served = self.served.get();
+        self.has_served_since(Moment::FIRST)
+            && self.answered.get().since(served) < BEHIND
+            && self.silence() < BEHIND
+            && !self.refuses()
+    }
+
+    pub(super) fn set_foreign(&self, is_foreign: bool) {
+        self.is_foreign.store(is_foreign, Ordering::Relaxed);
     }
 
     /// How long the server has owed an answer without giving any. Zero if nobody has asked.
@@ -100,6 +122,9 @@ impl Liveness {
         if let Some(failure) = failure.filter(|it| it.transient && !it.timed_out) {
             *self.failure.lock() = Some((at, failure.error.clone()));
         }
+        if failure.is_none() {
+            self.served.set(at);
+        }
         match failure {
             Some(failure) if failure.error.is_outage() || !failure.is_refusal => {
                 self.asked(asked); // The answer to another call may have cleared it.
@@ -133,6 +158,8 @@ impl Livenesses {
         let liveness = Arc::new(Liveness {
             answered: AtomicMoment::new(Moment::FIRST),
             asked: AtomicMoment::new(if is_unknown { Moment::FIRST } else { Moment::NEVER }),
+            served: AtomicMoment::new(Moment::FIRST),
+            is_foreign: false.into(),
             behind: AtomicMoment::new(Moment::FIRST),
             is_near: false.into(),
             refuses: is_unknown.into(),

@@ -5,12 +5,13 @@
 //!   publish.
 //! - `topology` knows the masters: the only server, the one that sentinels name, or the nodes of a cluster (`slots`).
 //!   It also keeps what the session has learned about their `abilities`, their `liveness`, and how its `opening` went.
+//!   It asks its `sources` for the masters, recognises its cluster by a `roster`, and gives new masters a `grace` period.
 //! - `node` sends calls to one server over its `connections`, of which each runtime has its own. Acquires and releases
 //!   keep their order, and travel together if they are made at the same time (`gathering`): they wait in a `queue`,
 //!   leave as a `batch`, and are answered in a `lull`. `script` sends them. A `delegate` may make them for others. A connection is replaced if one of the
 //!   runtime's `threads` holds it up.
 //! - `connect` opens a connection to an `endpoint`, whose `credentials` may rotate. `commands` is a connection or a pool
-//!   that the user has opened.
+//!   that the user has opened. A new connection may have to prove its server's `identity`.
 //! - `failure` says what an error means for the caller, `tls` what the client library does not say, `address` where a
 //!   server is.
 
@@ -27,14 +28,18 @@ mod diagnosis;
 mod endpoint;
 mod failure;
 mod gathering;
+mod grace;
+mod identity;
 mod liveness;
 mod lull;
 mod node;
 mod opening;
 mod queue;
+mod roster;
 mod router;
 mod script;
 mod slots;
+mod sources;
 mod subscription;
 mod threads;
 mod tls;
@@ -47,6 +52,7 @@ pub(crate) use connect::Timeouts;
 pub(crate) use credentials::Credentials;
 pub(crate) use delegate::{share_woken, spawn_for_others};
 pub(crate) use failure::{Failure, ReplyFuture};
+pub(crate) use grace::Grace;
 pub(crate) use liveness::{BEHIND, Liveness};
 pub(crate) use router::{Router, key_of, twice};
 pub(crate) use script::Step;

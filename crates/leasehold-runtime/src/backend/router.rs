@@ -5,14 +5,16 @@
 //! retries, it does not follow slots that move. The one for sentinels cannot use the certificates of a client that the
 //! user has built.
 
+mod lookup;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use leasehold_lua::{Call, Reply};
+use leasehold_lua::{Call, Reply, fair};
 use rustc_hash::FxHashMap;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::address::Address;
 use super::commands::Commands;
@@ -20,7 +22,6 @@ use super::connect::Timeouts;
 use super::failure::{Failure, Lack, Redirect};
 use super::node::Node;
 use super::script::Step;
-use super::slots::Slots;
 use super::subscription::{Receive, Subscription, SubscriptionEvent};
 use super::topology::Topology;
 use crate::clock::{Moment, now};
@@ -28,9 +29,6 @@ use crate::mutex::Mutex;
 
 /// A call that is redirected more often than this is going in circles.
 const MOST_REDIRECTS: usize = 4;
-
-/// A call that knows no master looks this often whether another call has found one.
-const UNTIL_LOOKED_UP: Duration = Duration::from_millis(5);
 
 /// The servers of a session, with connections of its own to each.
 pub(crate) struct Router {
@@ -102,6 +100,8 @@ impl Router {
         }
         let mut redirects = 0;
         loop {
+            let adapted = self.for_new_master(call, &server, at);
+            let call = adapted.as_ref().unwrap_or(call);
             let failure = match self.node(&server)?.call(call, at..end, asking).await {
                 Ok(reply) => return Ok(reply),
                 Err(failure) if self.cannot_follow(&failure) => {
@@ -123,6 +123,16 @@ impl Router {
             }
             (redirects, at) = (redirects + 1, now());
         }
+    }
+
+    /// The call to send instead, if it is for a fair lock whose slot is in its [grace period](super::grace).
+    fn for_new_master(&self, call: &Call, server: &Address, at: Moment) -> Option<Arc<Call>> {
+        let grace = &self.topology.grace;
+        if !grace.is_active(at) {
+            return None;
+        }
+        let adapted = fair::for_new_master(call)?;
+        grace.covers(self.topology.slot_of(key_of(call)), server, at).then(|| Arc::new(adapted))
     }
 
     /// Holds a call back while the session is not open. For its master, that counts as a call without an answer.
@@ -152,12 +162,6 @@ impl Router {
 
     fn cannot_follow(&self, failure: &Failure) -> bool {
         failure.redirect().is_some() && self.topology.is_one_server()
-    }
-
-    /// Looks up all masters. Grants are published there, so each needs a subscription.
-    pub(crate) async fn masters(&self) -> Result<Vec<Address>, Failure> {
-        self.look_up_masters(true).await?;
-        Ok(self.topology.masters())
     }
 
     /// Waits until another renewal may be sent to the server of this key.
@@ -253,55 +257,6 @@ impl Router {
     /// Forgets all connections.
     pub(crate) fn disconnect_all(&self) {
         self.nodes.lock().clear();
-    }
-
-    /// Asks one server after the other for the masters, if they are unknown or in doubt, or if `refresh` is set.
-    async fn look_up_masters(&self, refresh: bool) -> Result<(), Failure> {
-        let began = now();
-        while !self.topology.needs_lookup(refresh) {
-            if let Some(outcome) = self.topology.looked_up_since(began) {
-                return outcome;
-            }
-            // If every waiting call asked, they would flood the sentinels with connections, and none would get a reply.
-            sleep(UNTIL_LOOKED_UP).await;
-        }
-        let mut last = unknown_master();
-        for source in self.topology.sources() {
-            let asked = now();
-            let answer = timeout(self.timeouts.connect, self.ask_for_masters(&source)).await;
-            match answer.unwrap_or_else(|_| Err(Failure::connecting_timed_out())) {
-                Ok(slots) => {
-                    self.topology.learn(slots, asked, source);
-                    return Ok(());
-                }
-                // A refusal says more than that another server is down.
-                Err(failure) if last.transient => last = failure,
-                Err(_) => {}
-            }
-        }
-        self.topology.lookup_failed(&last);
-        Err(last)
-    }
-
-    async fn ask_for_masters(&self, source: &Address) -> Result<Slots, Failure> {
-        let reply = self.command(source, &self.topology.question()).await?;
-        let slots = self.topology.read_masters(&reply, source)?;
-        if self.topology.is_watched() {
-            self.check_role(&slots.master_of(0)).await?;
-        }
-        Ok(slots)
-    }
-
-    /// For a moment after a failover, sentinels still name the old master.
-    async fn check_role(&self, named: &Address) -> Result<(), Failure> {
-        match self.command(named, &[b"ROLE"]).await {
-            Ok(Reply::List(role)) if role.first() != Some(&Reply::Bytes(b"master".to_vec())) => {
-                Err(Failure::no_master("the server that the sentinels name is not a master"))
-            }
-            Err(failure) if failure.transient => Err(failure),
-            // Without the right to ask, the first write will show it.
-            Ok(_) | Err(_) => Ok(()),
-        }
     }
 
     /// Sends something to a server, and once more with RESP2 if it needs that.

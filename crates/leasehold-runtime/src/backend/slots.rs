@@ -1,10 +1,14 @@
 //! The slots of a cluster: which slot a key has, and which server is the master of a slot.
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use leasehold_lua::Reply;
 
 use super::address::Address;
+
+/// The command that asks a node for its slot map.
+pub(super) const CLUSTER_SLOTS: [&[u8]; 2] = [b"CLUSTER", b"SLOTS"];
 
 const LAST: u16 = 16_383;
 
@@ -40,33 +44,14 @@ impl Slots {
         Self(vec![(0..=LAST, master)])
     }
 
-    /// Reads a node's reply to `CLUSTER SLOTS`. Returns `None` if the reply is malformed.
-    pub(super) fn read(reply: &Reply, node: &Address) -> Option<Self> {
-        let Reply::List(ranges) = reply else { return None };
-        let mut slots = Self::default();
-        let is_one_machine = is_one_machine(ranges);
-        for range in ranges {
-            let Reply::List(parts) = range else { return None };
-            let [Reply::Int(first), Reply::Int(last), Reply::List(master), ..] = parts.as_slice()
-            else {
-                return None;
-            };
-            let range = u16::try_from(*first).ok()?..=u16::try_from(*last).ok()?;
-            if range.is_empty() || *range.end() > LAST {
-                return None;
-            }
-            let master = match (master.as_slice(), ip_of(master)) {
-                // The node should announce a host name, and has none. It need not be on the host that was asked.
-                ([Reply::Bytes(host), port, ..], ip) if host == b"?" => {
-                    let Some(ip) = ip else { continue };
-                    let host = if is_one_machine { Reply::Nil } else { ip.clone() };
-                    read_address(&[host, port.clone()], node)?
-                }
-                _ => read_address(master, node)?,
-            };
-            slots.0.push((range, master));
-        }
-        Some(slots)
+    /// The masters of a slot map.
+    pub(super) fn of(map: &[Member]) -> Self {
+        Self(map.iter().filter_map(|it| Some((it.slots.clone()?, it.address.clone()))).collect())
+    }
+
+    /// Each range with its master. If no master is known, that is one range with an empty address.
+    pub(super) fn into_ranges(self) -> Vec<(RangeInclusive<u16>, Address)> {
+        if self.0.is_empty() { Self::all_at(Address::default()).0 } else { self.0 }
     }
 
     /// The address is empty if the master is unknown.
@@ -92,18 +77,83 @@ impl Slots {
     }
 }
 
+/// The id of a cluster node, which stays the same across restarts.
+pub(super) type NodeId = Arc<[u8]>;
+
+/// An entry of a slot map. A node has one for each range that it serves or replicates.
+pub(super) struct Member {
+    pub(super) id: Option<NodeId>,
+    pub(super) address: Address,
+    /// `None` for a replica.
+    pub(super) slots: Option<RangeInclusive<u16>>,
+}
+
+impl Member {
+    pub(super) fn sole_master(address: Address) -> Self {
+        Self { id: None, address, slots: Some(0..=LAST) }
+    }
+
+    pub(super) fn serves(&self, slot: u16) -> bool {
+        self.slots.as_ref().is_some_and(|slots| slots.contains(&slot))
+    }
+}
+
+/// Reads the reply of `source` to `CLUSTER SLOTS`, without the nodes that have no address. Returns `None` if the reply is
+/// malformed.
+pub(super) fn read_map(reply: &Reply, source: &Address) -> Option<Vec<Member>> {
+    let Reply::List(ranges) = reply else { return None };
+    let is_one_machine = is_one_machine(ranges);
+    let read = |node: &[Reply], slots| {
+        let address = match node {
+            // The node should announce a host name, and has none. It need not be on the host that was asked.
+            [Reply::Bytes(host), port, ..] if host == b"?" => {
+                let ip = ip_of(node)?;
+                let host = if is_one_machine { Reply::Nil } else { ip.clone() };
+                read_address(&[host, port.clone()], source)?
+            }
+            _ => read_address(node, source)?,
+        };
+        let id = match node {
+            [_, _, Reply::Bytes(id), ..] if !id.is_empty() => Some(id.as_slice().into()),
+            _ => None,
+        };
+        Some(Member { id, address, slots })
+    };
+    let mut map = Vec::new();
+    for range in ranges {
+        let [Reply::Int(first), Reply::Int(last), Reply::List(master), replicas @ ..] =
+            items(range)
+        else {
+            return None;
+        };
+        let range = u16::try_from(*first).ok()?..=u16::try_from(*last).ok()?;
+        if range.is_empty() || *range.end() > LAST {
+            return None;
+        }
+        map.extend(read(master, Some(range)));
+        map.extend(replicas.iter().filter_map(|replica| read(items(replica), None)));
+    }
+    Some(map)
+}
+
+/// The items of a list. Other replies have none.
+pub(super) fn items(list: &Reply) -> &[Reply] {
+    if let Reply::List(items) = list { items } else { &[] }
+}
+
+/// A value in a list of names and values.
+pub(super) fn field<'a>(pairs: &'a Reply, name: &str) -> Option<&'a Reply> {
+    let has_name = |pair: &&[Reply]| matches!(&pair[0], Reply::Bytes(it) if it == name.as_bytes());
+    items(pairs).chunks_exact(2).find(has_name).map(|pair| &pair[1])
+}
+
 /// The IP address among the details of a node, which has it there unless it announces it.
 fn ip_of(node: &[Reply]) -> Option<&Reply> {
-    let Some(Reply::List(details)) = node.get(3) else { return None };
-    let is_ip = |pair: &&[Reply]| matches!(&pair[0], Reply::Bytes(name) if name == b"ip");
-    details.chunks_exact(2).find(is_ip).map(|pair| &pair[1])
+    field(node.get(3)?, "ip")
 }
 
 /// Whether all masters and replicas have the same IP address. Then the host that was asked leads to each of them.
 fn is_one_machine(ranges: &[Reply]) -> bool {
-    fn items(list: &Reply) -> &[Reply] {
-        if let Reply::List(items) = list { items } else { &[] }
-    }
     let nodes = ranges.iter().flat_map(|range| items(range).iter().skip(2));
     let ips: Vec<_> = nodes.map(|node| ip_of(items(node))).collect();
     ips.windows(2).all(|pair| pair[0] == pair[1])
@@ -153,7 +203,7 @@ mod tests {
     #[test]
     fn slots_belong_to_the_masters_in_the_reply() {
         let reply = Reply::List(vec![range(0, 8_191, "10.0.0.1", 7), range(8_192, 16_383, "", 8)]);
-        let mut slots = Slots::read(&reply, &Address::new("10.0.0.2", 1)).unwrap();
+        let mut slots = Slots::of(&read_map(&reply, &Address::new("10.0.0.2", 1)).unwrap());
         slots.assign(5, Address::new("10.0.0.3", 7));
         let masters = [4, 5, 6, 8_192].map(|slot| slots.master_of(slot).to_string());
         assert_eq!(masters, ["10.0.0.1:7", "10.0.0.3:7", "10.0.0.1:7", "10.0.0.2:8"]);
@@ -171,7 +221,7 @@ mod tests {
                 Reply::List(vec![Reply::Int(slot), Reply::Int(slot), Reply::List(node)])
             };
             let reply = Reply::List(vec![range(0, ips[0]), range(1, ips[1])]);
-            let slots = Slots::read(&reply, &Address::new("asked", 7)).unwrap();
+            let slots = Slots::of(&read_map(&reply, &Address::new("asked", 7)).unwrap());
             [0, 1].map(|slot| slots.master_of(slot).to_string())
         };
         assert_eq!(masters([Some("10.0.0.1"), Some("10.0.0.2")]), ["10.0.0.1:7", "10.0.0.2:8"]);
@@ -184,7 +234,7 @@ mod tests {
         let node = Address::new("10.0.0.1", 1);
         let beyond = Reply::List(vec![range(0, 16_384, "10.0.0.1", 7)]);
         for reply in [Reply::Nil, beyond, Reply::List(vec![Reply::Int(1)])] {
-            assert!(Slots::read(&reply, &node).is_none());
+            assert!(read_map(&reply, &node).is_none());
         }
     }
 }

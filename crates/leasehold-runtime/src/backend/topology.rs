@@ -1,10 +1,12 @@
 //! Which server is the master for which key.
 
+mod learning;
+
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_lua::{Keys, Reply};
+use leasehold_lua::Keys;
 use redis::{ConnectionAddr, ConnectionInfo};
 use tokio::sync::Notify;
 
@@ -12,24 +14,18 @@ use super::abilities::Abilities;
 use super::address::Address;
 use super::connect::tuned;
 use super::endpoint::{Access, Endpoint};
-use super::failure::{Failure, Redirect};
+use super::failure::Failure;
+use super::grace::Grace;
+use super::identity::Identity;
 use super::liveness::{Liveness, Livenesses};
 use super::opening::Opening;
-use super::slots::{Slots, read_address, slot_of};
+use super::roster::Roster;
+use super::slots::{Slots, slot_of};
+use super::sources::Sources;
 use super::tls;
 use crate::clock::{Moment, now};
-use crate::error::{BackendErrorKind, ConnectError};
+use crate::error::ConnectError;
 use crate::mutex::Mutex;
-
-/// The shortest pause between two lookups of the masters, however many calls fail.
-const BETWEEN_LOOKUPS: Duration = Duration::from_millis(50);
-
-/// How often the masters are looked up without any sign of a change, such as a master that has got its first slots.
-const LOOK_UP_CLUSTER: Duration = Duration::from_secs(10);
-
-/// After a failover that an operator ordered, the old master accepts writes for eight seconds and more, which then get
-/// lost. Only the sentinels know about it.
-const LOOK_UP_SENTINELS: Duration = Duration::from_secs(1);
 
 const SLOTS: u16 = 16_384;
 
@@ -40,6 +36,10 @@ const MOST_NAMES: u32 = 10_000;
 pub(crate) struct Topology {
     pub(crate) abilities: Abilities,
     pub(crate) opening: Opening,
+    pub(crate) grace: Grace,
+    /// Notified when a call or a lookup has failed in a way that a rebuilt cluster would explain.
+    pub(crate) trouble: Notify,
+    roster: Arc<Roster>,
     livenesses: Livenesses,
     kind: Kind,
     /// The servers that the user has named: the only one, some sentinels, or some nodes of the cluster.
@@ -70,8 +70,9 @@ enum Kind {
 
 struct State {
     slots: Slots,
-    /// The servers that know the masters, in the order in which they are asked.
-    sources: Vec<Address>,
+    sources: Sources,
+    /// The sentinel that was last asked for the others, and when.
+    discovered: Option<(Address, Moment)>,
     /// The last failure that a change of masters would explain, unless a later lookup has settled it.
     doubted: Option<Moment>,
     looked_up: Option<Moment>,
@@ -120,16 +121,27 @@ impl Topology {
     fn new(kind: Kind, named: Vec<ConnectionInfo>, template: ConnectionInfo) -> Self {
         let state = State {
             slots: Slots::default(),
-            sources: named.iter().map(Address::of).collect(),
+            sources: Sources::new(named.iter().map(Address::of).collect()),
+            discovered: None,
             doubted: None,
             looked_up: None,
             not_found: None,
             changed: now(),
         };
-        let (named, template) = (named.into_iter().map(tuned).collect(), tuned(template));
-        let (abilities, opening, livenesses, access, changes) = Default::default();
-        let state = Mutex::new(state);
-        Self { abilities, opening, livenesses, kind, named, template, access, state, changes }
+        Self {
+            abilities: Abilities::default(),
+            opening: Opening::default(),
+            grace: Grace::new(Duration::ZERO),
+            trouble: Notify::new(),
+            roster: Arc::default(),
+            livenesses: Livenesses::default(),
+            kind,
+            named: named.into_iter().map(tuned).collect(),
+            template: tuned(template),
+            access: Access::default(),
+            state: Mutex::new(state),
+            changes: Notify::new(),
+        }
     }
 
     /// Whether this process can connect to the servers at all.
@@ -213,32 +225,22 @@ impl Topology {
         self.state.lock().changed < moment
     }
 
-    /// Resolves when there may be other masters, and from time to time in any case.
-    pub(crate) async fn masters_changed(&self) {
-        let longest = if self.is_watched() { LOOK_UP_SENTINELS } else { LOOK_UP_CLUSTER };
-        drop(tokio::time::timeout(longest, self.changes.notified()).await);
-    }
-
-    /// Reports a failure that a change of masters would explain. The worker looks them up.
-    pub(crate) fn doubt(&self) {
-        let mut state = self.state.lock();
-        if state.doubted.is_none() && !self.is_watched() {
-            // The first node may be cut off from the others and know nothing new, so next time another one is asked
-            // first.
-            state.sources.rotate_left(1);
-        }
-        state.doubted = Some(now());
-        drop(state);
-        self.changes.notify_one();
-    }
-
     /// How to connect to a server.
     pub(super) fn connection_info(&self, server: &Address) -> Option<Endpoint> {
         let mut endpoint = match self.named.iter().find(|it| Address::of(it) == *server).cloned() {
             Some(named) if self.is_watched() => self.access.sentinel(named),
             Some(named) => self.access.master(named),
-            None => self.access.announced(server, &self.template)?,
+            None => match server.as_sentinel().filter(|_| self.is_watched()) {
+                Some((id, address)) => Endpoint {
+                    identity: Some(Identity::Sentinel(id.to_owned())),
+                    ..self.access.sentinel(self.access.announced(&address, self.named.first()?)?)
+                },
+                None => self.access.master(self.access.announced(server, &self.template)?),
+            },
         };
+        if self.is_cluster() {
+            endpoint.identity = Some(Identity::Member(self.roster.clone(), server.clone()));
+        }
         endpoint.info = self.abilities.adapt(server, endpoint.info);
         Some(endpoint)
     }
@@ -255,154 +257,5 @@ impl Topology {
 
     pub(crate) fn masters(&self) -> Vec<Address> {
         self.state.lock().slots.masters()
-    }
-
-    /// Whether the caller must look up the masters now, because they are unknown or in doubt, or for a `refresh`. It
-    /// must not if somebody has just begun to.
-    pub(super) fn needs_lookup(&self, refresh: bool) -> bool {
-        if self.is_one_server() {
-            return false;
-        }
-        let mut state = self.state.lock();
-        let is_recent = state.looked_up.is_some_and(|at| !at.plus(BETWEEN_LOOKUPS).passed());
-        let is_wanted = refresh || state.doubted.is_some() || state.slots == Slots::default();
-        let needs_lookup = is_wanted && !is_recent;
-        if needs_lookup {
-            state.looked_up = Some(now());
-        }
-        needs_lookup
-    }
-
-    /// Keeps the failure of a lookup for the calls that wait for it.
-    pub(super) fn lookup_failed(&self, failure: &Failure) {
-        self.state.lock().not_found = Some((now(), failure.clone()));
-    }
-
-    /// The outcome of other calls' lookups, if the masters are known or one has failed since then.
-    pub(super) fn looked_up_since(&self, since: Moment) -> Option<Result<(), Failure>> {
-        let State { slots, not_found, .. } = &*self.state.lock();
-        let failure = not_found.as_ref().filter(|(at, _)| *at > since);
-        if *slots == Slots::default() {
-            failure.map(|(_, it)| Err(it.clone()))
-        } else {
-            Some(Ok(()))
-        }
-    }
-
-    /// The servers to ask for the masters, one after the other until one answers.
-    pub(super) fn sources(&self) -> Vec<Address> {
-        let mut state = self.state.lock();
-        let sources = state.sources.clone();
-        // If the caller gives up before the first one answers, the next lookup begins with the second.
-        state.sources.rotate_left(1);
-        sources
-    }
-
-    /// The command that asks a server for the masters.
-    pub(super) fn question(&self) -> Vec<&[u8]> {
-        match &self.kind {
-            Kind::Sentinels(name) => {
-                vec![b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", name.as_bytes()]
-            }
-            Kind::Server | Kind::Cluster => vec![b"CLUSTER", b"SLOTS"],
-        }
-    }
-
-    /// Reads the answer to the [`question`](Self::question).
-    pub(super) fn read_masters(&self, reply: &Reply, source: &Address) -> Result<Slots, Failure> {
-        let (slots, failure) = if self.is_watched() {
-            let master =
-                if let Reply::List(parts) = reply { read_address(parts, source) } else { None };
-            (master.map(Slots::all_at), "no sentinel knows a master of this name")
-        } else {
-            (Slots::read(reply, source), "no node knows the masters")
-        };
-        let slots = slots.filter(|slots| !slots.masters().is_empty());
-        slots.ok_or_else(|| Failure::no_master(failure))
-    }
-
-    /// Takes over what a server has replied to a question that was sent at `asked`.
-    pub(super) fn learn(&self, slots: Slots, asked: Moment, source: Address) {
-        let mut state = self.state.lock();
-        // A failure since then may mean that the reply is outdated.
-        state.doubted = state.doubted.filter(|doubted| *doubted >= asked);
-        let masters = if self.is_cluster() { slots.masters() } else { Vec::new() };
-        state.sources = vec![source];
-        for other in masters.into_iter().chain(self.named.iter().map(Address::of)) {
-            if !state.sources.contains(&other) {
-                state.sources.push(other);
-            }
-        }
-        if state.slots != slots {
-            state.slots = slots;
-            state.changed = now();
-            self.changes.notify_one();
-        }
-    }
-
-    /// Learns from the failure of a call. If the server has said that another one has the slot, returns that one.
-    pub(super) fn learn_from(
-        &self,
-        failure: &Failure,
-        server: &Address,
-        slot: u16,
-    ) -> Option<Redirect<Address>> {
-        if self.is_one_server() {
-            return None;
-        }
-        let mut state = self.state.lock();
-        let redirect = match failure.redirect() {
-            Some(Redirect::Ask(to)) => {
-                state.changed = now();
-                return Some(Redirect::Ask(Address::redirected(to, server)));
-            }
-            Some(Redirect::Moved(to)) => {
-                let master = Address::redirected(to, server);
-                state.slots.assign(slot, master.clone());
-                // Other nodes may hear of the change later, and would send us back.
-                state.sources.insert(0, master.clone());
-                (state.changed, state.doubted) = (now(), Some(now()));
-                Some(Redirect::Moved(master))
-            }
-            None if !state.slots.masters().contains(server) => return None, // No longer a master.
-            None => None,
-        };
-        if failure.error.kind() == BackendErrorKind::ReadOnly {
-            // The server has become a replica. Until there is a new master, no call is sent.
-            state.slots = Slots::default();
-        }
-        drop(state);
-        if failure.transient {
-            self.doubt();
-        }
-        redirect
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn all_at(port: u16) -> Slots {
-        Slots::all_at(Address::new("10.0.0.1", port))
-    }
-
-    #[test]
-    fn failure_during_a_lookup_stays_in_doubt() {
-        loom::model(|| {
-            let topology = Topology::cluster(vec!["redis://10.0.0.1:7".parse().unwrap()]).unwrap();
-            let source = Address::new("10.0.0.1", 7);
-            topology.learn(all_at(7), now(), source.clone());
-            assert_eq!(topology.state.lock().doubted, None, "the control");
-            // One node reports a new master while another one still replies with the old masters.
-            let asked = now();
-            let moved = redis::make_extension_error("MOVED".into(), Some("0 10.0.0.1:8".into()));
-            let redirect = topology.learn_from(&moved.into(), &source, 0);
-            assert_eq!(redirect, Some(Redirect::Moved(Address::new("10.0.0.1", 8))));
-            topology.learn(all_at(7), asked, source.clone());
-            assert!(topology.state.lock().doubted.is_some());
-            topology.learn(all_at(8), now(), source);
-            assert_eq!(topology.state.lock().doubted, None);
-        });
     }
 }

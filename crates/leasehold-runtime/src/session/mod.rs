@@ -117,6 +117,9 @@ impl Session {
     /// the cluster when masters come, go or change. While Redis moves a slot to another node, its locks are still
     /// renewed, and other calls wait until the move has ended.
     ///
+    /// The session recognises its cluster by the ids of the nodes, and refuses another cluster's node at a known address.
+    /// [`Event::ClusterReplaced`](crate::Event::ClusterReplaced) describes the exception.
+    ///
     /// A failover can forget a grant, and then two may hold the lock until the first one's next renewal. Let your
     /// database check the [fencing token](crate::FencingToken). The Redis user needs `+cluster|slots`. With
     /// TLS, each certificate has to be valid for the host that the cluster announces: an IP address, unless the nodes
@@ -138,6 +141,10 @@ impl Session {
     /// The session asks the sentinels once a second whether the master has changed. As in a
     /// [cluster](Self::cluster_builder), a failover can forget a grant. With TLS, the master's certificate has to be
     /// valid for the host that the sentinels announce.
+    ///
+    /// If none of these sentinels answers, the session asks up to eight others that it has learned from them, with the
+    /// user, password and TLS settings of the first address. That needs `+sentinel|sentinels` and `+sentinel|myid`, which
+    /// are optional.
     ///
     /// # Errors
     /// [`ConnectError::Url`] if there is no address, or one of them cannot be parsed or is a Unix socket.

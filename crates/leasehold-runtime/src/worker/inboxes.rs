@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::task::AbortHandle;
 
-use super::JoinSet;
 use super::grants::Grants;
 use super::inbox::{self, Inbox};
+use super::{JoinSet, replacement};
 use crate::backend::Address;
 use crate::error::ConnectError;
 
@@ -60,11 +60,16 @@ impl Inboxes {
     /// Runs until it is aborted.
     pub(super) async fn keep(mut self) {
         let core = self.grants.core.clone();
+        if core.topology.is_cluster() {
+            self.running.spawn(replacement::serve(core.clone()));
+        }
+        core.background.discover_sentinels().await;
         loop {
             core.topology.masters_changed().await;
             // If nobody answers, everything stays as it is, and the failures of the inboxes lead here again.
             if let Ok(servers) = core.background.masters().await {
                 self.follow(servers);
+                core.background.discover_sentinels().await;
             }
             tokio::time::sleep(SHORTEST_PAUSE).await;
         }

@@ -12,6 +12,7 @@ mod polling;
 mod probe;
 mod quarantine;
 mod renewals;
+mod replacement;
 mod run;
 mod watcher;
 

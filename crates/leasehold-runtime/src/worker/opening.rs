@@ -53,7 +53,7 @@ async fn keep_trying(grants: &Grants, has_commands: bool) -> Opened {
             Err(error) => report(core, &error),
         }
         // The remedy may be to point the address at another server.
-        core.topology.abilities.forget();
+        core.topology.forget();
         core.background.disconnect_all();
         core.gate.iter().for_each(|gate| gate.router.disconnect_all());
         sleep_until(next).await;

@@ -1,0 +1,60 @@
+//! The grace period after a slot has changed its master.
+//!
+//! Scripts skip a waiter whose inbox has no subscriber. But a new master has no subscribers until the other sessions
+//! have found it, so the first release there would skip every healthy waiter. Therefore a session's calls for a fair lock
+//! say that the master is new, for one grant lease after it has seen the change. Their scripts then skip only expired
+//! waiters. That is long enough: each waiter checks at least twice in that time, and so finds the new master.
+
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use super::address::Address;
+use crate::clock::{AtomicMoment, Moment, now};
+use crate::mutex::Mutex;
+
+/// One for each slot.
+const MAX_RANGES: usize = 16_384;
+
+/// The masters that slots have had within the last period.
+pub(crate) struct Grace {
+    period: Duration,
+    /// The oldest comes first.
+    former: Mutex<VecDeque<Former>>,
+    /// The end of the latest period, so that calls usually need no lock.
+    end: AtomicMoment,
+}
+
+struct Former {
+    slots: RangeInclusive<u16>,
+    master: Address,
+    until: Moment,
+}
+
+impl Grace {
+    pub(crate) fn new(period: Duration) -> Self {
+        Self { period, former: Mutex::default(), end: AtomicMoment::new(Moment::FIRST) }
+    }
+
+    /// Records the masters that these slots have had until now.
+    pub(super) fn begin(&self, ranges: impl IntoIterator<Item = (RangeInclusive<u16>, Address)>) {
+        let mut former = self.former.lock();
+        let until = now().plus(self.period);
+        former.extend(ranges.into_iter().map(|(slots, master)| Former { slots, master, until }));
+        while former.len() > MAX_RANGES || former.front().is_some_and(|it| it.until.passed()) {
+            former.pop_front();
+        }
+        self.end.set(until);
+    }
+
+    /// Whether any slot may be in its grace period.
+    pub(super) fn is_active(&self, at: Moment) -> bool {
+        at < self.end.get()
+    }
+
+    /// Whether the slot has had another master than `server` within the last period.
+    pub(super) fn covers(&self, slot: u16, server: &Address, at: Moment) -> bool {
+        let former = self.former.lock();
+        former.iter().any(|it| it.slots.contains(&slot) && at < it.until && it.master != *server)
+    }
+}

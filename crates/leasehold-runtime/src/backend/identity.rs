@@ -1,0 +1,58 @@
+//! Checks that a new connection leads to the expected server, because another one may have taken over its address.
+
+use std::sync::Arc;
+
+use leasehold_lua::Reply;
+
+use super::address::Address;
+use super::commands::Connection;
+use super::failure::Failure;
+use super::roster::Roster;
+use super::script;
+use super::slots::{CLUSTER_SLOTS, read_map};
+use crate::error::BackendErrorKind;
+
+/// What a server has to show before any call uses a connection to it.
+pub(super) enum Identity {
+    /// A slot map that the roster admits.
+    Member(Arc<Roster>, Address),
+    /// The id under which this sentinel was learned.
+    Sentinel(String),
+}
+
+impl Identity {
+    /// Takes at most one round trip.
+    pub(super) async fn check(&self, connection: &mut Connection) -> Result<(), Failure> {
+        match self {
+            Self::Member(roster, _) if roster.is_empty() => Ok(()),
+            Self::Member(roster, server) => {
+                let reply = ask(connection, &CLUSTER_SLOTS).await?;
+                let is_member = read_map(&reply, server).is_some_and(|map| roster.admits(&map));
+                is_member.then_some(()).ok_or_else(|| foreign(server))
+            }
+            Self::Sentinel(id) => match ask(connection, &[b"SENTINEL", b"MYID"]).await? {
+                Reply::Bytes(shown) if shown == id.as_bytes() => Ok(()),
+                Reply::Bytes(_) | Reply::Nil | Reply::Int(_) | Reply::List(_) => {
+                    Err(Failure::no_master("another server has the address of a sentinel"))
+                }
+            },
+        }
+    }
+}
+
+/// For callers, the node that had this address is unreachable.
+pub(super) fn foreign(server: &Address) -> Failure {
+    Failure::no_master(&format!("{server} is not a node of this session's cluster"))
+}
+
+/// The reply is nil if the server is of a kind that does not have the command.
+async fn ask(connection: &mut Connection, words: &[&[u8]]) -> Result<Reply, Failure> {
+    use BackendErrorKind::{Server, Unsupported};
+    match script::send(connection, script::plain(words), false).await {
+        Err(it) if !it.transient && matches!(it.error.kind(), Server | Unsupported) => {
+            Ok(Reply::Nil)
+        }
+        // The calls that wait for this connection have not been sent.
+        reply => reply.map_err(|failure| Failure { may_have_run: false, ..failure }),
+    }
+}

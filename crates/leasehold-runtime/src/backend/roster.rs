@@ -1,0 +1,125 @@
+//! Which nodes belong to the session's cluster, and at which addresses.
+//!
+//! An address does not identify a node. After a restart, a node may have a new address and still name its old one, and
+//! a node of another cluster may have that one by now. So the session goes by the node ids in `CLUSTER SLOTS`:
+//!
+//! - I1: a server belongs to the cluster if its slot map shares the id of a master or a replica with the last accepted
+//!   map. Maps without ids, or with nothing but one address that the user has named, admit everybody: they come from a
+//!   proxy or a lone node, and the session goes nowhere else.
+//! - A master keeps its address until that fails or redirects a call, whatever later maps say.
+
+use std::collections::{HashMap, HashSet};
+
+use super::address::Address;
+use super::slots::{Member, NodeId};
+use crate::mutex::Mutex;
+
+/// What the session keeps of the last accepted slot map.
+#[derive(Default)]
+pub(super) struct Roster(Mutex<Known>);
+
+#[derive(Default)]
+struct Known {
+    ids: HashSet<NodeId>,
+    masters: HashMap<NodeId, Address>,
+    /// The slot and the target of the latest `MOVED` since that map.
+    redirect: Option<(u16, Address)>,
+}
+
+impl Roster {
+    /// Whether every server counts as a member.
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.lock().ids.is_empty()
+    }
+
+    /// Whether a server with this slot map belongs to the cluster.
+    pub(super) fn admits(&self, map: &[Member]) -> bool {
+        let known = self.0.lock();
+        known.ids.is_empty() || ids(map).any(|id| known.ids.contains(id))
+    }
+
+    /// Replaces the roster with the nodes of a map. `seeds` are the addresses that the user has named.
+    pub(super) fn accept(&self, map: &[Member], seeds: &[Address]) {
+        let mut known = Known::default();
+        if !seeds.iter().any(|seed| map.iter().all(|node| node.address == *seed)) {
+            let masters = map.iter().filter(|node| node.slots.is_some());
+            known.masters =
+                masters.filter_map(|it| Some((it.id.clone()?, it.address.clone()))).collect();
+            known.ids = ids(map).cloned().collect();
+        }
+        *self.0.lock() = known;
+    }
+
+    /// A server has answered `MOVED`, so its address may belong to another node than the session thinks.
+    pub(super) fn redirected(&self, from: &Address, slot: u16, to: &Address) {
+        let mut known = self.0.lock();
+        known.masters.retain(|_, address| address != from);
+        known.redirect = Some((slot, to.clone()));
+    }
+
+    /// Corrects the map that `source` has sent: each master stays at its known address if that `works`.
+    pub(super) fn correct(
+        &self,
+        map: &mut [Member],
+        source: &Address,
+        works: impl Fn(&Address) -> bool,
+    ) {
+        let known = self.0.lock();
+        let mut corrections = known.masters.clone();
+        corrections.retain(|id, address| {
+            let is_listed =
+                map.iter().any(|it| it.address == *address && it.id.as_ref() == Some(id));
+            !is_listed && works(address)
+        });
+        // If the target of a redirect is missing from its own map, it lists itself under a former address.
+        if let Some((slot, _)) = known.redirect.as_ref().filter(|(_, target)| target == source)
+            && map.iter().all(|node| node.address != *source)
+            && let Some(id) =
+                map.iter().find(|node| node.serves(*slot)).and_then(|it| it.id.clone())
+        {
+            corrections.insert(id, source.clone());
+        }
+        for node in map {
+            if let Some(address) = node.id.as_ref().and_then(|id| corrections.get(id)) {
+                node.address = address.clone();
+            }
+        }
+    }
+}
+
+fn ids(map: &[Member]) -> impl Iterator<Item = &NodeId> {
+    map.iter().filter_map(|node| node.id.as_ref())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn master(id: Option<&str>, host: &str) -> Member {
+        Member {
+            id: id.map(|id| id.as_bytes().into()),
+            ..Member::sole_master(Address::new(host, 7))
+        }
+    }
+
+    #[test]
+    fn map_without_ids_admits_everybody() {
+        loom::model(|| {
+            let roster = Roster::default();
+            roster.accept(&[master(None, "a"), master(None, "b")], &[]);
+            assert!(roster.admits(&[master(Some("3"), "c")]));
+        });
+    }
+
+    #[test]
+    fn naming_every_node_keeps_the_check() {
+        loom::model(|| {
+            let roster = Roster::default();
+            let seeds = [Address::new("a", 7), Address::new("b", 7)];
+            roster.accept(&[master(Some("1"), "a"), master(Some("2"), "b")], &seeds);
+            assert!(roster.admits(&[master(Some("2"), "c")]));
+            assert!(!roster.admits(&[master(Some("3"), "a")]));
+            assert!(!roster.admits(&[master(None, "a")]));
+        });
+    }
+}

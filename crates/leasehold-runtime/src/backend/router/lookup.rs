@@ -1,0 +1,111 @@
+//! Asks servers for the masters, and for other servers that know them.
+
+use std::time::Duration;
+
+use leasehold_lua::Reply;
+use tokio::time::{sleep, timeout};
+
+use super::{Router, unknown_master};
+use crate::backend::address::Address;
+use crate::backend::endpoint::Endpoint;
+use crate::backend::failure::Failure;
+use crate::backend::node::Node;
+use crate::backend::slots::{CLUSTER_SLOTS, Member};
+use crate::clock::now;
+
+/// A call that knows no master looks this often whether another call has found one.
+const UNTIL_LOOKED_UP: Duration = Duration::from_millis(5);
+
+impl Router {
+    /// Looks up all masters. Grants are published there, so each needs a subscription.
+    pub(crate) async fn masters(&self) -> Result<Vec<Address>, Failure> {
+        self.look_up_masters(true).await?;
+        Ok(self.topology.masters())
+    }
+
+    /// Asks a sentinel for the others, if that is due. A failure is no error, because the user need not have this right.
+    pub(crate) async fn discover_sentinels(&self) {
+        if let Some((source, question)) = self.topology.begin_discovery()
+            && let Ok(Ok(reply)) =
+                timeout(self.timeouts.connect, self.command(&source, &question)).await
+        {
+            self.topology.learn_sentinels(&reply, source);
+        }
+    }
+
+    /// Moves the session to another cluster, if an address that the user has named leads to one and the own cluster
+    /// `is_gone` still. Returns that address.
+    pub(crate) async fn find_new_cluster(&self, is_gone: impl Fn() -> bool) -> Option<Address> {
+        for seed in self.topology.seeds() {
+            let asked = now();
+            if let Some(map) = self.unchecked_map(&seed).await
+                && self.topology.check_map(&map, &seed).is_err()
+                && is_gone()
+            {
+                self.topology.learn(map, asked, seed.clone());
+                return Some(seed);
+            }
+        }
+        None
+    }
+
+    /// The slot map of any server at this address. Nothing else uses the connection.
+    async fn unchecked_map(&self, server: &Address) -> Option<Vec<Member>> {
+        let endpoint = Endpoint { identity: None, ..self.topology.connection_info(server)? };
+        let node = Node::new(endpoint, self.topology.liveness(server), None, self.timeouts, false);
+        let reply = node.command(&CLUSTER_SLOTS).await.ok()?;
+        self.topology.read_masters(&reply, server).ok()
+    }
+
+    /// Asks one server after the other for the masters, if they are unknown or in doubt, or if `refresh` is set.
+    pub(super) async fn look_up_masters(&self, refresh: bool) -> Result<(), Failure> {
+        let began = now();
+        while !self.topology.needs_lookup(refresh) {
+            if let Some(outcome) = self.topology.looked_up_since(began) {
+                return outcome;
+            }
+            // If every waiting call asked, they would flood the sentinels with connections, and none would get a reply.
+            sleep(UNTIL_LOOKED_UP).await;
+        }
+        let mut last = unknown_master();
+        let [usual, fallbacks] = self.topology.sources();
+        for source in usual.iter().chain(&fallbacks) {
+            let asked = now();
+            let answer = timeout(self.timeouts.connect, self.ask_for_masters(source)).await;
+            match answer.unwrap_or_else(|_| Err(Failure::connecting_timed_out())) {
+                Ok(map) => {
+                    self.topology.learn(map, asked, source.clone());
+                    return Ok(());
+                }
+                // A refusal says more than that another server is down. But a fallback may never have been meant for us.
+                Err(failure) if last.transient && usual.contains(source) => last = failure,
+                Err(_) => {}
+            }
+        }
+        self.topology.lookup_failed(&last);
+        Err(last)
+    }
+
+    async fn ask_for_masters(&self, source: &Address) -> Result<Vec<Member>, Failure> {
+        let reply = self.command(source, &self.topology.question()).await?;
+        let map = self.topology.read_masters(&reply, source)?;
+        if self.topology.is_watched() {
+            self.check_role(&map[0].address).await?;
+        } else {
+            self.topology.check_map(&map, source)?;
+        }
+        Ok(map)
+    }
+
+    /// For a moment after a failover, sentinels still name the old master.
+    async fn check_role(&self, named: &Address) -> Result<(), Failure> {
+        match self.command(named, &[b"ROLE"]).await {
+            Ok(Reply::List(role)) if role.first() != Some(&Reply::Bytes(b"master".to_vec())) => {
+                Err(Failure::no_master("the server that the sentinels name is not a master"))
+            }
+            Err(failure) if failure.transient => Err(failure),
+            // Without the right to ask, the first write will show it.
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+}
