@@ -39,7 +39,7 @@ pub use run::{Report, SEEDS_PER_QUARANTINE, run, run_with};
 pub use server::{Address, Loss, Server};
 pub use simulate::simulate;
 pub use summary::Summary;
-pub use topology::{Replicated, Topology};
+pub use topology::{Cluster, Replicated, Topology};
 
 /// With the allocator of the C library, a quarter of a run's time would go into allocation.
 #[global_allocator]

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::Faults;
 use crate::checker::Reach;
 use crate::log::log;
 use crate::primitive::Primitive;
-use crate::server::Server;
+use crate::promises::Promise;
+use crate::server::{Role, Server, Slots};
 
 impl Faults {
     /// Excuses failed calls, because the nodes refuse those whose keys are not all in one place. A renewal names only
@@ -30,6 +31,41 @@ impl Faults {
             world.cluster().expect("it is a cluster").move_slot(slot, &target, pauses).await;
             log!(world, "all nodes know that {to} has slot {slot}");
         });
+    }
+
+    /// A node restarts at a new address, and names its former one for a while. Excuses the same as a server that is down.
+    pub(super) fn move_node(&mut self, span: Duration) {
+        drop(self.vacate_address(span));
+    }
+
+    /// The same, and a node of another cluster gets the former address for good. That excuses nothing more.
+    pub(super) fn reuse_address(&mut self, span: Duration) {
+        let Some(former) = self.vacate_address(span) else { return };
+        log!(self.world, "FAULT: a node of another cluster gets the address {former}");
+        let host = format!("foreign-{former}");
+        let foreign = self.world.network.add_server(&host, self.random.u64(..));
+        foreign.set_role(Role::Shard(Slots::divided_among(&[host])));
+        let checker = self.world.checker.clone();
+        foreign.before_each_call(move |_| {
+            let problem = format_args!("a call for a lock has reached another cluster");
+            checker.case(Promise::Exclusion).fails_if(true, problem);
+        });
+        self.world.network.point(&former, &foreign);
+    }
+
+    /// Moves a node, and returns its former address. The first node stays, because new sessions begin at its address.
+    fn vacate_address(&mut self, span: Duration) -> Option<String> {
+        let world = self.world.clone();
+        let cluster = world.cluster().filter(|_| self.is_in_place())?;
+        let node = self.random.choice(&cluster.nodes[1..])?.clone();
+        let address = format!("pod-{}", self.random.u32(..));
+        log!(world, "FAULT: {} moves to {address}, and announces it after {span:?}", node.host());
+        let former = cluster.move_node(&node, &address);
+        self.relocate(Reach::Everybody, span, async move {
+            sleep(span).await;
+            world.cluster().expect("it is a cluster").announce(&node);
+        });
+        Some(former)
     }
 
     /// Excuses nothing, because sessions get each message directly from the node that publishes it.

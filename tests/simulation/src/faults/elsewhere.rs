@@ -40,6 +40,22 @@ impl Faults {
         }
     }
 
+    /// Some sentinels are at other addresses for a while.
+    pub(super) fn move_sentinels(&mut self, span: Duration) {
+        for sentinel in self.draw_others(span) {
+            let address = format!("pod-{}", self.random.u32(..));
+            let host = sentinel.host();
+            log!(self.world, "FAULT: {host} is at {address} for {span:?}");
+            let world = self.world.clone();
+            drop(tokio::spawn(async move {
+                let group = world.replicated().expect("it has sentinels");
+                group.move_sentinel(&sentinel, &host, &address);
+                sleep(span).await;
+                group.move_sentinel(&sentinel, &address, &host);
+            }));
+        }
+    }
+
     /// Chooses one or all of the servers that do not have the lock, for a fault of this length.
     fn draw_others(&mut self, span: Duration) -> Vec<Server> {
         let others = self.world.other_servers();

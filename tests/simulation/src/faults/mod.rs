@@ -64,11 +64,18 @@ const OTHER_SHARDS: [(&str, Fault); 3] = [
 ];
 
 /// Faults that spare a primary. Without sentinels, only the first one applies.
-const AROUND_PRIMARY: [(&str, Fault); 4] = [
+const AROUND_PRIMARY: [(&str, Fault); 5] = [
     ("replicas lag", Faults::lag),
     ("sentinels freeze", Faults::freeze_others),
     ("sentinels die", Faults::kill_others),
     ("sentinels are out of date", Faults::outdate_sentinels),
+    ("sentinels change their addresses", Faults::move_sentinels),
+];
+
+/// Faults of a cluster whose nodes are rescheduled.
+const ADDRESS_CHANGES: [(&str, Fault); 2] = [
+    ("nodes change their addresses", Faults::move_node),
+    ("another cluster reuses addresses", Faults::reuse_address),
 ];
 
 /// Causes faults until a given time and then repairs everything.
@@ -130,15 +137,20 @@ impl Faults {
             kinds.push(("replicas leave dead links", Faults::relink));
         }
         match self.random.u32(0..6) {
-            0 | 1 if self.random.bool() => {
-                kinds.push(("closed subscriptions", Faults::close_subscriptions));
+            0 | 1 => {
+                if self.random.bool() {
+                    kinds.push(("closed subscriptions", Faults::close_subscriptions));
+                }
+                return kinds;
             }
-            0 | 1 => {}
             2 => kinds = vec![relocation],
             _ => {
                 kinds.extend(self.draw_common_kinds());
                 kinds.extend(vec![relocation; kinds.len().div_ceil(3)]);
             }
+        }
+        if self.world.cluster().is_some() && self.random.bool() {
+            kinds.extend(ADDRESS_CHANGES);
         }
         kinds
     }

@@ -71,15 +71,20 @@ impl Network {
     }
 
     /// Starts servers that share one clock.
-    pub(crate) fn add_related_servers(&self, count: u32, seed: u64) -> Vec<Server> {
-        let servers = self.add_servers("server", count, seed);
+    pub(crate) fn add_related_servers(&self, kind: &str, count: u32, seed: u64) -> Vec<Server> {
+        let servers = self.add_servers(kind, count, seed);
         servers[1..].iter().for_each(|server| server.share_clock_of(&servers[0]));
         servers
     }
 
     /// From now on, new connections to a host lead to this server.
-    pub(crate) fn point(&self, host: &str, server: &Server) {
+    pub fn point(&self, host: &str, server: &Server) {
         self.servers.lock().insert(host.to_owned(), server.clone());
+    }
+
+    /// From now on, a host is unreachable. Open connections stay open.
+    pub fn vacate(&self, host: &str) {
+        self.servers.lock().remove(host);
     }
 
     /// Makes some packets slow, on all connections.

@@ -413,6 +413,11 @@ impl State {
     }
 }
 
+/// A bulk string in RESP.
+fn bulk(text: &str) -> String {
+    format!("${}\r\n{text}\r\n", text.len())
+}
+
 /// Returns the number of arguments of a command, which is in its first line, after a `*`.
 fn count_arguments(command: &[u8]) -> Option<usize> {
     let line = command.strip_prefix(b"*")?.split(|byte| *byte == b'\r').next()?;

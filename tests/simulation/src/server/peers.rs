@@ -111,6 +111,12 @@ impl Server {
         }
     }
 
+    /// This sentinel learns the address of another one.
+    pub(crate) fn meet_sentinel(&self, other: &Self, address: &str) {
+        let host = other.host();
+        self.0.lock().membership.sentinels.insert(host, address.to_owned());
+    }
+
     /// Moves a key to another server in one step, as `MIGRATE` does.
     pub(crate) fn migrate(&self, key: &Bytes, target: &Self) {
         if let Some(item) = self.snapshot().get(key) {

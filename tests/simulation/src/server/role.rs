@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::links::{Address, DeadLinks};
 use super::relay::Relay;
 use super::slots::Slots;
-use super::{PORT, Server};
+use super::{PORT, Server, bulk};
 
 /// The part that a server plays.
 #[derive(Debug)]
@@ -28,11 +28,14 @@ pub(crate) enum Role {
 /// A server's place among others.
 #[derive(Debug)]
 pub(super) struct Membership {
+    /// Its first address, which remains its name if it moves.
     pub(super) host: String,
     pub(super) role: Role,
     /// The servers that get the messages of this one, by host: its replicas, or the other nodes of its cluster.
     pub(super) relays: BTreeMap<String, Relay>,
     pub(super) dead_links: DeadLinks,
+    /// For a sentinel, the present address of each other one, by host.
+    pub(super) sentinels: BTreeMap<String, String>,
     /// It has, or had, a primary or replicas.
     pub(super) is_replicated: bool,
     /// The connections whose last command was `ASKING`.
@@ -68,6 +71,7 @@ impl Membership {
             host: host.to_owned(),
             role: Role::Primary,
             is_replicated: false,
+            sentinels: BTreeMap::new(),
             relays,
             dead_links,
             asking,
@@ -97,6 +101,11 @@ impl Membership {
             (Role::Sentinel { primary }, [b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", _]) => {
                 format!("*2\r\n${}\r\n{primary}\r\n$4\r\n{PORT}\r\n", primary.len())
             }
+            (Role::Sentinel { .. }, [b"SENTINEL", b"MYID"]) => bulk(&self.host),
+            (Role::Sentinel { .. }, [b"SENTINEL", b"SENTINELS", _]) => self.describe_sentinels(),
+            (Role::Shard(slots), [b"WAIT", ..]) => {
+                format!(":{}\r\n", u8::from(slots.replicas.contains_key(&self.host)))
+            }
             (Role::Shard(slots), [b"CLUSTER", b"SLOTS"]) => slots.describe(),
             (Role::Shard(_), [b"ASKING"]) => {
                 self.asking.insert(connection);
@@ -109,6 +118,16 @@ impl Membership {
             _ => return None,
         };
         Some(reply)
+    }
+
+    fn describe_sentinels(&self) -> String {
+        let port = PORT.to_string();
+        let mut reply = format!("*{}\r\n", self.sentinels.len());
+        for (host, address) in &self.sentinels {
+            let fields = ["ip", address, "port", &port, "runid", host, "flags", "sentinel"];
+            reply += &format!("%4\r\n{}", fields.map(bulk).concat());
+        }
+        reply
     }
 
     /// A replica has given up its link, and this server does not notice. What it has acknowledged still counts.

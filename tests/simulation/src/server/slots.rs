@@ -6,15 +6,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use leasehold_runtime::simulation::mark;
 use leasehold_testing::Data;
 
-use super::PORT;
+use super::{PORT, bulk};
 
 const SLOTS: u16 = 16_384;
 
 /// One node's view of the cluster.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Slots {
     /// The first slot of each range, and the host of its primary.
     owners: BTreeMap<u16, String>,
+    /// The address of each node that is no longer at its first host.
+    pub(crate) addresses: BTreeMap<String, String>,
+    /// The replica of each primary that has one.
+    pub(crate) replicas: BTreeMap<String, String>,
+    /// The id of a node consists of its first host and this number.
+    pub(crate) generation: u32,
     /// A slot that leaves this node, and the host that it goes to.
     pub(crate) migrating: Option<(u16, String)>,
     /// A slot that is on its way to this node.
@@ -26,7 +32,7 @@ impl Slots {
     pub(crate) fn divided_among(hosts: &[String]) -> Self {
         let firsts = (0..SLOTS).step_by(usize::from(SLOTS).div_ceil(hosts.len()));
         let owners = firsts.zip(hosts.iter().cloned()).collect();
-        Self { owners, migrating: None, importing: None }
+        Self { owners, ..Self::default() }
     }
 
     pub(crate) fn owner(&self, slot: u16) -> &str {
@@ -43,6 +49,19 @@ impl Slots {
         self.importing.take_if(|importing| *importing == slot);
     }
 
+    /// A primary and its replica swap their roles.
+    pub(crate) fn fail_over(&mut self, primary: &str) {
+        let replica = self.replicas.remove(primary).expect("it has a replica");
+        for owner in self.owners.values_mut().filter(|owner| *owner == primary) {
+            owner.clone_from(&replica);
+        }
+        self.replicas.insert(replica, primary.to_owned());
+    }
+
+    pub(crate) fn address_of<'a>(&'a self, host: &'a str) -> &'a str {
+        self.addresses.get(host).map_or(host, String::as_str)
+    }
+
     /// The reply to `CLUSTER SLOTS`.
     pub(super) fn describe(&self) -> String {
         let mut ranges: Vec<_> = self.owners.iter().collect();
@@ -50,8 +69,12 @@ impl Slots {
         let ends = ranges.iter().skip(1).map(|(first, _)| **first).chain([SLOTS]);
         let mut reply = format!("*{}\r\n", ranges.len());
         for ((first, host), end) in ranges.iter().zip(ends) {
-            let node = format!("*2\r\n${}\r\n{host}\r\n:{PORT}\r\n", host.len());
-            reply += &format!("*3\r\n:{first}\r\n:{}\r\n{node}", end - 1);
+            let nodes: Vec<_> = [*host].into_iter().chain(self.replicas.get(*host)).collect();
+            reply += &format!("*{}\r\n:{first}\r\n:{}\r\n", 2 + nodes.len(), end - 1);
+            for node in nodes {
+                let id = bulk(&format!("{node}#{}", self.generation));
+                reply += &format!("*3\r\n{}:{PORT}\r\n{id}", bulk(self.address_of(node)));
+            }
         }
         reply
     }
@@ -73,7 +96,7 @@ impl Slots {
         let has = |key: &&[u8]| data.contains(key);
         if let Some((_, target)) = self.migrating.as_ref().filter(|(moving, _)| *moving == slot) {
             return match keys.iter().filter(|key| has(key)).count() {
-                0 => Some(format!("ASK {slot} {target}:{PORT}")),
+                0 => Some(format!("ASK {slot} {}:{PORT}", self.address_of(target))),
                 found => (found < keys.len()).then(try_again),
             };
         }
@@ -83,7 +106,7 @@ impl Slots {
             return (has_several && !keys.iter().all(has)).then(try_again);
         }
         let owner = self.owner(slot);
-        (owner != host).then(|| format!("MOVED {slot} {owner}:{PORT}"))
+        (owner != host).then(|| format!("MOVED {slot} {}:{PORT}", self.address_of(owner)))
     }
 }
 

@@ -3,15 +3,20 @@
 
 use std::time::Duration;
 
+use leasehold_runtime::{Session, SessionBuilder};
 use tokio::time::sleep;
 
+use crate::network::{Network, url};
 use crate::server::{Role, Server, Slots, slot_of};
 use crate::shared::Shared;
 
 /// The nodes of a cluster.
 #[derive(Debug)]
-pub(crate) struct Cluster {
+pub struct Cluster {
     pub(crate) nodes: Vec<Server>,
+    network: Network,
+    /// A stable address of the second node, like that of a Kubernetes service.
+    service: String,
     /// The slots as all nodes know them when no slot moves.
     slots: Shared<Slots>,
     /// The node that a slot is moving to.
@@ -19,8 +24,11 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// The last node gets no slots, so sessions have no connection to it until a slot moves there.
-    pub(super) fn new(nodes: Vec<Server>) -> Self {
+    /// Starts the nodes `name-1` and so on. There is one more than `shards`, which gets no slots, so sessions have no
+    /// connection to it until a slot moves there.
+    #[must_use]
+    pub fn start(network: &Network, name: &str, shards: u32, seed: u64) -> Self {
+        let nodes = network.add_related_servers(name, shards + 1, seed);
         let hosts: Vec<_> = nodes.iter().map(Server::host).collect();
         let slots = Slots::divided_among(&hosts[..hosts.len() - 1]);
         for node in &nodes {
@@ -28,7 +36,72 @@ impl Cluster {
             let others = nodes.iter().filter(|other| *other != node);
             others.for_each(|other| node.relay_to(other));
         }
-        Self { nodes, slots: Shared::new(slots), target: Shared::default() }
+        let service = format!("{name}-service");
+        network.point(&service, &nodes[1]);
+        let slots = Shared::new(slots);
+        Self { nodes, network: network.clone(), service, slots, target: Shared::default() }
+    }
+
+    /// Prepares a session that knows the first two nodes, and has to find the others by itself.
+    ///
+    /// # Panics
+    ///
+    /// If the library refuses the addresses.
+    pub fn session(&self) -> SessionBuilder {
+        let seeds = [url(&self.nodes[0]), format!("redis://{}/", self.service)];
+        Session::cluster_builder(seeds).expect("legal addresses")
+    }
+
+    /// All nodes.
+    #[must_use]
+    pub fn nodes(&self) -> &[Server] {
+        &self.nodes
+    }
+
+    /// A node restarts with its data at another address, and returns the former one. The other nodes learn that at once,
+    /// but the node itself names its former address until it [announces](Self::announce) the new one.
+    pub fn move_node(&self, node: &Server, address: &str) -> String {
+        let host = node.host();
+        let former = self.slots.lock().addresses.insert(host.clone(), address.to_owned());
+        let former = former.unwrap_or_else(|| host.clone());
+        node.connections().into_iter().for_each(|connection| node.cut(connection));
+        self.network.vacate(&former);
+        self.network.point(address, node);
+        for other in self.nodes.iter().filter(|other| *other != node) {
+            other.change_slots(|it| drop(it.addresses.insert(host.clone(), address.to_owned())));
+        }
+        former
+    }
+
+    /// A node learns its own address, as with `cluster-announce-ip`.
+    pub fn announce(&self, node: &Server) {
+        let addresses = self.slots.lock().addresses.clone();
+        node.change_slots(|slots| slots.addresses = addresses);
+    }
+
+    /// All nodes get new ids and keep their connections, as behind a proxy that makes the ids up.
+    pub fn change_ids(&self) {
+        self.change_all_views(|slots| slots.generation += 1);
+    }
+
+    /// Lists a node without slots as the replica of a primary. It gets the data only in a failover.
+    pub fn add_replica(&self, primary: &Server, replica: &Server) {
+        let pair = (primary.host(), replica.host());
+        self.change_all_views(|slots| slots.replicas.extend([pair.clone()]));
+    }
+
+    /// A planned failover: it loses no data and closes no connection.
+    pub fn fail_over(&self, primary: &Server, replica: &Server) {
+        for key in primary.snapshot().keys() {
+            primary.migrate(key, replica);
+        }
+        let host = primary.host();
+        self.change_all_views(|slots| slots.fail_over(&host));
+    }
+
+    fn change_all_views(&self, change: impl Fn(&mut Slots)) {
+        self.nodes.iter().for_each(|node| node.change_slots(&change));
+        change(&mut self.slots.lock());
     }
 
     /// The node that has a slot, or from which it is moving.
@@ -44,7 +117,7 @@ impl Cluster {
 
     /// Moves a slot in the steps of a resharding, one key at a time. `pauses` are those before the keys move, while they
     /// move, until the source learns that the move is over, and until the other nodes do.
-    pub(crate) async fn move_slot(&self, slot: u16, target: &Server, pauses: [Duration; 4]) {
+    pub async fn move_slot(&self, slot: u16, target: &Server, pauses: [Duration; 4]) {
         let (source, host) = (self.owner(slot), target.host());
         *self.target.lock() = Some(target.clone());
         target.change_slots(|slots| slots.importing = Some(slot));
@@ -64,8 +137,7 @@ impl Cluster {
         sleep(pauses[2]).await;
         source.change_slots(|slots| slots.assign(slot, &host));
         sleep(pauses[3]).await;
-        self.nodes.iter().for_each(|node| node.change_slots(|slots| slots.assign(slot, &host)));
-        self.slots.lock().assign(slot, &host);
+        self.change_all_views(|slots| slots.assign(slot, &host));
         *self.target.lock() = None;
     }
 }

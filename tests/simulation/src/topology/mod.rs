@@ -8,7 +8,7 @@ use leasehold_runtime::{Session, SessionBuilder};
 use crate::network::{Network, url};
 use crate::primitive::Primitive;
 use crate::server::Server;
-pub(crate) use cluster::Cluster;
+pub use cluster::Cluster;
 pub use replicated::Replicated;
 
 /// The kind of deployment that a run uses.
@@ -58,9 +58,7 @@ impl Topology {
         match self {
             Self::Single => Deployment::Independent(network.add_servers("server", 1, seed)),
             Self::Quorum => Deployment::Independent(network.add_servers("server", 3, seed)),
-            Self::Cluster => {
-                Deployment::Cluster(Cluster::new(network.add_related_servers(4, seed)))
-            }
+            Self::Cluster => Deployment::Cluster(Cluster::start(network, "server", 3, seed)),
             Self::Sentinel => Deployment::Replicated(Replicated::start(network, seed, group, 3)),
             Self::Managed => Deployment::Replicated(Replicated::start(network, seed, group, 0)),
         }
@@ -94,8 +92,7 @@ impl Deployment {
     pub(crate) fn session(&self, number: usize) -> SessionBuilder {
         let builder = match self {
             Self::Independent(servers) => Session::builder(url(&servers[number])),
-            // The session has to find the other nodes by itself.
-            Self::Cluster(cluster) => Session::cluster_builder(cluster.nodes[..2].iter().map(url)),
+            Self::Cluster(cluster) => return cluster.session(),
             Self::Replicated(group) => return group.session(number),
         };
         builder.expect("legal addresses")

@@ -36,7 +36,7 @@ impl Replicated {
     /// Starts this many servers, of which the first is the primary, and this many sentinels.
     #[must_use]
     pub fn start(network: &Network, seed: u64, servers: u32, sentinels: u32) -> Self {
-        let servers = network.add_related_servers(servers, seed);
+        let servers = network.add_related_servers("server", servers, seed);
         let sentinels = network.add_servers("sentinel", sentinels, seed);
         let state = State {
             primary: servers[0].clone(),
@@ -47,7 +47,10 @@ impl Replicated {
         let group =
             Self { servers, sentinels, network: network.clone(), state: Shared::new(state) };
         group.servers[1..].iter().for_each(|replica| group.add_replica(replica));
-        group.sentinels.iter().for_each(|sentinel| group.inform(sentinel));
+        for sentinel in &group.sentinels {
+            group.inform(sentinel);
+            group.announce(sentinel, &sentinel.host());
+        }
         group.update_address();
         group
     }
@@ -161,6 +164,20 @@ impl Replicated {
         self.add_replica(&deposed);
         if !self.sentinels.is_empty() {
             deposed.connections().into_iter().for_each(|connection| deposed.cut(connection));
+        }
+    }
+
+    /// A sentinel restarts at another address, which the others learn at once.
+    pub fn move_sentinel(&self, sentinel: &Server, from: &str, to: &str) {
+        sentinel.connections().into_iter().for_each(|connection| sentinel.cut(connection));
+        self.network.vacate(from);
+        self.network.point(to, sentinel);
+        self.announce(sentinel, to);
+    }
+
+    fn announce(&self, sentinel: &Server, address: &str) {
+        for other in self.sentinels.iter().filter(|other| *other != sentinel) {
+            other.meet_sentinel(sentinel, address);
         }
     }
 
