@@ -157,7 +157,7 @@ impl InFlight {
         let reply = ReleaseReply::decode(&answer.reply).ok();
         if reply.as_ref().is_some_and(|reply| !reply.again()) {
             self.finished = true;
-            core.acquisitions.forget(uuid);
+            core.acquisitions.finish(uuid);
         }
         Ok(reply)
     }

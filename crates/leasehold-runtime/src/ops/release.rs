@@ -39,7 +39,7 @@ pub(crate) async fn cancel(mut hold: Hold) {
         && ReleaseReply::decode(&answer.reply).is_ok_and(|reply| !reply.again())
     {
         releasing.cleanup = None;
-        core.acquisitions.forget(plan.uuid());
+        core.acquisitions.finish(plan.uuid());
     }
 }
 
@@ -96,7 +96,7 @@ impl Releasing {
             .map_err(|error| ReleaseError::Unknown { name: name(), source: error.into() })?;
         if !reply.again() {
             self.cleanup = None;
-            core.acquisitions.forget(plan.uuid());
+            core.acquisitions.finish(plan.uuid());
         }
         match Released::of(&reply, answer.doubtful) {
             Released::Done => Ok(()),

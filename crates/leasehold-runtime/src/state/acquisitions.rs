@@ -9,9 +9,10 @@
 //!
 //! Only a waiting acquisition can be granted. A grant for any other is ignored: releasing it could end a hold that is
 //! in use, and then two would hold the lock. There is one way back from `Ending`: the reply to a waiter that leaves the
-//! queue may say that it holds.
+//! queue may say that it holds. A grant is given back only if Redis has confirmed the end of its waiter: see `finished`.
 
 mod closing;
+mod finished;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -23,6 +24,8 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use self::closing::Status;
+use self::finished::Finished;
+pub(crate) use self::finished::FinishedWaiter;
 use super::hold_state::HoldState;
 use super::schedule::{Job, Schedule};
 use crate::clock::{Backoff, Moment, now};
@@ -35,6 +38,12 @@ use crate::plan::{Calls, Plan};
 pub(crate) enum Outcome {
     Granted(Arc<HoldState>),
     Refused(AcquireError),
+}
+
+/// The acquisition that a message grants the lock to.
+pub(crate) enum Grantee {
+    Waiting(Arc<Plan>),
+    Finished(FinishedWaiter),
 }
 
 /// How the worker ends an acquisition on the server.
@@ -69,6 +78,9 @@ struct Tracked {
     check_by: Moment,
     /// Its number among the waiters of its lock.
     number: Option<u64>,
+    has_queued: bool,
+    /// The server's time of the last grant that a message has announced.
+    pushed_us: Option<u64>,
 }
 
 impl Tracked {
@@ -113,6 +125,7 @@ struct Table {
     status: Status,
     tracked: FxHashMap<Uuid, Tracked>,
     groups: HashMap<Arc<[u8]>, Group>,
+    finished: Finished,
 }
 
 impl Table {
@@ -172,6 +185,8 @@ impl Acquisitions {
             place: QueuePlace::default(),
             check_by: Moment::NEVER,
             number: None,
+            has_queued: false,
+            pushed_us: None,
         };
         let is_accepted = table.accepts(plan);
         if is_accepted {
@@ -199,8 +214,9 @@ impl Acquisitions {
     #[must_use]
     pub(crate) fn queued(&self, uuid: Uuid, place: QueuePlace, check_at: Moment) -> bool {
         let mut table = self.table.lock();
-        let Table { tracked, groups, status } = &mut *table;
+        let Table { tracked, groups, status, .. } = &mut *table;
         let Some(tracked) = tracked.get_mut(&uuid) else { return true };
+        tracked.has_queued = true;
         if !matches!(tracked.phase, Phase::Waiting(_)) || tracked.number.is_some() {
             return true;
         }
@@ -237,6 +253,17 @@ impl Acquisitions {
         let table = self.table.lock();
         let tracked = table.tracked.get(&uuid)?;
         matches!(tracked.phase, Phase::Waiting(_)).then(|| tracked.plan.clone())
+    }
+
+    /// A message announces a grant that the server has made at `granted_us`. `None` if it has to be ignored.
+    pub(crate) fn pushed(&self, uuid: Uuid, granted_us: u64) -> Option<Grantee> {
+        let mut table = self.table.lock();
+        let Some(tracked) = table.tracked.get_mut(&uuid) else {
+            return table.finished.take(uuid, granted_us, now()).map(Grantee::Finished);
+        };
+        tracked.has_queued = true;
+        tracked.pushed_us = Some(granted_us);
+        matches!(tracked.phase, Phase::Waiting(_)).then(|| Grantee::Waiting(tracked.plan.clone()))
     }
 
     /// A waiting acquisition becomes a hold, and its waiter has to be notified. Any other is ignored.
@@ -314,14 +341,26 @@ impl Acquisitions {
         Some((before, calls))
     }
 
-    /// The acquisition has ended, here and on the server.
+    /// The session has nothing more to do for the acquisition.
     pub(crate) fn forget(&self, uuid: Uuid) {
+        self.remove(&mut self.table.lock(), uuid);
+    }
+
+    /// The same, after Redis has confirmed its release or cancellation.
+    pub(crate) fn finish(&self, uuid: Uuid) {
         let mut table = self.table.lock();
-        self.leave_group(&mut table, uuid);
-        table.tracked.remove(&uuid);
+        if let Some(tracked) = self.remove(&mut table, uuid).filter(|it| it.has_queued) {
+            table.finished.add(uuid, FinishedWaiter::new(&tracked.plan, tracked.pushed_us), now());
+        }
+    }
+
+    fn remove(&self, table: &mut Table, uuid: Uuid) -> Option<Tracked> {
+        self.leave_group(table, uuid);
+        let removed = table.tracked.remove(&uuid);
         if table.tracked.is_empty() {
             self.emptied.notify_waiters();
         }
+        removed
     }
 
     /// Returns when every acquisition has ended.

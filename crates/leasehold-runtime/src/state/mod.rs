@@ -10,7 +10,9 @@ mod schedule;
 mod topics;
 mod turns;
 
-pub(crate) use acquisitions::{Acquisitions, Cleanup, Outcome, QueuePlace};
+pub(crate) use acquisitions::{
+    Acquisitions, Cleanup, FinishedWaiter, Grantee, Outcome, QueuePlace,
+};
 pub(crate) use admission::{
     Controller, Id, LatencySample, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, OBSERVATION_INTERVAL,
     Permit, Setback, Shares, Step, Vacancy, Verdict,

@@ -10,7 +10,7 @@ use crate::event::Event;
 use crate::handle::Core;
 use crate::ops::{Caller, Released, send};
 use crate::plan::{Calls, Plan};
-use crate::state::Cleanup;
+use crate::state::{Cleanup, FinishedWaiter};
 use crate::telemetry;
 
 /// Whether anything of an acquisition may be left on the server after its cleanup.
@@ -33,7 +33,10 @@ pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, calls: Calls, cleanup:
         Ok(_turn) => Box::pin(ask(&core, &plan, calls, cleanup, until)).await,
         Err(_) => None,
     };
-    core.acquisitions.forget(plan.uuid());
+    match verdict {
+        Some(_) => core.acquisitions.finish(plan.uuid()),
+        None => core.acquisitions.forget(plan.uuid()),
+    }
     mark!(if cleanup == Cleanup::Cancel && verdict == Some(Released::Done), "a cancel met a grant");
     if matches!(cleanup, Cleanup::ReleaseAndReport { .. }) {
         let name = plan.name().clone();
@@ -47,6 +50,18 @@ pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, calls: Calls, cleanup:
         }
     }
     if verdict.is_some() || until.passed() { End::Certain } else { End::GivenUp }
+}
+
+/// Gives back a grant to a waiter that has finished. If that fails, the grant ends with its short lease.
+pub(super) async fn give_back(core: Arc<Core>, waiter: FinishedWaiter) {
+    let call = Arc::new(waiter.cancel(core.terms()));
+    let until = now().plus(core.settings.grant_lease);
+    while !until.passed() {
+        let Ok(answer) = send(&core, Caller::Worker, &call, until).await else { return };
+        if !ReleaseReply::decode(&answer.reply).is_ok_and(|reply| reply.again()) {
+            return;
+        }
+    }
 }
 
 /// A hold ends with its lease, or with its extension. A waiter ends with its deadline, and the grant that it may get

@@ -8,6 +8,7 @@ use leasehold_lua::wire::Push;
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
+use super::cleanup::give_back;
 use super::polling::Pace;
 use crate::clock::{Moment, Sample, now};
 use crate::error::{AcquireError, LostReason};
@@ -15,7 +16,7 @@ use crate::handle::{Core, Task};
 use crate::ops::{Renewed, miss_turn, watch_grant};
 use crate::options::whole_ms;
 use crate::plan::{Calls, News, Plan};
-use crate::state::{Cleanup, Job, Outcome};
+use crate::state::{Cleanup, Grantee, Job, Outcome};
 
 /// The server's clock must have been read this recently to show how old a grant is.
 const FRESH_SAMPLE: Duration = Duration::from_secs(10);
@@ -73,13 +74,18 @@ impl Grants {
     }
 
     /// The message is enough if it shows that most of the lease is left. Otherwise the grant has to be claimed.
-    /// If the acquisition does not wait any more, the message is ignored: it holds the lock already, or the call that
-    /// ends it will undo this grant.
+    /// The message is ignored if the acquisition holds the lock already, or if the call that ends it will undo this grant.
     fn granted(&self, uuid: Uuid, token: u64, lease: Duration, at_us: u64) {
         let (core, received) = (&self.core, now());
-        let Some(plan) = core.acquisitions.waiting(uuid) else {
-            mark!("a push arrived for nobody");
-            return;
+        let plan = match core.acquisitions.pushed(uuid, at_us) {
+            Some(Grantee::Waiting(plan)) => plan,
+            Some(Grantee::Finished(waiter)) => {
+                return self.give(Task::Run(Box::pin(give_back(core.clone(), waiter))));
+            }
+            None => {
+                mark!("a push arrived for nobody");
+                return;
+            }
         };
         core.counters.pushed_grants.fetch_add(1, Ordering::Relaxed);
         let fresh = |sample: &Sample| received.since(sample.sent) <= FRESH_SAMPLE;
