@@ -21,6 +21,7 @@ mod leader;
 mod limits;
 mod lookups;
 mod lost_messages;
+mod maintenance;
 mod order;
 mod ordinary_code;
 mod outages;

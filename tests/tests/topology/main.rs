@@ -17,6 +17,7 @@
 
 mod cluster;
 mod crowd;
+mod discovery;
 mod failover;
 mod hand_over;
 mod lazy;

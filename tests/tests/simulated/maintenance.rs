@@ -1,0 +1,37 @@
+//! Planned maintenance of clusters and sentinels: nodes hand over, restart at new addresses, and are replaced.
+
+mod addresses;
+mod discovery;
+mod failovers;
+
+use leasehold_mutex::{AcquireError, Mutex, Session, SessionBuilder};
+use leasehold_simulation::{Network, Process, simulate};
+use leasehold_tests::scene::EventLog;
+
+/// The second of three shards has this lock.
+const LOCK: &str = "lock";
+const SLOT: u16 = 8_718;
+
+/// Runs a scenario with several seeds, because the order of lookups depends on timing.
+fn play(scenario: impl AsyncFn(&Network) + Copy + Send + Sync + 'static) {
+    for seed in 1..=3 {
+        simulate(seed, move || async move {
+            let network = Network::new(seed);
+            Box::pin(Process::new("test", &network).run(scenario(&network))).await;
+        });
+    }
+}
+
+async fn open(builder: SessionBuilder) -> (Session, EventLog) {
+    let events = EventLog::default();
+    (events.record(builder).connect().await.unwrap(), events)
+}
+
+fn lock(session: &Session) -> Mutex {
+    Mutex::new(session, LOCK).unwrap()
+}
+
+async fn use_lock(session: &Session) -> Result<(), AcquireError> {
+    lock(session).acquire().await?.release().await.unwrap();
+    Ok(())
+}
