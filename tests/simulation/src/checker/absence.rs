@@ -43,7 +43,7 @@ impl Checker {
         // The script that added a waiter has also served the first ones.
         let has_settled = !joined.is_empty() && before.queue_length < MAX_DEAD;
         if let Some((label, first)) = now.waiters.first().filter(|_| has_settled) {
-            self.case(Promise::AbsentWaiters).fails_if(
+            self.case(Promise::AbsentWaiters).excused_if(excuses.may_be_in_grace()).fails_if(
                 first.is_absent,
                 format_args!("{label} does not listen, but stays first in the queue"),
             );

@@ -48,6 +48,8 @@ pub(super) struct Excuses {
     cut_off: Ends,
     /// Until this time waiters may be removed from the queue and come back.
     displaced_until: Option<Instant>,
+    /// The lock is a fair lock, and its master has changed.
+    fair_lock_has_moved: bool,
     /// Until this time a former primary answers calls.
     two_primaries_until: Option<Instant>,
     /// The time and the length of each suspend.
@@ -186,6 +188,13 @@ impl Excuses {
         self.displaced_until.is_some_and(|end| Instant::now() < end)
     }
 
+    /// Whether a session may still take the master of a fair lock for a new one. Once it has recovered from all outages, it
+    /// sees the change within 10 s, and its grace period lasts 2 s.
+    pub(super) fn may_be_in_grace(&self) -> bool {
+        self.fair_lock_has_moved
+            && self.displaced_until.is_some_and(|end| Instant::now() < end + RECOVERY)
+    }
+
     /// Whether a fault may have kept a lock from serving its waiters, or in their order, at any moment since this time.
     pub(super) fn was_disturbed(&self, since: Instant) -> bool {
         self.displaced_until.is_some_and(|end| since < end) || self.was_full(since)
@@ -238,6 +247,11 @@ impl Checker {
         let excuses = &mut self.state.lock().excuses;
         excuses.displace_waiters(end);
         excuses.outages.extend(reach, end);
+    }
+
+    /// A fair lock gets a new master, which does not skip absent waiters at first.
+    pub(crate) fn fair_lock_moves(&self) {
+        self.state.lock().excuses.fair_lock_has_moved = true;
     }
 
     /// An outage in which calls are held back. If it is long, they arrive after their sessions have given up ending them.

@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::Faults;
 use crate::checker::{AFTERMATH, Reach};
 use crate::log::log;
+use crate::primitive::Primitive;
 use crate::server::{Role, Server};
 
 impl Faults {
@@ -84,6 +85,9 @@ impl Faults {
     ) {
         let reach = if Instant::now() < self.others_fail_until { Reach::Everybody } else { reach };
         self.seek_until(reach, self.others_fail_until.max(Instant::now() + span));
+        if self.world.primitive == Primitive::FairLock {
+            self.world.checker.fair_lock_moves();
+        }
         self.relocation = Some(tokio::spawn(steps));
     }
 
