@@ -122,4 +122,22 @@ mod tests {
             assert!(!roster.admits(&[master(None, "a")]));
         });
     }
+
+    #[test]
+    fn redirect_outranks_the_known_and_the_announced_address() {
+        loom::model(|| {
+            let [known, target] = ["known", "target"].map(|host| Address::new(host, 7));
+            let roster = Roster::default();
+            roster.accept(&[master(Some("1"), "known")], &[]);
+            let corrected = |source| {
+                let mut map = [master(Some("1"), "announced")];
+                roster.correct(&mut map, source, |_| true);
+                map[0].address.to_string()
+            };
+            assert_eq!(corrected(&target), "known:7");
+            roster.redirected(&known, 0, &target);
+            assert_eq!(corrected(&target), "target:7");
+            assert_eq!(corrected(&known), "announced:7");
+        });
+    }
 }
