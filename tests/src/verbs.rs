@@ -193,6 +193,8 @@ async fn use_rwlock(lock: RwLock, writing: WriteGuard) -> Refusals {
 
 async fn use_semaphore(semaphore: Semaphore, permit: Permit) -> Refusals {
     let mut refusals = Refusals::new();
+    semaphore.pause(LONG).await.or_record("pause", &mut refusals);
+    semaphore.resume().await.or_record("resume", &mut refusals);
     semaphore.set_limit(5).await.or_record("set_limit", &mut refusals);
     if let Some(adopted) = semaphore.adopt(&permit.detach()).await.or_record("adopt", &mut refusals)
     {
