@@ -212,7 +212,8 @@ impl Connections {
         };
         let connecting_took = now().since(start);
         if let Some(identity) = &self.server.identity {
-            let checked = timeout(within, identity.check(&mut connection.clone())).await;
+            let checked =
+                timeout(within, identity.check(&mut connection.clone(), &self.liveness)).await;
             checked.map_err(|_| Failure::connecting_timed_out())??;
             self.liveness.set_foreign(false);
         }

@@ -7,6 +7,7 @@ use leasehold_lua::Reply;
 use super::address::Address;
 use super::commands::Connection;
 use super::failure::Failure;
+use super::liveness::Liveness;
 use super::roster::Roster;
 use super::script;
 use super::slots::{CLUSTER_SLOTS, read_map};
@@ -22,12 +23,19 @@ pub(super) enum Identity {
 
 impl Identity {
     /// Takes at most one round trip.
-    pub(super) async fn check(&self, connection: &mut Connection) -> Result<(), Failure> {
+    pub(super) async fn check(
+        &self,
+        connection: &mut Connection,
+        liveness: &Liveness,
+    ) -> Result<(), Failure> {
         match self {
-            Self::Member(roster, _) if roster.is_empty() => Ok(()),
+            Self::Member(roster, server) if roster.is_exempt(server) => Ok(()),
             Self::Member(roster, server) => {
                 let reply = ask(connection, &CLUSTER_SLOTS).await?;
-                let is_member = read_map(&reply, server).is_some_and(|map| roster.admits(&map));
+                let is_member =
+                    read_map(&reply, server).is_some_and(|map| roster.admits(&map, server));
+                // Older connections may still run scripts there, which must not count as service of the own cluster.
+                liveness.set_foreign(!is_member);
                 is_member.then_some(()).ok_or_else(|| foreign(server))
             }
             Self::Sentinel(id) => match ask(connection, &[b"SENTINEL", b"MYID"]).await? {

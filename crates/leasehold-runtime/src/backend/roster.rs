@@ -4,8 +4,9 @@
 //! a node of another cluster may have that one by now. So the session goes by the node ids in `CLUSTER SLOTS`:
 //!
 //! - I1: a server belongs to the cluster if its slot map shares the id of a master or a replica with the last accepted
-//!   map. Maps without ids, or with nothing but one address that the user has named, admit everybody: they come from a
-//!   proxy or a lone node, and the session goes nowhere else.
+//!   map. A map without ids admits everybody.
+//! - A map that names nothing but one of the user's addresses comes from a proxy or a lone node, whose id may change. It
+//!   admits any server at that address, and any that names only itself.
 //! - A master keeps its address until that fails or redirects a call, whatever later maps say.
 
 use std::collections::{HashMap, HashSet};
@@ -22,32 +23,36 @@ pub(super) struct Roster(Mutex<Known>);
 struct Known {
     ids: HashSet<NodeId>,
     masters: HashMap<NodeId, Address>,
+    /// The user's address, if the map names no other.
+    sole_seed: Option<Address>,
     /// The slot and the target of the latest `MOVED` since that map.
     redirect: Option<(u16, Address)>,
 }
 
 impl Roster {
-    /// Whether every server counts as a member.
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.lock().ids.is_empty()
+    /// Whether any server at this address counts as a member.
+    pub(super) fn is_exempt(&self, server: &Address) -> bool {
+        let known = self.0.lock();
+        known.ids.is_empty() || known.sole_seed.as_ref() == Some(server)
     }
 
     /// Whether a server with this slot map belongs to the cluster.
-    pub(super) fn admits(&self, map: &[Member]) -> bool {
+    pub(super) fn admits(&self, map: &[Member], server: &Address) -> bool {
+        if self.is_exempt(server) {
+            return true;
+        }
         let known = self.0.lock();
-        known.ids.is_empty() || ids(map).any(|id| known.ids.contains(id))
+        let is_another_proxy = known.sole_seed.is_some() && names_only(map, server);
+        is_another_proxy || ids(map).any(|id| known.ids.contains(id))
     }
 
     /// Replaces the roster with the nodes of a map. `seeds` are the addresses that the user has named.
     pub(super) fn accept(&self, map: &[Member], seeds: &[Address]) {
-        let mut known = Known::default();
-        if !seeds.iter().any(|seed| map.iter().all(|node| node.address == *seed)) {
-            let masters = map.iter().filter(|node| node.slots.is_some());
-            known.masters =
-                masters.filter_map(|it| Some((it.id.clone()?, it.address.clone()))).collect();
-            known.ids = ids(map).cloned().collect();
-        }
-        *self.0.lock() = known;
+        let sole_seed = seeds.iter().find(|seed| names_only(map, seed)).cloned();
+        let masters = map.iter().filter(|node| node.slots.is_some() && sole_seed.is_none());
+        let masters = masters.filter_map(|it| Some((it.id.clone()?, it.address.clone()))).collect();
+        *self.0.lock() =
+            Known { ids: ids(map).cloned().collect(), masters, sole_seed, redirect: None };
     }
 
     /// A server has answered `MOVED`, so its address may belong to another node than the session thinks.
@@ -87,6 +92,10 @@ impl Roster {
     }
 }
 
+fn names_only(map: &[Member], server: &Address) -> bool {
+    map.iter().all(|node| node.address == *server)
+}
+
 fn ids(map: &[Member]) -> impl Iterator<Item = &NodeId> {
     map.iter().filter_map(|node| node.id.as_ref())
 }
@@ -107,7 +116,7 @@ mod tests {
         loom::model(|| {
             let roster = Roster::default();
             roster.accept(&[master(None, "a"), master(None, "b")], &[]);
-            assert!(roster.admits(&[master(Some("3"), "c")]));
+            assert!(roster.admits(&[master(Some("3"), "c")], &Address::new("c", 7)));
         });
     }
 
@@ -117,9 +126,21 @@ mod tests {
             let roster = Roster::default();
             let seeds = [Address::new("a", 7), Address::new("b", 7)];
             roster.accept(&[master(Some("1"), "a"), master(Some("2"), "b")], &seeds);
-            assert!(roster.admits(&[master(Some("2"), "c")]));
-            assert!(!roster.admits(&[master(Some("3"), "a")]));
-            assert!(!roster.admits(&[master(None, "a")]));
+            assert!(roster.admits(&[master(Some("2"), "c")], &Address::new("c", 7)));
+            assert!(!roster.admits(&[master(Some("3"), "a")], &Address::new("a", 7)));
+            assert!(!roster.admits(&[master(None, "a")], &Address::new("a", 7)));
+        });
+    }
+
+    /// The replica at `b` is down, and another cluster has got its address.
+    #[test]
+    fn lone_node_admits_no_cluster_at_another_seed() {
+        loom::model(|| {
+            let roster = Roster::default();
+            let seeds = [Address::new("a", 7), Address::new("b", 7)];
+            roster.accept(&[master(Some("1"), "a")], &seeds);
+            assert!(!roster.admits(&[master(Some("8"), "b"), master(Some("9"), "c")], &seeds[1]));
+            assert!(roster.admits(&[master(Some("8"), "a")], &seeds[0]));
         });
     }
 

@@ -212,7 +212,8 @@ impl SessionBuilder {
     ///
     /// Use this if the nodes announce IP addresses that their certificates lack, or that are behind NAT or a tunnel.
     /// The addresses that you gave to the builder are used as they are. `map` must not block; if it panics, that server
-    /// counts as unreachable.
+    /// counts as unreachable. It also gets the addresses of learned sentinels, which receive the sentinels' credentials, so
+    /// don't map those to the master.
     ///
     /// # Examples
     /// ```

@@ -174,3 +174,22 @@ fn session_settles_after_nodes_swap_addresses() {
         assert_settles(&cluster, &session, &events).await;
     });
 }
+
+/// Only the caller's connection survives, so no lookup gets as far as the new slot map.
+#[test]
+fn busy_connection_does_not_hide_new_ids() {
+    play(async |network| {
+        let proxy = Cluster::start(network, "proxy", 3, 1);
+        let (session, events) = open(proxy.session()).await;
+        use_lock(&session).await.unwrap();
+        proxy.change_ids();
+        let master = &proxy.nodes()[1];
+        let background = master.connections().into_iter().find(|id| !master.is_subscribed(*id));
+        master.cut(background.unwrap());
+        for _ in 0..400 {
+            drop(use_lock(&session).await);
+            sleep(100 * MS).await;
+        }
+        assert_eq!(replacements(&events), 1);
+    });
+}

@@ -85,3 +85,16 @@ fn learned_sentinel_is_mapped_and_asked_last() {
         use_lock(&session).await.unwrap();
     });
 }
+
+#[test]
+fn dead_master_causes_no_call_to_learned_sentinels() {
+    play(async |network| {
+        let group = Replicated::start(network, 1, 3, 2);
+        let builder = Session::sentinel_builder(["redis://sentinel-1/"], "primary").unwrap();
+        let (session, _) = open(builder).await;
+        sleep(SECOND).await;
+        group.primary().restart(HOUR);
+        use_lock(&session).await.unwrap_err();
+        assert_eq!(group.sentinels()[1].commands(), 0);
+    });
+}

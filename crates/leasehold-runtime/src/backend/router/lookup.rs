@@ -69,9 +69,15 @@ impl Router {
         }
         let mut last = unknown_master();
         let [usual, fallbacks] = self.topology.sources();
+        let mut is_named = false;
         for source in usual.iter().chain(&fallbacks) {
+            // A sentinel has named a master that is down. Unreachable fallbacks would only delay the next lookup.
+            if is_named && !usual.contains(source) {
+                break;
+            }
             let asked = now();
-            let answer = timeout(self.timeouts.connect, self.ask_for_masters(source)).await;
+            let answer =
+                timeout(self.timeouts.connect, self.ask_for_masters(source, &mut is_named)).await;
             match answer.unwrap_or_else(|_| Err(Failure::connecting_timed_out())) {
                 Ok(map) => {
                     self.topology.learn(map, asked, source.clone());
@@ -86,10 +92,16 @@ impl Router {
         Err(last)
     }
 
-    async fn ask_for_masters(&self, source: &Address) -> Result<Vec<Member>, Failure> {
+    /// Sets `is_named` once a sentinel has named a master, even if that master then fails its check.
+    async fn ask_for_masters(
+        &self,
+        source: &Address,
+        is_named: &mut bool,
+    ) -> Result<Vec<Member>, Failure> {
         let reply = self.command(source, &self.topology.question()).await?;
         let map = self.topology.read_masters(&reply, source)?;
         if self.topology.is_watched() {
+            *is_named = true;
             self.check_role(&map[0].address).await?;
         } else {
             self.topology.check_map(&map, source)?;

@@ -142,7 +142,7 @@ impl Topology {
         map: &[Member],
         source: &Address,
     ) -> Result<(), Failure> {
-        let is_foreign = !self.roster.admits(map);
+        let is_foreign = !self.roster.admits(map, source);
         self.liveness(source).set_foreign(is_foreign);
         if is_foreign {
             self.trouble.notify_one();
