@@ -17,6 +17,9 @@ pub(crate) const LOCKS: [&str; 3] = ["lock", "second lock", "third lock"];
 /// The id that stands in for waiters that the server has lost. It belongs to no client.
 const STAND_IN: &str = "absent|86400000|w|";
 
+/// The hold that pauses a semaphore.
+const PAUSE: &str = "pause|604800000|500000000|";
+
 /// All holds and waiters of a lock.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct LockState {
@@ -35,6 +38,8 @@ pub(crate) struct LockState {
     pub(crate) limit: u32,
     /// Whether the limit comes from `set_limit`.
     pub(crate) is_limit_set: bool,
+    /// Whether the semaphore is paused. The pause is not among the holds.
+    pub(crate) is_paused: bool,
     /// The ids of holds that an operator ended, or that another process adopted.
     pub(crate) taken_away: Vec<String>,
     /// The time of the server's clock.
@@ -173,7 +178,7 @@ impl LockState {
     fn has_room_for(&self, waiter: &Entry) -> bool {
         let holds = self.holds.iter().map(|(_, hold)| hold);
         let parts: Vec<_> = holds.chain([waiter]).map(Entry::part).collect();
-        !self.has_parts && fit_together(&parts, self.limit)
+        !self.has_parts && !self.is_paused && fit_together(&parts, self.limit)
     }
 }
 
@@ -263,6 +268,10 @@ impl Reader<'_> {
             let note = self.data.field(&notes, id.as_bytes()).map_or("", text);
             let owner = note.split('|').nth(2).unwrap_or_default();
             let Some(mut entry) = self.entry(id, owner, note, whole(score)) else { continue };
+            if id == PAUSE {
+                state.is_paused = true;
+                continue;
+            }
             if let Some(weight) = self.data.score(&key, format!("={id}").as_bytes()) {
                 entry.share = Share::Weight(permits(weight));
             }

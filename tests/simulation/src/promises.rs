@@ -44,6 +44,7 @@ promises! {
     Reminder, 400: "the end of a cool-down grants the lock at once",
     NoIdleTask, 24_000: "no task of a passing mutex overlooks a free lock",
     LowestLimit, 22_000: "the lowest number is the limit",
+    Pause, 500: "a paused semaphore grants nothing",
     FirstRun, 1_100: "a tick has one first run",
     CompletedTick, 1_100: "a completed tick is not repeated",
     SessionsOpen, 250: "a session opens while other shards are down",

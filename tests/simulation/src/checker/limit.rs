@@ -35,6 +35,17 @@ impl Checker {
         self.state.lock().numbers.expected.insert(label.to_owned(), number);
     }
 
+    /// Checks a command that has run during a pause. An adoption replaces a hold by one of the same owner.
+    pub(super) fn check_pause(&self, before: &LockState, now: &LockState) {
+        if before.is_paused && now.is_paused {
+            let is_known = |owner| before.holds.iter().any(|(_, hold)| hold.owner == owner);
+            let granted =
+                now.holds.iter().find(|(_, it)| !it.is_cooling() && !is_known(it.owner.as_str()));
+            let problem = granted.map(|(label, _)| format!("{label} gets permits during a pause"));
+            self.case(Promise::Pause).fails_with(problem);
+        }
+    }
+
     /// Checks a command that has changed the lock.
     pub(super) fn check_limit(&self, lock: &LockState) {
         let Numbers { expected, arrived, lost } = &mut self.state.lock().numbers;

@@ -129,6 +129,7 @@ impl Checker {
         self.check_order(&before, &lock, &queues);
         self.check_absence(&before, &lock, &queues);
         self.check_hand_over(&before, &lock, &queues);
+        self.check_pause(&before, &lock);
         self.check_reminder(&lock);
         self.check_released(&before, &lock);
         self.check_given_up(&lock);

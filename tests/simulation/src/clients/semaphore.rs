@@ -1,4 +1,4 @@
-//! Uses the semaphore: acquires permits and changes the limit.
+//! Uses the semaphore: acquires permits, changes the limit, and pauses it.
 
 use leasehold_lua::Share;
 use leasehold_semaphore::{Permits, Semaphore};
@@ -16,6 +16,9 @@ impl Client {
         let semaphore = self.semaphore(&request, number);
         if self.one_in(20) {
             return self.change_limit(&semaphore).await;
+        }
+        if self.one_in(50) {
+            return self.pause_grants(&semaphore).await;
         }
         if self.one_in(50) {
             return self.force_release(&request, semaphore.force_release(|_| true)).await;
@@ -78,6 +81,18 @@ impl Client {
         let semaphore = Semaphore::with_options(&self.sessions[0], LOCK, limit, options);
         let semaphore = semaphore.expect("legal options");
         if number.is_some() { semaphore.with_lowest_limit() } else { semaphore }
+    }
+
+    /// Pauses the semaphore. Half of the pauses end by themselves.
+    async fn pause_grants(&mut self, semaphore: &Semaphore) {
+        let duration = self.one_of(&[50, 500, 4_000]);
+        let paused = self.run_or_drop(semaphore.pause(duration)).await;
+        log!(self.world, "{} pauses the semaphore for {duration:?}: {paused:?}", self.name);
+        if self.one_in(2) {
+            self.pause(1_000).await;
+            let resumed = self.run_or_drop(semaphore.resume()).await;
+            log!(self.world, "{} resumes the semaphore: {resumed:?}", self.name);
+        }
     }
 
     /// Sets the limit, or takes it back. Clients keep the permits that they hold.
