@@ -1,6 +1,7 @@
 //! `lock`, `semaphore` and `lead`: run a command while something is held.
 
 mod acquire;
+mod nesting;
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -255,6 +256,7 @@ impl<'a> Work<'a> {
             ("LEASEHOLD_KEY", Some(self.common.name.clone())),
             ("LEASEHOLD_TOKEN", Some(guard.owner().as_str().into())),
             ("LEASEHOLD_TTL_MS", Some(self.ttl.as_millis().to_string().into())),
+            (nesting::TRACES, Some(nesting::traces_with(guard.trace()).into())),
             ("LEASEHOLD_FENCE", fence.map(|token| token.to_string().into())),
         ];
         variables.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()

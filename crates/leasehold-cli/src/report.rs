@@ -83,6 +83,8 @@ pub(crate) struct Waiter {
     trace: String,
     waiting_ms: u64,
     alive: bool,
+    exclusive: bool,
+    permits: u32,
 }
 
 impl Output {
@@ -218,11 +220,10 @@ impl Holder {
     }
 
     /// The columns HOLDER, TRACE, HELD FOR, LEASE and PERMITS.
-    pub(crate) fn row(&self) -> [String; 5] {
-        let permits = match (self.cooling, self.exclusive) {
-            (true, _) => "released, still closed".into(),
-            (false, true) => "exclusive".into(),
-            (false, false) => self.permits.to_string(),
+    pub(crate) fn row(&self, kind: Kind) -> [String; 5] {
+        let permits = match self.cooling {
+            true => "released, still closed".into(),
+            false => share(kind, self.exclusive, self.permits),
         };
         let (held, lease) = (short(self.held_ms), short(self.remaining_ms));
         [self.title(), self.trace.clone(), held, lease, permits]
@@ -234,14 +235,15 @@ impl Waiter {
         title(&self.label, &self.host, self.pid)
     }
 
-    /// The columns AHEAD, WAITER, TRACE and WAITING FOR, and one without a title that marks silent waiters.
-    pub(crate) fn row(&self) -> [String; 5] {
+    /// The columns AHEAD, WAITER, TRACE, WAITING FOR and WANTS, and one without a title that marks silent waiters.
+    pub(crate) fn row(&self, kind: Kind) -> [String; 6] {
         let state = if self.alive { "" } else { "silent" };
         [
             self.position.to_string(),
             self.title(),
             self.trace.clone(),
             short(self.waiting_ms),
+            share(kind, self.exclusive, self.permits),
             state.into(),
         ]
     }
@@ -251,7 +253,17 @@ impl Waiter {
 impl Waiter {
     pub(crate) fn of_age(waiting_ms: u64) -> Self {
         let (label, host, trace) = (String::new(), String::new(), String::new());
-        Self { position: 0, label, host, pid: 1, trace, waiting_ms, alive: true }
+        Self {
+            position: 0,
+            label,
+            host,
+            pid: 1,
+            trace,
+            waiting_ms,
+            alive: true,
+            exclusive: true,
+            permits: 1,
+        }
     }
 }
 
@@ -281,7 +293,18 @@ impl From<leasehold::Waiter> for Waiter {
             host: waiter.host,
             pid: waiter.pid,
             alive: waiter.alive,
+            exclusive: waiter.exclusive,
+            permits: waiter.permits,
         }
+    }
+}
+
+/// How much of a lock somebody holds or wants.
+fn share(kind: Kind, exclusive: bool, permits: u32) -> String {
+    match exclusive {
+        true => "exclusive".into(),
+        false if kind == Kind::Rwlock => "shared".into(),
+        false => permits.to_string(),
     }
 }
 

@@ -65,14 +65,15 @@ async fn find(connection: &Connection, it: &Show) -> Result<Locks, Failure> {
 fn details(lock: &Lock) -> String {
     let first = table(SUMMARY, [lock.summary()]);
     let header = ["HOLDER", "TRACE", "HELD FOR", "LEASE", "PERMITS"];
-    let holders = table(header, lock.holders.iter().map(|holder| holder.row()));
+    let holders = table(header, lock.holders.iter().map(|holder| holder.row(lock.kind)));
     let parts = [first, holders + &omission(lock.holders_omitted), waiters(lock)];
     parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n\n")
 }
 
 fn waiters(lock: &Lock) -> String {
-    let header = ["AHEAD", "WAITER", "TRACE", "WAITING FOR", ""];
-    table(header, lock.waiters.iter().map(|waiter| waiter.row())) + &omission(lock.waiters_omitted)
+    let header = ["AHEAD", "WAITER", "TRACE", "WAITING FOR", "WANTS", ""];
+    table(header, lock.waiters.iter().map(|waiter| waiter.row(lock.kind)))
+        + &omission(lock.waiters_omitted)
 }
 
 /// The last line of a shortened table.

@@ -128,7 +128,7 @@ impl Listed {
 
     /// Whether it excludes all others.
     pub fn is_exclusive(&self) -> bool {
-        matches!(self.id.split(|&byte| byte == b'|').nth(2), Some(b"w" | b"p"))
+        is_exclusive(&self.id)
     }
 }
 
@@ -179,6 +179,18 @@ pub struct Waiting {
 }
 
 impl Waiting {
+    /// Whether it wants to exclude all others.
+    #[doc(hidden)]
+    pub fn is_exclusive(&self) -> bool {
+        is_exclusive(&self.id)
+    }
+
+    /// How many permits it wants; 1 for a lock.
+    #[doc(hidden)]
+    pub fn permits(&self) -> u32 {
+        str::from_utf8(share_of(&self.id)).ok().and_then(|share| share.parse().ok()).unwrap_or(1)
+    }
+
     fn decode(reply: &Reply) -> Result<Self, DecodeError> {
         let mut fields = Fields::of(reply, "waiter")?;
         Ok(Self {
@@ -220,4 +232,12 @@ impl EndedReply {
         }
         Ok(Self { again, ended })
     }
+}
+
+fn share_of(id: &[u8]) -> &[u8] {
+    id.split(|&byte| byte == b'|').nth(2).unwrap_or_default()
+}
+
+fn is_exclusive(id: &[u8]) -> bool {
+    matches!(share_of(id), b"w" | b"p")
 }

@@ -1,5 +1,7 @@
 //! Errors. Each operation has its own type, so that callers match only the errors that it can return.
 
+mod timeout;
+
 use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
@@ -11,6 +13,8 @@ use crate::config_error::ConfigError;
 use crate::escaped::Escaped;
 use crate::holder::Holder;
 use crate::name::Name;
+use timeout::details;
+pub(crate) use timeout::rounded;
 
 /// A session could not be opened.
 #[derive(thiserror::Error)]
@@ -54,7 +58,7 @@ pub enum AcquireError {
     /// ended behind a backlog of calls, while Redis was answering others.
     #[error(
         "gave up waiting for \"{name}\" after {:?}{}",
-        rounded(*.waited), details(*.option, .holder.as_deref(), *.held_by_this_session)
+        rounded(*.waited), details(*.option, *.position, .holder.as_deref(), *.held_by_this_session)
     )]
     TimedOut {
         /// The lock.
@@ -66,11 +70,12 @@ pub enum AcquireError {
         /// How many waiters were ahead at the end, or when it joined the queue if the server did not answer in time. `None`
         /// if the server has reported no place.
         position: Option<u64>,
-        /// The holder of the lock, if the server answered in time.
+        /// The holder of the lock, if the server answered in time. Of several, it is the oldest in a sample of 16, but a
+        /// read-write lock prefers one in this session. It can also be a semaphore's [pause](Holder::paused).
         holder: Option<Box<Holder>>,
         /// How long the lock stays held unless it is renewed, if the server answered in time.
         remaining: Option<Duration>,
-        /// The holder is in this session. Often a function that holds the lock has called another one that acquires it
+        /// `holder` is in this session. Often a function that holds the lock has called another one that acquires it
         /// too: pass it the guard, or the guard's [`Owner`](crate::Owner).
         held_by_this_session: bool,
     },
@@ -219,28 +224,6 @@ impl AcquireError {
             held_by_this_session: false,
         }
     }
-}
-
-/// Durations for people: whole seconds from ten seconds on, else whole milliseconds.
-pub(crate) fn rounded(duration: Duration) -> Duration {
-    if duration.as_secs() >= 10 {
-        return Duration::from_secs(duration.as_secs());
-    }
-    let whole = Duration::from_millis(duration.as_millis().try_into().unwrap_or(0));
-    if whole.is_zero() { duration } else { whole }
-}
-
-fn details(option: Option<&str>, holder: Option<&Holder>, this_session: bool) -> String {
-    let option = option.map(|option| format!(" ({option})")).unwrap_or_default();
-    if let Some(pause) = holder.filter(|holder| holder.paused) {
-        return format!(
-            "{option}; an operator has paused it for another {:?}",
-            rounded(pause.remaining)
-        );
-    }
-    let session = if this_session { "this session itself, " } else { "" };
-    let holder = holder.map(|holder| format!("; held by {session}{holder}")).unwrap_or_default();
-    option + &holder
 }
 
 /// The reason why a lock was lost before it was released.

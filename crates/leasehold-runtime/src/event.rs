@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::{BackendErrorKind, LostReason, rounded};
+use crate::holder::Trace;
 use crate::name::Name;
 use crate::shield::shielded;
 
@@ -213,8 +214,14 @@ pub(crate) struct Events(pub(crate) Option<Arc<Callback>>);
 impl Events {
     /// Logs the event, and calls the user's callback. If either panics, neither the renewals nor the caller may stop.
     pub(crate) fn emit(&self, event: &Event) {
+        self.emit_for(None, event);
+    }
+
+    /// The same for an event of one acquisition, whose trace goes into the log.
+    #[cfg_attr(not(feature = "tracing"), expect(unused_variables, reason = "there is no log"))]
+    pub(crate) fn emit_for(&self, trace: impl Into<Option<Trace>>, event: &Event) {
         #[cfg(feature = "tracing")]
-        shielded(|| trace(event));
+        shielded(|| log(event, trace.into()));
         if let Some(callback) = &self.0 {
             shielded(|| callback(event));
         }
@@ -222,14 +229,17 @@ impl Events {
 }
 
 #[cfg(feature = "tracing")]
-fn trace(event: &Event) {
+fn log(event: &Event, trace: Option<Trace>) {
+    let trace = trace.map(tracing::field::display);
     let lock = event.name().map(tracing::field::display);
     match event {
-        Event::RenewalFailed { failures, .. } => tracing::warn!(lock, failures, "renewal failed"),
-        Event::Late { by, .. } => tracing::warn!(lock, ?by, "renewal was late"),
-        Event::HeldLong { held_for, .. } => tracing::warn!(lock, ?held_for, "held for long"),
-        Event::Lost { reason, .. } => tracing::error!(lock, %reason, "lock lost"),
-        Event::ReleaseUnknown { .. } => tracing::warn!(lock, "release not confirmed"),
+        Event::RenewalFailed { failures, .. } => {
+            tracing::warn!(lock, trace, failures, "renewal failed")
+        }
+        Event::Late { by, .. } => tracing::warn!(lock, trace, ?by, "renewal was late"),
+        Event::HeldLong { held_for, .. } => tracing::warn!(lock, trace, ?held_for, "held for long"),
+        Event::Lost { reason, .. } => tracing::error!(lock, trace, %reason, "lock lost"),
+        Event::ReleaseUnknown { .. } => tracing::warn!(lock, trace, "release not confirmed"),
         Event::LimitDiffers { ours, server, .. } => {
             tracing::warn!(lock, ours, server, "semaphore has another limit");
         }
@@ -244,7 +254,7 @@ fn trace(event: &Event) {
         Event::QuarantineCause { cause } => tracing::warn!(cause, "cause of the quarantine"),
         Event::ThrottlingStarted { .. } => tracing::warn!(lock, "overloaded, throttling acquires"),
         Event::ThrottlingEnded => tracing::info!("no longer throttling acquires"),
-        Event::MissedTurn { .. } => tracing::warn!(lock, "a waiter missed its turn"),
+        Event::MissedTurn { .. } => tracing::warn!(lock, trace, "a waiter missed its turn"),
         Event::Bypassed { requests, .. } => {
             tracing::warn!(lock, requests, "redis is unreachable, serving without a permit");
         }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use leasehold_lua::inspect::{Listed, QueueReply, Waiting};
+use leasehold_lua::semaphore::Occupancy;
 use leasehold_lua::wire::Note;
 
 use crate::escaped::Escaped;
@@ -39,6 +40,16 @@ pub struct Holder {
     pub paused: bool,
     pub(crate) session: u64,
     pub(crate) id: Id,
+    pub(crate) contention: Contention,
+}
+
+/// Further facts for the message of a timeout that names this holder. `TimedOut` itself can't get new fields.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Contention {
+    /// How many waiters were ahead when the caller joined the queue.
+    pub(crate) first_position: u64,
+    /// `None` for a lock.
+    pub(crate) occupancy: Option<Occupancy>,
 }
 
 /// The acquisition's id, for the call that ends it. I19: `Debug` does not print it.
@@ -84,6 +95,7 @@ impl Holder {
             paused: listed.is_pause(),
             session: note.session,
             id: Id(listed.id),
+            contention: Contention::default(),
         }
     }
 }
@@ -134,6 +146,10 @@ pub struct Waiter {
     pub waiting_for: Duration,
     /// Its process has asked for the lock recently enough to count as alive.
     pub alive: bool,
+    /// It wants the lock for itself: it waits for a mutex or a fair lock, or to write.
+    pub exclusive: bool,
+    /// How many permits it wants; 1 for a lock.
+    pub permits: u32,
     pub(crate) id: Id,
 }
 
@@ -157,6 +173,8 @@ impl Waiter {
             trace: Trace(note.trace),
             waiting_for: Duration::from_micros(now_us.saturating_sub(waiting.ticket)),
             alive: waiting.deadline_ms > now_us / 1000,
+            exclusive: waiting.is_exclusive(),
+            permits: waiting.permits(),
             id: Id(waiting.id),
         }
     }

@@ -1,5 +1,7 @@
 //! A waiter whose time is up keeps a grant that has met it, and leaves nothing behind if it can't (I9).
 
+mod causes;
+
 use std::pin::pin;
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The spans that the feature `tracing` records.
+//! The spans and log lines that the feature `tracing` records.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -28,6 +28,7 @@ impl Visit for Span {
 #[derive(Clone, Default)]
 struct Recorder {
     spans: Arc<Mutex<Vec<Span>>>,
+    lines: Arc<Mutex<Vec<Span>>>,
     entered: Arc<Mutex<Vec<&'static str>>>,
 }
 
@@ -36,8 +37,8 @@ fn index(id: &span::Id) -> usize {
 }
 
 impl Subscriber for Recorder {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_span()
+    fn enabled(&self, _: &Metadata<'_>) -> bool {
+        true
     }
 
     fn new_span(&self, attributes: &span::Attributes<'_>) -> span::Id {
@@ -56,7 +57,11 @@ impl Subscriber for Recorder {
 
     fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
 
-    fn event(&self, _: &tracing::Event<'_>) {}
+    fn event(&self, event: &tracing::Event<'_>) {
+        let mut line = Span::default();
+        event.record(&mut line);
+        self.lines.lock().unwrap().push(line);
+    }
 
     fn enter(&self, id: &span::Id) {
         let name = self.spans.lock().unwrap()[index(id)].name;
@@ -87,6 +92,7 @@ fn spans_show_where_a_request_waited() {
         };
         let (guard, ()) = tokio::join!(request, release);
         let token = guard.fencing_token().to_string();
+        let trace = guard.trace().to_string();
         guard.release().await.unwrap();
 
         let spans = recorder.spans.lock().unwrap().clone();
@@ -94,9 +100,33 @@ fn spans_show_where_a_request_waited() {
         for (span, name) in [(acquire, "acquire"), (hold, "hold")] {
             assert_eq!((span.name, span.parent), (name, Some("request")));
             assert_eq!([&span.fields["lock"], &span.fields["token"]], ["stock", &token]);
+            assert_eq!(span.fields["trace"], trace);
         }
         assert_eq!(acquire.fields["outcome"], "\"acquired\"");
         let waited: f64 = acquire.fields["waited"].trim_end_matches('s').parse().unwrap();
         assert!((2.0..2.1).contains(&waited), "{waited}");
+    });
+}
+
+#[test]
+fn timeout_and_loss_carry_the_listed_traces() {
+    play(Kind::Mutex, async |rig| {
+        let recorder = Recorder::default();
+        let _second = Dispatch::new(recorder.clone());
+        let _installed = tracing::subscriber::set_default(recorder.clone());
+        let lock = rig.lock().await;
+        let hold = lock.acquire().await;
+        let list = async {
+            sleep(SECOND).await;
+            lock.queue().await.waiters[0].trace.to_string()
+        };
+        let (_, waiter) = tokio::join!(lock.acquire_within(2 * SECOND), list);
+        assert_eq!(recorder.spans.lock().unwrap().last().unwrap().fields["trace"], waiter);
+
+        let holder = lock.force_release().await[0].trace.to_string();
+        hold.lost().await;
+        let lines = recorder.lines.lock().unwrap().clone();
+        let lost = lines.iter().find(|line| line.fields["message"] == "lock lost").unwrap();
+        assert_eq!(lost.fields["trace"], holder);
     });
 }

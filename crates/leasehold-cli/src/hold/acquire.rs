@@ -6,12 +6,14 @@ use std::pin::pin;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use futures_util::FutureExt;
 use leasehold::{
     AcquireError, Any, ConfigError, FairLock, Guard, LockOptions, Mutex, Name, Owner, RwLock,
     Semaphore, Session,
 };
-use leasehold_runtime::engine::{Lockable, Member};
+use leasehold_runtime::engine::{Inspect, Lockable, Member};
 
+use super::nesting::warn_of_deadlock;
 use crate::failure::{Failure, is_permanent};
 use crate::messages::say;
 
@@ -31,6 +33,15 @@ pub(super) enum LockKind {
 pub(super) enum Wanted {
     Lock(LockKind),
     Permits { limit: u32, lowest_limit: bool, permits: u32 },
+}
+
+impl Wanted {
+    fn permits(self) -> u32 {
+        match self {
+            Self::Lock(_) => 1,
+            Self::Permits { permits, .. } => permits,
+        }
+    }
 }
 
 /// Acquires the object that a command needs.
@@ -129,10 +140,16 @@ impl Acquirer {
                 None => request.acquire().await,
             }
         });
+        let inspect = Inspect::of(&request);
+        let mut warning =
+            Box::pin(warn_of_deadlock(&inspect, &self.name, self.wanted.permits()).fuse());
+        let mut is_queued = false;
         loop {
             tokio::select! {
                 guard = &mut acquiring => return guard,
+                _ = &mut warning, if is_queued => {} // The acquire reports any trouble with Redis.
                 Some(ahead) = position.next() => {
+                    is_queued = true;
                     self.was_accepted.set(true);
                     if stderr().is_terminal() {
                         say(format!("waiting for the holder; {ahead} ahead in the queue"));

@@ -9,6 +9,7 @@ mod flock;
 mod held;
 mod lease;
 mod listing;
+mod nesting;
 mod operators;
 mod pasted;
 mod pipe;

@@ -62,7 +62,9 @@ async fn json_has_the_documented_fields() {
     }
     let expected = json!({ "label": "import", "exclusive": true, "permits": 1, "cooling": false });
     assert_eq!(holder, expected);
-    assert_eq!(waiter, json!({ "position": 0, "label": "sh", "alive": true }));
+    let expected =
+        json!({ "position": 0, "label": "sh", "alive": true, "exclusive": true, "permits": 1 });
+    assert_eq!(waiter, expected);
 }
 
 #[tokio::test]
@@ -79,6 +81,31 @@ async fn tables_name_holders_and_waiters() {
     assert!(ended(&server, &["queue", "a"]).1.contains("export on "));
     let details = ended(&server, &["inspect", "a"]).1;
     assert!(details.contains("import on ") && details.contains("export on "), "{details}");
+}
+
+#[tokio::test]
+async fn inspect_shows_what_each_waiter_wants() {
+    let server = Server::start();
+    for (command, shares, shown) in [
+        (&["semaphore", "gpu", "-N", "4", "--permits"][..], ["1", "4", "1"], ["1", "4", "1"]),
+        (
+            &["lock", "catalog", "--kind"],
+            ["read", "write", "read"],
+            ["shared", "exclusive", "shared"],
+        ),
+    ] {
+        let inspect = ["inspect", command[1]];
+        let mut processes = Vec::new();
+        for (waiting, share) in shares.into_iter().enumerate() {
+            processes.push(start(&server, &[command, &[share]].concat()).await);
+            let is_listed = async || document(&server, &inspect)["locks"][0]["waiting"] == waiting;
+            eventually(PATIENCE, "it holds or waits", is_listed).await;
+        }
+        let out = ended(&server, &inspect).1;
+        println!("{out}");
+        let rows = out.lines().skip(2).filter(|line| line.contains("sh on "));
+        assert_eq!(rows.filter_map(|row| row.split(' ').next_back()).collect::<Vec<_>>(), shown);
+    }
 }
 
 #[tokio::test]

@@ -123,6 +123,16 @@ function RwLock.reenter(lock, id, owner, note, ms)
   return true
 end
 
+-- Prefers a hold of the waiter's own session (the inbox in the id), so that a caller learns that it has waited for itself.
+local MAX_SEARCHED = 64
+function RwLock.who_holds(lock, waiting)
+  local inbox = inbox_of(waiting)
+  for _, member in ipairs(redis.call('ZRANGEBYSCORE', lock.holds, '(' .. since_text, '+inf', 'LIMIT', '0', MAX_SEARCHED)) do
+    if inbox_of(member) == inbox then return lock:describe(member, score(lock, member)) end
+  end
+  return long_standing_hold(lock)
+end
+
 -- Those that hold or cool down, or whose owner holds.
 function RwLock.unusual(lock, ids, owners)
   local found, lists = held(lock, ids), {}

@@ -40,10 +40,13 @@ local function usage(lock)
   return limit, end_of_pause(lock) and used - PAUSE_WEIGHT or used
 end
 
--- During a pause, no holder is to blame.
-function Semaphore.who_holds(lock, waiting)
+-- During a pause, no holder is to blame. Otherwise the limit and the permits in use follow the hold.
+function Semaphore.who_holds(lock)
   local deadline = end_of_pause(lock)
-  return deadline and { PAUSE, 0, 0, text(deadline), '0', '' } or Shares.who_holds(lock, waiting)
+  if deadline then return { PAUSE, 0, 0, text(deadline), '0', '' } end
+  local hold = long_standing_hold(lock)
+  if not hold then return nil end
+  return hold, permits(lock)
 end
 
 -- Adds to the permits in use, and returns the score and member to store.

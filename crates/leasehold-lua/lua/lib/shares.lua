@@ -162,19 +162,22 @@ function Shares.describe(lock, member, deadline)
   return { id, #cooling, lock:weight_of(member), text(tonumber(deadline)), text(since), note }
 end
 
--- If the waiter's own session (the inbox in the id) has a hold, it is that one, so that the caller learns that it has
--- waited for itself.
-local MOST_ASKED = 64
-function Shares.who_holds(lock, waiting)
-  local inbox, which = inbox_of(waiting), nil
+-- Describes the oldest hold of a sample (I18). New holds end first while they have the grant lease, and last once they
+-- have their full lease. So the sample comes from the middle, where those are that have been renewed for a while.
+local MAX_SAMPLED = 16
+local function long_standing_hold(lock)
+  local live = redis.call('ZCOUNT', lock.holds, '(' .. since_text, '+inf')
+  if live == 0 then return nil end
+  local count = math.min(live, MAX_SAMPLED)
+  local first = math.floor((live - count) / 2) - live
   -- Without their scores, which take the server longer to print than all the rest of leaving.
-  local members = redis.call('ZRANGEBYSCORE', lock.holds, '(' .. text(now_ms), '+inf', 'LIMIT', '0', MOST_ASKED)
-  for _, member in ipairs(members) do
-    local other = inbox_of(member) -- nil for a value of the kind
-    if other and (other == inbox or not which) then which = member end
-    if other and other == inbox then break end
+  local members = redis.call('ZRANGE', lock.holds, text(first), text(first + count - 1))
+  local oldest, oldest_ms
+  for i, about in ipairs(redis.call('HMGET', lock.notes, unpack(members))) do
+    local since = tonumber(string.match(about or '', '^%d+') or now_ms)
+    if members[i] ~= lock.unlisted and (not oldest or since < oldest_ms) then oldest, oldest_ms = members[i], since end
   end
-  return which and lock:describe(which, score(lock, which))
+  return oldest and lock:describe(oldest, score(lock, oldest))
 end
 
 -- The ids that hold or cool down.

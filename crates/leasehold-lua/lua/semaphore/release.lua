@@ -12,7 +12,8 @@ ARGV[5…]  words     for each call: id
 
 For each call, it
 returns {RELEASED, again}                                it held
-returns {LEFT, again, position, left_ms, now_us, hold}   it waited; `hold` describes a holder, if any, as `inspect` does
+returns {LEFT, again, position, left_ms, now_us, hold}   it waited; `hold` describes a holder, if any, as `inspect` does.
+                                                         Unless it is a pause, the limit and the permits in use follow
 returns {NOT_HELD, again, why}                           it did neither
 returns {TAKEN, token, left_ms, now_us}                  it holds, and `keep` has changed nothing
 A short path returns the same values as one text, with spaces between them.

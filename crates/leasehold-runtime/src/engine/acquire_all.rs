@@ -283,8 +283,8 @@ async fn at_once(
     let acquiring: Vec<_> = members.iter().map(|member| Acquiring::begin(member.spec())).collect();
     let acquired = Box::pin(one_call(first.handle(), members, wait)).await;
     for (which, member) in acquiring.into_iter().enumerate() {
-        let token = |holds: &Option<Vec<Hold>>| Some(holds.as_ref()?.get(which)?.state.token);
-        member.ended(acquired.as_ref().map(token));
+        let hold = acquired.as_ref().map(|holds| holds.as_ref()?.get(which));
+        member.ended(hold.map(|hold| hold.map(|it| (&*it.state.plan, it.state.token))));
     }
     acquired
 }

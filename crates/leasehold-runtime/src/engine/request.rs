@@ -148,7 +148,8 @@ impl<M: Mode> Request<M> {
             let limit = spec.options.max_wait.unwrap_or(Duration::MAX);
             let wait = Wait { queues: true, ..Wait::up_to(limit, &session.core) };
             let acquiring = Acquiring::begin(spec);
-            let entered = acquiring.run(Box::pin(ops::enter(session, request.plan(None), wait)));
+            let plan = acquiring.attempt(request.plan(None));
+            let entered = acquiring.run(Box::pin(ops::enter(session, plan, wait)));
             match entered.await {
                 Ok(entered) => {
                     Ok(Place { parked: entered.map(Parked::new), request, acquiring, position })
@@ -201,12 +202,13 @@ impl<M: Mode> Request<M> {
         wait: Wait,
         uuid: Option<Uuid>,
     ) -> Result<Option<Hold>, AcquireError> {
+        let plan = || acquiring.attempt(self.plan(uuid));
         // Boxed, because it would make every caller's future large.
-        let call = Box::pin(ops::acquire(&self.session.handle, || self.plan(uuid), wait, entered));
+        let call = Box::pin(ops::acquire(&self.session.handle, plan, wait, entered));
         let blame = |error| ops::blame(&self.session.handle.core, &self.spec, wait, error);
         let acquired = acquiring.run(call).await.map_err(blame);
-        let token = |hold: &Option<Hold>| hold.as_ref().map(|hold| hold.state.token);
-        acquiring.ended(acquired.as_ref().map(token));
+        let hold = acquired.as_ref().map(Option::as_ref);
+        acquiring.ended(hold.map(|hold| hold.map(|it| (&*it.state.plan, it.state.token))));
         acquired
     }
 

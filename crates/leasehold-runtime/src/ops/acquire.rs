@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_lua::reply::ReleaseReply;
+use leasehold_lua::semaphore::Occupancy;
 use tokio::time::timeout;
 
 use super::admission::{Attempt, enter};
@@ -18,7 +19,7 @@ use super::wait::{SHORTEST_WAIT, Wait, leaving};
 use crate::clock::{now, sleep_until};
 use crate::error::AcquireError;
 use crate::handle::SessionHandle;
-use crate::holder::Holder;
+use crate::holder::{Contention, Holder};
 use crate::plan::Plan;
 use crate::state::Outcome;
 
@@ -78,7 +79,7 @@ pub(crate) async fn acquire(
         let is_repeat = was_refused_by_gate && pause.is_some();
         was_refused_by_gate = pause.is_some();
         if (wait.until.left() >= SHORTEST_WAIT && !is_repeat) || spec.options.keep_turn.is_some() {
-            miss_turn(&session.core, spec)?;
+            miss_turn(&session.core, &hold.state.plan)?;
         }
         if let Some(pause) = pause {
             error = Box::pin(sit_out(hold, error, pause, wait.until)).await;
@@ -131,14 +132,17 @@ async fn queued(
 fn timed_out(
     flight: &InFlight,
     wait: Wait,
-    position: u64,
-    left: Option<ReleaseReply>,
+    first_position: u64,
+    left: Option<(ReleaseReply, Option<Occupancy>)>,
 ) -> AcquireError {
-    let (mut position, mut found, mut remaining) = (Some(position), None, None);
-    if let Some(ReleaseReply::Left { position: at, left_ms, now_us, holder, .. }) = left {
+    let (mut position, mut found, mut remaining) = (Some(first_position), None, None);
+    if let Some((ReleaseReply::Left { position: at, left_ms, now_us, holder, .. }, occupancy)) =
+        left
+    {
         position = Some(at);
         remaining = (left_ms > 0).then(|| Duration::from_millis(left_ms));
-        found = holder.map(|listed| Holder::new(listed, now_us));
+        let contention = Contention { first_position, occupancy };
+        found = holder.map(|listed| Holder { contention, ..Holder::new(listed, now_us) });
     }
     let session = flight.session.core.identity.trace;
     AcquireError::TimedOut {

@@ -91,7 +91,8 @@ pub(crate) async fn exchange(
             Ok(ExchangeReply::Refused { again: false }) => {
                 // A copy that arrives later might not be refused, so it must find that it is too late.
                 if doubtful {
-                    let Ok(Some(ReleaseReply::NotHeld { .. })) = new.withdraw(until).await else {
+                    let Ok(Some((ReleaseReply::NotHeld { .. }, _))) = new.withdraw(until).await
+                    else {
                         return lost(old, LostReason::Unreachable);
                     };
                 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use leasehold_lua::Call;
 use leasehold_lua::reply::{AcquireReply, ReleaseReply};
+use leasehold_lua::semaphore::Occupancy;
 use tokio::sync::oneshot;
 
 use super::hold::Hold;
@@ -138,7 +139,7 @@ impl InFlight {
     pub(crate) async fn withdraw(
         &mut self,
         until: Moment,
-    ) -> Result<Option<ReleaseReply>, Granted> {
+    ) -> Result<Option<(ReleaseReply, Option<Occupancy>)>, Granted> {
         let (core, uuid) = (&self.session.core, self.plan.uuid());
         let (waiter, calls) = core.acquisitions.refuse(uuid).ok_or(Granted)?;
         // I9: this call ends no hold. So until its reply is read, dropping has the worker send one that does.
@@ -159,7 +160,7 @@ impl InFlight {
             self.finished = true;
             core.acquisitions.finish(uuid);
         }
-        Ok(reply)
+        Ok(reply.map(|reply| (reply, Occupancy::decode(&answer.reply))))
     }
 
     /// Keeps a grant that has met the withdrawal, unless so little of it is left that it would have to be claimed first.

@@ -110,7 +110,8 @@ impl Releasing {
 
     fn unknown(&self, source: BackendError) -> ReleaseError {
         let name = self.state.plan.name().clone();
-        self.session.core.events.emit(&Event::ReleaseUnknown { name: name.clone() });
+        let trace = self.state.plan.acquisition.trace;
+        self.session.core.events.emit_for(trace, &Event::ReleaseUnknown { name: name.clone() });
         ReleaseError::Unknown { name, source }
     }
 }

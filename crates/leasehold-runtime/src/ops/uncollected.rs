@@ -15,7 +15,7 @@ use crate::clock::now;
 use crate::error::AcquireError;
 use crate::event::Event;
 use crate::handle::Core;
-use crate::plan::Spec;
+use crate::plan::Plan;
 use crate::state::{HoldState, Outcome};
 use crate::telemetry;
 
@@ -42,10 +42,12 @@ fn set_deadline(core: &Core, state: &HoldState, within: Duration, renew_by: Opti
 }
 
 /// Reports that a waiter has lost its grant. Fails if the waiter must not go to the back of the queue.
-pub(crate) fn miss_turn(core: &Core, spec: &Spec) -> Result<(), AcquireError> {
+pub(crate) fn miss_turn(core: &Core, plan: &Plan) -> Result<(), AcquireError> {
+    let spec = &plan.spec;
     if spec.is_fair_lock() {
         telemetry::missed_turn(spec);
-        core.events.emit(&Event::MissedTurn { name: spec.name().clone() });
+        core.events
+            .emit_for(plan.acquisition.trace, &Event::MissedTurn { name: spec.name().clone() });
     }
     match spec.options.keep_turn {
         Some(_) => Err(AcquireError::MissedTurn { name: spec.name().clone() }),
@@ -78,7 +80,7 @@ impl Parked {
             None => {}
         }
         if entered.grant.as_ref().is_some_and(|state| state.is_forfeited()) {
-            miss_turn(&entered.flight.session.core, &entered.flight.plan.spec)?;
+            miss_turn(&entered.flight.session.core, &entered.flight.plan)?;
             return Ok(None);
         }
         Ok(Some(entered))

@@ -328,7 +328,7 @@ impl HoldState {
             drop(inner);
             self.report_loss(reason);
         } else {
-            inner.guarded = Some(telemetry::Held::new(&self.plan.spec, self.token));
+            inner.guarded = Some(telemetry::Held::new(&self.plan, self.token));
         }
     }
 
@@ -359,7 +359,10 @@ impl HoldState {
 
     pub(crate) fn report_loss(&self, reason: LostReason) {
         telemetry::lost(&self.plan.spec, reason);
-        self.events.emit(&Event::Lost { name: self.plan.name().clone(), reason });
+        self.events.emit_for(
+            self.plan.acquisition.trace,
+            &Event::Lost { name: self.plan.name().clone(), reason },
+        );
     }
 
     /// Calls this when the hold is lost, or now if it is lost already. At most one callback.

@@ -7,11 +7,14 @@ mod metrics;
 #[cfg_attr(not(feature = "tracing"), path = "spans_off.rs")]
 mod spans;
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::clock::{Moment, now};
 use crate::error::{AcquireError, LostReason};
-use crate::plan::Spec;
+use crate::holder::Trace;
+use crate::plan::{Plan, Spec};
 use crate::shield::shielded;
 use crate::token::FencingToken;
 pub(crate) use metrics::describe;
@@ -24,13 +27,21 @@ pub(crate) struct Acquiring {
     /// `None` if nothing records how long it takes.
     since: Option<Moment>,
     outcome: &'static str,
+    /// The trace of its latest attempt; 0 before the first.
+    trace: AtomicU64,
 }
 
 impl Acquiring {
     pub(crate) fn begin(spec: &Spec) -> Self {
         let (waiting, span) = (metrics::Waiting::begin(spec), Span::acquire(spec));
         let since = cfg!(any(feature = "metrics", feature = "tracing")).then(now);
-        Self { waiting, span, since, outcome: "dropped" }
+        Self { waiting, span, since, outcome: "dropped", trace: AtomicU64::new(0) }
+    }
+
+    /// Notes the trace of an attempt, and passes its plan on.
+    pub(crate) fn attempt(&self, plan: Arc<Plan>) -> Arc<Plan> {
+        self.trace.store(plan.acquisition.trace.0, Ordering::Relaxed);
+        plan
     }
 
     /// Runs the call in its span.
@@ -38,9 +49,11 @@ impl Acquiring {
         self.span.run(call).await
     }
 
-    /// The call returns: with the token of a hold, without one because the lock is busy, or with an error.
-    pub(crate) fn ended(mut self, acquired: Result<Option<FencingToken>, &AcquireError>) {
-        if let Ok(Some(token)) = acquired {
+    /// The call returns: with a hold, without one because the lock is busy, or with an error.
+    pub(crate) fn ended(mut self, acquired: Result<Option<(&Plan, FencingToken)>, &AcquireError>) {
+        if let Ok(Some((plan, token))) = acquired {
+            // Under overload, the hold may come from the place of an equal acquire.
+            *self.trace.get_mut() = plan.acquisition.trace.0;
             self.span.granted(token);
         }
         self.outcome = outcome(acquired);
@@ -51,13 +64,14 @@ impl Drop for Acquiring {
     fn drop(&mut self) {
         let waited = self.since.map(|since| now().since(since)).unwrap_or_default();
         self.waiting.ended(self.outcome, waited);
-        self.span.ended(self.outcome, waited);
+        let trace = *self.trace.get_mut();
+        self.span.ended(self.outcome, waited, (trace != 0).then_some(Trace(trace)));
     }
 }
 
 const BUSY: &str = "busy";
 
-fn outcome(acquired: Result<Option<FencingToken>, &AcquireError>) -> &'static str {
+fn outcome<T>(acquired: Result<Option<T>, &AcquireError>) -> &'static str {
     match acquired {
         Ok(Some(_)) => "acquired",
         Ok(None) => BUSY,
@@ -101,9 +115,9 @@ pub(crate) struct Held {
 }
 
 impl Held {
-    pub(crate) fn new(spec: &Spec, token: FencingToken) -> Self {
-        let metrics = shielded(|| metrics::Held::new(spec));
-        Self { metrics, span: shielded(|| Span::hold(spec, token)) }
+    pub(crate) fn new(plan: &Plan, token: FencingToken) -> Self {
+        let metrics = shielded(|| metrics::Held::new(&plan.spec));
+        Self { metrics, span: shielded(|| Span::hold(&plan.spec, token, plan.acquisition.trace)) }
     }
 
     /// The hold ends because the lock was lost.

@@ -10,6 +10,7 @@ use tracing::field::{Empty, debug, display};
 use tracing::{Instrument, info_span};
 
 use crate::error::LostReason;
+use crate::holder::Trace;
 use crate::plan::Spec;
 use crate::token::FencingToken;
 
@@ -25,13 +26,14 @@ impl Span {
             outcome = Empty,
             waited = Empty,
             token = Empty,
+            trace = Empty,
         ))
     }
 
     /// A hold that is in a guard.
-    pub(super) fn hold(spec: &Spec, token: FencingToken) -> Self {
+    pub(super) fn hold(spec: &Spec, token: FencingToken, trace: Trace) -> Self {
         let (lock, primitive) = (spec.name(), spec.verbs.primitive(spec.share()));
-        let span = Self(info_span!("hold", %lock, primitive, token = Empty, lost = Empty));
+        let span = Self(info_span!("hold", %lock, primitive, %trace, token = Empty, lost = Empty));
         span.granted(token);
         span
     }
@@ -47,8 +49,11 @@ impl Span {
         }
     }
 
-    pub(super) fn ended(&self, outcome: &str, waited: Duration) {
+    pub(super) fn ended(&self, outcome: &str, waited: Duration, trace: Option<Trace>) {
         self.0.record("outcome", outcome).record("waited", debug(waited));
+        if let Some(trace) = trace {
+            self.0.record("trace", display(trace));
+        }
     }
 
     pub(super) fn lost(&self, reason: LostReason) {

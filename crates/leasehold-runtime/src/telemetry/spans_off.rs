@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::error::LostReason;
+use crate::holder::Trace;
 use crate::plan::Spec;
 use crate::token::FencingToken;
 
@@ -13,7 +14,7 @@ impl Span {
         Self
     }
 
-    pub(super) fn hold(_: &Spec, _: FencingToken) -> Self {
+    pub(super) fn hold(_: &Spec, _: FencingToken, _: Trace) -> Self {
         Self
     }
 
@@ -23,7 +24,7 @@ impl Span {
 
     pub(super) fn granted(&self, _: FencingToken) {}
 
-    pub(super) fn ended(&self, _: &str, _: Duration) {}
+    pub(super) fn ended(&self, _: &str, _: Duration, _: Option<Trace>) {}
 
     pub(super) fn lost(&self, _: LostReason) {}
 }

@@ -44,9 +44,11 @@ pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, calls: Calls, cleanup:
             Released::Done => {}
             Released::Lost(reason) => {
                 telemetry::lost(&plan.spec, reason);
-                core.events.emit(&Event::Lost { name, reason });
+                core.events.emit_for(plan.acquisition.trace, &Event::Lost { name, reason });
             }
-            Released::Unknown => core.events.emit(&Event::ReleaseUnknown { name }),
+            Released::Unknown => {
+                core.events.emit_for(plan.acquisition.trace, &Event::ReleaseUnknown { name })
+            }
         }
     }
     if verdict.is_some() || until.passed() { End::Certain } else { End::GivenUp }

@@ -112,7 +112,7 @@ impl Grants {
         let unclaimed = plan.acquisition.unclaimed_token.swap(0, Ordering::Relaxed);
         if (1..token).contains(&unclaimed)
             && core.acquisitions.waiting(plan.uuid()).is_some()
-            && let Err(error) = miss_turn(core, &plan.spec)
+            && let Err(error) = miss_turn(core, &plan)
         {
             return self.refuse(plan, true, error);
         }
@@ -166,7 +166,7 @@ impl Grants {
             Some(_) => acquisitions.waiting(plan.uuid()).is_some(),
             None => acquisitions.to_tail(plan.uuid()),
         };
-        if is_news && let Err(error) = miss_turn(&self.core, &plan.spec) {
+        if is_news && let Err(error) = miss_turn(&self.core, plan) {
             self.refuse(plan, true, error);
         }
         self.check_now(plan);

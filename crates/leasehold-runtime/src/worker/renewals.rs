@@ -184,7 +184,10 @@ fn failed(core: &Core, Renewal { state, run, .. }: &Renewal) {
     let failures = state.renewal_failed();
     run.next_soon(state.deadline());
     if state.is_held() {
-        core.events.emit(&Event::RenewalFailed { name: state.plan.name().clone(), failures });
+        core.events.emit_for(
+            state.plan.acquisition.trace,
+            &Event::RenewalFailed { name: state.plan.name().clone(), failures },
+        );
     }
 }
 
@@ -195,10 +198,11 @@ fn succeeded(core: &Core, Renewal { state, run, lease }: &Renewal, sent: Moment)
     let name = || state.plan.name().clone();
     telemetry::renewed(&state.plan.spec, by);
     if by > every {
-        core.events.emit(&Event::Late { name: name(), by });
+        core.events.emit_for(state.plan.acquisition.trace, &Event::Late { name: name(), by });
     }
     if core.settings.held_long_after.is_some_and(|age| state.reports_long(age)) {
         let held_for = now().since(state.since);
-        core.events.emit(&Event::HeldLong { name: name(), held_for });
+        core.events
+            .emit_for(state.plan.acquisition.trace, &Event::HeldLong { name: name(), held_for });
     }
 }

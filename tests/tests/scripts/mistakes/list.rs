@@ -182,6 +182,7 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "if not deadline or tonumber(deadline) <= now_ms then" => "if not deadline then";
     "if not deadline or tonumber(deadline) <= now_ms then return NOT_HELD, why(lock, id) end" => "";
     // lib/rwlock.lua
+    "if inbox_of(member) == inbox then" => "if false then";
     "if writes(id) and score(lock, '~w') < deadline then" => "if false then";
     "score(lock, '~w') < deadline then" => "score(lock, '~w') == 0 then";
     "if writes(found[i]) then" => "if writes(found[i]) and string.sub(found[i], 1, 1) ~= '-' then";
@@ -274,7 +275,7 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "lasts(lock, cool_until)" => "";
     "    remove(lock, { id })\n  end\n  lock:ended(id)\n" => "    remove(lock, { id })\n  end\n";
     "first_to_end(lock, 1)[2]" => "first_to_end(lock, 2)[4]";
-    "if other and (other == inbox or not which) then" => "if other and not which then";
+    "(not oldest or since < oldest_ms)" => "not oldest";
     "return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or NO_HOLD\nend" => "return marks[2] and 1 or 0\nend";
     "return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or NO_HOLD\nend" => "return marks[1] and 2 or 0\nend";
     "  if not owner then return end\n  local mates" => "  local mates";

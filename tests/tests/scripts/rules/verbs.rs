@@ -211,16 +211,19 @@ impl Lock {
         reply
     }
 
-    /// The holder that is named to a waiter that leaves. A holder in the same process comes first, so that a caller
-    /// learns that it waited for itself.
+    /// The holder that is named to a waiter that leaves. A read-write lock prefers one in the same process, so that a
+    /// caller learns that it waited for itself. Otherwise it is the oldest of several, if the sample covers them all.
     fn holder_for(&self, client: &Client, actual: &ReleaseReply) -> Option<Listed> {
         if let Some(pause) = self.pause {
             return Some(pause.listed());
         }
         let is_own = |hold: &&Hold| hold.client.inbox == client.inbox;
         let prefers_own =
-            self.kind != Kind::Exclusive && self.holds.iter().any(|hold| is_own(&hold));
+            self.kind == Kind::ReadWrite && self.holds.iter().any(|hold| is_own(&hold));
         let holders = self.holds.iter().filter(|hold| !prefers_own || is_own(hold));
+        let names_oldest = self.kind != Kind::Exclusive && !prefers_own && self.holds.len() < 16;
+        let oldest_ms = self.holds.iter().map(|hold| hold.since_ms).min();
+        let holders = holders.filter(|hold| !names_oldest || Some(hold.since_ms) == oldest_ms);
         let mut holders = holders.map(|hold| self.listed(hold));
         let is_named = |holder: &Listed| matches!(actual, ReleaseReply::Left { holder: Some(other), .. } if other == holder);
         holders.clone().find(is_named).or_else(|| holders.next())

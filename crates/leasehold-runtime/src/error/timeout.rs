@@ -1,0 +1,87 @@
+//! Explains a timeout: how many waiters were ahead, why the queue stood still, and who held the lock.
+//!
+//! All facts come with the reply to the waiter that leaves. The first waiter never fits (I21), so what it wants follows
+//! from the holds: more permits than are free, or to write while others read.
+
+use std::time::Duration;
+
+use leasehold_lua::semaphore::Occupancy;
+
+use crate::holder::Holder;
+
+/// The part of the message after the time waited.
+pub(super) fn details(
+    option: Option<&str>,
+    position: Option<u64>,
+    holder: Option<&Holder>,
+    is_own: bool,
+) -> String {
+    let ahead = position.unwrap_or(0);
+    let mut clauses = vec![option.map(|option| format!(" ({option})")).unwrap_or_default()];
+    match holder {
+        Some(pause) if pause.paused => {
+            let left = rounded(pause.remaining);
+            clauses.push(format!("an operator has paused it for another {left:?}"));
+        }
+        Some(holder) => {
+            clauses.extend(backlog(holder.contention.first_position, ahead));
+            clauses.extend(obstacle(holder, ahead));
+            clauses.push(format!("{} (trace {})", hold(holder, is_own), holder.trace));
+        }
+        None => clauses.extend(backlog(ahead, ahead)),
+    }
+    clauses.join("; ")
+}
+
+/// Waiters with equal timeouts give up in order, so the last position alone would hide a long queue.
+fn backlog(at_first: u64, at_end: u64) -> Option<String> {
+    let waiters = |count| match count {
+        1 => "1 waiter was ahead".to_owned(),
+        _ => format!("{count} waiters were ahead"),
+    };
+    if at_first > at_end {
+        return Some(format!("{} at first, and {at_end} at the end", waiters(at_first)));
+    }
+    (at_end > 0).then(|| waiters(at_end))
+}
+
+/// Why a lock that several can hold had no room for the caller.
+fn obstacle(holder: &Holder, ahead: u64) -> Option<String> {
+    let Some(Occupancy { limit, used }) = holder.contention.occupancy else {
+        let is_behind_writer = !holder.exclusive && ahead > 0;
+        return is_behind_writer
+            .then(|| "the first waiter is a writer, and nobody overtakes it".into());
+    };
+    let shortage = match (used < limit, ahead) {
+        (false, _) => "",
+        (true, 0) => ", and this request needs more than the rest",
+        (true, _) => ", but the first waiter needs more than the rest, and nobody overtakes it",
+    };
+    Some(format!("{used} of {limit} permits taken{shortage}"))
+}
+
+/// Only a lock says "itself": the tasks of a session share a semaphore all the time.
+fn hold(holder: &Holder, is_own: bool) -> String {
+    let is_permit = holder.contention.occupancy.is_some();
+    if holder.cooling {
+        let left = rounded(holder.remaining);
+        let what = if is_permit { "a released permit" } else { "the released lock" };
+        return format!("rate limited: hold_at_least blocks {what} for another {left:?}");
+    }
+    if is_permit {
+        let session = if is_own { ", in this process" } else { "" };
+        return format!("the oldest hold seen is by {holder}{session}");
+    }
+    let mode = if holder.exclusive { "" } else { " for reading" };
+    let session = if is_own { "this session itself, " } else { "" };
+    format!("held{mode} by {session}{holder}")
+}
+
+/// Durations for people: whole seconds from ten seconds on, else whole milliseconds.
+pub(crate) fn rounded(duration: Duration) -> Duration {
+    if duration.as_secs() >= 10 {
+        return Duration::from_secs(duration.as_secs());
+    }
+    let whole = Duration::from_millis(duration.as_millis().try_into().unwrap_or(0));
+    if whole.is_zero() { duration } else { whole }
+}
