@@ -10,6 +10,7 @@ mod exchange;
 mod extend;
 mod hold;
 mod in_flight;
+mod parked;
 mod quarantine;
 mod release;
 mod renewed;
@@ -27,6 +28,7 @@ pub(crate) use ask::Entered;
 pub(crate) use exchange::{NotExchanged, exchange};
 pub(crate) use extend::extend;
 pub(crate) use hold::{Hold, attending, end_after_loss};
+pub(crate) use parked::Parked;
 pub(crate) use quarantine::{
     Replies, admit, check_fitness, hindrance, left_at, pause_after, read_marker, send_pipeline,
 };
@@ -36,6 +38,6 @@ pub(crate) use replicate::replicated;
 pub use send::Answer;
 pub(crate) use send::{Caller, NoAnswer, check_runtime, send};
 pub(crate) use unanswered::{blame, unanswered};
-pub(crate) use uncollected::{Parked, miss_turn, watch_grant};
+pub(crate) use uncollected::{miss_turn, watch_grant};
 pub(crate) use usable::restart_lease;
 pub(crate) use wait::{SHORTEST_WAIT, TO_CONFIRM, Wait};

@@ -10,13 +10,12 @@
 
 use std::time::Duration;
 
-use super::ask::Entered;
 use crate::clock::now;
 use crate::error::AcquireError;
 use crate::event::Event;
 use crate::handle::Core;
 use crate::plan::Plan;
-use crate::state::{HoldState, Outcome};
+use crate::state::HoldState;
 use crate::telemetry;
 
 /// Sets the deadline of a new grant, if it needs one. Call this before the waiter can collect the grant.
@@ -52,37 +51,5 @@ pub(crate) fn miss_turn(core: &Core, plan: &Plan) -> Result<(), AcquireError> {
     match spec.options.keep_turn {
         Some(_) => Err(AcquireError::MissedTurn { name: spec.name().clone() }),
         None => Ok(()),
-    }
-}
-
-/// An acquisition that has joined the queue, and that nobody awaits yet.
-pub(crate) struct Parked(Entered);
-
-impl Parked {
-    pub(crate) fn new(entered: Entered) -> Self {
-        let core = &entered.flight.session.core;
-        let plan = &entered.flight.plan;
-        // The flag comes first, so that a concurrent grant either sees it or is seen here.
-        plan.set_parked(true);
-        if let Some(state) = core.acquisitions.held(plan.uuid()) {
-            watch_grant(core, &state);
-        }
-        Self(entered)
-    }
-
-    /// Returns the acquisition, or `None` if it has missed its turn and has to queue again.
-    pub(crate) fn resume(self) -> Result<Option<Entered>, AcquireError> {
-        let mut entered = self.0;
-        entered.flight.plan.set_parked(false);
-        match entered.flight.try_decision() {
-            Some(Outcome::Granted(state)) => entered.grant = Some(state),
-            Some(Outcome::Refused(error)) => return Err(error),
-            None => {}
-        }
-        if entered.grant.as_ref().is_some_and(|state| state.is_forfeited()) {
-            miss_turn(&entered.flight.session.core, &entered.flight.plan)?;
-            return Ok(None);
-        }
-        Ok(Some(entered))
     }
 }
