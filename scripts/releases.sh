@@ -57,10 +57,10 @@ build_peers_against() {
   local sources project=$releases/$2-$1
   sources=$(sources_of "$1") || exit
   mkdir -p "$project"
-  cp tests/peers/Cargo.lock "$project"
-  ln -sfn "$PWD/tests/peers/src" "$project/src"
+  cp tests/bench/Cargo.lock "$project"
+  ln -sfn "$PWD/tests/bench/src" "$project/src"
   sed -e "s/^name = \"leasehold-peers\"/name = \"$2\"/" -e "s|\"\.\./\.\./crates/|\"$sources/crates/|" \
-    tests/peers/Cargo.toml >"$project/Cargo.toml"
+    tests/bench/Cargo.toml >"$project/Cargo.toml"
   cargo build --manifest-path "$project/Cargo.toml" "${@:3}"
 }
 

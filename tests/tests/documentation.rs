@@ -40,7 +40,7 @@ fn pages() -> Vec<PathBuf> {
         "tests/PROMISES.md",
         "tests/README.md",
         "tests/RULES.md",
-        "tests/peers/README.md",
+        "tests/bench/README.md",
         "tests/simulation/README.md",
         "tests/upgrade/README.md",
     ];

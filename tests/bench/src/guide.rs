@@ -36,7 +36,7 @@ pub fn update() -> Result<()> {
         };
         let table: Table = serde_json::from_slice(&json)
             .map_err(|error| format!("{part}.json: {error}; measure again"))?;
-        write_tables(&root.join("tests/peers/README.md"), part, &with_missed_limits(&table))?;
+        write_tables(&root.join("tests/bench/README.md"), part, &with_missed_limits(&table))?;
         for (_, page, excerpt) in EXCERPTS.into_iter().filter(|excerpt| excerpt.0 == part) {
             write_tables(&root.join(page), part, &excerpt(&table)?)?;
         }
