@@ -79,7 +79,7 @@ fn is_valkey(server: &Path) -> bool {
     String::from_utf8_lossy(&version.stdout).starts_with("Valkey")
 }
 
-fn compile(preload: &Path) {
+pub(crate) fn compile(preload: &Path) {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/shim/clock.c");
     let compiler = Command::new("cc")
         .args(["-shared", "-fPIC", "-O1", "-Wall", "-Wextra", "-Werror", "-o"])

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use leasehold_mutex::{Mutex, MutexGuard};
 
 use crate::scene::{TIMEOUT, keys, queued};
-use crate::{Server, eventually, rounds};
+use crate::{Server, eventually};
 
 /// Records every command of a server without a password, including those inside scripts.
 #[derive(Debug)]
@@ -239,12 +239,6 @@ impl Watch {
     pub fn awake(self) -> Duration {
         awake() - self.awake
     }
-}
-
-/// How long an endurance test runs: `full` with `scripts/test --soak`, and `short` otherwise.
-#[must_use]
-pub fn span(full: Duration, short: Duration) -> Duration {
-    if rounds(2) == 2 { full } else { short }
 }
 
 /// The number of polls for a step of a loop, for [`dropped_after`].

@@ -48,12 +48,9 @@ impl Worker {
     #[must_use]
     pub fn with_wall_clock(program: &str, folder: &Path, name: &str, shift_s: i64) -> PathBuf {
         use std::os::unix::fs::PermissionsExt;
-        let (library, clock) =
-            (folder.join(format!("{name}.so")), folder.join(format!("{name}.clock")));
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/shim/clock.c");
-        let built =
-            Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(source).status();
-        assert!(built.expect("a C compiler named cc").success());
+        let library = folder.join(format!("{name}.so"));
+        let clock = folder.join(format!("{name}.clock"));
+        crate::clock_shim::compile(&library);
         let settings = [shift_s * 1_000_000, 0].map(i64::to_ne_bytes).concat();
         std::fs::write(&clock, settings).expect("the test's folder");
         let script = format!(

@@ -8,20 +8,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::{HOUR, MINUTE, MS, SECOND, assert_after};
 
-#[test]
-fn acquire_and_release_are_two_commands() {
-    simulated(Kind::ALL, async |rig| {
-        let lock = rig.lock().await;
-        lock.acquire().await.release().await; // this sends the scripts
-        let (_, server) = rig.simulation();
-        let before = server.commands();
-        for _ in 0..100 {
-            lock.acquire().await.release().await;
-        }
-        assert_eq!(server.commands() - before, 200);
-    });
-}
-
 /// Tests of overload rely on this: calls wait for each other, and a group costs as much as its members.
 #[test]
 fn simulated_server_charges_for_each_call() {

@@ -1,4 +1,4 @@
-//! Outages that once left a lock blocked, or a session unable to acquire it.
+//! An outage leaves no lock blocked, and no session unable to acquire it.
 
 use std::time::Duration;
 
