@@ -103,7 +103,11 @@ pub async fn interrupted_wait_keeps_its_place(rig: &Rig) {
     let (holder, lock) = (rig.lock().await, rig.lock().await);
     let hold = holder.acquire().await;
     let mut waiting = pin!(lock.acquire_within(60 * SECOND));
-    assert!(timeout(100 * MS, &mut waiting).await.is_err());
+    tokio::select! {
+        biased;
+        _ = &mut waiting => panic!("the wait ended while the lock was held"),
+        () = queue_has(&holder, 1) => {}
+    }
     let place = holder.waiters().await;
     assert_eq!(place.len(), 1);
     assert!(timeout(100 * MS, &mut waiting).await.is_err());
@@ -127,7 +131,9 @@ pub async fn tries_never_queue(rig: &Rig) {
 pub async fn wait_ends_in_time(rig: &Rig) {
     let (holder, lock) = (rig.lock().await, rig.lock().await);
     let hold = holder.acquire().await;
-    for (lock, wait) in [(&lock, Duration::ZERO), (&lock, 200 * MS), (&holder, 200 * MS)] {
+    // The error can only name the holder if the first reply arrives within the wait.
+    let wait = rig.slack().max(200 * MS);
+    for (lock, wait) in [(&lock, Duration::ZERO), (&lock, wait), (&holder, wait)] {
         let start = Instant::now();
         let error = lock.acquire_within(wait).await.expect_err("it is held");
         let took = start.elapsed();

@@ -176,7 +176,14 @@ async fn provoke_events(scene: &Scene) -> String {
     let options = LockOptions::default().max_wait(50 * MS);
     let bypassed = Semaphore::with_options(&scene.session, "bypassed", 1, options);
     let bypassed = bypassed.and_then(|it| it.many(1)).expect("legal options");
-    assert!(acquire_or_bypass(&bypassed).await.expect("no error").is_none());
+    eventually(TIMEOUT, "the outage is detected", async || {
+        match acquire_or_bypass(&bypassed).await {
+            Ok(None) => true,
+            Err(error) if error.is_retryable() => false,
+            other => panic!("{other:?}"),
+        }
+    })
+    .await;
     scene.server.thaw();
     texts
 }

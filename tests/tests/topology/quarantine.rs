@@ -14,8 +14,11 @@ use leasehold_tests::{Server, eventually};
 
 use crate::{SECOND, info};
 
-/// The longest lease.
-const LEASE: Duration = Duration::from_secs(2);
+/// The longest lease. It outlasts the pauses of two seconds that busy machines have.
+const LEASE: Duration = Duration::from_secs(4);
+
+/// The longest lease in tests whose holds have to outlast a change of servers.
+const LONG_LEASE: Duration = Duration::from_secs(6);
 
 fn builder(server: &Server, servers: u32) -> SessionBuilder {
     Session::builder(server.url()).unwrap().connect_timeout(5 * SECOND).quarantine(servers, LEASE)

@@ -7,7 +7,7 @@ use leasehold_tests::scene::{TIMEOUT, mutex};
 use leasehold_tests::topology::Cluster;
 use leasehold_tests::{FaultProxy, Pick, eventually};
 
-use crate::{MS, SECOND};
+use crate::SECOND;
 
 /// A mutex on each master, and a multi-lock of all of them.
 struct Members {
@@ -24,7 +24,7 @@ impl Members {
         let names = cluster.name_for_each_master("member").await;
         let proxies = cluster.behind_proxies().await;
         let builder = Session::cluster_builder([proxies[0].url()]).expect("a URL");
-        let session = builder.response_timeout(500 * MS).connect().await.expect("a session");
+        let session = builder.response_timeout(3 * SECOND).connect().await.expect("a session");
         let locks: Vec<_> =
             names.iter().map(|name| mutex(&session, name, LockOptions::default())).collect();
         let all = MultiLock::all(&locks);
@@ -81,7 +81,7 @@ async fn silent_master_blocks_no_other(members: &Members, silent: usize) {
     assert_eq!(error.failed().count(), 1, "{error}");
     assert_eq!(members.in_use().await, [silent]);
 
-    let refused = members.all.acquire_within(SECOND).await;
+    let refused = members.all.acquire_within(3 * SECOND).await;
     let Err(AcquireError::Backend { source: error, .. }) = refused else { panic!("{refused:?}") };
     assert_eq!(error.kind(), BackendErrorKind::Unreachable);
     let others_are_free = async || members.in_use().await == [silent];

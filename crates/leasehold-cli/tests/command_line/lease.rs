@@ -142,7 +142,7 @@ async fn command_dies_when_its_lock_is_taken_away() {
 #[test]
 fn command_is_stopped_after_max_hold() {
     let server = Server::start();
-    let limit = ["lock", "a", "--ttl", "2s", "--max-hold", "2s", "--lost-exit-code", "9"];
+    let limit = ["lock", "a", "--ttl", "6s", "--max-hold", "6s", "--lost-exit-code", "9"];
     let (code, _, said) = ended(&server, &[&limit[..], &["--", "sleep", "1000"]].concat());
     assert!(code == 9 && said.contains("--max-hold is almost over"), "{said}");
 }

@@ -8,7 +8,7 @@ use leasehold_tests::topology::start_together;
 use leasehold_tests::{Server, eventually};
 use tokio::time::sleep;
 
-use super::{LEASE, finding, follow, promote, start};
+use super::{finding, follow, promote, start};
 use crate::SECOND;
 
 /// Long enough for a preflight on a busy machine.
@@ -97,7 +97,7 @@ async fn restart_from_a_snapshot_is_no_promotion() {
     let saves =
         async || redis::cmd("SAVE").exec_async(&mut master.connection().await).await.is_ok();
     eventually(TIMEOUT, "it saves", saves).await;
-    sleep(LEASE).await; // Redis counts its uptime in whole seconds.
+    sleep(2 * SECOND).await; // Redis counts its uptime in whole seconds.
     master.restart();
     let events = EventLog::default();
     let _session = open(master.url(), &events).await;

@@ -7,7 +7,7 @@ use leasehold_tests::topology::start_together;
 use leasehold_tests::{Server, eventually};
 use tokio::time::sleep;
 
-use super::{LEASE, attach, builder, follow, hold, lock_at, promote, start};
+use super::{LEASE, LONG_LEASE, attach, builder, follow, hold, lock_at, promote, start};
 use crate::{MS, SECOND, info};
 
 /// A primary with its replicas, and the link by which they reach it.
@@ -40,7 +40,7 @@ async fn survivor_goes_on_and_the_old_primary_lets_nobody_in() {
     let (servers, link) = group(3).await;
     let [a, b, c] = &*servers else { unreachable!() };
     // The holder has to outlast the failover on a busy machine.
-    let (address, lease) = (Switch::to(a), 3 * LEASE);
+    let (address, lease) = (Switch::to(a), LONG_LEASE);
     let open = async |url: String| {
         let builder = leasehold::Session::builder(url).unwrap().connect_timeout(5 * SECOND);
         Mutex::new(&builder.quarantine(3, lease).connect().await.unwrap(), "a").unwrap()

@@ -9,7 +9,7 @@ use leasehold_tests::scene::{TIMEOUT, run_command};
 use leasehold_tests::topology::start_together;
 use leasehold_tests::{Server, eventually};
 
-use super::{LEASE, builder, follow, hold, lock_at, promote, start};
+use super::{LEASE, LONG_LEASE, builder, follow, hold, lock_at, promote, start};
 use crate::{SECOND, info};
 
 /// The value that follows `name` in the section on replication.
@@ -35,7 +35,7 @@ async fn replica_that_reconnects_during_the_wait_counts_once() {
     let link = Switch::to(master);
     follow(stays, link.port()).await;
     follow(leaves, master.addr().port()).await;
-    let builder = builder(master, 5).quarantine(5, 3 * LEASE).response_timeout(5 * SECOND);
+    let builder = builder(master, 5).quarantine(5, LONG_LEASE).response_timeout(5 * SECOND);
     let guard = hold(&Mutex::new(&builder.connect().await.unwrap(), "a").unwrap()).await;
     promote(leaves).await;
     let reconnecting = async {
@@ -46,7 +46,7 @@ async fn replica_that_reconnects_during_the_wait_counts_once() {
         follow(stays, master.addr().port()).await;
         await_acknowledgement(master).await;
     };
-    let (extended, ()) = tokio::join!(guard.extend(3 * LEASE), reconnecting);
+    let (extended, ()) = tokio::join!(guard.extend(LONG_LEASE), reconnecting);
     assert!(
         matches!(extended, Err(ExtendError::Unknown { .. } | ExtendError::Lost(_))),
         "{extended:?}"
@@ -64,7 +64,7 @@ async fn replica_at_a_new_address_costs_no_hold() {
     let link = Switch::to(master);
     follow(stays, master.addr().port()).await;
     follow(dies, link.port()).await;
-    let session = builder(master, 3).quarantine(3, 4 * LEASE).connect().await.unwrap();
+    let session = builder(master, 3).quarantine(3, 2 * LEASE).connect().await.unwrap();
     let guard = hold(&Mutex::new(&session, "a").unwrap()).await;
     link.fall_silent();
     dies.kill();

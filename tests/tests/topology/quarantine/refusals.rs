@@ -7,7 +7,7 @@ use leasehold::{
 use leasehold_tests::scene::{EventLog, TIMEOUT, run_command, session};
 use leasehold_tests::topology::start_together;
 
-use super::{LEASE, builder, finding, follow, hold, start};
+use super::{LEASE, LONG_LEASE, builder, finding, follow, hold, start};
 use crate::shared_cluster;
 
 #[tokio::test]
@@ -35,7 +35,7 @@ async fn sessions_acquires_and_the_preflight_name_the_remedy() {
     // The open session would replace a deleted marker with its own.
     run_command(server, &["HSET", "lh1:quarantine", "servers", "2"]).await;
     let two = builder(server, 2).connect().await.unwrap();
-    is_refused("have declared 2 servers and a lease of 2s").await;
+    is_refused("have declared 2 servers and a lease of 4s").await;
     assert!(finding(&two).await.1.contains("1 of 2 servers"));
 
     run_command(server, &["HSET", "lh1:quarantine", "servers", "1"]).await;
@@ -102,7 +102,7 @@ async fn quorum_lock_does_not_count_a_restarted_server() {
 async fn missing_majority_is_named_and_costs_no_detached_hold() {
     let [server, replica] = &*start_together(2, start) else { unreachable!() };
     follow(replica, server.addr().port()).await;
-    let open = async || builder(server, 2).quarantine(2, 3 * LEASE).connect().await.unwrap();
+    let open = async || builder(server, 2).quarantine(2, LONG_LEASE).connect().await.unwrap();
     let (session, fresh) = (open().await, open().await);
     let mutex = Mutex::new(&session, "a").unwrap();
     let owner = hold(&mutex).await.detach();
