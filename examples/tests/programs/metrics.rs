@@ -41,6 +41,7 @@ async fn promtool(arguments: &[&str]) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus"]
 async fn alert_rules_pass_their_tests() {
     promtool(&["check", "config", "prometheus.yml"]).await;
     promtool(&["check", "rules", "alerts.yml"]).await;
@@ -48,6 +49,7 @@ async fn alert_rules_pass_their_tests() {
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus"]
 async fn prometheus_answers_every_query_of_the_dashboard() {
     let (redis, folder) = (Server::start(), tempfile::tempdir().expect("a temporary folder"));
     let exporter = format!("127.0.0.1:{}", free_port());

@@ -55,6 +55,7 @@ fn result(ab: Child) -> Load {
 }
 
 #[tokio::test]
+#[ignore = "needs ab"]
 async fn two_processes_keep_the_limit_of_each_tenant() {
     let redis = Server::start();
     let services = [Service::start(&redis).await, Service::start(&redis).await];

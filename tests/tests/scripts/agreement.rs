@@ -10,11 +10,9 @@ use crate::{commands, play, records};
 
 /// Half of the sequences write foreign data into the keys.
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "LD_PRELOAD needs Linux")]
+#[ignore = "needs Linux, and a server whose clock can be stopped"]
 fn scripts_behave_as_in_redis() {
-    if !clock_stands_still() {
-        return;
-    }
+    assert!(clock_stands_still(), "the clock of this server cannot be stopped");
     let mut servers = Both::start();
     play(2_000, |seed, steps, log| {
         let story = Story::new(&mut servers, seed);
@@ -29,11 +27,9 @@ fn scripts_behave_as_in_redis() {
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "LD_PRELOAD needs Linux")]
+#[ignore = "needs Linux, and a server whose clock can be stopped"]
 fn commands_behave_as_in_redis() {
-    if !clock_stands_still() {
-        return;
-    }
+    assert!(clock_stands_still(), "the clock of this server cannot be stopped");
     let mut servers = Both::start();
     play(3_000, |_, steps, _| {
         let mut now_us = START_US;
@@ -55,11 +51,9 @@ fn commands_behave_as_in_redis() {
 
 /// I7, I16: the server refuses some calls because it is full or a replica. A replica may answer calls that only read.
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "LD_PRELOAD needs Linux")]
+#[ignore = "needs Linux, and a server whose clock can be stopped"]
 fn refused_calls_change_nothing() {
-    if !clock_stands_still() {
-        return;
-    }
+    assert!(clock_stands_still(), "the clock of this server cannot be stopped");
     let mut server = Refusing::start();
     play(1_000, |seed, steps, log| Story::new(&mut server, seed).with_damage().play(steps, log));
     let verbs = ["acquire", "check", "inspect", "queue"];

@@ -2,7 +2,7 @@
 //! division gives a float. One program cannot link both versions, so `lua54.lua` runs in a process of its own.
 
 use std::collections::BTreeSet;
-use std::io::{ErrorKind, Write};
+use std::io::Write;
 use std::process::{Child, Command, Stdio};
 
 use leasehold_lua::mutex::VERBS;
@@ -25,18 +25,17 @@ struct Lua54 {
 }
 
 impl Lua54 {
-    fn start() -> Option<Self> {
+    fn start() -> Self {
         let mut command = Command::new("lua5.4");
         command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts/lua54.lua"));
-        let interpreter = match command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn() {
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                println!("skipped: lua5.4 is missing; scripts/test --all installs it");
-                return None;
-            }
-            started => started.expect("an interpreter"),
-        };
-        let (server, parser, called) = (InMemory::start(&[]), Parser::new(), BTreeSet::new());
-        Some(Self { server, interpreter, parser, called })
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let interpreter = command.spawn().expect("lua5.4, which scripts/test --all installs");
+        Self {
+            server: InMemory::start(&[]),
+            interpreter,
+            parser: Parser::new(),
+            called: BTreeSet::new(),
+        }
     }
 
     /// Sends something to the interpreter, and returns its answer.
@@ -120,8 +119,9 @@ fn encoded(value: &Value) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs lua5.4"]
 fn scripts_keep_the_rules_and_return_integers() {
-    let Some(mut server) = Lua54::start() else { return };
+    let mut server = Lua54::start();
     play(200, |seed, steps, log| Story::new(&mut server, seed).play(steps, log));
     play(10, |_, steps, _| records::play(&mut server, steps));
     marker::play_refusals(&mut server);
@@ -133,8 +133,9 @@ fn scripts_keep_the_rules_and_return_integers() {
 /// The sequences seldom get here: a token's lifetime is a quotient if the clock is behind that token, and the mark of a
 /// forced release is a score.
 #[test]
+#[ignore = "needs lua5.4"]
 fn early_token_and_forced_release_work() {
-    let Some(mut server) = Lua54::start() else { return };
+    let mut server = Lua54::start();
     server.set_time(START_US);
     let mut call = |call| reply(&server.ask(&evaluate(&call)).unwrap().reply).unwrap();
     let keys = keys(MUTEX);

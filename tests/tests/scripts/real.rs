@@ -73,9 +73,6 @@ pub(crate) fn clock_stands_still() -> bool {
     };
     let most = (0..200).map(|_| ahead()).max().unwrap_or_default();
     assert!(most < Duration::from_secs(10), "the clock shim has no effect");
-    if !most.is_zero() {
-        println!("skipped: the clock of this server cannot be stopped");
-    }
     most.is_zero()
 }
 

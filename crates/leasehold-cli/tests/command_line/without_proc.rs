@@ -18,38 +18,37 @@ const HIDE: [&str; 6] = [
     "sh",
 ];
 
-/// Starts a holder, whose command exits with 8 on HUP and with 7 on USR1. `None` if this user may not hide `/proc`.
-async fn holder(server: &Server, wrapper: &str) -> Option<Running> {
+/// Starts a holder, whose command exits with 8 on HUP and with 7 on USR1.
+async fn holder(server: &Server, wrapper: &str) -> Running {
     let trial = Command::new(HIDE[0]).args(&HIDE[1..]).arg("true").output();
-    if !trial.is_ok_and(|it| it.status.success()) {
-        println!("skipped: this user cannot create a mount namespace");
-        return None;
-    }
+    assert!(trial.is_ok_and(|it| it.status.success()), "this user cannot create a mount namespace");
     let script = "trap 'kill -9 $!; exit 8' HUP; trap 'kill -9 $!; exit 7' USR1; \
         (trap '' HUP USR1; echo; exec sleep 60) & wait";
     let words = [&HIDE[..], &[wrapper, PROGRAM, "lock", "a", "sh", "-c", script]].concat();
     let (mut running, _keys) = Setting::NoTerminal.start(&server.url(), &words);
     running.hear().await.expect("the command starts");
-    Some(running)
+    running
 }
 
 #[tokio::test]
+#[ignore = "needs a mount namespace"]
 async fn nohup_protects_the_job() {
     let server = Server::start();
-    let Some(mut exposed) = holder(&server, "env").await else { return };
+    let mut exposed = holder(&server, "env").await;
     exposed.signal(Signal::HUP);
     assert_eq!(exposed.end().await.code(), Some(8));
 
-    let mut protected = holder(&server, "nohup").await.unwrap();
+    let mut protected = holder(&server, "nohup").await;
     protected.signal(Signal::HUP);
     protected.signal(Signal::USR1);
     assert_eq!(protected.end().await.code(), Some(7));
 }
 
 #[tokio::test]
+#[ignore = "needs a mount namespace"]
 async fn holder_has_a_host_name() {
     let server = Server::start();
-    let Some(_running) = holder(&server, "env").await else { return };
+    let _running = holder(&server, "env").await;
     let host = read(&Command::new("uname").arg("-n").output().unwrap()).1;
     let listed: serde_json::Value =
         serde_json::from_str(&ended(&server, &["ls", "-o", "json"]).1).unwrap();

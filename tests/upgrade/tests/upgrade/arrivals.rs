@@ -26,7 +26,7 @@ async fn arm_again(old: &mut Client, count: u32) {
 
 #[tokio::test]
 async fn arrivals_share_a_latch_with_9957db0() {
-    let Some(release) = Release::get("9957db0") else { return };
+    let release = Release::get("9957db0");
     both_ways_with(release, async |fleet| {
         let (mut old, new) = old_and_new(fleet).await;
         assert_eq!(old.ask("arm 3").await, "true");

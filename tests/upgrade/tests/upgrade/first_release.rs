@@ -11,7 +11,7 @@ use crate::releases::Release;
 
 #[tokio::test]
 async fn first_release_shares_locks_with_the_working_tree() {
-    let Some(release) = Release::get("b6eb8b7") else { return };
+    let release = Release::get("b6eb8b7");
     let test = async |fleet: &Fleet| {
         for kind in ADOPTABLE {
             let (mut a, mut b) = (fleet.a(kind).await, fleet.b(kind).await);
@@ -31,7 +31,7 @@ async fn first_release_shares_locks_with_the_working_tree() {
 
 #[tokio::test]
 async fn hold_of_a_named_owner_is_adopted() {
-    let Some(release) = Release::get("b6eb8b7") else { return };
+    let release = Release::get("b6eb8b7");
     let server = Server::start();
     let mut tokens = Vec::new();
     for kind in ["mutex", "fair", "write", "read"] {

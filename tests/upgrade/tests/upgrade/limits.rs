@@ -10,14 +10,14 @@ use crate::fleet::{Client, PATIENCE};
 use crate::releases::Release;
 
 /// A server with the rights of 9957db0, a process of that release with a limit of 2, and a new session.
-async fn start() -> Option<(Server, Client, Session)> {
-    let release = Release::get("9957db0")?;
+async fn start() -> (Server, Client, Session) {
+    let release = Release::get("9957db0");
     let server = Server::builder().clock_shim().start();
     acl::user_with(&server, "app", &release.rule.join(" ")).await;
     let old = Client::start(&release.client, &acl::url(&server, "app"), "vendor").await;
     let builder = Session::builder(acl::url(&server, "app")).expect("a URL").prefix("app:");
     let builder = builder.connect_timeout(PATIENCE).response_timeout(PATIENCE);
-    Some((server, old, builder.connect().await.expect("a session")))
+    (server, old, builder.connect().await.expect("a session"))
 }
 
 /// Uses the semaphore with this number, and returns the limit in force.
@@ -38,7 +38,7 @@ async fn later_limit_with(server: &Server, session: &Session, number: u32) -> u3
 
 #[tokio::test]
 async fn limit_of_the_release_is_lowered_but_not_raised() {
-    let Some((server, mut old, session)) = start().await else { return };
+    let (server, mut old, session) = start().await;
     old.hold("acquire permit").await;
     assert_eq!(later_limit_with(&server, &session, 5).await, 2);
     assert_eq!(limit_with(&session, 1).await, 1);
@@ -55,7 +55,7 @@ async fn limit_of_the_release_is_lowered_but_not_raised() {
 
 #[tokio::test]
 async fn limit_set_by_the_release_has_no_known_origin() {
-    let Some((server, mut old, session)) = start().await else { return };
+    let (server, mut old, session) = start().await;
     assert_eq!(limit_with(&session, 3).await, 3);
     old.run("set-limit 3").await;
     assert_eq!(later_limit_with(&server, &session, 5).await, 3, "although the number was the same");

@@ -42,7 +42,7 @@ async fn versions_continue_a_series_of_markers() {
 /// d29e679 neither writes nor reads them.
 #[tokio::test]
 async fn marker_is_valid_with_and_without_the_fields() {
-    let Some(release) = Release::get("d29e679") else { return };
+    let release = Release::get("d29e679");
     both_ways_with(release, async |fleet| {
         let first = marker_after(fleet, fleet.a("permit").await).await;
         assert_eq!(marker_after(fleet, fleet.b("permit").await).await, first);

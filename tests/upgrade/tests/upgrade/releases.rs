@@ -1,14 +1,10 @@
 //! The programs and documents of earlier releases.
 
-use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::OnceLock;
 
 use leasehold_tests::acl;
-
-/// The exit status of `scripts/build-releases` if git does not have the releases.
-const NO_HISTORY: i32 = 69;
 
 pub(crate) struct Release {
     commit: String,
@@ -19,31 +15,26 @@ pub(crate) struct Release {
 }
 
 impl Release {
-    /// This release and all later ones that the suite knows. Without the git history, there are none.
+    /// This release and all later ones that the suite knows.
     pub(crate) fn since(commit: &str) -> &'static [Self] {
-        static RELEASES: OnceLock<Option<Vec<Release>>> = OnceLock::new();
-        let Some(all) = RELEASES.get_or_init(Self::build) else { return &[] };
+        static RELEASES: OnceLock<Vec<Release>> = OnceLock::new();
+        let all = RELEASES.get_or_init(Self::build);
         let first = all.iter().position(|release| release.commit == commit);
         &all[first.expect("a release that scripts/build-releases builds")..]
     }
 
-    /// Exactly this release, or `None` without the git history.
-    pub(crate) fn get(commit: &str) -> Option<&'static Self> {
-        Self::since(commit).first()
+    /// Exactly this release.
+    pub(crate) fn get(commit: &str) -> &'static Self {
+        &Self::since(commit)[0]
     }
 
-    /// Builds the clients. Without the git history, it says that the suite is skipped and returns `None`.
-    fn build() -> Option<Vec<Self>> {
+    /// Builds the clients, which needs the git history.
+    fn build() -> Vec<Self> {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/build-releases");
         let built = Command::new(script).output().expect("bash");
         let said = String::from_utf8_lossy(&built.stderr);
-        if built.status.code() == Some(NO_HISTORY) {
-            // The test harness would hide the output of `eprintln!`.
-            write!(std::io::stderr(), "skipped: the suite upgrade. {said}").expect("stderr");
-            return None;
-        }
         assert!(built.status.success(), "{said}");
-        Some(String::from_utf8(built.stdout).expect("paths").lines().map(Self::parse).collect())
+        String::from_utf8(built.stdout).expect("paths").lines().map(Self::parse).collect()
     }
 
     fn parse(line: &str) -> Self {
