@@ -1,0 +1,24 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  ci:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # The upgrade tests build earlier releases.
+          persist-credentials: false
+      - name: Install the servers and tools
+        run: |
+          sudo apt-get update
+          sudo apt-get install --yes --no-install-recommends apache2-utils lua-check lua5.4 postgresql prometheus redis-server shellcheck
+      - run: .ci/run
