@@ -8,7 +8,6 @@ use crate::Result;
 
 /// The columns of the builds.
 pub const TREE: &str = "leasehold";
-pub const RELEASE: &str = "9957db0";
 pub const LAST_RELEASE: &str = "last release";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -16,9 +15,7 @@ pub enum Build {
     /// With the crates of the working tree.
     #[default]
     Tree,
-    /// With those of the release 9957db0. So this program can only use what that release has.
-    Release,
-    /// With those of the release in `tests/upgrade/last_release`.
+    /// With those of the release in `tests/upgrade/last_release`. So this program can only use what that release has.
     LastRelease,
     /// With those of the commit that follows `--also`.
     Extra,
@@ -28,7 +25,6 @@ impl Build {
     pub fn name(self) -> &'static str {
         match self {
             Self::Tree => TREE,
-            Self::Release => RELEASE,
             Self::LastRelease => LAST_RELEASE,
             Self::Extra => "extra commit",
         }
@@ -38,7 +34,6 @@ impl Build {
         let ours = std::env::current_exe()?;
         Ok(match self {
             Self::Tree => ours,
-            Self::Release => ours.with_file_name("release-peers"),
             Self::LastRelease => ours.with_file_name("last-release-peers"),
             Self::Extra => ours.with_file_name("extra-peers"),
         })

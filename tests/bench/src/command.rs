@@ -1,4 +1,4 @@
-//! What `leasehold ls` and `leasehold top` cost when there are many locks, beside the command of 9957db0.
+//! What `leasehold ls` and `leasehold top` cost when there are many locks, beside the command of the last release.
 
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use leasehold::{LockOptions, Mutex, Session};
 
 use crate::Result;
-use crate::build::{RELEASE, TREE};
+use crate::build::{LAST_RELEASE, TREE};
 use crate::server::{Meter, Server, busy_machine};
 use crate::table::Table;
 
@@ -31,7 +31,7 @@ pub async fn measure() -> Result<Table> {
     hold_locks(&server.url()).await?;
     let mut meter = Meter::connect(&[server.url()], &[]).await;
     for round in 1..=ROUNDS {
-        for (column, program) in [(TREE, program("tree")?), (RELEASE, program("release")?)] {
+        for (column, program) in [(TREE, program("tree")?), (LAST_RELEASE, program("release")?)] {
             eprintln!("round {round} of {ROUNDS}: the command, {column}");
             let mut add = |row, value| table.add([SECTION, row, column], value);
             meter.end_phase().await;
@@ -45,7 +45,7 @@ pub async fn measure() -> Result<Table> {
             add(TOP_SERVER, 100.0 * meter.end_phase().await.cpu.div_duration_f64(all));
         }
     }
-    table.add_median_ratio(SECTION, TREE, RELEASE);
+    table.add_median_ratio(SECTION, TREE, LAST_RELEASE);
     Ok(table)
 }
 

@@ -1,18 +1,18 @@
-//! The loads that are timed beside the release 9957db0.
+//! The loads that are timed beside the last release.
 //!
 //! The speed of a machine changes from second to second. So the runs of a row are short and follow each other, and
 //! there are many rounds. A ratio is the median of the ratios within each round.
 
 use std::time::Duration;
 
-use crate::build::{Build, RELEASE, TREE};
+use crate::build::{Build, LAST_RELEASE, TREE};
 use crate::load::{Load, Sample, Work};
 use crate::locks::{FORGETFUL, MUTEX, PERMIT, POOL, POOL_LIMIT, RSLOCK};
 use crate::plan::{Network, Run, per_second};
 use crate::table::Table;
 use crate::{Result, rounds};
 
-pub const SECTION: &str = "Beside 9957db0: acquired and released per second";
+pub const SECTION: &str = "Beside the last release: acquired and released per second";
 
 pub const ONE_TASK: &str = "uncontended mutexes, 1 task";
 pub const EIGHT_TASKS: &str = "uncontended mutexes, 8 tasks";
@@ -32,7 +32,7 @@ pub async fn measure(text: &str) -> Result<Table> {
     let mut plan = plan();
     plan.retain(|run| run.rows.iter().any(|(row, _)| row.contains(text)));
     let mut table = rounds::measure(plan, ROUNDS).await?;
-    table.add_median_ratio(SECTION, TREE, RELEASE);
+    table.add_median_ratio(SECTION, TREE, LAST_RELEASE);
     table.add_median_ratio(SECTION, TREE, RSLOCK);
     Ok(table)
 }
@@ -53,7 +53,7 @@ fn plan() -> Vec<Run> {
     let run = |row, lock, tasks, names, work| run(SECTION, row, lock, [tasks, names], work);
     let free = |row, lock, tasks| run(row, lock, tasks, tasks, Work::Nothing);
     let rslock = |row, tasks| Run { column: RSLOCK.into(), ..free(row, RSLOCK, tasks) };
-    let both = |run: Run| vec![run.clone(), run.with_build(Build::Release)];
+    let both = |run: Run| vec![run.clone(), run.with_build(Build::LastRelease)];
     let held = Work::For(Duration::from_millis(1));
     [
         both(free(ONE_TASK, MUTEX, 1)),

@@ -28,7 +28,7 @@ pub const HAND_OVER: &str = "hand-over of a mutex, 1 waiter";
 
 type Load = (&'static str, Kind, Step);
 
-/// The loads beside the release 9957db0.
+/// The loads beside the last release.
 const LOADS: [Load; 13] = [
     (GROUPS, Kind::Mutex, Step::Group(GROUP)),
     ("uncontended permits, groups of 16", Kind::Permit, Step::Group(GROUP)),
@@ -73,7 +73,7 @@ pub fn has_valgrind() -> bool {
 /// Counts the loads whose names contain the text.
 pub async fn measure(text: &str) -> Result<Table> {
     let mut table = Table::new(format!("{}.", server::machine()?));
-    add(&mut table, &LOADS, Build::Release, text).await?;
+    add(&mut table, &LOADS, Build::LastRelease, text).await?;
     Ok(table)
 }
 

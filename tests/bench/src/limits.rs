@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use crate::build::{LAST_RELEASE, RELEASE, TREE};
+use crate::build::{LAST_RELEASE, TREE};
 use crate::locks::{BARE, FORGETFUL, MUTEX, OTHERS, RSLOCK, UNSUBSCRIBED};
 use crate::overload::load::Limiter;
 use crate::overload::load::Subject::{Semaphore, Tenants};
@@ -48,19 +48,16 @@ const WITHOUT_MESSAGES: Bound = AtMost(1.0);
 const SHARE_OF_RSLOCK: [(&str, f64); 2] =
     [(compare::MUTEXES, 0.9), (compare::NO_FENCE_MEMORY, 1.0)];
 
-/// The least speed as a multiple of that of the release 9957db0.
-const GAINS: [(&str, f64); 7] = [
-    (compare::ONE_TASK, NO_SLOWER),
-    (compare::EIGHT_TASKS, NO_SLOWER),
-    (compare::MUTEXES, 1.45),
-    (compare::CLUSTER, NO_SLOWER),
-    (compare::PERMITS, 1.4),
-    (compare::SEMAPHORE, 1.5),
-    (compare::BUSY, 1.4),
+/// The loads that have to be as fast as in the last release.
+const COMPARED_LOADS: [&str; 7] = [
+    compare::ONE_TASK,
+    compare::EIGHT_TASKS,
+    compare::MUTEXES,
+    compare::CLUSTER,
+    compare::PERMITS,
+    compare::SEMAPHORE,
+    compare::BUSY,
 ];
-
-/// How many times less CPU time of Redis `ls` takes than in that release.
-const LS_GAIN: f64 = 5.0;
 
 /// The same speed, within the noise of a measurement.
 const NO_SLOWER: f64 = 0.95;
@@ -181,18 +178,30 @@ fn in_the_median(table: &Table) -> Vec<Verdict> {
         let text = format!("{row} ({above} / {below}): {figures}; {bound}");
         Some(Verdict { is_met: bound.allows(median), text })
     };
-    let gains =
-        GAINS.map(|(row, gain)| verdict(compare::SECTION, row, [TREE, RELEASE], AtLeast(gain)));
+    let speeds = COMPARED_LOADS
+        .map(|row| verdict(compare::SECTION, row, [TREE, LAST_RELEASE], AtLeast(NO_SLOWER)));
     let shares = SHARE_OF_RSLOCK
         .map(|(row, share)| verdict(compare::SECTION, row, [TREE, RSLOCK], AtLeast(share)));
     let lead = verdict(last_release::SECTION, &many_tasks, [TREE, RSLOCK], AtLeast(1.0));
-    let ls = verdict(command::SECTION, command::LS_SERVER, [TREE, RELEASE], AtMost(1.0 / LS_GAIN));
+    let ls = verdict(
+        command::SECTION,
+        command::LS_SERVER,
+        [TREE, LAST_RELEASE],
+        AtMost(1.0 / NO_SLOWER),
+    );
     let pair = [quarantine::QUARANTINE, quarantine::ETCD];
     let etcd = [quarantine::FREE, quarantine::BUSY]
         .map(|row| verdict(quarantine::SECTION, row, pair, BESIDE_ETCD));
     let backlog = WITH_A_LARGER_BACKLOG
         .map(|(row, bound)| verdict(queue::SECTION, row, [queue::LARGE, queue::SMALL], bound));
-    gains.into_iter().chain(shares).chain([lead, ls]).chain(etcd).chain(backlog).flatten().collect()
+    speeds
+        .into_iter()
+        .chain(shares)
+        .chain([lead, ls])
+        .chain(etcd)
+        .chain(backlog)
+        .flatten()
+        .collect()
 }
 
 fn largest(table: &Table) -> Vec<Verdict> {

@@ -1,8 +1,8 @@
-//! Compares the locks of leasehold with bare commands, with other crates and with earlier releases. `scripts/bench`
+//! Compares the locks of leasehold with bare commands, with other crates and with the last release. `scripts/bench`
 //! runs it, and the README has the method and the figures.
 //!
-//! It has eight parts: `plan.rs` lists what is timed beside other crates, `compare.rs` what is timed beside the release
-//! 9957db0, and `count.rs` whose instructions are counted. `last_release.rs` does both beside the last release.
+//! It has eight parts: `plan.rs` lists what is timed beside other crates, `compare.rs` what is timed beside the last
+//! release, and `count.rs` whose instructions are counted. `last_release.rs` does both for uncontended mutexes.
 //! `overload.rs` offers more requests than a limit can serve, `command.rs` measures the command, `quarantine.rs`
 //! that option, and `queue.rs` the example of a durable queue. `limits.rs` says how fast leasehold has to be.
 //!
