@@ -111,7 +111,7 @@ async fn failovers_give_two_holders_only_without_the_option() {
     for round in 0..if is_soak() { 100 } else { 3 } {
         fail_over(&group, round).await;
         let before = counts(&safe).0;
-        eventually(TIMEOUT, "locks are granted again", async || counts(&safe).0 > before + LOCKS)
+        eventually(5 * LEASE, "locks are granted again", async || counts(&safe).0 > before + LOCKS)
             .await;
         let fault = ["killed", "frozen", "cut off"][round as usize % 3];
         let ((granted, overlaps), (safely, unsafely)) = (counts(&plain), counts(&safe));
