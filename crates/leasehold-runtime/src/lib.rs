@@ -28,7 +28,6 @@ macro_rules! debug_as_display {
 mod backend;
 mod clock;
 mod config_error;
-mod eager;
 pub mod engine;
 mod error;
 mod escaped;
@@ -57,6 +56,7 @@ mod simulation;
 mod state;
 mod telemetry;
 mod token;
+mod tokio_quirks;
 mod worker;
 #[cfg(feature = "serde")]
 #[doc(hidden)]

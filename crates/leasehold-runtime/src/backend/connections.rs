@@ -13,15 +13,15 @@ use tokio::runtime;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::batching::{Gathering, Way};
 use super::commands::{Commands, Connection, Pool, check_out};
 use super::connect::{Timeouts, connect};
 use super::endpoint::Endpoint;
 use super::failure::Failure;
-use super::gathering::{Gathering, Way};
-use super::liveness::Liveness;
-use super::threads::{Stint, stints};
+use super::health::Liveness;
 use crate::clock::{Moment, now};
 use crate::mutex::Mutex;
+use crate::tokio_quirks::{Stint, stints};
 
 /// A connection that has not replied to a call for this long is presumed dead, because the client library does not
 /// notice when replies stop coming. A wrong guess costs one new connection, and the old one still delivers its replies.

@@ -7,7 +7,7 @@ use leasehold_lua::Reply;
 use super::address::Address;
 use super::commands::Connection;
 use super::failure::Failure;
-use super::liveness::Liveness;
+use super::health::Liveness;
 use super::roster::Roster;
 use super::script;
 use super::slots::{CLUSTER_SLOTS, read_map};

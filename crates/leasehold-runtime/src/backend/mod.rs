@@ -17,31 +17,26 @@
 
 mod abilities;
 mod address;
-mod batch;
+mod batching;
 mod commands;
 mod connect;
 mod connections;
 #[cfg(feature = "token-based-authentication")]
 mod credentials;
-mod delegate;
 mod diagnosis;
 mod endpoint;
 mod failure;
-mod gathering;
 mod grace;
+mod health;
 mod identity;
-mod liveness;
-mod lull;
 mod node;
 mod opening;
-mod queue;
 mod roster;
 mod router;
 mod script;
 mod slots;
 mod sources;
 mod subscription;
-mod threads;
 mod tls;
 mod topology;
 
@@ -50,10 +45,9 @@ pub use commands::Commands;
 pub(crate) use connect::Timeouts;
 #[cfg(feature = "token-based-authentication")]
 pub(crate) use credentials::Credentials;
-pub(crate) use delegate::{share_woken, spawn_for_others};
 pub(crate) use failure::{Failure, ReplyFuture};
 pub(crate) use grace::Grace;
-pub(crate) use liveness::{BEHIND, Liveness};
+pub(crate) use health::{BEHIND, Liveness};
 pub(crate) use router::{Router, key_of, twice};
 pub(crate) use script::Step;
 pub(crate) use subscription::{Subscription, SubscriptionEvent};

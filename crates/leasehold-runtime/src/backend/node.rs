@@ -11,18 +11,17 @@ use leasehold_lua::{Call, Reply, group};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use super::batching::Way;
 use super::commands::Commands;
 use super::connect::Timeouts;
 use super::connections::{Connections, Line, Open};
 use super::endpoint::Endpoint;
 use super::failure::{Failure, PendingReply};
-use super::gathering::Way;
-use super::liveness::Liveness;
+use super::health::Liveness;
 use super::script::{self, Step};
-use super::threads::has_other_threads;
 use crate::clock::{Moment, now, sleep_until};
-use crate::eager::eagerly;
 use crate::mutex::Mutex;
+use crate::tokio_quirks::{eagerly, has_other_threads};
 
 /// How many renewals are under way to a server at a time, each with up to 128 holds. If more were, the replies of a slow
 /// server would come too late. Then all would be sent again, and the server would never catch up.

@@ -10,8 +10,8 @@
 mod acquire_all;
 mod budget;
 mod bundle;
-mod bypass;
 mod exchange;
+mod fail_open;
 mod inspect;
 mod passing;
 mod quorum;
@@ -36,8 +36,8 @@ pub use crate::plan::{
 };
 pub use acquire_all::{Lockable, Member, acquire_all, try_acquire_all};
 pub use bundle::Bundle;
-pub use bypass::acquire_or_bypass;
 pub use exchange::{ExchangeError, exchange};
+pub use fail_open::acquire_or_bypass;
 pub use inspect::{EndCall, Inspect};
 pub use passing::{Passing, PassingGuard};
 pub use quorum::{Nodes, Quorum};

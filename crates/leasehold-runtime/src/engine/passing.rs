@@ -4,8 +4,8 @@
 //! its tasks use it one after another. That is its turn. It ends after some time or some uses, and then the lock goes
 //! to the next process. So everything in this module happens above an ordinary request and its guard.
 
-mod line;
 mod process;
+mod queue;
 
 use std::fmt;
 use std::future::poll_fn;

@@ -9,10 +9,10 @@ use tokio::time::timeout;
 
 use super::admission::{Attempt, enter};
 use super::ask::Entered;
+use super::health::liveness;
 use super::hold::Hold;
 use super::in_flight::{Granted, InFlight};
 use super::quarantine::{pause_after, sit_out};
-use super::unanswered::liveness;
 use super::uncollected::miss_turn;
 use super::usable::check_usable;
 use super::wait::{SHORTEST_WAIT, Wait, leaving};

@@ -8,7 +8,7 @@ use leasehold_lua::reply::AcquireReply;
 
 use super::hold::Hold;
 use super::in_flight::{InFlight, Reply};
-use super::send::Answer;
+use super::retry::Answer;
 use super::usable::check_early;
 use super::wait::Wait;
 use crate::clock::{Sample, now};

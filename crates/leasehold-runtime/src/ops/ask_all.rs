@@ -6,7 +6,7 @@ use leasehold_lua::multi::{self, Element, MultiReply};
 
 use super::ask::Entered;
 use super::in_flight::{InFlight, Reply};
-use super::send::Answer;
+use super::retry::Answer;
 use super::wait::Wait;
 use crate::clock::Sample;
 use crate::error::AcquireError;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::quarantine::await_majority;
 use super::renewed::Renewed;
-use super::send::{Caller, send};
+use super::retry::{Caller, send};
 use crate::clock::now;
 use crate::error::{BackendError, ExtendError};
 use crate::handle::SessionHandle;

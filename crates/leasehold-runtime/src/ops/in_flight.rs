@@ -18,14 +18,14 @@ use leasehold_lua::semaphore::Occupancy;
 use tokio::sync::oneshot;
 
 use super::hold::Hold;
-use super::send::{Answer, Caller, NoAnswer, send, send_while};
+use super::retry::{Answer, Caller, NoAnswer, send, send_while};
 use super::uncollected::watch_grant;
 use crate::clock::Moment;
-use crate::eager::eagerly;
 use crate::error::{AcquireError, BackendError, LostReason};
 use crate::handle::SessionHandle;
 use crate::plan::{Calls, Plan};
 use crate::state::{Cleanup, HoldState, Job, Outcome};
+use crate::tokio_quirks::eagerly;
 
 /// An acquisition whose outcome is open. Dropping it cleans up.
 pub(crate) struct InFlight {

@@ -6,7 +6,7 @@ use leasehold_lua::reply::ReleaseReply;
 
 use super::admission::flush_task;
 use super::hold::Hold;
-use super::send::{Caller, send};
+use super::retry::{Caller, send};
 use crate::clock::now;
 use crate::error::{BackendError, LostReason, ReleaseError};
 use crate::event::Event;

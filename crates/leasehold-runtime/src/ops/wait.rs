@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::send::Caller;
+use super::retry::Caller;
 use crate::backend::BEHIND;
 use crate::clock::{Moment, now};
 use crate::handle::Core;

@@ -2,13 +2,13 @@
 
 mod acquisitions;
 mod admission;
+mod call_limits;
+mod health;
 mod hold_state;
-mod outages;
 mod quarantine;
 mod replication;
 mod schedule;
 mod topics;
-mod turns;
 
 pub(crate) use acquisitions::{
     Acquisitions, Cleanup, FinishedWaiter, Grantee, Outcome, QueuePlace,
@@ -17,13 +17,13 @@ pub(crate) use admission::{
     Controller, Id, LatencySample, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, OBSERVATION_INTERVAL,
     Permit, Setback, Shares, Step, Vacancy, Verdict,
 };
+pub(crate) use call_limits::{Turn, Turns};
+pub(crate) use health::{Finding, Outages, PATIENCE, Watch};
 pub(crate) use hold_state::{Evidence, HoldState};
-pub(crate) use outages::{Finding, Outages, PATIENCE, Watch};
 pub(crate) use quarantine::{Ask, Gate, Unconfirmed};
 pub(crate) use replication::{Acknowledged, ReplicaWaiters, Replication, Request};
 pub(crate) use schedule::{Job, Run, Schedule};
 pub(crate) use topics::{Registration, Topics};
-pub(crate) use turns::{Turn, Turns};
 
 #[cfg(test)]
 mod races;

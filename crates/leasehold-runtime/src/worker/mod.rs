@@ -4,6 +4,7 @@
 mod checks;
 mod cleanup;
 mod grants;
+mod health;
 mod inbox;
 mod inboxes;
 mod looks;
@@ -11,10 +12,9 @@ mod opening;
 mod polling;
 mod probe;
 mod quarantine;
-mod renewals;
 mod replacement;
 mod run;
-mod watcher;
+mod watchdog;
 
 pub(crate) use opening::{Start, check_commands};
 pub(crate) use run::start;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_lua::{Call, Reply};
 
-use super::renewals::LARGEST_BATCH;
+use super::watchdog::LARGEST_BATCH;
 use crate::backend::Failure;
 use crate::clock::{Moment, now, sleep_until};
 use crate::handle::Core;

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 
 use super::cleanup::End;
 use super::opening::Start;
-use super::{JoinSet, checks, cleanup, grants, looks, opening, quarantine, renewals, watcher};
+use super::{JoinSet, checks, cleanup, grants, health, looks, opening, quarantine, watchdog};
 use crate::clock::{Moment, now, sleep_until};
 use crate::handle::{Core, Leftovers, Stop, StopKind, Task};
 use crate::plan::{Calls, Plan};
@@ -91,7 +91,7 @@ async fn work(core: Arc<Core>, tasks: &mut mpsc::UnboundedReceiver<Task>, start:
         stops: Vec::new(),
         drain_until: None,
     };
-    worker.background.spawn(watcher::serve(worker.core.clone()));
+    worker.background.spawn(health::serve(worker.core.clone()));
     match worker.serve(tasks).await {
         Exit::HandlesDropped => worker.finish(tasks).await,
         Exit::Drained => worker.abandon(tasks, 0),
@@ -178,8 +178,8 @@ impl Worker {
                 }
             }
         }
-        for batch in renewals::batches(&self.core, holds) {
-            self.running.spawn(renewals::renew(self.core.clone(), batch));
+        for batch in watchdog::batches(&self.core, holds) {
+            self.running.spawn(watchdog::renew(self.core.clone(), batch));
         }
     }
 

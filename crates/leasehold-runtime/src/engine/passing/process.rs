@@ -16,7 +16,7 @@ use leasehold_lua::Share;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-use super::line::{Line, PATIENCE};
+use super::queue::{Line, PATIENCE};
 use crate::clock::{Moment, now, sleep_until};
 use crate::engine::request::Request;
 use crate::error::AcquireError;

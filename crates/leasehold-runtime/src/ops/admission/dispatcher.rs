@@ -19,7 +19,6 @@ use tokio::task;
 
 use super::call::{AcquireCall, copy_refusal};
 use super::report::{Throttled, report_throttling};
-use crate::backend::{share_woken, spawn_for_others};
 use crate::clock::{Moment, now, sleep_until};
 use crate::handle::SessionHandle;
 use crate::mutex::Mutex;
@@ -31,6 +30,7 @@ use crate::plan::{Acquisition, CoalescingKey, Plan};
 use crate::state::{
     Controller, Id, LatencySample, MAX_QUEUEING_DELAY, Permit, Step, Vacancy, Verdict,
 };
+use crate::tokio_quirks::{share_woken, spawn_for_others};
 
 /// Where the answer to an acquire goes.
 type ReplyTo = oneshot::Sender<AskedAll>;

@@ -20,7 +20,7 @@ use self::report::Episode;
 use self::waiting::wait_in_queue;
 use super::ask::{Asked, ask};
 use super::ask_all::{AskedAll, ask_all};
-use super::send::Caller;
+use super::retry::Caller;
 use super::wait::Wait;
 use crate::backend::Address;
 use crate::clock::{Moment, now};

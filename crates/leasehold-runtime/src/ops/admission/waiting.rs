@@ -10,16 +10,16 @@ use tokio::time::timeout;
 use super::call::AcquireCall;
 use super::dispatcher::{Dispatcher, QueuedAcquire};
 use super::report::Throttled;
-use crate::backend::share_woken;
 use crate::clock::{now, sleep_until};
 use crate::error::{AcquireError, BackendError, BackendErrorKind};
 use crate::handle::{Core, SessionHandle};
 use crate::ops::ask_all::AskedAll;
-use crate::ops::send::Caller;
-use crate::ops::unanswered::{is_backlog, liveness};
+use crate::ops::health::{is_backlog, liveness};
+use crate::ops::retry::Caller;
 use crate::ops::wait::{Wait, leaving};
 use crate::plan::{Calls, CoalescingKey, Spec};
 use crate::state::{Cleanup, Id, Shares};
+use crate::tokio_quirks::share_woken;
 
 pub(super) async fn wait_in_queue(
     dispatcher: Arc<Dispatcher>,

@@ -9,19 +9,19 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// A busy thread between two reports to its runtime. It reports whenever it parks, and after every few dozen polls.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Stint {
+pub(crate) struct Stint {
     thread: usize,
     parks: u64,
     worked: Duration,
 }
 
 /// Whether a thread of the calling runtime can be blocked while the caller runs.
-pub(super) fn has_other_threads() -> bool {
+pub(crate) fn has_other_threads() -> bool {
     Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread
 }
 
 /// What the busy threads of the calling runtime are at. One that is in the same stint much later is blocked.
-pub(super) fn stints() -> Vec<Stint> {
+pub(crate) fn stints() -> Vec<Stint> {
     let metrics = Handle::current().metrics();
     let stint = |thread| Stint {
         thread,

@@ -12,7 +12,7 @@ use crate::mutex::Mutex;
 
 /// Like a channel, but its only receiver can wait for several calls without being woken by each of them.
 #[derive(Default)]
-pub(super) struct Queue(Mutex<Inner>);
+pub(in crate::backend) struct Queue(Mutex<Inner>);
 
 #[derive(Default)]
 struct Inner {
@@ -36,7 +36,7 @@ impl Queue {
         self.0.lock().calls.len()
     }
 
-    pub(super) fn contains(&self, call: &Arc<Call>) -> bool {
+    pub(in crate::backend) fn contains(&self, call: &Arc<Call>) -> bool {
         self.0.lock().calls.iter().any(|waiting| Arc::ptr_eq(&waiting.call, call))
     }
 
@@ -45,7 +45,7 @@ impl Queue {
     }
 
     /// A number that grows for as long as the calls get replies.
-    pub(super) fn progress(&self) -> u64 {
+    pub(in crate::backend) fn progress(&self) -> u64 {
         self.0.lock().ended
     }
 

@@ -26,6 +26,6 @@ pub(crate) fn share_woken() {
 }
 
 /// The running task, if its calls are its own.
-pub(super) fn own_task() -> Option<task::Id> {
+pub(crate) fn own_task() -> Option<task::Id> {
     task::try_id().filter(|_| FOR_OTHERS.try_with(|()| ()).is_err())
 }

@@ -4,6 +4,9 @@
 //! tokio runtime. A task sends that in batches: when one is full, or when the ready tasks have run (a *lull*). So no
 //! call waits for a caller that has yet to come, and both client and server have less to do.
 
+mod batch;
+mod queue;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::Waker;
@@ -16,17 +19,15 @@ use rustc_hash::FxHashMap;
 use tokio::runtime;
 use tokio::sync::oneshot;
 
-use super::batch::{Answer, Batch, Waiting};
+use self::batch::{Answer, Batch, Waiting};
+use self::queue::Queue;
 use super::commands::Connection;
-use super::delegate::own_task;
 use super::failure::Failure;
-use super::liveness::Liveness;
-use super::lull::{in_lull, lull};
-use super::queue::Queue;
+use super::health::Liveness;
 use super::script;
 use crate::clock::now;
-use crate::eager::eagerly;
 use crate::mutex::Mutex;
+use crate::tokio_quirks::{eagerly, in_lull, lull, own_task};
 
 /// I18: a script that runs this many calls takes less than a millisecond.
 const LARGEST_BATCH: usize = 32;

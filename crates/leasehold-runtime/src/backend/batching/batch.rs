@@ -12,8 +12,8 @@ use redis::Value;
 use tokio::sync::oneshot;
 use tokio::task;
 
-use super::failure::Failure;
-use super::script;
+use crate::backend::failure::Failure;
+use crate::backend::script;
 use crate::error::BackendErrorKind;
 
 /// A call, and where its answer goes.

@@ -1,0 +1,18 @@
+//! The workarounds for tokio's scheduler. They rely on behaviour that tokio does not promise, so review them when it
+//! changes. Mutual exclusion depends on none of them.
+//!
+//! | Behaviour of tokio | Consequence | Workaround |
+//! |---|---|---|
+//! | A woken task waits in its thread's LIFO slot, where no other thread can steal it | A caller that blocks its thread stalls a task that serves others | `lifo_slot` vacates the slot; `blocked_threads` detects the remaining cases |
+//! | A task that has used up its cooperative budget gets `Pending` from ready resources | A task's later call overtakes an earlier one | `coop_budget` |
+//! | Each task that is woken may unpark another thread | A batch of replies causes many context switches | `deferred_wake` |
+
+mod blocked_threads;
+mod coop_budget;
+mod deferred_wake;
+mod lifo_slot;
+
+pub(crate) use blocked_threads::{Stint, has_other_threads, stints};
+pub(crate) use coop_budget::eagerly;
+pub(crate) use deferred_wake::{in_lull, lull};
+pub(crate) use lifo_slot::{own_task, share_woken, spawn_for_others};
