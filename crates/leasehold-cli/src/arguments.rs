@@ -5,7 +5,7 @@ use clap_complete::Shell;
 
 use crate::connect::Connection;
 use crate::doctor::Doctor;
-use crate::hold::{Common, Lock, Semaphore};
+use crate::hold::{Common, LockArgs, Semaphore};
 use crate::jobs::Job;
 use crate::latch::Latch;
 use crate::limit::Limit;
@@ -39,7 +39,7 @@ Exit codes: that of the command, or 128 + N if signal N ended it; otherwise
 #[derive(Subcommand)]
 pub(crate) enum Verb {
     /// Run a command while holding a lock
-    Lock(Lock),
+    Lock(LockArgs),
     /// Run a command while holding permits of a semaphore
     Semaphore(Semaphore),
     /// Run a command while this process is the leader, and again each time that it becomes the leader

@@ -5,7 +5,7 @@ use unicode_width::UnicodeWidthStr;
 
 use crate::report::SUMMARY;
 
-type Row = [String; SUMMARY.len()];
+type Cells = [String; SUMMARY.len()];
 
 const NAME: usize = 1;
 const HOLDER: usize = 2;
@@ -35,7 +35,7 @@ pub(crate) struct Columns {
 
 impl Columns {
     /// Wide enough for these rows. Nothing is cut, so a wider cell pushes its neighbours aside.
-    pub(crate) fn of(rows: &[Row]) -> Self {
+    pub(crate) fn of(rows: &[Cells]) -> Self {
         let widest =
             |at: usize| rows.iter().map(|row| row[at].width()).fold(SUMMARY[at].len(), usize::max);
         let needs = rows.iter().map(|row| row[NAME].width());
@@ -78,7 +78,7 @@ impl Columns {
         self.line(&SUMMARY.map(str::to_owned))
     }
 
-    pub(crate) fn line(&self, row: &Row) -> String {
+    pub(crate) fn line(&self, row: &Cells) -> String {
         let mut line = String::new();
         for (at, (cell, width)) in row.iter().zip(self.widths).enumerate().filter(|it| it.1.1 > 0) {
             let cell = match at {
@@ -105,7 +105,7 @@ impl Columns {
 mod tests {
     use super::*;
 
-    fn row(name: &str) -> Row {
+    fn row(name: &str) -> Cells {
         let holder = "import on worker-7f9c6bd8c4-x2x9k, pid 4711";
         ["semaphore", name, holder, "59m 59s", "29s", "12", "1m 1s"].map(str::to_owned)
     }

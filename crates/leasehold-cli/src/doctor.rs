@@ -19,11 +19,11 @@ pub(crate) struct Doctor {
 
 #[derive(Serialize)]
 struct Findings {
-    findings: Vec<Row>,
+    findings: Vec<FindingRow>,
 }
 
 #[derive(Serialize)]
-struct Row {
+struct FindingRow {
     severity: String,
     subject: String,
     text: String,
@@ -35,7 +35,7 @@ pub(crate) async fn run(connection: &Connection, doctor: Doctor) -> Result<u8, F
         Ok(session) => {
             let report = session.preflight().await?;
             let code = if report.worst() == Severity::Problem { UNFIT } else { 0 };
-            (code, report.findings.into_iter().map(Row::from).collect())
+            (code, report.findings.into_iter().map(FindingRow::from).collect())
         }
         Err(failure) => (UNFIT, vec![unfit_server(&failure).ok_or(failure)?]),
     };
@@ -48,15 +48,15 @@ pub(crate) async fn run(connection: &Connection, doctor: Doctor) -> Result<u8, F
 }
 
 /// No session opens on a server that lacks a feature, but that is a finding too.
-fn unfit_server(failure: &Failure) -> Option<Row> {
+fn unfit_server(failure: &Failure) -> Option<FindingRow> {
     let cause = failure.cause.as_ref().filter(|it| it.kind() == BackendErrorKind::Unsupported)?;
     // The message begins with its kind, which the subject replaces.
     let text = cause.to_string();
     let why = text.strip_prefix(&format!("{}: ", cause.kind())).unwrap_or(&text);
-    Some(Row { severity: "problem".into(), subject: "server".into(), text: why.into() })
+    Some(FindingRow { severity: "problem".into(), subject: "server".into(), text: why.into() })
 }
 
-impl From<Finding> for Row {
+impl From<Finding> for FindingRow {
     fn from(finding: Finding) -> Self {
         Self {
             severity: format!("{:?}", finding.severity).to_lowercase(),

@@ -26,7 +26,7 @@ const TTL: Duration = Duration::from_secs(30);
 const SHUTDOWN: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
-pub(crate) struct Lock {
+pub(crate) struct LockArgs {
     /// The kind of lock. Different kinds don't exclude each other, so use the one that your services use
     #[arg(long, default_value = "mutex")]
     kind: LockKind,
@@ -111,7 +111,7 @@ struct Wait {
 }
 
 /// Runs a command under a lock, and returns the exit code.
-pub(crate) async fn lock(connection: &Connection, lock: Lock) -> Result<u8, Failure> {
+pub(crate) async fn lock(connection: &Connection, lock: LockArgs) -> Result<u8, Failure> {
     if lock.shared {
         return Err(Failure::usage(
             "there is no --shared, because a reader would not exclude a plain `lock`; \

@@ -197,7 +197,7 @@ impl AcquireError {
     }
 
     /// Whether another attempt may end differently.
-    pub(crate) fn may_pass(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         if let Self::Backend { source, .. } = self {
             return source.is_transient();
         }

@@ -20,8 +20,8 @@ use crate::ops::Admission;
 use crate::options::{LockOptions, Quarantine, whole_ms};
 use crate::plan::{Calls, Identity, Plan, Spec};
 use crate::state::{
-    Acquisitions, Cleanup, Gate, Outages, Registration, Replication, Schedule, Topics, Turn, Turns,
-    Watch,
+    Acquisitions, CallLimits, CallPermit, CircuitBreaker, CircuitBreakers, Cleanup, Gate,
+    Registration, Replication, Schedule, Topics,
 };
 
 /// A session that has reported this many differing limits forgets them.
@@ -74,10 +74,10 @@ pub(crate) struct Core {
     pub(crate) replication: Replication,
     /// `None` without a quarantine.
     pub(crate) gate: Option<Gate>,
-    pub(crate) outages: Outages,
+    pub(crate) breakers: CircuitBreakers,
     /// The one exception to the layers: it contains acquires in flight, which themselves refer to the session.
     pub(crate) admission: Admission,
-    inboxes: Mutex<Inboxes>,
+    inboxes: Mutex<InboxStatus>,
     /// Messages may not arrive any more, although no connection has ended.
     pub(crate) inbox_doubted: Notify,
     pub(crate) events: Events,
@@ -85,12 +85,12 @@ pub(crate) struct Core {
     pub(crate) came_back: Notify,
     pub(crate) counters: Counters,
     /// For the worker's calls, apart from renewals.
-    calls: Turns,
+    calls: CallLimits,
     /// For cleanups, which keep their turns during the pauses between their calls.
-    cancels: Turns,
-    releases: Turns,
+    cancels: CallLimits,
+    releases: CallLimits,
     /// For waiters whose time is up.
-    leaves: Turns,
+    leaves: CallLimits,
     clocks: Mutex<FxHashMap<Address, ServerClock>>,
     /// All but the floor, which is `highest_token`.
     terms: Terms,
@@ -140,17 +140,17 @@ impl Core {
             settings,
             topology,
             replication: Replication::default(),
-            outages: Outages::default(),
+            breakers: CircuitBreakers::default(),
             admission: Admission::default(),
             inboxes: Mutex::default(),
             inbox_doubted: Notify::new(),
             events,
             came_back: Notify::new(),
             counters: Counters::default(),
-            calls: Turns::default(),
-            cancels: Turns::default(),
-            releases: Turns::default(),
-            leaves: Turns::default(),
+            calls: CallLimits::default(),
+            cancels: CallLimits::default(),
+            releases: CallLimits::default(),
+            leaves: CallLimits::default(),
             clocks: Mutex::default(),
             highest_token: AtomicU64::new(0),
             reported_limits: Mutex::default(),
@@ -168,27 +168,27 @@ impl Core {
     ///
     /// There may be tens of thousands of releases and checks at a time, and they share a connection with the renewals,
     /// which must not wait behind all of them.
-    pub(crate) async fn turn(&self, key: &[u8]) -> Turn {
+    pub(crate) async fn call_permit(&self, key: &[u8]) -> CallPermit {
         self.calls.take(self.topology.master_of(key)).await
     }
 
     /// Waits until the worker may begin another cleanup at the server of this key. Without a limit, all of them would
     /// keep calling a server that is down. A release does not wait for the turns of waiters that have given up.
-    pub(crate) async fn cleanup_turn(&self, key: &[u8], cleanup: Cleanup) -> Turn {
+    pub(crate) async fn cleanup_permit(&self, key: &[u8], cleanup: Cleanup) -> CallPermit {
         let master = self.topology.master_of(key);
         if cleanup != Cleanup::Cancel {
             return self.releases.take(master).await;
         }
         // Thousands of waiters give up when the server is slowest, and renewals wait behind them. Only a distant server
         // that keeps up needs all turns.
-        let server = self.topology.liveness(&master);
+        let server = self.topology.health(&master);
         let count = if server.is_distant() && !server.is_behind() { 1 } else { 4 };
         self.cancels.take_many(master, count).await
     }
 
     /// Waits until another waiter may ask to leave. Thousands may give up at once, and all other calls of their
     /// connection would wait behind theirs.
-    pub(crate) async fn leaving_turn(&self, key: &[u8]) -> Turn {
+    pub(crate) async fn leave_permit(&self, key: &[u8]) -> CallPermit {
         self.leaves.take(self.topology.master_of(key)).await
     }
 
@@ -299,21 +299,22 @@ impl Core {
         self.schedule.ask_about_all();
     }
 
-    pub(crate) fn watch_of(&self, server: &Address) -> Arc<Watch> {
-        self.outages.watch(server, || self.topology.liveness(server))
+    pub(crate) fn breaker_of(&self, server: &Address) -> Arc<CircuitBreaker> {
+        self.breakers.watch(server, || self.topology.health(server))
     }
 
     /// If an outage would cause this error, the worker finds out whether the server is down.
     pub(crate) fn suspect(&self, server: &Address, error: &BackendError) {
         if error.is_outage() {
-            self.outages.suspect(&self.watch_of(server));
+            self.breakers.suspect(&self.breaker_of(server));
         }
     }
 
     /// Why calls for this key fail, if its master is known to be down. A backlog never causes that.
     pub(crate) fn known_outage(&self, key: &[u8]) -> Option<BackendError> {
-        let watch = self.outages.are_any().then(|| self.watch_of(&self.topology.master_of(key)))?;
-        let cause = || self.topology.opening.error().or_else(|| watch.liveness.last_failure());
+        let watch =
+            self.breakers.are_any().then(|| self.breaker_of(&self.topology.master_of(key)))?;
+        let cause = || self.topology.opening.error().or_else(|| watch.health.last_failure());
         watch.is_down().then(|| cause().unwrap_or_else(BackendError::timed_out))
     }
 
@@ -331,7 +332,7 @@ impl Core {
 
 /// Whether messages arrive.
 #[derive(Default)]
-struct Inboxes {
+struct InboxStatus {
     servers: HashMap<Address, bool>,
     /// Whether messages arrive from all servers; `None` until they have for the first time.
     are_up: Option<bool>,

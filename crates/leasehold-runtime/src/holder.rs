@@ -39,7 +39,7 @@ pub struct Holder {
     /// [`TimedOut`](crate::AcquireError::TimedOut) reports a pause in this way.
     pub paused: bool,
     pub(crate) session: u64,
-    pub(crate) id: Id,
+    pub(crate) id: RedactedId,
     pub(crate) contention: Contention,
 }
 
@@ -54,9 +54,9 @@ pub(crate) struct Contention {
 
 /// The acquisition's id, for the call that ends it. I19: `Debug` does not print it.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Id(pub(crate) Vec<u8>);
+pub(crate) struct RedactedId(pub(crate) Vec<u8>);
 
-impl fmt::Debug for Id {
+impl fmt::Debug for RedactedId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("_")
     }
@@ -94,7 +94,7 @@ impl Holder {
             cooling: listed.cooling,
             paused: listed.is_pause(),
             session: note.session,
-            id: Id(listed.id),
+            id: RedactedId(listed.id),
             contention: Contention::default(),
         }
     }
@@ -150,7 +150,7 @@ pub struct Waiter {
     pub exclusive: bool,
     /// How many permits it wants; 1 for a lock.
     pub permits: u32,
-    pub(crate) id: Id,
+    pub(crate) id: RedactedId,
 }
 
 impl Queue {
@@ -175,7 +175,7 @@ impl Waiter {
             alive: waiting.deadline_ms > now_us / 1000,
             exclusive: waiting.is_exclusive(),
             permits: waiting.permits(),
-            id: Id(waiting.id),
+            id: RedactedId(waiting.id),
         }
     }
 }

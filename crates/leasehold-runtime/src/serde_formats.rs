@@ -34,15 +34,15 @@ impl<'de> Deserialize<'de> for LockOptions {
         options = fields.lease.into_iter().fold(options, Self::lease);
         options = fields.fixed.into_iter().fold(options, Self::fixed);
         options = match fields.hold_at_most {
-            Some(Span(Some(most))) => options.hold_at_most(most),
-            Some(Span(None)) => options.hold_forever(),
+            Some(DurationText(Some(most))) => options.hold_at_most(most),
+            Some(DurationText(None)) => options.hold_forever(),
             None => options,
         };
         options = fields.hold_at_least.into_iter().fold(options, Self::hold_at_least);
         options = fields.max_waiters.into_iter().fold(options, Self::max_waiters);
         options = fields.label.into_iter().fold(options, Self::label);
         options = fields.class.map(keep).into_iter().fold(options, Self::class);
-        if let Some(Replicas { count, within }) = fields.wait_replicas {
+        if let Some(ReplicasTable { count, within }) = fields.wait_replicas {
             options = options.wait_replicas(count, within);
         }
         options.validate().map_err(Error::custom)?;
@@ -57,13 +57,13 @@ impl Serialize for LockOptions {
         let fields = Fields {
             lease: (given.lease && self.renewed).then_some(self.lease),
             fixed: (!self.renewed).then_some(self.lease),
-            hold_at_most: given.hold_at_most.then_some(Span(self.hold_at_most)),
+            hold_at_most: given.hold_at_most.then_some(DurationText(self.hold_at_most)),
             hold_at_least: Some(self.hold_at_least).filter(|least| !least.is_zero()),
             max_wait: self.max_wait,
             max_waiters: self.max_waiters,
             label: Some(self.label.clone()).filter(|label| *label != usual.label),
             class: (self.class != usual.class).then(|| self.class.to_owned()),
-            wait_replicas: self.replicas.map(|replicas| Replicas {
+            wait_replicas: self.replicas.map(|replicas| ReplicasTable {
                 count: replicas.count,
                 within: given.replicas_within.then_some(replicas.within),
             }),
@@ -80,7 +80,7 @@ struct Fields {
     #[serde(with = "optional", skip_serializing_if = "Option::is_none")]
     fixed: Option<Duration>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    hold_at_most: Option<Span>,
+    hold_at_most: Option<DurationText>,
     #[serde(with = "optional", skip_serializing_if = "Option::is_none")]
     hold_at_least: Option<Duration>,
     #[serde(with = "wait", default = "usual_wait")]
@@ -92,12 +92,12 @@ struct Fields {
     #[serde(skip_serializing_if = "Option::is_none")]
     class: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    wait_replicas: Option<Replicas>,
+    wait_replicas: Option<ReplicasTable>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table with a count of replicas")]
-struct Replicas {
+struct ReplicasTable {
     count: u32,
     #[serde(with = "optional", default, skip_serializing_if = "Option::is_none")]
     within: Option<Duration>,
@@ -129,15 +129,15 @@ impl<'de> Deserialize<'de> for Owner {
 }
 
 /// A duration as text, or `None` for `forever`.
-struct Span(Option<Duration>);
+struct DurationText(Option<Duration>);
 
-impl Span {
+impl DurationText {
     fn finite<E: Error>(self) -> Result<Duration, E> {
         self.0.ok_or_else(|| E::custom("this duration cannot be forever"))
     }
 }
 
-impl Serialize for Span {
+impl Serialize for DurationText {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.0 {
             Some(duration) => serializer.collect_str(&humantime::format_duration(duration)),
@@ -146,13 +146,13 @@ impl Serialize for Span {
     }
 }
 
-impl<'de> Deserialize<'de> for Span {
+impl<'de> Deserialize<'de> for DurationText {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_str(Self(None))
     }
 }
 
-impl Visitor<'_> for Span {
+impl Visitor<'_> for DurationText {
     type Value = Self;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -175,7 +175,7 @@ macro_rules! with {
     ($(#[$doc:meta])* $name:ident: $type:ty as $format:ty, $write:expr, $read:expr) => {
         $(#[$doc])*
         pub mod $name {
-            use super::{Deserialize, Deserializer, Duration, Serialize, Serializer, Span};
+            use super::{Deserialize, Deserializer, Duration, Serialize, Serializer, DurationText};
 
             pub fn serialize<S: Serializer>(value: &$type, to: S) -> Result<S::Ok, S::Error> {
                 let write: fn($type) -> $format = $write;
@@ -192,16 +192,16 @@ macro_rules! with {
 
 with! {
     /// A duration.
-    duration: Duration as Span, |it| Span(Some(it)), Span::finite
+    duration: Duration as DurationText, |it| DurationText(Some(it)), DurationText::finite
 }
 
 with! {
     /// A duration that may be missing.
-    optional: Option<Duration> as Option<Span>,
-    |it| it.map(|it| Span(Some(it))), |it| it.map(Span::finite).transpose()
+    optional: Option<Duration> as Option<DurationText>,
+    |it| it.map(|it| DurationText(Some(it))), |it| it.map(DurationText::finite).transpose()
 }
 
 with! {
     /// A duration, or `forever`.
-    wait: Option<Duration> as Span, Span, |it| Ok(it.0)
+    wait: Option<Duration> as DurationText, DurationText, |it| Ok(it.0)
 }

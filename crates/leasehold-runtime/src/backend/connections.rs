@@ -13,15 +13,15 @@ use tokio::runtime;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::batching::{Gathering, Way};
+use super::batching::{Batcher, Way};
 use super::commands::{Commands, Connection, Pool, check_out};
 use super::connect::{Timeouts, connect};
 use super::endpoint::Endpoint;
 use super::failure::Failure;
-use super::health::Liveness;
+use super::health::ServerHealth;
 use crate::clock::{Moment, now};
 use crate::mutex::Mutex;
-use crate::tokio_quirks::{Stint, stints};
+use crate::tokio_quirks::{ThreadProgress, busy_threads};
 
 /// A connection that has not replied to a call for this long is presumed dead, because the client library does not
 /// notice when replies stop coming. A wrong guess costs one new connection, and the old one still delivers its replies.
@@ -41,27 +41,27 @@ const LONGEST_HOLD_UP: Duration = Duration::from_secs(1);
 
 pub(super) struct Connections {
     server: Endpoint,
-    liveness: Arc<Liveness>,
+    health: Arc<ServerHealth>,
     /// The user's pool, asked for connections in place of the server.
     pool: Option<Pool>,
     timeouts: Timeouts,
     /// One script may run several calls.
     groups: bool,
-    table: Mutex<Table>,
+    table: Mutex<ConnectionTable>,
 }
 
-struct Table {
+struct ConnectionTable {
     /// The user's connection, which all runtimes use until it breaks.
-    given: Option<Line>,
+    given: Option<ConnectionHandle>,
     /// The connections, by the runtime that has asked for each.
-    opened: FxHashMap<runtime::Id, Line>,
+    opened: FxHashMap<runtime::Id, ConnectionHandle>,
     /// The blocked threads for which a connection was last replaced.
-    blocked: Arc<[Stint]>,
+    blocked: Arc<[ThreadProgress]>,
 }
 
 /// A connection, from the moment when somebody asks for it. Clones share it.
 #[derive(Clone)]
-pub(super) struct Line {
+pub(super) struct ConnectionHandle {
     shared: Arc<Shared>,
 }
 
@@ -71,9 +71,9 @@ struct Shared {
     attempt: watch::Receiver<Option<Result<Open, Failure>>>,
     /// A successful outcome, for calls to borrow. Cloning it for each call makes threads contend for its reference counts.
     open: OnceLock<Open>,
-    gathering: Arc<Gathering>,
+    batcher: Arc<Batcher>,
     /// Threads that were blocked before this connection was asked for, and so can't hold it up.
-    blocked_before: Arc<[Stint]>,
+    blocked_before: Arc<[ThreadProgress]>,
 }
 
 /// An open connection. Clones share it.
@@ -97,7 +97,7 @@ struct Silence {
 impl Connections {
     pub(super) fn new(
         server: Endpoint,
-        liveness: Arc<Liveness>,
+        health: Arc<ServerHealth>,
         commands: Option<Commands>,
         timeouts: Timeouts,
         groups: bool,
@@ -106,33 +106,36 @@ impl Connections {
             commands.map_or((None, None), |commands| (commands.connection, commands.pool));
         let given = given.map(|connection| {
             let (_, attempt) = watch::channel(Some(Ok(Open::new(connection, Duration::ZERO))));
-            let gathering = Gathering::new(groups, timeouts.response, liveness.clone());
-            Line::new(attempt, gathering, Arc::default())
+            let batcher = Batcher::new(groups, timeouts.response, health.clone());
+            ConnectionHandle::new(attempt, batcher, Arc::default())
         });
-        let table =
-            Mutex::new(Table { given, opened: FxHashMap::default(), blocked: Arc::default() });
-        Arc::new(Self { server, liveness, pool, timeouts, groups, table })
+        let table = Mutex::new(ConnectionTable {
+            given,
+            opened: FxHashMap::default(),
+            blocked: Arc::default(),
+        });
+        Arc::new(Self { server, health, pool, timeouts, groups, table })
     }
 
     /// Returns the connection of the calling runtime, and begins to open it if there is none.
     ///
     /// Connecting goes on if the caller gives up. So it succeeds even if it takes longer than any caller waits.
-    pub(super) fn line(self: &Arc<Self>) -> Line {
+    pub(super) fn handle(self: &Arc<Self>) -> ConnectionHandle {
         let mut table = self.table.lock();
         if let Some(given) = &table.given {
             return given.clone();
         }
-        let (runtime, Table { opened, blocked, .. }) =
+        let (runtime, ConnectionTable { opened, blocked, .. }) =
             (runtime::Handle::current().id(), &mut *table);
-        opened.retain(|_, line| line.shared.attempt.has_changed().is_ok());
+        opened.retain(|_, handle| handle.shared.attempt.has_changed().is_ok());
         // A pool's connection serves all runtimes, but only once it is open: the one that opens it may never run again.
         if self.pool.is_some()
             && !opened.contains_key(&runtime)
-            && let Some(line) = opened.values().find(|line| line.opened().is_some())
+            && let Some(handle) = opened.values().find(|handle| handle.opened().is_some())
         {
-            return line.clone();
+            return handle.clone();
         }
-        let line = opened.entry(runtime).or_insert_with(|| {
+        let handle = opened.entry(runtime).or_insert_with(|| {
             let (outcome, attempt) = watch::channel(None);
             let connecting = crate::simulation::here(self.clone().connect(outcome));
             #[expect(
@@ -140,19 +143,19 @@ impl Connections {
                 reason = "a connection is driven by the runtime that calls"
             )]
             drop(tokio::spawn(connecting));
-            let liveness = self.liveness.clone();
-            let gathering = Gathering::new(self.groups, self.timeouts.response, liveness);
-            Line::new(attempt, gathering, blocked.clone())
+            let health = self.health.clone();
+            let batcher = Batcher::new(self.groups, self.timeouts.response, health);
+            ConnectionHandle::new(attempt, batcher, blocked.clone())
         });
-        line.clone()
+        handle.clone()
     }
 
     /// The next call opens a new connection. Calls that use this one may still get their replies.
-    pub(super) fn close(&self, useless: &Line) {
-        let is_useless = |line: &Line| Arc::ptr_eq(&line.shared, &useless.shared);
+    pub(super) fn close(&self, useless: &ConnectionHandle) {
+        let is_useless = |handle: &ConnectionHandle| Arc::ptr_eq(&handle.shared, &useless.shared);
         let mut table = self.table.lock();
         table.given.take_if(|given| is_useless(given));
-        table.opened.retain(|_, line| !is_useless(line));
+        table.opened.retain(|_, handle| !is_useless(handle));
     }
 
     /// Resolves when a blocked thread seems to hold up a call that is overdue, and replaces the connection. That is
@@ -162,27 +165,28 @@ impl Connections {
     /// as much of the `time` of the call as it can spare.
     pub(super) async fn until_held_up(
         &self,
-        line: &Line,
+        handle: &ConnectionHandle,
         call: Option<&Arc<Call>>,
         time: Duration,
     ) {
         let queue =
-            || line.shared.gathering.queue().filter(|_| call.is_some_and(|it| group::takes(it)));
+            || handle.shared.batcher.queue().filter(|_| call.is_some_and(|it| group::takes(it)));
         // A queue may be stuck while its connection answers others.
         let progress = || match queue() {
             Some(queue) => (Some(queue.progress()), None),
-            None => (None, line.opened().map(|open| open.silence.lock().since)),
+            None => (None, handle.opened().map(|open| open.silence.lock().since)),
         };
-        let silence = line.opened().map_or(LONGEST_SILENCE, |open| open.longest_silence);
+        let silence = handle.opened().map_or(LONGEST_SILENCE, |open| open.longest_silence);
         let mut pause = (silence / 2).max(LONGEST_HOLD_UP.min(time / PARTS_OF_A_CALL));
         loop {
-            let (busy, before) = (stints(), progress());
+            let (busy, before) = (busy_threads(), progress());
             tokio::time::sleep(pause).await;
-            let blocked: Arc<[_]> = stints().into_iter().filter(|it| busy.contains(it)).collect();
-            let is_news = blocked.iter().any(|it| !line.shared.blocked_before.contains(it));
+            let blocked: Arc<[_]> =
+                busy_threads().into_iter().filter(|it| busy.contains(it)).collect();
+            let is_news = blocked.iter().any(|it| !handle.shared.blocked_before.contains(it));
             if is_news && progress() == before {
                 self.table.lock().blocked = blocked;
-                return self.close(line);
+                return self.close(handle);
             }
             pause = pause.saturating_mul(2);
         }
@@ -192,7 +196,7 @@ impl Connections {
     /// this task too, and so closes the channel.
     async fn connect(self: Arc<Self>, outcome: watch::Sender<Option<Result<Open, Failure>>>) {
         let opened = self.open().await;
-        self.liveness.connecting_ended(opened.as_ref().err());
+        self.health.connecting_ended(opened.as_ref().err());
         drop(self);
         let is_open = opened.is_ok();
         outcome.send_replace(Some(opened));
@@ -213,21 +217,21 @@ impl Connections {
         let connecting_took = now().since(start);
         if let Some(identity) = &self.server.identity {
             let checked =
-                timeout(within, identity.check(&mut connection.clone(), &self.liveness)).await;
+                timeout(within, identity.check(&mut connection.clone(), &self.health)).await;
             checked.map_err(|_| Failure::connecting_timed_out())??;
-            self.liveness.set_foreign(false);
+            self.health.set_foreign(false);
         }
         Ok(Open::new(connection, connecting_took))
     }
 }
 
-impl Line {
+impl ConnectionHandle {
     fn new(
         attempt: watch::Receiver<Option<Result<Open, Failure>>>,
-        gathering: Arc<Gathering>,
-        blocked_before: Arc<[Stint]>,
+        batcher: Arc<Batcher>,
+        blocked_before: Arc<[ThreadProgress]>,
     ) -> Self {
-        let shared = Shared { attempt, open: OnceLock::new(), gathering, blocked_before };
+        let shared = Shared { attempt, open: OnceLock::new(), batcher, blocked_before };
         Self { shared: Arc::new(shared) }
     }
 
@@ -249,14 +253,14 @@ impl Line {
 
     /// Whether a call still waits in the queue of the calling runtime.
     pub(super) fn has_not_sent(&self, call: &Arc<Call>) -> bool {
-        self.shared.gathering.queue().is_some_and(|queue| queue.contains(call))
+        self.shared.batcher.queue().is_some_and(|queue| queue.contains(call))
     }
 
     /// Gives a call its place among those on this connection.
     pub(super) fn join(&self, call: &Arc<Call>) -> Way {
         let connection =
-            |line: Self| async move { Some(line.open().await.ok()?.connection.clone()) };
-        self.shared.gathering.join(call, || connection(self.clone()))
+            |handle: Self| async move { Some(handle.open().await.ok()?.connection.clone()) };
+        self.shared.batcher.join(call, || connection(self.clone()))
     }
 }
 

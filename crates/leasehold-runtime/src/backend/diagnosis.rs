@@ -54,10 +54,10 @@ async fn examine(server: &ConnectionAddr) -> io::Result<Option<String>> {
     Ok(Some(cause.into()))
 }
 
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for S {}
 
-async fn open(server: &ConnectionAddr) -> io::Result<Box<dyn Stream>> {
+async fn open(server: &ConnectionAddr) -> io::Result<Box<dyn Transport>> {
     Ok(match server {
         ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
             Box::new(TcpStream::connect((&**host, *port)).await?)
@@ -69,7 +69,7 @@ async fn open(server: &ConnectionAddr) -> io::Result<Box<dyn Stream>> {
 }
 
 /// Returns the start of the reply, or nothing if the connection has ended.
-async fn ask(stream: &mut Box<dyn Stream>, question: &[u8]) -> Vec<u8> {
+async fn ask(stream: &mut Box<dyn Transport>, question: &[u8]) -> Vec<u8> {
     // A server that has closed the connection may have sent its reason before.
     drop(stream.write_all(question).await);
     let mut reply = Vec::with_capacity(4096);

@@ -5,7 +5,7 @@ use redis::ConnectionInfo;
 use super::address::Address;
 #[cfg(feature = "token-based-authentication")]
 use super::credentials::Credentials;
-use super::identity::Identity;
+use super::identity::IdentityCheck;
 use crate::shield::shielded;
 
 /// Returns the host and port at which a server with the announced host and port is reached.
@@ -14,7 +14,7 @@ type Mapping = dyn Fn(&str, u16) -> (String, u16) + Send + Sync;
 /// Everything that is needed to connect to one server.
 pub(super) struct Endpoint {
     pub(super) info: ConnectionInfo,
-    pub(super) identity: Option<Identity>,
+    pub(super) identity: Option<IdentityCheck>,
     /// They replace the user and password of `info`.
     #[cfg(feature = "token-based-authentication")]
     pub(super) credentials: Option<Credentials>,

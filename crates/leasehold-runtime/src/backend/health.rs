@@ -22,7 +22,7 @@ pub(crate) const BEHIND: Duration = Duration::from_millis(250);
 const NEAR: Duration = Duration::from_millis(10);
 
 /// What has become of the latest calls to one server. Every call writes it, so only a failure takes a lock.
-pub(crate) struct Liveness {
+pub(crate) struct ServerHealth {
     /// When the server last ran a call, or refused it for a reason that is no outage.
     answered: AtomicMoment,
     /// When it last ran a call.
@@ -42,7 +42,7 @@ pub(crate) struct Liveness {
     connect_failure: Mutex<Option<(runtime::Id, BackendError)>>,
 }
 
-impl Liveness {
+impl ServerHealth {
     /// When the server last answered a call.
     pub(crate) fn last_answer(&self) -> Moment {
         self.answered.get()
@@ -143,19 +143,19 @@ impl Liveness {
 
 /// The liveness of each server that the session calls.
 #[derive(Default)]
-pub(super) struct Livenesses(Mutex<HashMap<Address, Arc<Liveness>>>);
+pub(super) struct HealthByServer(Mutex<HashMap<Address, Arc<ServerHealth>>>);
 
-impl Livenesses {
-    pub(super) fn of(&self, server: &Address) -> Arc<Liveness> {
+impl HealthByServer {
+    pub(super) fn of(&self, server: &Address) -> Arc<ServerHealth> {
         let mut servers = self.0.lock();
         if let Some(known) = servers.get(server) {
             return known.clone();
         }
         // Forget those that nobody uses, or former masters would pile up.
-        servers.retain(|_, liveness| Arc::strong_count(liveness) > 1);
+        servers.retain(|_, health| Arc::strong_count(health) > 1);
         // An unknown master gets no calls, and counts as one that has always refused them.
         let is_unknown = *server == Address::default();
-        let liveness = Arc::new(Liveness {
+        let health = Arc::new(ServerHealth {
             answered: AtomicMoment::new(Moment::FIRST),
             asked: AtomicMoment::new(if is_unknown { Moment::FIRST } else { Moment::NEVER }),
             served: AtomicMoment::new(Moment::FIRST),
@@ -166,7 +166,7 @@ impl Livenesses {
             failure: Mutex::default(),
             connect_failure: Mutex::default(),
         });
-        servers.insert(server.clone(), liveness.clone());
-        liveness
+        servers.insert(server.clone(), health.clone());
+        health
     }
 }

@@ -7,35 +7,35 @@ use leasehold_lua::Reply;
 use super::address::Address;
 use super::commands::Connection;
 use super::failure::Failure;
-use super::health::Liveness;
+use super::health::ServerHealth;
 use super::roster::Roster;
 use super::script;
 use super::slots::{CLUSTER_SLOTS, read_map};
 use crate::error::BackendErrorKind;
 
 /// What a server has to show before any call uses a connection to it.
-pub(super) enum Identity {
+pub(super) enum IdentityCheck {
     /// A slot map that the roster admits.
-    Member(Arc<Roster>, Address),
+    ClusterNode(Arc<Roster>, Address),
     /// The id under which this sentinel was learned.
     Sentinel(String),
 }
 
-impl Identity {
+impl IdentityCheck {
     /// Takes at most one round trip.
     pub(super) async fn check(
         &self,
         connection: &mut Connection,
-        liveness: &Liveness,
+        health: &ServerHealth,
     ) -> Result<(), Failure> {
         match self {
-            Self::Member(roster, server) if roster.is_exempt(server) => Ok(()),
-            Self::Member(roster, server) => {
+            Self::ClusterNode(roster, server) if roster.is_exempt(server) => Ok(()),
+            Self::ClusterNode(roster, server) => {
                 let reply = ask(connection, &CLUSTER_SLOTS).await?;
                 let is_member =
                     read_map(&reply, server).is_some_and(|map| roster.admits(&map, server));
                 // Older connections may still run scripts there, which must not count as service of the own cluster.
-                liveness.set_foreign(!is_member);
+                health.set_foreign(!is_member);
                 is_member.then_some(()).ok_or_else(|| foreign(server))
             }
             Self::Sentinel(id) => match ask(connection, &[b"SENTINEL", b"MYID"]).await? {

@@ -4,11 +4,11 @@
 //! - `router` sends each call to the master that has its key, and `subscription` receives the grants that masters
 //!   publish.
 //! - `topology` knows the masters: the only server, the one that sentinels name, or the nodes of a cluster (`slots`).
-//!   It also keeps what the session has learned about their `abilities`, their `liveness`, and how its `opening` went.
+//!   It also keeps what the session has learned about their `abilities`, their `health`, and how its `opening` went.
 //!   It asks its `sources` for the masters, recognises its cluster by a `roster`, and gives new masters a `grace` period.
 //! - `node` sends calls to one server over its `connections`, of which each runtime has its own. Acquires and releases
-//!   keep their order, and travel together if they are made at the same time (`gathering`): they wait in a `queue`,
-//!   leave as a `batch`, and are answered in a `lull`. `script` sends them. A `delegate` may make them for others. A connection is replaced if one of the
+//!   keep their order, and travel together if they are made at the same time (`batcher`): they wait in a `queue`,
+//!   leave as a `batch`, and are answered in a `yield_to_ready_tasks`. `script` sends them. A `delegate` may make them for others. A connection is replaced if one of the
 //!   runtime's `threads` holds it up.
 //! - `connect` opens a connection to an `endpoint`, whose `credentials` may rotate. `commands` is a connection or a pool
 //!   that the user has opened. A new connection may have to prove its server's `identity`.
@@ -47,7 +47,7 @@ pub(crate) use connect::Timeouts;
 pub(crate) use credentials::Credentials;
 pub(crate) use failure::{Failure, ReplyFuture};
 pub(crate) use grace::Grace;
-pub(crate) use health::{BEHIND, Liveness};
+pub(crate) use health::{BEHIND, ServerHealth};
 pub(crate) use router::{Router, key_of, twice};
 pub(crate) use script::Step;
 pub(crate) use subscription::{Subscription, SubscriptionEvent};

@@ -14,14 +14,14 @@ use tokio::time::timeout;
 use super::batching::Way;
 use super::commands::Commands;
 use super::connect::Timeouts;
-use super::connections::{Connections, Line, Open};
+use super::connections::{ConnectionHandle, Connections, Open};
 use super::endpoint::Endpoint;
 use super::failure::{Failure, PendingReply};
-use super::health::Liveness;
+use super::health::ServerHealth;
 use super::script::{self, Step};
 use crate::clock::{Moment, now, sleep_until};
 use crate::mutex::Mutex;
-use crate::tokio_quirks::{eagerly, has_other_threads};
+use crate::tokio_quirks::{has_other_threads, with_unconstrained_first_poll};
 
 /// How many renewals are under way to a server at a time, each with up to 128 holds. If more were, the replies of a slow
 /// server would come too late. Then all would be sent again, and the server would never catch up.
@@ -40,7 +40,7 @@ const WAITED_FOR: [&str; 3] = ["/acquire", "/check", "latch/wait"];
 pub(super) struct Node {
     pub(super) renewals: Arc<Semaphore>,
     connections: Arc<Connections>,
-    liveness: Arc<Liveness>,
+    health: Arc<ServerHealth>,
     timeouts: Timeouts,
     /// When a connection was last closed because it led to a replica.
     left_replica: Mutex<Option<Moment>>,
@@ -50,19 +50,19 @@ impl Node {
     /// `groups`: one script may run the calls of several locks, because all keys are at this server.
     pub(super) fn new(
         server: Endpoint,
-        liveness: Arc<Liveness>,
+        health: Arc<ServerHealth>,
         commands: Option<Commands>,
         timeouts: Timeouts,
         groups: bool,
     ) -> Self {
-        let connections = Connections::new(server, liveness.clone(), commands, timeouts, groups);
+        let connections = Connections::new(server, health.clone(), commands, timeouts, groups);
         let renewals = Arc::new(Semaphore::new(MOST_RENEWALS));
-        Self { renewals, connections, liveness, timeouts, left_replica: Mutex::default() }
+        Self { renewals, connections, health, timeouts, left_replica: Mutex::default() }
     }
 
     /// Connects, if there is no connection yet.
     pub(super) async fn connect(&self) -> Result<(), Failure> {
-        self.connections.line().open().await.map(drop)
+        self.connections.handle().open().await.map(drop)
     }
 
     /// Sends a call once. Takes one round trip, or two if the server has forgotten the script.
@@ -74,8 +74,8 @@ impl Node {
         time: Range<Moment>,
         asking: bool,
     ) -> Result<Reply, Failure> {
-        let line = self.connections.line();
-        let way = (!asking && group::takes(call)).then(|| line.join(call));
+        let handle = self.connections.handle();
+        let way = (!asking && group::takes(call)).then(|| handle.join(call));
         let has_joined = way.is_some();
         let mut pending = None;
         let exchange = async |open: &Open, was_idle: bool| match way {
@@ -86,11 +86,17 @@ impl Node {
             // What few calls need is boxed, so that the futures of all others are small.
             None => Box::pin(script::run(&mut open.connection.clone(), call, asking)).await,
         };
-        let reply = eagerly(pin!(self.exchange(&line, time, Sends::Call(call), exchange))).await;
+        let reply = with_unconstrained_first_poll(pin!(self.exchange(
+            &handle,
+            time,
+            Sends::Call(call),
+            exchange
+        )))
+        .await;
         match reply {
             Err(failure) if failure.is_stale => Err(Failure { pending, ..failure }),
             // The connection was opened just as the caller gave up, so the queued call may have been sent.
-            Err(failure) if failure.timed_out && has_joined && line.opened().is_some() => {
+            Err(failure) if failure.timed_out && has_joined && handle.opened().is_some() => {
                 Err(Failure::timed_out())
             }
             reply => reply,
@@ -107,7 +113,7 @@ impl Node {
     ) -> PendingReply {
         let mut connection = open.connection.clone();
         let call = call.clone();
-        let liveness = self.liveness.clone();
+        let health = self.health.clone();
         let asked = now();
         let reply = async move {
             match way {
@@ -117,7 +123,7 @@ impl Node {
         };
         let reply = timeout(self.timeouts.response, reply).map(move |reply| {
             let reply = reply.unwrap_or_else(|_| Err(Failure::timed_out()));
-            reply.inspect(|_| liveness.ended(asked, now(), None))
+            reply.inspect(|_| health.ended(asked, now(), None))
         });
         let reply = reply.boxed().shared();
         PendingReply(Arc::new(move || reply.clone().boxed()))
@@ -128,7 +134,7 @@ impl Node {
         let exchange = async |open: &Open, _| {
             script::send(&mut open.connection.clone(), script::plain(words), false).await
         };
-        self.exchange(&self.connections.line(), self.full_time(), Sends::Command, exchange).await
+        self.exchange(&self.connections.handle(), self.full_time(), Sends::Command, exchange).await
     }
 
     /// Sends calls, and then waits until `replicas` replicas have their effects, or `wait_ms` are over. Returns the
@@ -162,7 +168,7 @@ impl Node {
                 Reply::Nil | Reply::Bytes(_) | Reply::List(_) => Ok((replies, 0)),
             }
         };
-        self.exchange(&self.connections.line(), self.full_time(), Sends::Scripts, exchange).await
+        self.exchange(&self.connections.handle(), self.full_time(), Sends::Scripts, exchange).await
     }
 
     /// Sends steps over one connection, and returns their replies, or the first failure. Takes one round trip, or two if
@@ -174,8 +180,13 @@ impl Node {
     ) -> Result<Vec<Reply>, Failure> {
         let exchange =
             async |open: &Open, _| script::run_in_order(&mut open.connection.clone(), steps).await;
-        self.exchange(&self.connections.line(), now()..now().plus(within), Sends::Scripts, exchange)
-            .await
+        self.exchange(
+            &self.connections.handle(),
+            now()..now().plus(within),
+            Sends::Scripts,
+            exchange,
+        )
+        .await
     }
 
     fn full_time(&self) -> Range<Moment> {
@@ -187,33 +198,33 @@ impl Node {
     /// out to be useless is replaced by the next call. The second argument of `exchange` is whether the connection was idle.
     async fn exchange<T>(
         &self,
-        line: &Line,
+        handle: &ConnectionHandle,
         time: Range<Moment>,
         sends: Sends<'_>,
         exchange: impl AsyncFnOnce(&Open, bool) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let liveness = (!matches!(sends, Sends::Command)).then_some(&*self.liveness);
-        liveness.inspect(|it| it.asked(time.start));
+        let health = (!matches!(sends, Sends::Command)).then_some(&*self.health);
+        health.inspect(|it| it.asked(time.start));
         let ended = |at, failure: Option<&Failure>| {
-            liveness.inspect(|it| it.ended(time.start, at, failure));
+            health.inspect(|it| it.ended(time.start, at, failure));
         };
-        let (open, asked) = match line.opened() {
+        let (open, asked) = match handle.opened() {
             Some(open) => (open, time.start),
             None => {
-                let connecting = Box::pin(line.open());
+                let connecting = Box::pin(handle.open());
                 let connecting =
-                    Box::pin(self.within(line, sends, now()..time.end, connecting)).await;
+                    Box::pin(self.within(handle, sends, now()..time.end, connecting)).await;
                 let open = connecting.unwrap_or_else(|| Err(Failure::connecting_timed_out()));
                 (open.inspect_err(|failure| ended(now(), Some(failure)))?, now())
             }
         };
         let was_idle = open.asked(asked);
-        let unanswered = ReplaceIfSilent { connections: &self.connections, line, open };
+        let unanswered = ReplaceIfSilent { connections: &self.connections, handle, open };
         let reply = {
             let exchanging = pin!(exchange(open, was_idle));
-            let step = pin!(self.within(line, sends, asked..time.end, exchanging));
+            let step = pin!(self.within(handle, sends, asked..time.end, exchanging));
             match was_idle {
-                true => Box::pin(self.after_idling(line, open, sends, time.end, step)).await,
+                true => Box::pin(self.after_idling(handle, open, sends, time.end, step)).await,
                 false => step.await,
             }
         };
@@ -225,7 +236,7 @@ impl Node {
             std::mem::forget(unanswered);
         }
         if failure.is_some_and(|it| it.needs_new_connection() && self.may_reconnect_after(it)) {
-            self.connections.close(line);
+            self.connections.close(handle);
         }
         reply
     }
@@ -233,7 +244,7 @@ impl Node {
     /// Runs a step of an exchange; `None` if it does not end within `time`, which begins now.
     async fn within<T>(
         &self,
-        line: &Line,
+        handle: &ConnectionHandle,
         sends: Sends<'_>,
         time: Range<Moment>,
         mut step: impl Future<Output = Result<T, Failure>> + Unpin,
@@ -242,7 +253,7 @@ impl Node {
         match timeout(if looks_out { whole.min(OVERDUE) } else { whole }, &mut step).await {
             Ok(ended) => Some(ended),
             Err(_) if !looks_out || time.end.passed() => None,
-            Err(_) => Box::pin(self.overdue(line, sends, time.end, step)).await,
+            Err(_) => Box::pin(self.overdue(handle, sends, time.end, step)).await,
         }
     }
 
@@ -250,7 +261,7 @@ impl Node {
     /// fails, unless it is a call whose second copy may not learn what the first one did (I7).
     async fn after_idling<T>(
         &self,
-        line: &Line,
+        handle: &ConnectionHandle,
         open: &Open,
         sends: Sends<'_>,
         until: Moment,
@@ -258,7 +269,7 @@ impl Node {
     ) -> Option<Result<T, Failure>> {
         let stale = async {
             open.until_stale(until.left()).await;
-            self.connections.close(line);
+            self.connections.close(handle);
             if let Sends::Call(call) = sends
                 && !WAITED_FOR.iter().any(|verb| call.script.name().ends_with(verb))
             {
@@ -278,18 +289,18 @@ impl Node {
     /// a call that was not sent. Others keep waiting, because a second copy may not learn what the first one did (I7).
     async fn overdue<T>(
         &self,
-        line: &Line,
+        handle: &ConnectionHandle,
         sends: Sends<'_>,
         until: Moment,
         step: impl Future<Output = Result<T, Failure>>,
     ) -> Option<Result<T, Failure>> {
         let call = if let Sends::Call(call) = sends { Some(call) } else { None };
         let held_up = async {
-            self.connections.until_held_up(line, call, until.left()).await;
+            self.connections.until_held_up(handle, call, until.left()).await;
             let may_repeat = |call: &Arc<Call>| {
-                call.script.name().ends_with("/acquire") || line.has_not_sent(call)
+                call.script.name().ends_with("/acquire") || handle.has_not_sent(call)
             };
-            if line.opened().is_some() && !call.is_some_and(may_repeat) {
+            if handle.opened().is_some() && !call.is_some_and(may_repeat) {
                 std::future::pending().await
             }
         };
@@ -316,7 +327,7 @@ impl Node {
     }
 }
 
-/// What an exchange sends. Only scripts show the [`Liveness`] of a server.
+/// What an exchange sends. Only scripts show the [`ServerHealth`] of a server.
 #[derive(Clone, Copy)]
 enum Sends<'a> {
     Call(&'a Arc<Call>),
@@ -327,14 +338,14 @@ enum Sends<'a> {
 /// Guards a call in flight, because its caller may give up at any moment.
 struct ReplaceIfSilent<'a> {
     connections: &'a Connections,
-    line: &'a Line,
+    handle: &'a ConnectionHandle,
     open: &'a Open,
 }
 
 impl Drop for ReplaceIfSilent<'_> {
     fn drop(&mut self) {
         if self.open.is_silent() {
-            self.connections.close(self.line);
+            self.connections.close(self.handle);
         }
     }
 }

@@ -12,7 +12,7 @@
 use std::collections::{HashMap, HashSet};
 
 use super::address::Address;
-use super::slots::{Member, NodeId};
+use super::slots::{ClusterNode, NodeId};
 use crate::mutex::Mutex;
 
 /// What the session keeps of the last accepted slot map.
@@ -37,7 +37,7 @@ impl Roster {
     }
 
     /// Whether a server with this slot map belongs to the cluster.
-    pub(super) fn admits(&self, map: &[Member], server: &Address) -> bool {
+    pub(super) fn admits(&self, map: &[ClusterNode], server: &Address) -> bool {
         if self.is_exempt(server) {
             return true;
         }
@@ -47,7 +47,7 @@ impl Roster {
     }
 
     /// Replaces the roster with the nodes of a map. `seeds` are the addresses that the user has named.
-    pub(super) fn accept(&self, map: &[Member], seeds: &[Address]) {
+    pub(super) fn accept(&self, map: &[ClusterNode], seeds: &[Address]) {
         let sole_seed = seeds.iter().find(|seed| names_only(map, seed)).cloned();
         let masters = map.iter().filter(|node| node.slots.is_some() && sole_seed.is_none());
         let masters = masters.filter_map(|it| Some((it.id.clone()?, it.address.clone()))).collect();
@@ -65,7 +65,7 @@ impl Roster {
     /// Corrects the map that `source` has sent: each master stays at its known address if that `works`.
     pub(super) fn correct(
         &self,
-        map: &mut [Member],
+        map: &mut [ClusterNode],
         source: &Address,
         works: impl Fn(&Address) -> bool,
     ) {
@@ -92,11 +92,11 @@ impl Roster {
     }
 }
 
-fn names_only(map: &[Member], server: &Address) -> bool {
+fn names_only(map: &[ClusterNode], server: &Address) -> bool {
     map.iter().all(|node| node.address == *server)
 }
 
-fn ids(map: &[Member]) -> impl Iterator<Item = &NodeId> {
+fn ids(map: &[ClusterNode]) -> impl Iterator<Item = &NodeId> {
     map.iter().filter_map(|node| node.id.as_ref())
 }
 
@@ -104,10 +104,10 @@ fn ids(map: &[Member]) -> impl Iterator<Item = &NodeId> {
 mod tests {
     use super::*;
 
-    fn master(id: Option<&str>, host: &str) -> Member {
-        Member {
+    fn master(id: Option<&str>, host: &str) -> ClusterNode {
+        ClusterNode {
             id: id.map(|id| id.as_bytes().into()),
-            ..Member::sole_master(Address::new(host, 7))
+            ..ClusterNode::sole_master(Address::new(host, 7))
         }
     }
 

@@ -48,7 +48,7 @@ impl Router {
         let router = Self { topology: topology.clone(), timeouts, nodes: Mutex::default() };
         let server = topology.master_of(b"");
         if let (Some(commands), Some(info)) = (commands, topology.connection_info(&server)) {
-            let node = Node::new(info, topology.liveness(&server), Some(commands), timeouts, false);
+            let node = Node::new(info, topology.health(&server), Some(commands), timeouts, false);
             router.nodes.lock().insert(server, (node.into(), false));
         }
         router
@@ -142,11 +142,11 @@ impl Router {
         asked: Moment,
         until: Moment,
     ) -> Result<(), Failure> {
-        let liveness = self.topology.liveness(&self.topology.master_of(key));
-        liveness.asked(asked);
+        let health = self.topology.health(&self.topology.master_of(key));
+        health.asked(asked);
         let opened =
             self.topology.opening.check(until.min(asked.plus(self.timeouts.response))).await;
-        opened.inspect_err(|failure| liveness.ended(asked, now(), Some(failure)))
+        opened.inspect_err(|failure| health.ended(asked, now(), Some(failure)))
     }
 
     /// Sends a call once to this server, and follows no redirect.
@@ -165,7 +165,7 @@ impl Router {
     }
 
     /// Waits until another renewal may be sent to the server of this key.
-    pub(crate) async fn renewal_turn(&self, key: &[u8]) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn renewal_permit(&self, key: &[u8]) -> Option<OwnedSemaphorePermit> {
         let node = self.node(&self.topology.master_of(key)).ok()?;
         node.renewals.clone().acquire_owned().await.ok()
     }
@@ -298,8 +298,8 @@ impl Router {
         // Close the connections to servers that are no longer masters.
         let masters = self.topology.masters();
         nodes.retain(|server, _| masters.contains(server));
-        let liveness = self.topology.liveness(server);
-        let node = Arc::new(Node::new(info, liveness, None, self.timeouts, may_mix));
+        let health = self.topology.health(server);
+        let node = Arc::new(Node::new(info, health, None, self.timeouts, may_mix));
         nodes.insert(server.clone(), (node.clone(), may_mix));
         Ok(node)
     }

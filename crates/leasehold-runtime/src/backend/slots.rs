@@ -45,7 +45,7 @@ impl Slots {
     }
 
     /// The masters of a slot map.
-    pub(super) fn of(map: &[Member]) -> Self {
+    pub(super) fn of(map: &[ClusterNode]) -> Self {
         Self(map.iter().filter_map(|it| Some((it.slots.clone()?, it.address.clone()))).collect())
     }
 
@@ -81,14 +81,14 @@ impl Slots {
 pub(super) type NodeId = Arc<[u8]>;
 
 /// An entry of a slot map. A node has one for each range that it serves or replicates.
-pub(super) struct Member {
+pub(super) struct ClusterNode {
     pub(super) id: Option<NodeId>,
     pub(super) address: Address,
     /// `None` for a replica.
     pub(super) slots: Option<RangeInclusive<u16>>,
 }
 
-impl Member {
+impl ClusterNode {
     pub(super) fn sole_master(address: Address) -> Self {
         Self { id: None, address, slots: Some(0..=LAST) }
     }
@@ -100,7 +100,7 @@ impl Member {
 
 /// Reads the reply of `source` to `CLUSTER SLOTS`, without the nodes that have no address. Returns `None` if the reply is
 /// malformed.
-pub(super) fn read_map(reply: &Reply, source: &Address) -> Option<Vec<Member>> {
+pub(super) fn read_map(reply: &Reply, source: &Address) -> Option<Vec<ClusterNode>> {
     let Reply::List(ranges) = reply else { return None };
     let is_one_machine = is_one_machine(ranges);
     let read = |node: &[Reply], slots| {
@@ -117,7 +117,7 @@ pub(super) fn read_map(reply: &Reply, source: &Address) -> Option<Vec<Member>> {
             [_, _, Reply::Bytes(id), ..] if !id.is_empty() => Some(id.as_slice().into()),
             _ => None,
         };
-        Some(Member { id, address, slots })
+        Some(ClusterNode { id, address, slots })
     };
     let mut map = Vec::new();
     for range in ranges {

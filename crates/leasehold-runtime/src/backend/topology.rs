@@ -16,8 +16,8 @@ use super::connect::tuned;
 use super::endpoint::{Access, Endpoint};
 use super::failure::Failure;
 use super::grace::Grace;
-use super::health::{Liveness, Livenesses};
-use super::identity::Identity;
+use super::health::{HealthByServer, ServerHealth};
+use super::identity::IdentityCheck;
 use super::opening::Opening;
 use super::roster::Roster;
 use super::slots::{Slots, slot_of};
@@ -40,14 +40,14 @@ pub(crate) struct Topology {
     /// Notified when a call or a lookup has failed in a way that a rebuilt cluster would explain.
     pub(crate) trouble: Notify,
     roster: Arc<Roster>,
-    livenesses: Livenesses,
+    health: HealthByServer,
     kind: Kind,
     /// The servers that the user has named: the only one, some sentinels, or some nodes of the cluster.
     named: Vec<ConnectionInfo>,
     /// User, database, encryption and certificates of every master.
     template: ConnectionInfo,
     pub(crate) access: Access,
-    state: Mutex<State>,
+    state: Mutex<TopologyState>,
     /// Notified when there may be other masters.
     changes: Notify,
 }
@@ -68,7 +68,7 @@ enum Kind {
     Cluster,
 }
 
-struct State {
+struct TopologyState {
     slots: Slots,
     sources: Sources,
     /// The sentinel that was last asked for the others, and when.
@@ -119,7 +119,7 @@ impl Topology {
     }
 
     fn new(kind: Kind, named: Vec<ConnectionInfo>, template: ConnectionInfo) -> Self {
-        let state = State {
+        let state = TopologyState {
             slots: Slots::default(),
             sources: Sources::new(named.iter().map(Address::of).collect()),
             discovered: None,
@@ -134,7 +134,7 @@ impl Topology {
             grace: Grace::new(Duration::ZERO),
             trouble: Notify::new(),
             roster: Arc::default(),
-            livenesses: Livenesses::default(),
+            health: HealthByServer::default(),
             kind,
             named: named.into_iter().map(tuned).collect(),
             template: tuned(template),
@@ -216,8 +216,8 @@ impl Topology {
     }
 
     /// Whether a server answers the calls of this session.
-    pub(crate) fn liveness(&self, server: &Address) -> Arc<Liveness> {
-        self.livenesses.of(server)
+    pub(crate) fn health(&self, server: &Address) -> Arc<ServerHealth> {
+        self.health.of(server)
     }
 
     /// Whether [`master_of`](Self::master_of) has returned the same servers since then.
@@ -232,14 +232,15 @@ impl Topology {
             Some(named) => self.access.master(named),
             None => match server.as_sentinel().filter(|_| self.is_watched()) {
                 Some((id, address)) => Endpoint {
-                    identity: Some(Identity::Sentinel(id.to_owned())),
+                    identity: Some(IdentityCheck::Sentinel(id.to_owned())),
                     ..self.access.sentinel(self.access.announced(&address, self.named.first()?)?)
                 },
                 None => self.access.master(self.access.announced(server, &self.template)?),
             },
         };
         if self.is_cluster() {
-            endpoint.identity = Some(Identity::Member(self.roster.clone(), server.clone()));
+            endpoint.identity =
+                Some(IdentityCheck::ClusterNode(self.roster.clone(), server.clone()));
         }
         endpoint.info = self.abilities.adapt(server, endpoint.info);
         Some(endpoint)

@@ -170,7 +170,7 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
         let can_wait = |error: &AcquireError| {
             whole.queues
                 && has_quarantine
-                && (error.may_pass() || pause_after(core, error).is_some())
+                && (error.is_transient() || pause_after(core, error).is_some())
         };
         match watch(&mut budget, pin!(at_once(first, members, whole))).await {
             Ok(Some(holds)) => return bundle(holds, budget.for_restart(now())).await,

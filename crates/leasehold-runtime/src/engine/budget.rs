@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     /// Times are in milliseconds since the acquire began.
-    enum Step {
+    enum Action {
         Member(u64),
         Restart(u64),
         /// The future is polled in the middle of a step.
@@ -92,10 +92,10 @@ mod tests {
         /// A member is granted, and is overdue by the second time.
         Granted(u64, u64),
     }
-    use Step::{Granted, Member, Poll, Restart};
+    use Action::{Granted, Member, Poll, Restart};
 
     /// The rule, the wait, whether there is a quarantine, the steps, and the fields of the last allowance.
-    type Row = (&'static str, u64, bool, &'static [Step], (u64, bool, bool));
+    type Row = (&'static str, u64, bool, &'static [Action], (u64, bool, bool));
 
     #[rustfmt::skip]
     const ROWS: [Row; 14] = [

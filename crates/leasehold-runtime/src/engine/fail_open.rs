@@ -14,7 +14,7 @@ use crate::guard::{Guard, Mode};
 use crate::handle::{Core, SessionHandle};
 use crate::ops::SHORTEST_WAIT;
 use crate::plan::Spec;
-use crate::state::{PATIENCE, Watch};
+use crate::state::{CircuitBreaker, PATIENCE};
 use crate::telemetry;
 
 /// Acquires a lock as [`Request::acquire`] does, but returns `None` if its server is unreachable. The caller is expected
@@ -35,7 +35,7 @@ pub async fn acquire_or_bypass<M: Mode>(
     request.check_process()?;
     let (session, spec) = (&request.session.handle, &request.spec);
     telemetry::may_bypass(spec);
-    let (watch, patience) = (watch_of(&session.core, spec), patience(&session.core, spec));
+    let (watch, patience) = (breaker_of(&session.core, spec), patience(&session.core, spec));
     if !watch.is_down() {
         tokio::select! {
             biased;
@@ -51,14 +51,14 @@ pub async fn acquire_or_bypass<M: Mode>(
         return Err(AcquireError::Backend { name: spec.name().clone(), source });
     }
     telemetry::bypassed(spec);
-    if let Some(requests) = session.core.outages.count_bypass() {
+    if let Some(requests) = session.core.breakers.count_bypass() {
         session.core.events.emit(&Event::Bypassed { name: spec.name().clone(), requests });
     }
     Ok(None)
 }
 
-fn watch_of(core: &Core, spec: &Spec) -> Arc<Watch> {
-    core.watch_of(&core.topology.master_of(spec.key()))
+fn breaker_of(core: &Core, spec: &Spec) -> Arc<CircuitBreaker> {
+    core.breaker_of(&core.topology.master_of(spec.key()))
 }
 
 /// A quarter of the wait. The probe begins after one, and needs another. That leaves half of the wait for late timers.
@@ -76,9 +76,9 @@ fn got_no_answer(error: &AcquireError) -> bool {
 
 /// Whether the master has answered nothing for half of the wait, and either says why or has a witness to its silence.
 fn is_out(core: &Core, spec: &Spec, patience: Duration) -> bool {
-    let watch = watch_of(core, spec);
+    let watch = breaker_of(core, spec);
     let has_witness = watch.finding().is_some_and(|finding| finding.listened >= patience);
-    watch.liveness.silence() >= patience * 2 && (has_witness || watch.liveness.refuses())
+    watch.health.silence() >= patience * 2 && (has_witness || watch.health.refuses())
 }
 
 /// Has the lock's master watched, and resolves when it is down. A waiter in the queue gets no error in an outage, and
@@ -86,7 +86,7 @@ fn is_out(core: &Core, spec: &Spec, patience: Duration) -> bool {
 async fn until_down(
     session: &SessionHandle,
     spec: &Arc<Spec>,
-    mut watch: Arc<Watch>,
+    mut watch: Arc<CircuitBreaker>,
     patience: Duration,
 ) {
     loop {
@@ -95,32 +95,32 @@ async fn until_down(
             if watch.is_down() {
                 return;
             }
-            let _caller = Caller::enter(session, spec, &watch, patience);
+            let _caller = HealthCheckGuard::enter(session, spec, &watch, patience);
             tokio::time::timeout(PATIENCE, went_down).await.unwrap_or_default();
         }
-        watch = watch_of(&session.core, spec); // The lock may have another master by now.
+        watch = breaker_of(&session.core, spec); // The lock may have another master by now.
     }
 }
 
 /// Keeps a server watched.
-struct Caller<'a> {
-    watch: &'a Watch,
+struct HealthCheckGuard<'a> {
+    watch: &'a CircuitBreaker,
     patience: Duration,
 }
 
-impl<'a> Caller<'a> {
+impl<'a> HealthCheckGuard<'a> {
     fn enter(
         session: &SessionHandle,
         spec: &Arc<Spec>,
-        watch: &'a Arc<Watch>,
+        watch: &'a Arc<CircuitBreaker>,
         patience: Duration,
     ) -> Self {
-        session.core.outages.enter(watch, spec, patience);
+        session.core.breakers.enter(watch, spec, patience);
         Self { watch, patience }
     }
 }
 
-impl Drop for Caller<'_> {
+impl Drop for HealthCheckGuard<'_> {
     fn drop(&mut self) {
         self.watch.leave(self.patience);
     }

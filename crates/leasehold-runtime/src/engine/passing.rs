@@ -21,18 +21,18 @@ use crate::ops::{SHORTEST_WAIT, Wait, check_runtime, hindrance, restart_lease, u
 use crate::state::HoldState;
 use crate::token::FencingToken;
 
-use process::{Offer, Process, Turn, Use, Waiting};
+use process::{LocalLock, Offer, Turn, Use, WaitingTask};
 
 /// A lock that passes from task to task within this process, without a command to the server. Its clones share the
 /// lock.
 pub struct Passing<M: Exclusive> {
-    process: Arc<Process<M>>,
+    process: Arc<LocalLock<M>>,
 }
 
 impl<M: Exclusive> Passing<M> {
     /// The lock of this request.
     pub fn new(request: &Request<M>) -> Self {
-        Self { process: Process::new(request.clone()) }
+        Self { process: LocalLock::new(request.clone()) }
     }
 
     /// Acquires the lock, waiting up to [`max_wait`](crate::LockOptions::max_wait).
@@ -107,7 +107,7 @@ impl<M: Exclusive> Passing<M> {
         let failed = |source| AcquireError::Backend { name: name(), source };
         process.request.check_process()?;
         check_runtime().map_err(failed)?;
-        let waiting = Waiting::begin(process);
+        let waiting = WaitingTask::begin(process);
         loop {
             let (offer, using) = tokio::select! {
                 biased;
@@ -142,7 +142,7 @@ impl<M: Exclusive> Passing<M> {
         let restarted = restart_lease(&hold, until.left().max(OVERTIME)).await;
         match restarted.and_then(|()| hold.check_validity()) {
             Ok(()) => Ok(Some(Turn::begin(Guard::granted(hold)?))),
-            Err(error) if error.may_pass() => Ok(None),
+            Err(error) if error.is_transient() => Ok(None),
             Err(error) => Err(error),
         }
     }

@@ -88,7 +88,7 @@ impl TopicLine {
         let (topics, key) = (&self.session.handle.core.topics, self.topic.key());
         let (sender, mut outcome) = oneshot::channel();
         let number = topics.enter(&self.topic, round, sender).ok_or(WaitError::Closed)?;
-        let _waiting = Waiting { line: self, number };
+        let _waiting = TopicWait { line: self, number };
         tokio::select! {
             biased;
             outcome = &mut outcome => return outcome.unwrap_or(Err(WaitError::Closed)),
@@ -103,12 +103,12 @@ impl TopicLine {
 }
 
 /// A task that waits. Dropping it ends the wait.
-struct Waiting<'a> {
+struct TopicWait<'a> {
     line: &'a TopicLine,
     number: u64,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for TopicWait<'_> {
     fn drop(&mut self) {
         let (session, key) = (&self.line.session.handle, self.line.topic.key());
         if let Some(registration) = session.core.topics.leave(key, self.number) {

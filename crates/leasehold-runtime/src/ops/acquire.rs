@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::admission::{Attempt, enter};
 use super::ask::Entered;
-use super::health::liveness;
+use super::health::health;
 use super::hold::Hold;
 use super::in_flight::{Granted, InFlight};
 use super::quarantine::{pause_after, sit_out};
@@ -71,7 +71,7 @@ pub(crate) async fn acquire(
         let Err(mut error) = usable else { return Ok(Some(hold)) };
         let pause = pause_after(&session.core, &error);
         // The grant was gone before anybody could use it, perhaps with its server, or the gate has refused it.
-        if !wait.queues || pause.is_none() && !error.may_pass() {
+        if !wait.queues || pause.is_none() && !error.is_transient() {
             return Err(error);
         }
         let spec = &hold.state.plan.spec;
@@ -113,8 +113,8 @@ async fn queued(
     let outcome = tokio::select! {
         biased;
         outcome = flight.decision() => outcome,
-        turn = timeout(asking / 2, core.leaving_turn(plan.spec.key())) => {
-            if turn.is_err() || liveness(&core, &plan.spec).is_behind() {
+        turn = timeout(asking / 2, core.leave_permit(plan.spec.key())) => {
+            if turn.is_err() || health(&core, &plan.spec).is_behind() {
                 // The reply would come too late, and then the worker would have to cancel it too.
                 return Err(timed_out(&flight, wait, position, None));
             }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::wait::Wait;
-use crate::backend::Liveness;
+use crate::backend::ServerHealth;
 use crate::clock::now;
 use crate::error::{AcquireError, BackendError};
 use crate::handle::Core;
@@ -55,7 +55,7 @@ pub(super) fn is_backlog(core: &Core, spec: &Spec, wait: Wait, error: &BackendEr
 }
 
 fn is_silent(core: &Core, spec: &Spec, wait: Wait) -> bool {
-    let master = liveness(core, spec);
+    let master = health(core, spec);
     let response = core.settings.timeouts.response;
     let half = wait.until.since(wait.began).min(response) / 2;
     // A process that is short of CPU time may not have read the answers yet.
@@ -65,6 +65,6 @@ fn is_silent(core: &Core, spec: &Spec, wait: Wait) -> bool {
 }
 
 /// The liveness of a lock's master.
-pub(super) fn liveness(core: &Core, spec: &Spec) -> Arc<Liveness> {
-    core.topology.liveness(&core.topology.master_of(spec.key()))
+pub(super) fn health(core: &Core, spec: &Spec) -> Arc<ServerHealth> {
+    core.topology.health(&core.topology.master_of(spec.key()))
 }

@@ -25,7 +25,7 @@ use crate::error::{AcquireError, BackendError, LostReason};
 use crate::handle::SessionHandle;
 use crate::plan::{Calls, Plan};
 use crate::state::{Cleanup, HoldState, Job, Outcome};
-use crate::tokio_quirks::eagerly;
+use crate::tokio_quirks::with_unconstrained_first_poll;
 
 /// An acquisition whose outcome is open. Dropping it cleans up.
 pub(crate) struct InFlight {
@@ -106,7 +106,7 @@ impl InFlight {
                 answer = send_while(core, caller, call, until, is_wanted, sent) => Ok(answer),
             }
         });
-        let answer = match eagerly(first).await {
+        let answer = match with_unconstrained_first_poll(first).await {
             Ok(answer) => answer,
             Err(outcome) => return Ok(Reply::Decided(outcome)),
         };

@@ -13,7 +13,7 @@ use crate::clock::{Backoff, now, sleep_until};
 use crate::error::AcquireError;
 use crate::handle::{Core, Task};
 use crate::options::{Replicas, whole_ms};
-use crate::state::{Acknowledged, ReplicaWaiters, Request};
+use crate::state::{Acknowledged, ReplicaWaiters, ReplicationRequest};
 
 /// Waits until enough replicas have acknowledged the hold, as its options require, or until it is lost.
 pub(crate) async fn replicated(hold: &Hold) -> Result<(), AcquireError> {
@@ -46,7 +46,7 @@ async fn await_replicas(hold: &Hold, wanted: Replicas) -> Result<(), AcquireErro
         // The worker asks the server, so that no caller depends on another one being polled. This takes two exchanges
         // at most, each with its timeout: the one that is under way, and the next one.
         let (reply, replied) = oneshot::channel();
-        waiters.waiting.lock().push(Request { state: state.clone(), left_ms, reply });
+        waiters.waiting.lock().push(ReplicationRequest { state: state.clone(), left_ms, reply });
         hold.session.give(Task::Run(Box::pin(serve(core.clone(), waiters.clone()))));
         // Only a shutdown ends the worker's task early, and that ends the hold too.
         let failure = match replied.await.unwrap_or_else(|_| Err(Failure::timed_out())) {
@@ -71,13 +71,13 @@ async fn await_replicas(hold: &Hold, wanted: Replicas) -> Result<(), AcquireErro
 
 /// The task that gets the turn asks for everybody who waits.
 async fn serve(core: Arc<Core>, waiters: Arc<ReplicaWaiters>) {
-    let _turn = waiters.turn.lock().await;
+    let _permit = waiters.turn.lock().await;
     let (batch, wanted) = (waiters.take_waiting(), waiters.wanted);
     if batch.is_empty() {
         return;
     }
     let lease_ms: Vec<_> = batch.iter().map(lease_ms).collect();
-    let renewal = |(request, ms): (&Request, &u64)| request.state.plan.renew(*ms);
+    let renewal = |(request, ms): (&ReplicationRequest, &u64)| request.state.plan.renew(*ms);
     let calls: Vec<_> = batch.iter().zip(&lease_ms).map(renewal).collect();
     let (sent, wait_ms, router) = (now(), whole_ms(wanted.within), &waiters.router);
     let answer = router.replicate(&waiters.server, &calls, wanted.count, wait_ms).await;
@@ -100,7 +100,7 @@ async fn serve(core: Arc<Core>, waiters: Arc<ReplicaWaiters>) {
 }
 
 /// A millisecond more than the hold has left: there has to be something to write.
-fn lease_ms(request: &Request) -> u64 {
+fn lease_ms(request: &ReplicationRequest) -> u64 {
     let lease = request.state.allowed(request.state.plan.options().lease);
     whole_ms(lease).max(request.left_ms).saturating_add(1)
 }

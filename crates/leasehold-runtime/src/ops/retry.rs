@@ -171,9 +171,9 @@ async fn send_once(
     until: Moment,
     is_wanted: impl Fn() -> bool,
 ) -> (Moment, Result<Reply, Failure>) {
-    let (router, _turn) = match caller {
+    let (router, _permit) = match caller {
         Caller::User | Caller::Trying => (&core.commands, None),
-        Caller::Worker => (&core.background, Box::pin(core.turn(key_of(call))).await),
+        Caller::Worker => (&core.background, Box::pin(core.call_permit(key_of(call))).await),
     };
     // What ends before the session is open gets no cancellation, so its call must not leave afterwards.
     if !core.topology.opening.is_open() {

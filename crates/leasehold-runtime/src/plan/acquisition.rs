@@ -50,12 +50,12 @@ pub struct Acquisition {
     /// The latest time at which the hold can end on the server, if that may be after its lease.
     latest_end: Mutex<Option<Moment>>,
     /// Empty as long as nobody has held the lock.
-    start: OnceLock<Start>,
+    start: OnceLock<HoldStart>,
 }
 
 /// The moment from which `hold_at_least` counts.
 #[derive(Clone, Copy)]
-enum Start {
+enum HoldStart {
     /// The caller got the guard then.
     Guard(Moment),
     /// The hold was adopted, and only the server knows when it began.
@@ -160,19 +160,19 @@ impl Plan {
     /// The hold continues another one, and ends when that one would have. Somebody has had a guard for it already.
     pub(crate) fn inherits_end(&self, end: Option<Moment>) {
         *self.acquisition.latest_end.lock() = end;
-        self.acquisition.start.get_or_init(|| Start::Grant);
+        self.acquisition.start.get_or_init(|| HoldStart::Grant);
     }
 
     /// The hold continues one of this session, whose guard and end still count.
     pub(crate) fn continues(&self, earlier: &Self) {
         let start = earlier.acquisition.start.get().copied();
-        self.acquisition.start.get_or_init(|| start.unwrap_or(Start::Grant));
+        self.acquisition.start.get_or_init(|| start.unwrap_or(HoldStart::Grant));
         self.inherits_end(earlier.latest_end());
     }
 
     /// The caller gets the guard. Only the first guard counts.
     pub(crate) fn handed_out(&self, at: Moment) {
-        self.acquisition.start.get_or_init(|| Start::Guard(at));
+        self.acquisition.start.get_or_init(|| HoldStart::Guard(at));
     }
 
     /// Its [`Position`](crate::Position) shows that the wait is over.
@@ -223,8 +223,8 @@ impl Plan {
         let (spec, at_least) = (&self.spec, self.options().hold_at_least);
         match self.acquisition.start.get().filter(|_| !at_least.is_zero()) {
             None => self.cancel(calls, terms),
-            Some(Start::Grant) => self.end(calls, at_least, terms),
-            Some(Start::Guard(at)) => {
+            Some(HoldStart::Grant) => self.end(calls, at_least, terms),
+            Some(HoldStart::Guard(at)) => {
                 let rest_ms = whole_ms(at.plus(at_least).left());
                 let (id, late) = (&self.acquisition.id, calls == Calls::UnderWay);
                 spec.verbs.release_and_close(spec.keys(), id, late, rest_ms, terms)

@@ -9,7 +9,7 @@ mod settings;
 mod trials;
 
 use examined::Examined;
-use findings::Verdict;
+use findings::Assessment;
 pub use findings::{Finding, Preflight, Severity, Subject};
 
 use crate::error::BackendError;
@@ -38,7 +38,7 @@ pub(super) async fn run(core: &Core) -> Result<Preflight, BackendError> {
     Ok(Preflight { findings })
 }
 
-async fn check(examined: Examined<'_>) -> Result<Vec<(Subject, Verdict)>, BackendError> {
+async fn check(examined: Examined<'_>) -> Result<Vec<(Subject, Assessment)>, BackendError> {
     let info = settings::Info::of(examined).await?;
     let mut found = info.verdicts();
     found.extend(settings::wait(examined).await?.map(|verdict| (Subject::Replicas, verdict)));

@@ -48,16 +48,16 @@ use crate::error::ConnectError;
 /// assert!(error.to_string().contains("percent-encoded"));
 /// ```
 #[derive(Debug, Clone)]
-pub struct Server(Given);
+pub struct Server(ServerInput);
 
 #[derive(Clone)]
-enum Given {
+enum ServerInput {
     Url(String),
     Client(Box<ConnectionInfo>),
 }
 
 /// The address may contain a password.
-impl std::fmt::Debug for Given {
+impl std::fmt::Debug for ServerInput {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("..")
     }
@@ -91,16 +91,15 @@ impl Server {
     /// A master that sentinels know. Its name alone is enough.
     pub(super) fn master(self) -> Self {
         match &self.0 {
-            Given::Url(text) => url::of_master(text).into(),
-            Given::Client(_) => self,
+            ServerInput::Url(text) => url::of_master(text).into(),
+            ServerInput::Client(_) => self,
         }
     }
 
     /// The settings for connecting to this server.
     pub(super) fn read(self) -> Result<ConnectionInfo, ConnectError> {
         // Programs rely on `Url` for every address that the client library cannot parse.
-        let is_malformed =
-            matches!(&self.0, Given::Url(text) if url::bare(text).into_connection_info().is_err());
+        let is_malformed = matches!(&self.0, ServerInput::Url(text) if url::bare(text).into_connection_info().is_err());
         self.settings().map_err(|error| if is_malformed { ConnectError::Url } else { error.into() })
     }
 
@@ -111,13 +110,13 @@ impl Server {
     }
 
     fn of(settings: ConnectionInfo) -> Self {
-        Self(Given::Client(Box::new(settings)))
+        Self(ServerInput::Client(Box::new(settings)))
     }
 
     fn settings(self) -> Result<ConnectionInfo, ConfigError> {
         match self.0 {
-            Given::Url(text) => url::read(&text),
-            Given::Client(settings) => Ok(*settings),
+            ServerInput::Url(text) => url::read(&text),
+            ServerInput::Client(settings) => Ok(*settings),
         }
     }
 }
@@ -133,7 +132,7 @@ impl FromStr for Server {
 
 impl From<&str> for Server {
     fn from(url: &str) -> Self {
-        Self(Given::Url(url.to_owned()))
+        Self(ServerInput::Url(url.to_owned()))
     }
 }
 
@@ -151,7 +150,7 @@ impl From<&String> for Server {
 
 impl From<String> for Server {
     fn from(url: String) -> Self {
-        Self(Given::Url(url))
+        Self(ServerInput::Url(url))
     }
 }
 

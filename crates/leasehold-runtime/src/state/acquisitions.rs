@@ -58,7 +58,7 @@ pub(crate) enum Cleanup {
     ReleaseAndReport { doubtful: bool },
 }
 
-enum Phase {
+enum AcquisitionPhase {
     Waiting(oneshot::Sender<Outcome>),
     Held(Arc<HoldState>),
     Ending,
@@ -66,7 +66,7 @@ enum Phase {
 
 struct Tracked {
     plan: Arc<Plan>,
-    phase: Phase,
+    phase: AcquisitionPhase,
     /// Calls that were sent and got no reply. They may still arrive at the server.
     in_flight: u32,
     /// How a shutdown ends it while it waits.
@@ -121,14 +121,14 @@ struct Group {
 }
 
 #[derive(Default)]
-struct Table {
+struct AcquisitionTable {
     status: Status,
     tracked: FxHashMap<Uuid, Tracked>,
     groups: HashMap<Arc<[u8]>, Group>,
     finished: Finished,
 }
 
-impl Table {
+impl AcquisitionTable {
     fn move_to(&mut self, uuid: Uuid, place: QueuePlace) {
         let Some(tracked) = self.tracked.get_mut(&uuid) else { return };
         let before = std::mem::replace(&mut tracked.place, place);
@@ -149,7 +149,7 @@ fn pauses() -> Backoff {
 
 /// See the module.
 pub(crate) struct Acquisitions {
-    table: Mutex<Table>,
+    table: Mutex<AcquisitionTable>,
     schedule: Arc<Schedule>,
     /// The table has become empty.
     emptied: Notify,
@@ -178,7 +178,7 @@ impl Acquisitions {
         let mut table = self.table.lock();
         let tracked = Tracked {
             plan: plan.clone(),
-            phase: Phase::Waiting(waiter),
+            phase: AcquisitionPhase::Waiting(waiter),
             in_flight: 0,
             cleanup,
             is_spared: false,
@@ -214,10 +214,10 @@ impl Acquisitions {
     #[must_use]
     pub(crate) fn queued(&self, uuid: Uuid, place: QueuePlace, check_at: Moment) -> bool {
         let mut table = self.table.lock();
-        let Table { tracked, groups, status, .. } = &mut *table;
+        let AcquisitionTable { tracked, groups, status, .. } = &mut *table;
         let Some(tracked) = tracked.get_mut(&uuid) else { return true };
         tracked.has_queued = true;
-        if !matches!(tracked.phase, Phase::Waiting(_)) || tracked.number.is_some() {
+        if !matches!(tracked.phase, AcquisitionPhase::Waiting(_)) || tracked.number.is_some() {
             return true;
         }
         if *status != Status::Open {
@@ -252,7 +252,7 @@ impl Acquisitions {
     pub(crate) fn waiting(&self, uuid: Uuid) -> Option<Arc<Plan>> {
         let table = self.table.lock();
         let tracked = table.tracked.get(&uuid)?;
-        matches!(tracked.phase, Phase::Waiting(_)).then(|| tracked.plan.clone())
+        matches!(tracked.phase, AcquisitionPhase::Waiting(_)).then(|| tracked.plan.clone())
     }
 
     /// A message announces a grant that the server has made at `granted_us`. `None` if it has to be ignored.
@@ -263,7 +263,8 @@ impl Acquisitions {
         };
         tracked.has_queued = true;
         tracked.pushed_us = Some(granted_us);
-        matches!(tracked.phase, Phase::Waiting(_)).then(|| Grantee::Waiting(tracked.plan.clone()))
+        matches!(tracked.phase, AcquisitionPhase::Waiting(_))
+            .then(|| Grantee::Waiting(tracked.plan.clone()))
     }
 
     /// A waiting acquisition becomes a hold, and its waiter has to be notified. Any other is ignored.
@@ -275,14 +276,14 @@ impl Acquisitions {
         events: &Events,
     ) -> Option<(Arc<HoldState>, oneshot::Sender<Outcome>)> {
         let state = Arc::new(HoldState::new(plan.clone(), token, deadline, events.clone()));
-        let next = Phase::Held(state.clone());
+        let next = AcquisitionPhase::Held(state.clone());
         let (waiter, _) = self.end_wait(plan.uuid(), next)?;
         Some((state, waiter))
     }
 
     /// A waiting acquisition will not be granted. Returns where to report that.
     pub(crate) fn refuse(&self, uuid: Uuid) -> Option<(oneshot::Sender<Outcome>, Calls)> {
-        self.end_wait(uuid, Phase::Ending)
+        self.end_wait(uuid, AcquisitionPhase::Ending)
     }
 
     /// A waiter that was leaving the queue becomes a hold. Only the caller that has [refused](Self::refuse) it may do
@@ -291,34 +292,44 @@ impl Acquisitions {
         let mut table = self.table.lock();
         let is_open = table.status == Status::Open;
         let tracked = table.tracked.get_mut(&state.plan.uuid()).filter(|_| is_open);
-        tracked.map(|it| it.phase = Phase::Held(state.clone())).is_some()
+        tracked.map(|it| it.phase = AcquisitionPhase::Held(state.clone())).is_some()
     }
 
-    fn end_wait(&self, uuid: Uuid, next: Phase) -> Option<(oneshot::Sender<Outcome>, Calls)> {
-        match self.advance(uuid, next, |phase| matches!(phase, Phase::Waiting(_)))? {
-            (Phase::Waiting(waiter), calls) => Some((waiter, calls)),
-            (Phase::Held(_) | Phase::Ending, _) => None,
+    fn end_wait(
+        &self,
+        uuid: Uuid,
+        next: AcquisitionPhase,
+    ) -> Option<(oneshot::Sender<Outcome>, Calls)> {
+        match self.advance(uuid, next, |phase| matches!(phase, AcquisitionPhase::Waiting(_)))? {
+            (AcquisitionPhase::Waiting(waiter), calls) => Some((waiter, calls)),
+            (AcquisitionPhase::Held(_) | AcquisitionPhase::Ending, _) => None,
         }
     }
 
     /// The state of a hold.
     pub(crate) fn held(&self, uuid: Uuid) -> Option<Arc<HoldState>> {
         match &self.table.lock().tracked.get(&uuid)?.phase {
-            Phase::Held(state) => Some(state.clone()),
-            Phase::Waiting(_) | Phase::Ending => None,
+            AcquisitionPhase::Held(state) => Some(state.clone()),
+            AcquisitionPhase::Waiting(_) | AcquisitionPhase::Ending => None,
         }
     }
 
     /// Whether it is being ended, or has been.
     pub(crate) fn has_ended(&self, uuid: Uuid) -> bool {
-        self.table.lock().tracked.get(&uuid).is_none_or(|it| matches!(it.phase, Phase::Ending))
+        self.table
+            .lock()
+            .tracked
+            .get(&uuid)
+            .is_none_or(|it| matches!(it.phase, AcquisitionPhase::Ending))
     }
 
     /// The acquisition is about to end. `None` if somebody else is ending it.
     pub(crate) fn end(&self, uuid: Uuid) -> Option<Calls> {
-        let ended = self.advance(uuid, Phase::Ending, |phase| !matches!(phase, Phase::Ending));
+        let ended = self.advance(uuid, AcquisitionPhase::Ending, |phase| {
+            !matches!(phase, AcquisitionPhase::Ending)
+        });
         let (before, calls) = ended?;
-        if matches!(before, Phase::Held(state) if state.has_collection_deadline()) {
+        if matches!(before, AcquisitionPhase::Held(state) if state.has_collection_deadline()) {
             self.schedule.remove(&Job::Renew(uuid)); // I3
         }
         Some(calls)
@@ -328,9 +339,9 @@ impl Acquisitions {
     fn advance(
         &self,
         uuid: Uuid,
-        next: Phase,
-        right: impl FnOnce(&Phase) -> bool,
-    ) -> Option<(Phase, Calls)> {
+        next: AcquisitionPhase,
+        right: impl FnOnce(&AcquisitionPhase) -> bool,
+    ) -> Option<(AcquisitionPhase, Calls)> {
         let mut table = self.table.lock();
         let tracked = table.tracked.get_mut(&uuid).filter(|it| right(&it.phase))?;
         let (before, calls) = (std::mem::replace(&mut tracked.phase, next), tracked.calls());
@@ -354,7 +365,7 @@ impl Acquisitions {
         }
     }
 
-    fn remove(&self, table: &mut Table, uuid: Uuid) -> Option<Tracked> {
+    fn remove(&self, table: &mut AcquisitionTable, uuid: Uuid) -> Option<Tracked> {
         self.leave_group(table, uuid);
         let removed = table.tracked.remove(&uuid);
         if table.tracked.is_empty() {
@@ -398,7 +409,8 @@ impl Acquisitions {
         let mut waiting = Vec::with_capacity(plans.len());
         for plan in plans {
             let tracked = table.tracked.get_mut(&plan.uuid());
-            let still_waits = |tracked: &&mut Tracked| matches!(tracked.phase, Phase::Waiting(_));
+            let still_waits =
+                |tracked: &&mut Tracked| matches!(tracked.phase, AcquisitionPhase::Waiting(_));
             let is_due = |tracked: &&mut Tracked| {
                 waiting.is_empty() || tracked.place.heard.is_none_or(|it| at.since(it) >= spare)
             };
@@ -429,7 +441,7 @@ impl Acquisitions {
         had_place
     }
 
-    fn leave_group(&self, table: &mut Table, uuid: Uuid) {
+    fn leave_group(&self, table: &mut AcquisitionTable, uuid: Uuid) {
         let Some(tracked) = table.tracked.get_mut(&uuid) else { return };
         let Some(number) = tracked.number.take() else { return };
         let key = tracked.plan.spec.key();

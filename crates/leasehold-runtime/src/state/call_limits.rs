@@ -13,19 +13,19 @@ const MOST_TURNS: usize = 256;
 
 /// The turns of all servers.
 #[derive(Default)]
-pub(crate) struct Turns(Mutex<HashMap<Address, Arc<Semaphore>>>);
+pub(crate) struct CallLimits(Mutex<HashMap<Address, Arc<Semaphore>>>);
 
 /// A turn, which ends when it is dropped.
-pub(crate) type Turn = Option<OwnedSemaphorePermit>;
+pub(crate) type CallPermit = Option<OwnedSemaphorePermit>;
 
-impl Turns {
+impl CallLimits {
     /// Waits for a turn at this server. Callers get their turns in the order in which they came.
-    pub(crate) async fn take(&self, server: Address) -> Turn {
+    pub(crate) async fn take(&self, server: Address) -> CallPermit {
         self.take_many(server, 1).await
     }
 
     /// The same for something that counts as several.
-    pub(crate) async fn take_many(&self, server: Address, count: u32) -> Turn {
+    pub(crate) async fn take_many(&self, server: Address, count: u32) -> CallPermit {
         self.of(server).acquire_many_owned(count).await.ok() // Never closed.
     }
 

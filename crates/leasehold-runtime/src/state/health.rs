@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use crate::backend::{Address, Liveness};
+use crate::backend::{Address, ServerHealth};
 use crate::clock::{Moment, now};
 use crate::event::REPORT_INTERVAL;
 use crate::mutex::Mutex;
@@ -21,10 +21,10 @@ const PATIENCE_IF_SUSPECTED: Duration = Duration::from_millis(250);
 
 /// The outages that a session knows of.
 #[derive(Default)]
-pub(crate) struct Outages {
-    watches: Mutex<HashMap<Address, Arc<Watch>>>,
+pub(crate) struct CircuitBreakers {
+    watches: Mutex<HashMap<Address, Arc<CircuitBreaker>>>,
     /// The watches that need a watcher.
-    unwatched: Mutex<Vec<Arc<Watch>>>,
+    unwatched: Mutex<Vec<Arc<CircuitBreaker>>>,
     watcher_needed: Notify,
     /// How many servers were found down. Usually none was, and then there is no watch to look for.
     down: Arc<AtomicUsize>,
@@ -37,13 +37,13 @@ struct Reports {
     unreported: u64,
 }
 
-impl Outages {
-    /// The watch of a server. `liveness` is called for a new one.
+impl CircuitBreakers {
+    /// The watch of a server. `health` is called for a new one.
     pub(crate) fn watch(
         &self,
         server: &Address,
-        liveness: impl FnOnce() -> Arc<Liveness>,
-    ) -> Arc<Watch> {
+        health: impl FnOnce() -> Arc<ServerHealth>,
+    ) -> Arc<CircuitBreaker> {
         let mut watches = self.watches.lock();
         if let Some(watch) = watches.get(server) {
             return watch.clone();
@@ -51,8 +51,9 @@ impl Outages {
         // Forget those that nobody uses, or former masters would pile up.
         watches.retain(|_, watch| Arc::strong_count(watch) > 1);
         let (went_down, hurry, state) = Default::default();
-        let (liveness, down) = (liveness(), self.down.clone());
-        let watch = Watch { server: server.clone(), liveness, went_down, hurry, down, state };
+        let (health, down) = (health(), self.down.clone());
+        let watch =
+            CircuitBreaker { server: server.clone(), health, went_down, hurry, down, state };
         watches.entry(server.clone()).or_insert(watch.into()).clone()
     }
 
@@ -61,8 +62,8 @@ impl Outages {
         self.down.load(Ordering::Relaxed) > 0
     }
 
-    /// Adds a caller that waits for this lock, and has its server watched until it [leaves](Watch::leave).
-    pub(crate) fn enter(&self, watch: &Arc<Watch>, lock: &Arc<Spec>, patience: Duration) {
+    /// Adds a caller that waits for this lock, and has its server watched until it [leaves](CircuitBreaker::leave).
+    pub(crate) fn enter(&self, watch: &Arc<CircuitBreaker>, lock: &Arc<Spec>, patience: Duration) {
         self.watch_for(watch, patience, |state| {
             *state.callers.entry(patience).or_default() += 1;
             state.lock = Some(lock.clone());
@@ -70,11 +71,16 @@ impl Outages {
     }
 
     /// Has a server watched until it answers a call.
-    pub(crate) fn suspect(&self, watch: &Arc<Watch>) {
+    pub(crate) fn suspect(&self, watch: &Arc<CircuitBreaker>) {
         self.watch_for(watch, PATIENCE_IF_SUSPECTED, |state| state.is_suspected = true);
     }
 
-    fn watch_for(&self, watch: &Arc<Watch>, patience: Duration, change: impl FnOnce(&mut State)) {
+    fn watch_for(
+        &self,
+        watch: &Arc<CircuitBreaker>,
+        patience: Duration,
+        change: impl FnOnce(&mut BreakerState),
+    ) {
         let mut state = watch.state.lock();
         change(&mut state);
         let known = state.patience;
@@ -91,7 +97,7 @@ impl Outages {
     }
 
     /// Waits until a server needs a watcher.
-    pub(crate) async fn next_unwatched(&self) -> Arc<Watch> {
+    pub(crate) async fn next_unwatched(&self) -> Arc<CircuitBreaker> {
         loop {
             let next = self.unwatched.lock().pop();
             if let Some(watch) = next {
@@ -114,19 +120,19 @@ impl Outages {
 }
 
 /// The callers that wait for one server, and what its watcher has found.
-pub(crate) struct Watch {
+pub(crate) struct CircuitBreaker {
     pub(crate) server: Address,
-    pub(crate) liveness: Arc<Liveness>,
+    pub(crate) health: Arc<ServerHealth>,
     /// Wakes the callers.
     pub(crate) went_down: Notify,
     /// Wakes the watcher, because a caller has less patience than it knows of.
     pub(crate) hurry: Notify,
     down: Arc<AtomicUsize>,
-    state: Mutex<State>,
+    state: Mutex<BreakerState>,
 }
 
 #[derive(Default)]
-struct State {
+struct BreakerState {
     /// How many callers have each patience: the time without an answer after which they need a probe.
     callers: BTreeMap<Duration, usize>,
     /// The lock of the latest caller.
@@ -135,12 +141,12 @@ struct State {
     is_suspected: bool,
     /// The patience that the watcher goes by. `None` if there is no watcher.
     patience: Option<Duration>,
-    finding: Option<Finding>,
+    finding: Option<ProbeResult>,
 }
 
 /// What a probe without an answer has shown so far. Any answer of the server voids it.
 #[derive(Clone, Copy)]
-pub(crate) struct Finding {
+pub(crate) struct ProbeResult {
     /// The server's last answer before the probe.
     pub(crate) last_answer: Moment,
     /// How long the watcher was awake and heard nothing.
@@ -148,7 +154,7 @@ pub(crate) struct Finding {
     pub(crate) is_down: bool,
 }
 
-impl Watch {
+impl CircuitBreaker {
     pub(crate) fn leave(&self, patience: Duration) {
         let callers = &mut self.state.lock().callers;
         match callers.get_mut(&patience) {
@@ -182,8 +188,8 @@ impl Watch {
     }
 
     /// What the probe has found, unless the server has answered a call since it began.
-    pub(crate) fn finding(&self) -> Option<Finding> {
-        self.state.lock().finding.filter(|it| it.last_answer == self.liveness.last_answer())
+    pub(crate) fn finding(&self) -> Option<ProbeResult> {
+        self.state.lock().finding.filter(|it| it.last_answer == self.health.last_answer())
     }
 
     pub(crate) fn is_down(&self) -> bool {
@@ -191,7 +197,7 @@ impl Watch {
     }
 
     /// Records what the probe has found; `None` when it ends.
-    pub(crate) fn found(&self, finding: Option<Finding>) {
+    pub(crate) fn found(&self, finding: Option<ProbeResult>) {
         let before = std::mem::replace(&mut self.state.lock().finding, finding);
         let [was_down, is_down] = [before, finding].map(|it| it.is_some_and(|it| it.is_down));
         if is_down && !was_down {

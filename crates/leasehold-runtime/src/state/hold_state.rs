@@ -21,15 +21,15 @@ pub(crate) struct HoldState {
     pub(crate) token: FencingToken,
     /// When the session learned that it holds.
     pub(crate) since: Moment,
-    inner: Mutex<Inner>,
+    inner: Mutex<HoldFields>,
     /// Cancelled when the hold is lost.
     pub(crate) ended: CancellationToken,
     on_loss: OnceLock<Box<dyn Fn() + Send + Sync>>,
     events: Events,
 }
 
-struct Inner {
-    phase: Phase,
+struct HoldFields {
+    phase: HoldPhase,
     custody: Custody,
     /// I2: the hold counts as lost from this moment on, which is never later than the end of the lease on the server.
     deadline: Moment,
@@ -50,7 +50,7 @@ struct Inner {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Phase {
+enum HoldPhase {
     Held,
     /// Another hold is about to take its place. Until that is decided, a loss may be a consequence of the exchange, so
     /// it is only remembered.
@@ -93,8 +93,8 @@ impl HoldState {
             Share::Weight(weight) => weight,
             Share::Exclusive | Share::Passing | Share::Read => 1,
         };
-        let inner = Inner {
-            phase: Phase::Held,
+        let inner = HoldFields {
+            phase: HoldPhase::Held,
             custody: Custody::Session,
             deadline,
             is_admitted: false,
@@ -324,7 +324,7 @@ impl HoldState {
             return self.lose(LostReason::Shutdown);
         }
         inner.custody = Custody::Guard;
-        if let Phase::Lost(reason) = inner.phase {
+        if let HoldPhase::Lost(reason) = inner.phase {
             drop(inner);
             self.report_loss(reason);
         } else {
@@ -337,14 +337,14 @@ impl HoldState {
         let guarded = {
             let mut inner = self.inner.lock();
             match &mut inner.phase {
-                Phase::Held => {}
-                Phase::Suspended(heard) => {
+                HoldPhase::Held => {}
+                HoldPhase::Suspended(heard) => {
                     heard.get_or_insert(reason);
                     return;
                 }
-                Phase::Released | Phase::Lost(_) => return,
+                HoldPhase::Released | HoldPhase::Lost(_) => return,
             }
-            inner.phase = Phase::Lost(reason);
+            inner.phase = HoldPhase::Lost(reason);
             inner.guarded.take()
         };
         self.ended.cancel();
@@ -378,7 +378,7 @@ impl HoldState {
     /// The recorded reason for the loss, without checking the deadline.
     pub(crate) fn known_loss(&self) -> Option<LostReason> {
         let phase = self.inner.lock().phase;
-        if let Phase::Lost(reason) = phase { Some(reason) } else { None }
+        if let HoldPhase::Lost(reason) = phase { Some(reason) } else { None }
     }
 
     /// The reason for the loss, if the hold is lost. This checks the deadline itself, so it is right even if the worker
@@ -387,9 +387,9 @@ impl HoldState {
         let expired = {
             let inner = self.inner.lock();
             match inner.phase {
-                Phase::Lost(reason) => return Some(reason),
-                Phase::Held if inner.deadline().passed() => inner.why_expired(),
-                Phase::Held | Phase::Suspended(_) | Phase::Released => return None,
+                HoldPhase::Lost(reason) => return Some(reason),
+                HoldPhase::Held if inner.deadline().passed() => inner.why_expired(),
+                HoldPhase::Held | HoldPhase::Suspended(_) | HoldPhase::Released => return None,
             }
         };
         self.lose(expired);
@@ -397,14 +397,14 @@ impl HoldState {
     }
 
     pub(crate) fn is_held(&self) -> bool {
-        self.lost().is_none() && self.inner.lock().phase == Phase::Held
+        self.lost().is_none() && self.inner.lock().phase == HoldPhase::Held
     }
 
     /// How long the hold lasts without another renewal.
     pub(crate) fn remaining(&self) -> Duration {
         let inner = self.inner.lock();
         let left =
-            if inner.phase == Phase::Held { inner.deadline().left() } else { Duration::ZERO };
+            if inner.phase == HoldPhase::Held { inner.deadline().left() } else { Duration::ZERO };
         drop(inner);
         if left.is_zero() {
             self.lost(); // This records an expiry.
@@ -414,26 +414,26 @@ impl HoldState {
 
     /// The hold is released or given away. Returns the loss if there was one before.
     pub(crate) fn release(&self) -> Option<LostReason> {
-        let lost = self.enter(Phase::Released).err();
+        let lost = self.enter(HoldPhase::Released).err();
         let _guarded = self.inner.lock().guarded.take();
         lost
     }
 
     pub(crate) fn is_suspended(&self) -> bool {
-        matches!(self.inner.lock().phase, Phase::Suspended(_))
+        matches!(self.inner.lock().phase, HoldPhase::Suspended(_))
     }
 
     /// Another hold is about to take its place.
     pub(crate) fn suspend(&self) -> Result<(), LostReason> {
-        self.enter(Phase::Suspended(None))
+        self.enter(HoldPhase::Suspended(None))
     }
 
     /// Changes the phase, unless the hold is lost. Another thread may store a loss at any moment, so the test and the
     /// change are one step.
-    fn enter(&self, next: Phase) -> Result<(), LostReason> {
+    fn enter(&self, next: HoldPhase) -> Result<(), LostReason> {
         self.lost(); // Records a deadline that has passed.
         let mut inner = self.inner.lock();
-        if let Phase::Lost(reason) = inner.phase {
+        if let HoldPhase::Lost(reason) = inner.phase {
             return Err(reason);
         }
         inner.phase = next;
@@ -443,8 +443,8 @@ impl HoldState {
     /// No other hold took its place. A loss that was remembered meanwhile counts now.
     pub(crate) fn resume(&self) {
         let mut inner = self.inner.lock();
-        let Phase::Suspended(heard) = inner.phase else { return };
-        inner.phase = Phase::Held;
+        let HoldPhase::Suspended(heard) = inner.phase else { return };
+        inner.phase = HoldPhase::Held;
         drop(inner);
         if let Some(reason) = heard {
             self.lose(reason);
@@ -456,7 +456,7 @@ impl HoldState {
     }
 }
 
-impl Inner {
+impl HoldFields {
     fn deadline(&self) -> Moment {
         self.deadline.min(self.limit)
     }
@@ -473,7 +473,7 @@ impl Inner {
     /// A grant that a shutdown has ended was not missed by its waiter.
     fn is_forfeited(&self) -> bool {
         matches!(self.custody, Custody::Expiring { deadline, .. } if deadline.passed())
-            && self.phase != Phase::Lost(LostReason::Shutdown)
+            && self.phase != HoldPhase::Lost(LostReason::Shutdown)
     }
 
     fn why_expired(&self) -> LostReason {

@@ -14,14 +14,14 @@ pub(crate) use acquisitions::{
     Acquisitions, Cleanup, FinishedWaiter, Grantee, Outcome, QueuePlace,
 };
 pub(crate) use admission::{
-    Controller, Id, LatencySample, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, OBSERVATION_INTERVAL,
-    Permit, Setback, Shares, Step, Vacancy, Verdict,
+    Controller, DispatchStep, Id, LatencySample, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY,
+    OBSERVATION_INTERVAL, Permit, Setback, Shares, Vacancy, Verdict,
 };
-pub(crate) use call_limits::{Turn, Turns};
-pub(crate) use health::{Finding, Outages, PATIENCE, Watch};
+pub(crate) use call_limits::{CallLimits, CallPermit};
+pub(crate) use health::{CircuitBreaker, CircuitBreakers, PATIENCE, ProbeResult};
 pub(crate) use hold_state::{Evidence, HoldState};
 pub(crate) use quarantine::{Ask, Gate, Unconfirmed};
-pub(crate) use replication::{Acknowledged, ReplicaWaiters, Replication, Request};
+pub(crate) use replication::{Acknowledged, ReplicaWaiters, Replication, ReplicationRequest};
 pub(crate) use schedule::{Job, Run, Schedule};
 pub(crate) use topics::{Registration, Topics};
 

@@ -22,12 +22,12 @@ pub(crate) struct Gate {
     /// Wakes the worker.
     pub(crate) knocked: Notify,
     waiting: Mutex<Vec<Ask>>,
-    seen: Mutex<Seen>,
+    seen: Mutex<MarkerObservation>,
 }
 
 /// What the last replies have shown. It explains errors, and lets no guard pass.
 #[derive(Default)]
-struct Seen {
+struct MarkerObservation {
     /// The beginning of the marker on the server's clock, and the end of its quarantine on ours.
     marker: Option<(u64, Moment)>,
     /// How many replicas acknowledged the last write, if they were too few.

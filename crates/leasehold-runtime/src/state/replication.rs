@@ -39,10 +39,10 @@ pub(crate) struct ReplicaWaiters {
     pub(crate) router: Router,
     /// The task that has the turn asks for all that wait.
     pub(crate) turn: tokio::sync::Mutex<()>,
-    pub(crate) waiting: Mutex<Vec<Request>>,
+    pub(crate) waiting: Mutex<Vec<ReplicationRequest>>,
 }
 
-pub(crate) struct Request {
+pub(crate) struct ReplicationRequest {
     pub(crate) state: Arc<HoldState>,
     /// The renewal has to ask for more than this, or it would write nothing.
     pub(crate) left_ms: u64,
@@ -60,7 +60,7 @@ pub(crate) enum Acknowledged {
 
 impl ReplicaWaiters {
     /// Everybody who waits now. One `WAIT` serves all of them.
-    pub(crate) fn take_waiting(&self) -> Vec<Request> {
+    pub(crate) fn take_waiting(&self) -> Vec<ReplicationRequest> {
         let waiting = std::mem::take(&mut *self.waiting.lock());
         waiting.into_iter().filter(|request| !request.reply.is_closed()).collect()
     }

@@ -81,14 +81,14 @@ impl Drop for Run {
 /// When each job is due. A job that was taken rests until its run schedules it again.
 #[derive(Default)]
 pub(crate) struct Schedule {
-    table: Mutex<Table>,
+    table: Mutex<JobTable>,
     /// Wakes the worker when something is due earlier than it expected.
     earlier: Notify,
 }
 
 #[derive(Default)]
-struct Table {
-    entries: FxHashMap<Job, Entry>,
+struct JobTable {
+    entries: FxHashMap<Job, ScheduledJob>,
     due: BTreeSet<Due>,
     /// Until when the worker sleeps.
     sleeps_until: Moment,
@@ -96,7 +96,7 @@ struct Table {
     runs: u64,
 }
 
-struct Entry {
+struct ScheduledJob {
     at: Moment,
     /// The number of the run that is under way.
     running: Option<u64>,
@@ -110,7 +110,12 @@ impl Schedule {
     pub(crate) fn add(&self, job: Job, at: Moment, pauses: impl FnOnce() -> Backoff) {
         let mut table = self.table.lock();
         if let Vacant(place) = table.entries.entry(job.clone()) {
-            place.insert(Entry { at, running: None, again_by: Moment::NEVER, pauses: pauses() });
+            place.insert(ScheduledJob {
+                at,
+                running: None,
+                again_by: Moment::NEVER,
+                pauses: pauses(),
+            });
             return self.enter(table, job, at);
         }
         drop(table);
@@ -169,14 +174,14 @@ impl Schedule {
     }
 
     /// Wakes the worker if it expects to sleep for longer.
-    fn set(&self, mut table: MutexGuard<'_, Table>, job: &Job, at: Moment) {
+    fn set(&self, mut table: MutexGuard<'_, JobTable>, job: &Job, at: Moment) {
         let Some(entry) = table.entries.get_mut(job) else { return };
         let before = std::mem::replace(&mut entry.at, at);
         table.due.remove(&due_at(before, job.clone()));
         self.enter(table, job.clone(), at);
     }
 
-    fn enter(&self, mut table: MutexGuard<'_, Table>, job: Job, at: Moment) {
+    fn enter(&self, mut table: MutexGuard<'_, JobTable>, job: Job, at: Moment) {
         table.due.insert(due_at(at, job));
         if at < table.sleeps_until {
             table.sleeps_until = at;

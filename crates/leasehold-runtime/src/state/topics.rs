@@ -36,7 +36,7 @@ pub(crate) struct DueLook {
     run: Run,
 }
 
-struct Waiter {
+struct TopicWaiter {
     number: u64,
     sender: Sender,
     /// How many looks had been sent when the task came.
@@ -47,9 +47,9 @@ struct Waiter {
     has_looked: bool,
 }
 
-struct Entry {
+struct TopicEntry {
     registration: Registration,
-    waiters: Vec<Waiter>,
+    waiters: Vec<TopicWaiter>,
     /// How many looks have been sent.
     looks: u64,
     /// The latest message. It may have overtaken the reply to the look that registered this session.
@@ -59,16 +59,16 @@ struct Entry {
 }
 
 #[derive(Default)]
-struct Table {
+struct TopicTable {
     closed: bool,
-    entries: HashMap<Arc<[u8]>, Entry>,
+    entries: HashMap<Arc<[u8]>, TopicEntry>,
     /// How many tasks have waited so far, which numbers them.
     waiters: u64,
 }
 
 /// See the module.
 pub(crate) struct Topics {
-    table: Mutex<Table>,
+    table: Mutex<TopicTable>,
     schedule: Arc<Schedule>,
 }
 
@@ -104,14 +104,20 @@ impl Topics {
         }
         table.waiters += 1;
         let number = table.waiters;
-        let entry = table.entries.entry(topic.key().clone()).or_insert_with(|| Entry {
+        let entry = table.entries.entry(topic.key().clone()).or_insert_with(|| TopicEntry {
             registration: Registration { topic: topic.clone(), uuid: new_id() },
             waiters: Vec::new(),
             looks: 0,
             pushed: None,
             failure: None,
         });
-        entry.waiters.push(Waiter { number, sender, since: entry.looks, round, has_looked: false });
+        entry.waiters.push(TopicWaiter {
+            number,
+            sender,
+            since: entry.looks,
+            round,
+            has_looked: false,
+        });
         let pauses = || Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
         self.schedule.add(Job::Look(topic.key().clone()), now(), pauses);
         Some(number)
@@ -223,7 +229,7 @@ impl Topics {
     /// Schedules the next look, unless nobody waits any more.
     fn finish_look(
         &self,
-        table: &mut Table,
+        table: &mut TopicTable,
         due: &DueLook,
         next: Option<Moment>,
     ) -> Option<Registration> {
@@ -234,7 +240,7 @@ impl Topics {
         self.end_if_unused(table, due.registration.topic.key())
     }
 
-    fn end_if_unused(&self, table: &mut Table, key: &Arc<[u8]>) -> Option<Registration> {
+    fn end_if_unused(&self, table: &mut TopicTable, key: &Arc<[u8]>) -> Option<Registration> {
         if !table.entries.get(key)?.waiters.is_empty() {
             return None;
         }
@@ -243,19 +249,19 @@ impl Topics {
     }
 }
 
-impl Table {
-    fn entry_of(&mut self, registration: &Registration) -> Option<&mut Entry> {
+impl TopicTable {
+    fn entry_of(&mut self, registration: &Registration) -> Option<&mut TopicEntry> {
         let entry = self.entries.get_mut(registration.topic.key());
         entry.filter(|entry| entry.registration.uuid == registration.uuid)
     }
 }
 
-impl Entry {
+impl TopicEntry {
     /// Ends the waits that `which` selects.
     fn take(
         &mut self,
-        which: impl Fn(&Waiter) -> bool,
-        outcome: impl Fn(&Waiter) -> Result<Ended, WaitError>,
+        which: impl Fn(&TopicWaiter) -> bool,
+        outcome: impl Fn(&TopicWaiter) -> Result<Ended, WaitError>,
     ) -> Over {
         let over = self.waiters.extract_if(.., |waiter| which(waiter));
         over.map(|waiter| (outcome(&waiter), waiter.sender)).collect()

@@ -58,12 +58,12 @@ fn labels_of(spec: &Spec) -> LabelSet {
 }
 
 /// A call that is waiting for a lock.
-pub(super) struct Waiting {
+pub(super) struct WaitMetrics {
     labels: LabelSet,
     gauge: Gauge,
 }
 
-impl Waiting {
+impl WaitMetrics {
     pub(super) fn begin(spec: &Spec) -> Self {
         let labels = labels_of(spec);
         if spec.is_fair_lock() {
@@ -85,9 +85,9 @@ impl Waiting {
 }
 
 /// An acquire that admission control holds back, until it is dropped.
-pub(super) struct Throttled(Gauge);
+pub(super) struct ThrottledMetrics(Gauge);
 
-impl Throttled {
+impl ThrottledMetrics {
     pub(super) fn new(spec: &Spec) -> Self {
         let gauge = gauge!(THROTTLED, &labels_of(spec));
         gauge.increment(1);
@@ -95,20 +95,20 @@ impl Throttled {
     }
 }
 
-impl Drop for Throttled {
+impl Drop for ThrottledMetrics {
     fn drop(&mut self) {
         self.0.decrement(1);
     }
 }
 
 /// A hold that is in a guard, until it is dropped.
-pub(super) struct Held {
+pub(super) struct HoldMetrics {
     gauge: Gauge,
     held_for: Histogram,
     since: Moment,
 }
 
-impl Held {
+impl HoldMetrics {
     pub(super) fn new(spec: &Spec) -> Self {
         let labels = labels_of(spec);
         // An alert on the first loss needs a counter that was zero before.
@@ -122,7 +122,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for HoldMetrics {
     fn drop(&mut self) {
         self.gauge.decrement(1);
         self.held_for.record(now().since(self.since));

@@ -7,9 +7,9 @@ use crate::plan::Spec;
 
 pub(crate) fn describe() {}
 
-pub(super) struct Waiting;
+pub(super) struct WaitMetrics;
 
-impl Waiting {
+impl WaitMetrics {
     pub(super) fn begin(_: &Spec) -> Self {
         Self
     }
@@ -17,17 +17,17 @@ impl Waiting {
     pub(super) fn ended(&self, _: &str, _: Duration) {}
 }
 
-pub(super) struct Throttled;
+pub(super) struct ThrottledMetrics;
 
-impl Throttled {
+impl ThrottledMetrics {
     pub(super) fn new(_: &Spec) -> Self {
         Self
     }
 }
 
-pub(super) struct Held;
+pub(super) struct HoldMetrics;
 
-impl Held {
+impl HoldMetrics {
     pub(super) fn new(_: &Spec) -> Self {
         Self
     }

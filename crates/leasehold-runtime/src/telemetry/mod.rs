@@ -22,7 +22,7 @@ use spans::Span;
 
 /// A call that is waiting for a lock, until it is dropped.
 pub(crate) struct Acquiring {
-    waiting: metrics::Waiting,
+    waiting: metrics::WaitMetrics,
     span: Span,
     /// `None` if nothing records how long it takes.
     since: Option<Moment>,
@@ -33,7 +33,7 @@ pub(crate) struct Acquiring {
 
 impl Acquiring {
     pub(crate) fn begin(spec: &Spec) -> Self {
-        let (waiting, span) = (metrics::Waiting::begin(spec), Span::acquire(spec));
+        let (waiting, span) = (metrics::WaitMetrics::begin(spec), Span::acquire(spec));
         let since = cfg!(any(feature = "metrics", feature = "tracing")).then(now);
         Self { waiting, span, since, outcome: "dropped", trace: AtomicU64::new(0) }
     }
@@ -94,11 +94,11 @@ fn outcome<T>(acquired: Result<Option<T>, &AcquireError>) -> &'static str {
 }
 
 /// Counts an acquire that admission control holds back, until it is dropped.
-pub(crate) struct ThrottledGauge(Option<metrics::Throttled>);
+pub(crate) struct ThrottledGauge(Option<metrics::ThrottledMetrics>);
 
 impl ThrottledGauge {
     pub(crate) fn new(spec: &Spec) -> Self {
-        Self(shielded(|| metrics::Throttled::new(spec)))
+        Self(shielded(|| metrics::ThrottledMetrics::new(spec)))
     }
 }
 
@@ -110,13 +110,13 @@ impl Drop for ThrottledGauge {
 
 /// A hold that is in a guard, until it is dropped.
 pub(crate) struct Held {
-    metrics: Option<metrics::Held>,
+    metrics: Option<metrics::HoldMetrics>,
     span: Option<Span>,
 }
 
 impl Held {
     pub(crate) fn new(plan: &Plan, token: FencingToken) -> Self {
-        let metrics = shielded(|| metrics::Held::new(&plan.spec));
+        let metrics = shielded(|| metrics::HoldMetrics::new(&plan.spec));
         Self { metrics, span: shielded(|| Span::hold(&plan.spec, token, plan.acquisition.trace)) }
     }
 

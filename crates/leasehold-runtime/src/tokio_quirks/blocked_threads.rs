@@ -9,7 +9,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// A busy thread between two reports to its runtime. It reports whenever it parks, and after every few dozen polls.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Stint {
+pub(crate) struct ThreadProgress {
     thread: usize,
     parks: u64,
     worked: Duration,
@@ -21,13 +21,16 @@ pub(crate) fn has_other_threads() -> bool {
 }
 
 /// What the busy threads of the calling runtime are at. One that is in the same stint much later is blocked.
-pub(crate) fn stints() -> Vec<Stint> {
+pub(crate) fn busy_threads() -> Vec<ThreadProgress> {
     let metrics = Handle::current().metrics();
-    let stint = |thread| Stint {
+    let progress = |thread| ThreadProgress {
         thread,
         parks: metrics.worker_park_unpark_count(thread),
         worked: metrics.worker_total_busy_duration(thread),
     };
     // The count is odd while a thread is parked.
-    (0..metrics.num_workers()).map(stint).filter(|stint| stint.parks.is_multiple_of(2)).collect()
+    (0..metrics.num_workers())
+        .map(progress)
+        .filter(|progress| progress.parks.is_multiple_of(2))
+        .collect()
 }

@@ -9,7 +9,9 @@ use tokio::task::unconstrained;
 ///
 /// When a task has used up its budget, tokio's channels and `select!` return `Pending` although they are ready. A call
 /// that is stopped like this before it is sent would be overtaken by later calls of the same task.
-pub(crate) fn eagerly<F: Future + Unpin>(mut future: F) -> impl Future<Output = F::Output> {
+pub(crate) fn with_unconstrained_first_poll<F: Future + Unpin>(
+    mut future: F,
+) -> impl Future<Output = F::Output> {
     let mut is_first = true;
     poll_fn(move |context| match std::mem::take(&mut is_first) {
         true => Pin::new(&mut unconstrained(&mut future)).poll(context),

@@ -14,7 +14,7 @@ use crate::mutex::Mutex;
 const LONGEST_WAIT: Duration = Duration::from_millis(2);
 
 /// Waits for the next lull.
-pub(crate) async fn lull() {
+pub(crate) async fn yield_to_ready_tasks() {
     tokio::time::timeout(LONGEST_WAIT, tokio::task::yield_now()).await.unwrap_or_default();
 }
 
@@ -24,9 +24,9 @@ pub(crate) async fn lull() {
 /// same core, it interrupts the task, runs the one that is ready and goes back to sleep: two context switches for each.
 /// In a lull, tokio collects all that are woken, and rouses another thread once. On two cores, that makes 64 tasks with
 /// uncontended mutexes about 15 % faster. Semaphores, busy locks and a few tasks gain nothing.
-pub(crate) async fn in_lull(wake_others: impl FnOnce() + Send + 'static) {
+pub(crate) async fn wake_after_ready_tasks(wake_others: impl FnOnce() + Send + 'static) {
     let work = Arc::new(Work { once: Mutex::new(Some(wake_others)), task: AtomicWaker::new() });
-    let (waker, mut waiting) = (Waker::from(work.clone()), pin!(lull()));
+    let (waker, mut waiting) = (Waker::from(work.clone()), pin!(yield_to_ready_tasks()));
     poll_fn(|context| {
         work.task.register(context.waker());
         waiting.as_mut().poll(&mut Context::from_waker(&waker))

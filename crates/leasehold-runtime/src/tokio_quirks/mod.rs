@@ -12,7 +12,7 @@ mod coop_budget;
 mod deferred_wake;
 mod lifo_slot;
 
-pub(crate) use blocked_threads::{Stint, has_other_threads, stints};
-pub(crate) use coop_budget::eagerly;
-pub(crate) use deferred_wake::{in_lull, lull};
-pub(crate) use lifo_slot::{own_task, share_woken, spawn_for_others};
+pub(crate) use blocked_threads::{ThreadProgress, busy_threads, has_other_threads};
+pub(crate) use coop_budget::with_unconstrained_first_poll;
+pub(crate) use deferred_wake::{wake_after_ready_tasks, yield_to_ready_tasks};
+pub(crate) use lifo_slot::{own_task, spawn_for_others, vacate_lifo_slot};

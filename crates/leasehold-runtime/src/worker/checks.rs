@@ -33,7 +33,7 @@ const MOST_UNDER_WAY: usize = 128;
 
 /// What the replies to one call and its repetitions have shown.
 #[derive(Default)]
-struct Seen {
+struct CheckSummary {
     front: Option<Front>,
     /// The script saw no subscriber, so it will send no message.
     is_unheard: bool,
@@ -114,8 +114,8 @@ fn shortest_lease<'a>(plans: impl IntoIterator<Item = &'a Arc<Plan>>, check_ms: 
 }
 
 /// Asks for these waiters in one call, and again as long as the script wants that.
-async fn ask(grants: &Grants, plans: &[Arc<Plan>]) -> Seen {
-    let mut seen = Seen::default();
+async fn ask(grants: &Grants, plans: &[Arc<Plan>]) -> CheckSummary {
+    let mut seen = CheckSummary::default();
     if let Some(first) = plans.first() {
         while check_chunk(grants, &first.spec, plans, &mut seen).await.is_continue() {}
     }
@@ -127,10 +127,10 @@ async fn check_chunk(
     grants: &Grants,
     spec: &Spec,
     plans: &[Arc<Plan>],
-    seen: &mut Seen,
+    seen: &mut CheckSummary,
 ) -> ControlFlow<()> {
     let core = &grants.core;
-    let _turn = core.turn(spec.key()).await;
+    let _permit = core.call_permit(spec.key()).await;
     // Choose the waiters after the pause. One that has left meanwhile would be put back into the queue, and the lock
     // would be granted to nobody (I9).
     let asked = core.acquisitions.asking(plans, time_to_spare(grants, spec.key()));
@@ -182,7 +182,7 @@ async fn check_chunk(
 /// behind, or the session with its cancellations, a waiter that gets messages is checked only as its deadline requires.
 fn time_to_spare(grants: &Grants, key: &[u8]) -> Duration {
     let core = &grants.core;
-    let is_behind = core.topology.liveness(&core.topology.master_of(key)).is_behind();
+    let is_behind = core.topology.health(&core.topology.master_of(key)).is_behind();
     if (is_behind || core.cancels_wait(key)) && gets_messages(grants, key) {
         core.settings.waiter_deadline / 3
     } else {

@@ -28,9 +28,9 @@ pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, calls: Calls, cleanup:
         return End::Certain;
     }
     let until = ends_by_itself(&core, &plan, cleanup);
-    let verdict = match timeout(until.left(), core.cleanup_turn(plan.spec.key(), cleanup)).await {
+    let verdict = match timeout(until.left(), core.cleanup_permit(plan.spec.key(), cleanup)).await {
         // Boxed, because tens of thousands of cleanups may wait for their turns.
-        Ok(_turn) => Box::pin(ask(&core, &plan, calls, cleanup, until)).await,
+        Ok(_permit) => Box::pin(ask(&core, &plan, calls, cleanup, until)).await,
         Err(_) => None,
     };
     match verdict {

@@ -16,7 +16,7 @@ use super::probe::empty_probe;
 use crate::backend::{Router, Timeouts};
 use crate::clock::{Moment, jittered, now, sleep_until};
 use crate::handle::Core;
-use crate::state::{Finding, PATIENCE, Watch};
+use crate::state::{CircuitBreaker, PATIENCE, ProbeResult};
 
 /// While a server is down and a probe hangs, a new connection is tried this often.
 const BETWEEN_CONNECTIONS: Duration = Duration::from_millis(500);
@@ -35,7 +35,7 @@ pub(super) async fn serve(core: Arc<Core>) {
     loop {
         tokio::select! {
             biased;
-            watch = core.outages.next_unwatched() => watchers.push(Watcher { core: &core, watch }.run()),
+            watch = core.breakers.next_unwatched() => watchers.push(Watcher { core: &core, watch }.run()),
             Some(()) = watchers.next() => {}
         }
     }
@@ -44,7 +44,7 @@ pub(super) async fn serve(core: Arc<Core>) {
 /// The only watcher of a server.
 struct Watcher<'a> {
     core: &'a Core,
-    watch: Arc<Watch>,
+    watch: Arc<CircuitBreaker>,
 }
 
 impl Watcher<'_> {
@@ -58,7 +58,7 @@ impl Watcher<'_> {
                 () = sleep_until(self.probe_due(probed, patience)) => {}
             }
             // If the callers have given up already, the next ones need the result.
-            let is_wanted = watch.is_wanted() || !watch.liveness.silence().is_zero();
+            let is_wanted = watch.is_wanted() || !watch.health.silence().is_zero();
             if is_wanted && self.probe_due(probed, patience).passed() {
                 self.until_answered().await;
                 probed = now();
@@ -72,12 +72,12 @@ impl Watcher<'_> {
     /// A server is probed when it has answered nothing for `patience`. But a session that throttles makes few calls, and
     /// the probes of a whole fleet would saturate the server. So it waits longer, unless an answer is owed.
     fn probe_due(&self, probed: Moment, patience: Duration) -> Moment {
-        let liveness = &self.watch.liveness;
-        let last_contact = liveness.last_answer().max(probed);
+        let health = &self.watch.health;
+        let last_contact = health.last_answer().max(probed);
         if !self.core.admission.is_throttling() {
             return last_contact.plus(patience);
         }
-        let owed_since = now().minus(liveness.silence()).max(probed);
+        let owed_since = now().minus(health.silence()).max(probed);
         owed_since.plus(patience).min(last_contact.plus(patience.max(BETWEEN_PROBES)))
     }
 
@@ -140,10 +140,10 @@ impl Watcher<'_> {
     /// what it has counted, and leaves out the time that it oversleeps. A step that ends very late counts as one tick.
     async fn listen(&self, has_failed_twice: &AtomicBool) {
         let (watch, mut listened) = (&self.watch, Duration::ZERO);
-        let last_answer = watch.liveness.last_answer();
-        while watch.liveness.last_answer() == last_answer {
+        let last_answer = watch.health.last_answer();
+        while watch.health.last_answer() == last_answer {
             let is_down = listened >= PATIENCE && has_failed_twice.load(Ordering::Relaxed);
-            watch.found(Some(Finding { last_answer, listened, is_down }));
+            watch.found(Some(ProbeResult { last_answer, listened, is_down }));
             let (began, step) = (now(), (listened / 4).clamp(TICK, LONGEST_STEP));
             tokio::time::sleep(step).await;
             let (slept, planned) = (now().since(began), step + TICK);

@@ -19,7 +19,7 @@ pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
     let topic = &due.registration.topic;
     let call = topic.look(listener(core, &due.registration), core.terms());
     core.counters.looks.fetch_add(1, Ordering::Relaxed);
-    let _turn = core.turn(&key).await;
+    let _permit = core.call_permit(&key).await;
     let reply = core.background.call(&call, core.settings.timeouts.response).await;
     let read = |reply| topic.read(&reply).and_then(|look| Ok((look, topic.outcomes(&reply)?)));
     let left = match reply.and_then(|reply| read(reply).map_err(Failure::unreadable)) {

@@ -35,10 +35,10 @@ pub(super) type Front = (u64, Uuid);
 
 /// The locks and topics that a session polls.
 #[derive(Default)]
-pub(super) struct Pace(Mutex<Table>);
+pub(super) struct Pace(Mutex<PollTable>);
 
 #[derive(Default)]
-struct Table {
+struct PollTable {
     polled: HashMap<Arc<[u8]>, Polled>,
     swept: Option<Moment>,
 }
@@ -78,7 +78,7 @@ impl Pace {
     }
 }
 
-impl Table {
+impl PollTable {
     /// Forgets the waits that have ended, and returns how many are left.
     fn sweep(&mut self) -> u64 {
         if self.swept.is_none_or(|swept| swept.plus(OVERDUE).passed()) {

@@ -53,7 +53,7 @@ async fn is_in_service(core: &Core, since: Moment) -> bool {
 
 fn has_served(core: &Core, since: Moment) -> bool {
     let masters = core.topology.masters();
-    masters.iter().any(|master| core.topology.liveness(master).has_served_since(since))
+    masters.iter().any(|master| core.topology.health(master).has_served_since(since))
 }
 
 async fn probe(core: &Core, master: &Address) {

@@ -75,8 +75,8 @@ pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
     let Some(first) = batch.first() else { return };
     // The first hold is the most urgent one. Nothing else would report its loss.
     let spare = first.state.deadline().left().saturating_sub(URGENT);
-    let turn = core.background.renewal_turn(first.state.plan.spec.key());
-    let _turn = tokio::time::timeout(spare, turn).await;
+    let turn = core.background.renewal_permit(first.state.plan.spec.key());
+    let _permit = tokio::time::timeout(spare, turn).await;
     // Meanwhile some may have been released, which ends their jobs, or lost.
     batch.retain(|Renewal { state, run, .. }| {
         let is_held = state.is_held();

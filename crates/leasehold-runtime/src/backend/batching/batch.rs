@@ -17,24 +17,24 @@ use crate::backend::script;
 use crate::error::BackendErrorKind;
 
 /// A call, and where its answer goes.
-pub(super) struct Waiting {
+pub(super) struct QueuedCall {
     pub(super) call: Arc<Call>,
     /// `None` if it may belong to any task: in `block_on`, or if it is [sent for others](super::spawn_for_others).
     pub(super) task: Option<task::Id>,
-    pub(super) caller: oneshot::Sender<Answer>,
+    pub(super) caller: oneshot::Sender<BatchedReply>,
 }
 
 /// The reply to one call of a batch; `None` if the server refused to run it in a group.
-pub(super) type Answer = Option<Result<Reply, Failure>>;
+pub(super) type BatchedReply = Option<Result<Reply, Failure>>;
 
 pub(super) struct Batch {
     commands: Vec<Call>,
     /// For each command, its calls.
-    members: Vec<Members>,
-    callers: Vec<Option<oneshot::Sender<Answer>>>,
+    members: Vec<CallGroup>,
+    callers: Vec<Option<oneshot::Sender<BatchedReply>>>,
 }
 
-struct Members {
+struct CallGroup {
     /// The places of their callers, in the order of the replies.
     places: Vec<usize>,
     has_several_locks: bool,
@@ -51,9 +51,9 @@ fn may_concern_keys(failure: &Failure) -> bool {
 }
 
 /// Sorts calls into groups, in which each has its place in `calls`.
-fn groups(calls: &[Waiting], may_mix_locks: bool) -> Vec<Group<'_, usize>> {
+fn groups(calls: &[QueuedCall], may_mix_locks: bool) -> Vec<Group<'_, usize>> {
     let mut groups: Vec<Group<'_, usize>> = Vec::new();
-    'calls: for (place, Waiting { call, task, .. }) in calls.iter().enumerate() {
+    'calls: for (place, QueuedCall { call, task, .. }) in calls.iter().enumerate() {
         let comes_first = |(earlier, at): &(&Call, usize)| {
             (ptr::eq(earlier.script, call.script)
                 || calls[*at].task.zip(*task).is_none_or(|(one, two)| one == two))
@@ -75,12 +75,12 @@ fn groups(calls: &[Waiting], may_mix_locks: bool) -> Vec<Group<'_, usize>> {
 
 impl Batch {
     /// `may_mix_locks`: one script may run the calls of several locks.
-    pub(super) fn new(calls: Vec<Waiting>, may_mix_locks: bool) -> Self {
+    pub(super) fn new(calls: Vec<QueuedCall>, may_mix_locks: bool) -> Self {
         let describe = |group: Group<'_, usize>| {
             let all = group.members();
             let places = all.iter().map(|(_, place)| *place).collect();
             let has_several_locks = !is_same_lock(all[0].0, all[all.len() - 1].0);
-            (group.call(), Members { places, has_several_locks })
+            (group.call(), CallGroup { places, has_several_locks })
         };
         let (commands, members) = groups(&calls, may_mix_locks).into_iter().map(describe).unzip();
         Self { commands, members, callers: calls.into_iter().map(|it| Some(it.caller)).collect() }
@@ -95,7 +95,7 @@ impl Batch {
     pub(super) fn answer(mut self, replies: Vec<Result<Value, Failure>>, refused: impl Fn()) {
         let mut replies = replies.into_iter();
         let lost = || Err(Failure::timed_out());
-        for Members { places, has_several_locks } in self.members {
+        for CallGroup { places, has_several_locks } in self.members {
             let is_group = places.len() > 1;
             let callers = places.into_iter().filter_map(|place| self.callers[place].take());
             match replies.next().unwrap_or_else(lost) {

@@ -19,15 +19,17 @@ use rustc_hash::FxHashMap;
 use tokio::runtime;
 use tokio::sync::oneshot;
 
-use self::batch::{Answer, Batch, Waiting};
-use self::queue::Queue;
+use self::batch::{Batch, BatchedReply, QueuedCall};
+use self::queue::CallQueue;
 use super::commands::Connection;
 use super::failure::Failure;
-use super::health::Liveness;
+use super::health::ServerHealth;
 use super::script;
 use crate::clock::now;
 use crate::mutex::Mutex;
-use crate::tokio_quirks::{eagerly, in_lull, lull, own_task};
+use crate::tokio_quirks::{
+    own_task, wake_after_ready_tasks, with_unconstrained_first_poll, yield_to_ready_tasks,
+};
 
 /// I18: a script that runs this many calls takes less than a millisecond.
 const LARGEST_BATCH: usize = 32;
@@ -37,21 +39,21 @@ const LARGEST_BATCH: usize = 32;
 const MOST_BATCHES: usize = 32;
 
 /// The calls on one connection.
-pub(super) struct Gathering {
-    state: Mutex<State>,
+pub(super) struct Batcher {
+    state: Mutex<BatcherState>,
     /// Each [`Way::Alone`] holds a clone until it is answered, so the reference count shows whether one is on its way.
     alone: Arc<()>,
     /// A group may span several locks, because all keys are at this server. Cleared if the server refuses such a group.
     may_group: AtomicBool,
     response_timeout: Duration,
-    liveness: Arc<Liveness>,
+    health: Arc<ServerHealth>,
 }
 
 #[derive(Default)]
-struct State {
+struct BatcherState {
     /// A runtime has a queue until all of its calls are answered. The queue belongs to its task. If that ends early,
     /// because connecting has failed or the runtime has ended, its callers learn that.
-    queues: FxHashMap<runtime::Id, Weak<Queue>>,
+    queues: FxHashMap<runtime::Id, Weak<CallQueue>>,
     /// The scripts that have run on this connection. The server may not have the others, and then their calls are
     /// sent again. So nothing follows such a call until it is answered.
     known: Vec<&'static str>,
@@ -61,17 +63,17 @@ struct State {
 pub(super) enum Way {
     /// The caller sends it, and has to do so before it awaits anything, or later calls could overtake it.
     Alone(Arc<()>),
-    Queued(oneshot::Receiver<Answer>),
+    Queued(oneshot::Receiver<BatchedReply>),
 }
 
-impl Gathering {
+impl Batcher {
     pub(super) fn new(
         may_group: bool,
         response_timeout: Duration,
-        liveness: Arc<Liveness>,
+        health: Arc<ServerHealth>,
     ) -> Arc<Self> {
         let (state, alone) = Default::default();
-        Arc::new(Self { state, alone, may_group: may_group.into(), response_timeout, liveness })
+        Arc::new(Self { state, alone, may_group: may_group.into(), response_timeout, health })
     }
 
     /// Gives a call its place in the order. `connection` waits for the connection, which may not be open yet.
@@ -86,14 +88,14 @@ impl Gathering {
             return Way::Alone(self.alone.clone());
         }
         let (caller, answer) = oneshot::channel();
-        let waiting = Waiting { call: call.clone(), task: own_task(), caller };
+        let waiting = QueuedCall { call: call.clone(), task: own_task(), caller };
         if let Some(queue) = queue {
             let sender = queue.push(waiting);
             drop(state);
             sender.into_iter().for_each(Waker::wake);
             return Way::Queued(answer);
         }
-        let calls = Arc::new(Queue::default());
+        let calls = Arc::new(CallQueue::default());
         drop(calls.push(waiting));
         state.queues.retain(|_, queue| queue.strong_count() > 0);
         state.queues.insert(runtime, Arc::downgrade(&calls));
@@ -108,7 +110,7 @@ impl Gathering {
     }
 
     /// The queue of the calling runtime, if it has one.
-    pub(super) fn queue(&self) -> Option<Arc<Queue>> {
+    pub(super) fn queue(&self) -> Option<Arc<CallQueue>> {
         self.state.lock().queues.get(&runtime::Handle::current().id())?.upgrade()
     }
 
@@ -116,7 +118,7 @@ impl Gathering {
     async fn send_all(
         self: Arc<Self>,
         runtime: runtime::Id,
-        calls: Arc<Queue>,
+        calls: Arc<CallQueue>,
         connection: impl Future<Output = Option<Connection>>,
     ) {
         let Some(connection) = connection.await else { return };
@@ -132,7 +134,11 @@ impl Gathering {
             }
             let batch = self.next_calls(&calls);
             let Some(script) = batch.last().map(|last| last.call.script.name()) else { continue };
-            batches.push(eagerly(Box::pin(self.send(batch, script, connection.clone()))));
+            batches.push(with_unconstrained_first_poll(Box::pin(self.send(
+                batch,
+                script,
+                connection.clone(),
+            ))));
             if !self.knows(script) {
                 while batches.next().await.is_some() {
                     calls.batch_ended();
@@ -142,7 +148,7 @@ impl Gathering {
     }
 
     /// Removes a queue if it is empty.
-    fn retire(&self, runtime: runtime::Id, calls: &Queue) -> bool {
+    fn retire(&self, runtime: runtime::Id, calls: &CallQueue) -> bool {
         let mut state = self.state.lock();
         calls.len() == 0 && state.queues.remove(&runtime).is_some()
     }
@@ -152,7 +158,7 @@ impl Gathering {
     }
 
     /// Takes the next calls. One whose script is unknown is the last.
-    fn next_calls(&self, calls: &Queue) -> Vec<Waiting> {
+    fn next_calls(&self, calls: &CallQueue) -> Vec<QueuedCall> {
         let state = self.state.lock();
         let mut next =
             calls.take(LARGEST_BATCH, |it| !state.known.contains(&it.call.script.name()));
@@ -166,7 +172,7 @@ impl Gathering {
     /// Sends one batch and answers its callers. `script` is that of the last call, the only one that may be unknown.
     async fn send(
         self: &Arc<Self>,
-        calls: Vec<Waiting>,
+        calls: Vec<QueuedCall>,
         script: &'static str,
         mut connection: Connection,
     ) {
@@ -178,8 +184,8 @@ impl Gathering {
         // The callers note their own replies, but behind a backlog all of them may have given up.
         if let Some(reply) = replies.last() {
             let at = now();
-            self.liveness.took(sent, at);
-            self.liveness.ended(at, at, reply.as_ref().err());
+            self.health.took(sent, at);
+            self.health.ended(at, at, reply.as_ref().err());
         }
         let is_final = |reply: &Result<_, Failure>| !reply.as_ref().is_err_and(|it| it.transient);
         if !self.knows(script) && replies.last().is_some_and(is_final) {
@@ -188,21 +194,21 @@ impl Gathering {
         let this = self.clone();
         let answer =
             move || batch.answer(replies, || this.may_group.store(false, Ordering::Relaxed));
-        if has_one_caller { answer() } else { in_lull(answer).await }
+        if has_one_caller { answer() } else { wake_after_ready_tasks(answer).await }
     }
 }
 
 /// Lets the tasks that are ready add their calls. It goes on while many do, because the server needs less time for a
 /// few large groups than for many small ones. A full batch leaves at once, so the server works on it while the other
 /// tasks fill the next one.
-async fn gather(calls: &Queue) {
+async fn gather(calls: &CallQueue) {
     const MANY: usize = 4;
     let mut before = calls.len();
     loop {
         tokio::select! {
             biased;
             () = calls.has(LARGEST_BATCH) => break,
-            () = lull() => {}
+            () = yield_to_ready_tasks() => {}
         }
         if calls.len() < before + MANY {
             break;

@@ -7,27 +7,27 @@ use std::task::{Poll, Waker};
 
 use leasehold_lua::Call;
 
-use super::batch::Waiting;
+use super::batch::QueuedCall;
 use crate::mutex::Mutex;
 
 /// Like a channel, but its only receiver can wait for several calls without being woken by each of them.
 #[derive(Default)]
-pub(in crate::backend) struct Queue(Mutex<Inner>);
+pub(in crate::backend) struct CallQueue(Mutex<CallQueueState>);
 
 #[derive(Default)]
-struct Inner {
-    calls: VecDeque<Waiting>,
+struct CallQueueState {
+    calls: VecDeque<QueuedCall>,
     /// How many calls the receiver waits for.
     wanted: Option<(usize, Waker)>,
     /// How many of its batches have ended.
     ended: u64,
 }
 
-impl Queue {
+impl CallQueue {
     /// Returns the receiver if it has to be woken. That can take long, so the caller does it without holding a lock.
     #[must_use]
-    pub(super) fn push(&self, call: Waiting) -> Option<Waker> {
-        let Inner { calls, wanted, .. } = &mut *self.0.lock();
+    pub(super) fn push(&self, call: QueuedCall) -> Option<Waker> {
+        let CallQueueState { calls, wanted, .. } = &mut *self.0.lock();
         calls.push_back(call);
         wanted.take_if(|(wanted, _)| calls.len() >= *wanted).map(|(_, receiver)| receiver)
     }
@@ -62,7 +62,11 @@ impl Queue {
     }
 
     /// Takes the first calls: at most this many, and none after one that `is_last`.
-    pub(super) fn take(&self, most: usize, is_last: impl Fn(&Waiting) -> bool) -> Vec<Waiting> {
+    pub(super) fn take(
+        &self,
+        most: usize,
+        is_last: impl Fn(&QueuedCall) -> bool,
+    ) -> Vec<QueuedCall> {
         let calls = &mut self.0.lock().calls;
         let last = calls.iter().take(most).position(is_last);
         calls.drain(..last.map_or(most.min(calls.len()), |last| last + 1)).collect()

@@ -10,7 +10,7 @@ use crate::backend::address::Address;
 use crate::backend::endpoint::Endpoint;
 use crate::backend::failure::Failure;
 use crate::backend::node::Node;
-use crate::backend::slots::{CLUSTER_SLOTS, Member};
+use crate::backend::slots::{CLUSTER_SLOTS, ClusterNode};
 use crate::clock::now;
 
 /// A call that knows no master looks this often whether another call has found one.
@@ -50,9 +50,9 @@ impl Router {
     }
 
     /// The slot map of any server at this address. Nothing else uses the connection.
-    async fn unchecked_map(&self, server: &Address) -> Option<Vec<Member>> {
+    async fn unchecked_map(&self, server: &Address) -> Option<Vec<ClusterNode>> {
         let endpoint = Endpoint { identity: None, ..self.topology.connection_info(server)? };
-        let node = Node::new(endpoint, self.topology.liveness(server), None, self.timeouts, false);
+        let node = Node::new(endpoint, self.topology.health(server), None, self.timeouts, false);
         let reply = node.command(&CLUSTER_SLOTS).await.ok()?;
         self.topology.read_masters(&reply, server).ok()
     }
@@ -97,7 +97,7 @@ impl Router {
         &self,
         source: &Address,
         is_named: &mut bool,
-    ) -> Result<Vec<Member>, Failure> {
+    ) -> Result<Vec<ClusterNode>, Failure> {
         let reply = self.command(source, &self.topology.question()).await?;
         let map = self.topology.read_masters(&reply, source)?;
         if self.topology.is_watched() {

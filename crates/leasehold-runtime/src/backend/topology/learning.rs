@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use leasehold_lua::Reply;
 
-use super::{Kind, State, Topology};
+use super::{Kind, Topology, TopologyState};
 use crate::backend::address::Address;
 use crate::backend::failure::{Failure, Redirect};
 use crate::backend::identity::foreign;
-use crate::backend::slots::{CLUSTER_SLOTS, Member, Slots, items, read_address, read_map};
+use crate::backend::slots::{CLUSTER_SLOTS, ClusterNode, Slots, items, read_address, read_map};
 use crate::backend::sources::read_sentinels;
 use crate::clock::{Moment, now};
 use crate::error::BackendErrorKind;
@@ -93,7 +93,7 @@ impl Topology {
 
     /// The outcome of other calls' lookups, if the masters are known or one has failed since then.
     pub(in crate::backend) fn looked_up_since(&self, since: Moment) -> Option<Result<(), Failure>> {
-        let State { slots, not_found, .. } = &*self.state.lock();
+        let TopologyState { slots, not_found, .. } = &*self.state.lock();
         let failure = not_found.as_ref().filter(|(at, _)| *at > since);
         if *slots == Slots::default() {
             failure.map(|(_, it)| Err(it.clone()))
@@ -126,9 +126,10 @@ impl Topology {
         &self,
         reply: &Reply,
         source: &Address,
-    ) -> Result<Vec<Member>, Failure> {
+    ) -> Result<Vec<ClusterNode>, Failure> {
         if self.is_watched() {
-            let map = read_address(items(reply), source).map(|it| vec![Member::sole_master(it)]);
+            let map =
+                read_address(items(reply), source).map(|it| vec![ClusterNode::sole_master(it)]);
             return map
                 .ok_or_else(|| Failure::no_master("no sentinel knows a master of this name"));
         }
@@ -139,11 +140,11 @@ impl Topology {
     /// Fails if the map of `source` is that of another cluster. The ids may have changed since its connection was checked.
     pub(in crate::backend) fn check_map(
         &self,
-        map: &[Member],
+        map: &[ClusterNode],
         source: &Address,
     ) -> Result<(), Failure> {
         let is_foreign = !self.roster.admits(map, source);
-        self.liveness(source).set_foreign(is_foreign);
+        self.health(source).set_foreign(is_foreign);
         if is_foreign {
             self.trouble.notify_one();
             return Err(foreign(source));
@@ -152,11 +153,16 @@ impl Topology {
     }
 
     /// Takes over what a server has replied to a question that was sent at `asked`.
-    pub(in crate::backend) fn learn(&self, mut map: Vec<Member>, asked: Moment, source: Address) {
+    pub(in crate::backend) fn learn(
+        &self,
+        mut map: Vec<ClusterNode>,
+        asked: Moment,
+        source: Address,
+    ) {
         let mut state = self.state.lock();
         // A failure since then may mean that the reply is outdated.
         state.doubted = state.doubted.filter(|doubted| *doubted >= asked);
-        self.roster.correct(&mut map, &source, |address| self.liveness(address).works());
+        self.roster.correct(&mut map, &source, |address| self.health(address).works());
         self.roster.accept(&map, state.sources.seeds());
         let slots = Slots::of(&map);
         if self.is_cluster() {
@@ -249,8 +255,8 @@ impl Topology {
 mod tests {
     use super::*;
 
-    fn all_at(port: u16) -> Vec<Member> {
-        vec![Member::sole_master(Address::new("10.0.0.1", port))]
+    fn all_at(port: u16) -> Vec<ClusterNode> {
+        vec![ClusterNode::sole_master(Address::new("10.0.0.1", port))]
     }
 
     #[test]

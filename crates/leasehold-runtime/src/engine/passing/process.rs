@@ -16,7 +16,7 @@ use leasehold_lua::Share;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-use super::queue::{Line, PATIENCE};
+use super::queue::{PATIENCE, TaskQueue};
 use crate::clock::{Moment, now, sleep_until};
 use crate::engine::request::Request;
 use crate::error::AcquireError;
@@ -32,14 +32,14 @@ const MOST_PASSES: u64 = 63;
 /// After this time, no other task of the process gets the lock.
 const LONGEST_TURN: Duration = Duration::from_millis(10);
 
-pub(super) struct Process<M: Exclusive> {
+pub(super) struct LocalLock<M: Exclusive> {
     pub(super) request: Request<M>,
     /// Neither check nor drop a hold while this is locked: that may find a loss, whose callback locks it too.
-    state: Mutex<State<M>>,
+    state: Mutex<PassingState<M>>,
 }
 
-struct State<M: Exclusive> {
-    line: Line,
+struct PassingState<M: Exclusive> {
+    line: TaskQueue,
     lock: Lock<M>,
     /// Another task was waiting at the last release.
     was_contended: bool,
@@ -93,10 +93,10 @@ impl<M: Exclusive> Turn<M> {
     }
 }
 
-impl<M: Exclusive> Process<M> {
+impl<M: Exclusive> LocalLock<M> {
     pub(super) fn new(request: Request<M>) -> Arc<Self> {
-        let state = State {
-            line: Line::default(),
+        let state = PassingState {
+            line: TaskQueue::default(),
             lock: Lock::Elsewhere,
             was_contended: false,
             calls: 0,
@@ -147,7 +147,7 @@ impl<M: Exclusive> Process<M> {
     }
 
     /// Changes the state, and then does whatever is due. Every change goes through here.
-    fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut State<M>) -> T) -> T {
+    fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut PassingState<M>) -> T) -> T {
         let mut state = self.state.lock();
         let (output, now) = (change(&mut state), now());
         let others = state.line.pass_absent(now);
@@ -163,7 +163,7 @@ impl<M: Exclusive> Process<M> {
     }
 
     /// Begins a call, if the first task needs one and is not about to be absent.
-    fn ask(self: &Arc<Self>, state: &mut State<M>, now: Moment) -> Option<Task> {
+    fn ask(self: &Arc<Self>, state: &mut PassingState<M>, now: Moment) -> Option<Task> {
         let is_wanted = state.line.first().is_some() && state.line.due() == Moment::NEVER;
         if !(matches!(state.lock, Lock::Elsewhere) && is_wanted) {
             return None;
@@ -192,7 +192,7 @@ impl<M: Exclusive> Process<M> {
     }
 
     /// I5: only such a turn reserves tokens. A lone task could use them up faster than the server's clock advances.
-    fn expects_to_pass(&self, state: &State<M>) -> bool {
+    fn expects_to_pass(&self, state: &PassingState<M>) -> bool {
         let options = &self.request.spec.options;
         (state.line.len() > 1 || state.was_contended)
             && options.renewed // Otherwise each task has a right to the full lease …
@@ -213,7 +213,7 @@ impl<M: Exclusive> Process<M> {
     }
 
     /// Has the worker wake up at the next deadline, unless it will before that anyway.
-    fn set_alarm(self: &Arc<Self>, state: &mut State<M>) -> Option<Task> {
+    fn set_alarm(self: &Arc<Self>, state: &mut PassingState<M>) -> Option<Task> {
         let at = state.lock.deadline().min(state.line.due());
         if state.line.len() == 0 || at >= state.alarm {
             return None;
@@ -242,7 +242,7 @@ impl<M: Exclusive> Process<M> {
     }
 }
 
-impl<M: Exclusive> State<M> {
+impl<M: Exclusive> PassingState<M> {
     /// Gives up the lock, or the place in the server's queue, if its time is over or no task is left to use it.
     fn give_up_unwanted(&mut self, now: Moment) -> Option<Lock<M>> {
         let is_unwanted = match self.lock {
@@ -288,15 +288,15 @@ impl<M: Exclusive> Offer<M> {
 }
 
 /// A task that waits. Dropping it leaves the line.
-pub(super) struct Waiting<'a, M: Exclusive> {
-    process: &'a Arc<Process<M>>,
+pub(super) struct WaitingTask<'a, M: Exclusive> {
+    process: &'a Arc<LocalLock<M>>,
     number: u64,
     /// A call that had begun by then has had the whole wait of this task.
     joined: Moment,
 }
 
-impl<'a, M: Exclusive> Waiting<'a, M> {
-    pub(super) fn begin(process: &'a Arc<Process<M>>) -> Self {
+impl<'a, M: Exclusive> WaitingTask<'a, M> {
+    pub(super) fn begin(process: &'a Arc<LocalLock<M>>) -> Self {
         let number = process.change(|state| state.line.join());
         Self { process, number, joined: now() }
     }
@@ -324,7 +324,7 @@ impl<'a, M: Exclusive> Waiting<'a, M> {
     }
 }
 
-impl<M: Exclusive> Drop for Waiting<'_, M> {
+impl<M: Exclusive> Drop for WaitingTask<'_, M> {
     fn drop(&mut self) {
         self.process.change(|state| state.line.leave(self.number));
     }
@@ -332,7 +332,7 @@ impl<M: Exclusive> Drop for Waiting<'_, M> {
 
 /// The use of the lock by one task. Dropping it lets the next task go on.
 pub(super) struct Use<M: Exclusive> {
-    process: Arc<Process<M>>,
+    process: Arc<LocalLock<M>>,
     /// `None` after the lock was passed on.
     hold: Option<Uuid>,
 }

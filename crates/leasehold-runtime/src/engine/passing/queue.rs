@@ -13,26 +13,26 @@ use crate::clock::Moment;
 pub(super) const PATIENCE: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
-pub(super) struct Line {
+pub(super) struct TaskQueue {
     /// The tasks that are not absent, by their numbers.
-    present: BTreeMap<u64, Waiter>,
+    present: BTreeMap<u64, QueuedTask>,
     /// How many tasks wait, including the absent ones.
     len: usize,
     next: u64,
 }
 
-struct Waiter {
+struct QueuedTask {
     waker: Waker,
     patience: Duration,
     /// When the task counts as absent. `NEVER` unless it was woken and has not been polled since.
     due: Moment,
 }
 
-impl Line {
+impl TaskQueue {
     /// Adds a task at the end, and returns its number.
     pub(super) fn join(&mut self) -> u64 {
         let number = self.next;
-        self.present.insert(number, Waiter::new(PATIENCE));
+        self.present.insert(number, QueuedTask::new(PATIENCE));
         self.next += 1;
         self.len += 1;
         number
@@ -41,7 +41,7 @@ impl Line {
     /// A task is polled. If it was absent, the others wait for `patience` from now on, so that it does not starve on a
     /// runtime that is always slow.
     pub(super) fn polled(&mut self, number: u64, waker: &Waker, patience: Duration) {
-        let waiter = self.present.entry(number).or_insert_with(|| Waiter::new(patience));
+        let waiter = self.present.entry(number).or_insert_with(|| QueuedTask::new(patience));
         waiter.waker.clone_from(waker);
         waiter.due = Moment::NEVER;
     }
@@ -87,7 +87,7 @@ impl Line {
     }
 }
 
-impl Waiter {
+impl QueuedTask {
     fn new(patience: Duration) -> Self {
         Self { waker: Waker::noop().clone(), patience, due: Moment::NEVER }
     }

@@ -26,12 +26,12 @@ pub(super) struct Majority {
     members: Mutex<Members>,
     /// The end of `hold_at_most`, which counts from when the caller got the lock.
     limit: Moment,
-    end: Arc<End>,
+    end: Arc<MajorityEnd>,
 }
 
 /// How the majority ended. This may outlive the lock.
 #[derive(Default)]
-struct End {
+struct MajorityEnd {
     reason: OnceLock<LostReason>,
     reached: CancellationToken,
 }

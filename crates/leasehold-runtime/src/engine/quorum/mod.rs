@@ -63,7 +63,7 @@ impl Quorum {
             let refused = match Self::try_acquire(nodes).await {
                 Ok(Some(quorum)) => return Ok(quorum),
                 Ok(None) => AcquireError::busy(nodes.name().clone(), now().since(began)),
-                Err(error) if error.may_pass() => error,
+                Err(error) if error.is_transient() => error,
                 Err(error) => return Err(error),
             };
             if retries == 0 || until.passed() {

@@ -29,14 +29,14 @@ use crate::session::Session;
 
 /// The same lock at several servers. Cheap to clone.
 #[derive(Clone)]
-pub struct Nodes(Arc<Inner>);
+pub struct Nodes(Arc<NodesState>);
 
-struct Inner {
-    nodes: Vec<Node>,
+struct NodesState {
+    nodes: Vec<QuorumNode>,
     timeout: Duration,
 }
 
-struct Node {
+struct QuorumNode {
     request: Request<Any>,
     /// The server has shown that it is a different one than the others.
     distinct: AtomicBool,
@@ -81,10 +81,10 @@ impl Nodes {
                 session.fit(options.clone()),
             )?;
             let request = Request::new(session, Arc::new(spec));
-            Ok(Node { request, distinct: false.into(), silent: false.into() })
+            Ok(QuorumNode { request, distinct: false.into(), silent: false.into() })
         };
         let nodes = sessions.iter().map(node).collect::<Result<_, ConfigError>>()?;
-        Ok(Self(Arc::new(Inner { nodes, timeout })))
+        Ok(Self(Arc::new(NodesState { nodes, timeout })))
     }
 
     /// The name of the lock.

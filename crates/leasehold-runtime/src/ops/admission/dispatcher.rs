@@ -28,9 +28,9 @@ use crate::ops::uncollected::expire_unless_collected;
 use crate::ops::wait::Wait;
 use crate::plan::{Acquisition, CoalescingKey, Plan};
 use crate::state::{
-    Controller, Id, LatencySample, MAX_QUEUEING_DELAY, Permit, Step, Vacancy, Verdict,
+    Controller, DispatchStep, Id, LatencySample, MAX_QUEUEING_DELAY, Permit, Vacancy, Verdict,
 };
-use crate::tokio_quirks::{share_woken, spawn_for_others};
+use crate::tokio_quirks::{spawn_for_others, vacate_lifo_slot};
 
 /// Where the answer to an acquire goes.
 type ReplyTo = oneshot::Sender<AskedAll>;
@@ -136,7 +136,7 @@ impl Dispatcher {
     /// The same, but the calls that `change` returns are on the connection before this returns.
     pub(super) fn update_and_send<T>(
         self: &Arc<Self>,
-        change: impl FnOnce(&mut DispatchTable) -> (T, Vec<Step>),
+        change: impl FnOnce(&mut DispatchTable) -> (T, Vec<DispatchStep>),
     ) -> T {
         let mut started = self.started.lock();
         let mut table = self.table.lock();
@@ -169,7 +169,7 @@ impl Dispatcher {
             Some(TaskState::Absent) => spawn_for_others(DispatchTask(Some(self.clone())).run()),
             Some(TaskState::Asleep) => {
                 self.changed.notify_one();
-                share_woken();
+                vacate_lifo_slot();
             }
             Some(TaskState::Woken) | None => {}
         }
@@ -194,17 +194,17 @@ impl Dispatcher {
     fn prepare(
         self: &Arc<Self>,
         table: &mut DispatchTable,
-        step: Step,
+        step: DispatchStep,
     ) -> Option<BoxFuture<'static, ()>> {
         let dispatcher = self.clone();
         match step {
-            Step::Send { call: id, permit, waiter } => {
+            DispatchStep::Send { call: id, permit, waiter } => {
                 let QueuedAcquire { session, call, wait, reply_to, .. } =
                     table.waiters.remove(&waiter)?;
                 let dispatch = Dispatch { dispatcher, id, permit, session, call, wait };
                 Some(dispatch.run_own_call(reply_to).boxed())
             }
-            Step::TakePlace { call: id, permit, waiter } => {
+            DispatchStep::TakePlace { call: id, permit, waiter } => {
                 let waiter = table.waiters.get_mut(&waiter)?;
                 waiter.throttled = None;
                 let session = waiter.session.clone();
@@ -217,7 +217,7 @@ impl Dispatcher {
                     Dispatch { dispatcher, id, permit, session, call, wait: waiter.wait };
                 Some(dispatch.run_place(maybe_done(assigned)).boxed())
             }
-            Step::Sleep(id, timer, duration) => {
+            DispatchStep::Sleep(id, timer, duration) => {
                 let fired = move |()| dispatcher.table.lock().controller.timer_fired(&id, timer);
                 Some(sleep_until(now().plus(duration)).map(fired).boxed())
             }

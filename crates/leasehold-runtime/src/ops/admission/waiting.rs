@@ -14,12 +14,12 @@ use crate::clock::{now, sleep_until};
 use crate::error::{AcquireError, BackendError, BackendErrorKind};
 use crate::handle::{Core, SessionHandle};
 use crate::ops::ask_all::AskedAll;
-use crate::ops::health::{is_backlog, liveness};
+use crate::ops::health::{health, is_backlog};
 use crate::ops::retry::Caller;
 use crate::ops::wait::{Wait, leaving};
 use crate::plan::{Calls, CoalescingKey, Spec};
 use crate::state::{Cleanup, Id, Shares};
-use crate::tokio_quirks::share_woken;
+use crate::tokio_quirks::vacate_lifo_slot;
 
 pub(super) async fn wait_in_queue(
     dispatcher: Arc<Dispatcher>,
@@ -48,7 +48,7 @@ pub(super) async fn wait_in_queue(
     };
     pending.leave();
     let ended = now();
-    let cause = core.topology.opening.error().or_else(|| liveness(core, spec).last_failure());
+    let cause = core.topology.opening.error().or_else(|| health(core, spec).last_failure());
     let cause = cause.unwrap_or_else(BackendError::timed_out);
     // The waiter's call or place may be in flight, and has as long as leaving the queue would. A multi-lock keeps its
     // own account of the time after its wait. After the thread was blocked, any acquire lets the dispatcher deliver the
@@ -71,7 +71,7 @@ pub(super) async fn wait_in_queue(
 async fn time_is_up(core: &Core, spec: &Spec, wait: Wait) -> Duration {
     let mut until = wait.until;
     sleep_until(until).await;
-    if wait.caller == Caller::Trying && !liveness(core, spec).refuses() {
+    if wait.caller == Caller::Trying && !health(core, spec).refuses() {
         until = until.plus(core.settings.timeouts.response);
         sleep_until(until).await;
     }
@@ -121,7 +121,7 @@ impl<'a> PendingAnswer<'a> {
             && let Some(place) = self.dispatcher.update(|table| table.leave(&id))
         {
             self.call = Some(place);
-            share_woken();
+            vacate_lifo_slot();
         }
     }
 }
@@ -144,7 +144,7 @@ impl Drop for PendingAnswer<'_> {
         }
         if was_sent {
             self.answer.close();
-            share_woken();
+            vacate_lifo_slot();
         }
     }
 }

@@ -89,9 +89,9 @@ impl fmt::Display for Preflight {
 }
 
 /// How bad a finding is, and its text.
-pub(super) type Verdict = (Severity, String);
+pub(super) type Assessment = (Severity, String);
 
 /// The preflight could not find something out.
-pub(super) fn unknown(why: impl fmt::Display) -> Verdict {
+pub(super) fn unknown(why: impl fmt::Display) -> Assessment {
     (Severity::Note, format!("unknown: {why}"))
 }

@@ -6,7 +6,7 @@ use leasehold_lua::keys::LAYOUT;
 
 use super::examined::{Examined, refusal};
 use super::findings::Severity::{Good, Warning};
-use super::findings::{Verdict, unknown};
+use super::findings::{Assessment, unknown};
 use super::settings::Info;
 use crate::error::BackendError;
 
@@ -20,7 +20,10 @@ const BYTES_PER_KEY: u64 = 100;
 const NEGLIGIBLE: u64 = 16 << 20;
 
 /// Warns if tokens take a quarter of `maxmemory`, or of the memory in use if there is no limit.
-pub(super) async fn tokens(examined: Examined<'_>, info: &Info) -> Result<Verdict, BackendError> {
+pub(super) async fn tokens(
+    examined: Examined<'_>,
+    info: &Info,
+) -> Result<Assessment, BackendError> {
     let (count, bytes) = match estimate(examined).await {
         Ok(estimate) => estimate,
         Err(error) => {

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use super::examined::refusal;
+use super::findings::Assessment;
 use super::findings::Severity::{Good, Note, Problem};
-use super::findings::Verdict;
 use crate::error::{BackendError, rounded};
 use crate::handle::Core;
 use crate::ops::{Replies, left_at, read_marker};
 
 /// `None` if the session has no quarantine.
-pub(super) async fn verdict(core: &Core) -> Result<Option<Verdict>, BackendError> {
+pub(super) async fn verdict(core: &Core) -> Result<Option<Assessment>, BackendError> {
     let Some(gate) = &core.gate else { return Ok(None) };
     let Replies { marker, past, replicas, .. } = match read_marker(core, gate, true).await {
         Ok(reply) => reply,

@@ -11,7 +11,7 @@ use leasehold_lua::{Call, Mode};
 
 use super::examined::Examined;
 use super::findings::Severity::Problem;
-use super::findings::{Verdict, unknown};
+use super::findings::{Assessment, unknown};
 use super::trials::{LEASE_MS, acquisition, new_id};
 use crate::backend::Router;
 use crate::error::BackendError;
@@ -21,7 +21,7 @@ use crate::error::BackendError;
 const CONNECTIONS: usize = 8;
 
 /// `None` if all see the same, or if no lock can be acquired, which other trials report.
-pub(super) async fn verdict(examined: Examined<'_>) -> Option<Verdict> {
+pub(super) async fn verdict(examined: Examined<'_>) -> Option<Assessment> {
     let Examined { core, server } = examined;
     // Connecting may be slow, so it is done before the lease begins.
     let connect = async |_| {
@@ -42,7 +42,7 @@ async fn compare(
     examined: Examined<'_>,
     routers: &[Result<Router, BackendError>],
     renew: &Call,
-) -> Option<Verdict> {
+) -> Option<Assessment> {
     let core = examined.core;
     let finds_lock = async |router: Result<&Router, &BackendError>| {
         let reply =

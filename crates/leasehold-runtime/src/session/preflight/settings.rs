@@ -7,7 +7,7 @@ use leasehold_lua::Reply;
 
 use super::examined::{Examined, refusal};
 use super::findings::Severity::{Good, Note, Problem, Warning};
-use super::findings::{Subject, Verdict, unknown};
+use super::findings::{Assessment, Subject, unknown};
 use crate::clock::wall;
 use crate::error::{BackendError, BackendErrorKind};
 
@@ -32,7 +32,7 @@ impl Info {
         Ok(Self { fields, silence })
     }
 
-    pub(super) fn verdicts(&self) -> Vec<(Subject, Verdict)> {
+    pub(super) fn verdicts(&self) -> Vec<(Subject, Assessment)> {
         let verdicts = [
             (Subject::Server, self.version()),
             (Subject::Role, self.role()),
@@ -52,13 +52,13 @@ impl Info {
     }
 
     /// The trials show whether a server works. Its version does not: Kvrocks calls itself Redis 4.0.
-    fn version(&self) -> Option<Verdict> {
+    fn version(&self) -> Option<Assessment> {
         let named =
             |name| Some((Good, format!("{name} {}", self.get(&format!("{name}_version"))?)));
         ["valkey", "kvrocks", "dragonfly", "redis"].into_iter().find_map(named)
     }
 
-    fn role(&self) -> Option<Verdict> {
+    fn role(&self) -> Option<Assessment> {
         match self.get("role")? {
             "master" => Some((Good, "a master".into())),
             "slave" | "replica" => {
@@ -68,7 +68,7 @@ impl Info {
         }
     }
 
-    fn eviction(&self) -> Option<Verdict> {
+    fn eviction(&self) -> Option<Assessment> {
         if self.number("maxmemory") == Some(0) {
             return Some((Good, "no maxmemory, so nothing is evicted".into()));
         }
@@ -83,7 +83,7 @@ impl Info {
         Some((severity, format!("{policy}: at maxmemory, {text}")))
     }
 
-    fn persistence(&self) -> Option<Verdict> {
+    fn persistence(&self) -> Option<Assessment> {
         if self.number("aof_enabled")? == 1 {
             let text = "append-only file: a crash forgets only what was not yet written (one second by default)";
             return Some((Good, text.into()));
@@ -92,7 +92,7 @@ impl Info {
         Some((Note, text.into()))
     }
 
-    fn replicas(&self) -> Option<Verdict> {
+    fn replicas(&self) -> Option<Assessment> {
         let count = self.number("connected_slaves")?;
         if count == 0 {
             return Some((
@@ -108,7 +108,7 @@ impl Info {
 }
 
 /// Reports a server without `WAIT`. A wait for no replicas returns at once.
-pub(super) async fn wait(examined: Examined<'_>) -> Result<Option<Verdict>, BackendError> {
+pub(super) async fn wait(examined: Examined<'_>) -> Result<Option<Assessment>, BackendError> {
     use BackendErrorKind::{Server, Unsupported};
     let Err(error) = examined.command(&[b"WAIT", b"0", b"1"]).await else { return Ok(None) };
     let error = refusal(error)?;
@@ -118,7 +118,7 @@ pub(super) async fn wait(examined: Examined<'_>) -> Result<Option<Verdict>, Back
     Ok(is_missing.then(|| (Note, format!("wait_replicas {works}, because WAIT fails: {error}"))))
 }
 
-pub(super) async fn clock(examined: Examined<'_>) -> Result<Verdict, BackendError> {
+pub(super) async fn clock(examined: Examined<'_>) -> Result<Assessment, BackendError> {
     let before = wall();
     let reply = match examined.command(&[b"TIME"]).await {
         Ok(reply) => reply,

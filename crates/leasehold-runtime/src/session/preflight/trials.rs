@@ -10,8 +10,8 @@ use leasehold_lua::{Acquisition, Call, Keys, Mode, Share};
 use tokio::sync::mpsc;
 
 use super::examined::{Examined, refusal};
+use super::findings::Assessment;
 use super::findings::Severity::{Good, Note, Problem, Warning};
-use super::findings::Verdict;
 use crate::backend::SubscriptionEvent;
 use crate::error::{BackendError, BackendErrorKind};
 use crate::random::random;
@@ -23,7 +23,7 @@ pub(super) const LEASE_MS: u64 = 5_000;
 const RENEWED: u16 = 8;
 
 /// Runs every script and every command once, so that what is missing shows before the first job needs it.
-pub(super) async fn rights(examined: Examined<'_>) -> Result<Vec<Verdict>, BackendError> {
+pub(super) async fn rights(examined: Examined<'_>) -> Result<Vec<Assessment>, BackendError> {
     let (core, mut missing) = (examined.core, Vec::new());
     for trial in trial::of_all_kinds().collect::<Vec<_>>() {
         let severity = if trial.is_essential { Problem } else { Warning };
@@ -50,7 +50,7 @@ pub(super) async fn rights(examined: Examined<'_>) -> Result<Vec<Verdict>, Backe
 }
 
 /// Tries the commands that only some situations need.
-async fn commands(examined: Examined<'_>) -> Result<Vec<Verdict>, BackendError> {
+async fn commands(examined: Examined<'_>) -> Result<Vec<Assessment>, BackendError> {
     let mut refused = match examined.call(&trial::commands(&examined.lock(VERBS.kind))).await {
         Ok(reply) => trial::refused_commands(&reply),
         Err(error) => vec![("the test of the commands".into(), refusal(error)?.to_string())],
@@ -73,7 +73,7 @@ async fn commands(examined: Examined<'_>) -> Result<Vec<Verdict>, BackendError> 
 }
 
 /// Hands a lock over to a waiter, and waits for the message that the release sends.
-pub(super) async fn hand_over(examined: Examined<'_>) -> Result<Verdict, BackendError> {
+pub(super) async fn hand_over(examined: Examined<'_>) -> Result<Assessment, BackendError> {
     let Examined { core, server } = examined;
     let inbox = [&core.identity.inbox, &b":"[..], new_name().as_bytes()].concat();
     let (sender, mut grants) = mpsc::unbounded_channel();
@@ -130,7 +130,7 @@ async fn pass_on(
 }
 
 /// Scripts recognise a crashed waiter by its missing subscription. They ignore a refusal, so no trial shows it.
-async fn subscribers(examined: Examined<'_>) -> Result<Verdict, BackendError> {
+async fn subscribers(examined: Examined<'_>) -> Result<Assessment, BackendError> {
     let Examined { core, server } = examined;
     if let Err(error) = examined.command(&[b"PUBSUB", b"NUMSUB", &core.identity.inbox]).await {
         let text = "a crashed waiter delays the queue by grant_lease, because PUBSUB NUMSUB fails";
@@ -143,7 +143,7 @@ async fn subscribers(examined: Examined<'_>) -> Result<Verdict, BackendError> {
 }
 
 /// Acquires several locks one by one, and renews them in as few calls as the session would.
-pub(super) async fn renewals(examined: Examined<'_>) -> Result<Verdict, BackendError> {
+pub(super) async fn renewals(examined: Examined<'_>) -> Result<Assessment, BackendError> {
     let (core, locks) = (examined.core, examined.locks(VERBS.kind, RENEWED));
     let id = new_id(&core.identity.inbox);
     let renewed = async {

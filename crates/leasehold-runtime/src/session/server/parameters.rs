@@ -11,7 +11,7 @@ const FILES: [&str; 3] = ["ssl_ca_certs", "ssl_certfile", "ssl_keyfile"];
 
 /// What a parameter chooses.
 #[derive(Clone, Copy, PartialEq)]
-enum Subject {
+enum ParameterKind {
     Database,
     User,
     Password,
@@ -23,7 +23,7 @@ enum Subject {
     OtherTls,
 }
 
-impl Subject {
+impl ParameterKind {
     fn of(name: &str) -> Option<Self> {
         let name = letters(name);
         if let Some(file) = FILES.iter().position(|file| letters(file) == name) {
@@ -61,14 +61,16 @@ pub(super) fn apply(
     parameters: &[(String, String)],
 ) -> Result<ConnectionInfo, ConfigError> {
     let values = |subject| {
-        let found = parameters.iter().filter(move |(name, _)| Subject::of(name) == Some(subject));
+        let found =
+            parameters.iter().filter(move |(name, _)| ParameterKind::of(name) == Some(subject));
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     };
     for (name, value) in parameters {
         check(&settings, name, value).map_err(ConfigError::of_address)?;
     }
-    let settings = with_credentials(settings, values(Subject::User), values(Subject::Password))?;
-    match [0, 1, 2].map(|file| values(Subject::File(file)).next_back()) {
+    let settings =
+        with_credentials(settings, values(ParameterKind::User), values(ParameterKind::Password))?;
+    match [0, 1, 2].map(|file| values(ParameterKind::File(file)).next_back()) {
         [None, None, None] => Ok(settings),
         files => with_files(settings, files),
     }
@@ -76,8 +78,10 @@ pub(super) fn apply(
 
 /// Whether the value of this parameter is a name or a secret, in which people write `@` as it is.
 pub(super) fn takes_at_sign(name: &str) -> bool {
-    let is_text =
-        matches!(Subject::of(name), Some(Subject::User | Subject::Password | Subject::File(_)));
+    let is_text = matches!(
+        ParameterKind::of(name),
+        Some(ParameterKind::User | ParameterKind::Password | ParameterKind::File(_))
+    );
     !name.contains('@') && (is_text || letters(name).ends_with("name"))
 }
 
@@ -91,20 +95,22 @@ fn check(settings: &ConnectionInfo, name: &str, value: &str) -> Result<(), Strin
     let is_encrypted = matches!(settings.addr(), ConnectionAddr::TcpTls { .. });
     let is_off = ["false", "0", "no", "off", "disable", "none", "cert_none"]
         .contains(&&*value.to_lowercase());
-    let cause = match Subject::of(name) {
+    let cause = match ParameterKind::of(name) {
         None if hides_parameter(value) => "its parameters must be separated by &",
-        None | Some(Subject::User | Subject::Password) => return Ok(()),
-        Some(Subject::Database) => return check_database(settings, name, value),
-        Some(Subject::Encryption) if is_encrypted && is_off => {
+        None | Some(ParameterKind::User | ParameterKind::Password) => return Ok(()),
+        Some(ParameterKind::Database) => return check_database(settings, name, value),
+        Some(ParameterKind::Encryption) if is_encrypted && is_off => {
             "a parameter turns TLS off, but rediss:// turns it on: remove one of them"
         }
         Some(_) if is_off => return Ok(()),
-        Some(Subject::File(_) | Subject::OtherTls) if value.is_empty() => return Ok(()),
+        Some(ParameterKind::File(_) | ParameterKind::OtherTls) if value.is_empty() => return Ok(()),
         Some(_) if !is_encrypted => "a parameter asks for TLS, so it must begin with rediss://",
-        Some(Subject::OtherTls) => {
+        Some(ParameterKind::OtherTls) => {
             "it has a parameter for TLS that is not supported; ssl_ca_certs, ssl_certfile and ssl_keyfile are"
         }
-        Some(Subject::Encryption | Subject::Verification | Subject::File(_)) => return Ok(()),
+        Some(ParameterKind::Encryption | ParameterKind::Verification | ParameterKind::File(_)) => {
+            return Ok(());
+        }
     };
     Err(cause.to_owned())
 }
@@ -112,7 +118,7 @@ fn check(settings: &ConnectionInfo, name: &str, value: &str) -> Result<(), Strin
 /// Whether a parameter that matters was appended to this value with a second `?`, or with `;`.
 fn hides_parameter(value: &str) -> bool {
     let mut appended = value.split(['?', ';']).skip(1).filter_map(|pair| pair.split_once('='));
-    appended.any(|(name, _)| Subject::of(name).is_some())
+    appended.any(|(name, _)| ParameterKind::of(name).is_some())
 }
 
 /// Never switches to the database of a parameter: older processes with this address ignore it, so they would hold the

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use leasehold_lua::Share;
 use uuid::Uuid;
 
-use super::{Acquisitions, Cleanup, Outcome, Phase, Table, Tracked};
+use super::{AcquisitionPhase, AcquisitionTable, Acquisitions, Cleanup, Outcome, Tracked};
 use crate::error::{AcquireError, LostReason};
 use crate::mutex::MutexGuard;
 use crate::plan::{Calls, Plan};
 use crate::state::schedule::Job;
 
 /// An acquisition that has ended in this process, and has yet to end on the server.
-type Ended = (Arc<Plan>, Calls, Cleanup);
+type PendingCleanup = (Arc<Plan>, Calls, Cleanup);
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Status {
@@ -31,7 +31,7 @@ fn reentry_key(plan: &Plan) -> Option<(&[u8], &str)> {
     is_reentrant.then(|| (&**plan.spec.key(), plan.acquisition.owner.as_str()))
 }
 
-impl Table {
+impl AcquisitionTable {
     /// Whether an acquisition may begin. An upgrade or a downgrade counts as a re-entry.
     pub(super) fn accepts(&self, plan: &Plan) -> bool {
         match self.status {
@@ -47,10 +47,12 @@ impl Table {
     /// The keys of the guards that are not known to be lost.
     fn reentry_keys(&self) -> impl Iterator<Item = (&[u8], &str)> {
         self.tracked.values().filter_map(|tracked| match &tracked.phase {
-            Phase::Held(state) if state.has_guard() && state.known_loss().is_none() => {
+            AcquisitionPhase::Held(state) if state.has_guard() && state.known_loss().is_none() => {
                 reentry_key(&tracked.plan)
             }
-            Phase::Held(_) | Phase::Waiting(_) | Phase::Ending => None,
+            AcquisitionPhase::Held(_) | AcquisitionPhase::Waiting(_) | AcquisitionPhase::Ending => {
+                None
+            }
         })
     }
 }
@@ -68,7 +70,7 @@ impl Acquisitions {
     /// How many guards have not been released or dropped.
     pub(crate) fn count_guards(&self) -> usize {
         let has_guard =
-            |it: &&Tracked| matches!(&it.phase, Phase::Held(state) if state.has_guard());
+            |it: &&Tracked| matches!(&it.phase, AcquisitionPhase::Held(state) if state.has_guard());
         self.table.lock().tracked.values().filter(has_guard).count()
     }
 
@@ -82,7 +84,7 @@ impl Acquisitions {
     }
 
     /// From now on only re-entries can begin. Ends all waits, and the grants that are not in a guard yet.
-    pub(crate) fn drain(&self) -> Vec<Ended> {
+    pub(crate) fn drain(&self) -> Vec<PendingCleanup> {
         let mut table = self.table.lock();
         table.status = Status::Draining;
         let held: HashSet<_> = table.reentry_keys().collect();
@@ -95,8 +97,8 @@ impl Acquisitions {
             let continues_a_hold = reenters || tracked.cleanup == Cleanup::Release;
             let is_spared = match &tracked.phase {
                 _ if continues_a_hold => true,
-                Phase::Held(state) => !state.revoke(),
-                Phase::Waiting(_) | Phase::Ending => false,
+                AcquisitionPhase::Held(state) => !state.revoke(),
+                AcquisitionPhase::Waiting(_) | AcquisitionPhase::Ending => false,
             };
             if is_spared {
                 spared.insert(*uuid);
@@ -106,7 +108,7 @@ impl Acquisitions {
     }
 
     /// From now on nothing can begin. Ends all waits and holds, except those of roles and jobs.
-    pub(crate) fn close(&self) -> Vec<Ended> {
+    pub(crate) fn close(&self) -> Vec<PendingCleanup> {
         let mut table = self.table.lock();
         table.status = Status::Closed;
         self.end_all(table, |tracked| tracked.is_spared)
@@ -122,15 +124,15 @@ impl Acquisitions {
 
     fn end_all(
         &self,
-        mut table: MutexGuard<'_, Table>,
+        mut table: MutexGuard<'_, AcquisitionTable>,
         is_spared: impl Fn(&Tracked) -> bool,
-    ) -> Vec<Ended> {
+    ) -> Vec<PendingCleanup> {
         for (key, _) in table.groups.drain() {
             self.schedule.remove(&Job::Check(key));
         }
         let mut ending = Vec::new();
         for tracked in table.tracked.values_mut().filter(|tracked| !is_spared(tracked)) {
-            let phase = std::mem::replace(&mut tracked.phase, Phase::Ending);
+            let phase = std::mem::replace(&mut tracked.phase, AcquisitionPhase::Ending);
             ending.push((phase, tracked.plan.clone(), tracked.calls(), tracked.cleanup));
         }
         // The callbacks of a loss may lock the table.
@@ -139,13 +141,13 @@ impl Acquisitions {
         let mut ended = Vec::new();
         for (phase, plan, calls, cleanup) in ending {
             match phase {
-                Phase::Waiting(waiter) => {
+                AcquisitionPhase::Waiting(waiter) => {
                     plan.end_wait();
                     let closed = AcquireError::Closed { name: plan.name().clone() };
                     drop(waiter.send(Outcome::Refused(closed)));
                     ended.push((plan, calls, cleanup));
                 }
-                Phase::Held(state) => {
+                AcquisitionPhase::Held(state) => {
                     self.schedule.remove(&Job::Renew(plan.uuid())); // I3
                     state.lose(LostReason::Shutdown);
                     // Nobody has worked under a revoked grant, so `hold_at_least` does not apply.
@@ -156,7 +158,7 @@ impl Acquisitions {
                         if is_revoked { Cleanup::Cancel } else { Cleanup::Release },
                     ));
                 }
-                Phase::Ending => {}
+                AcquisitionPhase::Ending => {}
             }
         }
         ended

@@ -36,7 +36,7 @@
 //!   has no part in that order.
 //! - A waiter that gives up before it has a call or a place narrows no limit, so throttling cannot sustain itself.
 //!
-//! This is a pure state machine: events go in and [steps](Step) come out, which `ops/admission` runs.
+//! This is a pure state machine: events go in and [steps](DispatchStep) come out, which `ops/admission` runs.
 //!
 //! [`MAX_CLASSES`]: queue::MAX_CLASSES
 //! [`STALL_TIMEOUT`]: window::STALL_TIMEOUT
@@ -78,7 +78,7 @@ pub(crate) struct Id {
 
 /// What the dispatcher has to do next.
 #[derive(Debug)]
-pub(crate) enum Step {
+pub(crate) enum DispatchStep {
     /// Send the waiter's own call, and report when it is [answered](Controller::answered).
     Send { call: Id, permit: Permit, waiter: u64 },
     /// Take a place with a copy of the waiter's call. Report its answer, and when it is [decided](Controller::decided).
@@ -94,7 +94,7 @@ pub(crate) struct Controller<K, T> {
     turns: BTreeMap<u64, LockKey>,
     is_turn_of_newest: bool,
     window: Window,
-    timers: VecDeque<Step>,
+    timers: VecDeque<DispatchStep>,
     last_number: u64,
 }
 
@@ -134,7 +134,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         shares: Shares<K>,
         task: T,
         is_session_open: bool,
-    ) -> (Id, Vec<Step>) {
+    ) -> (Id, Vec<DispatchStep>) {
         let queue = self.queues.entry(lock.clone()).or_default();
         queue.is_opening |= !is_session_open;
         let class = queue.class_for(shares);
@@ -147,7 +147,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
     }
 
     /// A task is about to make another call for this lock. Its waiters send theirs first, whatever the limits are.
-    pub(crate) fn flush_task(&mut self, lock: &LockKey, task: T) -> Vec<Step> {
+    pub(crate) fn flush_task(&mut self, lock: &LockKey, task: T) -> Vec<DispatchStep> {
         let mut steps = Vec::new();
         while let Some(queue) = self.queues.get(lock)
             && let Some(class) = queue.class_of_task(task)
@@ -201,7 +201,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         self.update(&call.lock, call.class, |class| class.decided(call.number, is_granted))?
     }
 
-    /// The time of a [`Step::Sleep`] is over.
+    /// The time of a [`DispatchStep::Sleep`] is over.
     pub(crate) fn timer_fired(&mut self, id: &Id, timer: Timer) {
         self.update(&id.lock, id.class, |class| class.timer_fired(timer));
     }
@@ -212,7 +212,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
 
     /// The queues take turns: the one that has waited longest, so that none starves, and then the newest. If more comes
     /// than the connection can carry, only the newest still has waiters with time for an answer.
-    pub(crate) fn next_step(&mut self) -> Option<Step> {
+    pub(crate) fn next_step(&mut self) -> Option<DispatchStep> {
         if !self.timers.is_empty() || !self.has_step() {
             return self.timers.pop_front();
         }
@@ -227,7 +227,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         }
         let call = self.new_id(&lock, class);
         self.update(&lock, class, |class| class.take_place(call.number, waiter));
-        Some(Step::TakePlace { call, permit: self.window.acquire(), waiter })
+        Some(DispatchStep::TakePlace { call, permit: self.window.acquire(), waiter })
     }
 
     /// Nobody runs the steps any more. The numbers go on, so that an earlier id is never taken for a later one.
@@ -235,9 +235,9 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         *self = Self { last_number: self.last_number, ..Self::default() };
     }
 
-    fn send_own(&mut self, lock: &LockKey, class: usize, waiter: u64) -> Step {
+    fn send_own(&mut self, lock: &LockKey, class: usize, waiter: u64) -> DispatchStep {
         self.update(lock, class, |class| class.send_own(waiter));
-        Step::Send { call: self.new_id(lock, class), permit: self.window.acquire(), waiter }
+        DispatchStep::Send { call: self.new_id(lock, class), permit: self.window.acquire(), waiter }
     }
 
     fn new_id(&mut self, lock: &LockKey, class: usize) -> Id {
@@ -259,7 +259,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         while let Some((timer, duration)) = changed.next_timer() {
             self.last_number += 1;
             let id = Id { lock: lock.clone(), class, number: self.last_number };
-            self.timers.push_back(Step::Sleep(id, timer, duration));
+            self.timers.push_back(DispatchStep::Sleep(id, timer, duration));
         }
         match (queue.turn, queue.next_waiter()) {
             (None, Some(_)) => {

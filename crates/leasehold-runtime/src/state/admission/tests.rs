@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use self::Event::{
+use self::Input::{
     Answer, Congest, Fail, Fire, GaveUp, Grant, Join, Leave, Refused, Release, SetOpen, TimedOut,
 };
 use super::Verdict::{Failed, Granted, Queued};
@@ -14,8 +14,8 @@ use super::throttle::FAILURE_THRESHOLD;
 use super::throttle::Timer::{self, Observation, Refill};
 use super::window::{MAX_WINDOW, MIN_WINDOW};
 use super::{
-    Controller, Id, LatencySample, LockKey, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, Permit, Setback,
-    Shares, Step, Vacancy, Verdict,
+    Controller, DispatchStep, Id, LatencySample, LockKey, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY,
+    Permit, Setback, Shares, Vacancy, Verdict,
 };
 
 const OWN: Shares<u8> = Shares::Nothing;
@@ -31,7 +31,7 @@ fn at_once() -> LatencySample {
 
 /// Waiters and calls count from 1, each in its order.
 #[derive(Clone, Debug)]
-enum Event {
+enum Input {
     /// Acquires join the queue: how many, what they share, and their task.
     Join(usize, Shares<u8>, u8),
     Leave(usize),
@@ -77,7 +77,7 @@ fn index(ids: &[Id], number: u64) -> usize {
 
 impl Rig {
     /// Returns what the event has caused.
-    fn play(&mut self, event: Event) -> String {
+    fn play(&mut self, event: Input) -> String {
         let lock = self.lock.clone();
         match event {
             Join(count, shares, task) => {
@@ -156,21 +156,21 @@ impl Rig {
         }
     }
 
-    fn take(&mut self, step: Step) {
+    fn take(&mut self, step: DispatchStep) {
         let number = self.calls.len() + 1;
         match step {
-            Step::Send { call, permit, waiter } => {
+            DispatchStep::Send { call, permit, waiter } => {
                 self.calls.push(call);
                 self.permits.push(permit);
                 self.serve(index(&self.waiters, waiter), number, "sends");
             }
-            Step::TakePlace { call, permit, .. } => {
+            DispatchStep::TakePlace { call, permit, .. } => {
                 self.calls.push(call);
                 self.permits.push(permit);
                 self.undecided.push(number);
                 self.effects.push(format!("place c{number}"));
             }
-            Step::Sleep(id, timer, duration) => {
+            DispatchStep::Sleep(id, timer, duration) => {
                 self.effects.push(format!("sleep {duration:?}"));
                 return self.timers.push((id, timer));
             }
@@ -199,9 +199,9 @@ macro_rules! rules {
 }
 
 /// Halves the place window down to 8.
-const OVERLOAD: Event = GaveUp(7, WAIT);
+const OVERLOAD: Input = GaveUp(7, WAIT);
 
-const MANY_REFUSALS: Event = Refused(FAILURE_THRESHOLD, TRY);
+const MANY_REFUSALS: Input = Refused(FAILURE_THRESHOLD, TRY);
 
 rules! {
     calls_leave_in_order_up_to_the_window:
@@ -460,7 +460,7 @@ fn queue_has_a_bounded_number_of_classes() {
     assert_eq!(rig.controller.queues[&rig.lock].classes.len(), MAX_CLASSES + 1);
 }
 
-fn any_event() -> impl Strategy<Value = Event> {
+fn any_event() -> impl Strategy<Value = Input> {
     let shares = || prop::sample::select(&[OWN, TRY, OTHER_TRY, WAIT, WAIT, OTHER_WAIT][..]);
     let verdict = prop::sample::select(&[Granted, Queued, BUSY, Failed][..]);
     prop_oneof![
@@ -481,7 +481,7 @@ fn any_event() -> impl Strategy<Value = Event> {
 
 impl Rig {
     /// Plays an event, whose number counts among the waiters or calls that it can happen to.
-    fn play_if_possible(&mut self, event: Event) {
+    fn play_if_possible(&mut self, event: Input) {
         let mut waiting = (1..=self.waiters.len()).filter(|it| !self.served.contains_key(it));
         let mut answered = self.undecided.iter().filter(|it| !self.unanswered.contains(it));
         let event = match event {

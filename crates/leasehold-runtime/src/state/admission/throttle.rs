@@ -19,7 +19,7 @@ pub(crate) enum Timer {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Mode {
+enum ThrottleState {
     /// Nothing has failed lately.
     Idle,
     /// Failures are being counted, and each acquire still gets a call of its own.
@@ -29,7 +29,7 @@ enum Mode {
 }
 
 pub(super) struct Throttle {
-    mode: Mode,
+    mode: ThrottleState,
     /// The failures in this interval.
     failures: usize,
     place_window: usize,
@@ -41,7 +41,7 @@ pub(super) struct Throttle {
 impl Default for Throttle {
     fn default() -> Self {
         Self {
-            mode: Mode::Idle,
+            mode: ThrottleState::Idle,
             failures: 0,
             place_window: MAX_WINDOW,
             budget: CallBudget::new(OBSERVATION_INTERVAL),
@@ -52,7 +52,7 @@ impl Default for Throttle {
 
 impl Throttle {
     pub(super) fn is_coalescing(&self) -> bool {
-        self.mode == Mode::Coalescing
+        self.mode == ThrottleState::Coalescing
     }
 
     pub(super) fn has_timer(&self) -> bool {
@@ -67,9 +67,9 @@ impl Throttle {
     pub(super) fn count_failures(&mut self, count: usize) {
         self.failures += count;
         if self.failures >= FAILURE_THRESHOLD {
-            self.mode = Mode::Coalescing;
-        } else if self.mode == Mode::Idle {
-            self.mode = Mode::Observing;
+            self.mode = ThrottleState::Coalescing;
+        } else if self.mode == ThrottleState::Idle {
+            self.mode = ThrottleState::Observing;
         }
     }
 
@@ -94,8 +94,8 @@ impl Throttle {
 
     /// Returns a timer that has to be started, and its duration.
     pub(super) fn next_timer(&mut self) -> Option<(Timer, Duration)> {
-        let observation =
-            (self.mode != Mode::Idle).then_some((Timer::Observation, OBSERVATION_INTERVAL));
+        let observation = (self.mode != ThrottleState::Idle)
+            .then_some((Timer::Observation, OBSERVATION_INTERVAL));
         let refill = self.budget.next_refill().map(|interval| (Timer::Refill, interval));
         let mut needed = observation.into_iter().chain(refill);
         let (timer, duration) = needed.find(|(timer, _)| !self.timers.contains(timer))?;
