@@ -15,10 +15,10 @@ const OLDEST_WAIT: usize = 6;
 const GAP: usize = 2;
 
 /// Other columns give way to names of up to this width.
-const USUAL_NAME: usize = 48;
+const MAX_PREFERRED_NAME_WIDTH: usize = 48;
 
 /// They give this much to a name that is longer, and does not fit anyway.
-const LONG_NAME: usize = 32;
+const MIN_LONG_NAME_WIDTH: usize = 32;
 
 /// The columns that give way, in this order, and the width that each keeps at least.
 const GIVING_WAY: [(usize, usize); 6] =
@@ -39,7 +39,10 @@ impl Columns {
         let widest =
             |at: usize| rows.iter().map(|row| row[at].width()).fold(SUMMARY[at].len(), usize::max);
         let needs = rows.iter().map(|row| row[NAME].width());
-        let needs = needs.map(|width| if width <= USUAL_NAME { width } else { LONG_NAME });
+        let needs =
+            needs.map(
+                |width| if width <= MAX_PREFERRED_NAME_WIDTH { width } else { MIN_LONG_NAME_WIDTH },
+            );
         let name_needs = needs.fold(SUMMARY[NAME].len(), usize::max);
         Self {
             widths: std::array::from_fn(widest),
@@ -112,7 +115,7 @@ mod tests {
 
     #[test]
     fn names_of_48_characters_are_whole_at_80_columns() {
-        for length in 1..=USUAL_NAME {
+        for length in 1..=MAX_PREFERRED_NAME_WIDTH {
             let row = row(&"n".repeat(length));
             let line =
                 Columns::of(std::slice::from_ref(&row)).within(80).cutting_names().line(&row);

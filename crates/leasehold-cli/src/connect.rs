@@ -18,7 +18,7 @@ use crate::messages::say;
 use crate::times::{self, uptime};
 
 /// The time between two attempts to connect.
-const PAUSE: Duration = Duration::from_millis(500);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Where Redis is. The same settings as those of the library's sessions.
 #[derive(Args)]
@@ -114,7 +114,7 @@ impl Connection {
             if std::mem::replace(&mut said, failure.to_string()) != said {
                 say(format!("{failure}; still trying"));
             }
-            tokio::time::sleep(PAUSE.min(left)).await;
+            tokio::time::sleep(RECONNECT_INTERVAL.min(left)).await;
         }
     }
 

@@ -17,13 +17,13 @@ use crate::failure::{BUSY, CONFIG, Failure, LOST};
 use crate::messages::say;
 use crate::pattern::name;
 use crate::program::{self, Program};
-use crate::supervisor::{End, GRACE, Lease, Patience, Setup, Supervisor};
+use crate::supervisor::{DEFAULT_GRACE, End, Lease, Patience, Setup, Supervisor};
 use crate::times::{self, FOREVER, uptime};
 
 /// The default of `--ttl`, unless another flag needs a shorter or a longer one.
-const TTL: Duration = Duration::from_secs(30);
+const DEFAULT_TTL: Duration = Duration::from_secs(30);
 
-const SHUTDOWN: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub(crate) struct LockArgs {
@@ -167,7 +167,7 @@ async fn once(
 
 /// Closes the session, and returns the exit code.
 async fn finish(session: &Session, ended: Result<End, Failure>, lost: u8) -> Result<u8, Failure> {
-    drop(session.shutdown(SHUTDOWN).await); // A hold whose release gets no reply ends with its lease.
+    drop(session.shutdown(SHUTDOWN_TIMEOUT).await); // A hold whose release gets no reply ends with its lease.
     Ok(match ended? {
         End::Exited(code) => code,
         End::Lost => lost,
@@ -193,8 +193,9 @@ impl<'a> Work<'a> {
         patience: Patience,
     ) -> Result<Self, Failure> {
         let command = common.program.words()?;
-        let fitting =
-            TTL.max(common.grace.unwrap_or_default().saturating_mul(2)).min(common.max_hold);
+        let fitting = DEFAULT_TTL
+            .max(common.grace.unwrap_or_default().saturating_mul(2))
+            .min(common.max_hold);
         let longest = connection.longest_lease();
         let ttl = common.ttl.unwrap_or(fitting.min(longest).max(Duration::from_millis(1)));
         if common.ttl.is_some_and(|ttl| ttl > longest) {
@@ -203,7 +204,7 @@ impl<'a> Work<'a> {
         let label = common.label.clone().unwrap_or_else(|| program::label(&command));
         let options = options(ttl, common.max_hold).hold_at_least(at_least).label(label);
         Spec::new(&VERBS, b"", name(&common.name)?, options.clone())?;
-        let grace = common.grace.unwrap_or(GRACE.min(ttl / 4));
+        let grace = common.grace.unwrap_or(DEFAULT_GRACE.min(ttl / 4));
         if grace > ttl / 2 {
             let flag = match common.ttl {
                 Some(_) => "--ttl",
@@ -275,7 +276,7 @@ mod tests {
     /// The simulation shows that such a hold outlasts a week.
     #[test]
     fn forever_removes_the_limit_of_the_hold() {
-        let options = options(TTL, times::parse_limit("forever").unwrap());
-        assert_eq!(options, LockOptions::default().lease(TTL).hold_forever());
+        let options = options(DEFAULT_TTL, times::parse_limit("forever").unwrap());
+        assert_eq!(options, LockOptions::default().lease(DEFAULT_TTL).hold_forever());
     }
 }

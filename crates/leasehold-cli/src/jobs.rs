@@ -19,7 +19,7 @@ use crate::report::{Output, table};
 use crate::times::short;
 
 /// Any process of a job moves its next tick on much sooner than this after it has come.
-const OVERDUE_MS: u64 = 10_000;
+const MAX_TICK_DELAY_MS: u64 = 10_000;
 
 #[derive(Args)]
 pub(crate) struct Job {
@@ -115,7 +115,7 @@ async fn status(session: &Session, name: &Name) -> Result<Option<Status>, Failur
     });
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let next_ms = Some(record.next_ms).filter(|ms| (1..NEVER).contains(ms));
-    let overdue = next_ms.is_some_and(|ms| ms + OVERDUE_MS < record.now_ms);
+    let overdue = next_ms.is_some_and(|ms| ms + MAX_TICK_DELAY_MS < record.now_ms);
     Ok(Some(Status { group: group.map(text), name: text(name.as_bytes()), last, next_ms, overdue }))
 }
 
@@ -136,7 +136,7 @@ impl Status {
 
 fn utc(ms: u64) -> String {
     /// The end of the year 9999. A later time could not be printed.
-    const LATEST_MS: u64 = 253_402_300_799_000;
-    let time = SystemTime::UNIX_EPOCH + Duration::from_millis(ms.min(LATEST_MS));
+    const MAX_TIME_MS: u64 = 253_402_300_799_000;
+    let time = SystemTime::UNIX_EPOCH + Duration::from_millis(ms.min(MAX_TIME_MS));
     humantime::format_rfc3339_seconds(time).to_string()
 }

@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::messages::say;
 use crate::pattern::name;
 use crate::program;
-use crate::supervisor::{End, GRACE, Patience, Setup, Supervisor};
+use crate::supervisor::{DEFAULT_GRACE, End, Patience, Setup, Supervisor};
 use crate::times;
 
 #[derive(Subcommand)]
@@ -124,7 +124,7 @@ async fn succeed(command: &[OsString], supervisor: &mut Supervisor) -> Result<u8
     if command.is_empty() {
         return Ok(0);
     }
-    let setup = Setup { environment: Vec::new(), grace: GRACE, lease: None };
+    let setup = Setup { environment: Vec::new(), grace: DEFAULT_GRACE, lease: None };
     match supervisor.run(command, setup).await? {
         End::Exited(code) => Ok(code),
         End::Lost => Err(std::io::Error::other("the command was killed with its warden").into()),

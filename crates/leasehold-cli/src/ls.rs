@@ -18,7 +18,7 @@ use crate::report::{Lock, Output, json, print};
 use crate::times::uptime;
 
 /// How many locks are read before they are printed.
-const PAGE: usize = 1000;
+const MAX_PAGE_LENGTH: usize = 1000;
 
 #[derive(Args)]
 pub(crate) struct Ls {
@@ -44,7 +44,7 @@ pub(crate) async fn run(connection: &Connection, ls: Ls) -> Result<u8, Failure> 
     while !rest.is_empty() && !has_more {
         let room = limit - printer.count;
         let page;
-        (page, rest) = rest.split_at(rest.len().min(PAGE).min(room.max(100)));
+        (page, rest) = rest.split_at(rest.len().min(MAX_PAGE_LENGTH).min(room.max(100)));
         let mut locks: Vec<_> = read(&session, page).await?.into_iter().flatten().collect();
         locks.retain(Lock::is_in_use);
         has_more = locks.len() > room;
@@ -132,16 +132,20 @@ struct Progress {
 }
 
 impl Progress {
-    const PAUSE: Duration = Duration::from_millis(250);
+    const REDRAW_INTERVAL: Duration = Duration::from_millis(250);
 
     fn new() -> Self {
-        let next = if stderr().is_terminal() { uptime() + 2 * Self::PAUSE } else { Duration::MAX };
+        let next = if stderr().is_terminal() {
+            uptime() + 2 * Self::REDRAW_INTERVAL
+        } else {
+            Duration::MAX
+        };
         Self { next, is_shown: false }
     }
 
     fn show(&mut self, text: std::fmt::Arguments<'_>) {
         if uptime() >= self.next {
-            (self.next, self.is_shown) = (uptime() + Self::PAUSE, true);
+            (self.next, self.is_shown) = (uptime() + Self::REDRAW_INTERVAL, true);
             drop(write!(stderr(), "\rleasehold: {text}\x1b[K"));
         }
     }

@@ -10,10 +10,10 @@ use std::sync::mpsc::{SyncSender, channel, sync_channel};
 use std::time::Duration;
 
 /// If this many messages wait for a reader, further ones are dropped.
-const BACKLOG: usize = 256;
+const MAX_QUEUED_MESSAGES: usize = 256;
 
 /// How long the end of this process waits for a reader.
-const LAST_WAIT: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Task = Box<dyn FnOnce() + Send>;
 
@@ -23,7 +23,7 @@ static WRITER: OnceLock<SyncSender<Task>> = OnceLock::new();
 pub(crate) fn say(text: impl Display) {
     let line = format!("leasehold: {text}\n");
     let writer = WRITER.get_or_init(|| {
-        let (writer, tasks) = sync_channel::<Task>(BACKLOG);
+        let (writer, tasks) = sync_channel::<Task>(MAX_QUEUED_MESSAGES);
         let work = move || tasks.into_iter().for_each(|task| task());
         drop(std::thread::Builder::new().spawn(work)); // Without a thread, there are no messages.
         writer
@@ -36,5 +36,5 @@ pub(crate) fn flush() {
     let Some(writer) = WRITER.get() else { return };
     let (last, all_written) = channel::<()>();
     drop(writer.try_send(Box::new(move || drop(last))));
-    all_written.recv_timeout(LAST_WAIT).ok();
+    all_written.recv_timeout(FLUSH_TIMEOUT).ok();
 }

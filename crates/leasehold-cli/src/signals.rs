@@ -35,7 +35,7 @@ const OWN: [Signal; 12] = [
 ];
 
 /// No system has a signal with a higher number.
-const LAST: i32 = 127;
+const MAX_SIGNAL: i32 = 127;
 
 const TERMINAL_POLLS: u8 = 2;
 
@@ -161,7 +161,7 @@ fn forwarded() -> Vec<i32> {
             || *signal == Signal::CHILD
             || *signal == Signal::TSTP && has_terminal()
     };
-    (1..=LAST).filter_map(signal_of).filter(|it| !is_own(it)).map(Signal::as_raw).collect()
+    (1..=MAX_SIGNAL).filter_map(signal_of).filter(|it| !is_own(it)).map(Signal::as_raw).collect()
 }
 
 #[cfg(target_os = "linux")]

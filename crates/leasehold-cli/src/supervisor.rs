@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use self::family::Family;
 use self::machine::{Action, Event, Machine};
 pub(crate) use self::machine::{End, Patience};
-use self::warden::{KILL_AGAIN, NEVER};
+use self::warden::{KILL_INTERVAL, NEVER};
 pub(crate) use self::warden::{is_warden, serve_as_warden};
 use crate::failure::Failure;
 use crate::messages::say;
@@ -25,7 +25,7 @@ use crate::signals::{Received, Signals};
 use crate::times::uptime;
 
 /// The default of `--grace`, unless the lease is short.
-pub(crate) const GRACE: Duration = Duration::from_secs(5);
+pub(crate) const DEFAULT_GRACE: Duration = Duration::from_secs(5);
 
 /// How a command is run.
 pub(crate) struct Setup<'a> {
@@ -166,7 +166,7 @@ impl Supervisor {
             biased;
             received = self.signals.next() => self.event_of(received).or_else(|| family.reap()),
             event = family.report() => event,
-            () = sleep(KILL_AGAIN), if machine.is_killing() => None,
+            () = sleep(KILL_INTERVAL), if machine.is_killing() => None,
             () = &mut lost, if !machine.is_killing() => Some(Event::LeaseOver),
             () = sleep(grace_left), if !machine.is_killing() => Some(Event::GraceOver),
             () = sleep(pause) => None,

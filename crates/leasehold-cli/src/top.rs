@@ -26,7 +26,7 @@ use crate::pattern::Pattern;
 use crate::signals::Signals;
 use crate::times;
 
-const REDRAW: Duration = Duration::from_millis(100);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub(crate) struct Top {
@@ -61,7 +61,8 @@ async fn show(
 ) -> Result<(), Failure> {
     let board = RefCell::new(Board::new(top.limit.into()));
     let mut touring = pin!(Tour::new(session, &top.text, &board, top.every).run());
-    let (mut events, mut screen, mut redraw) = (events(), Screen::default(), interval(REDRAW));
+    let (mut events, mut screen, mut redraw) =
+        (events(), Screen::default(), interval(REDRAW_INTERVAL));
     redraw.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {

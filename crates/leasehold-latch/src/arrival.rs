@@ -7,7 +7,7 @@ use leasehold_lua::latch::{self as scripts, CountReply, LookReply, Outcome, Stat
 use leasehold_runtime::engine::Answer;
 
 use crate::error::LatchError;
-use crate::latch::{Latch, SHORTEST_WAIT, named};
+use crate::latch::{Latch, MIN_WAIT, named};
 
 impl Latch {
     /// Counts down once for each `id`, as [`count_down_as`](Self::count_down_as) does. The [`Arrival`] says whether
@@ -156,7 +156,7 @@ impl Arrival {
             return Ok(());
         }
         let state = match wait {
-            Some(wait) if wait < SHORTEST_WAIT => self.look().await?,
+            Some(wait) if wait < MIN_WAIT => self.look().await?,
             Some(_) | None => self.watch(wait).await?,
         };
         let name = self.latch.name();

@@ -10,10 +10,10 @@ use crate::error::LatchError;
 use crate::latch::Latch;
 
 /// The longest pause after a call that has failed or found no latch.
-const RETRY: Duration = Duration::from_secs(1);
+const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Limits the load that a latch with a very short life can cause.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
+const MIN_KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Latch {
     /// Restarts the expiry without counting, as a sign that a job is making progress. One round trip.
@@ -62,16 +62,16 @@ impl Latch {
     }
 
     async fn keep_alive_forever(&self) -> Infallible {
-        let mut retry = RETRY;
+        let mut retry = MAX_RETRY_INTERVAL;
         loop {
             let pause = match self.restart_expiry().await {
                 Ok(lasts) => {
-                    retry = RETRY.min(lasts / 10);
+                    retry = MAX_RETRY_INTERVAL.min(lasts / 10);
                     lasts / 3
                 }
                 Err(_) => retry,
             };
-            sleep(pause.max(SHORTEST_PAUSE)).await;
+            sleep(pause.max(MIN_KEEP_ALIVE_INTERVAL)).await;
         }
     }
 

@@ -18,7 +18,7 @@ use crate::options::LatchOptions;
 use crate::topic::LatchTopic;
 
 /// No server could reply in a shorter time, so a shorter wait only checks once whether the latch is open.
-pub(crate) const SHORTEST_WAIT: Duration = Duration::from_millis(1);
+pub(crate) const MIN_WAIT: Duration = Duration::from_millis(1);
 
 /// A countdown latch on Redis: tasks in many processes wait until a number of jobs have finished. By default,
 /// [`wait`](Self::wait) gives up after 5 seconds, and a latch expires if nobody counts down for an hour. Both can be
@@ -208,7 +208,7 @@ impl Latch {
     /// # Errors
     /// As [`wait`](Self::wait).
     pub async fn wait_within(&self, wait: Duration) -> Result<(), LatchError> {
-        if wait >= SHORTEST_WAIT {
+        if wait >= MIN_WAIT {
             return self.ended(self.line.wait(Some(wait)).await);
         }
         if self.look().await?.state == State::Open {

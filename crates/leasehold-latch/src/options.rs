@@ -7,7 +7,7 @@ use leasehold_runtime::ConfigError;
 use leasehold_runtime::written as serde_formats;
 
 const MS: Duration = Duration::from_millis(1);
-const LONGEST: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+const MAX_LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// How long a latch lives, how long [`wait`](crate::Latch::wait) waits for it, and whether a batch may be empty.
 ///
@@ -83,7 +83,7 @@ impl LatchOptions {
     /// An expiry of 0 would delete the key.
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
         let after = self.expires_after;
-        if after < MS || after > LONGEST {
+        if after < MS || after > MAX_LIFETIME {
             return Err(ConfigError::new("expires_after", "1 ms to 7 days", format!("{after:?}")));
         }
         Ok(())
@@ -97,11 +97,15 @@ mod tests {
     #[test]
     fn latch_lives_for_1_ms_to_7_days() {
         assert_eq!(LatchOptions::default().expires_after(MS * 3 / 2).expires_ms(), 2);
-        for valid in [MS, Duration::from_micros(1500), LONGEST] {
+        for valid in [MS, Duration::from_micros(1500), MAX_LIFETIME] {
             assert!(LatchOptions::default().expires_after(valid).validate().is_ok(), "{valid:?}");
         }
-        let bad =
-            [Duration::ZERO, Duration::from_micros(999), LONGEST + MS, Duration::from_nanos(1)];
+        let bad = [
+            Duration::ZERO,
+            Duration::from_micros(999),
+            MAX_LIFETIME + MS,
+            Duration::from_nanos(1),
+        ];
         for bad in bad.into_iter().chain([Duration::MAX]) {
             assert!(LatchOptions::default().expires_after(bad).validate().is_err(), "{bad:?}");
         }

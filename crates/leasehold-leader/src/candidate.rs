@@ -10,8 +10,8 @@ use leasehold_runtime::{AcquireError, ConfigError, LockOptions, Name, Session, e
 use tokio::time::timeout;
 
 /// The pause after an error doubles from the first to the longest.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const MIN_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The session was shut down, so this process no longer takes part.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
@@ -62,7 +62,7 @@ impl Candidate {
     /// The mutex itself waits through outages, so an error means that Redis refused the call. That may be over soon, and
     /// nobody would start this process again.
     pub(crate) async fn acquire(&self) -> Result<MutexGuard, Closed> {
-        let mut pause = FIRST_PAUSE;
+        let mut pause = MIN_BACKOFF;
         loop {
             match self.mutex.acquire().await {
                 Ok(guard) if engine::outlast_shutdown(&guard) => return Ok(guard),
@@ -73,7 +73,7 @@ impl Candidate {
             // A lazy session that was refused need not sit out the pause once it has connected.
             let reconnected = timeout(pause, engine::reconnected(&self.session));
             self.unless_closed(reconnected).await?.unwrap_or_default();
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            pause = (pause * 2).min(MAX_BACKOFF);
         }
     }
 

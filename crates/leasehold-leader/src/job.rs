@@ -13,14 +13,14 @@ use leasehold_runtime::{BackendError, ConfigError, LockOptions, Name, Session};
 
 use self::ledger::{Ledger, latch_name};
 pub use self::report::{Run, Tick, TickError};
-use self::rules::LONGEST_LATCH_MS;
+use self::rules::MAX_LATCH_LIFETIME_MS;
 use self::turn::{Next, Turns};
 use self::watch::Watch;
 use crate::candidate::{Candidate, Closed};
 use crate::schedule::Schedule;
 
 /// A run that hangs loses the job's lock after this time.
-const LONGEST_RUN: Duration = Duration::from_secs(7 * 24 * 3600);
+const RUN_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// A job that is due again and again, and that one process of all does each time.
 ///
@@ -108,7 +108,7 @@ impl Job {
         let name = name.into();
         schedule.validate()?;
         Name::new(latch_name(&name, u64::MAX)).validate()?;
-        let candidate = Candidate::new(session, name.clone(), options.hold_at_most(LONGEST_RUN))?;
+        let candidate = Candidate::new(session, name.clone(), options.hold_at_most(RUN_TIMEOUT))?;
         let ledger = Ledger { session: session.clone(), name, schedule };
         Ok(Self { candidate, ledger, catch_up: Duration::ZERO, time_limit: Duration::MAX })
     }
@@ -122,7 +122,7 @@ impl Job {
     /// # Errors
     /// [`ConfigError`] if `within` is longer than a week.
     pub fn catch_up(self, within: Duration) -> Result<Self, ConfigError> {
-        if within > Duration::from_millis(LONGEST_LATCH_MS) {
+        if within > Duration::from_millis(MAX_LATCH_LIFETIME_MS) {
             return Err(ConfigError::new("catch_up", "at most 7 days", format!("{within:?}")));
         }
         Ok(Self { catch_up: within, ..self })
@@ -134,7 +134,7 @@ impl Job {
     /// # Errors
     /// [`ConfigError`] if `limit` is shorter than 1 ms or longer than a week.
     pub fn time_limit(self, limit: Duration) -> Result<Self, ConfigError> {
-        if !(Duration::from_millis(1)..=LONGEST_RUN).contains(&limit) {
+        if !(Duration::from_millis(1)..=RUN_TIMEOUT).contains(&limit) {
             return Err(ConfigError::new("time_limit", "1 ms to 7 days", format!("{limit:?}")));
         }
         Ok(Self { time_limit: limit, ..self })

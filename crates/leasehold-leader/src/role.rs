@@ -10,7 +10,7 @@ use leasehold_runtime::{
 use crate::candidate::{Candidate, Closed};
 
 /// How often [`Role::leader_other_than`] asks.
-const POLL_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A role that one process has at a time, its leader. The others wait to take over.
 ///
@@ -156,7 +156,7 @@ impl Role {
             if leader.as_ref().map(process) != last.map(process) {
                 return Ok(leader);
             }
-            engine::pause(&self.candidate.session, POLL_EVERY).await?;
+            engine::pause(&self.candidate.session, POLL_INTERVAL).await?;
         }
     }
 }

@@ -12,8 +12,8 @@ const TERMS: usize = 0;
 const OPTIONS: usize = 2;
 
 /// One character counts the calls of a lock, and Lua can pass only some thousand keys to a command.
-const LARGEST: usize = 64;
-const USUAL: usize = 32;
+const MAX_GROUP_SIZE: usize = 64;
+const TYPICAL_GROUP_SIZE: usize = 32;
 
 /// Calls of the same script with the same options, to be sent as one. Each of them has a `T`.
 #[derive(Debug)]
@@ -65,7 +65,8 @@ impl<'a, T> Group<'a, T> {
     /// If the call has to travel alone: see [`takes`].
     pub fn new(call: &'a Call, tag: T) -> Self {
         let own = own_words(call).expect("only calls that `takes` accepts");
-        let (mut members, mut locks) = (Vec::with_capacity(USUAL), Vec::with_capacity(USUAL));
+        let (mut members, mut locks) =
+            (Vec::with_capacity(TYPICAL_GROUP_SIZE), Vec::with_capacity(TYPICAL_GROUP_SIZE));
         members.push((call, tag));
         locks.push((lock_of(call), 1));
         Self { members, locks, shared: call.args.len() - own, newest: call }
@@ -73,7 +74,7 @@ impl<'a, T> Group<'a, T> {
 
     /// Whether there is room, and this call has the script and the options of the others.
     pub fn accepts(&self, call: &Call) -> bool {
-        self.members.len() < LARGEST
+        self.members.len() < MAX_GROUP_SIZE
             && ptr::eq(call.script, self.newest.script)
             && call.args.len() == self.newest.args.len()
             && self.options_of(call).eq(self.options_of(self.newest))

@@ -9,7 +9,7 @@ use leasehold_runtime::{AcquireError, ConfigError, Session};
 use crate::guard::MultiGuard;
 
 /// The largest number of members.
-const MOST: usize = 64;
+const MAX_MEMBERS: usize = 64;
 
 /// Several locks that are acquired together, all or none. By default, [`acquire`](Self::acquire) gives up after 5
 /// seconds. This can be changed with [`max_wait`](Self::max_wait).
@@ -154,7 +154,7 @@ impl MultiLock {
 
     /// The members in the order that all multi-locks use, each lock once.
     fn sorted(&self) -> Result<Vec<Member>, ConfigError> {
-        if self.members.is_empty() || self.members.len() > MOST {
+        if self.members.is_empty() || self.members.len() > MAX_MEMBERS {
             return Err(ConfigError::new("members", "1 to 64 locks", self.members.len()));
         }
         check_sessions(&self.members)?;

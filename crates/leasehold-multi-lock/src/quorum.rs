@@ -10,7 +10,7 @@ use leasehold_runtime::{AcquireError, ConfigError, LockOptions, Name, Session};
 use crate::quorum_guard::QuorumGuard;
 
 /// The default of [`QuorumOptions::retries`].
-const RETRIES: u32 = 5;
+const DEFAULT_RETRIES: u32 = 5;
 
 /// The default of [`QuorumOptions::node_timeout`].
 const NODE_TIMEOUT: Duration = Duration::from_millis(50);
@@ -122,7 +122,7 @@ impl QuorumLock {
     /// # Cancel safety
     /// Dropping the future releases what was granted.
     pub async fn acquire(&self) -> Result<QuorumGuard, AcquireError> {
-        self.try_for(self.options.max_wait, RETRIES).await
+        self.try_for(self.options.max_wait, DEFAULT_RETRIES).await
     }
 
     /// Acquires the lock, trying until `wait` is over, unless you have set [`QuorumOptions::retries`]. Otherwise the same

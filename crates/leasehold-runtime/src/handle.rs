@@ -25,7 +25,7 @@ use crate::state::{
 };
 
 /// A session that has reported this many differing limits forgets them.
-const MOST_REPORTED_LIMITS: usize = 4096;
+const MAX_REPORTED_LIMITS: usize = 4096;
 
 /// The key of a semaphore, the limit of this process, and that of the server.
 type ReportedLimit = (Arc<[u8]>, u32, u32);
@@ -222,7 +222,7 @@ impl Core {
         let Some(ours) = spec.limit.filter(|_| spec.is_first_limit_report()) else { return };
         if std::ptr::eq(spec.verbs, &semaphore::LOWEST) {
             let mut reported = self.reported_limits.lock();
-            if reported.len() >= MOST_REPORTED_LIMITS {
+            if reported.len() >= MAX_REPORTED_LIMITS {
                 reported.clear();
             }
             if !reported.insert((spec.key().clone(), ours, server)) {

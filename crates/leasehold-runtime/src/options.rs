@@ -7,9 +7,9 @@ use crate::config_error::ConfigError;
 const MS: Duration = Duration::from_millis(1);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-const LEASE: Duration = Duration::from_secs(30);
-const HOLD_AT_MOST: Duration = Duration::from_secs(600);
-const REPLICAS_WITHIN: Duration = Duration::from_millis(100);
+const DEFAULT_LEASE: Duration = Duration::from_secs(30);
+const DEFAULT_HOLD_AT_MOST: Duration = Duration::from_secs(600);
+const DEFAULT_REPLICA_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// How a lock is held and waited for. Create the options once and use them for several locks.
 ///
@@ -94,9 +94,9 @@ impl Quarantine {
 impl Default for LockOptions {
     fn default() -> Self {
         Self {
-            lease: LEASE,
+            lease: DEFAULT_LEASE,
             renewed: true,
-            hold_at_most: Some(HOLD_AT_MOST),
+            hold_at_most: Some(DEFAULT_HOLD_AT_MOST),
             hold_at_least: Duration::ZERO,
             max_wait: Some(Duration::from_secs(5)),
             max_waiters: None,
@@ -249,14 +249,14 @@ impl LockOptions {
             let for_replicas = self.replicas.filter(|_| replicas_within).map(|it| it.within);
             let least = self.absence.max(for_replicas.unwrap_or_default().saturating_mul(2));
             let most = if hold_at_most { self.longest_hold().clamp(MS, DAY) } else { DAY };
-            self.lease = LEASE.max(least).min(most).min(ceiling.unwrap_or(DAY));
+            self.lease = DEFAULT_LEASE.max(least).min(most).min(ceiling.unwrap_or(DAY));
         }
         if !hold_at_most {
             self.hold_at_most =
-                Some(HOLD_AT_MOST.max(self.lease).max(self.hold_at_least).min(DAY * 7));
+                Some(DEFAULT_HOLD_AT_MOST.max(self.lease).max(self.hold_at_least).min(DAY * 7));
         }
         if let Some(replicas) = self.replicas.as_mut().filter(|_| !replicas_within) {
-            replicas.within = (self.lease / 2).clamp(MS, REPLICAS_WITHIN);
+            replicas.within = (self.lease / 2).clamp(MS, DEFAULT_REPLICA_TIMEOUT);
         }
         self
     }

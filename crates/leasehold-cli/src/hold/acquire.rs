@@ -18,7 +18,7 @@ use crate::failure::{Failure, is_permanent};
 use crate::messages::say;
 
 /// How long a standby pauses after Redis has refused it.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, ValueEnum)]
 pub(super) enum LockKind {
@@ -97,7 +97,7 @@ impl Acquirer {
             if std::mem::replace(&mut said, failure.to_string()) != said {
                 say(format!("{failure}; still waiting"));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 

@@ -33,10 +33,10 @@ pub(super) const NAME: &str = "lock-warden";
 pub(super) const NEVER: Duration = Duration::from_secs(1 << 32);
 
 /// Timers stand still while the machine is suspended, so the warden reads the clock at least this often.
-const LONGEST_SLEEP: Duration = Duration::from_millis(100);
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A process may start another one while it is being killed, so killing is repeated.
-pub(super) const KILL_AGAIN: Duration = Duration::from_millis(10);
+pub(super) const KILL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The command does not travel in the warden's arguments, where `pkill -f` would find it.
 #[derive(Serialize, Deserialize)]
@@ -107,7 +107,7 @@ async fn serve() -> io::Result<()> {
                 drop(report(&mut reports, Report::Expired).await);
             }
             _ = signals.next() => {}
-            () = sleep(KILL_AGAIN), if is_expired => {}
+            () = sleep(KILL_INTERVAL), if is_expired => {}
         }
         let mut exit = None;
         let has_children =
@@ -173,7 +173,7 @@ async fn follow_orders(
     uptime: impl Fn() -> Duration,
 ) {
     loop {
-        let pause = until.saturating_sub(uptime()).min(LONGEST_SLEEP);
+        let pause = until.saturating_sub(uptime()).min(CLOCK_CHECK_INTERVAL);
         match timeout(pause, orders.next_line()).await {
             Ok(Ok(Some(order))) => until = serde_json::from_str(&order).unwrap_or_default(),
             Err(_) if uptime() < until => {}
@@ -199,7 +199,7 @@ mod tests {
             clock.get()
         };
         let suspend = async {
-            sleep(3 * LONGEST_SLEEP).await;
+            sleep(3 * CLOCK_CHECK_INTERVAL).await;
             clock.set(HOUR);
         };
         let (ended, ()) = tokio::join!(timeout(HOUR / 60, following), suspend);

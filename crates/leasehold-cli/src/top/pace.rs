@@ -10,7 +10,7 @@ use crate::times::uptime;
 const TIME_PER_WORK: u32 = 25;
 
 /// Rest counts for this long in advance, so that a small server is read without a pause.
-const CREDIT: Duration = Duration::from_secs(1);
+const MAX_CREDIT: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Pace {
@@ -53,8 +53,8 @@ impl Pace {
         // No call keeps the server busy for longer than the credit covers. A slower one has waited for something else.
         let work = (ended - began)
             .saturating_sub(self.travel.unwrap_or(Duration::MAX))
-            .min(CREDIT / TIME_PER_WORK);
-        self.paid = self.paid.max(began.saturating_sub(CREDIT)) + work * TIME_PER_WORK;
+            .min(MAX_CREDIT / TIME_PER_WORK);
+        self.paid = self.paid.max(began.saturating_sub(MAX_CREDIT)) + work * TIME_PER_WORK;
     }
 }
 

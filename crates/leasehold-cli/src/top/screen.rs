@@ -14,7 +14,7 @@ use crate::columns::Columns;
 use crate::times::{millis, short, uptime};
 
 /// A count that is older than this is shown with its age.
-const RECENT: Duration = Duration::from_secs(10);
+const MAX_UNMARKED_AGE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Screen {
@@ -64,7 +64,7 @@ fn title(board: &Board) -> String {
     let (text, count) = match board.total {
         None if board.counting.locks == 0 => return "Searching".into(),
         None => return format!("Still counting: {} locks so far", board.counting.locks),
-        Some((count, began)) if uptime() < began + RECENT => (say(count), count),
+        Some((count, began)) if uptime() < began + MAX_UNMARKED_AGE => (say(count), count),
         Some((count, began)) => {
             (format!("{} (up to {} ago)", say(count), short(millis(uptime() - began))), count)
         }

@@ -20,10 +20,10 @@ use crate::pattern::Pattern;
 use crate::times::uptime;
 
 /// How many locks are read between two rests.
-const BATCH: usize = 100;
+const MAX_BATCH_SIZE: usize = 100;
 
 /// How many steps the search for queues takes in each interruption.
-const QUEUE_STEPS: usize = 50;
+const MAX_QUEUE_SCAN_STEPS: usize = 50;
 
 pub(super) struct Tour<'a> {
     session: &'a Session,
@@ -87,7 +87,7 @@ impl<'a> Tour<'a> {
             Some(search) => search,
             None => Search::new(Scan::begin(self.session).await?.only_awaited(), self.pattern),
         };
-        for _ in 0..QUEUE_STEPS {
+        for _ in 0..MAX_QUEUE_SCAN_STEPS {
             let Some(found) = self.pace.run(search.step()).await? else { return Ok(()) };
             self.read(&found, false).await?;
         }
@@ -96,7 +96,7 @@ impl<'a> Tour<'a> {
     }
 
     async fn read(&mut self, entries: &[Entry], counts: bool) -> Result<(), Failure> {
-        for batch in entries.chunks(BATCH) {
+        for batch in entries.chunks(MAX_BATCH_SIZE) {
             let locks = self.pace.run(read(self.session, batch)).await?;
             self.board.borrow_mut().update(batch, locks, counts);
         }

@@ -114,6 +114,6 @@ leasehold_runtime::debug_as_display!(TickError);
 
 pub(super) fn time(ms: u64) -> SystemTime {
     /// The end of the year 9999. A later time in a damaged record could not be printed.
-    const LATEST_MS: u64 = 253_402_300_799_000;
-    SystemTime::UNIX_EPOCH + Duration::from_millis(ms.min(LATEST_MS))
+    const MAX_TIME_MS: u64 = 253_402_300_799_000;
+    SystemTime::UNIX_EPOCH + Duration::from_millis(ms.min(MAX_TIME_MS))
 }

@@ -6,16 +6,16 @@ use leasehold_lua::latch::{LookReply, State};
 use crate::schedule::Schedule;
 
 /// A rolling deployment can interrupt a long run several times, so this is not smaller.
-pub(super) const MOST_ATTEMPTS: u32 = 10;
+pub(super) const MAX_ATTEMPTS: u32 = 10;
 
 /// A latch cannot last longer.
-pub(super) const LONGEST_LATCH_MS: u64 = 7 * 24 * 3_600_000;
+pub(super) const MAX_LATCH_LIFETIME_MS: u64 = 7 * 24 * 3_600_000;
 
 /// How long the latch of a tick outlives the next tick.
 const MARGIN_MS: u64 = 60_000;
 
 /// A tick is begun only this long before its latch could have expired, because reading the latch takes time too.
-const CAUTION_MS: u64 = MARGIN_MS / 2;
+const MIN_LATCH_REMAINING_MS: u64 = MARGIN_MS / 2;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
@@ -35,7 +35,7 @@ pub(super) enum Step {
 
 /// How long the latch of a tick lasts after each change. The release 9957db0 uses the same time.
 pub(super) fn latch_life_ms(tick_ms: u64, next_ms: u64) -> u64 {
-    next_ms.saturating_sub(tick_ms).saturating_add(MARGIN_MS).min(LONGEST_LATCH_MS)
+    next_ms.saturating_sub(tick_ms).saturating_add(MARGIN_MS).min(MAX_LATCH_LIFETIME_MS)
 }
 
 /// Whether the record shows something to do for a holder of the lock.
@@ -76,7 +76,7 @@ pub(super) fn decide(record: &Record, schedule: &Schedule, latches: &[(u64, Look
             match known {
                 None => Step::Forget(abandoned),
                 Some(_) if is_done => Step::Adopt(Run { outcome: Outcome::Completed, ..run }),
-                Some(_) if run.attempts >= MOST_ATTEMPTS => Step::GiveUp(abandoned),
+                Some(_) if run.attempts >= MAX_ATTEMPTS => Step::GiveUp(abandoned),
                 Some(_) => Step::Begin(attempt(run.tick_ms, run.attempts + 1)),
             }
         }
@@ -100,7 +100,7 @@ pub(super) fn decide(record: &Record, schedule: &Schedule, latches: &[(u64, Look
 fn due_tick(record: &Record, schedule: &Schedule) -> Option<u64> {
     let due_ms = if record.due_ms > record.now_ms { 0 } else { record.due_ms };
     let (tick_ms, known_until_ms) = unrecorded(record, schedule).find(|it| it.0 <= due_ms)?;
-    (record.now_ms + CAUTION_MS < known_until_ms).then_some(tick_ms)
+    (record.now_ms + MIN_LATCH_REMAINING_MS < known_until_ms).then_some(tick_ms)
 }
 
 /// The ticks after the record's run whose latches cannot have expired yet, the latest first, each with the time until

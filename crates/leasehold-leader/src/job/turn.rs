@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::ledger::{Ledger, Write};
 use super::report::{Tick, TickError, time};
 use super::rules::{Step, decide, ticks_in_doubt};
-use super::watch::{PAUSE, Watch};
+use super::watch::{RETRY_INTERVAL, Watch};
 use crate::candidate::{Candidate, Closed};
 
 pub(super) struct Turns<'a> {
@@ -52,7 +52,7 @@ impl Turns<'_> {
             Err(error) => {
                 self.release(guard).await?;
                 self.candidate.report(&error);
-                self.candidate.pause(PAUSE).await.map(|()| Next::Turn)
+                self.candidate.pause(RETRY_INTERVAL).await.map(|()| Next::Turn)
             }
         }
     }
@@ -166,7 +166,7 @@ impl Entry {
         let mut end = pin!(end);
         while let Err(error) = self.write().await {
             report(&error);
-            if timeout(PAUSE, &mut end).await.is_ok() {
+            if timeout(RETRY_INTERVAL, &mut end).await.is_ok() {
                 break;
             }
         }

@@ -17,10 +17,10 @@ use super::rules::needs_holder;
 use crate::candidate::Candidate;
 
 /// The pause after an error.
-pub(super) const PAUSE: Duration = Duration::from_secs(1);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A step of the server's clock is noticed within this time. A latch lasts longer, so each look can keep it alive.
-const LONGEST_SLEEP: Duration = Duration::from_secs(60);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Watch<'a> {
     ledger: &'a Ledger,
@@ -49,7 +49,7 @@ impl<'a> Watch<'a> {
                 }
                 Err(_) => {}
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
         };
         let (tick_ms, next_ms) = ledger.schedule.around(record.now_ms);
         let age = Duration::from_millis(record.now_ms.saturating_sub(tick_ms));
@@ -90,7 +90,7 @@ impl<'a> Watch<'a> {
                 self.candidate.report(error);
             }
             has_failed = looked.is_err();
-            timeout(looked.unwrap_or(PAUSE), reconnected).await.unwrap_or_default();
+            timeout(looked.unwrap_or(RETRY_INTERVAL), reconnected).await.unwrap_or_default();
         }
     }
 
@@ -105,6 +105,6 @@ impl<'a> Watch<'a> {
             self.ledger.keep_alive(run.tick_ms).await?;
         }
         let left_ms = self.awaited_ms.load(Ordering::Relaxed).saturating_sub(record.now_ms);
-        Ok(Duration::from_millis(left_ms).min(LONGEST_SLEEP))
+        Ok(Duration::from_millis(left_ms).min(MAX_POLL_INTERVAL))
     }
 }

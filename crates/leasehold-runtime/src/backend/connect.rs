@@ -17,7 +17,7 @@ use crate::error::{BackendError, BackendErrorKind};
 
 /// Room for the requests that a connection has not written yet. None may have to wait for room: the client library
 /// would reserve it for callers that are not polled, and so delay all others. Only the room in use takes memory.
-const MOST_REQUESTS: usize = 1 << 24;
+const MAX_REQUESTS: usize = 1 << 24;
 
 /// How long to wait for a server.
 #[derive(Debug, Clone, Copy)]
@@ -85,7 +85,7 @@ async fn open(
     let client = Client::open(server.clone()).map_err(Failure::connecting)?;
     // Each call has a time limit of its own, so the client library needs none for replies.
     let config = config.set_connection_timeout(Some(within)).set_response_timeout(None);
-    let config = config.set_pipeline_buffer_size(MOST_REQUESTS);
+    let config = config.set_pipeline_buffer_size(MAX_REQUESTS);
     let connecting = client.get_multiplexed_async_connection_with_config(&config);
     let connecting = crate::simulation::connect(&client, &config, within, connecting);
     Box::pin(explained(server, within, connecting)).await

@@ -25,19 +25,19 @@ use crate::tokio_quirks::{ThreadProgress, busy_threads};
 
 /// A connection that has not replied to a call for this long is presumed dead, because the client library does not
 /// notice when replies stop coming. A wrong guess costs one new connection, and the old one still delivers its replies.
-const LONGEST_SILENCE: Duration = Duration::from_millis(100);
+const MIN_SILENCE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A distant server may be silent for this many times as long as connecting to it took.
 const SILENCE_PER_CONNECT: u32 = 2;
 
 /// After this long without a call, a connection may have died unnoticed: a firewall may have forgotten it, for example.
-const IDLE: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Such a connection gets one of this many parts of a call's time. So does one that a blocked thread may hold up.
-const PARTS_OF_A_CALL: u32 = 4;
+const CALL_TIMEOUT_DIVISOR: u32 = 4;
 
 /// The first look for a blocked thread takes at most this long, however much time a call has.
-const LONGEST_HOLD_UP: Duration = Duration::from_secs(1);
+const MAX_BLOCKED_THREAD_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Connections {
     server: Endpoint,
@@ -90,7 +90,7 @@ struct Silence {
     is_asked: bool,
     /// The time of the latest call or reply. The reply to a cancelled call goes unnoticed.
     last_used: Moment,
-    /// The connection has been [`IDLE`] at some time since its last reply.
+    /// The connection has been [`IDLE_TIMEOUT`] at some time since its last reply.
     was_idle: bool,
 }
 
@@ -176,8 +176,9 @@ impl Connections {
             Some(queue) => (Some(queue.progress()), None),
             None => (None, handle.opened().map(|open| open.silence.lock().since)),
         };
-        let silence = handle.opened().map_or(LONGEST_SILENCE, |open| open.longest_silence);
-        let mut pause = (silence / 2).max(LONGEST_HOLD_UP.min(time / PARTS_OF_A_CALL));
+        let silence = handle.opened().map_or(MIN_SILENCE_TIMEOUT, |open| open.longest_silence);
+        let mut pause =
+            (silence / 2).max(MAX_BLOCKED_THREAD_TIMEOUT.min(time / CALL_TIMEOUT_DIVISOR));
         loop {
             let (busy, before) = (busy_threads(), progress());
             tokio::time::sleep(pause).await;
@@ -267,7 +268,7 @@ impl ConnectionHandle {
 impl Open {
     fn new(connection: Connection, connecting_took: Duration) -> Self {
         let silence = Arc::new(Mutex::new(Silence::after_reply(now())));
-        let longest_silence = LONGEST_SILENCE.max(connecting_took * SILENCE_PER_CONNECT);
+        let longest_silence = MIN_SILENCE_TIMEOUT.max(connecting_took * SILENCE_PER_CONNECT);
         Self { connection, silence, longest_silence }
     }
 
@@ -278,7 +279,7 @@ impl Open {
             silence.since = at;
             silence.is_asked = true;
         }
-        silence.was_idle |= at.since(silence.last_used) >= IDLE;
+        silence.was_idle |= at.since(silence.last_used) >= IDLE_TIMEOUT;
         silence.last_used = at;
         silence.was_idle
     }
@@ -293,7 +294,7 @@ impl Open {
         // In steps, because a task that is rarely polled needs several polls to send a call and read its reply.
         const STEPS: u32 = 10;
         for _ in 0..STEPS {
-            tokio::time::sleep(self.longest_silence.max(time / PARTS_OF_A_CALL) / STEPS).await;
+            tokio::time::sleep(self.longest_silence.max(time / CALL_TIMEOUT_DIVISOR) / STEPS).await;
         }
         if !self.silence.lock().was_idle {
             std::future::pending().await

@@ -16,10 +16,10 @@ use tokio::time::{sleep, timeout};
 use crate::error::{BackendError, BackendErrorKind};
 
 /// How long a session waits for its first credentials. Fetching a token may take much longer than connecting.
-const FIRST_CREDENTIALS: Duration = Duration::from_secs(30);
+const FIRST_CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The shortest pause between two subscriptions to a provider whose streams end.
-const BETWEEN_SUBSCRIPTIONS: Duration = Duration::from_secs(1);
+const MIN_RESUBSCRIBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The latest credentials of a provider. The subscription to it ends with the last clone.
 #[derive(Clone)]
@@ -64,11 +64,11 @@ impl Credentials {
     pub(super) async fn first(&self) -> Result<(), BackendError> {
         let mut latest = self.latest.clone();
         let has_answered = |it: &Latest| it.credentials.is_some() || it.trouble.is_some();
-        drop(timeout(FIRST_CREDENTIALS, latest.wait_for(has_answered)).await);
+        drop(timeout(FIRST_CREDENTIALS_TIMEOUT, latest.wait_for(has_answered)).await);
         let cause = match &*latest.borrow() {
             Latest { credentials: Some(_), .. } => return Ok(()),
             Latest { trouble: Some(trouble), .. } => trouble.clone(),
-            Latest { .. } => format!("gave nothing within {FIRST_CREDENTIALS:?}"),
+            Latest { .. } => format!("gave nothing within {FIRST_CREDENTIALS_TIMEOUT:?}"),
         };
         self.refused.notify_one();
         Err(provider_error(&cause))
@@ -121,7 +121,7 @@ async fn follow(
     refused: &Notify,
 ) {
     loop {
-        let pause = sleep(BETWEEN_SUBSCRIPTIONS);
+        let pause = sleep(MIN_RESUBSCRIBE_INTERVAL);
         let read = std::panic::AssertUnwindSafe(read(provider, latest)).catch_unwind().await;
         if read.is_err() {
             report(latest, "has panicked".to_owned());

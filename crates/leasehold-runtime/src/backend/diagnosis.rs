@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// How long a diagnosis may delay the next attempt to connect.
-const LONGEST: Duration = Duration::from_secs(1);
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
 
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 const HELLO: &[u8] = b"*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n";
@@ -25,7 +25,7 @@ pub(super) async fn cause(server: &ConnectionAddr, within: Duration) -> Option<S
     if crate::simulation::is_running() {
         return None;
     }
-    tokio::time::timeout(within.min(LONGEST), examine(server)).await.ok()?.ok()?
+    tokio::time::timeout(within.min(DIAGNOSIS_TIMEOUT), examine(server)).await.ok()?.ok()?
 }
 
 async fn examine(server: &ConnectionAddr) -> io::Result<Option<String>> {

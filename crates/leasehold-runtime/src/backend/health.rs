@@ -16,10 +16,10 @@ use crate::error::BackendError;
 use crate::mutex::Mutex;
 
 /// A server is behind if calls take longer than this, and for as long afterwards.
-pub(crate) const BEHIND: Duration = Duration::from_millis(250);
+pub(crate) const MAX_HEALTHY_LATENCY: Duration = Duration::from_millis(250);
 
 /// A server is near if it has ever answered this fast.
-const NEAR: Duration = Duration::from_millis(10);
+const MAX_NEARBY_LATENCY: Duration = Duration::from_millis(10);
 
 /// What has become of the latest calls to one server. Every call writes it, so only a failure takes a lock.
 pub(crate) struct ServerHealth {
@@ -33,7 +33,7 @@ pub(crate) struct ServerHealth {
     asked: AtomicMoment,
     /// Since then, the server has refused a connection, or has said that it is out of service.
     refuses: AtomicBool,
-    /// Until when the server counts as [`BEHIND`].
+    /// Until when the server counts as [`MAX_HEALTHY_LATENCY`].
     behind: AtomicMoment,
     is_near: AtomicBool,
     /// The latest error that may pass, other than a timeout, and when it came.
@@ -57,8 +57,8 @@ impl ServerHealth {
     pub(super) fn works(&self) -> bool {
         let served = self.served.get();
         self.has_served_since(Moment::FIRST)
-            && self.answered.get().since(served) < BEHIND
-            && self.silence() < BEHIND
+            && self.answered.get().since(served) < MAX_HEALTHY_LATENCY
+            && self.silence() < MAX_HEALTHY_LATENCY
             && !self.refuses()
     }
 
@@ -76,12 +76,12 @@ impl ServerHealth {
         self.refuses.load(Ordering::Relaxed)
     }
 
-    /// Whether a call that is sent now would probably have no answer within [`BEHIND`].
+    /// Whether a call that is sent now would probably have no answer within [`MAX_HEALTHY_LATENCY`].
     pub(crate) fn is_behind(&self) -> bool {
         !self.behind.get().passed()
     }
 
-    /// Whether all calls so far have taken longer than [`NEAR`].
+    /// Whether all calls so far have taken longer than [`MAX_NEARBY_LATENCY`].
     pub(crate) fn is_distant(&self) -> bool {
         !self.is_near.load(Ordering::Relaxed)
     }
@@ -111,9 +111,9 @@ impl ServerHealth {
 
     /// Calls that travelled together have been answered at `at`.
     pub(super) fn took(&self, asked: Moment, at: Moment) {
-        self.is_near.fetch_or(at.since(asked) <= NEAR, Ordering::Relaxed);
-        if at.since(asked) > BEHIND {
-            self.behind.set(at.plus(BEHIND));
+        self.is_near.fetch_or(at.since(asked) <= MAX_NEARBY_LATENCY, Ordering::Relaxed);
+        if at.since(asked) > MAX_HEALTHY_LATENCY {
+            self.behind.set(at.plus(MAX_HEALTHY_LATENCY));
         }
     }
 

@@ -47,7 +47,7 @@ pub(crate) use connect::Timeouts;
 pub(crate) use credentials::Credentials;
 pub(crate) use failure::{Failure, ReplyFuture};
 pub(crate) use grace::Grace;
-pub(crate) use health::{BEHIND, ServerHealth};
+pub(crate) use health::{MAX_HEALTHY_LATENCY, ServerHealth};
 pub(crate) use router::{Router, key_of, twice};
 pub(crate) use script::Step;
 pub(crate) use subscription::{Subscription, SubscriptionEvent};

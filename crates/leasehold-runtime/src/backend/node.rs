@@ -25,13 +25,13 @@ use crate::tokio_quirks::{has_other_threads, with_unconstrained_first_poll};
 
 /// How many renewals are under way to a server at a time, each with up to 128 holds. If more were, the replies of a slow
 /// server would come too late. Then all would be sent again, and the server would never catch up.
-const MOST_RENEWALS: usize = 32;
+const MAX_RENEWALS_IN_FLIGHT: usize = 32;
 
 /// While an address leads to a replica, it gets a new connection at most this often.
-const BETWEEN_RECONNECTS: Duration = Duration::from_millis(100);
+const MIN_RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// From then on, a call looks out for a blocked thread. Most calls end sooner, and pay nothing for that.
-const OVERDUE: Duration = Duration::from_millis(50);
+const SLOW_CALL_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The scripts that a wait depends on. Their callers send them again, and any copy gives the same answer.
 const WAITED_FOR: [&str; 3] = ["/acquire", "/check", "latch/wait"];
@@ -56,7 +56,7 @@ impl Node {
         groups: bool,
     ) -> Self {
         let connections = Connections::new(server, health.clone(), commands, timeouts, groups);
-        let renewals = Arc::new(Semaphore::new(MOST_RENEWALS));
+        let renewals = Arc::new(Semaphore::new(MAX_RENEWALS_IN_FLIGHT));
         Self { renewals, connections, health, timeouts, left_replica: Mutex::default() }
     }
 
@@ -250,7 +250,8 @@ impl Node {
         mut step: impl Future<Output = Result<T, Failure>> + Unpin,
     ) -> Option<Result<T, Failure>> {
         let (whole, looks_out) = (time.end.since(time.start), has_other_threads());
-        match timeout(if looks_out { whole.min(OVERDUE) } else { whole }, &mut step).await {
+        match timeout(if looks_out { whole.min(SLOW_CALL_TIMEOUT) } else { whole }, &mut step).await
+        {
             Ok(ended) => Some(ended),
             Err(_) if !looks_out || time.end.passed() => None,
             Err(_) => Box::pin(self.overdue(handle, sends, time.end, step)).await,
@@ -319,7 +320,7 @@ impl Node {
             return true;
         }
         let mut last = self.left_replica.lock();
-        let may = last.is_none_or(|last| last.plus(BETWEEN_RECONNECTS).passed());
+        let may = last.is_none_or(|last| last.plus(MIN_RECONNECT_INTERVAL).passed());
         if may {
             *last = Some(now());
         }

@@ -28,7 +28,7 @@ use crate::clock::{Moment, now};
 use crate::mutex::Mutex;
 
 /// A call that is redirected more often than this is going in circles.
-const MOST_REDIRECTS: usize = 4;
+const MAX_REDIRECTS: usize = 4;
 
 /// The servers of a session, with connections of its own to each.
 pub(crate) struct Router {
@@ -118,7 +118,7 @@ impl Router {
                     None => return Err(failure),
                 };
             }
-            if redirects == MOST_REDIRECTS {
+            if redirects == MAX_REDIRECTS {
                 return Err(failure);
             }
             (redirects, at) = (redirects + 1, now());

@@ -10,11 +10,11 @@ use super::address::Address;
 /// The command that asks a node for its slot map.
 pub(super) const CLUSTER_SLOTS: [&[u8]; 2] = [b"CLUSTER", b"SLOTS"];
 
-const LAST: u16 = 16_383;
+const MAX_SLOT: u16 = 16_383;
 
 /// The slot of a key: a checksum of its hash tag, or of the whole key if it has none.
 pub(super) fn slot_of(key: &[u8]) -> u16 {
-    crc16(hash_tag(key)) % (LAST + 1)
+    crc16(hash_tag(key)) % (MAX_SLOT + 1)
 }
 
 /// The text between the first pair of braces, unless it is empty.
@@ -41,7 +41,7 @@ pub(super) struct Slots(Vec<(RangeInclusive<u16>, Address)>);
 impl Slots {
     /// One master has every slot.
     pub(super) fn all_at(master: Address) -> Self {
-        Self(vec![(0..=LAST, master)])
+        Self(vec![(0..=MAX_SLOT, master)])
     }
 
     /// The masters of a slot map.
@@ -90,7 +90,7 @@ pub(super) struct ClusterNode {
 
 impl ClusterNode {
     pub(super) fn sole_master(address: Address) -> Self {
-        Self { id: None, address, slots: Some(0..=LAST) }
+        Self { id: None, address, slots: Some(0..=MAX_SLOT) }
     }
 
     pub(super) fn serves(&self, slot: u16) -> bool {
@@ -127,7 +127,7 @@ pub(super) fn read_map(reply: &Reply, source: &Address) -> Option<Vec<ClusterNod
             return None;
         };
         let range = u16::try_from(*first).ok()?..=u16::try_from(*last).ok()?;
-        if range.is_empty() || *range.end() > LAST {
+        if range.is_empty() || *range.end() > MAX_SLOT {
             return None;
         }
         map.extend(read(master, Some(range)));

@@ -30,7 +30,7 @@ use crate::mutex::Mutex;
 const SLOTS: u16 = 16_384;
 
 /// In a cluster of hundreds of masters, a name at a certain one is found within a few thousand.
-const MOST_NAMES: u32 = 10_000;
+const MAX_CANDIDATE_NAMES: u32 = 10_000;
 
 /// The servers of a session: one, a master that sentinels watch, or a cluster.
 pub(crate) struct Topology {
@@ -195,7 +195,8 @@ impl Topology {
             return Vec::new();
         }
         let part_of = |keys: &Keys| slot_of(&keys.holds) / SLOTS.div_ceil(count);
-        let here = (0..MOST_NAMES).map(keys_of).filter(|it| self.master_of(&it.holds) == *server);
+        let here =
+            (0..MAX_CANDIDATE_NAMES).map(keys_of).filter(|it| self.master_of(&it.holds) == *server);
         let apart = here.filter(|keys| masters.len() > 1 || parts.insert(part_of(keys)));
         apart.take(count.into()).collect()
     }

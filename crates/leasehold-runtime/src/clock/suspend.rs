@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// Two clocks are never read at the same moment. A smaller step between them is no suspend.
-const NOISE_US: i64 = 1000;
+const MAX_NOISE_US: i64 = 1000;
 
 /// How fast the two clocks can drift apart, in millionths. On Apple's systems, NTP adjusts only the uptime, by up to
 /// 500. Linux adjusts both alike.
@@ -95,7 +95,7 @@ impl<C: Clocks> Gap<C> {
         let missed = self.missed.load(Ordering::Acquire);
         let baseline = self.baseline.load(Ordering::Acquire);
         let Reading { least, most, awake } = Reading::of(&self.clocks);
-        if least - baseline >= missed + NOISE_US {
+        if least - baseline >= missed + MAX_NOISE_US {
             self.missed.fetch_max(least - baseline, Ordering::AcqRel);
         }
         // A gap that drifts shut would hide a part of the next suspend. One that drifts open counts as missed time,

@@ -5,10 +5,10 @@
 use std::time::Duration;
 
 use crate::clock::Moment;
-use crate::ops::{SHORTEST_WAIT, TO_CONFIRM};
+use crate::ops::{CONFIRM_TIMEOUT, MIN_WAIT};
 
 /// When a wait is over, the members that are left have this long together.
-pub(super) const OVERTIME: Duration = Duration::from_millis(200);
+pub(super) const MAX_OVERTIME: Duration = Duration::from_millis(200);
 
 pub(super) struct Budget {
     until: Moment,
@@ -35,24 +35,28 @@ pub(super) const UNLIMITED: Allowance =
 
 impl Budget {
     pub(super) fn new(now: Moment, wait: Duration, has_quarantine: bool) -> Self {
-        let (until, is_try) = (now.plus(wait), wait < SHORTEST_WAIT);
+        let (until, is_try) = (now.plus(wait), wait < MIN_WAIT);
         Self { until, is_try, has_quarantine, overtime: None, has_asked: false }
     }
 
     /// The time to acquire the next member.
     pub(super) fn for_member(&mut self, now: Moment) -> Allowance {
-        let is_overtime = self.until.since(now) < SHORTEST_WAIT && !self.is_try;
+        let is_overtime = self.until.since(now) < MIN_WAIT && !self.is_try;
         let time = if is_overtime { self.overtime_left(now) } else { self.until.since(now) };
         let has_asked = std::mem::replace(&mut self.has_asked, true);
-        Allowance { time, is_overtime, is_cut_short: has_asked && time < OVERTIME && !self.is_try }
+        Allowance {
+            time,
+            is_overtime,
+            is_cut_short: has_asked && time < MAX_OVERTIME && !self.is_try,
+        }
     }
 
     /// The time to restart the fixed leases, when all members are held.
     pub(super) fn for_restart(&mut self, now: Moment) -> Allowance {
         let left = self.until.since(now);
-        let is_overtime = left < SHORTEST_WAIT;
-        let time = if is_overtime { self.overtime_left(now) } else { left.max(OVERTIME) };
-        Allowance { time, is_overtime, is_cut_short: time < OVERTIME }
+        let is_overtime = left < MIN_WAIT;
+        let time = if is_overtime { self.overtime_left(now) } else { left.max(MAX_OVERTIME) };
+        Allowance { time, is_overtime, is_cut_short: time < MAX_OVERTIME }
     }
 
     /// A confirmation may outlast the wait. If a step still runs at this moment, call [`overrun`](Self::overrun).
@@ -63,7 +67,7 @@ impl Budget {
 
     /// Begins the overtime in the middle of a step. It lasts as long as one confirmation may.
     pub(super) fn overrun(&mut self, now: Moment) {
-        self.overtime = Some(now.plus(TO_CONFIRM));
+        self.overtime = Some(now.plus(CONFIRM_TIMEOUT));
     }
 
     /// A member was granted. The time by which it was `overdue` is a part of the overtime.
@@ -75,7 +79,7 @@ impl Budget {
 
     /// The overtime begins now at the latest.
     fn overtime_left(&mut self, now: Moment) -> Duration {
-        self.overtime.get_or_insert(now.plus(OVERTIME)).since(now)
+        self.overtime.get_or_insert(now.plus(MAX_OVERTIME)).since(now)
     }
 }
 

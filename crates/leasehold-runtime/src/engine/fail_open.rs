@@ -12,9 +12,9 @@ use crate::error::AcquireError;
 use crate::event::Event;
 use crate::guard::{Guard, Mode};
 use crate::handle::{Core, SessionHandle};
-use crate::ops::SHORTEST_WAIT;
+use crate::ops::MIN_WAIT;
 use crate::plan::Spec;
-use crate::state::{CircuitBreaker, PATIENCE};
+use crate::state::{CircuitBreaker, HEALTH_CHECK_TIMEOUT};
 use crate::telemetry;
 
 /// Acquires a lock as [`Request::acquire`] does, but returns `None` if its server is unreachable. The caller is expected
@@ -64,8 +64,8 @@ fn breaker_of(core: &Core, spec: &Spec) -> Arc<CircuitBreaker> {
 /// A quarter of the wait. The probe begins after one, and needs another. That leaves half of the wait for late timers.
 fn patience(core: &Core, spec: &Spec) -> Duration {
     let wait = spec.options.max_wait.unwrap_or(Duration::MAX);
-    let wait = if wait < SHORTEST_WAIT { core.settings.timeouts.response } else { wait };
-    PATIENCE.min(wait / 4)
+    let wait = if wait < MIN_WAIT { core.settings.timeouts.response } else { wait };
+    HEALTH_CHECK_TIMEOUT.min(wait / 4)
 }
 
 /// A waiter that Redis has queued has a position.
@@ -96,7 +96,7 @@ async fn until_down(
                 return;
             }
             let _caller = HealthCheckGuard::enter(session, spec, &watch, patience);
-            tokio::time::timeout(PATIENCE, went_down).await.unwrap_or_default();
+            tokio::time::timeout(HEALTH_CHECK_TIMEOUT, went_down).await.unwrap_or_default();
         }
         watch = breaker_of(&session.core, spec); // The lock may have another master by now.
     }

@@ -25,7 +25,7 @@ use crate::random::new_id;
 use crate::session::Session;
 
 /// How many holders or waiters are listed.
-pub(super) const LISTED: u32 = 128;
+pub(super) const MAX_LISTED: u32 = 128;
 
 /// I18: one call ends at most this many holds or waiters.
 const MAX_ENDED_PER_CALL: usize = 128;
@@ -78,7 +78,7 @@ impl Inspect {
     /// # Errors
     /// [`BackendError`] if Redis refused the call or did not answer.
     pub async fn holders(&self) -> Result<Vec<Holder>, BackendError> {
-        let Inspection { now_us, holds, .. } = self.inspection(LISTED).await?;
+        let Inspection { now_us, holds, .. } = self.inspection(MAX_LISTED).await?;
         Ok(holds.into_iter().map(|listed| Holder::new(listed, now_us)).collect())
     }
 
@@ -97,7 +97,7 @@ impl Inspect {
     /// # Errors
     /// [`BackendError`] if Redis refused the call or did not answer.
     pub async fn queue(&self) -> Result<Queue, BackendError> {
-        let call = |_| self.spec.verbs.queue(self.spec.keys(), LISTED);
+        let call = |_| self.spec.verbs.queue(self.spec.keys(), MAX_LISTED);
         Ok(Queue::new(QueueReply::decode(&ask(&self.session, call).await?)?))
     }
 

@@ -12,12 +12,12 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::budget::OVERTIME;
+use super::budget::MAX_OVERTIME;
 use super::request::Request;
 use crate::clock::{Moment, now, sleep_until};
 use crate::error::{AcquireError, BackendError, Lost, ReleaseError};
 use crate::guard::{Exclusive, Guard, while_held};
-use crate::ops::{SHORTEST_WAIT, Wait, check_runtime, hindrance, restart_lease, unanswered};
+use crate::ops::{MIN_WAIT, Wait, check_runtime, hindrance, restart_lease, unanswered};
 use crate::state::HoldState;
 use crate::token::FencingToken;
 
@@ -85,7 +85,7 @@ impl<M: Exclusive> Passing<M> {
             self.process.request.spec.name(),
         );
         let acquired = match limit {
-            Some(limit) if limit < SHORTEST_WAIT => self.try_acquire().await?,
+            Some(limit) if limit < MIN_WAIT => self.try_acquire().await?,
             Some(_) | None => self.acquire_in(wait).await?,
         };
         acquired.ok_or_else(|| {
@@ -139,7 +139,7 @@ impl<M: Exclusive> Passing<M> {
             Offer::Granted(hold) => hold,
         };
         self.process.watch(&hold);
-        let restarted = restart_lease(&hold, until.left().max(OVERTIME)).await;
+        let restarted = restart_lease(&hold, until.left().max(MAX_OVERTIME)).await;
         match restarted.and_then(|()| hold.check_validity()) {
             Ok(()) => Ok(Some(Turn::begin(Guard::granted(hold)?))),
             Err(error) if error.is_transient() => Ok(None),

@@ -10,17 +10,17 @@ use leasehold_lua::list::{Shown, glance, is_like_mutex, list};
 use leasehold_lua::{Keys, ObjectName};
 
 use super::ask;
-use super::inspect::{LISTED, rest_of_pause};
+use super::inspect::{MAX_LISTED, rest_of_pause};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::holder::{Holder, Queue};
 use crate::name::Name;
 use crate::session::Session;
 
 /// One call reads at most this many objects, which takes the server about a millisecond.
-const LARGEST_BATCH: usize = 100;
+const MAX_BATCH_SIZE: usize = 100;
 
 /// In a cluster, nearly every object needs a call of its own.
-const CALLS_AT_A_TIME: usize = 32;
+const MAX_CALLS_IN_FLIGHT: usize = 32;
 
 /// The state of a lock or a latch.
 #[derive(Debug, Clone)]
@@ -71,10 +71,10 @@ pub async fn survey(
             let company = (!mixed_keys).then(|| topology.company_of(&Keys::new(objects[at]).holds));
             companies.entry(company).or_default().push(at);
         }
-        let batches = companies.values().flat_map(|places| places.chunks(LARGEST_BATCH));
+        let batches = companies.values().flat_map(|places| places.chunks(MAX_BATCH_SIZE));
         let calls = stream::iter(batches).map(|places| read(session, &objects, places));
         // Whole batches go one at a time, so that other clients are served in between.
-        let mut replies = calls.buffer_unordered(if mixed_keys { 1 } else { CALLS_AT_A_TIME });
+        let mut replies = calls.buffer_unordered(if mixed_keys { 1 } else { MAX_CALLS_IN_FLIGHT });
         while let Some(reply) = replies.next().await {
             let has_learned = mixed_keys && !topology.mixes_keys();
             match reply {
@@ -111,7 +111,7 @@ async fn read(
     if !others.is_empty() {
         let batch = batch_of(&others);
         let call =
-            list(&batch, LISTED).ok_or(BackendError::unexpected("an unknown kind of lock"))?;
+            list(&batch, MAX_LISTED).ok_or(BackendError::unexpected("an unknown kind of lock"))?;
         let reply = ask(session, |_| call).await?;
         for (index, shown) in Shown::decode_all(&reply, &batch)?.into_iter().enumerate() {
             let totals = match shown {

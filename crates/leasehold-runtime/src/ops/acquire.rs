@@ -15,7 +15,7 @@ use super::in_flight::{Granted, InFlight};
 use super::quarantine::{pause_after, sit_out};
 use super::uncollected::miss_turn;
 use super::usable::check_usable;
-use super::wait::{SHORTEST_WAIT, Wait, leaving};
+use super::wait::{MIN_WAIT, Wait, leaving};
 use crate::clock::{now, sleep_until};
 use crate::error::AcquireError;
 use crate::handle::SessionHandle;
@@ -78,13 +78,13 @@ pub(crate) async fn acquire(
         // The gate may refuse ten times a second, which counts as one missed turn.
         let is_repeat = was_refused_by_gate && pause.is_some();
         was_refused_by_gate = pause.is_some();
-        if (wait.until.left() >= SHORTEST_WAIT && !is_repeat) || spec.options.keep_turn.is_some() {
+        if (wait.until.left() >= MIN_WAIT && !is_repeat) || spec.options.keep_turn.is_some() {
             miss_turn(&session.core, &hold.state.plan)?;
         }
         if let Some(pause) = pause {
             error = Box::pin(sit_out(hold, error, pause, wait.until)).await;
         }
-        if wait.until.left() < SHORTEST_WAIT {
+        if wait.until.left() < MIN_WAIT {
             return Err(error);
         }
         earlier = Some(error);

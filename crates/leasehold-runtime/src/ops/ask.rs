@@ -18,7 +18,7 @@ use crate::plan::Plan;
 use crate::state::{Cleanup, HoldState, Outcome, QueuePlace};
 
 /// While no messages arrive, the first check comes this soon.
-const UNHEARD: Duration = Duration::from_millis(10);
+const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// `None` if the lock is busy, and the acquire does not queue.
 pub(super) type Asked = Result<Option<Entered>, AcquireError>;
@@ -157,6 +157,6 @@ fn read_clock(core: &Core, plan: &Plan, answer: &Answer, server_us: u64) {
 /// arrive, the first check comes sooner.
 fn first_check(core: &Core, plan: &Plan, check_ms: u64) -> Duration {
     let heard = core.hears_of(plan.spec.key());
-    let longest = if heard { plan.options().lease } else { UNHEARD };
+    let longest = if heard { plan.options().lease } else { FIRST_POLL_INTERVAL };
     Duration::from_millis(check_ms).min(longest)
 }

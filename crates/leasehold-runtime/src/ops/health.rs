@@ -11,10 +11,10 @@ use crate::handle::Core;
 use crate::plan::Spec;
 
 /// Timers count whole milliseconds, so one that is this late is on time.
-const ON_TIME: Duration = Duration::from_millis(2);
+const MAX_TIMER_DELAY: Duration = Duration::from_millis(2);
 
 /// A call and its reply pass through several tasks. Each of them may have been as late as the caller is.
-const TASKS_ON_THE_WAY: u32 = 3;
+const MAX_TASK_HOPS: u32 = 3;
 
 /// The error of an acquire whose time is up, and whose last step has failed with `error`. For one that has sent no call,
 /// that is [`BackendError::timed_out`].
@@ -59,9 +59,12 @@ fn is_silent(core: &Core, spec: &Spec, wait: Wait) -> bool {
     let response = core.settings.timeouts.response;
     let half = wait.until.since(wait.began).min(response) / 2;
     // A process that is short of CPU time may not have read the answers yet.
-    let late =
-        if master.refuses() { Duration::ZERO } else { now().since(wait.until.plus(ON_TIME)) };
-    master.silence() >= (half + late * TASKS_ON_THE_WAY).min(response)
+    let late = if master.refuses() {
+        Duration::ZERO
+    } else {
+        now().since(wait.until.plus(MAX_TIMER_DELAY))
+    };
+    master.silence() >= (half + late * MAX_TASK_HOPS).min(response)
 }
 
 /// The liveness of a lock's master.

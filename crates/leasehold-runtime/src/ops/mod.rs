@@ -40,4 +40,4 @@ pub use retry::Answer;
 pub(crate) use retry::{Caller, NoAnswer, check_runtime, send};
 pub(crate) use uncollected::{miss_turn, watch_grant};
 pub(crate) use usable::restart_lease;
-pub(crate) use wait::{SHORTEST_WAIT, TO_CONFIRM, Wait};
+pub(crate) use wait::{CONFIRM_TIMEOUT, MIN_WAIT, Wait};

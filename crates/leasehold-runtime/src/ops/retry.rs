@@ -18,7 +18,7 @@ use crate::handle::Core;
 
 /// With less time than this left, no copy is sent: a reply would hardly arrive in time, and then it would be unknown
 /// whether the call ran.
-const SHORTEST_TRY: Duration = Duration::from_millis(10);
+const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// The sender of a call.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -122,7 +122,7 @@ pub(super) async fn send_while(
             continue;
         }
         let resume = now().max(sent).plus(pauses.pause());
-        if resume.plus(SHORTEST_TRY) >= until {
+        if resume.plus(MIN_ATTEMPT_TIMEOUT) >= until {
             let answer = slow_copy.race(Box::pin(sleep_until(until))).await.break_value();
             return answer.ok_or(NoAnswer { error, doubtful, unanswered });
         }

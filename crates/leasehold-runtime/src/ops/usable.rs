@@ -7,7 +7,7 @@ use super::extend::extend;
 use super::hold::{Borrowed, Hold};
 use super::quarantine::admit;
 use super::replicate::replicated;
-use super::wait::{LEAVING, Wait};
+use super::wait::{LEAVE_TIMEOUT, Wait};
 use crate::error::{AcquireError, BackendError, ExtendError};
 use crate::handle::SessionHandle;
 use crate::state::HoldState;
@@ -44,7 +44,8 @@ async fn lengthen_grant(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
         Box::pin(admit(hold, wait)).await
     } else if hold.is_short(Duration::ZERO) {
         // Nobody renews a fixed lease, so a grant with the short grant lease gets its full length here.
-        Box::pin(lengthen(hold, wait.until.left().max(LEAVING.saturating_sub(hold.overdue)))).await
+        Box::pin(lengthen(hold, wait.until.left().max(LEAVE_TIMEOUT.saturating_sub(hold.overdue))))
+            .await
     } else {
         Ok(())
     }

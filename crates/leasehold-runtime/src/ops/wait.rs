@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::retry::Caller;
-use crate::backend::BEHIND;
+use crate::backend::MAX_HEALTHY_LATENCY;
 use crate::clock::{Moment, now};
 use crate::handle::Core;
 
@@ -22,28 +22,28 @@ pub(crate) struct Wait {
 }
 
 /// Timers count whole milliseconds. In less time no server could reply, and a free lock would seem to be unreachable.
-pub(crate) const SHORTEST_WAIT: Duration = Duration::from_millis(1);
+pub(crate) const MIN_WAIT: Duration = Duration::from_millis(1);
 
 /// A grant that comes at the end of a wait still has this long for its confirmation.
-pub(crate) const TO_CONFIRM: Duration = Duration::from_millis(250);
+pub(crate) const CONFIRM_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// When its time is up, a waiter has this long to leave the queue, and to learn who holds the lock.
-pub(super) const LEAVING: Duration = BEHIND;
+pub(super) const LEAVE_TIMEOUT: Duration = MAX_HEALTHY_LATENCY;
 
-/// [`LEAVING`], unless the session waits for no reply that long.
+/// [`LEAVE_TIMEOUT`], unless the session waits for no reply that long.
 pub(super) fn leaving(core: &Core) -> Duration {
-    LEAVING.min(core.settings.timeouts.response)
+    LEAVE_TIMEOUT.min(core.settings.timeouts.response)
 }
 
 impl Wait {
-    /// Doesn't queue, and waits up to `timeout` for a reply. A confirmation may add as much, up to [`TO_CONFIRM`].
+    /// Doesn't queue, and waits up to `timeout` for a reply. A confirmation may add as much, up to [`CONFIRM_TIMEOUT`].
     pub(crate) fn once(timeout: Duration) -> Self {
         let began = now();
         Self {
             queues: false,
             began,
             until: began.plus(timeout),
-            to_confirm: TO_CONFIRM.min(timeout),
+            to_confirm: CONFIRM_TIMEOUT.min(timeout),
             option: None,
             caller: Caller::User,
         }
@@ -54,9 +54,9 @@ impl Wait {
         Self { caller: Caller::Trying, ..Self::once(core.settings.timeouts.response) }
     }
 
-    /// Waits in the queue for up to `wait`. Below [`SHORTEST_WAIT`], it is the same as [`trying`](Self::trying).
+    /// Waits in the queue for up to `wait`. Below [`MIN_WAIT`], it is the same as [`trying`](Self::trying).
     pub(crate) fn up_to(wait: Duration, core: &Core) -> Self {
-        if wait < SHORTEST_WAIT {
+        if wait < MIN_WAIT {
             return Self::trying(core);
         }
         Self::queued(wait)
@@ -64,6 +64,6 @@ impl Wait {
 
     /// Waits in the queue for up to `wait`, however short that is.
     pub(crate) fn queued(wait: Duration) -> Self {
-        Self { queues: true, to_confirm: TO_CONFIRM, ..Self::once(wait) }
+        Self { queues: true, to_confirm: CONFIRM_TIMEOUT, ..Self::once(wait) }
     }
 }

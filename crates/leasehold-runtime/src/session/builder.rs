@@ -25,7 +25,7 @@ use crate::random::{new_id, random};
 use crate::worker::{self, Start};
 
 /// How long [`SessionBuilder::run`] waits for the shutdown.
-const SHUTDOWN: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Options of a [`Session`]. The defaults suit a Redis server in the same data centre.
 #[must_use]
@@ -298,7 +298,7 @@ impl SessionBuilder {
     ) -> Result<T, E> {
         let session = self.connect().await?;
         let result = AssertUnwindSafe(work(session.clone())).catch_unwind().await;
-        session.handle.stop(StopKind::ShutdownUnlessDraining, SHUTDOWN).await; // `Session::run` says how to learn its result.
+        session.handle.stop(StopKind::ShutdownUnlessDraining, SHUTDOWN_TIMEOUT).await; // `Session::run` says how to learn its result.
         result.unwrap_or_else(|panic| resume_unwind(panic))
     }
 

@@ -9,7 +9,7 @@ use crate::backend::Address;
 use crate::mutex::Mutex;
 
 /// How many turns there are for each server. A renewal may have to wait for as many calls.
-const MOST_TURNS: usize = 256;
+const MAX_CALLS_PER_SERVER: usize = 256;
 
 /// The turns of all servers.
 #[derive(Default)]
@@ -39,6 +39,9 @@ impl CallLimits {
             // Forget those that nobody uses, or former masters would pile up.
             servers.retain(|_, turns| Arc::strong_count(turns) > 1);
         }
-        servers.entry(server).or_insert_with(|| Arc::new(Semaphore::new(MOST_TURNS))).clone()
+        servers
+            .entry(server)
+            .or_insert_with(|| Arc::new(Semaphore::new(MAX_CALLS_PER_SERVER)))
+            .clone()
     }
 }

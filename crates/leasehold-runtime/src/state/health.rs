@@ -14,10 +14,10 @@ use crate::mutex::Mutex;
 use crate::plan::Spec;
 
 /// The longest time without an answer before a server is probed, and how long probes have to fail before it is down.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
+pub(crate) const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The same time for a server that is suspected.
-const PATIENCE_IF_SUSPECTED: Duration = Duration::from_millis(250);
+const SUSPECT_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The outages that a session knows of.
 #[derive(Default)]
@@ -72,7 +72,7 @@ impl CircuitBreakers {
 
     /// Has a server watched until it answers a call.
     pub(crate) fn suspect(&self, watch: &Arc<CircuitBreaker>) {
-        self.watch_for(watch, PATIENCE_IF_SUSPECTED, |state| state.is_suspected = true);
+        self.watch_for(watch, SUSPECT_TIMEOUT, |state| state.is_suspected = true);
     }
 
     fn watch_for(

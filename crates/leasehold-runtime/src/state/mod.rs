@@ -18,7 +18,7 @@ pub(crate) use admission::{
     OBSERVATION_INTERVAL, Permit, Setback, Shares, Vacancy, Verdict,
 };
 pub(crate) use call_limits::{CallLimits, CallPermit};
-pub(crate) use health::{CircuitBreaker, CircuitBreakers, PATIENCE, ProbeResult};
+pub(crate) use health::{CircuitBreaker, CircuitBreakers, HEALTH_CHECK_TIMEOUT, ProbeResult};
 pub(crate) use hold_state::{Evidence, HoldState};
 pub(crate) use quarantine::{Ask, Gate, Unconfirmed};
 pub(crate) use replication::{Acknowledged, ReplicaWaiters, Replication, ReplicationRequest};

@@ -11,11 +11,11 @@ use futures_util::task::AtomicWaker;
 use crate::mutex::Mutex;
 
 /// No other thread can take over a task that has yielded. So if the next task blocks this thread, a timer ends the wait.
-const LONGEST_WAIT: Duration = Duration::from_millis(2);
+const YIELD_TIMEOUT: Duration = Duration::from_millis(2);
 
 /// Waits for the next lull.
 pub(crate) async fn yield_to_ready_tasks() {
-    tokio::time::timeout(LONGEST_WAIT, tokio::task::yield_now()).await.unwrap_or_default();
+    tokio::time::timeout(YIELD_TIMEOUT, tokio::task::yield_now()).await.unwrap_or_default();
 }
 
 /// Runs `wake_others` in the next lull, as a part of waking this task. Only speed depends on that.

@@ -14,7 +14,7 @@ use leasehold_lua::reply::{CheckAnswer, CheckReply};
 use leasehold_lua::{Call, Reply, Terms, fair};
 
 use super::grants::Grants;
-use super::polling::{FIRST_FEW, Front};
+use super::polling::{Front, MAX_WAITERS_PER_POLL};
 use crate::backend::Failure;
 use crate::clock::{Moment, Sample, jittered, now, sleep_until};
 use crate::error::{AcquireError, BackendError};
@@ -23,13 +23,13 @@ use crate::plan::{Plan, Spec};
 use crate::state::{QueuePlace, Run};
 
 /// One call asks for at most this many waiters.
-const LARGEST_CHECK: usize = 100;
+const MAX_WAITERS_PER_CHECK: usize = 100;
 
 /// The calls for all waiters follow each other at least at this pace, in calls per `check_every`.
-const SLOWEST_PACE: u32 = 100;
+const MIN_CHECKS_PER_INTERVAL: u32 = 100;
 
 /// The most calls that one lock has under way. That leaves turns for the first waiters, and for other locks.
-const MOST_UNDER_WAY: usize = 128;
+const MAX_CHECKS_IN_FLIGHT: usize = 128;
 
 /// What the replies to one call and its repetitions have shown.
 #[derive(Default)]
@@ -79,14 +79,14 @@ pub(super) async fn check(grants: Grants, key: Arc<[u8]>, run: Run) {
 pub(super) async fn check_all(grants: Grants, key: Arc<[u8]>, run: Run) {
     let (grants, core, began) = (&grants, &grants.core, now());
     let plans = core.acquisitions.waiters(&key, usize::MAX);
-    let mut chunks = plans.chunks(LARGEST_CHECK);
+    let mut chunks = plans.chunks(MAX_WAITERS_PER_CHECK);
     let count = u32::try_from(chunks.len()).unwrap_or(u32::MAX);
-    let spacing = core.settings.check_every / count.max(SLOWEST_PACE);
+    let spacing = core.settings.check_every / count.max(MIN_CHECKS_PER_INTERVAL);
     let first = ask(grants, chunks.next().unwrap_or_default()).await;
     // Twice as many as this pace needs at this distance. If the session or the server is too slow for it, more would only
     // stand before the first waiters' calls.
     let needed = now().since(began).as_nanos() / spacing.as_nanos().max(1) + 1;
-    let under_way = usize::try_from(2 * needed).unwrap_or(usize::MAX).min(MOST_UNDER_WAY);
+    let under_way = usize::try_from(2 * needed).unwrap_or(usize::MAX).min(MAX_CHECKS_IN_FLIGHT);
     let ask_in_turn = |(number, chunk): (u32, _)| async move {
         sleep_until(began.plus(spacing * number)).await;
         ask(grants, chunk).await
@@ -105,7 +105,7 @@ pub(super) async fn check_all(grants: Grants, key: Arc<[u8]>, run: Run) {
 
 /// How many waiters count as the first ones. Polls are frequent, so they ask for fewer.
 fn first_few(grants: &Grants, key: &[u8]) -> usize {
-    if gets_messages(grants, key) { LARGEST_CHECK } else { FIRST_FEW }
+    if gets_messages(grants, key) { MAX_WAITERS_PER_CHECK } else { MAX_WAITERS_PER_POLL }
 }
 
 /// A waiter has to find its grant before that ends, so it checks at least once in its own lease.

@@ -19,7 +19,7 @@ use crate::plan::{Calls, News, Plan};
 use crate::state::{Cleanup, Grantee, Job, Outcome};
 
 /// The server's clock must have been read this recently to show how old a grant is.
-const FRESH_SAMPLE: Duration = Duration::from_secs(10);
+const MAX_CLOCK_SAMPLE_AGE: Duration = Duration::from_secs(10);
 
 /// Notifies waiters and holders of what the server has decided.
 #[derive(Clone)]
@@ -88,7 +88,7 @@ impl Grants {
             }
         };
         core.counters.pushed_grants.fetch_add(1, Ordering::Relaxed);
-        let fresh = |sample: &Sample| received.since(sample.sent) <= FRESH_SAMPLE;
+        let fresh = |sample: &Sample| received.since(sample.sent) <= MAX_CLOCK_SAMPLE_AGE;
         let sample = core.clock_sample(plan.spec.key(), at_us).filter(fresh);
         let drift = core.settings.drift;
         match sample.map(|sample| drift.deadline_of_push(sample, at_us, lease, received)) {

@@ -16,18 +16,18 @@ use super::probe::empty_probe;
 use crate::backend::{Router, Timeouts};
 use crate::clock::{Moment, jittered, now, sleep_until};
 use crate::handle::Core;
-use crate::state::{CircuitBreaker, PATIENCE, ProbeResult};
+use crate::state::{CircuitBreaker, HEALTH_CHECK_TIMEOUT, ProbeResult};
 
 /// While a server is down and a probe hangs, a new connection is tried this often.
-const BETWEEN_CONNECTIONS: Duration = Duration::from_millis(500);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The pause after a failed probe, and the shortest one between the routine probes of a session that throttles.
-const BETWEEN_PROBES: Duration = Duration::from_millis(250);
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The resolution of timers, and so the shortest step in which the watcher listens.
-const TICK: Duration = Duration::from_millis(1);
+const MIN_LISTEN_INTERVAL: Duration = Duration::from_millis(1);
 
-const LONGEST_STEP: Duration = Duration::from_millis(20);
+const MAX_LISTEN_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs the watchers that are asked for. A shutdown drops them, so a closed session bypasses nothing.
 pub(super) async fn serve(core: Arc<Core>) {
@@ -78,7 +78,7 @@ impl Watcher<'_> {
             return last_contact.plus(patience);
         }
         let owed_since = now().minus(health.silence()).max(probed);
-        owed_since.plus(patience).min(last_contact.plus(patience.max(BETWEEN_PROBES)))
+        owed_since.plus(patience).min(last_contact.plus(patience.max(PROBE_INTERVAL)))
     }
 
     async fn until_answered(&self) {
@@ -88,7 +88,7 @@ impl Watcher<'_> {
             let mut has_failed = false;
             while self.probe_fails().await {
                 has_failed_twice.store(std::mem::replace(&mut has_failed, true), Ordering::Relaxed);
-                sleep_until(now().plus(jittered(BETWEEN_PROBES))).await;
+                sleep_until(now().plus(jittered(PROBE_INTERVAL))).await;
             }
         };
         tokio::select! {
@@ -122,14 +122,14 @@ impl Watcher<'_> {
     /// A probe that was lost in the outage would hide the server's return for a whole timeout. These calls are too
     /// impatient to show an outage, but an answer to one ends it.
     async fn try_new_connections(&self, call: &Call) -> Infallible {
-        let timeouts = Timeouts { connect: BETWEEN_CONNECTIONS, response: BETWEEN_CONNECTIONS };
-        let mut next = now().plus(BETWEEN_PROBES);
+        let timeouts = Timeouts { connect: RECONNECT_INTERVAL, response: RECONNECT_INTERVAL };
+        let mut next = now().plus(PROBE_INTERVAL);
         loop {
             sleep_until(next).await;
-            next = now().plus(BETWEEN_CONNECTIONS);
+            next = now().plus(RECONNECT_INTERVAL);
             if self.watch.is_down() {
                 let router = Router::new(&self.core.topology, None, timeouts);
-                drop(router.call(call, BETWEEN_CONNECTIONS).await);
+                drop(router.call(call, RECONNECT_INTERVAL).await);
             }
         }
     }
@@ -142,12 +142,14 @@ impl Watcher<'_> {
         let (watch, mut listened) = (&self.watch, Duration::ZERO);
         let last_answer = watch.health.last_answer();
         while watch.health.last_answer() == last_answer {
-            let is_down = listened >= PATIENCE && has_failed_twice.load(Ordering::Relaxed);
+            let is_down =
+                listened >= HEALTH_CHECK_TIMEOUT && has_failed_twice.load(Ordering::Relaxed);
             watch.found(Some(ProbeResult { last_answer, listened, is_down }));
-            let (began, step) = (now(), (listened / 4).clamp(TICK, LONGEST_STEP));
+            let (began, step) =
+                (now(), (listened / 4).clamp(MIN_LISTEN_INTERVAL, MAX_LISTEN_INTERVAL));
             tokio::time::sleep(step).await;
-            let (slept, planned) = (now().since(began), step + TICK);
-            listened += if slept > planned * 2 { TICK } else { slept.min(planned) };
+            let (slept, planned) = (now().since(began), step + MIN_LISTEN_INTERVAL);
+            listened += if slept > planned * 2 { MIN_LISTEN_INTERVAL } else { slept.min(planned) };
         }
     }
 }

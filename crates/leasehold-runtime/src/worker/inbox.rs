@@ -18,17 +18,17 @@ use crate::handle::Core;
 use crate::random::random;
 
 /// While messages seem to be missing, the inbox is tested no more often than this.
-const BETWEEN_TESTS: Duration = Duration::from_secs(1);
+const MIN_TEST_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Proxies close a quiet connection, HAProxy often after 30 seconds. So the inbox is tested this often in any case.
-const BETWEEN_HEARTBEATS: Duration = Duration::from_secs(15);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The longest pause between two tests of a mute server.
-const BETWEEN_TESTS_IF_MUTE: Duration = Duration::from_secs(60);
+const MAX_MUTE_TEST_INTERVAL: Duration = Duration::from_secs(60);
 
 /// During a failover, a server may seem mute for a moment. So an open session believes it only after this many tests.
 /// So does a new one with a quarantine, which would refuse such a server.
-const MUTE_TESTS: u32 = 3;
+const MAX_FAILED_TESTS: u32 = 3;
 
 /// A report of the connection to the worker itself.
 pub(super) enum Signal {
@@ -79,7 +79,7 @@ pub(super) async fn keep(grants: Grants, server: Address, mut opened: Option<Inb
 pub(super) async fn open(grants: &Grants, server: &Address) -> Result<Inbox, Failure> {
     let (core, inbox) = (&grants.core, &grants.core.identity.inbox);
     let mut opened = listen(grants, server, inbox).await;
-    for _ in 1..MUTE_TESTS {
+    for _ in 1..MAX_FAILED_TESTS {
         if core.has_quarantine() && opened.as_ref().is_err_and(Failure::is_mute) {
             opened = listen(grants, server, inbox).await;
         }
@@ -112,7 +112,7 @@ async fn reopen(grants: &Grants, server: &Address) -> Inbox {
             Err(failure) => failure,
         };
         mute_tests = if failure.is_mute() { mute_tests + 1 } else { 0 };
-        if mute_tests == MUTE_TESTS {
+        if mute_tests == MAX_FAILED_TESTS {
             return do_without(core, server, failure);
         }
         core.topology.doubt();
@@ -140,7 +140,7 @@ pub(super) fn report_if_mute(core: &Core, server: &Address) {
 /// Resolves when messages arrive after all. The tests use another channel, because the inbox must have no subscriber.
 async fn while_mute(grants: &Grants, server: &Address) {
     let channel = [&grants.core.identity.inbox, &b":test"[..]].concat();
-    let mut pauses = Backoff::new(BETWEEN_TESTS, BETWEEN_TESTS_IF_MUTE);
+    let mut pauses = Backoff::new(MIN_TEST_INTERVAL, MAX_MUTE_TEST_INTERVAL);
     loop {
         tokio::time::sleep(pauses.pause()).await;
         if listen(grants, server, &channel).await.is_ok() {
@@ -153,7 +153,7 @@ async fn while_mute(grants: &Grants, server: &Address) {
 /// may have stopped delivering without being closed.
 async fn until_lost(core: &Core, server: &Address, signals: &mut Signals) {
     let (mut next_test, mut pushed_before) = (now(), None);
-    let mut next_heartbeat = now().plus(BETWEEN_HEARTBEATS);
+    let mut next_heartbeat = now().plus(HEARTBEAT_INTERVAL);
     loop {
         let doubted = async {
             sleep_until(next_test).await;
@@ -171,7 +171,7 @@ async fn until_lost(core: &Core, server: &Address, signals: &mut Signals) {
                     Err(failure) => core.suspect(server, &failure.error),
                     Ok(()) => {}
                 }
-                next_heartbeat = now().plus(BETWEEN_HEARTBEATS);
+                next_heartbeat = now().plus(HEARTBEAT_INTERVAL);
                 continue;
             }
             () = doubted => {}
@@ -182,7 +182,7 @@ async fn until_lost(core: &Core, server: &Address, signals: &mut Signals) {
         if test(core, server, &core.identity.inbox, signals, with_scripts).await.is_err() {
             return;
         }
-        next_test = now().plus(BETWEEN_TESTS);
+        next_test = now().plus(MIN_TEST_INTERVAL);
     }
 }
 

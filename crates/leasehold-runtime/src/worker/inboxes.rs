@@ -14,7 +14,7 @@ use crate::backend::Address;
 use crate::error::ConnectError;
 
 /// The masters are looked up at most this often, however many signs of a change there are.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
+const MIN_LOOKUP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Each master, and its inbox unless it is down.
 pub(super) type Opened = Vec<(Address, Option<Inbox>)>;
@@ -71,7 +71,7 @@ impl Inboxes {
                 self.follow(servers);
                 core.background.discover_sentinels().await;
             }
-            tokio::time::sleep(SHORTEST_PAUSE).await;
+            tokio::time::sleep(MIN_LOOKUP_INTERVAL).await;
         }
     }
 

@@ -13,22 +13,22 @@ use crate::clock::{Moment, jittered, now};
 use crate::mutex::Mutex;
 
 /// The pause of the first waiter when the queue has just moved. Each waiter ahead adds as much again.
-const SHORTEST: Duration = Duration::from_millis(5);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The pause of the first waiter grows to this while the queue stands still.
-const STALLED: Duration = Duration::from_millis(40);
+const STALLED_POLL_INTERVAL: Duration = Duration::from_millis(40);
 
 /// The pause far back in a queue. Many readers can be granted a lock at once, so it does not grow further.
-const FAR_BACK: Duration = Duration::from_millis(200);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A session polls no more often than this, for all locks together.
-const BETWEEN_POLLS: Duration = Duration::from_millis(1);
+const MIN_SESSION_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Nobody waits any more for a lock whose poll is this late.
-const OVERDUE: Duration = Duration::from_millis(250);
+const STALE_POLL_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A poll asks for this many waiters. The others are checked as often as with messages.
-pub(super) const FIRST_FEW: usize = 16;
+pub(super) const MAX_WAITERS_PER_POLL: usize = 16;
 
 /// The position of the session's first waiter for a lock, and its id.
 pub(super) type Front = (u64, Uuid);
@@ -66,8 +66,10 @@ impl Pace {
             polled.moved = at;
         }
         let ahead = front.map_or(0, |(position, _)| position);
-        let own = (at.since(polled.moved) / 4).clamp(SHORTEST, STALLED) + times(SHORTEST, ahead);
-        let pause = jittered(own.min(FAR_BACK)).max(times(BETWEEN_POLLS, others));
+        let own = (at.since(polled.moved) / 4).clamp(MIN_POLL_INTERVAL, STALLED_POLL_INTERVAL)
+            + times(MIN_POLL_INTERVAL, ahead);
+        let pause =
+            jittered(own.min(MAX_POLL_INTERVAL)).max(times(MIN_SESSION_POLL_INTERVAL, others));
         polled.due = at.plus(pause).min(latest);
         polled.due
     }
@@ -81,8 +83,8 @@ impl Pace {
 impl PollTable {
     /// Forgets the waits that have ended, and returns how many are left.
     fn sweep(&mut self) -> u64 {
-        if self.swept.is_none_or(|swept| swept.plus(OVERDUE).passed()) {
-            self.polled.retain(|_, polled| !polled.due.plus(OVERDUE).passed());
+        if self.swept.is_none_or(|swept| swept.plus(STALE_POLL_TIMEOUT).passed()) {
+            self.polled.retain(|_, polled| !polled.due.plus(STALE_POLL_TIMEOUT).passed());
             self.swept = Some(now());
         }
         self.polled.len() as u64

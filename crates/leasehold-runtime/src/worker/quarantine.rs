@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_lua::{Call, Reply};
 
-use super::watchdog::LARGEST_BATCH;
+use super::watchdog::MAX_BATCH_SIZE;
 use crate::backend::Failure;
 use crate::clock::{Moment, now, sleep_until};
 use crate::handle::Core;
@@ -15,10 +15,10 @@ use crate::options::whole_ms;
 use crate::state::{Ask, Evidence, Gate, Unconfirmed};
 
 /// One hold that is about to end must not cut the confirmation of all others short.
-const LEAST_PATIENCE: Duration = Duration::from_millis(50);
+const MIN_CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// However short the longest lease is, an idle session reads the marker no more often than this.
-const LEAST_PAUSE: Duration = Duration::from_millis(100);
+const MIN_MARKER_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs for as long as the session lasts. No confirmation waits for a read of the marker, which may get no reply.
 pub(super) async fn serve(core: Arc<Core>) {
@@ -42,7 +42,7 @@ pub(super) async fn serve(core: Arc<Core>) {
 /// Reads the marker after a reconnection and while the session is idle, so that a quarantine begins with its cause, and
 /// not with the next acquire. The first read is left to the opening of the session.
 async fn watch(core: &Core, gate: &Gate) {
-    let every = (gate.quarantine.lease / 3).max(LEAST_PAUSE);
+    let every = (gate.quarantine.lease / 3).max(MIN_MARKER_INTERVAL);
     let due = || gate.last_read().unwrap_or_else(now).plus(every);
     loop {
         tokio::select! {
@@ -58,10 +58,10 @@ async fn watch(core: &Core, gate: &Gate) {
 async fn confirm(core: &Core, gate: &Gate, asks: Vec<Ask>) {
     // Half of what the most urgent hold has left, so that another attempt is possible.
     let left = asks.iter().map(|ask| ask.state.deadline().left()).min().unwrap_or(Duration::MAX);
-    let within = (left / 2).max(LEAST_PATIENCE).min(core.settings.timeouts.response);
+    let within = (left / 2).max(MIN_CONFIRMATION_TIMEOUT).min(core.settings.timeouts.response);
     // A caller that is about to give up should still learn that replicas are missing. But healthy ones need some time.
     let longest = asks.iter().map(|ask| ask.until.left()).max().unwrap_or_default();
-    let wait = (within / 2).min((longest - longest / 4).max(LEAST_PATIENCE / 2));
+    let wait = (within / 2).min((longest - longest / 4).max(MIN_CONFIRMATION_TIMEOUT / 2));
     let (calls, groups) = sort_into_calls(gate, asks);
     core.counters.renewals.fetch_add(calls.len() as u64, Ordering::Relaxed);
     let sent = now();
@@ -95,7 +95,7 @@ fn sort_into_calls(gate: &Gate, mut asks: Vec<Ask>) -> (Vec<Call>, Vec<Vec<Ask>>
         let call = ask.state.plan.renew(whole_ms(ask.lease.min(gate.quarantine.lease)).max(1));
         match calls.last_mut().zip(groups.last_mut()) {
             Some((last, group))
-                if last.script.name() == call.script.name() && group.len() < LARGEST_BATCH =>
+                if last.script.name() == call.script.name() && group.len() < MAX_BATCH_SIZE =>
             {
                 last.join(&call);
                 group.push(ask);

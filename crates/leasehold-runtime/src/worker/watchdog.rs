@@ -21,10 +21,10 @@ use crate::state::{Gate, HoldState, Run, Unconfirmed};
 use crate::telemetry;
 
 /// One call renews at most this many holds, which takes the server about a quarter of a millisecond.
-pub(super) const LARGEST_BATCH: usize = 128;
+pub(super) const MAX_BATCH_SIZE: usize = 128;
 
 /// With no more than this left, a hold does not wait for its turn: it needs time for two attempts.
-const URGENT: Duration = Duration::from_secs(4);
+const MIN_RENEWAL_MARGIN: Duration = Duration::from_secs(4);
 
 /// A hold that is due for renewal.
 pub(super) struct Renewal {
@@ -61,7 +61,7 @@ pub(super) fn batches(core: &Core, due: Vec<(Uuid, Run)>) -> Vec<Vec<Renewal>> {
         let company = core.topology.company_of(plan.spec.key());
         let batch = alike.entry((company, plan.renew(1).script.name(), urgency)).or_default();
         batch.push(renewal);
-        if batch.len() == LARGEST_BATCH {
+        if batch.len() == MAX_BATCH_SIZE {
             full.push(std::mem::take(batch));
         }
     }
@@ -74,7 +74,7 @@ pub(super) fn batches(core: &Core, due: Vec<(Uuid, Run)>) -> Vec<Vec<Renewal>> {
 pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
     let Some(first) = batch.first() else { return };
     // The first hold is the most urgent one. Nothing else would report its loss.
-    let spare = first.state.deadline().left().saturating_sub(URGENT);
+    let spare = first.state.deadline().left().saturating_sub(MIN_RENEWAL_MARGIN);
     let turn = core.background.renewal_permit(first.state.plan.spec.key());
     let _permit = tokio::time::timeout(spare, turn).await;
     // Meanwhile some may have been released, which ends their jobs, or lost.

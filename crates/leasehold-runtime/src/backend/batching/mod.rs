@@ -32,11 +32,11 @@ use crate::tokio_quirks::{
 };
 
 /// I18: a script that runs this many calls takes less than a millisecond.
-const LARGEST_BATCH: usize = 32;
+const MAX_BATCH_SIZE: usize = 32;
 
 /// How many batches of a runtime are on their way at a time. A connection of the user takes 50 requests by default, and
 /// keeps no order among those that have to wait for room.
-const MOST_BATCHES: usize = 32;
+const MAX_BATCHES_IN_FLIGHT: usize = 32;
 
 /// The calls on one connection.
 pub(super) struct Batcher {
@@ -130,7 +130,7 @@ impl Batcher {
                     calls.batch_ended();
                     continue;
                 }
-                () = calls.has(1), if batches.len() < MOST_BATCHES => gather(&calls).await,
+                () = calls.has(1), if batches.len() < MAX_BATCHES_IN_FLIGHT => gather(&calls).await,
             }
             let batch = self.next_calls(&calls);
             let Some(script) = batch.last().map(|last| last.call.script.name()) else { continue };
@@ -161,7 +161,7 @@ impl Batcher {
     fn next_calls(&self, calls: &CallQueue) -> Vec<QueuedCall> {
         let state = self.state.lock();
         let mut next =
-            calls.take(LARGEST_BATCH, |it| !state.known.contains(&it.call.script.name()));
+            calls.take(MAX_BATCH_SIZE, |it| !state.known.contains(&it.call.script.name()));
         drop(state);
         // I9: leave out the calls whose callers are gone. If the runtime was blocked for more than a minute, the server
         // has forgotten their cancellation.
@@ -202,15 +202,15 @@ impl Batcher {
 /// few large groups than for many small ones. A full batch leaves at once, so the server works on it while the other
 /// tasks fill the next one.
 async fn gather(calls: &CallQueue) {
-    const MANY: usize = 4;
+    const MIN_NEW_CALLS: usize = 4;
     let mut before = calls.len();
     loop {
         tokio::select! {
             biased;
-            () = calls.has(LARGEST_BATCH) => break,
+            () = calls.has(MAX_BATCH_SIZE) => break,
             () = yield_to_ready_tasks() => {}
         }
-        if calls.len() < before + MANY {
+        if calls.len() < before + MIN_NEW_CALLS {
             break;
         }
         before = calls.len();

@@ -14,7 +14,7 @@ use crate::backend::slots::{CLUSTER_SLOTS, ClusterNode};
 use crate::clock::now;
 
 /// A call that knows no master looks this often whether another call has found one.
-const UNTIL_LOOKED_UP: Duration = Duration::from_millis(5);
+const LOOKUP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Router {
     /// Looks up all masters. Grants are published there, so each needs a subscription.
@@ -65,7 +65,7 @@ impl Router {
                 return outcome;
             }
             // If every waiting call asked, they would flood the sentinels with connections, and none would get a reply.
-            sleep(UNTIL_LOOKED_UP).await;
+            sleep(LOOKUP_POLL_INTERVAL).await;
         }
         let mut last = unknown_master();
         let [usual, fallbacks] = self.topology.sources();

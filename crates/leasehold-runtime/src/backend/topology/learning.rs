@@ -14,14 +14,14 @@ use crate::clock::{Moment, now};
 use crate::error::BackendErrorKind;
 
 /// The shortest pause between two lookups of the masters, however many calls fail.
-const BETWEEN_LOOKUPS: Duration = Duration::from_millis(50);
+const MIN_LOOKUP_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How often the masters are looked up without any sign of a change, such as a master that has got its first slots.
-const LOOK_UP_CLUSTER: Duration = Duration::from_secs(10);
+const CLUSTER_LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// After a failover that an operator ordered, the old master accepts writes for eight seconds and more, which then get
 /// lost. Only the sentinels know about it.
-const LOOK_UP_SENTINELS: Duration = Duration::from_secs(1);
+const SENTINEL_LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Redis lists a replica only after it has replicated a write. So a session that knows a single node looks again this
 /// often at first.
@@ -38,11 +38,11 @@ impl Topology {
 
     fn lookup_interval(&self) -> Duration {
         let state = self.state.lock();
-        let is_new = !state.changed.plus(LOOK_UP_CLUSTER).passed();
+        let is_new = !state.changed.plus(CLUSTER_LOOKUP_INTERVAL).passed();
         match self.kind {
-            Kind::Sentinels(_) => LOOK_UP_SENTINELS,
+            Kind::Sentinels(_) => SENTINEL_LOOKUP_INTERVAL,
             Kind::Cluster if is_new && state.sources.is_single() => LONE_NODE_INTERVAL,
-            Kind::Cluster | Kind::Server => LOOK_UP_CLUSTER,
+            Kind::Cluster | Kind::Server => CLUSTER_LOOKUP_INTERVAL,
         }
     }
 
@@ -77,7 +77,7 @@ impl Topology {
             return false;
         }
         let mut state = self.state.lock();
-        let is_recent = state.looked_up.is_some_and(|at| !at.plus(BETWEEN_LOOKUPS).passed());
+        let is_recent = state.looked_up.is_some_and(|at| !at.plus(MIN_LOOKUP_INTERVAL).passed());
         let is_wanted = refresh || state.doubted.is_some() || state.slots == Slots::default();
         let needs_lookup = is_wanted && !is_recent;
         if needs_lookup {

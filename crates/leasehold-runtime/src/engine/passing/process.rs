@@ -16,7 +16,7 @@ use leasehold_lua::Share;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-use super::queue::{PATIENCE, TaskQueue};
+use super::queue::{TaskQueue, WAKE_TIMEOUT};
 use crate::clock::{Moment, now, sleep_until};
 use crate::engine::request::Request;
 use crate::error::AcquireError;
@@ -27,10 +27,10 @@ use crate::ops::{Caller, Hold, Wait};
 use crate::position::Position;
 
 /// How often the lock is passed on in one turn, at most. `lib/token.lua` reserves a token for each time.
-const MOST_PASSES: u64 = 63;
+const MAX_PASSES: u64 = 63;
 
 /// After this time, no other task of the process gets the lock.
-const LONGEST_TURN: Duration = Duration::from_millis(10);
+const TURN_TIMEOUT: Duration = Duration::from_millis(10);
 
 pub(super) struct LocalLock<M: Exclusive> {
     pub(super) request: Request<M>,
@@ -88,8 +88,8 @@ pub(super) struct Turn<M: Exclusive> {
 impl<M: Exclusive> Turn<M> {
     pub(super) fn begin(guard: Guard<M>) -> Self {
         let has_tokens = guard.hold.state.plan.spec.share() == Share::Passing;
-        let passes = if has_tokens { MOST_PASSES } else { 0 };
-        Self { guard, end: now().plus(LONGEST_TURN), passes }
+        let passes = if has_tokens { MAX_PASSES } else { 0 };
+        Self { guard, end: now().plus(TURN_TIMEOUT), passes }
     }
 }
 
@@ -238,7 +238,7 @@ impl<M: Exclusive> LocalLock<M> {
         let may_overtake = spec.share() == Share::Passing
             && spec.options.max_waiters.is_none()
             && self.core().hears_of(spec.key());
-        if may_overtake { Duration::ZERO } else { PATIENCE }
+        if may_overtake { Duration::ZERO } else { WAKE_TIMEOUT }
     }
 }
 
@@ -303,7 +303,7 @@ impl<'a, M: Exclusive> WaitingTask<'a, M> {
 
     /// Ready when this task is the first, and there is an offer.
     pub(super) fn poll_offer(&self, context: &Context<'_>) -> Poll<(Offer<M>, Use<M>)> {
-        let patience = self.process.core().settings.grant_lease.max(PATIENCE);
+        let patience = self.process.core().settings.grant_lease.max(WAKE_TIMEOUT);
         let taken = self.process.change(|state| {
             state.line.polled(self.number, context.waker(), patience);
             state.line.first().filter(|first| *first == self.number)?;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::clock::Moment;
 
 /// How long the others wait for a task that was woken.
-pub(super) const PATIENCE: Duration = Duration::from_millis(100);
+pub(super) const WAKE_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub(super) struct TaskQueue {
@@ -32,7 +32,7 @@ impl TaskQueue {
     /// Adds a task at the end, and returns its number.
     pub(super) fn join(&mut self) -> u64 {
         let number = self.next;
-        self.present.insert(number, QueuedTask::new(PATIENCE));
+        self.present.insert(number, QueuedTask::new(WAKE_TIMEOUT));
         self.next += 1;
         self.len += 1;
         number

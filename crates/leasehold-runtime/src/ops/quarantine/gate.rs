@@ -16,7 +16,7 @@ use crate::state::{Evidence, Gate, HoldState, Unconfirmed};
 use crate::telemetry;
 
 /// The pause before another acquire, if the master had too few replicas for the last one, or too many.
-const FOR_REPLICAS: Duration = Duration::from_millis(100);
+const REPLICA_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Lets a grant pass the gate, if the session has one, and gives it the full lease.
 pub(crate) async fn admit(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
@@ -95,7 +95,7 @@ pub(crate) fn pause_after(core: &Core, error: &AcquireError) -> Option<Duration>
     }
     let is_crowded = matches!(error, AcquireError::Backend { source, .. } if source.is_crowded());
     (is_crowded || matches!(error, AcquireError::NotReplicated { .. }))
-        .then(|| jittered(FOR_REPLICAS))
+        .then(|| jittered(REPLICA_RETRY_INTERVAL))
 }
 
 /// Gives up a refused grant and pauses, but not beyond `until` or a shutdown. Returns the error as it is then.

@@ -14,7 +14,7 @@ use crate::options::{Quarantine, whole_ms};
 use crate::state::Gate;
 
 /// A dead link counts as a replica for up to 3 s. A master that has too many for longer than this really has them.
-const DEAD_LINK: Duration = Duration::from_millis(3500);
+const DEAD_LINK_TIMEOUT: Duration = Duration::from_millis(3500);
 
 /// The replies to the steps of a pipeline.
 pub(crate) struct Replies {
@@ -143,11 +143,11 @@ pub(crate) async fn read_marker(core: &Core, gate: &Gate, waits: bool) -> Result
 /// Checks that the server of a new session is fit, and begins its quarantine. Trouble that passes is left to the acquires.
 pub(crate) async fn check_fitness(core: &Core) -> Result<(), Failure> {
     let Some(gate) = &core.gate else { return Ok(()) };
-    let until = now().plus(DEAD_LINK);
+    let until = now().plus(DEAD_LINK_TIMEOUT);
     loop {
         match read_marker(core, gate, false).await {
             Err(failure) if failure.error.is_crowded() && !until.passed() => {
-                sleep_until(now().plus(DEAD_LINK / 10)).await;
+                sleep_until(now().plus(DEAD_LINK_TIMEOUT / 10)).await;
             }
             Err(failure) if !failure.transient => return Err(failure),
             Ok(_) | Err(_) => return Ok(()),

@@ -17,7 +17,7 @@ const SAMPLE: &[u8] = b"1000";
 const BYTES_PER_KEY: u64 = 100;
 
 /// On a server without `maxmemory`, less than this is no concern even if nothing else is stored.
-const NEGLIGIBLE: u64 = 16 << 20;
+const MIN_REPORTED_BYTES: u64 = 16 << 20;
 
 /// Warns if tokens take a quarter of `maxmemory`, or of the memory in use if there is no limit.
 pub(super) async fn tokens(
@@ -32,11 +32,11 @@ pub(super) async fn tokens(
     };
     let much = match info.number("maxmemory").filter(|limit| *limit > 0) {
         Some(limit) => Some(limit / 4),
-        None => info.number("used_memory").map(|used| (used / 4).max(NEGLIGIBLE)),
+        None => info.number("used_memory").map(|used| (used / 4).max(MIN_REPORTED_BYTES)),
     };
     let found = format!("about {count} fencing tokens take {} kB", bytes / 1000);
     Ok(match much {
-        None if bytes >= NEGLIGIBLE => {
+        None if bytes >= MIN_REPORTED_BYTES => {
             unknown(format_args!("{found}, but INFO does not say of how much"))
         }
         Some(much) if bytes >= much => {

@@ -20,7 +20,7 @@ use crate::random::random;
 pub(super) const LEASE_MS: u64 = 5_000;
 
 /// If an address hides two shards, this many locks are at only one of them in less than one case of a hundred.
-const RENEWED: u16 = 8;
+const RENEWAL_SAMPLE_SIZE: u16 = 8;
 
 /// Runs every script and every command once, so that what is missing shows before the first job needs it.
 pub(super) async fn rights(examined: Examined<'_>) -> Result<Vec<Assessment>, BackendError> {
@@ -144,7 +144,7 @@ async fn subscribers(examined: Examined<'_>) -> Result<Assessment, BackendError>
 
 /// Acquires several locks one by one, and renews them in as few calls as the session would.
 pub(super) async fn renewals(examined: Examined<'_>) -> Result<Assessment, BackendError> {
-    let (core, locks) = (examined.core, examined.locks(VERBS.kind, RENEWED));
+    let (core, locks) = (examined.core, examined.locks(VERBS.kind, RENEWAL_SAMPLE_SIZE));
     let id = new_id(&core.identity.inbox);
     let renewed = async {
         for keys in &locks {
