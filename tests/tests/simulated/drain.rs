@@ -182,7 +182,7 @@ fn roles_stop_and_latches_still_count() {
         sleep(SECOND).await;
 
         let (waited, drain) = tokio::join!(latch.wait_within(HOUR), drain(client, HOUR));
-        assert!(matches!(waited, Err(LatchError::Closed { .. })));
+        assert!(matches!(waited, Err(LatchError::Closed)));
         leader.await.unwrap().unwrap_err();
         latch.count_down_as("job").await.unwrap();
         hold.release().await;

@@ -235,7 +235,7 @@ impl SessionBuilder {
     /// rotate. This applies to the server, to every node of a cluster, or to the master that sentinels watch.
     ///
     /// Whenever the provider's stream yields credentials, the session's connections log in again, so locks stay
-    /// held. A RESP2 subscription can't, and is replaced when the server closes it. With redis-rs 1.8.1, a connection whose
+    /// held. A RESP2 subscription can't, and is replaced when the server closes it. Before redis-rs 1.8.4, a connection whose
     /// new login is refused gets no later credentials either, so yield only those that the server already accepts.
     ///
     /// The first item has to be the present credentials; [`connect`](Self::connect) waits up to 30 s for it. After

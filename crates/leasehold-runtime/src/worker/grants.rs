@@ -112,7 +112,7 @@ impl Grants {
         let unclaimed = plan.acquisition.unclaimed_token.swap(0, Ordering::Relaxed);
         if (1..token).contains(&unclaimed)
             && core.acquisitions.waiting(plan.uuid()).is_some()
-            && let Err(error) = miss_turn(core, &plan)
+            && let Err(error) = miss_turn(core, plan)
         {
             return self.refuse(plan, true, error);
         }
