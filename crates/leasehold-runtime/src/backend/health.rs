@@ -2,8 +2,6 @@
 //!
 //! Only scripts count, because a server that is out of service still answers some plain commands.
 
-use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -43,6 +41,22 @@ pub(crate) struct ServerHealth {
 }
 
 impl ServerHealth {
+    pub(super) fn new(server: &Address) -> Self {
+        // An unknown master gets no calls, and counts as one that has always refused them.
+        let is_unknown = *server == Address::default();
+        Self {
+            answered: AtomicMoment::new(Moment::FIRST),
+            asked: AtomicMoment::new(if is_unknown { Moment::FIRST } else { Moment::NEVER }),
+            served: AtomicMoment::new(Moment::FIRST),
+            is_foreign: false.into(),
+            behind: AtomicMoment::new(Moment::FIRST),
+            is_near: false.into(),
+            refuses: is_unknown.into(),
+            failure: Mutex::default(),
+            connect_failure: Mutex::default(),
+        }
+    }
+
     /// When the server last answered a call.
     pub(crate) fn last_answer(&self) -> Moment {
         self.answered.get()
@@ -138,35 +152,5 @@ impl ServerHealth {
                 self.refuses.store(false, Ordering::Relaxed);
             }
         }
-    }
-}
-
-/// The liveness of each server that the session calls.
-#[derive(Default)]
-pub(super) struct HealthByServer(Mutex<HashMap<Address, Arc<ServerHealth>>>);
-
-impl HealthByServer {
-    pub(super) fn of(&self, server: &Address) -> Arc<ServerHealth> {
-        let mut servers = self.0.lock();
-        if let Some(known) = servers.get(server) {
-            return known.clone();
-        }
-        // Forget those that nobody uses, or former masters would pile up.
-        servers.retain(|_, health| Arc::strong_count(health) > 1);
-        // An unknown master gets no calls, and counts as one that has always refused them.
-        let is_unknown = *server == Address::default();
-        let health = Arc::new(ServerHealth {
-            answered: AtomicMoment::new(Moment::FIRST),
-            asked: AtomicMoment::new(if is_unknown { Moment::FIRST } else { Moment::NEVER }),
-            served: AtomicMoment::new(Moment::FIRST),
-            is_foreign: false.into(),
-            behind: AtomicMoment::new(Moment::FIRST),
-            is_near: false.into(),
-            refuses: is_unknown.into(),
-            failure: Mutex::default(),
-            connect_failure: Mutex::default(),
-        });
-        servers.insert(server.clone(), health.clone());
-        health
     }
 }

@@ -16,7 +16,7 @@ use super::connect::tuned;
 use super::endpoint::{Access, Endpoint};
 use super::failure::Failure;
 use super::grace::Grace;
-use super::health::{HealthByServer, ServerHealth};
+use super::health::ServerHealth;
 use super::identity::IdentityCheck;
 use super::opening::Opening;
 use super::roster::Roster;
@@ -26,6 +26,7 @@ use super::tls;
 use crate::clock::{Moment, now};
 use crate::error::ConnectError;
 use crate::mutex::Mutex;
+use crate::pruning_map::PruningMap;
 
 const SLOTS: u16 = 16_384;
 
@@ -40,7 +41,7 @@ pub(crate) struct Topology {
     /// Notified when a call or a lookup has failed in a way that a rebuilt cluster would explain.
     pub(crate) trouble: Notify,
     roster: Arc<Roster>,
-    health: HealthByServer,
+    health: PruningMap<Address, ServerHealth>,
     kind: Kind,
     /// The servers that the user has named: the only one, some sentinels, or some nodes of the cluster.
     named: Vec<ConnectionInfo>,
@@ -134,7 +135,7 @@ impl Topology {
             grace: Grace::new(Duration::ZERO),
             trouble: Notify::new(),
             roster: Arc::default(),
-            health: HealthByServer::default(),
+            health: PruningMap::default(),
             kind,
             named: named.into_iter().map(tuned).collect(),
             template: tuned(template),
@@ -218,7 +219,7 @@ impl Topology {
 
     /// Whether a server answers the calls of this session.
     pub(crate) fn health(&self, server: &Address) -> Arc<ServerHealth> {
-        self.health.of(server)
+        self.health.get_or_insert_with(server, || Arc::new(ServerHealth::new(server)))
     }
 
     /// Whether [`master_of`](Self::master_of) has returned the same servers since then.

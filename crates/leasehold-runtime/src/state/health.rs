@@ -1,6 +1,6 @@
 //! Which servers are unreachable, for callers that do not wait for the end of an outage.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -12,6 +12,7 @@ use crate::clock::{Moment, now};
 use crate::event::REPORT_INTERVAL;
 use crate::mutex::Mutex;
 use crate::plan::Spec;
+use crate::pruning_map::PruningMap;
 
 /// The longest time without an answer before a server is probed, and how long probes have to fail before it is down.
 pub(crate) const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -22,7 +23,7 @@ const SUSPECT_TIMEOUT: Duration = Duration::from_millis(250);
 /// The outages that a session knows of.
 #[derive(Default)]
 pub(crate) struct CircuitBreakers {
-    watches: Mutex<HashMap<Address, Arc<CircuitBreaker>>>,
+    watches: PruningMap<Address, CircuitBreaker>,
     /// The watches that need a watcher.
     unwatched: Mutex<Vec<Arc<CircuitBreaker>>>,
     watcher_needed: Notify,
@@ -44,17 +45,16 @@ impl CircuitBreakers {
         server: &Address,
         health: impl FnOnce() -> Arc<ServerHealth>,
     ) -> Arc<CircuitBreaker> {
-        let mut watches = self.watches.lock();
-        if let Some(watch) = watches.get(server) {
-            return watch.clone();
-        }
-        // Forget those that nobody uses, or former masters would pile up.
-        watches.retain(|_, watch| Arc::strong_count(watch) > 1);
-        let (went_down, hurry, state) = Default::default();
-        let (health, down) = (health(), self.down.clone());
-        let watch =
-            CircuitBreaker { server: server.clone(), health, went_down, hurry, down, state };
-        watches.entry(server.clone()).or_insert(watch.into()).clone()
+        self.watches.get_or_insert_with(server, || {
+            Arc::new(CircuitBreaker {
+                server: server.clone(),
+                health: health(),
+                went_down: Notify::new(),
+                hurry: Notify::new(),
+                down: self.down.clone(),
+                state: Mutex::default(),
+            })
+        })
     }
 
     /// Whether any server may be down.

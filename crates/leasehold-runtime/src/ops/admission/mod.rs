@@ -8,7 +8,6 @@ mod dispatcher;
 mod report;
 mod waiting;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -26,8 +25,8 @@ use crate::backend::Address;
 use crate::clock::{Moment, now};
 use crate::error::AcquireError;
 use crate::handle::{Core, SessionHandle};
-use crate::mutex::Mutex;
 use crate::plan::{CoalescingKey, Plan, Spec};
+use crate::pruning_map::PruningMap;
 use crate::simulation::has_admission_control;
 use crate::state::{MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, Setback, Shares};
 
@@ -42,7 +41,7 @@ pub(crate) struct Admission {
     direct_calls: AtomicUsize,
     /// How many dispatchers have a task. Usually none has, and then there is no local queue to look for.
     running: Arc<AtomicUsize>,
-    dispatchers: Mutex<HashMap<ConnectionKey, Arc<Dispatcher>>>,
+    dispatchers: PruningMap<ConnectionKey, Dispatcher>,
     episode: Episode,
 }
 
@@ -144,17 +143,11 @@ fn dispatcher(core: &Core, spec: &Spec) -> Option<Arc<Dispatcher>> {
     let Admission { dispatchers, running, .. } = &core.admission;
     let master = core.topology.opening.is_open().then(|| core.topology.master_of(spec.key()));
     // No acquire may overtake those that began before the session was open.
-    let early = dispatchers.lock().get(&(runtime, None)).cloned();
+    let early = dispatchers.get(&(runtime, None));
     if let Some(early) = early.filter(|early| early.has_unsent(spec.key())) {
         return Some(early);
     }
-    let key = (runtime, master);
-    let mut dispatchers = dispatchers.lock();
-    if !dispatchers.contains_key(&key) {
-        // Forget those that nobody uses, or former runtimes and masters would pile up.
-        dispatchers.retain(|_, dispatcher| Arc::strong_count(dispatcher) > 1);
-    }
-    Some(dispatchers.entry(key).or_insert_with(|| Dispatcher::new(running.clone())).clone())
+    Some(dispatchers.get_or_insert_with(&(runtime, master), || Dispatcher::new(running.clone())))
 }
 
 /// The same, if the session may have a local queue.
