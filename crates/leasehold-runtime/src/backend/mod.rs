@@ -31,6 +31,7 @@ mod health;
 mod identity;
 mod node;
 mod opening;
+mod resend;
 mod roster;
 mod router;
 mod script;

@@ -18,6 +18,7 @@ use super::connections::{ConnectionHandle, Connections, Open};
 use super::endpoint::Endpoint;
 use super::failure::{Failure, PendingReply};
 use super::health::ServerHealth;
+use super::resend::{Suspicion, may_resend};
 use super::script::{self, Step};
 use crate::clock::{Moment, now, sleep_until};
 use crate::mutex::Mutex;
@@ -32,9 +33,6 @@ const MIN_RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// From then on, a call looks out for a blocked thread. Most calls end sooner, and pay nothing for that.
 const SLOW_CALL_TIMEOUT: Duration = Duration::from_millis(50);
-
-/// The scripts that a wait depends on. Their callers send them again, and any copy gives the same answer.
-const WAITED_FOR: [&str; 3] = ["/acquire", "/check", "latch/wait"];
 
 /// A server, and the connections to it.
 pub(super) struct Node {
@@ -272,7 +270,7 @@ impl Node {
             open.until_stale(until.left()).await;
             self.connections.close(handle);
             if let Sends::Call(call) = sends
-                && !WAITED_FOR.iter().any(|verb| call.script.name().ends_with(verb))
+                && !may_resend(call.script, Suspicion::Stale)
             {
                 std::future::pending().await
             }
@@ -299,7 +297,7 @@ impl Node {
         let held_up = async {
             self.connections.until_held_up(handle, call, until.left()).await;
             let may_repeat = |call: &Arc<Call>| {
-                call.script.name().ends_with("/acquire") || handle.has_not_sent(call)
+                may_resend(call.script, Suspicion::BlockedThread) || handle.has_not_sent(call)
             };
             if handle.opened().is_some() && !call.is_some_and(may_repeat) {
                 std::future::pending().await
