@@ -1,0 +1,131 @@
+//! The error of a call that Redis did not answer, or refused.
+
+use std::error::Error;
+use std::fmt;
+use std::sync::Arc;
+
+use crate::escaped::Escaped;
+
+/// The kind of a [`BackendError`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum BackendErrorKind {
+    /// No connection, or no reply in time.
+    Unreachable,
+    /// The given connection pool is exhausted or closed.
+    Pool,
+    /// The server does not accept this user or password, or the provider of credentials gave none.
+    Auth,
+    /// The TLS handshake failed: a certificate is not trusted, or the two sides have no TLS version in common.
+    Tls,
+    /// The user lacks a permission; the message names it.
+    NoPermission,
+    /// A key of ours contains something else.
+    WrongType,
+    /// The server is a replica.
+    ReadOnly,
+    /// The server has reached its `maxmemory`.
+    OutOfMemory,
+    /// The keys of one call belong to different cluster slots.
+    CrossSlot,
+    /// The server, or a proxy in front of it, lacks a feature that is needed.
+    Unsupported,
+    /// This was not called from a task of a tokio runtime. Nothing was sent.
+    NoRuntime,
+    /// Any other error of the server.
+    Server,
+    /// The session was shut down during the wait, or this process has inherited it in a fork.
+    Closed,
+    /// An adoption or an upgrade was refused during a [`quarantine`](crate::SessionBuilder::quarantine). Nothing has
+    /// changed, but a detached hold may expire before the quarantine ends.
+    Quarantined,
+    /// The session's thread could not be started, usually because the process has run out of file descriptors or threads.
+    /// Share one session instead of opening many.
+    NoThread,
+}
+
+impl fmt::Display for BackendErrorKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Unreachable => "redis is unreachable",
+            Self::Pool => "the connection pool has no connection",
+            Self::Auth => "redis does not accept this user or password",
+            Self::Tls => "the TLS handshake with redis failed",
+            Self::NoPermission => "the redis user lacks a right",
+            Self::WrongType => "a key contains a value of another type",
+            Self::ReadOnly => "redis is a read-only replica",
+            Self::OutOfMemory => "redis is out of memory",
+            Self::CrossSlot => "the keys belong to different cluster slots",
+            Self::Unsupported => "redis lacks a feature that is needed",
+            Self::NoRuntime => "no tokio runtime: call this from a task of one",
+            Self::NoThread => "this process cannot run the session's thread",
+            Self::Server => "redis replied with an error",
+            Self::Closed => "the session is shut down",
+            Self::Quarantined => "redis is in quarantine, because it may have forgotten a holder",
+        })
+    }
+}
+
+/// Redis could not be reached, or refused the call.
+///
+/// The error contains neither a password nor the id of an acquisition.
+#[derive(Clone)]
+pub struct BackendError {
+    kind: BackendErrorKind,
+    detail: String,
+    source: Option<Arc<dyn Error + Send + Sync>>,
+}
+
+impl BackendError {
+    pub(crate) fn new(kind: BackendErrorKind, detail: impl Into<String>) -> Self {
+        Self { kind, detail: detail.into(), source: None }
+    }
+
+    pub(crate) fn with_source(mut self, source: impl Error + Send + Sync + 'static) -> Self {
+        self.source = Some(Arc::new(source));
+        self
+    }
+
+    pub(crate) fn timed_out() -> Self {
+        Self::new(BackendErrorKind::Unreachable, "no reply in time")
+    }
+
+    /// For authors of primitives: a reply that their script never gives.
+    #[doc(hidden)]
+    pub fn unexpected(what: &'static str) -> Self {
+        Self::new(BackendErrorKind::Unsupported, what)
+    }
+
+    /// The kind of problem.
+    pub fn kind(&self) -> BackendErrorKind {
+        self.kind
+    }
+
+    /// The text after the kind. An error of the server begins with its code.
+    pub(crate) fn detail(&self) -> &str {
+        &self.detail
+    }
+}
+
+impl fmt::Display for BackendError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.kind)?;
+        if !self.detail.is_empty() {
+            write!(f, ": {}", Escaped(&self.detail))?;
+        }
+        Ok(())
+    }
+}
+
+impl Error for BackendError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        self.source.as_deref().map(|source| source as _)
+    }
+}
+
+impl From<leasehold_lua::DecodeError> for BackendError {
+    fn from(error: leasehold_lua::DecodeError) -> Self {
+        Self::new(BackendErrorKind::Unsupported, "its reply has an unknown layout")
+            .with_source(error)
+    }
+}
