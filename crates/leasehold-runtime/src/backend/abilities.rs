@@ -1,10 +1,10 @@
-//! What a session has learned about its servers, and what follows from it.
+//! Feature detection: records the limitations of Redis-compatible servers and proxies, so that the session can adapt.
 //!
-//! | The server | Shown by | The session then |
+//! | The server | Detected by | The session then |
 //! |---|---|---|
-//! | speaks only RESP2 | its answer to `HELLO` | connects with RESP2 |
-//! | delivers no messages from scripts: it is *mute* | the test of the inbox | lets its waiters poll |
-//! | enforces slots behind one address | `CROSSSLOT` | keeps to one hash tag in each call |
+//! | speaks only RESP2 | its reply to `HELLO` | connects with RESP2 |
+//! | delivers no messages from scripts: it is *mute* | a test of the session's Pub/Sub channel | lets its waiters poll |
+//! | enforces slots behind one address | `CROSSSLOT` | uses only one hash tag in each call |
 //!
 //! Only the behaviour of a server counts, never its name or its version number.
 
@@ -25,7 +25,7 @@ pub(crate) struct Abilities(Mutex<Learned>);
 struct Learned {
     enforces_slots: bool,
     resp2: HashSet<Address>,
-    /// The mute servers, and what has shown it.
+    /// The mute servers, each with the error that revealed it.
     mute: HashMap<Address, BackendError>,
 }
 
@@ -35,7 +35,7 @@ impl Abilities {
         self.0.lock().mute.get(server).cloned()
     }
 
-    /// Records why a server is mute, or that it is not. Returns whether that is news.
+    /// Records why a server is mute, or that it is not. Returns whether the server's status has changed.
     pub(crate) fn set_mute(&self, server: &Address, why: Option<BackendError>) -> bool {
         let mute = &mut self.0.lock().mute;
         match why {

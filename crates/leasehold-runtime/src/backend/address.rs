@@ -1,4 +1,4 @@
-//! Addresses of servers.
+//! The address by which a session identifies a server, and its conversion from redirects and to connection settings.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use redis::{ConnectionAddr, ConnectionInfo};
 
 /// The address of a server: `host:port`, or the path of a socket. Empty if the server is unknown.
 ///
-/// A sentinel that the session has learned is `id@host:port`. So it is never taken for a master, whose credentials it
-/// must not get, and shares no connection with another server at its address.
+/// A discovered sentinel is `id@host:port`. So it is never mistaken for a master, whose credentials it must not get,
+/// and shares no connection with another server at its address.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Address(Arc<str>);
 

@@ -93,7 +93,8 @@ impl std::fmt::Debug for Connection {
     }
 }
 
-/// Takes a connection out of a pool. The session keeps it for long, so it never leaves the pool without a free place.
+/// Checks out a connection. The session keeps it for a long time, so the pool's last connection is detached from the
+/// pool, which can then open a replacement.
 #[cfg(feature = "deadpool")]
 pub(super) async fn check_out(pool: &Pool, within: Duration) -> Result<Connection, Failure> {
     use deadpool_redis::PoolError;

@@ -1,4 +1,4 @@
-//! Opening a connection to a server.
+//! Opens connections for calls and subscriptions, and turns a failure to connect into an error that names its cause.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use super::{diagnosis, tls};
 use crate::clock::now;
 use crate::error::{BackendError, BackendErrorKind};
 
-/// Room for the requests that a connection has not written yet. None may have to wait for room: the client library
-/// would reserve it for callers that are not polled, and so delay all others. Only the room in use takes memory.
+/// The capacity of a connection's request buffer, in effect unbounded. If requests had to wait for space, redis-rs
+/// would reserve it for callers that are not being polled, and so delay all others. Unused capacity takes no memory.
 const MAX_REQUESTS: usize = 1 << 24;
 
 /// How long to wait for a server.
@@ -53,8 +53,9 @@ pub(super) async fn connect(
     open(&server.info, within, config).await
 }
 
-/// Opens a connection that logs in again whenever the credentials change. If the server refuses the present ones, their
-/// successors may be a moment away, so they get half of the remaining time to arrive.
+/// Opens a connection that logs in again whenever the credentials change. If the server refuses the current
+/// credentials, they may be about to rotate, so this waits up to half of the remaining time for new credentials and
+/// retries.
 #[cfg(feature = "token-based-authentication")]
 async fn open_with(
     credentials: &super::credentials::Credentials,
@@ -91,8 +92,8 @@ async fn open(
     Box::pin(explained(server, within, connecting)).await
 }
 
-/// Opens a connection that only receives messages, as RESP2 needs. It cannot log in again, so the server may close it
-/// when its credentials expire. The next one then has the new ones.
+/// Opens a dedicated Pub/Sub connection, as RESP2 requires. It cannot log in again, so the server may close it when its
+/// credentials expire. The next connection then uses the new credentials.
 pub(super) async fn connect_to_listen(
     server: &Endpoint,
     within: Duration,
@@ -103,14 +104,15 @@ pub(super) async fn connect_to_listen(
     Box::pin(explained(&server.info, within, connecting)).await
 }
 
-/// Waits for a connection that gives up after `within`. If the error hides its cause, this asks the server.
+/// Awaits `connecting`, which must time out after `within`. If the error hides its cause, runs a [`diagnosis`].
 async fn explained<C>(
     server: &ConnectionInfo,
     within: Duration,
     connecting: impl Future<Output = RedisResult<C>>,
 ) -> Result<C, Failure> {
     let (end, mut cause) = (now().plus(within), None);
-    // A port without TLS waits for the rest of what it takes for a command. After the timeout, no time is left to ask.
+    // A plaintext port mistakes a TLS handshake for an incomplete command, and never replies. Start the diagnosis
+    // halfway, because no time is left for it after the timeout.
     let asking_meanwhile = async {
         if is_encrypted(server) {
             tokio::time::sleep(within / 2).await;
@@ -156,7 +158,8 @@ fn without_password(error: RedisError) -> RedisError {
     }
 }
 
-/// Adds the address to the error, and its cause: the one that a diagnosis has `found`, or else the likely one.
+/// Adds the address and the cause to an error. Uses the cause that a diagnosis has `found`, or else the likeliest
+/// cause.
 fn unreachable(server: &ConnectionInfo, error: RedisError, found: Option<String>) -> Failure {
     if let Some(cause) = tls::unusable_setting(&error) {
         let error = BackendError::new(BackendErrorKind::Tls, &cause).with_source(error);

@@ -2,6 +2,13 @@
 //!
 //! A connection is driven by the runtime that opened it: it stalls while that runtime is blocked, and ends with it.
 //! With one connection each, runtimes do not depend on each other, and a session outlives all of them.
+//!
+//! Connections are opened on demand, in a background task. A connection or pool that the user has supplied is the
+//! exception to the rule above: it serves all runtimes.
+//!
+//! This module also tracks the signs of a dead connection, on which `node` acts. A connection is *silent* if a reply is
+//! overdue, *stale* if it gives no reply after an idle period, and *stalled* if a blocked thread keeps its tasks from
+//! running. Discarding a connection only removes it from the table, so calls in flight can still get their replies.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -33,10 +40,10 @@ const SILENCE_PER_CONNECT: u32 = 2;
 /// After this long without a call, a connection may have died unnoticed: a firewall may have forgotten it, for example.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Such a connection gets one of this many parts of a call's time. So does one that a blocked thread may hold up.
+/// A call spends its remaining time divided by this number before it treats its connection as stale or stalled.
 const CALL_TIMEOUT_DIVISOR: u32 = 4;
 
-/// The first look for a blocked thread takes at most this long, however much time a call has.
+/// Caps that share of a call's time in the first check for a blocked thread.
 const MAX_BLOCKED_THREAD_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Connections {
@@ -45,7 +52,7 @@ pub(super) struct Connections {
     /// The user's pool, asked for connections in place of the server.
     pool: Option<Pool>,
     timeouts: Timeouts,
-    /// One script may run several calls.
+    /// One script may run the calls of several locks.
     groups: bool,
     table: Mutex<ConnectionTable>,
 }
@@ -59,7 +66,7 @@ struct ConnectionTable {
     blocked: Arc<[ThreadProgress]>,
 }
 
-/// A connection, from the moment when somebody asks for it. Clones share it.
+/// A connection that may still be opening. Clones share it.
 #[derive(Clone)]
 pub(super) struct ConnectionHandle {
     shared: Arc<Shared>,
@@ -72,7 +79,7 @@ struct Shared {
     /// A successful outcome, for calls to borrow. Cloning it for each call makes threads contend for its reference counts.
     open: OnceLock<Open>,
     batcher: Arc<Batcher>,
-    /// Threads that were blocked before this connection was asked for, and so can't hold it up.
+    /// Threads that were already blocked when this connection was requested, and so cannot be stalling it.
     blocked_before: Arc<[ThreadProgress]>,
 }
 
@@ -90,7 +97,7 @@ struct Silence {
     is_asked: bool,
     /// The time of the latest call or reply. The reply to a cancelled call goes unnoticed.
     last_used: Moment,
-    /// The connection has been [`IDLE_TIMEOUT`] at some time since its last reply.
+    /// The connection has been unused for [`IDLE_TIMEOUT`] at some point since its last reply.
     was_idle: bool,
 }
 
@@ -128,7 +135,8 @@ impl Connections {
         let (runtime, ConnectionTable { opened, blocked, .. }) =
             (runtime::Handle::current().id(), &mut *table);
         opened.retain(|_, handle| handle.shared.attempt.has_changed().is_ok());
-        // A pool's connection serves all runtimes, but only once it is open: the one that opens it may never run again.
+        // A pool's connection serves all runtimes, but only once it is open: the runtime that is opening it may never
+        // run again.
         if self.pool.is_some()
             && !opened.contains_key(&runtime)
             && let Some(handle) = opened.values().find(|handle| handle.opened().is_some())
@@ -150,7 +158,7 @@ impl Connections {
         handle.clone()
     }
 
-    /// The next call opens a new connection. Calls that use this one may still get their replies.
+    /// Discards a connection, so that the next call opens a new one. Calls in flight may still get their replies.
     pub(super) fn close(&self, useless: &ConnectionHandle) {
         let is_useless = |handle: &ConnectionHandle| Arc::ptr_eq(&handle.shared, &useless.shared);
         let mut table = self.table.lock();
@@ -158,11 +166,12 @@ impl Connections {
         table.opened.retain(|_, handle| !is_useless(handle));
     }
 
-    /// Resolves when a blocked thread seems to hold up a call that is overdue, and replaces the connection. That is
-    /// when a thread has not moved for a while, and neither has any call that goes the same way.
+    /// Resolves, and discards the connection, when a blocked thread seems to stall an overdue call. That is the case if
+    /// a thread has made no progress for an interval, and neither has the call's batching queue or, without a queue,
+    /// the connection. The interval doubles after each check.
     ///
-    /// A thread that merely lacks CPU time looks the same, and a second copy may overtake other calls. So this waits for
-    /// as much of the `time` of the call as it can spare.
+    /// A thread that merely lacks CPU time looks the same, and a resent call may overtake other calls. So the first
+    /// interval is as much of the call's remaining `time` as the call can spare.
     pub(super) async fn until_held_up(
         &self,
         handle: &ConnectionHandle,
@@ -171,7 +180,7 @@ impl Connections {
     ) {
         let queue =
             || handle.shared.batcher.queue().filter(|_| call.is_some_and(|it| group::takes(it)));
-        // A queue may be stuck while its connection answers others.
+        // A queue may be stuck while its connection still serves other calls.
         let progress = || match queue() {
             Some(queue) => (Some(queue.progress()), None),
             None => (None, handle.opened().map(|open| open.silence.lock().since)),
@@ -257,7 +266,7 @@ impl ConnectionHandle {
         self.shared.batcher.queue().is_some_and(|queue| queue.contains(call))
     }
 
-    /// Gives a call its place among those on this connection.
+    /// Fixes the call's position in this connection's send order.
     pub(super) fn join(&self, call: &Arc<Call>) -> Way {
         let connection =
             |handle: Self| async move { Some(handle.open().await.ok()?.connection.clone()) };
@@ -272,7 +281,7 @@ impl Open {
         Self { connection, silence, longest_silence }
     }
 
-    /// A call is sent. Returns whether the connection has given no reply since it was idle.
+    /// Records that a call is sent. Returns whether the connection has been idle and has not replied since.
     pub(super) fn asked(&self, at: Moment) -> bool {
         let mut silence = self.silence.lock();
         if !silence.is_asked {
@@ -284,14 +293,14 @@ impl Open {
         silence.was_idle
     }
 
-    /// A reply has arrived, whatever it says.
+    /// Records a reply, which may be an error.
     pub(super) fn replied(&self, at: Moment) {
         *self.silence.lock() = Silence::after_reply(at);
     }
 
-    /// Resolves if a connection that was idle still gives no reply, early in the `time` that a call has.
+    /// Resolves if a connection that was idle still has not replied after a fraction of the call's remaining `time`.
     pub(super) async fn until_stale(&self, time: Duration) {
-        // In steps, because a task that is rarely polled needs several polls to send a call and read its reply.
+        // Sleep in steps, because a task that is rarely polled needs several polls to send a call and read its reply.
         const STEPS: u32 = 10;
         for _ in 0..STEPS {
             tokio::time::sleep(self.longest_silence.max(time / CALL_TIMEOUT_DIVISOR) / STEPS).await;

@@ -18,21 +18,21 @@ use crate::error::{BackendError, BackendErrorKind};
 /// How long a session waits for its first credentials. Fetching a token may take much longer than connecting.
 const FIRST_CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The shortest pause between two subscriptions to a provider whose streams end.
+/// The shortest interval between two subscriptions to a provider whose streams end.
 const MIN_RESUBSCRIBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The latest credentials of a provider. The subscription to it ends with the last clone.
 #[derive(Clone)]
 pub(crate) struct Credentials {
     latest: watch::Receiver<Latest>,
-    /// Notified when a server has refused them.
+    /// Notified when the credentials are missing or a server has refused them.
     refused: Arc<Notify>,
 }
 
 #[derive(Default)]
 struct Latest {
     credentials: Option<BasicAuth>,
-    /// Why the provider has given no newer ones.
+    /// Why the provider has given no newer credentials.
     trouble: Option<String>,
 }
 
@@ -150,7 +150,8 @@ async fn read(provider: &dyn StreamingCredentialsProvider, latest: &watch::Sende
     }
 }
 
-/// The last credentials stay in use. Only a session that has none yet is woken.
+/// Records a failure of the provider. The last credentials stay in use, so receivers are woken only if there are none
+/// yet.
 fn report(latest: &watch::Sender<Latest>, trouble: String) {
     #[cfg(feature = "tracing")]
     crate::shield::shielded(|| tracing::warn!(trouble, "no new credentials from the provider"));

@@ -1,7 +1,8 @@
 //! Finds out why a server has closed a new connection, or has not completed it.
 //!
-//! The client library reports all of these alike: a server that is full, a port that wants TLS, a proxy without a
-//! master, and one that does not know `HELLO`. So up to two more connections ask. They carry no credentials (I19).
+//! redis-rs reports all of these alike: a server at its client limit, a port that requires TLS, a proxy without a
+//! master, and a proxy that does not know `HELLO`. To distinguish them in the error message, this module probes the
+//! server over up to two raw connections, which carry no credentials (I19).
 
 use std::io;
 use std::time::Duration;
@@ -16,7 +17,7 @@ const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 const HELLO: &[u8] = b"*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n";
 
-/// The shortest greeting of TLS 1.2, in parts: headers, the random value, and no session with one cipher suite.
+/// A minimal TLS 1.2 `ClientHello`, in parts: headers, the random value, and an empty session id with one cipher suite.
 const TLS_GREETING: [&[u8]; 3] =
     [b"\x16\x03\x01\x00\x2d\x01\x00\x00\x29\x03\x03", &[0; 32], b"\x00\x00\x02\xc0\x2f\x01\x00"];
 
@@ -37,11 +38,11 @@ async fn examine(server: &ConnectionAddr) -> io::Result<Option<String>> {
         (false, true) => return Ok(None),
         (false, false) => {
             let reply = ask(&mut open(server).await?, &TLS_GREETING.concat()).await;
-            // Its own greeting, or an alert.
+            // A TLS alert or handshake record.
             let speaks_tls = matches!(reply[..], [0x15 | 0x16, 3, ..]);
             return Ok(speaks_tls.then(|| "that port wants TLS: use rediss://".into()));
         }
-        // The trouble is over.
+        // The server answers both commands now, so the failure was transient.
         (true, false) if !ask(&mut stream, HELLO).await.is_empty() => return Ok(None),
         (true, false) if reply.starts_with(b"-") && !reply.starts_with(b"-NOAUTH") => {
             let error = String::from_utf8_lossy(&reply[1..]);

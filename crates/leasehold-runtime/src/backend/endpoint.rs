@@ -15,7 +15,7 @@ type Mapping = dyn Fn(&str, u16) -> (String, u16) + Send + Sync;
 pub(super) struct Endpoint {
     pub(super) info: ConnectionInfo,
     pub(super) identity: Option<IdentityCheck>,
-    /// They replace the user and password of `info`.
+    /// Rotating credentials, which override the user and password in `info`.
     #[cfg(feature = "token-based-authentication")]
     pub(super) credentials: Option<Credentials>,
 }
@@ -71,7 +71,8 @@ impl Access {
         }
     }
 
-    /// The settings for a server that a cluster or a sentinel has announced. The session goes on knowing it by that address.
+    /// The connection settings for a server that a cluster or a sentinel has announced, after the user's address
+    /// mapping. The session still identifies the server by its announced address.
     pub(super) fn announced(
         &self,
         server: &Address,

@@ -1,4 +1,7 @@
-//! The failure of a call, and what it means for the caller.
+//! Classifies the errors of Redis and redis-rs for the layers that retry calls and clean up after them.
+//!
+//! A [`Failure`] adds two main facts to the user's error: whether a retry may succeed, and whether the script may have
+//! run.
 
 use std::sync::Arc;
 
@@ -9,11 +12,11 @@ use redis::{ErrorKind, RedisError};
 use super::tls;
 use crate::error::{BackendError, BackendErrorKind as Kind};
 
-/// Errors of the server that pass by themselves: it loads its data, fails over, moves slots, or runs a long script.
+/// The codes of transient errors, as when the server loads its data, fails over, migrates slots, or runs a long script.
 const TRANSIENT: &str =
     "LOADING BUSY TRYAGAIN CLUSTERDOWN MASTERDOWN MOVED ASK NOREPLICAS UNKILLABLE";
 
-/// Such errors without a code of their own. All but the last are met by a command inside a script.
+/// Transient errors without a code of their own. All but the last come from a command inside a script.
 const TRANSIENT_PHRASES: [&str; 6] = [
     "while the cluster is down",
     "non local key in a cluster",
@@ -26,10 +29,11 @@ const TRANSIENT_PHRASES: [&str; 6] = [
 /// The errors of a server that accepts connections, but is not in service.
 const OUT_OF_SERVICE: [&str; 3] = ["LOADING", "CLUSTERDOWN", "MASTERDOWN"];
 
-/// A script meets these errors at its first write, or not at all. So it has changed nothing.
+/// A script hits these errors at its first write or not at all, so it has changed nothing.
 const BEFORE_ANY_WRITE: [&str; 4] = ["READONLY", "OOM", "NOREPLICAS", "MISCONF"];
 
-/// Only a quarantine has this error. It passes when a dead link is recognised, or a replica is detached.
+/// Identifies the error of [`Failure::crowded`]. The condition ends when the master notices that a replica's connection
+/// is dead, or when a replica is detached.
 const CROWDED: &str = "which is more than were declared";
 
 const NO_CONNECTION: &str = "no connection in time";
@@ -46,7 +50,7 @@ pub(crate) struct Failure {
     pub(crate) error: BackendError,
     /// The script may have run, or may still run. If `false`, it certainly has not.
     pub(crate) may_have_run: bool,
-    /// The server has replied with this error. Only a script that met it halfway may have run.
+    /// The error is a reply from the server. The script has not run, unless it hit the error halfway.
     pub(crate) is_refusal: bool,
     /// A retry may succeed.
     pub(crate) transient: bool,
@@ -54,9 +58,9 @@ pub(crate) struct Failure {
     pub(crate) timed_out: bool,
     /// The call was cut short, because its connection had been idle and seems dead.
     pub(super) is_stale: bool,
-    /// The reply to such a call, which still arrives if the connection is only slow.
+    /// If `is_stale`, the call's reply, which still arrives if the connection is only slow.
     pub(crate) pending: Option<PendingReply>,
-    /// The failure shows that the server lacks something that a session can do without.
+    /// The optional feature that this failure shows the server to lack.
     pub(super) lack: Option<Lack>,
 }
 
@@ -66,7 +70,7 @@ pub(crate) struct PendingReply(pub(crate) Arc<dyn Fn() -> ReplyFuture + Send + S
 
 pub(crate) type ReplyFuture = BoxFuture<'static, Result<Reply, Failure>>;
 
-/// Something that a session can do without.
+/// A server feature that a session can work without.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lack {
     Resp3,
@@ -78,7 +82,7 @@ pub(super) enum Lack {
 pub(super) enum Redirect<A> {
     /// The slot belongs to the node at this address.
     Moved(A),
-    /// The slot is on its way to that node, and the key has arrived there. It serves only callers that say `ASKING`.
+    /// The slot is migrating to this address, and the key has already moved. The call must follow an `ASKING` there.
     Ask(A),
 }
 
@@ -123,7 +127,8 @@ impl Failure {
         Self::new(BackendError::new(Kind::Unsupported, why))
     }
 
-    /// The master has more replicas than its quarantine allows. Repeating the call at once would not help.
+    /// The master has more replicas than were declared for the quarantine option, which needs a majority of all
+    /// servers. An immediate retry would not help.
     pub(crate) fn crowded(servers: u64) -> Self {
         let remedy = "declare all of them, or detach a replica";
         let why =
@@ -131,24 +136,25 @@ impl Failure {
         Self { transient: false, ..Self::unfit(&why) }
     }
 
-    /// A script has caught this error for one of its elements.
+    /// A script that handles several items has caught this error for one of them.
     pub(crate) fn caught_by_script(text: &str) -> Self {
         Self { is_refusal: true, ..Self::new(BackendError::new(kind_of(text), text)) }
     }
 
-    /// Messages do not reach the session.
+    /// The server's Pub/Sub messages do not reach the session.
     pub(crate) fn mute(why: &str) -> Self {
         Self { lack: Some(Lack::Messages), ..Self::unfit(why) }
     }
 
-    /// The failure of `SUBSCRIBE` or `PUBLISH`. A missing right stays an error, because the user can grant it.
+    /// Reclassifies a failure of `SUBSCRIBE` or `PUBLISH`: a permanent refusal means that the server has no Pub/Sub. A
+    /// missing permission stays an error, because the user can grant it.
     pub(super) fn of_pubsub(self) -> Self {
         let is_mute =
             !self.transient && matches!(self.error.kind(), Kind::Unsupported | Kind::Server);
         Self { may_have_run: false, lack: self.lack.or(is_mute.then_some(Lack::Messages)), ..self }
     }
 
-    /// Adds the remedy to a redirect that a session with a single server cannot follow. Only `ASK` may pass.
+    /// Adds the remedy to a redirect that a session with a single server cannot follow. Only `ASK` is transient.
     pub(super) fn not_followed(self) -> Self {
         let text = format!("{} ({USE_CLUSTER})", self.error.detail());
         let transient = self.error.detail().starts_with("ASK");
@@ -168,7 +174,7 @@ impl Failure {
         Self { may_have_run: false, ..Self::from(error) }
     }
 
-    /// The time was over before there was a connection.
+    /// Connecting has timed out, so the call was not sent.
     pub(crate) fn connecting_timed_out() -> Self {
         Self { timed_out: true, ..Self::no_master(NO_CONNECTION) }
     }
@@ -190,7 +196,7 @@ impl Failure {
         kind == Kind::ReadOnly || (kind == Kind::Unreachable && !self.timed_out) || self.is_stale
     }
 
-    /// The slot is on its way to another node, and neither node has all keys of the call.
+    /// Whether the slot is migrating, and neither node has all keys of the call.
     pub(crate) fn is_slot_moving(&self) -> bool {
         self.error.code() == "TRYAGAIN"
     }
@@ -236,7 +242,7 @@ impl From<RedisError> for Failure {
         };
         let is_refusal = kind != Kind::Unreachable;
         let may_have_run = if is_refusal {
-            // An error that a script met halfway names the script. Any other is a refusal to run it.
+            // An error raised inside a script names the script. Any other error is a refusal to run the script.
             let names_script = detail.contains("script: ") || detail.contains("user_script");
             names_script && !BEFORE_ANY_WRITE.iter().any(|code| has_code(&text, code))
         } else {
@@ -255,7 +261,7 @@ fn refuses_resp3(error: &RedisError) -> bool {
     match error.code() {
         _ if error.kind() == ErrorKind::RESP3NotSupported => true,
         Some("NOPROTO") => true,
-        // A server that knows `HELLO` explains it. Others refuse everything but `AUTH`.
+        // A server that knows `HELLO` mentions it in this error. Other servers refuse everything but `AUTH`.
         Some("NOAUTH") => !names_hello,
         Some(_) => names_hello,
         None => false,
@@ -263,7 +269,7 @@ fn refuses_resp3(error: &RedisError) -> bool {
 }
 
 impl BackendError {
-    /// Whether the cause passes by itself, as a failover does.
+    /// Whether the cause goes away by itself, as a failover does.
     pub(crate) fn is_transient(&self) -> bool {
         matches!(self.kind(), Kind::Unreachable | Kind::ReadOnly)
             || TRANSIENT.split(' ').any(|code| has_code(self.detail(), code))
@@ -276,12 +282,12 @@ impl BackendError {
         self.kind() == Kind::Unsupported && self.detail().contains(CROWDED)
     }
 
-    /// Whether an outage would cause this error. A backlog causes some of them too.
+    /// Whether an outage would cause this error. Overload causes some of these errors too.
     pub(crate) fn is_outage(&self) -> bool {
         self.kind() == Kind::Unreachable || OUT_OF_SERVICE.contains(&self.code())
     }
 
-    /// Whether something has only taken too long, as it does behind a backlog.
+    /// Whether the error is a mere timeout, which overload can cause.
     pub(crate) fn is_timeout(&self) -> bool {
         let source = std::error::Error::source(self).and_then(|it| it.downcast_ref());
         [Self::timed_out().detail(), NO_CONNECTION, HELD_UP].contains(&self.detail())
@@ -357,7 +363,7 @@ mod tests {
         assert_eq!(kind_of("OOM command not allowed"), Kind::OutOfMemory);
     }
 
-    /// The words of Redis, of Kvrocks and of Dragonfly.
+    /// The error texts of Redis, Kvrocks and Dragonfly.
     #[test]
     fn command_that_scripts_may_not_call_is_unsupported() {
         for text in [

@@ -1,9 +1,11 @@
 //! The grace period after a slot has changed its master.
 //!
-//! Scripts skip a waiter whose inbox has no subscriber. But a new master has no subscribers until the other sessions
-//! have found it, so the first release there would skip every healthy waiter. Therefore a session's calls for a fair lock
-//! say that the master is new, for one grant lease after it has seen the change. Their scripts then skip only expired
-//! waiters. That is long enough: each waiter checks at least twice in that time, and so finds the new master.
+//! Scripts presume a waiter dead, and skip it, if its session's Pub/Sub channel has no subscriber. But a new master has
+//! no subscribers until the other sessions have found it, so the first release there would skip every healthy waiter.
+//!
+//! So for a while after a session sees the change, its calls for fair locks carry a flag that makes scripts skip only
+//! expired waiters. The period is one grant lease (the short initial lease of a lock that is handed to a waiter). That
+//! is long enough: each waiter calls Redis at least twice in that time, and so finds the new master.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -13,7 +15,7 @@ use super::address::Address;
 use crate::clock::{AtomicMoment, Moment, now};
 use crate::mutex::Mutex;
 
-/// One for each slot.
+/// Enough for one range per cluster slot.
 const MAX_RANGES: usize = 16_384;
 
 /// The masters that slots have had within the last period.

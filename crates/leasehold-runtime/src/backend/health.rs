@@ -1,4 +1,11 @@
-//! Whether a server answers the calls of this session, on any of its connections.
+//! Passive health tracking: whether a server replies to this session's calls, on any of its connections.
+//!
+//! A timeout alone does not distinguish an outage from overload. So calls record their start and their outcome here,
+//! and higher layers read three signals:
+//!
+//! - [`silence`](ServerHealth::silence): how long the server has owed a reply without giving any,
+//! - [`refuses`](ServerHealth::refuses): whether there is direct evidence of an outage,
+//! - [`is_behind`](ServerHealth::is_behind): whether a recent batch of calls was slow.
 //!
 //! Only scripts count, because a server that is out of service still answers some plain commands.
 
@@ -13,30 +20,31 @@ use crate::clock::{AtomicMoment, Moment, now};
 use crate::error::BackendError;
 use crate::mutex::Mutex;
 
-/// A server is behind if calls take longer than this, and for as long afterwards.
+/// After a batch has taken longer than this, the server counts as behind for this long.
 pub(crate) const MAX_HEALTHY_LATENCY: Duration = Duration::from_millis(250);
 
 /// A server is near if it has ever answered this fast.
 const MAX_NEARBY_LATENCY: Duration = Duration::from_millis(10);
 
-/// What has become of the latest calls to one server. Every call writes it, so only a failure takes a lock.
+/// The outcomes of recent calls to one server. Every call updates them, so only a failure takes a lock.
 pub(crate) struct ServerHealth {
     /// When the server last ran a call, or refused it for a reason that is no outage.
     answered: AtomicMoment,
-    /// When it last ran a call.
+    /// When the server last ran a call successfully.
     served: AtomicMoment,
-    /// Its latest slot map was that of another cluster.
+    /// The server's latest slot map belonged to another cluster.
     is_foreign: AtomicBool,
-    /// The oldest call that is known to lack an answer since the last one; [`Moment::NEVER`] if there is none.
+    /// When the oldest call known to be unanswered was sent, or [`Moment::NEVER`]. Every answer resets this.
     asked: AtomicMoment,
-    /// Since then, the server has refused a connection, or has said that it is out of service.
+    /// Since its last answer, the server has refused a connection or reported that it is out of service.
     refuses: AtomicBool,
-    /// Until when the server counts as [`MAX_HEALTHY_LATENCY`].
+    /// Until when the server counts as [behind](Self::is_behind).
     behind: AtomicMoment,
     is_near: AtomicBool,
-    /// The latest error that may pass, other than a timeout, and when it came.
+    /// The latest transient error other than a timeout, and when it occurred.
     failure: Mutex<Option<(Moment, BackendError)>>,
-    /// Such an error of the latest attempt to connect, and the runtime that is left without a connection.
+    /// The error of the latest attempt to connect, if transient and not a timeout, and the runtime that made the
+    /// attempt.
     connect_failure: Mutex<Option<(runtime::Id, BackendError)>>,
 }
 
@@ -62,7 +70,7 @@ impl ServerHealth {
         self.answered.get()
     }
 
-    /// Whether the server has run a script since then, and belongs to the session's cluster.
+    /// Whether the server has run a script since `moment`, and belongs to the session's cluster.
     pub(crate) fn has_served_since(&self, moment: Moment) -> bool {
         self.served.get() > moment && !self.is_foreign.load(Ordering::Relaxed)
     }
@@ -95,13 +103,13 @@ impl ServerHealth {
         !self.behind.get().passed()
     }
 
-    /// Whether all calls so far have taken longer than [`MAX_NEARBY_LATENCY`].
+    /// Whether no batch so far has been answered within [`MAX_NEARBY_LATENCY`].
     pub(crate) fn is_distant(&self) -> bool {
         !self.is_near.load(Ordering::Relaxed)
     }
 
-    /// Why calls are being sent again, if that is the last thing that the server has said. If the calling runtime
-    /// cannot connect, answers on other connections do not hide that.
+    /// The latest transient error, unless the server has answered since. Otherwise the calling runtime's failure to
+    /// connect, if any, which answers on other connections must not hide.
     pub(crate) fn last_failure(&self) -> Option<BackendError> {
         let failure = self.failure.lock();
         let latest = failure.as_ref().filter(|(at, _)| *at >= self.answered.get());
@@ -111,19 +119,19 @@ impl ServerHealth {
         })
     }
 
-    /// The calling runtime has opened a connection, or has failed to.
+    /// Records the outcome of the calling runtime's attempt to connect.
     pub(super) fn connecting_ended(&self, failure: Option<&Failure>) {
         let failure = failure.filter(|it| it.transient && !it.timed_out);
         *self.connect_failure.lock() =
             failure.map(|it| (runtime::Handle::current().id(), it.error.clone()));
     }
 
-    /// A call is sent.
+    /// Records that a call is sent.
     pub(super) fn asked(&self, at: Moment) {
         self.asked.lower_to(at);
     }
 
-    /// Calls that travelled together have been answered at `at`.
+    /// Records the latency of a batch that was sent at `asked` and answered at `at`.
     pub(super) fn took(&self, asked: Moment, at: Moment) {
         self.is_near.fetch_or(at.since(asked) <= MAX_NEARBY_LATENCY, Ordering::Relaxed);
         if at.since(asked) > MAX_HEALTHY_LATENCY {
@@ -131,7 +139,7 @@ impl ServerHealth {
         }
     }
 
-    /// A call has ended at `at`, with a reply or with this failure.
+    /// Records that a call sent at `asked` has ended at `at`, with a reply or with `failure`.
     pub(super) fn ended(&self, asked: Moment, at: Moment, failure: Option<&Failure>) {
         if let Some(failure) = failure.filter(|it| it.transient && !it.timed_out) {
             *self.failure.lock() = Some((at, failure.error.clone()));

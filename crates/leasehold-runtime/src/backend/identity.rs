@@ -15,9 +15,9 @@ use crate::error::BackendErrorKind;
 
 /// What a server has to show before any call uses a connection to it.
 pub(super) enum IdentityCheck {
-    /// A slot map that the roster admits.
+    /// A slot map that matches the known nodes of the session's cluster.
     ClusterNode(Arc<Roster>, Address),
-    /// The id under which this sentinel was learned.
+    /// The run id under which this sentinel was discovered.
     Sentinel(String),
 }
 
@@ -34,7 +34,8 @@ impl IdentityCheck {
                 let reply = ask(connection, &CLUSTER_SLOTS).await?;
                 let is_member =
                     read_map(&reply, server).is_some_and(|map| roster.admits(&map, server));
-                // Older connections may still run scripts there, which must not count as service of the own cluster.
+                // Older connections may still run scripts on a foreign server. Their replies must not make the
+                // session's own cluster look healthy.
                 health.set_foreign(!is_member);
                 is_member.then_some(()).ok_or_else(|| foreign(server))
             }
@@ -48,12 +49,12 @@ impl IdentityCheck {
     }
 }
 
-/// For callers, the node that had this address is unreachable.
+/// The failure for a server of another cluster. To callers, the node that used to have this address is unreachable.
 pub(super) fn foreign(server: &Address) -> Failure {
     Failure::no_master(&format!("{server} is not a node of this session's cluster"))
 }
 
-/// The reply is nil if the server is of a kind that does not have the command.
+/// Sends a command. Returns nil if this kind of server does not support the command.
 async fn ask(connection: &mut Connection, words: &[&[u8]]) -> Result<Reply, Failure> {
     use BackendErrorKind::{Server, Unsupported};
     match script::send(connection, script::plain(words), false).await {

@@ -1,19 +1,21 @@
 //! The only layer that talks to Redis: calls go in as values, replies and failures come out as values.
 //!
 //! From the top down:
-//! - `router` sends each call to the master that has its key, and `subscription` receives the grants that masters
-//!   publish.
-//! - `topology` knows the masters: the only server, the one that sentinels name, or the nodes of a cluster (`slots`).
-//!   It also keeps what the session has learned about their `abilities`, their `health`, and how its `opening` went.
-//!   It asks its `sources` for the masters, recognises its cluster by a `roster`, and gives new masters a `grace` period.
-//! - `node` sends calls to one server over its `connections`, of which each runtime has its own. Acquires and releases
-//!   keep their order, and travel together if they are made at the same time (`batcher`): they wait in a `queue`,
-//!   leave as a `batch`, and are answered in a `yield_to_ready_tasks`. `script` sends them. A `delegate` may make them for others. A connection is replaced if one of the
-//!   runtime's `threads` holds it up.
-//! - `connect` opens a connection to an `endpoint`, whose `credentials` may rotate. `commands` is a connection or a pool
-//!   that the user has opened. A new connection may have to prove its server's `identity`.
-//! - `failure` says what an error means for the caller, `tls` what the client library does not say, `address` where a
-//!   server is.
+//! - `router` sends each call (a request to run a script) to the master of its key. `subscription` receives the
+//!   messages that scripts publish.
+//! - `topology` tracks the masters: a single server, the master that sentinels name, or the nodes of a cluster
+//!   (`slots`). It also holds the rest of what the session knows about its servers:
+//!   - `sources`: which servers to ask for the masters,
+//!   - `roster`: which nodes belong to the cluster,
+//!   - `abilities`: which features a server lacks,
+//!   - `health`: whether a server replies,
+//!   - `grace`: which slots have just changed their master,
+//!   - `opening`: whether the startup checks have passed.
+//! - `node` sends calls to one server, over one of its `connections` per tokio runtime. `batching` orders and combines
+//!   concurrent acquires and releases, `script` encodes calls, and `resend` lists the calls that may be resent early.
+//! - `connect` opens a connection to an `endpoint`, which has an `address` and may have rotating `credentials`.
+//!   `identity` checks that the expected server has answered. `commands` wraps the user's own connection or pool.
+//! - `failure` classifies errors. `tls` and `diagnosis` find the causes that redis-rs does not report.
 
 mod abilities;
 mod address;

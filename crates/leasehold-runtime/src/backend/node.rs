@@ -1,4 +1,16 @@
-//! Calls to one server.
+//! Sends calls to one server for the router, enforces their timeouts, and detects dead connections.
+//!
+//! redis-rs does not notice when replies stop coming. So every request goes through [`Node::request`], which records
+//! the outcome of scripts in the server's [`ServerHealth`], and discards the connection if
+//!
+//! - the connection is broken, or leads to a master that has become a replica,
+//! - a request times out or is cancelled after the connection has been silent for too long,
+//! - the connection has been idle, and now gives no prompt reply, or
+//! - a blocked thread of the runtime seems to stall the connection.
+//!
+//! The next request then opens a new connection. A node never resends a call that may have run. In the last two cases
+//! it can fail the call early, so that the caller has time to resend it. But a call whose duplicate might not learn the
+//! original's result keeps waiting for its reply (I7, see `resend`).
 
 use std::ops::Range;
 use std::pin::pin;
@@ -24,14 +36,14 @@ use crate::clock::{Moment, now, sleep_until};
 use crate::mutex::Mutex;
 use crate::tokio_quirks::{has_other_threads, with_unconstrained_first_poll};
 
-/// How many renewals are under way to a server at a time, each with up to 128 holds. If more were, the replies of a slow
-/// server would come too late. Then all would be sent again, and the server would never catch up.
+/// Limits the renewal calls in flight to one server, each for up to 128 held locks. Without a limit, a slow server
+/// would reply too late, all renewals would be resent, and the server would never catch up.
 const MAX_RENEWALS_IN_FLIGHT: usize = 32;
 
 /// While an address leads to a replica, it gets a new connection at most this often.
 const MIN_RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// From then on, a call looks out for a blocked thread. Most calls end sooner, and pay nothing for that.
+/// After this long, a call starts checking for a blocked thread. Most calls finish sooner and avoid that cost.
 const SLOW_CALL_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// A server, and the connections to it.
@@ -45,7 +57,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// `groups`: one script may run the calls of several locks, because all keys are at this server.
+    /// `may_mix_locks`: one script may run the calls of several locks, because all keys are at this server.
     pub(super) fn new(
         server: Endpoint,
         health: Arc<ServerHealth>,
@@ -65,7 +77,7 @@ impl Node {
 
     /// Sends a call once. Takes one round trip, or two if the server has forgotten the script.
     ///
-    /// `asking`: the call's slot is on its way to this server, which answers only callers that say so.
+    /// `asking`: send `ASKING` first, because the call's slot is migrating to this server.
     pub(super) async fn call(
         &self,
         call: &Arc<Call>,
@@ -81,7 +93,7 @@ impl Node {
                 pending.insert(self.pending_reply(open, way, call, asking)).0().await
             }
             Some(way) => way.reply(&open.connection, call).await,
-            // What few calls need is boxed, so that the futures of all others are small.
+            // Box the rare path to keep the future small for all other calls.
             None => Box::pin(script::run(&mut open.connection.clone(), call, asking)).await,
         };
         let reply = with_unconstrained_first_poll(pin!(self.exchange(
@@ -101,7 +113,7 @@ impl Node {
         }
     }
 
-    /// Makes a call whose reply can still be awaited after its exchange was cut short, for up to a response timeout.
+    /// Makes a call whose reply can still be awaited after the request has failed early, for up to a response timeout.
     fn pending_reply(
         &self,
         open: &Open,
@@ -135,10 +147,10 @@ impl Node {
         self.exchange(&self.connections.handle(), self.full_time(), Sends::Command, exchange).await
     }
 
-    /// Sends calls, and then waits until `replicas` replicas have their effects, or `wait_ms` are over. Returns the
-    /// replies, and how many replicas have all of it.
+    /// Sends calls, and then waits up to `wait_ms` for `replicas` replicas to acknowledge them. Returns the replies and
+    /// the number of acknowledgements.
     ///
-    /// All of it uses one connection, because `WAIT` is about the writes of the connection that sends it.
+    /// Uses a single connection, because `WAIT` covers only the writes of the connection that sends it.
     pub(super) async fn replicate(
         &self,
         calls: &[Call],
@@ -192,8 +204,8 @@ impl Node {
         now..now.plus(self.timeouts.response)
     }
 
-    /// Waits for the connection, and runs `exchange` over it, all within `time`, which begins now. A connection that turns
-    /// out to be useless is replaced by the next call. The second argument of `exchange` is whether the connection was idle.
+    /// Waits for the connection and runs `request` on it, all within `time`, which begins now. Discards the connection
+    /// if it turns out to be unusable. The second argument of `request` is whether the connection was idle.
     async fn exchange<T>(
         &self,
         handle: &ConnectionHandle,
@@ -239,7 +251,8 @@ impl Node {
         reply
     }
 
-    /// Runs a step of an exchange; `None` if it does not end within `time`, which begins now.
+    /// Runs one step of a request: connecting, or awaiting the reply. Returns `None` if the step does not finish within
+    /// `time`, which begins now.
     async fn within<T>(
         &self,
         handle: &ConnectionHandle,
@@ -256,8 +269,8 @@ impl Node {
         }
     }
 
-    /// Runs a step on a connection that has been idle, and replaces the connection if no reply comes soon. Then the step
-    /// fails, unless it is a call whose second copy may not learn what the first one did (I7).
+    /// Runs a step on a connection that has been idle, and discards the connection if no reply comes soon. The step
+    /// then fails, unless it is a call whose duplicate might not learn the original's result (I7).
     async fn after_idling<T>(
         &self,
         handle: &ConnectionHandle,
@@ -282,10 +295,10 @@ impl Node {
         }
     }
 
-    /// Goes on waiting for a step.
+    /// Keeps waiting for a slow step, while checking for a blocked thread.
     ///
-    /// If a blocked thread holds up the connection, an acquire fails at once, so that its next copy is in time. So does
-    /// a call that was not sent. Others keep waiting, because a second copy may not learn what the first one did (I7).
+    /// If a blocked thread stalls the connection, acquires and unsent calls fail at once, so that they can be resent in
+    /// time. Other calls keep waiting, because a duplicate might not learn the original's result (I7).
     async fn overdue<T>(
         &self,
         handle: &ConnectionHandle,
@@ -311,8 +324,8 @@ impl Node {
         }
     }
 
-    /// A connection to a replica still works, and the next one may lead to the same server. So not every refused call
-    /// gets a new one.
+    /// Rate-limits reconnecting after a replica has refused a call. That connection still works, and a new connection
+    /// may lead to the same replica.
     fn may_reconnect_after(&self, failure: &Failure) -> bool {
         if !failure.is_refusal {
             return true;
@@ -326,7 +339,7 @@ impl Node {
     }
 }
 
-/// What an exchange sends. Only scripts show the [`ServerHealth`] of a server.
+/// What a request sends. Only scripts count towards the [`ServerHealth`].
 #[derive(Clone, Copy)]
 enum Sends<'a> {
     Call(&'a Arc<Call>),
@@ -334,7 +347,7 @@ enum Sends<'a> {
     Command,
 }
 
-/// Guards a call in flight, because its caller may give up at any moment.
+/// Discards a silent connection when a request times out or is cancelled. Disarmed with `mem::forget` otherwise.
 struct ReplaceIfSilent<'a> {
     connections: &'a Connections,
     handle: &'a ConnectionHandle,

@@ -1,4 +1,7 @@
-//! Whether the servers have passed the checks of a new session. Until then, no call for a lock is sent.
+//! Holds back calls for locks until the session is *open*, which means that its servers have passed the startup checks.
+//!
+//! The outcome of each attempt to open is recorded here. Calls wait for the first attempt. After a failed attempt, they
+//! fail fast with its error until another attempt succeeds.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -1,8 +1,8 @@
-//! Which calls may be sent again while their first copy is still in flight.
+//! Decides which calls may be resent while the original is still in flight.
 //!
 //! A connection can look dead long before a call times out. Resending at once on a new connection saves that time. All
-//! scripts are idempotent, but a second copy does not always learn what the first one did: a repeated release, for example,
-//! may find nothing to release (I7). So most calls keep waiting for their first reply.
+//! scripts are idempotent, but a duplicate does not always learn what the original did: a repeated release, for
+//! example, may find nothing to release (I7). So most calls keep waiting for their first reply.
 
 use leasehold_lua::Script;
 
@@ -17,7 +17,7 @@ pub(super) enum Suspicion {
 
 use Suspicion::{BlockedThread, Stale};
 
-/// The scripts that a wait depends on. Every copy of such a call gives the same answer.
+/// The scripts that a waiter depends on, and when each is resent. A duplicate's reply is as good as the original's.
 const RESENT: [(&str, &[Suspicion]); 8] = [
     ("mutex/acquire", &[Stale, BlockedThread]),
     ("rwlock/acquire", &[Stale, BlockedThread]),

@@ -1,13 +1,13 @@
 //! Which nodes belong to the session's cluster, and at which addresses.
 //!
-//! An address does not identify a node. After a restart, a node may have a new address and still name its old one, and
-//! a node of another cluster may have that one by now. So the session goes by the node ids in `CLUSTER SLOTS`:
+//! An address does not identify a node. After a restart, a node may have a new address and still announce its old
+//! address, which a node of another cluster may have by now. So the session relies on the node ids in `CLUSTER SLOTS`:
 //!
 //! - I1: a server belongs to the cluster if its slot map shares the id of a master or a replica with the last accepted
-//!   map. A map without ids admits everybody.
-//! - A map that names nothing but one of the user's addresses comes from a proxy or a lone node, whose id may change. It
-//!   admits any server at that address, and any that names only itself.
-//! - A master keeps its address until that fails or redirects a call, whatever later maps say.
+//!   map. If the accepted map has no ids, every server is admitted.
+//! - A map that lists only one *seed* (an address that the user has configured) comes from a proxy or a lone node,
+//!   whose id may change. Such a map admits any server at that address, and any server that lists only itself.
+//! - A master keeps its known address until that address fails or redirects a call, whatever later maps say.
 
 use std::collections::{HashMap, HashSet};
 
@@ -23,7 +23,7 @@ pub(super) struct Roster(Mutex<Known>);
 struct Known {
     ids: HashSet<NodeId>,
     masters: HashMap<NodeId, Address>,
-    /// The user's address, if the map names no other.
+    /// The seed, if the map lists no other address.
     sole_seed: Option<Address>,
     /// The slot and the target of the latest `MOVED` since that map.
     redirect: Option<(u16, Address)>,

@@ -1,9 +1,12 @@
 //! Sends each call to the server that has its key.
 //!
-//! The client library has clients of its own for clusters and sentinels, but they do not fit. The one for clusters
-//! sends a call again after a lost reply, and then "not held" may be the answer to the second copy (I7). Without such
-//! retries, it does not follow slots that move. The one for sentinels cannot use the certificates of a client that the
-//! user has built.
+//! The router asks the [`Topology`] for the master of the call's first key, and passes the call to that server's
+//! [`Node`]. It follows `MOVED` and `ASK`, falls back to RESP2 if necessary, and reports failures to the topology. It
+//! resends a script call only if the call has certainly not run. All other retries are up to the caller.
+//!
+//! The cluster and Sentinel clients of redis-rs do not fit. The cluster client resends a call after a lost reply, so
+//! "not held" may be the reply to a duplicate of a successful release (I7). With retries turned off, it does not follow
+//! migrating slots. The Sentinel client cannot use the certificates of a client that the user has built.
 
 mod lookup;
 
@@ -34,7 +37,7 @@ const MAX_REDIRECTS: usize = 4;
 pub(crate) struct Router {
     topology: Arc<Topology>,
     timeouts: Timeouts,
-    /// Each server, and whether its calls travel together whatever their keys are.
+    /// Each server's node, and whether that node may combine the calls of different locks in one script.
     nodes: Mutex<FxHashMap<Address, (Arc<Node>, bool)>>,
 }
 
@@ -72,7 +75,7 @@ impl Router {
         Box::pin(async move { self.call_until(&call, at, at.plus(within)).await })
     }
 
-    /// The same without a box and a copy, for the calls of users. `at` is the present time.
+    /// Like [`call`](Self::call), but without boxing or cloning, for the hot path. `at` is the current time.
     pub(crate) async fn call_until(
         &self,
         call: &Arc<Call>,
@@ -86,8 +89,8 @@ impl Router {
             at = now();
         }
         let (mut server, mut asking) = (self.topology.master_of(key), false);
-        // A master that is only in doubt gets the call, while the worker looks up the masters. Otherwise sentinels that
-        // do not answer would use up the time of calls to a healthy master.
+        // A master that may be outdated still gets the call, while the session's background thread looks up the
+        // masters. Otherwise unresponsive sentinels would use up the time of calls to a healthy master.
         if server.is_unknown() {
             let lookup = Box::pin(timeout(end.left(), self.look_up_masters(false))).await;
             let lookup = lookup.map_err(|_| Failure::connecting_timed_out())?;
@@ -135,7 +138,7 @@ impl Router {
         grace.covers(self.topology.slot_of(key_of(call)), server, at).then(|| Arc::new(adapted))
     }
 
-    /// Holds a call back while the session is not open. For its master, that counts as a call without an answer.
+    /// Holds a call back while the session is not open. In the master's health, the wait counts as an unanswered call.
     pub(crate) async fn until_open(
         &self,
         key: &[u8],
@@ -259,7 +262,7 @@ impl Router {
         self.nodes.lock().clear();
     }
 
-    /// Sends something to a server, and once more with RESP2 if it needs that.
+    /// Runs `send` on the server's node, and retries once with RESP2 if the server refuses RESP3.
     async fn at<T, F: Future<Output = Result<T, Failure>>>(
         &self,
         server: &Address,
@@ -277,8 +280,8 @@ impl Router {
         }
     }
 
-    /// Learns from a failure. If the server has refused the connection because of RESP3, nothing was sent, and the next
-    /// attempt uses RESP2.
+    /// Records which feature a failure shows the server to lack. Returns `true` if the server has refused RESP3: then
+    /// the call was not sent, and the next attempt uses RESP2.
     fn turns_to_resp2(&self, failure: &Failure, server: &Address) -> bool {
         self.topology.abilities.learn_from(failure, server);
         let lacks_resp3 = failure.lack == Some(Lack::Resp3);
@@ -290,7 +293,7 @@ impl Router {
 
     fn node(&self, server: &Address) -> Result<Arc<Node>, Failure> {
         let (may_mix, mut nodes) = (self.topology.mixes_keys(), self.nodes.lock());
-        // A node that mixes keys is replaced once the session knows better.
+        // Replace a node that combines different locks once the session has learned that this is unsafe.
         if let Some((node, _)) = nodes.get(server).filter(|(_, mixes)| may_mix || !mixes) {
             return Ok(node.clone());
         }
@@ -305,7 +308,8 @@ impl Router {
     }
 }
 
-/// Sends something once more if it needs a new connection: servers close idle ones, and only the next command notices.
+/// Runs `send`, and retries once if it needs a new connection. Servers close idle connections, and only the next
+/// command notices.
 pub(crate) async fn twice<T, F: Future<Output = Result<T, Failure>>>(
     send: impl Fn() -> F,
 ) -> Result<T, Failure> {

@@ -1,4 +1,5 @@
-//! Sends script calls over a connection.
+//! Sends script calls over a connection as `EVALSHA`, falls back to `EVAL` after a `NOSCRIPT`, and converts the
+//! replies.
 
 use leasehold_lua::{Call, Reply, Words};
 use redis::{Cmd, RedisResult, Value};
@@ -8,7 +9,7 @@ use super::failure::Failure;
 
 /// Runs a script. Takes one round trip, or two if the server has forgotten the script.
 ///
-/// `asking`: the call's slot is on its way to this server, which answers only callers that say so.
+/// `asking`: send `ASKING` first, because the call's slot is migrating to this server.
 pub(super) async fn run(
     connection: &mut Connection,
     call: &Call,
@@ -97,7 +98,7 @@ pub(super) async fn send(
 ) -> Result<Reply, Failure> {
     let mut commands = redis::pipe();
     if asking {
-        // `ASKING` is only about the next command, so both are sent in one piece.
+        // `ASKING` applies only to the next command, so both go into one pipeline.
         commands.cmd("ASKING");
     }
     commands.add_command(command);

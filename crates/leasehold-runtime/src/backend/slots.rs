@@ -60,7 +60,7 @@ impl Slots {
         found.map(|(_, master)| master.clone()).unwrap_or_default()
     }
 
-    /// A slot has moved to another master.
+    /// Records that a slot has moved to `master`.
     pub(super) fn assign(&mut self, slot: u16, master: Address) {
         self.0.insert(0, (slot..=slot, master));
     }
@@ -147,7 +147,7 @@ pub(super) fn field<'a>(pairs: &'a Reply, name: &str) -> Option<&'a Reply> {
     items(pairs).chunks_exact(2).find(has_name).map(|pair| &pair[1])
 }
 
-/// The IP address among the details of a node, which has it there unless it announces it.
+/// The IP address in a node's metadata. Redis omits it there if the node announces the IP address as its endpoint.
 fn ip_of(node: &[Reply]) -> Option<&Reply> {
     field(node.get(3)?, "ip")
 }

@@ -1,8 +1,9 @@
 //! The servers that a session asks for the masters, and in which order.
 //!
-//! The server that answered last, the masters of a cluster and the *seeds*, which the user has named, take turns. All of
-//! them may be replaced in time, so the session also learns *fallbacks*: replicas in a cluster, and other sentinels.
-//! These come last, because they may be unreachable from here. A seed is never dropped.
+//! Lookups rotate through the server that answered last, the masters of a cluster, and the *seeds*: the addresses that
+//! the user has configured. All of these servers may be replaced over time, so the session also discovers *fallbacks*:
+//! replicas in a cluster, and other sentinels. Fallbacks come last, because this client may be unable to reach them. A
+//! seed is never dropped.
 
 use leasehold_lua::Reply;
 

@@ -1,4 +1,4 @@
-//! The subscription to a session's inbox, over which grants arrive.
+//! Subscribes to a session's *inbox*: the Pub/Sub channel on which scripts notify its waiters, as when they get a lock.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! TLS checks and errors that the client library lacks.
+//! Turns the TLS errors of redis-rs and rustls into messages that a user can act on, and checks for a crypto provider.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ pub(super) fn has_crypto_provider() -> bool {
         || std::panic::catch_unwind(|| drop(rustls::ClientConfig::builder())).is_ok()
 }
 
-/// Why one side has refused the other, if that is the error: it does not trust the certificate, for example.
+/// Explains why either side has rejected the TLS handshake, such as an untrusted certificate. `None` for other errors.
 #[cfg(feature = "tokio-rustls-comp")]
 pub(super) fn refusal(error: &RedisError) -> Option<String> {
     const UNTRUSTED: &str = "no trusted authority has signed the server's certificate";
@@ -114,7 +114,8 @@ pub(super) fn refusal(_: &RedisError) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// The words of the client library. The workspace turns that feature on, so no connection in a test can fail so.
+    /// Uses the error text of redis-rs. The workspace enables that feature, so no real connection in a test fails this
+    /// way.
     #[test]
     fn missing_feature_is_named() {
         let text = "Cannot create insecure client without tls-rustls-insecure feature";

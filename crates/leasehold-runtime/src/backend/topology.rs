@@ -1,4 +1,11 @@
-//! Which server is the master for which key.
+//! Tracks which server is the master of which key, and how to connect to it.
+//!
+//! Masters change with failovers and slot migrations. A [`Topology`] is the session's cached view, which all of its
+//! routers share. It models every deployment as a slot map: outside a cluster, one master has all slots. It does no
+//! I/O. Routers report lookups, redirects and failures, and `learning` updates the view from them.
+//!
+//! The topology also decides which locks may share a script call. A proxy may hide several shards behind one address
+//! and route a script by its first key, so combining the wrong keys could create one lock on two shards (I1).
 
 mod learning;
 
@@ -30,7 +37,7 @@ use crate::pruning_map::PruningMap;
 
 const SLOTS: u16 = 16_384;
 
-/// In a cluster of hundreds of masters, a name at a certain one is found within a few thousand.
+/// Bounds the search for lock names that hash to a given master. A few thousand suffice even with hundreds of masters.
 const MAX_CANDIDATE_NAMES: u32 = 10_000;
 
 /// The servers of a session: one, a master that sentinels watch, or a cluster.
@@ -53,7 +60,7 @@ pub(crate) struct Topology {
     changes: Notify,
 }
 
-/// Keys that can be in one call.
+/// A class of keys that may appear together in one script call.
 #[derive(PartialEq, Eq, Hash)]
 pub(crate) enum Company {
     All,
@@ -72,9 +79,9 @@ enum Kind {
 struct TopologyState {
     slots: Slots,
     sources: Sources,
-    /// The sentinel that was last asked for the others, and when.
+    /// The sentinel that was last asked for its peers, and when.
     discovered: Option<(Address, Moment)>,
-    /// The last failure that a change of masters would explain, unless a later lookup has settled it.
+    /// When a failure last suggested that the masters have changed. Cleared by a successful lookup that began later.
     doubted: Option<Moment>,
     looked_up: Option<Moment>,
     /// When a lookup has last failed, and why.
@@ -94,8 +101,8 @@ impl Topology {
     /// A cluster, of which some nodes are named. User, password and encryption of the first are those of every node.
     ///
     /// # Errors
-    /// [`Url`](ConnectError::Url), like [`sentinels`](Self::sentinels). It does not repeat the address, which may
-    /// contain a password.
+    /// [`Url`](ConnectError::Url), like [`sentinels`](Self::sentinels). The error omits the address, which may contain
+    /// a password.
     pub(crate) fn cluster(mut nodes: Vec<ConnectionInfo>) -> Result<Self, ConnectError> {
         let template = nodes.first().ok_or(ConnectError::Url)?.clone();
         for node in &mut nodes {
@@ -164,12 +171,12 @@ impl Topology {
         matches!(self.kind, Kind::Server)
     }
 
-    /// Whether one call can have the keys of any locks. That may end while the session is open.
+    /// Whether one call may combine the keys of arbitrary locks. This can become false while the session is open.
     pub(crate) fn mixes_keys(&self) -> bool {
         !self.is_cluster() && !self.abilities.may_hide_shards()
     }
 
-    /// Two locks can be in one call if this is the same for their keys.
+    /// Classifies a key. Two locks may share a call if their keys are in the same class.
     ///
     /// I1: until the session is open, it doesn't know whether its address hides shards.
     pub(crate) fn company_of(&self, key: &[u8]) -> Company {
@@ -183,8 +190,8 @@ impl Topology {
         }
     }
 
-    /// The keys of up to `count` locks at this master; `keys_of` numbers the locks to choose from. If it is the only
-    /// master, it may hide shards, so the locks are from all parts of the range of slots.
+    /// Picks the keys of up to `count` locks whose master is `server`; `keys_of(n)` is the n-th candidate. A sole
+    /// master may hide shards, so its locks are spread over the whole range of slots.
     pub(crate) fn spread(
         &self,
         server: &Address,
@@ -202,7 +209,7 @@ impl Topology {
         apart.take(count.into()).collect()
     }
 
-    /// Whether waiters have to poll the server of this key for good.
+    /// Whether the master of `key` is known to deliver no Pub/Sub messages, so that waiters have to poll.
     pub(crate) fn is_mute_at(&self, key: &[u8]) -> bool {
         self.abilities.why_mute(&self.master_of(key)).is_some()
     }
@@ -222,7 +229,7 @@ impl Topology {
         self.health.get_or_insert_with(server, || Arc::new(ServerHealth::new(server)))
     }
 
-    /// Whether [`master_of`](Self::master_of) has returned the same servers since then.
+    /// Whether [`master_of`](Self::master_of) has returned the same servers since `moment`.
     pub(crate) fn is_unchanged_since(&self, moment: Moment) -> bool {
         self.state.lock().changed < moment
     }

@@ -1,13 +1,13 @@
-//! Which threads of the calling runtime are blocked.
+//! Detects blocked threads of the calling runtime, so that the backend can replace a connection that they stall.
 //!
-//! A task that another one wakes or spawns runs next on the same thread, and no other thread can take it over. So a task
-//! that makes a call and then blocks, as in a `join!`, holds up a task that serves the whole connection.
+//! Tokio puts a newly woken or spawned task into the current thread's LIFO slot, where no other thread can steal it. So
+//! a task that sends a Redis call and then blocks, as in a `join!`, stalls the task that serves the whole connection.
 
 use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// A busy thread between two reports to its runtime. It reports whenever it parks, and after every few dozen polls.
+/// A snapshot of a thread's metrics. Tokio updates them whenever the thread parks, and after every few dozen polls.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ThreadProgress {
     thread: usize,
@@ -20,7 +20,7 @@ pub(crate) fn has_other_threads() -> bool {
     Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread
 }
 
-/// What the busy threads of the calling runtime are at. One that is in the same stint much later is blocked.
+/// Snapshots the calling runtime's unparked threads. A thread whose snapshot is unchanged much later seems blocked.
 pub(crate) fn busy_threads() -> Vec<ThreadProgress> {
     let metrics = Handle::current().metrics();
     let progress = |thread| ThreadProgress {

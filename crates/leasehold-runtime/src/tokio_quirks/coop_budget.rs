@@ -1,14 +1,14 @@
-//! A first poll that tokio does not interrupt.
+//! Keeps tokio's cooperative budget from reordering the Redis calls of a task.
 
 use std::future::poll_fn;
 use std::pin::Pin;
 
 use tokio::task::unconstrained;
 
-/// Runs a future, and lets its first poll go as far as it can.
+/// Runs `future`, and exempts its first poll from the cooperative budget.
 ///
 /// When a task has used up its budget, tokio's channels and `select!` return `Pending` although they are ready. A call
-/// that is stopped like this before it is sent would be overtaken by later calls of the same task.
+/// that is suspended like this before it is sent would be overtaken by later calls of the same task.
 pub(crate) fn with_unconstrained_first_poll<F: Future + Unpin>(
     mut future: F,
 ) -> impl Future<Output = F::Output> {

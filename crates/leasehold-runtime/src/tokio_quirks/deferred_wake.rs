@@ -1,4 +1,8 @@
-//! The moment when a thread of tokio has run its ready tasks, polls for I/O, and wakes those that have yielded.
+//! Defers work until the current thread has run its ready tasks. Batching uses this to collect calls and deliver
+//! replies.
+//!
+//! Tokio does not wake a task that calls `yield_now` at once. The thread first runs its ready tasks and polls for I/O,
+//! and then calls the deferred wakers.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -10,20 +14,21 @@ use futures_util::task::AtomicWaker;
 
 use crate::mutex::Mutex;
 
-/// No other thread can take over a task that has yielded. So if the next task blocks this thread, a timer ends the wait.
+/// No other thread can steal a task that has yielded. So if the next task blocks this thread, a timer ends the wait.
 const YIELD_TIMEOUT: Duration = Duration::from_millis(2);
 
-/// Waits for the next lull.
+/// Yields until this thread has run its ready tasks, or until [`YIELD_TIMEOUT`] is over.
 pub(crate) async fn yield_to_ready_tasks() {
     tokio::time::timeout(YIELD_TIMEOUT, tokio::task::yield_now()).await.unwrap_or_default();
 }
 
-/// Runs `wake_others` in the next lull, as a part of waking this task. Only speed depends on that.
+/// Yields, and runs `wake_others` from inside this task's deferred waker. This is only an optimisation.
 ///
-/// When a task wakes several others, tokio rouses an idle thread for each of them. If the kernel puts that thread on the
-/// same core, it interrupts the task, runs the one that is ready and goes back to sleep: two context switches for each.
-/// In a lull, tokio collects all that are woken, and rouses another thread once. On two cores, that makes 64 tasks with
-/// uncontended mutexes about 15 % faster. Semaphores, busy locks and a few tasks gain nothing.
+/// When a task wakes several others, tokio unparks an idle thread for each of them. If the kernel puts that thread on
+/// the same core, it preempts the waking task, runs the woken task and parks again: two context switches per task.
+/// While tokio calls deferred wakers, it collects all woken tasks and unparks another thread only once. On two cores,
+/// that makes 64 tasks with uncontended mutexes about 15 % faster. Semaphores, contended locks and small numbers of
+/// tasks gain nothing.
 pub(crate) async fn wake_after_ready_tasks(wake_others: impl FnOnce() + Send + 'static) {
     let work = Arc::new(Work { once: Mutex::new(Some(wake_others)), task: AtomicWaker::new() });
     let (waker, mut waiting) = (Waker::from(work.clone()), pin!(yield_to_ready_tasks()));

@@ -1,4 +1,7 @@
-//! A task that makes calls for other tasks of its runtime.
+//! Supports a task that sends Redis calls on behalf of other tasks, as the dispatcher of admission control does.
+//!
+//! Such a task must not get stuck in the LIFO slot of a blocked thread. It is also flagged with a task-local, because
+//! batching preserves the order of calls per task, and this task's calls may belong to any task.
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task;
@@ -7,7 +10,7 @@ tokio::task_local! {
     static FOR_OTHERS: ();
 }
 
-/// Spawns such a task. Its calls keep their order among those of every other task.
+/// Spawns a task that sends calls for other tasks. Its calls for a lock stay in order with those of every other task.
 pub(crate) fn spawn_for_others(task: impl Future<Output = ()> + Send + 'static) {
     #[expect(clippy::disallowed_methods, reason = "it has to use the connection of this runtime")]
     drop(tokio::spawn(crate::simulation::here(FOR_OTHERS.scope((), task))));
@@ -16,8 +19,8 @@ pub(crate) fn spawn_for_others(task: impl Future<Output = ()> + Send + 'static) 
 
 /// Lets any thread run the task that was just woken.
 ///
-/// Tokio keeps the latest such task for the thread that has woken it. If that thread blocks, so does the task, and all
-/// that depend on it. An empty task takes its place.
+/// Tokio keeps the most recently woken task in the waking thread's LIFO slot, where no other thread can steal it. If
+/// that thread blocks, the task stalls. Spawning an empty task pushes it out into the normal run queue.
 pub(crate) fn vacate_lifo_slot() {
     let has_threads = |it: &Handle| it.runtime_flavor() != RuntimeFlavor::CurrentThread;
     if let Some(runtime) = Handle::try_current().ok().filter(has_threads) {
@@ -25,7 +28,7 @@ pub(crate) fn vacate_lifo_slot() {
     }
 }
 
-/// The running task, if its calls are its own.
+/// The id of the running task. `None` outside a task, and in a task from [`spawn_for_others`].
 pub(crate) fn own_task() -> Option<task::Id> {
     task::try_id().filter(|_| FOR_OTHERS.try_with(|()| ()).is_err())
 }

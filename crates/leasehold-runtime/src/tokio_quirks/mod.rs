@@ -4,8 +4,9 @@
 //! | Behaviour of tokio | Consequence | Workaround |
 //! |---|---|---|
 //! | A woken task waits in its thread's LIFO slot, where no other thread can steal it | A caller that blocks its thread stalls a task that serves others | `lifo_slot` vacates the slot; `blocked_threads` detects the remaining cases |
-//! | A task that has used up its cooperative budget gets `Pending` from ready resources | A task's later call overtakes an earlier one | `coop_budget` |
-//! | Each task that is woken may unpark another thread | A batch of replies causes many context switches | `deferred_wake` |
+//! | A task that has used up its cooperative budget gets `Pending` from ready resources | A task's later call overtakes an earlier one | `coop_budget` exempts the first poll; the dispatcher of admission control calls `unconstrained` itself |
+//! | Each task that is woken may unpark another thread | A batch of replies causes many context switches | `deferred_wake` wakes all callers from one deferred waker |
+//! | No other thread can steal a task that has yielded | A blocked thread stalls the task that sends batches | `deferred_wake` yields with a timeout |
 
 mod blocked_threads;
 mod coop_budget;

@@ -1,7 +1,8 @@
-//! Calls that are sent in one piece: sorts them into groups, and hands out the replies.
+//! Turns queued calls into one pipeline (a *batch*), and distributes the replies to their callers.
 //!
-//! A call joins an earlier group if it can. That changes no order that a caller can rely on: it overtakes no call for the
-//! same lock that its own task has made, and no acquire overtakes another one.
+//! Compatible calls are merged into a *group*, which the server runs as a single script. A call joins an earlier group
+//! if it can, and so may overtake other calls. But among the calls for one lock, it never overtakes a call of its own
+//! task or of the same script. So acquires keep their order.
 
 use std::ptr;
 use std::sync::Arc;
@@ -19,7 +20,8 @@ use crate::error::BackendErrorKind;
 /// A call, and where its answer goes.
 pub(super) struct QueuedCall {
     pub(super) call: Arc<Call>,
-    /// `None` if it may belong to any task: in `block_on`, or if it is [sent for others](super::spawn_for_others).
+    /// The calling task. `None` if the call may belong to any task: in `block_on`, or if it is [sent for
+    /// others](crate::tokio_quirks::spawn_for_others).
     pub(super) task: Option<task::Id>,
     pub(super) caller: oneshot::Sender<BatchedReply>,
 }
@@ -35,7 +37,7 @@ pub(super) struct Batch {
 }
 
 struct CallGroup {
-    /// The places of their callers, in the order of the replies.
+    /// Indices into `Batch::callers`, in the order of the replies.
     places: Vec<usize>,
     has_several_locks: bool,
 }
@@ -50,7 +52,7 @@ fn may_concern_keys(failure: &Failure) -> bool {
     !(failure.may_have_run || failure.transient || is_full)
 }
 
-/// Sorts calls into groups, in which each has its place in `calls`.
+/// Sorts calls into groups. Each member is tagged with its index in `calls`.
 fn groups(calls: &[QueuedCall], may_mix_locks: bool) -> Vec<Group<'_, usize>> {
     let mut groups: Vec<Group<'_, usize>> = Vec::new();
     'calls: for (place, QueuedCall { call, task, .. }) in calls.iter().enumerate() {
@@ -90,8 +92,8 @@ impl Batch {
         &self.commands
     }
 
-    /// Gives each caller its part of the replies to the commands. Missing ones have timed out. `refused` is called first
-    /// if the server does not take the keys of several locks in one script.
+    /// Sends each caller its part of `replies`. A missing reply counts as a timeout. If the server has refused a group
+    /// that spans several locks, `refused` runs before that group's callers are answered.
     pub(super) fn answer(mut self, replies: Vec<Result<Value, Failure>>, refused: impl Fn()) {
         let mut replies = replies.into_iter();
         let lost = || Err(Failure::timed_out());
@@ -105,7 +107,8 @@ impl Batch {
                         drop(caller.send(Some(reply.and_then(script::read))));
                     }
                 }
-                // One of the callers may not use its key, or the keys are in different slots. Each has to ask alone.
+                // An ACL may deny one of the keys, or the keys are in different slots. Each caller resends its own
+                // call.
                 Err(failure) if has_several_locks && may_concern_keys(&failure) => {
                     refused();
                     callers.for_each(|caller| drop(caller.send(None)));

@@ -1,8 +1,21 @@
-//! Acquires and releases on one connection: they keep their order, and travel together.
+//! Batches the acquires and releases on one connection, and keeps them in order.
 //!
-//! If the connection is idle and has run its script before, a call is sent at once. Otherwise it joins the queue of its
-//! tokio runtime. A task sends that in batches: when one is full, or when the ready tasks have run (a *lull*). So no
-//! call waits for a caller that has yet to come, and both client and server have less to do.
+//! Running one script per call costs CPU time in both client and server. Batching saves much of that time, but must not
+//! make a lone call wait for other calls that may never come.
+//!
+//! - Fast path: if the batcher is idle and the script has run on this connection before, the caller sends its call
+//!   directly.
+//! - Slow path: the call joins the queue of its tokio runtime. A sender task flushes the queue when a batch is full, or
+//!   when the runtime's ready tasks have run. A *batch* is one pipeline. Within a batch, compatible calls form a
+//!   *group*, which runs as a single script (see `batch`).
+//!
+//! # Invariants
+//!
+//! - One task's calls for a lock keep their order, and so do all of a runtime's acquires for a lock. A call that has to
+//!   be resent loses its position.
+//! - The first call of a script is answered before the next batch of its queue is sent. Otherwise that batch could
+//!   overtake the resend after a `NOSCRIPT`.
+//! - A queued call is not sent once its caller is gone (I9).
 
 mod batch;
 mod queue;
@@ -34,14 +47,14 @@ use crate::tokio_quirks::{
 /// I18: a script that runs this many calls takes less than a millisecond.
 const MAX_BATCH_SIZE: usize = 32;
 
-/// How many batches of a runtime are on their way at a time. A connection of the user takes 50 requests by default, and
-/// keeps no order among those that have to wait for room.
+/// The limit per runtime. A connection supplied by the user buffers 50 requests by default, and does not keep the order
+/// of requests that have to wait for buffer space.
 const MAX_BATCHES_IN_FLIGHT: usize = 32;
 
-/// The calls on one connection.
+/// Orders and batches the calls on one connection.
 pub(super) struct Batcher {
     state: Mutex<BatcherState>,
-    /// Each [`Way::Alone`] holds a clone until it is answered, so the reference count shows whether one is on its way.
+    /// Each [`SendPath::Direct`] holds a clone, so the reference count shows whether a direct call is in flight.
     alone: Arc<()>,
     /// A group may span several locks, because all keys are at this server. Cleared if the server refuses such a group.
     may_group: AtomicBool,
@@ -51,17 +64,17 @@ pub(super) struct Batcher {
 
 #[derive(Default)]
 struct BatcherState {
-    /// A runtime has a queue until all of its calls are answered. The queue belongs to its task. If that ends early,
-    /// because connecting has failed or the runtime has ended, its callers learn that.
+    /// A runtime has a queue until all of its calls are answered. The sender task owns the queue. So if that task ends
+    /// early, because connecting has failed or the runtime has shut down, the callers' channels close.
     queues: FxHashMap<runtime::Id, Weak<CallQueue>>,
-    /// The scripts that have run on this connection. The server may not have the others, and then their calls are
-    /// sent again. So nothing follows such a call until it is answered.
+    /// The scripts that have run on this connection. Any other script may fail with `NOSCRIPT` and be resent, so later
+    /// calls wait for its reply.
     known: Vec<&'static str>,
 }
 
 /// How a call gets to the server.
 pub(super) enum Way {
-    /// The caller sends it, and has to do so before it awaits anything, or later calls could overtake it.
+    /// The caller sends the call, and must do so before it awaits anything, or later calls could overtake it.
     Alone(Arc<()>),
     Queued(oneshot::Receiver<BatchedReply>),
 }
@@ -76,7 +89,7 @@ impl Batcher {
         Arc::new(Self { state, alone, may_group: may_group.into(), response_timeout, health })
     }
 
-    /// Gives a call its place in the order. `connection` waits for the connection, which may not be open yet.
+    /// Fixes the call's position in the send order. `connection` waits for the connection, which may not be open yet.
     pub(super) fn join<F>(self: &Arc<Self>, call: &Arc<Call>, connection: impl FnOnce() -> F) -> Way
     where
         F: Future<Output = Option<Connection>> + Send + 'static,
@@ -114,7 +127,7 @@ impl Batcher {
         self.state.lock().queues.get(&runtime::Handle::current().id())?.upgrade()
     }
 
-    /// Sends the calls of a queue, until all are answered.
+    /// The sender task: sends the queued calls in batches, until all are answered.
     async fn send_all(
         self: Arc<Self>,
         runtime: runtime::Id,
@@ -147,7 +160,7 @@ impl Batcher {
         }
     }
 
-    /// Removes a queue if it is empty.
+    /// Removes the queue if it is empty, and returns whether it did.
     fn retire(&self, runtime: runtime::Id, calls: &CallQueue) -> bool {
         let mut state = self.state.lock();
         calls.len() == 0 && state.queues.remove(&runtime).is_some()
@@ -157,7 +170,7 @@ impl Batcher {
         self.state.lock().known.contains(&script)
     }
 
-    /// Takes the next calls. One whose script is unknown is the last.
+    /// Takes the calls for the next batch. A call whose script has not run on this connection yet ends the batch.
     fn next_calls(&self, calls: &CallQueue) -> Vec<QueuedCall> {
         let state = self.state.lock();
         let mut next =
@@ -181,7 +194,7 @@ impl Batcher {
         let (sent, running) = (now(), script::run_all(&mut connection, batch.commands()));
         let replies = tokio::time::timeout(self.response_timeout, running).await;
         let replies = replies.unwrap_or_default();
-        // The callers note their own replies, but behind a backlog all of them may have given up.
+        // Callers record their own replies in `health`, but during a backlog all of them may have timed out.
         if let Some(reply) = replies.last() {
             let at = now();
             self.health.took(sent, at);
@@ -198,9 +211,8 @@ impl Batcher {
     }
 }
 
-/// Lets the tasks that are ready add their calls. It goes on while many do, because the server needs less time for a
-/// few large groups than for many small ones. A full batch leaves at once, so the server works on it while the other
-/// tasks fill the next one.
+/// Yields so that ready tasks can add their calls, and repeats while many do: the server runs a few large groups faster
+/// than many small ones. Returns as soon as a batch is full, so that the server works on it while the next batch fills.
 async fn gather(calls: &CallQueue) {
     const MIN_NEW_CALLS: usize = 4;
     let mut before = calls.len();
@@ -226,7 +238,7 @@ impl Way {
     ) -> Result<Reply, Failure> {
         let _alone = match self {
             Self::Alone(alone) => Some(alone),
-            // The task of the queue ends without an answer only if its runtime does.
+            // The sender task drops a call unanswered only if its runtime shuts down.
             Self::Queued(answer) => match answer.await.map_err(|_| Failure::timed_out())? {
                 Some(reply) => return reply,
                 None => None,

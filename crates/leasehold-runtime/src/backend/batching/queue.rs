@@ -1,4 +1,4 @@
-//! The calls that wait for the task that sends them.
+//! The queue between callers and the batcher's sender task, which takes their calls out in batches.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -17,14 +17,15 @@ pub(in crate::backend) struct CallQueue(Mutex<CallQueueState>);
 #[derive(Default)]
 struct CallQueueState {
     calls: VecDeque<QueuedCall>,
-    /// How many calls the receiver waits for.
+    /// The queue length that the receiver waits for, and the receiver's waker.
     wanted: Option<(usize, Waker)>,
-    /// How many of its batches have ended.
+    /// How many batches from this queue have been answered, or have failed.
     ended: u64,
 }
 
 impl CallQueue {
-    /// Returns the receiver if it has to be woken. That can take long, so the caller does it without holding a lock.
+    /// Adds a call, and returns the receiver's waker if enough calls are queued. Waking can be slow, so the caller does
+    /// it without holding a lock.
     #[must_use]
     pub(super) fn push(&self, call: QueuedCall) -> Option<Waker> {
         let CallQueueState { calls, wanted, .. } = &mut *self.0.lock();
@@ -44,12 +45,12 @@ impl CallQueue {
         self.0.lock().ended += 1;
     }
 
-    /// A number that grows for as long as the calls get replies.
+    /// The number of finished batches. It stops growing if the sender task is stalled.
     pub(in crate::backend) fn progress(&self) -> u64 {
         self.0.lock().ended
     }
 
-    /// Waits until there are at least this many calls.
+    /// Waits until at least `min` calls are queued.
     pub(super) fn has(&self, least: usize) -> impl Future<Output = ()> {
         poll_fn(move |context| {
             let mut inner = self.0.lock();
@@ -61,7 +62,7 @@ impl CallQueue {
         })
     }
 
-    /// Takes the first calls: at most this many, and none after one that `is_last`.
+    /// Takes up to `max` calls from the front, and stops after the first call for which `is_last` is true.
     pub(super) fn take(
         &self,
         most: usize,

@@ -1,4 +1,7 @@
-//! Asks servers for the masters, and for other servers that know them.
+//! The I/O of topology discovery: asks sentinels or cluster nodes for the current masters, and for other sentinels.
+//!
+//! `topology` decides when and whom to ask, and stores the results. A lookup tries the usual servers first, and then
+//! the *fallbacks*: replicas and sentinels that the session has discovered.
 
 use std::time::Duration;
 
@@ -13,7 +16,7 @@ use crate::backend::node::Node;
 use crate::backend::slots::{CLUSTER_SLOTS, ClusterNode};
 use crate::clock::now;
 
-/// A call that knows no master looks this often whether another call has found one.
+/// How often a call that knows no master polls for the result of another call's lookup.
 const LOOKUP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Router {
@@ -23,7 +26,7 @@ impl Router {
         Ok(self.topology.masters())
     }
 
-    /// Asks a sentinel for the others, if that is due. A failure is no error, because the user need not have this right.
+    /// Asks a sentinel for its peers, if that is due. Ignores failures, because the Redis user may lack the permission.
     pub(crate) async fn discover_sentinels(&self) {
         if let Some((source, question)) = self.topology.begin_discovery()
             && let Ok(Ok(reply)) =
@@ -33,8 +36,8 @@ impl Router {
         }
     }
 
-    /// Moves the session to another cluster, if an address that the user has named leads to one and the own cluster
-    /// `is_gone` still. Returns that address.
+    /// Switches the session to another cluster if a configured address now leads there, and `is_gone` confirms that the
+    /// session's own cluster is still gone. Returns that address.
     pub(crate) async fn find_new_cluster(&self, is_gone: impl Fn() -> bool) -> Option<Address> {
         for seed in self.topology.seeds() {
             let asked = now();
@@ -49,7 +52,7 @@ impl Router {
         None
     }
 
-    /// The slot map of any server at this address. Nothing else uses the connection.
+    /// Reads a server's slot map without checking its identity, over a connection that nothing else uses.
     async fn unchecked_map(&self, server: &Address) -> Option<Vec<ClusterNode>> {
         let endpoint = Endpoint { identity: None, ..self.topology.connection_info(server)? };
         let node = Node::new(endpoint, self.topology.health(server), None, self.timeouts, false);
@@ -57,7 +60,7 @@ impl Router {
         self.topology.read_masters(&reply, server).ok()
     }
 
-    /// Asks one server after the other for the masters, if they are unknown or in doubt, or if `refresh` is set.
+    /// Asks one server after another for the masters, if they are unknown or may be outdated, or if `refresh` is set.
     pub(super) async fn look_up_masters(&self, refresh: bool) -> Result<(), Failure> {
         let began = now();
         while !self.topology.needs_lookup(refresh) {
@@ -83,7 +86,8 @@ impl Router {
                     self.topology.learn(map, asked, source.clone());
                     return Ok(());
                 }
-                // A refusal says more than that another server is down. But a fallback may never have been meant for us.
+                // Prefer reporting a permanent error to a transient one. Ignore the errors of fallbacks, which may
+                // never have been meant for this client.
                 Err(failure) if last.transient && usual.contains(source) => last = failure,
                 Err(_) => {}
             }
@@ -116,7 +120,7 @@ impl Router {
                 Err(Failure::no_master("the server that the sentinels name is not a master"))
             }
             Err(failure) if failure.transient => Err(failure),
-            // Without the right to ask, the first write will show it.
+            // If `ROLE` is not permitted, the first write will reveal a replica.
             Ok(_) | Err(_) => Ok(()),
         }
     }

@@ -1,4 +1,9 @@
-//! When a session looks up its masters, and what it learns from lookups and from failed calls.
+//! Keeps the [`Topology`] up to date: schedules lookups of the masters, and applies their results and redirects.
+//!
+//! A *lookup* asks a sentinel or a cluster node for the masters; `router::lookup` does the I/O. Lookups run
+//! periodically, and when the masters are *in doubt*: after a failure that a failover or slot migration would explain.
+//! Only a lookup that began after the failure clears the doubt. A `MOVED` updates its slot at once, and a `READONLY`
+//! clears the slot map.
 
 use std::time::Duration;
 
@@ -13,21 +18,21 @@ use crate::backend::sources::read_sentinels;
 use crate::clock::{Moment, now};
 use crate::error::BackendErrorKind;
 
-/// The shortest pause between two lookups of the masters, however many calls fail.
+/// The shortest interval between two lookups of the masters, however many calls fail.
 const MIN_LOOKUP_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How often the masters are looked up without any sign of a change, such as a master that has got its first slots.
+/// The interval of periodic lookups. They find changes that no call reveals, such as a master getting its first slots.
 const CLUSTER_LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// After a failover that an operator ordered, the old master accepts writes for eight seconds and more, which then get
 /// lost. Only the sentinels know about it.
 const SENTINEL_LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Redis lists a replica only after it has replicated a write. So a session that knows a single node looks again this
-/// often at first.
+/// Redis lists a replica only after it has replicated a write. So a session that knows a single node repeats the lookup
+/// this often at first.
 const LONE_NODE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often the same sentinel is asked for the others.
+/// How often the same sentinel is asked for its peers.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Topology {
@@ -46,8 +51,8 @@ impl Topology {
         }
     }
 
-    /// Forgets what the servers have shown, because the user's addresses may lead to others by now. Only for a session
-    /// that is not open yet.
+    /// Forgets what was learned about the servers, because the configured addresses may lead to other servers by now.
+    /// Only for a session that is not open yet.
     pub(crate) fn forget(&self) {
         self.abilities.forget();
         self.roster.accept(&[], &[]);
@@ -56,7 +61,7 @@ impl Topology {
         state.looked_up = None; // The next attempt has to fill the roster again.
     }
 
-    /// Reports a failure that a change of masters would explain. The worker looks them up.
+    /// Reports a failure that a change of masters would explain, so that the session's background thread looks them up.
     pub(crate) fn doubt(&self) {
         let mut state = self.state.lock();
         if state.doubted.is_none() && !self.is_watched() {
@@ -70,8 +75,8 @@ impl Topology {
         self.trouble.notify_one();
     }
 
-    /// Whether the caller must look up the masters now, because they are unknown or in doubt, or for a `refresh`. It
-    /// must not if somebody has just begun to.
+    /// Whether the caller must look up the masters now, because they are unknown or in doubt, or for a `refresh`. If
+    /// so, records the start of the lookup, and returns `false` for the next [`MIN_LOOKUP_INTERVAL`].
     pub(in crate::backend) fn needs_lookup(&self, refresh: bool) -> bool {
         if self.is_one_server() {
             return false;
@@ -91,7 +96,7 @@ impl Topology {
         self.state.lock().not_found = Some((now(), failure.clone()));
     }
 
-    /// The outcome of other calls' lookups, if the masters are known or one has failed since then.
+    /// The outcome of other calls' lookups: `Ok` if the masters are known, or else any failure after `since`.
     pub(in crate::backend) fn looked_up_since(&self, since: Moment) -> Option<Result<(), Failure>> {
         let TopologyState { slots, not_found, .. } = &*self.state.lock();
         let failure = not_found.as_ref().filter(|(at, _)| *at > since);
@@ -152,7 +157,7 @@ impl Topology {
         Ok(())
     }
 
-    /// Takes over what a server has replied to a question that was sent at `asked`.
+    /// Applies the slot map that `source` has returned for a lookup sent at `asked`.
     pub(in crate::backend) fn learn(
         &self,
         mut map: Vec<ClusterNode>,
@@ -187,8 +192,8 @@ impl Topology {
         self.state.lock().sources.seeds().to_vec()
     }
 
-    /// The sentinel to ask for the others now, if any, and the command. One that has just taken over from another is asked
-    /// at once, because sentinels are replaced one by one.
+    /// The sentinel to ask for its peers now, if any, and the command. A different sentinel than last time is asked at
+    /// once, because sentinels are replaced one by one.
     pub(in crate::backend) fn begin_discovery(&self) -> Option<(Address, [&[u8]; 3])> {
         let Kind::Sentinels(name) = &self.kind else { return None };
         let mut state = self.state.lock();
@@ -203,13 +208,14 @@ impl Topology {
         Some((source, [b"SENTINEL", b"SENTINELS", name.as_bytes()]))
     }
 
-    /// Takes over the reply to that command, in which `source` does not list itself.
+    /// Applies the reply to `SENTINEL SENTINELS`, in which `source` does not list itself.
     pub(in crate::backend) fn learn_sentinels(&self, reply: &Reply, source: Address) {
         let others = read_sentinels(reply, &source);
         self.state.lock().sources.set_fallbacks([source].into_iter().chain(others));
     }
 
-    /// Learns from the failure of a call. If the server has said that another one has the slot, returns that one.
+    /// Updates the topology after a failed call. Returns the redirect to follow, if the failure is a `MOVED` or an
+    /// `ASK`.
     pub(in crate::backend) fn learn_from(
         &self,
         failure: &Failure,
