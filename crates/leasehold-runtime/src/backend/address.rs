@@ -59,7 +59,8 @@ impl Address {
         let (host, port) = self.host_and_port()?;
         let host = host.to_owned();
         let address = if let ConnectionAddr::TcpTls { insecure, tls_params, .. } = template.addr() {
-            let (insecure, tls_params) = (*insecure, tls_params.clone());
+            let insecure = *insecure;
+            let tls_params = tls_params.clone();
             ConnectionAddr::TcpTls { host, port, insecure, tls_params }
         } else {
             ConnectionAddr::Tcp(host, port)

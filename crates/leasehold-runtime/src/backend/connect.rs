@@ -110,7 +110,8 @@ async fn explained<C>(
     within: Duration,
     connecting: impl Future<Output = RedisResult<C>>,
 ) -> Result<C, Failure> {
-    let (end, mut cause) = (now().plus(within), None);
+    let end = now().plus(within);
+    let mut cause = None;
     // A plaintext port mistakes a TLS handshake for an incomplete command, and never replies. Start the diagnosis
     // halfway, because no time is left for it after the timeout.
     let asking_meanwhile = async {

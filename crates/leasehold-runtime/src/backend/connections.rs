@@ -132,8 +132,8 @@ impl Connections {
         if let Some(given) = &table.given {
             return given.clone();
         }
-        let (runtime, ConnectionTable { opened, blocked, .. }) =
-            (runtime::Handle::current().id(), &mut *table);
+        let runtime = runtime::Handle::current().id();
+        let ConnectionTable { opened, blocked, .. } = &mut *table;
         opened.retain(|_, handle| handle.shared.attempt.has_changed().is_ok());
         // A pool's connection serves all runtimes, but only once it is open: the runtime that is opening it may never
         // run again.
@@ -189,7 +189,8 @@ impl Connections {
         let mut pause =
             (silence / 2).max(MAX_BLOCKED_THREAD_TIMEOUT.min(time / CALL_TIMEOUT_DIVISOR));
         loop {
-            let (busy, before) = (busy_threads(), progress());
+            let busy = busy_threads();
+            let before = progress();
             tokio::time::sleep(pause).await;
             let blocked: Arc<[_]> =
                 busy_threads().into_iter().filter(|it| busy.contains(it)).collect();

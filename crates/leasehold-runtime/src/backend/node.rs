@@ -133,7 +133,10 @@ impl Node {
         };
         let reply = timeout(self.timeouts.response, reply).map(move |reply| {
             let reply = reply.unwrap_or_else(|_| Err(Failure::timed_out()));
-            reply.inspect(|_| health.ended(asked, now(), None))
+            if reply.is_ok() {
+                health.ended(asked, now(), None);
+            }
+            reply
         });
         let reply = reply.boxed().shared();
         PendingReply(Arc::new(move || reply.clone().boxed()))
@@ -214,9 +217,13 @@ impl Node {
         exchange: impl AsyncFnOnce(&Open, bool) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let health = (!matches!(sends, Sends::Command)).then_some(&*self.health);
-        health.inspect(|it| it.asked(time.start));
+        if let Some(health) = health {
+            health.asked(time.start);
+        }
         let ended = |at, failure: Option<&Failure>| {
-            health.inspect(|it| it.ended(time.start, at, failure));
+            if let Some(health) = health {
+                health.ended(time.start, at, failure);
+            }
         };
         let (open, asked) = match handle.opened() {
             Some(open) => (open, time.start),
@@ -225,7 +232,10 @@ impl Node {
                 let connecting =
                     Box::pin(self.within(handle, sends, now()..time.end, connecting)).await;
                 let open = connecting.unwrap_or_else(|| Err(Failure::connecting_timed_out()));
-                (open.inspect_err(|failure| ended(now(), Some(failure)))?, now())
+                if let Err(failure) = &open {
+                    ended(now(), Some(failure));
+                }
+                (open?, now())
             }
         };
         let was_idle = open.asked(asked);
@@ -239,7 +249,8 @@ impl Node {
             }
         };
         let reply = reply.unwrap_or_else(|| Err(Failure::timed_out()));
-        let (failure, at) = (reply.as_ref().err(), now());
+        let failure = reply.as_ref().err();
+        let at = now();
         ended(at, failure);
         if !failure.is_some_and(|failure| failure.timed_out) {
             open.replied(at);
@@ -260,7 +271,8 @@ impl Node {
         time: Range<Moment>,
         mut step: impl Future<Output = Result<T, Failure>> + Unpin,
     ) -> Option<Result<T, Failure>> {
-        let (whole, looks_out) = (time.end.since(time.start), has_other_threads());
+        let whole = time.end.since(time.start);
+        let looks_out = has_other_threads();
         match timeout(if looks_out { whole.min(SLOW_CALL_TIMEOUT) } else { whole }, &mut step).await
         {
             Ok(ended) => Some(ended),

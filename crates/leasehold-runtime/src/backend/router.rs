@@ -71,7 +71,8 @@ impl Router {
         call: &Call,
         within: Duration,
     ) -> BoxFuture<'_, Result<Reply, Failure>> {
-        let (call, at) = (Arc::new(call.clone()), now());
+        let call = Arc::new(call.clone());
+        let at = now();
         Box::pin(async move { self.call_until(&call, at, at.plus(within)).await })
     }
 
@@ -88,13 +89,15 @@ impl Router {
             Box::pin(self.until_open(key, at, end)).await?;
             at = now();
         }
-        let (mut server, mut asking) = (self.topology.master_of(key), false);
+        let mut server = self.topology.master_of(key);
+        let mut asking = false;
         // A master that may be outdated still gets the call, while the session's background thread looks up the
         // masters. Otherwise unresponsive sentinels would use up the time of calls to a healthy master.
         if server.is_unknown() {
             let lookup = Box::pin(timeout(end.left(), self.look_up_masters(false))).await;
             let lookup = lookup.map_err(|_| Failure::connecting_timed_out())?;
-            (server, at) = (self.topology.master_of(key), now());
+            server = self.topology.master_of(key);
+            at = now();
             if server.is_unknown() {
                 // Whatever became of the lookup's own commands, this call was not sent.
                 lookup.map_err(|failure| Failure { may_have_run: false, ..failure })?;
@@ -124,7 +127,8 @@ impl Router {
             if redirects == MAX_REDIRECTS {
                 return Err(failure);
             }
-            (redirects, at) = (redirects + 1, now());
+            redirects += 1;
+            at = now();
         }
     }
 
@@ -149,12 +153,16 @@ impl Router {
         health.asked(asked);
         let opened =
             self.topology.opening.check(until.min(asked.plus(self.timeouts.response))).await;
-        opened.inspect_err(|failure| health.ended(asked, now(), Some(failure)))
+        if let Err(failure) = &opened {
+            health.ended(asked, now(), Some(failure));
+        }
+        opened
     }
 
     /// Sends a call once to this server, and follows no redirect.
     pub(crate) async fn call_at(&self, server: &Address, call: &Call) -> Result<Reply, Failure> {
-        let (call, within) = (&Arc::new(call.clone()), self.timeouts.response);
+        let call = &Arc::new(call.clone());
+        let within = self.timeouts.response;
         let send = |node: Arc<Node>| async move {
             node.call(call, now()..now().plus(within), false).await
         };
@@ -205,7 +213,8 @@ impl Router {
     ) -> Result<Subscription, Failure> {
         let receive: Receive = Arc::new(receive);
         let open = |_| {
-            let (info, receive) = (self.topology.connection_info(server), receive.clone());
+            let info = self.topology.connection_info(server);
+            let receive = receive.clone();
             async move {
                 let info = info.ok_or_else(unknown_master)?;
                 Subscription::open(&info, channel, self.timeouts, receive).await
@@ -228,9 +237,10 @@ impl Router {
     ) -> Result<(Vec<Result<Reply, Failure>>, u64), Failure> {
         let send = |node: Arc<Node>| async move { node.replicate(calls, replicas, wait_ms).await };
         let outcome = self.at(server, send).await;
-        let (replies, have) = outcome.inspect_err(|failure| {
+        if let Err(failure) = &outcome {
             self.topology.learn_from(failure, server, 0);
-        })?;
+        }
+        let (replies, have) = outcome?;
         for (call, reply) in calls.iter().zip(&replies) {
             if let Err(failure) = reply {
                 self.topology.learn_from(failure, server, self.topology.slot_of(key_of(call)));
@@ -247,9 +257,11 @@ impl Router {
     ) -> Result<Vec<Reply>, Failure> {
         let server = self.topology.master_of(b"");
         let send = |node: Arc<Node>| async move { node.in_order(steps, within).await };
-        Box::pin(self.at(&server, send)).await.inspect_err(|failure| {
+        let outcome = Box::pin(self.at(&server, send)).await;
+        if let Err(failure) = &outcome {
             self.topology.learn_from(failure, &server, 0);
-        })
+        }
+        outcome
     }
 
     /// Forgets the connections to a server. The next call opens a new one.
@@ -292,7 +304,8 @@ impl Router {
     }
 
     fn node(&self, server: &Address) -> Result<Arc<Node>, Failure> {
-        let (may_mix, mut nodes) = (self.topology.mixes_keys(), self.nodes.lock());
+        let may_mix = self.topology.mixes_keys();
+        let mut nodes = self.nodes.lock();
         // Replace a node that combines different locks once the session has learned that this is unsafe.
         if let Some((node, _)) = nodes.get(server).filter(|(_, mixes)| may_mix || !mixes) {
             return Ok(node.clone());

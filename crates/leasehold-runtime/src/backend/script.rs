@@ -36,7 +36,9 @@ pub(super) async fn run_all(
         .unzip();
     if !again.is_empty() {
         let repeated = send_all(connection, again).await;
-        forgotten.into_iter().zip(repeated).for_each(|(result, repeated)| *result = repeated);
+        for (result, repeated) in forgotten.into_iter().zip(repeated) {
+            *result = repeated;
+        }
     }
     results
 }

@@ -185,7 +185,8 @@ mod tests {
         let node = |host: &str, port| {
             Reply::List(vec![Reply::Bytes(host.into()), Reply::Int(port), Reply::Nil])
         };
-        let (master, replica) = (node(host, port), node("10.0.0.9", 9));
+        let master = node(host, port);
+        let replica = node("10.0.0.9", 9);
         Reply::List(vec![Reply::Int(first), Reply::Int(last), master, replica])
     }
 

@@ -198,15 +198,23 @@ impl Topology {
         count: u16,
         keys_of: impl Fn(u32) -> Keys,
     ) -> Vec<Keys> {
-        let (masters, mut parts) = (self.masters(), HashSet::new());
+        let masters = self.masters();
+        let mut parts = HashSet::new();
         if !masters.contains(server) {
             return Vec::new();
         }
         let part_of = |keys: &Keys| slot_of(&keys.holds) / SLOTS.div_ceil(count);
-        let here =
+        let mut candidates =
             (0..MAX_CANDIDATE_NAMES).map(keys_of).filter(|it| self.master_of(&it.holds) == *server);
-        let apart = here.filter(|keys| masters.len() > 1 || parts.insert(part_of(keys)));
-        apart.take(count.into()).collect()
+        let mut chosen = Vec::new();
+        while chosen.len() < usize::from(count)
+            && let Some(keys) = candidates.next()
+        {
+            if masters.len() > 1 || parts.insert(part_of(&keys)) {
+                chosen.push(keys);
+            }
+        }
+        chosen
     }
 
     /// Whether the master of `key` is known to deliver no Pub/Sub messages, so that waiters have to poll.

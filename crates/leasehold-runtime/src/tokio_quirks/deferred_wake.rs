@@ -31,7 +31,8 @@ pub(crate) async fn yield_to_ready_tasks() {
 /// tasks gain nothing.
 pub(crate) async fn wake_after_ready_tasks(wake_others: impl FnOnce() + Send + 'static) {
     let work = Arc::new(Work { once: Mutex::new(Some(wake_others)), task: AtomicWaker::new() });
-    let (waker, mut waiting) = (Waker::from(work.clone()), pin!(yield_to_ready_tasks()));
+    let waker = Waker::from(work.clone());
+    let mut waiting = pin!(yield_to_ready_tasks());
     poll_fn(|context| {
         work.task.register(context.waker());
         waiting.as_mut().poll(&mut Context::from_waker(&waker))
@@ -49,7 +50,9 @@ struct Work<F> {
 impl<F: FnOnce()> Work<F> {
     fn run(&self) {
         let once = self.once.lock().take();
-        once.into_iter().for_each(|work| work());
+        if let Some(work) = once {
+            work();
+        }
     }
 }
 

@@ -111,11 +111,15 @@ impl Batch {
                 // call.
                 Err(failure) if has_several_locks && may_concern_keys(&failure) => {
                     refused();
-                    callers.for_each(|caller| drop(caller.send(None)));
+                    for caller in callers {
+                        drop(caller.send(None));
+                    }
                 }
                 same => {
                     let same = same.and_then(script::read);
-                    callers.for_each(|caller| drop(caller.send(Some(same.clone()))));
+                    for caller in callers {
+                        drop(caller.send(Some(same.clone())));
+                    }
                 }
             }
         }

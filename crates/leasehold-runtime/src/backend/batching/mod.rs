@@ -22,7 +22,6 @@ mod queue;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
-use std::task::Waker;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -85,7 +84,8 @@ impl Batcher {
         response_timeout: Duration,
         health: Arc<ServerHealth>,
     ) -> Arc<Self> {
-        let (state, alone) = Default::default();
+        let state = Mutex::default();
+        let alone = Arc::default();
         Arc::new(Self { state, alone, may_group: may_group.into(), response_timeout, health })
     }
 
@@ -94,7 +94,8 @@ impl Batcher {
     where
         F: Future<Output = Option<Connection>> + Send + 'static,
     {
-        let (runtime, mut state) = (runtime::Handle::current().id(), self.state.lock());
+        let runtime = runtime::Handle::current().id();
+        let mut state = self.state.lock();
         let queue = state.queues.get(&runtime).and_then(Weak::upgrade);
         let is_idle = queue.is_none() && Arc::strong_count(&self.alone) == 1;
         if is_idle && state.known.contains(&call.script.name()) {
@@ -105,7 +106,9 @@ impl Batcher {
         if let Some(queue) = queue {
             let sender = queue.push(waiting);
             drop(state);
-            sender.into_iter().for_each(Waker::wake);
+            if let Some(sender) = sender {
+                sender.wake();
+            }
             return Way::Queued(answer);
         }
         let calls = Arc::new(CallQueue::default());
@@ -191,7 +194,8 @@ impl Batcher {
     ) {
         let has_one_caller = calls.len() == 1;
         let batch = Batch::new(calls, self.may_group.load(Ordering::Relaxed));
-        let (sent, running) = (now(), script::run_all(&mut connection, batch.commands()));
+        let sent = now();
+        let running = script::run_all(&mut connection, batch.commands());
         let replies = tokio::time::timeout(self.response_timeout, running).await;
         let replies = replies.unwrap_or_default();
         // Callers record their own replies in `health`, but during a backlog all of them may have timed out.

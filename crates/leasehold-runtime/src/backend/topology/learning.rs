@@ -239,7 +239,8 @@ impl Topology {
                 state.slots.assign(slot, master.clone());
                 // Other nodes may hear of the change later, and would send us back.
                 state.sources.prefer(master.clone());
-                (state.changed, state.doubted) = (now(), Some(now()));
+                state.changed = now();
+                state.doubted = Some(now());
                 Some(Redirect::Moved(master))
             }
             None if !state.slots.masters().contains(server) => return None, // No longer a master.
