@@ -1,4 +1,4 @@
-//! Guards. Acquiring a lock returns one.
+//! The guard that an acquire returns: the public, typed wrapper around a [`Hold`], which owns the granted lock.
 
 use std::fmt;
 use std::future::Future;
@@ -62,7 +62,7 @@ pub struct Guard<M: Mode = Any> {
 }
 
 impl<M: Mode> Guard<M> {
-    /// The guard of a new grant. Fails if a drain has just taken the grant back.
+    /// Wraps a new grant. Fails if the session is draining, and has just revoked the grant.
     pub(crate) fn granted(hold: Hold) -> Result<Self, AcquireError> {
         let guard = Self::new(hold);
         guard.hold.state.check_not_revoked()?;

@@ -1,4 +1,11 @@
-//! Acquiring several locks, all or none (I16).
+//! Acquires the locks of a multi-lock, its *members*: all or none (I16).
+//!
+//! Fast path: if the members share a session (and a slot, in a cluster), one script acquires them, provided that all
+//! are free. Slow path: the members are acquired one by one, and earlier members stay held while the next is awaited.
+//! All callers use the same order, which prevents deadlock. A failure or a loss releases the members acquired so far.
+//!
+//! All steps share one time [`Budget`]. At the end, fixed (unrenewed) leases are restarted, so that they count from
+//! when the caller gets the [`Bundle`].
 
 use std::fmt;
 use std::pin::{Pin, pin};
@@ -158,7 +165,7 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
     members.iter().try_for_each(|member| member.0.check_process())?;
     let has_quarantine = members.iter().any(|member| member.handle().core.has_quarantine());
     let (began, mut budget) = (now(), Budget::new(now(), wait, has_quarantine));
-    // Why the gate has refused the call for all members. That is the answer if the first one gets none in time.
+    // The fast path's error under a quarantine. It is reported if the first member then gets no answer in time.
     let mut refusal = None;
     // An overloaded member is busy, so a call for all members would only add to the load.
     let is_busy = |member: &Member| is_overloaded(&member.handle().core, member.spec());
@@ -221,7 +228,7 @@ async fn roll_back(holds: Vec<Hold>, began: Moment) {
     join_all(holds.into_iter().map(release_in_time)).await;
 }
 
-/// Runs a step, and begins the overtime if its confirmation outlasts the wait.
+/// Runs a step. Starts the budget's overtime if the step, under a quarantine, outlasts the wait.
 async fn watch<T>(budget: &mut Budget, mut step: Pin<&mut impl Future<Output = T>>) -> T {
     tokio::select! {
         biased;
@@ -245,13 +252,13 @@ async fn acquire_next(budget: &mut Budget, member: &Member) -> Result<Option<Hol
     }
 }
 
-/// Restarts the fixed leases, which have run during the wait for other members, for replicas or for a reply. If that is
-/// cut short and gets no reply, a lease keeps its present length.
+/// Restarts the fixed leases, which have run down during the acquire, and bundles the holds. If the allowance is cut
+/// short and no reply comes, a lease keeps its current length.
 async fn bundle(holds: Vec<Hold>, allowance: Allowance) -> Result<Bundle, AcquireError> {
     let restarting = try_join_all(holds.iter().map(|hold| restart_lease(hold, allowance.time)));
     match attending(&holds, restarting).await {
         Err(error) if !(allowance.is_cut_short && is_silence(&error)) => return Err(error),
-        // All members count only as long as the shortest of them.
+        // The bundle lasts only as long as its shortest lease.
         Ok(_) | Err(_) => holds.iter().try_for_each(Hold::check_validity)?,
     }
     Bundle::new(holds)
@@ -268,7 +275,7 @@ fn first_of_one_call(members: &[Member]) -> Option<&Member> {
     rest.iter().all(|member| member.shares_calls_with(first)).then_some(first)
 }
 
-/// Whether the server has refused one call for all members because of their slots, which is news to the session.
+/// Whether the call for all members failed with `CROSSSLOT`, and the session now knows to send them separately.
 fn needs_separate_calls(error: &AcquireError, members: &[Member]) -> bool {
     let AcquireError::Backend { source, .. } = error else { return false };
     source.kind() == BackendErrorKind::CrossSlot && first_of_one_call(members).is_none()

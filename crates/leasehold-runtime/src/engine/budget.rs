@@ -1,6 +1,8 @@
-//! The time that a multi-lock has for all of its members together. This reads no clock.
+//! Divides a multi-lock's wait among its member locks. The caller passes the current time in.
 //!
-//! When the wait is over, only its server can say that a member is busy. So the rest shares one *overtime*.
+//! When the wait ends, the remaining members may well be free, and only a call can tell. So they share one short grace
+//! period, the *overtime*, in which each is tried without queueing. Time spent after the deadline on leaving a queue,
+//! or on a quarantine's *confirmation* by replicas, counts against the overtime.
 
 use std::time::Duration;
 
@@ -24,9 +26,9 @@ pub(super) struct Budget {
 /// The time for one step.
 pub(super) struct Allowance {
     pub(super) time: Duration,
-    /// There is no time to queue, and a confirmation gets none of its own.
+    /// The step must not queue, and gets no extra time for a confirmation.
     pub(super) is_overtime: bool,
-    /// Earlier calls may have left less than a round trip, so silence says nothing about the server.
+    /// Earlier calls may have left less than a round trip, so a timeout does not indicate an outage.
     pub(super) is_cut_short: bool,
 }
 
@@ -77,7 +79,7 @@ impl Budget {
         }
     }
 
-    /// The overtime begins now at the latest.
+    /// Returns the remaining overtime, and starts it at `now` if it has not begun.
     fn overtime_left(&mut self, now: Moment) -> Duration {
         self.overtime.get_or_insert(now.plus(MAX_OVERTIME)).since(now)
     }

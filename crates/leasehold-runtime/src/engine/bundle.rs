@@ -1,4 +1,4 @@
-//! The holds of a multi-lock.
+//! The held locks behind a multi-lock's guard. A callback on each member ends the others when it is lost (I16).
 
 use std::fmt;
 use std::future::Future;

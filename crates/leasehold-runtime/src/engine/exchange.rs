@@ -1,4 +1,4 @@
-//! Exchanging a guard for another kind of guard of the same lock.
+//! Upgrades and downgrades of a read-write lock's guard: the typed wrapper around `ops/exchange.rs`.
 
 use leasehold_lua::{Acquisition, Call, Keys, Terms};
 

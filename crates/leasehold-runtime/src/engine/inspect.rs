@@ -3,9 +3,9 @@
 //! An action first lists all entries (`listing`), and then ends the selected ones by their ids, in batches. It doesn't
 //! list in between, because each forced release grants new holds, which the operator has not meant.
 //!
-//! A cancelled waiter that gets no message learns of it from its mark, and would rejoin the queue without one. A lock keeps
-//! 10,000 marks, and each cancellation leaves two. So a long queue is cancelled in rounds, and each round's waiters have
-//! time to check before the next round displaces their marks.
+//! A cancelled waiter that misses the message learns of the cancellation from a tombstone in `:gone`, and would
+//! otherwise rejoin the queue. A lock keeps 10,000 tombstones, and each cancellation leaves two. So a long queue is
+//! cancelled in rounds, and each round's waiters have time to ask Redis before the next round evicts their tombstones.
 
 mod listing;
 
@@ -30,7 +30,7 @@ pub(super) const MAX_LISTED: u32 = 128;
 /// I18: one call ends at most this many holds or waiters.
 const MAX_ENDED_PER_CALL: usize = 128;
 
-/// Leaves a fifth of a lock's marks to other calls.
+/// Leaves a fifth of a lock's tombstones to other calls.
 const MAX_CANCELLED_PER_ROUND: usize = 4_000;
 
 /// Shows who holds a lock and who waits for it, and can end that.
@@ -130,7 +130,7 @@ impl Inspect {
     ) -> Result<Vec<Waiter>, BackendError> {
         let waiters: Vec<_> = self.all_waiters().await?.into_iter().filter(which).collect();
         let call = |caller: &str, ids: &[&[u8]], terms| call(self.spec.keys(), caller, ids, terms);
-        // Even a session that is behind checks each waiter within a third of its deadline.
+        // Even an overloaded session checks each waiter within a third of the waiter's deadline.
         let time_to_check = self.session.handle.core.settings.waiter_deadline / 2;
         let mut rounds = Vec::new();
         for round in waiters.rchunks(MAX_CANCELLED_PER_ROUND) {

@@ -1,8 +1,12 @@
-//! A lock that passes from task to task within a process.
+//! A lock that passes from task to task within a process, without a round trip (a cohort lock).
 //!
-//! The tasks of a process wait in a line, and the process has one place in the server's queue. When it gets the lock,
-//! its tasks use it one after another. That is its turn. It ends after some time or some uses, and then the lock goes
-//! to the next process. So everything in this module happens above an ordinary request and its guard.
+//! The tasks wait in a local queue (`queue`), and the process has one entry in the queue in Redis (`process`). When the
+//! process gets the lock, its tasks use that one hold in sequence. This period is the process's *turn*. A turn is
+//! limited in time and in uses, so that other processes don't starve. All of this is built on an ordinary request and
+//! its guard.
+//!
+//! Each task needs its own fencing token (I5). So Redis reserves a range of tokens for a turn, and the tasks count up
+//! to the token of the hold.
 
 mod process;
 mod queue;
@@ -74,7 +78,7 @@ impl<M: Exclusive> Passing<M> {
         self.wait(Some(wait), None).await
     }
 
-    /// `option` is the option that has set the limit.
+    /// `option` names the option that `limit` comes from, for the timeout error.
     async fn wait(
         &self,
         limit: Option<Duration>,
@@ -89,7 +93,7 @@ impl<M: Exclusive> Passing<M> {
             Some(_) | None => self.acquire_in(wait).await?,
         };
         acquired.ok_or_else(|| {
-            // The worker goes on waiting, so its errors don't arrive here.
+            // The worker retries when a quarantine refuses its grant, so that error has to be looked up here.
             if let Some(error) = hindrance(self.process.core(), name) {
                 return error;
             }
@@ -127,7 +131,7 @@ impl<M: Exclusive> Passing<M> {
         Err(unanswered(process.core(), &process.request.spec, wait, BackendError::timed_out()))
     }
 
-    /// `None` if the lock was lost while it was on offer.
+    /// Starts or continues a turn with this offer. `None` if the offered lock was lost, or after a transient error.
     async fn accept(
         &self,
         offer: Offer<M>,

@@ -1,4 +1,5 @@
-//! Requests: how a lock is acquired, at once or by way of a place in its queue.
+//! The acquire methods behind every lock. A [`Request`] acquires in one step, or returns a [`Place`] in the queue to
+//! await later. Both add telemetry to `ops::acquire`, and wrap its result in a guard.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -28,7 +29,7 @@ pub struct Request<M: Mode> {
     pub(crate) session: Session,
     pub(crate) spec: Arc<Spec>,
     pub(crate) owner: Option<Owner>,
-    /// Where its waits publish their position.
+    /// The channel on which this request's acquires publish their queue position.
     position: Option<watch::Sender<Option<u64>>>,
     mode: PhantomData<fn() -> M>,
 }
@@ -162,7 +163,7 @@ impl<M: Mode> Request<M> {
         }
     }
 
-    /// `option` is the option that has set the limit.
+    /// `option` names the option that `limit` comes from, for the timeout error.
     pub(super) fn wait(
         &self,
         limit: Option<Duration>,

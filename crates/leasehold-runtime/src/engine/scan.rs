@@ -1,4 +1,4 @@
-//! Finds the objects on the servers.
+//! For operators: finds locks, latches and jobs by running `SCAN` on every master.
 
 use leasehold_lua::keys::LAYOUT;
 use leasehold_lua::{FoundName, Reply};
@@ -32,7 +32,7 @@ pub struct Scan {
     masters: Vec<Address>,
     cursor: Vec<u8>,
     pattern: Vec<u8>,
-    /// How the keys that are searched for differ from the first key of an object.
+    /// The suffix of the keys to search for; empty for an object's main key.
     suffix: &'static [u8],
 }
 

@@ -1,4 +1,4 @@
-//! For roles and jobs, whose work has to stop before their lock is released.
+//! Shutdown hooks for the roles and jobs of `leasehold-leader`, whose work must stop before their lock is released.
 
 use crate::guard::{Guard, Mode};
 use crate::handle::Task;

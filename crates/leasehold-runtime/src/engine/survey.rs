@@ -1,4 +1,7 @@
 //! For operators: reads many locks with few calls.
+//!
+//! Objects are read in batches, grouped by slot if the server requires that. Mutexes first try `glance`, a cheaper
+//! script for those with one holder and no waiter. The general script `list` reads the rest.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -87,7 +90,7 @@ pub async fn survey(
     Ok(results.into_iter().flatten().collect())
 }
 
-/// Reads the objects at these places with one or two calls. Those that need another one are left out.
+/// Reads the objects at `indexes` with one or two calls. Omits objects that have to be read again.
 async fn read(
     session: &Session,
     objects: &[ObjectName<'_>],

@@ -1,4 +1,5 @@
-//! Waiting for a topic.
+//! Waiting for a *topic*: something in Redis that many tasks wait for and nobody holds, such as a latch. Each use of a
+//! topic is a *round*. A task only registers with the session; the worker learns when the round ends, and wakes it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +23,7 @@ pub enum AskError {
     Failed {
         /// The last thing that went wrong.
         error: BackendError,
-        /// A copy of the call may have run, or may still run.
+        /// An attempt may have run, or may still run.
         doubtful: bool,
     },
 }
@@ -40,8 +41,8 @@ impl TopicLine {
         Self { session: session.clone(), topic }
     }
 
-    /// Sends a call until it is answered or refused, or until the session's response timeout is over. Its script has to
-    /// answer a second copy as it answered the first.
+    /// Sends a call until it is answered or refused, or until the session's response timeout is over. The call may be
+    /// resent, so its script has to be idempotent.
     ///
     /// # Errors
     /// See [`AskError`].
@@ -96,7 +97,7 @@ impl TopicLine {
         }
         match topics.timed_out(key, number, now().since(began)) {
             Some(error) => Err(error),
-            // The news won the race against the timeout.
+            // The outcome won the race against the timeout.
             None => outcome.await.unwrap_or(Err(WaitError::Closed)),
         }
     }

@@ -1,4 +1,12 @@
-//! Acquiring a lock: asking for it, waiting in the queue if necessary, and checking that the grant is of use.
+//! The acquire loop that all locks share.
+//!
+//! An attempt sends the acquire call through admission control, waits in the lock's queue in Redis if necessary, and
+//! checks that the grant is usable (`usable.rs`). The grant may have expired by then, or the session's quarantine may
+//! refuse it (the *gate*, see `quarantine`). A waiting acquire then releases the grant and starts another attempt,
+//! until its time is up.
+//!
+//! A waiter that times out leaves the queue, but keeps a grant that races with the timeout. Every attempt is owned by
+//! an [`InFlight`] or a [`Hold`], so dropping the future cleans up (I9).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +46,7 @@ pub(crate) async fn acquire(
             let is_cut_short =
                 earlier.is_some() && wait.until.left() < session.core.settings.timeouts.response;
             entered = match (enter(session, plan(), wait).await, earlier) {
-                // The rest of a wait says nothing about the server: report why it was needed.
+                // This attempt had too little time to show an outage. Report why the previous attempt failed.
                 (Err(AcquireError::Backend { .. }), Some(earlier))
                     if is_cut_short && wait.until.passed() =>
                 {
@@ -61,7 +69,7 @@ pub(crate) async fn acquire(
             Some(Ok(())) if !hold.is_short(Duration::ZERO) => hold.check_validity(),
             Some(Ok(())) | None => check_usable(&hold, wait).await,
         };
-        // The call of a future that was not polled times out, although the watchdog has kept its turn.
+        // The call times out if this future is not polled. Retry, since the watchdog has kept the grant alive.
         if hold.state.plan.options().keep_turn.is_some()
             && matches!(&usable, Err(AcquireError::Backend { source, .. }) if source.is_timeout())
             && hold.state.is_held()
@@ -70,7 +78,7 @@ pub(crate) async fn acquire(
         }
         let Err(mut error) = usable else { return Ok(Some(hold)) };
         let pause = pause_after(&session.core, &error);
-        // The grant was gone before anybody could use it, perhaps with its server, or the gate has refused it.
+        // Retry only if the gate refused the grant, or the error is transient, as for a grant that has expired.
         if !wait.queues || pause.is_none() && !error.is_transient() {
             return Err(error);
         }
@@ -115,7 +123,7 @@ async fn queued(
         outcome = flight.decision() => outcome,
         turn = timeout(asking / 2, core.leave_permit(plan.spec.key())) => {
             if turn.is_err() || health(&core, &plan.spec).is_behind() {
-                // The reply would come too late, and then the worker would have to cancel it too.
+                // The reply would come too late. Dropping `flight` leaves the cancellation to the worker.
                 return Err(timed_out(&flight, wait, position, None));
             }
             match flight.withdraw(ended.plus(asking)).await {

@@ -1,4 +1,5 @@
-//! Adopting a hold, to continue it in this process.
+//! Adoption: takes over a lock that an owner already holds, usually from another process that has detached its guard.
+//! One script replaces the owner's holds by a new hold, which this session renews and releases.
 
 use std::sync::Arc;
 use std::time::Duration;

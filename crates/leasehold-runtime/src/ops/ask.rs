@@ -1,4 +1,7 @@
-//! The first call of an acquisition, and what its reply means.
+//! Sends the `acquire` script for one lock, and decodes the reply: granted, queued or refused.
+//!
+//! Admission control calls this, on the fast path or from its dispatcher. `acquire.rs` continues with the resulting
+//! [`Entered`]. While a waiter is queued, the worker *checks* it: it periodically asks Redis for the waiter's state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +20,7 @@ use crate::handle::{Core, SessionHandle};
 use crate::plan::Plan;
 use crate::state::{Cleanup, HoldState, Outcome, QueuePlace};
 
-/// While no messages arrive, the first check comes this soon.
+/// The longest delay before a waiter's first check, if the session receives no Pub/Sub messages.
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// `None` if the lock is busy, and the acquire does not queue.
@@ -28,10 +31,10 @@ pub(crate) struct Entered {
     pub(super) flight: InFlight,
     /// The grant, if it has come already.
     pub(super) grant: Option<Arc<HoldState>>,
-    /// The result of the grant's check, if the session has made that for the waiter. Few have one, so it is boxed.
+    /// The result of [`check_early`], if the dispatcher has run it for the waiter. Boxed, because that is rare.
     pub(super) checked: Option<Box<Result<(), AcquireError>>>,
     pub(super) position: u64,
-    /// How long after the end of its wait the caller has got this.
+    /// How long after its deadline the caller received this value.
     pub(super) overdue: Duration,
 }
 
@@ -47,8 +50,8 @@ impl Entered {
         self.flight.decide(Outcome::Granted(state))
     }
 
-    /// Waits for the grant of a place, and checks it if that takes a call. Its waiter is the oldest one, and would
-    /// often be dropped during that call.
+    /// Waits until a shared place is granted, and makes any call that the grant needs to be usable. The dispatcher does
+    /// this before it assigns the place, because the oldest waiter would often be dropped during that call.
     pub(super) async fn granted(&mut self, wait: Wait) -> Result<(), AcquireError> {
         let state = match &self.grant {
             Some(state) => state,
@@ -121,7 +124,7 @@ pub(super) async fn ask(session: &SessionHandle, plan: &Arc<Plan>, wait: Wait) -
         AcquireReply::TooManyEntries => Some(AcquireError::TooManyEntries { name }),
         AcquireReply::NeverFits => Some(AcquireError::NeverFits { name }),
         AcquireReply::Cancelled => {
-            // If the worker has ended it, its reason explains the refusal.
+            // If the worker has ended the acquisition, report the worker's reason.
             if let Some(outcome) = flight.try_decision() {
                 return decided(flight, outcome);
             }
@@ -139,7 +142,7 @@ fn decided(flight: InFlight, outcome: Outcome) -> Asked {
     }
 }
 
-/// The script has reached its bound, and wants to be called again at once.
+/// Whether the script stopped at its work limit (I18), and must be called again at once.
 fn wants_another_call(reply: &AcquireReply) -> bool {
     matches!(
         reply,
@@ -153,8 +156,8 @@ fn read_clock(core: &Core, plan: &Plan, answer: &Answer, server_us: u64) {
     core.read_clock(plan.spec.key(), Sample { sent: answer.sent, server_us });
 }
 
-/// Holders probably use the same lease as this waiter, so the lock may be free when that is over. While no messages
-/// arrive, the first check comes sooner.
+/// The delay before a new waiter's first check. Holders probably use the same lease as this waiter, so the lock may be
+/// free after one lease. Without Pub/Sub messages, the check comes sooner.
 fn first_check(core: &Core, plan: &Plan, check_ms: u64) -> Duration {
     let heard = core.hears_of(plan.spec.key());
     let longest = if heard { plan.options().lease } else { FIRST_POLL_INTERVAL };

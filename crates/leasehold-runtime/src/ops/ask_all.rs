@@ -44,7 +44,7 @@ pub(super) async fn ask_all(session: &SessionHandle, plans: &[Arc<Plan>], wait: 
     {
         return Ok(granted(session, flights, &answer, *now_us, holds));
     }
-    // An earlier copy may have acquired some of them. Those are released when the flights are dropped.
+    // With these two replies, the call or a duplicate may hold some members. Dropping `flights` releases them.
     if !matches!(reply, MultiReply::Taken { .. } | MultiReply::Torn { .. }) {
         flights.iter_mut().for_each(InFlight::nothing_left);
     }

@@ -1,5 +1,8 @@
-//! Exchanging a hold for another kind of hold of the same lock. The server does it in one step, so the lock is held all
-//! the time.
+//! Upgrades or downgrades a read-write lock, which is called an *exchange*. One script replaces the old hold by the new
+//! hold, so the lock is held throughout.
+//!
+//! A call is *doubtful* if an earlier send of it may have run, or may still run. If it stays unknown which hold exists,
+//! the lock is reported as lost, and both holds are released.
 
 use std::sync::Arc;
 
@@ -22,11 +25,11 @@ pub(crate) enum NotExchanged {
     Lost(Lost),
 }
 
-/// Ends a hold and begins the plan's, by the same owner, in one call.
+/// Replaces `old` by a hold for `plan`, with the same owner, in one call.
 ///
-/// Until the call is answered, either of the two may exist. So it is repeated until the old hold's deadline, and that
-/// hold is not renewed meanwhile. A late renewal comes first: a caller that is refused may ask again at once, and would
-/// leave no time for it. Dropping the future releases both.
+/// Until the call is answered, either hold may exist. So the call is retried until the old hold's deadline, and the old
+/// hold is not renewed meanwhile. An overdue renewal is sent first, because a caller that retries refused exchanges in
+/// a loop would starve the watchdog. Dropping the future releases both holds.
 pub(crate) async fn exchange(
     old: Hold,
     plan: Arc<Plan>,
@@ -58,7 +61,7 @@ pub(crate) async fn exchange(
         let answer = match new.send(&call, until).await {
             Ok(Reply::Answer(answer)) => answer,
             Ok(Reply::Decided(_)) => return lost(old, LostReason::Shutdown),
-            // Refusals that may pass were repeated until the old hold had ended.
+            // The call may have run, or transient errors have outlasted the old hold.
             Err(failed) if failed.doubtful || doubtful || until.passed() => {
                 return lost(old, LostReason::Unreachable);
             }
@@ -66,7 +69,7 @@ pub(crate) async fn exchange(
         };
         doubtful |= answer.doubtful;
         match ExchangeReply::decode(&answer.reply) {
-            // The new hold exists, and the next call grants more to those who wait.
+            // The new hold exists. Repeat the call, so that the script serves the remaining waiters.
             Ok(ExchangeReply::Done { again: true, .. }) => doubtful = true,
             Ok(ExchangeReply::Done { token, left_ms, .. }) => {
                 // The new hold ends when the old one would have, which may have been extended.
@@ -84,12 +87,12 @@ pub(crate) async fn exchange(
             }
             // Perhaps only expired holds prevent it. The next call clears away more of them.
             Ok(ExchangeReply::Refused { again: true }) => {}
-            // I24: the earlier copy may have run at another master, where its withdrawal would end the hold.
+            // I24: a duplicate may have run at another master, where withdrawing `new` would end the hold.
             Ok(ExchangeReply::Refused { again: false }) if doubtful && core.has_quarantine() => {
                 return lost(old, LostReason::Unreachable);
             }
             Ok(ExchangeReply::Refused { again: false }) => {
-                // A copy that arrives later might not be refused, so it must find that it is too late.
+                // A late duplicate could still succeed. Withdrawing leaves a tombstone, which rejects it.
                 if doubtful {
                     let Ok(Some((ReleaseReply::NotHeld { .. }, _))) = new.withdraw(until).await
                     else {

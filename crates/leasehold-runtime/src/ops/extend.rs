@@ -1,5 +1,5 @@
-//! Lengthening a lease at once. Callers don't know how: this file chooses between a plain renewal and the gate of a
-//! quarantine.
+//! Extends a lease on demand, without waiting for the watchdog. This is a plain renewal, unless the session has a
+//! quarantine: then a majority of the servers has to confirm it (I24).
 
 use std::sync::Arc;
 use std::time::Duration;

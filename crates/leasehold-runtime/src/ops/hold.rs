@@ -1,4 +1,11 @@
-//! The value that owns a hold.
+//! [`Hold`] owns a granted lock, from the grant to the release. Every guard wraps a hold.
+//!
+//! Creating a hold schedules its renewals with the watchdog. The acquire may then run further steps, such as waiting
+//! for replicas, before it *hands out* the hold in a guard. A hold ends when it is released, dropped, detached, or
+//! replaced in an upgrade or downgrade. Its deadline and any loss are in the [`HoldState`], which the worker shares.
+//!
+//! Renewals stop before the release is sent (I3). With a quarantine, a hold that is handed out without having passed
+//! the quarantine's check, the *gate*, is lost from the start (I24).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,14 +42,14 @@ impl Hold {
         self.renew_at(self.state.first_renewal());
     }
 
-    /// The gate has replaced the deadline, perhaps by an earlier one.
+    /// Schedules the renewal again after the gate has replaced the deadline, which may now be earlier.
     pub(super) fn reschedule(&self) {
         self.session.core.schedule.remove(&self.job());
         self.schedule();
     }
 
-    /// Brings the first renewal forward, for a hold that continues an earlier one: it is due when that one's was.
-    /// Otherwise a hold that is exchanged again and again would not be renewed until shortly before its end.
+    /// Brings the first renewal forward to when the replaced hold's renewal was due. Otherwise a hold that is upgraded
+    /// and downgraded repeatedly would not be renewed until shortly before it expires.
     pub(crate) fn continues(self) -> Self {
         let left = self.state.deadline().left();
         self.renew_at(now().plus(left.saturating_sub(self.lease() / 3 * 2)));
@@ -61,7 +68,7 @@ impl Hold {
         Job::Renew(self.state.plan.uuid())
     }
 
-    /// Less than a tenth of the first lease is not worth having.
+    /// Fails if the hold is lost, or has less than a tenth of its first lease left.
     pub(crate) fn check_validity(&self) -> Result<(), AcquireError> {
         let (plan, remaining) = (&self.state.plan, self.state.remaining());
         if remaining.is_zero()
@@ -80,8 +87,9 @@ impl Hold {
         !self.state.plan.options().renewed && self.state.remaining() + spent < self.lease() * 9 / 10
     }
 
-    /// The hold goes into a guard. From now on a loss is reported, and `hold_at_least` and `hold_at_most` count. The
-    /// hold may have waited for this: for other members of a multi-lock, for replicas, or for its future to be polled.
+    /// Marks the hold as owned by a guard. From now on a loss is reported, and `hold_at_least` and `hold_at_most`
+    /// count. This can be well after the grant, if the acquire waited for other members of a multi-lock, for replicas,
+    /// or to be polled.
     pub(crate) fn hand_out(mut self) -> Self {
         if !std::mem::replace(&mut self.guarded, true) {
             let (plan, now) = (&self.state.plan, now());
@@ -97,8 +105,8 @@ impl Hold {
         self
     }
 
-    /// Ends the hold in this process, before its release is sent. If it was lost before, the server may still have it,
-    /// so the worker cleans up.
+    /// Ends the hold locally, before the caller sends its release. Fails if the hold was lost. The server may still
+    /// have a lost hold, so the worker releases it.
     pub(crate) fn leave(&mut self) -> Result<Calls, LostReason> {
         self.finished = true;
         let (core, uuid) = (&self.session.core, self.state.plan.uuid());
@@ -124,29 +132,28 @@ impl Hold {
         self.state.plan.acquisition.owner.clone()
     }
 
-    /// Another hold is about to take its place. Meanwhile it is not renewed, because once that has happened the reply
-    /// would be "not held".
+    /// Stops renewals during an upgrade or downgrade. Once the hold is replaced, a renewal would report a false loss.
     pub(crate) fn suspend(&self) -> Result<(), LostReason> {
         self.state.suspend()?;
         self.session.core.schedule.remove(&self.job());
         Ok(())
     }
 
-    /// No other hold took its place. A renewal finds out what happened meanwhile.
+    /// Resumes a suspended hold that was not replaced. An immediate renewal detects any loss in the meantime.
     pub(crate) fn resume(self) -> Self {
         self.state.resume();
         self.renew_at(now());
         self
     }
 
-    /// The hold was lost while it was suspended.
+    /// Records the loss of a suspended hold.
     pub(crate) fn lost(self, reason: LostReason) -> Lost {
         self.state.resume();
         self.state.lose(reason);
         self.state.loss(self.state.known_loss().unwrap_or(reason))
     }
 
-    /// Another hold has taken its place. The server remembers that, and refuses late calls of this one.
+    /// Forgets a hold that was replaced. No release is needed: a tombstone on the server rejects its late calls.
     pub(crate) fn replaced(mut self) {
         if self.leave().is_ok() {
             self.session.core.acquisitions.forget(self.state.plan.uuid());
@@ -154,7 +161,7 @@ impl Hold {
     }
 }
 
-/// A hold for a grant that stays with its acquisition. Dropping it stops the renewals, and ends nothing.
+/// A temporary hold for a grant that an `InFlight` still owns. Dropping it stops the renewals, but releases nothing.
 pub(super) struct Borrowed(pub(super) Hold);
 
 impl Borrowed {
@@ -184,7 +191,8 @@ pub(crate) fn end_after_loss(holds: Vec<Hold>) {
     }
 }
 
-/// Runs a step of an acquire that has these holds already. They are renewed only as long as this is polled.
+/// Runs a step of an acquire that already has `holds`, and signals every half lease that the acquire is still polled.
+/// Without that signal, the watchdog stops renewing holds that have no guard yet.
 pub(crate) async fn attending<F: Future>(holds: &[Hold], step: F) -> F::Output {
     let attend = async {
         loop {

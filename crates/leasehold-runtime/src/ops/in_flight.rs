@@ -1,4 +1,9 @@
-//! An acquisition in flight: the one way from a plan to a hold.
+//! Cancel safety for an *acquisition*, which is one attempt to get a lock.
+//!
+//! A future can be dropped after Redis has queued or granted its acquisition. So [`InFlight`] registers the acquisition
+//! with the session before the first call, and owns it until it becomes a [`Hold`]. The outcome is either the reply to
+//! a call, or a *decision* that the worker sends over a channel: a grant that it has learned of, or a refusal, as in a
+//! shutdown.
 //!
 //! ```text
 //!  begin ──> sent ──> queued ──> granted ──> Hold
@@ -6,8 +11,8 @@
 //!              └─────────┴──────────┴──> dropped: the worker ends it on the server
 //! ```
 //!
-//! Acquiring, adopting, exchanging and acquiring several locks at once all work with it. Wherever their futures are
-//! dropped, the one `Drop` below cleans up (I9).
+//! Acquires, adoptions, upgrades, downgrades and multi-locks all use this type. Wherever their futures are dropped, the
+//! one `Drop` below cleans up (I9).
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -50,7 +55,7 @@ pub(crate) enum Reply {
 }
 
 impl InFlight {
-    /// Begins an acquisition; `None` after a shutdown. One that takes the place of a hold needs [`Cleanup::Release`],
+    /// Begins an acquisition; `None` after a shutdown. An acquisition that replaces a hold needs [`Cleanup::Release`],
     /// because `hold_at_least` applies as soon as one of its calls has run.
     pub(crate) fn begin(
         session: &SessionHandle,
@@ -77,7 +82,7 @@ impl InFlight {
         self.send_with(&mut [], Caller::User, &Arc::new(call.clone()), until).await
     }
 
-    /// Sends one call for this and `others`.
+    /// Like [`send`](Self::send), for a call that also covers the acquisitions in `others`.
     pub(crate) async fn send_with(
         &mut self,
         others: &mut [Self],
@@ -85,7 +90,7 @@ impl InFlight {
         call: &Arc<Call>,
         until: Moment,
     ) -> Result<Reply, NoAnswer> {
-        // The caller of an acquire in a local queue has ended it during an earlier call.
+        // If the dispatcher is sending, the waiter may have ended the acquisition during an earlier call.
         if self.outcome.is_terminated() {
             return Ok(Reply::Decided(self.decision().await));
         }
@@ -96,7 +101,7 @@ impl InFlight {
         others.iter_mut().for_each(|it| it.known = true);
         let sent = || all().for_each(|uuid| core.acquisitions.sent(uuid));
         sent();
-        // A copy that follows the cancellation would be refused only by a mark, and a failover may lose that.
+        // Never resend after a cancellation: only a tombstone would reject the call, and a failover may lose it.
         let is_wanted = || !core.acquisitions.has_ended(own);
         let decided = &mut self.outcome;
         let first = pin!(async {
@@ -134,15 +139,15 @@ impl InFlight {
         self.outcome.try_recv().ok()
     }
 
-    /// Withdraws the acquisition: leaves the queue, and learns who holds the lock. If the server does not answer in
-    /// time, the worker goes on. `Err` if a grant has won the race, here or on the server.
+    /// Leaves the queue, and learns who holds the lock. Returns `Ok(None)` without a usable reply by `until`; the
+    /// worker then cleans up after the drop. Returns `Err` if a grant has won the race, locally or on the server.
     pub(crate) async fn withdraw(
         &mut self,
         until: Moment,
     ) -> Result<Option<(ReleaseReply, Option<Occupancy>)>, Granted> {
         let (core, uuid) = (&self.session.core, self.plan.uuid());
         let (waiter, calls) = core.acquisitions.refuse(uuid).ok_or(Granted)?;
-        // I9: this call ends no hold. So until its reply is read, dropping has the worker send one that does.
+        // I9: this call leaves a grant in place. So until its reply is read, `Drop` must request a real release.
         self.withdrawn = Some(calls);
         let call = self.plan.leave(calls, core.terms());
         let Ok(answer) = send(core, Caller::User, &call.into(), until).await else {
@@ -163,7 +168,8 @@ impl InFlight {
         Ok(reply.map(|reply| (reply, Occupancy::decode(&answer.reply))))
     }
 
-    /// Keeps a grant that has met the withdrawal, unless so little of it is left that it would have to be claimed first.
+    /// Keeps a grant that raced with the withdrawal, unless it is so close to expiry that it would need a renewal
+    /// first.
     fn keep(&mut self, token: u64, deadline: Moment) -> Option<Arc<HoldState>> {
         let core = &self.session.core;
         core.saw_token(token);
@@ -176,12 +182,12 @@ impl InFlight {
         Some(state)
     }
 
-    /// The server has nothing of the acquisition, apart from calls that may still arrive.
+    /// Records that the server stores nothing for this acquisition. Unanswered calls may still arrive there.
     pub(crate) fn nothing_left(&mut self) {
         self.known = false;
     }
 
-    /// A reply says that the lock is held. `Err` if the worker has decided meanwhile.
+    /// Turns a grant from a reply into a hold. `Err` if the worker has decided meanwhile.
     pub(crate) fn into_hold(mut self, token: u64, deadline: Moment) -> Result<Hold, Self> {
         match self.grant(token, deadline) {
             Some(state) => Ok(self.granted(state)),
@@ -189,19 +195,19 @@ impl InFlight {
         }
     }
 
-    /// The same, but the waiter has yet to [collect](Self::decide) the grant. `None` if the worker has decided.
+    /// Records a grant from a reply, for the waiter to [collect](Self::decide) later. `None` if the worker has decided.
     pub(crate) fn grant(&mut self, token: u64, deadline: Moment) -> Option<Arc<HoldState>> {
         let core = &self.session.core;
         core.saw_token(token);
         let (state, _waiter) =
             core.acquisitions.grant(&self.plan, token, deadline, &core.events)?;
         watch_grant(core, &state);
-        // Otherwise dropping the waiter would wake this very task, and tokio would wake another thread to run it.
+        // Otherwise dropping `_waiter` would wake the current task, and tokio would wake another thread to run it.
         self.outcome.close();
         Some(state)
     }
 
-    /// Takes what the worker has decided.
+    /// Collects the outcome: a grant becomes a hold, and a refusal an error.
     pub(crate) fn decide(mut self, outcome: Outcome) -> Result<Hold, AcquireError> {
         match outcome {
             Outcome::Granted(state) if state.known_loss() == Some(LostReason::Shutdown) => {
@@ -212,11 +218,11 @@ impl InFlight {
         }
     }
 
-    /// From now on, the hold ends the acquisition.
+    /// Passes the responsibility for cleanup to a new hold.
     fn granted(&mut self, state: Arc<HoldState>) -> Hold {
         self.finished = true;
         if state.collect() {
-            // The hold has a schedule of its own.
+            // Remove the watchdog's job for the uncollected grant. The hold schedules its own renewals.
             self.session.core.schedule.remove(&Job::Renew(self.plan.uuid()));
         }
         Hold::new(self.session.clone(), state)

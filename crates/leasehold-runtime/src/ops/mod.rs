@@ -1,5 +1,7 @@
-//! The operations of guards, requests and the worker on the server. From the bottom: sending one call, an acquisition
-//! in flight, a hold, and the operations built on these.
+//! The operations that guards, requests and the worker run on the server.
+//!
+//! They build on three modules: `retry` sends a call until it is answered, `in_flight` owns an attempt to get a lock,
+//! and `hold` owns a granted lock.
 
 mod acquire;
 mod admission;

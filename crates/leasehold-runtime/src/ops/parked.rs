@@ -1,4 +1,7 @@
 //! The acquisition inside a [`Place`](crate::Place), from `enqueue` until the place is awaited.
+//!
+//! The lock may be granted while nobody awaits the place. Such a grant gets a deadline (`uncollected.rs`), so that it
+//! cannot block the queue for a whole lease.
 
 use super::ask::Entered;
 use super::uncollected::{miss_turn, watch_grant};

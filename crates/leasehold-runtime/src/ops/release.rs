@@ -1,4 +1,7 @@
 //! Releasing a hold, and learning whether it was still held.
+//!
+//! The caller's task stops the renewals (I3), and sends the release. If that fails or the future is dropped, the worker
+//! retries in the background. The result is never a guess (I7): "not held" after a resend is reported as unknown.
 
 use std::sync::Arc;
 
@@ -14,7 +17,7 @@ use crate::handle::SessionHandle;
 use crate::plan::Calls;
 use crate::state::{Cleanup, HoldState};
 
-/// Releases a hold. If it gets no reply, or is dropped, the worker goes on until the lease has ended.
+/// Releases a hold. If no reply comes or the future is dropped, the worker retries until the lease has ended.
 pub(crate) async fn release(mut hold: Hold) -> Result<(), ReleaseError> {
     let calls = hold.leave().map_err(|reason| hold.state.loss(reason))?;
     let (session, state) = (hold.session.clone(), hold.state.clone());
@@ -52,7 +55,7 @@ pub(crate) enum Released {
 }
 
 impl Released {
-    /// I7: "not held" says nothing if the call is `doubtful`, because an earlier copy may have released the lock.
+    /// I7: "not held" proves no loss if the call is `doubtful`, because an earlier send may have released the lock.
     pub(crate) fn of(reply: &ReleaseReply, doubtful: bool) -> Self {
         match reply {
             ReleaseReply::Released { .. } => Self::Done,
@@ -70,7 +73,7 @@ struct Releasing {
     session: SessionHandle,
     state: Arc<HoldState>,
     calls: Calls,
-    /// How the worker goes on if the release is dropped.
+    /// The cleanup that `Drop` gives to the worker; `None` once the release is complete.
     cleanup: Option<Cleanup>,
 }
 

@@ -1,4 +1,4 @@
-//! Reads the reply to a renewal. Its sender may be the worker, a guard, or an acquire.
+//! Decodes the reply to a lease renewal, and applies it to the hold. Used by the watchdog, guards and acquires.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ impl Renewed {
         Self::all(reply, 1).1.remove(0)
     }
 
-    /// Moves the deadline of the hold, or records its loss. The renewal was `sent` then, and asked for `lease`.
+    /// Moves the hold's deadline, or records its loss. The requested `lease` counts from `sent` (I2).
     pub(crate) fn apply(
         self,
         core: &Core,

@@ -1,4 +1,8 @@
-//! Waiting until replicas have acknowledged a hold.
+//! The option `wait_replicas`: waits until replicas have acknowledged a hold.
+//!
+//! `WAIT` blocks its connection, and covers only that connection's writes. So acquires queue their requests by master,
+//! and the worker serves them in batches on a separate connection: it renews each hold, and sends one `WAIT`. A renewal
+//! that moves no deadline has written nothing, and is retried with a longer lease.
 
 use std::slice;
 use std::sync::Arc;
@@ -43,8 +47,8 @@ async fn await_replicas(hold: &Hold, wanted: Replicas) -> Result<(), AcquireErro
         // The slot may have moved since the last attempt.
         let server = core.topology.master_of(state.plan.spec.key());
         let waiters = core.replication.at(server, wanted, router);
-        // The worker asks the server, so that no caller depends on another one being polled. This takes two exchanges
-        // at most, each with its timeout: the one that is under way, and the next one.
+        // The worker sends the batch, so that no caller depends on another caller being polled. The request waits for
+        // at most two batches, each with its timeout: the batch in flight, and its own.
         let (reply, replied) = oneshot::channel();
         waiters.waiting.lock().push(ReplicationRequest { state: state.clone(), left_ms, reply });
         hold.session.give(Task::Run(Box::pin(serve(core.clone(), waiters.clone()))));
@@ -69,7 +73,7 @@ async fn await_replicas(hold: &Hold, wanted: Replicas) -> Result<(), AcquireErro
     }
 }
 
-/// The task that gets the turn asks for everybody who waits.
+/// Waits for the previous batch to finish, and then sends all waiting requests as one batch.
 async fn serve(core: Arc<Core>, waiters: Arc<ReplicaWaiters>) {
     let _permit = waiters.turn.lock().await;
     let (batch, wanted) = (waiters.take_waiting(), waiters.wanted);
@@ -99,7 +103,7 @@ async fn serve(core: Arc<Core>, waiters: Arc<ReplicaWaiters>) {
     }
 }
 
-/// A millisecond more than the hold has left: there has to be something to write.
+/// The lease to request: at least a millisecond more than the hold is known to have left, so that Redis writes.
 fn lease_ms(request: &ReplicationRequest) -> u64 {
     let lease = request.state.allowed(request.state.plan.options().lease);
     whole_ms(lease).max(request.left_ms).saturating_add(1)

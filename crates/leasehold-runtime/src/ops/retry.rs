@@ -1,4 +1,11 @@
-//! Sending one call until it is answered.
+//! Retries a script call until it is answered, fails permanently, or runs out of time.
+//!
+//! A call without a reply may or may not have run. Resending is safe, because the scripts are idempotent (I6).
+//! Transient failures are retried with backoff, which a reconnect cuts short.
+//!
+//! The result is `doubtful` if a failed attempt may have run, or may still run. Callers need that to interpret the
+//! reply to a release (I7), and to guard against late duplicates (I9). A lease counts from when the answered attempt
+//! was sent (I2).
 
 use std::future::poll_fn;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -16,19 +23,18 @@ use crate::clock::{Backoff, Moment, now, sleep_until};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::handle::Core;
 
-/// With less time than this left, no copy is sent: a reply would hardly arrive in time, and then it would be unknown
-/// whether the call ran.
+/// No retry starts with less time left. Its reply would hardly arrive in time, leaving it unknown whether the call ran.
 const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// The sender of a call.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Caller {
     User,
-    /// A user who tries to acquire a lock. The time limit covers only one copy. If that gets no reply, another one has
-    /// as long again to find out whether it acquired the lock. No copy is sent to a master that is known to be down.
+    /// A user's `try_acquire`. If an attempt times out, a resend gets one more response timeout to find out whether the
+    /// lock was acquired. Nothing is sent to a master that is known to be down.
     Trying,
-    /// The worker may have tens of thousands of calls at a time. They take turns, so that renewals need not wait for
-    /// all of them.
+    /// The session's background thread, which may have tens of thousands of calls at a time. Each needs a permit, so
+    /// that renewals don't queue behind all of them.
     Worker,
 }
 
@@ -37,27 +43,26 @@ pub(crate) enum Caller {
 pub struct Answer {
     /// The result of the script.
     pub reply: Reply,
-    /// When the answered copy was sent. Leases count from here.
+    /// When the answered attempt was sent. Leases count from here.
     pub(crate) sent: Moment,
-    /// Another copy of the call got no reply. It may have run, or may still run.
+    /// A duplicate of the call got no reply. It may have run, or may still run.
     pub doubtful: bool,
 }
 
 /// A call got no reply, or was refused.
 pub(crate) struct NoAnswer {
     pub(crate) error: BackendError,
-    /// A copy may have run, or may still run.
+    /// An attempt may have run, or may still run.
     pub(crate) doubtful: bool,
-    /// A copy got no reply. Otherwise each one was refused, perhaps halfway, or was never sent.
+    /// An attempt got no reply. If `false`, every attempt was refused, perhaps halfway, or was never sent.
     pub(crate) unanswered: bool,
 }
 
-/// Sends a call, and sends it again while that may help, until `until`. Every script replies to a second copy as it did
-/// to the first (I6).
+/// Sends a call, and retries transient failures until `until`.
 ///
-/// The first command after an idle connection broke always fails, so it is repeated at once; so is a call to a server
-/// that has become a replica, which leads to a new connection and perhaps to the new master. That happens once. An
-/// address may follow a failover late, so further failures that may pass are followed by pauses.
+/// The first failure that needs a new connection is retried at once: an idle connection has broken, or the server has
+/// become a replica, and reconnecting may reach the new master. Later failures back off, because an address may be slow
+/// to follow a failover.
 pub(crate) fn send<'a>(
     core: &'a Core,
     caller: Caller,
@@ -67,8 +72,8 @@ pub(crate) fn send<'a>(
     send_while(core, caller, call, until, || true, || ())
 }
 
-/// The same, but no further copy is sent unless the call `is_wanted`. `copy_lost` is called whenever a copy got no reply
-/// and may still arrive.
+/// Like [`send`], but retries only while `is_wanted` returns `true`. Calls `on_doubt` for each failed attempt that may
+/// have run, or may still arrive.
 pub(super) async fn send_while(
     core: &Core,
     mut caller: Caller,
@@ -110,7 +115,7 @@ pub(super) async fn send_while(
                 (caller, until) = (Caller::User, until.plus(core.settings.timeouts.response));
             }
         }
-        // A copy that was cut short by the end of the wait says nothing about the server: report the error before it.
+        // A timeout at the end of the wait does not show what is wrong with the server. Report the previous error.
         let error = match earlier.take() {
             Some(earlier) if failure.timed_out && until.passed() => earlier,
             Some(_) | None => failure.error,
@@ -138,12 +143,12 @@ pub(super) async fn send_while(
     }
 }
 
-/// A copy whose idle connection is presumed dead, and when it was sent. The connection may only be slow, so the next
-/// copy is a hedged request: the first reply to either one is the answer.
+/// The send time and pending reply of an attempt whose idle connection is presumed dead. The connection may only be
+/// slow, so the next attempt is a hedged request: the first reply to either attempt is the answer.
 struct SlowCopy(Option<(Moment, ReplyFuture)>);
 
 impl SlowCopy {
-    /// Runs `step`, unless the copy is answered first. A failure of the copy is ignored.
+    /// Runs `step`, unless the slow attempt is answered first. A failure of the slow attempt is ignored.
     fn race<F: Future + Unpin>(
         &mut self,
         mut step: F,
@@ -152,10 +157,11 @@ impl SlowCopy {
             if let Some((sent, pending)) = &mut self.0
                 && let Poll::Ready(reply) = pending.poll_unpin(context)
             {
-                let sent = *sent; // I2: the lease counts from this copy.
+                let sent = *sent; // I2: the lease counts from this attempt.
                 self.0 = None;
                 if let Ok(reply) = reply {
-                    // I9: one copy is counted as lost already. That is now the later copy, which may still arrive.
+                    // I9: `on_doubt` has counted one attempt. That count now stands for the resend, which may still
+                    // arrive.
                     return Poll::Ready(Break(Answer { reply, sent, doubtful: true }));
                 }
             }
@@ -175,7 +181,7 @@ async fn send_once(
         Caller::User | Caller::Trying => (&core.commands, None),
         Caller::Worker => (&core.background, Box::pin(core.call_permit(key_of(call))).await),
     };
-    // What ends before the session is open gets no cancellation, so its call must not leave afterwards.
+    // An acquisition that ends before the session opens gets no cancellation, so its call must not be sent later.
     if !core.topology.opening.is_open() {
         let asked = now();
         let opened = Box::pin(router.until_open(key_of(call), asked, until)).await;
@@ -187,7 +193,7 @@ async fn send_once(
     (sent, router.call_until(call, sent, until).await)
 }
 
-/// The client library panics outside a tokio runtime, so this is an error of ours.
+/// Fails outside a tokio runtime, where redis-rs would panic.
 pub(crate) fn check_runtime() -> Result<(), BackendError> {
     let runtime = tokio::runtime::Handle::try_current();
     runtime.map(drop).map_err(|_| BackendError::new(BackendErrorKind::NoRuntime, ""))

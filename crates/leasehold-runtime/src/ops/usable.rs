@@ -1,4 +1,8 @@
-//! What a grant needs before it goes into a guard.
+//! The steps between the grant of a lock and its guard.
+//!
+//! A grant to a waiter usually has only a short *grant lease*, in case the waiter has died. The watchdog extends
+//! renewed leases, but a *fixed* lease is never renewed, and gets its full length here. Depending on the options, a
+//! grant must also pass the quarantine's check (the *gate*), and reach enough replicas.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +27,8 @@ pub(super) async fn check_usable(hold: &Hold, wait: Wait) -> Result<(), AcquireE
     hold.check_validity()
 }
 
-/// The same for a grant that has no waiter yet, and stays with its acquisition. `None` if the check needs no call.
+/// Runs [`check_usable`] for a grant that admission control has not assigned to a waiter yet. Does not take ownership
+/// of the grant. `None` if the options need no call, or the grant is no longer held.
 pub(super) async fn check_early(
     session: &SessionHandle,
     state: &Arc<HoldState>,

@@ -1,4 +1,5 @@
-//! How long an acquire may take.
+//! The time limits of an acquire: its deadline, and the grace periods after it. Those are for leaving the queue, and
+//! for the *confirmation* by a majority of the servers that a quarantine requires.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::handle::Core;
 /// How long an acquire may take.
 #[derive(Clone, Copy)]
 pub(crate) struct Wait {
-    /// It joins the queue if the lock is busy.
+    /// Whether the acquire joins the queue if the lock is busy.
     pub(crate) queues: bool,
     pub(crate) began: Moment,
     pub(crate) until: Moment,
@@ -21,7 +22,8 @@ pub(crate) struct Wait {
     pub(crate) caller: Caller,
 }
 
-/// Timers count whole milliseconds. In less time no server could reply, and a free lock would seem to be unreachable.
+/// Shorter waits count as a try. Timers count whole milliseconds, and a shorter timeout would make a healthy server
+/// seem unreachable.
 pub(crate) const MIN_WAIT: Duration = Duration::from_millis(1);
 
 /// A grant that comes at the end of a wait still has this long for its confirmation.
@@ -30,7 +32,7 @@ pub(crate) const CONFIRM_TIMEOUT: Duration = Duration::from_millis(250);
 /// When its time is up, a waiter has this long to leave the queue, and to learn who holds the lock.
 pub(super) const LEAVE_TIMEOUT: Duration = MAX_HEALTHY_LATENCY;
 
-/// [`LEAVE_TIMEOUT`], unless the session waits for no reply that long.
+/// [`LEAVE_TIMEOUT`], capped at the session's response timeout.
 pub(super) fn leaving(core: &Core) -> Duration {
     LEAVE_TIMEOUT.min(core.settings.timeouts.response)
 }

@@ -16,7 +16,7 @@ use crate::holder::{Holder, Waiter};
 /// A page takes the server about two milliseconds.
 const MAX_PAGE_LENGTH: u32 = 500;
 
-/// Renewals put holds ahead of the cursor again. A listing gives up when it has read this many times as many as there are.
+/// Renewals put holds ahead of the cursor again. A listing gives up after this multiple of the expected page count.
 const MAX_PASSES: u64 = 16;
 
 impl Inspect {
@@ -61,7 +61,8 @@ impl Inspect {
                     waiters.push(Waiter::new(waiters.len() as u64, waiting, page.now_us));
                 }
             }
-            // Newcomers must not keep the listing going. A ticket alone does not identify one, if the clock was set back.
+            // Stop at waiters that joined after the listing began. Their ticket (the time of joining) is not proof
+            // enough, because the clock may have been set back.
             let is_new = |last: &Waiting| last.ticket > began_us && waiters.len() as u64 >= length;
             let Some(last) = cursor.filter(|last| !is_new(last)) else { return Ok(waiters) };
             page = self.page_of_waiters(Some(&last)).await?;

@@ -1,12 +1,16 @@
-//! What the tasks of a process share: their line, and the lock.
+//! The state machine of a passing mutex, which the tasks of a process share.
+//!
+//! When a task waits, the worker acquires the lock in Redis, and *offers* it to the first task in the local queue.
+//! After use, that task offers the lock to the next task. It releases the lock in Redis instead if no task waits, or if
+//! the process has used up its [`Turn`].
 //!
 //! ```text
 //!  Elsewhere ──> Asked ──> Offered <──> Used ──> Releasing
 //!      ^───────────┴──────────┴──────────┴───────────┘
 //! ```
 //!
-//! The session's worker asks the server and watches the deadlines, so no task depends on another one being polled, or
-//! on its runtime. It has no part in a pass.
+//! The worker (the session's background thread) also enforces the deadlines, so no task depends on another task being
+//! polled, or on its runtime. Passing the lock between tasks does not involve the worker.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -29,12 +33,12 @@ use crate::position::Position;
 /// How often the lock is passed on in one turn, at most. `lib/token.lua` reserves a token for each time.
 const MAX_PASSES: u64 = 63;
 
-/// After this time, no other task of the process gets the lock.
+/// How long after the start of a turn the lock may still be passed on.
 const TURN_TIMEOUT: Duration = Duration::from_millis(10);
 
 pub(super) struct LocalLock<M: Exclusive> {
     pub(super) request: Request<M>,
-    /// Neither check nor drop a hold while this is locked: that may find a loss, whose callback locks it too.
+    /// Don't check or drop a hold under this mutex: that may detect a loss, whose callback locks the mutex too.
     state: Mutex<PassingState<M>>,
 }
 
@@ -53,11 +57,11 @@ enum Lock<M: Exclusive> {
     /// The process neither has the lock nor asks for it.
     Elsewhere,
     Asked(Call),
-    /// The first task can take this until then.
+    /// The first task can take the offer until this deadline.
     Offered(Offer<M>, Moment),
     /// A task has the hold with this id.
     Used(Uuid),
-    /// A task releases the hold with this id. The next call waits for that, but only until then.
+    /// A task is releasing the hold with this id. The next acquire waits for the release, up to this deadline.
     Releasing(Uuid, Moment),
 }
 
@@ -70,14 +74,14 @@ struct Call {
     _wanted: oneshot::Sender<()>,
 }
 
-/// What the first task gets.
+/// The result offered to the first waiting task.
 pub(super) enum Offer<M: Exclusive> {
     Granted(Hold),
     Passed(Turn<M>),
     Failed(AcquireError),
 }
 
-/// A time in which the process has the lock.
+/// The period in which the tasks of this process share one hold in Redis.
 pub(super) struct Turn<M: Exclusive> {
     pub(super) guard: Guard<M>,
     end: Moment,
@@ -115,8 +119,8 @@ impl<M: Exclusive> LocalLock<M> {
         state.line.first().is_some() || !state.lock.is_unused()
     }
 
-    /// A task has acquired the lock without the line. If the worker has asked for it meanwhile, that call waits on the
-    /// server instead.
+    /// Registers a hold from `try_acquire`, which skips the local queue. If the worker has started an acquire
+    /// meanwhile, the state is unchanged, and that acquire waits in Redis.
     pub(super) fn use_alone(self: &Arc<Self>, hold: &Hold) -> Use<M> {
         let id = hold.state.plan.uuid();
         self.change(|state| {
@@ -146,7 +150,8 @@ impl<M: Exclusive> LocalLock<M> {
         });
     }
 
-    /// Changes the state, and then does whatever is due. Every change goes through here.
+    /// Applies `change`, and then handles expired deadlines, wakes tasks and starts an acquire as needed. Every state
+    /// change goes through here.
     fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut PassingState<M>) -> T) -> T {
         let mut state = self.state.lock();
         let (output, now) = (change(&mut state), now());
@@ -162,7 +167,8 @@ impl<M: Exclusive> LocalLock<M> {
         output
     }
 
-    /// Begins a call, if the first task needs one and is not about to be absent.
+    /// Returns an acquire for the worker to run, if the first task needs the lock. A task that was woken and not yet
+    /// polled doesn't count, because it may be about to be skipped.
     fn ask(self: &Arc<Self>, state: &mut PassingState<M>, now: Moment) -> Option<Task> {
         let is_wanted = state.line.first().is_some() && state.line.due() == Moment::NEVER;
         if !(matches!(state.lock, Lock::Elsewhere) && is_wanted) {
@@ -191,7 +197,7 @@ impl<M: Exclusive> LocalLock<M> {
         })))
     }
 
-    /// I5: only such a turn reserves tokens. A lone task could use them up faster than the server's clock advances.
+    /// Whether to reserve tokens for passing. I5: if a lone task did so, tokens could outrun the server's clock.
     fn expects_to_pass(&self, state: &PassingState<M>) -> bool {
         let options = &self.request.spec.options;
         (state.line.len() > 1 || state.was_contended)
@@ -199,7 +205,8 @@ impl<M: Exclusive> LocalLock<M> {
             && options.hold_at_least.is_zero() // … and here to keep others out for a while.
     }
 
-    /// A grant that no task takes keeps other processes waiting for as long as that of an ordinary waiter.
+    /// Offers the result of call `number`, unless that call was abandoned. The offer expires like an ordinary waiter's
+    /// grant, so it blocks other processes no longer than such a grant would.
     fn answered(self: &Arc<Self>, number: u64, offer: Offer<M>) {
         let until = now().plus(self.core().settings.first_lease(&self.request.spec.options));
         let unwanted = self.change(|state| {
@@ -231,8 +238,9 @@ impl<M: Exclusive> LocalLock<M> {
         })))
     }
 
-    /// How long the next call waits for the release of this hold. Sending both at once saves a round trip in each turn,
-    /// but the call may arrive first. Then it needs room in the queue and a message, and misses the end of a cool-down.
+    /// How long the next acquire waits for the release of this hold. Sending both at once saves a round trip per turn,
+    /// but the acquire may arrive first. It then needs room in the queue and a Pub/Sub message, and would miss the end
+    /// of a cool-down (`hold_at_least`).
     fn wait_for_release(&self, hold: &Hold) -> Duration {
         let spec = &hold.state.plan.spec;
         let may_overtake = spec.share() == Share::Passing
@@ -246,7 +254,7 @@ impl<M: Exclusive> PassingState<M> {
     /// Gives up the lock, or the place in the server's queue, if its time is over or no task is left to use it.
     fn give_up_unwanted(&mut self, now: Moment) -> Option<Lock<M>> {
         let is_unwanted = match self.lock {
-            // An error is no answer for a task that comes later.
+            // Don't keep an error for a task that arrives later.
             Lock::Asked(_) | Lock::Offered(Offer::Failed(_), _) => self.line.first().is_none(),
             Lock::Offered(..) => self.line.len() == 0,
             Lock::Elsewhere | Lock::Used(_) | Lock::Releasing(..) => false,
@@ -287,11 +295,11 @@ impl<M: Exclusive> Offer<M> {
     }
 }
 
-/// A task that waits. Dropping it leaves the line.
+/// A task's entry in the local queue. Dropping it leaves the queue.
 pub(super) struct WaitingTask<'a, M: Exclusive> {
     process: &'a Arc<LocalLock<M>>,
     number: u64,
-    /// A call that had begun by then has had the whole wait of this task.
+    /// When the task joined the queue.
     joined: Moment,
 }
 
@@ -313,8 +321,8 @@ impl<'a, M: Exclusive> WaitingTask<'a, M> {
         Poll::Ready((offer, Use { process: self.process.clone(), hold }))
     }
 
-    /// Whether the server has left the present call unanswered for the whole wait of this task, or for a response
-    /// timeout. If other tasks have used up most of the wait, silence in the rest of it says nothing about the server.
+    /// Whether the current call has had no reply for this task's whole wait, or for a response timeout. A call that
+    /// began late in the wait has had too little time to indicate an outage.
     pub(super) fn is_unanswered(&self) -> bool {
         let Lock::Asked(call) = &self.process.state.lock().lock else { return false };
         let overdue = call.began.plus(self.process.core().settings.timeouts.response);

@@ -1,7 +1,7 @@
-//! The tasks of a process that wait for a lock, in the order in which they came.
+//! The FIFO queue of the tasks in this process that wait for a passing mutex.
 //!
-//! A task that was woken and is not polled in time is absent, and the others pass it. When it is polled again, it
-//! returns to its old place.
+//! A future that is no longer polled must not block the queue. So a task that was woken and is not polled in time is
+//! *absent*, and is skipped. When it is polled again, it returns to its old position.
 
 use std::collections::BTreeMap;
 use std::task::Waker;
@@ -38,15 +38,15 @@ impl TaskQueue {
         number
     }
 
-    /// A task is polled. If it was absent, the others wait for `patience` from now on, so that it does not starve on a
-    /// runtime that is always slow.
+    /// Records that a task was polled. An absent task rejoins with the given `wake_timeout`, so that it does not starve
+    /// on a runtime that is always slow.
     pub(super) fn polled(&mut self, number: u64, waker: &Waker, patience: Duration) {
         let waiter = self.present.entry(number).or_insert_with(|| QueuedTask::new(patience));
         waiter.waker.clone_from(waker);
         waiter.due = Moment::NEVER;
     }
 
-    /// The others pass this task until it is polled again.
+    /// Skips this task until it is polled again.
     pub(super) fn step_aside(&mut self, number: u64) {
         self.present.remove(&number);
     }
@@ -76,8 +76,8 @@ impl TaskQueue {
         self.present.values_mut().next()?.call(now)
     }
 
-    /// If the first task is absent, passes it and returns the wakers of all others. So however many of those are absent
-    /// too, the line waits only once more.
+    /// If the first task is overdue, skips all overdue tasks, and returns wakers for the rest. Their timeouts then run
+    /// concurrently, so any number of absent tasks delays the queue only once more.
     pub(super) fn pass_absent(&mut self, now: Moment) -> Vec<Waker> {
         if self.due() > now {
             return Vec::new();

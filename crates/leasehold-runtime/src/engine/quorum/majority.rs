@@ -1,4 +1,7 @@
-//! Decides whether a majority of the servers still holds the lock. Once it does not, the lock is lost for good.
+//! Tracks whether a majority of a quorum lock's servers still holds the lock.
+//!
+//! Each server has its own hold, which its session renews. While a majority remains, missing holds are reacquired in
+//! the background. Once the majority is gone, the lock is lost for good.
 
 use std::future::Future;
 use std::sync::{Arc, OnceLock, Weak};
@@ -36,8 +39,8 @@ struct MajorityEnd {
     reached: CancellationToken,
 }
 
-/// The holds, by server. Check the states without locking this table, because a check may find a loss, and the code
-/// that is notified of the loss may lock it too.
+/// The holds, by server. Don't check a state while this table is locked: the check may detect a loss, whose callback
+/// locks the table too.
 struct Members {
     holds: Vec<Option<Hold>>,
     states: Vec<Option<Arc<HoldState>>>,
@@ -131,7 +134,7 @@ impl Majority {
         self.members.lock().close()
     }
 
-    /// Asks for the hold again when it is lost.
+    /// Registers a callback for the loss of this hold, which reacquires it if a majority remains.
     fn watch(self: &Arc<Self>, at: usize, state: &Arc<HoldState>) {
         let this = Arc::downgrade(self);
         state.on_loss(move || {
@@ -143,8 +146,8 @@ impl Majority {
         });
     }
 
-    /// The worker of that server's own session asks: if the session has ended, there is nothing to get. A fixed lease
-    /// must not be prolonged.
+    /// Reacquires the hold at server `at`. The task runs on the worker of that server's session, and so ends with the
+    /// session. Does nothing for a fixed lease, which must not be prolonged.
     fn ask_again(self: &Arc<Self>, at: usize) {
         if let Some(session) = self.nodes.sessions().nth(at)
             && self.nodes.options().renewed
@@ -193,7 +196,8 @@ fn most_common_loss(states: &[Option<Arc<HoldState>>]) -> LostReason {
     reasons.iter().max_by_key(|reason| count(reason)).copied().unwrap_or(LostReason::Expired)
 }
 
-/// Asks until the server grants the lock, or nobody wants it any more. Between two attempts it keeps nothing alive.
+/// Retries until server `at` grants the lock, or the lock is released or lost. Keeps only a weak reference between
+/// attempts.
 async fn ask_again(majority: Weak<Majority>, at: usize) {
     let Some(lease) = majority.upgrade().map(|this| this.nodes.options().lease) else { return };
     let second = std::time::Duration::from_secs(1);

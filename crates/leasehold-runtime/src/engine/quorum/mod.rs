@@ -1,4 +1,8 @@
-//! One lock at several independent servers, held while a majority of them holds it.
+//! One lock at several independent servers, held while a majority of them holds it, as in Redlock.
+//!
+//! An acquire tries all servers at once, and releases its grants unless they are a majority (`nodes`). No queue spans
+//! the servers, so a waiting acquire retries with backoff. Any two majorities share a server, which makes the lock
+//! exclusive as long as the holder keeps a majority without a gap (`majority`).
 
 mod majority;
 mod nodes;
@@ -151,7 +155,7 @@ impl Drop for Quorum {
         if self.0.nodes.sessions().any(|session| session.core.opener.is_elsewhere()) {
             return std::mem::forget(self.0.clone());
         }
-        // A server that is being asked again keeps the majority alive for a moment.
+        // Release explicitly, because a task that is reacquiring a hold may keep the `Arc` alive.
         drop(self.0.take());
     }
 }

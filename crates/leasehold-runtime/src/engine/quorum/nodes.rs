@@ -1,4 +1,7 @@
-//! The servers of a quorum lock, and how they are asked.
+//! The servers of a quorum lock: tries the lock at all of them, and counts the votes.
+//!
+//! Two addresses may lead to one server, which must not vote twice. So before its first vote, each server is asked
+//! which of the sessions subscribe to their *inbox* (a session's Pub/Sub channel) there.
 
 use std::fmt;
 use std::sync::Arc;
@@ -40,7 +43,7 @@ struct QuorumNode {
     request: Request<Any>,
     /// The server has shown that it is a different one than the others.
     distinct: AtomicBool,
-    /// The server did not reply to the last call. Nobody waits for it any longer once the outcome is clear.
+    /// The server did not reply to the last call, so an acquire waits only briefly for it once the outcome is clear.
     silent: AtomicBool,
 }
 
@@ -143,7 +146,7 @@ impl Nodes {
                 Err(AcquireError::Config(error)) => return Err(error.into()),
                 Err(error) => votes.errors.push(error),
             }
-            // Servers that did not reply the last time get only as much time again, once the outcome is clear.
+            // If the outcome is clear and only silent servers remain, wait at most as long again as so far.
             let mut open = open.iter().flatten();
             if until == Moment::NEVER
                 && votes.are_decided(open.clone().count())
@@ -155,7 +158,7 @@ impl Nodes {
         votes.verdict()
     }
 
-    /// Asks one server for the lock; before the first time, also whether it is a server of its own.
+    /// Tries the lock at server `at`, after checking that no other session uses the same server.
     pub(super) async fn ask(
         &self,
         at: usize,
@@ -171,8 +174,8 @@ impl Nodes {
         answer
     }
 
-    /// Asks a server whose messages it delivers, until it has replied once. If it delivers those of two sessions, both
-    /// are connected to it. This needs no right that the scripts do not need.
+    /// Fails if another session's inbox has a subscriber at server `at`: both sessions are then connected to that
+    /// server. A success is cached. This needs no ACL permission beyond those of the scripts.
     async fn check_distinct(&self, at: usize, within: Duration) -> Result<(), AcquireError> {
         let node = &self.0.nodes[at];
         if node.distinct.load(Ordering::Relaxed) {
@@ -193,7 +196,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// The numbers of the sessions whose messages this server delivers.
+    /// The indexes of the sessions whose inbox has a subscriber at server `at`.
     async fn inboxes_at(&self, at: usize) -> Result<Vec<usize>, BackendError> {
         let inboxes = self.sessions().map(|session| &session.core.identity.inbox[..]);
         let words: Vec<&[u8]> = [&b"PUBSUB"[..], b"NUMSUB"].into_iter().chain(inboxes).collect();
@@ -212,8 +215,8 @@ impl Nodes {
         Ok(listeners.enumerate().filter_map(|(at, some)| some.then_some(at)).collect())
     }
 
-    /// The same for a session that has no inbox. It leaves a mark for an hour, and returns the sessions whose marks it
-    /// finds. So of two at one server, the later one notices.
+    /// The fallback without Pub/Sub: writes a key for this session that lasts an hour, and returns the sessions whose
+    /// keys exist. If two sessions share a server, the later session notices.
     async fn marks_at(&self, core: &Core) -> Result<Vec<usize>, Failure> {
         let mark_of = |other: &Core| {
             let name = format!("{LAYOUT}:mark:{:016x}", other.identity.trace);
@@ -266,7 +269,7 @@ impl Votes<'_> {
             return Ok(None);
         }
         if granted < majority {
-            // Errors that will not pass come first.
+            // Prefer any other error to "unreachable", which is transient.
             let worst = self.errors.into_iter().min_by_key(is_silence);
             return Err(worst.unwrap_or_else(|| self.nodes.failed(BackendError::timed_out())));
         }

@@ -1,4 +1,5 @@
-//! The call that an acquire in a local queue waits to send, and what its answer means for admission control.
+//! The call of an acquire that admission control holds back in a local (in-process) queue. The dispatcher sends the
+//! call, and reports the reply to the controller as a [`Verdict`].
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use crate::state::Verdict;
 #[derive(Clone)]
 pub(super) enum AcquireCall {
     Lock(Arc<Plan>),
-    /// One or more members.
+    /// One plan for each member. Never empty.
     MultiLock(Arc<[Arc<Plan>]>),
 }
 

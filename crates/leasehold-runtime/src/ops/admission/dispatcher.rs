@@ -1,7 +1,17 @@
-//! The task that runs the steps of one connection's [`Controller`]: it sends calls, and routes their answers to waiters.
+//! The I/O half of admission control: sends the calls of acquires that wait in local (in-process) queues.
 //!
-//! The task runs in the runtime of those waiters. So its calls use the same connection as their other calls, and keep
-//! their order among them. It exists only while there is a local queue.
+//! Each connection has a [`Controller`], a state machine that decides what may be sent. The dispatcher's task runs the
+//! controller's steps, and reports replies and latencies back. A step does one of three things:
+//!
+//! - It sends a waiter's own call. A refusal also answers the waiters that are coalesced with that call.
+//! - It takes a *shared place*: an entry in the lock's queue in Redis that belongs to no waiter yet. The controller
+//!   assigns the place to a waiter when it is granted or fails, or when a waiter gives up and leaves it over.
+//! - It runs a timer.
+//!
+//! The task runs in the waiters' runtime. So its calls use the same connection as their other calls, and keep their
+//! order among them. The task exists only while there is a local queue.
+//!
+//! Lock order: `started` before `table`.
 
 use std::convert::Infallible;
 use std::future::{pending, ready};
@@ -45,10 +55,10 @@ pub(super) struct QueuedAcquire {
     pub(super) throttled: Option<Throttled>,
 }
 
-/// The controller, and what the numbers of its ids stand for.
+/// The controller, and the waiters and places that it refers to by number.
 #[derive(Default)]
 pub(super) struct DispatchTable {
-    /// A task is `None` in `block_on`.
+    /// The task id is `None` for a caller in `block_on`.
     pub(super) controller: Controller<CoalescingKey, Option<task::Id>>,
     pub(super) waiters: FxHashMap<u64, QueuedAcquire>,
     /// The shared places that are not yet assigned to a waiter, each with the channel that assigns it.
@@ -60,13 +70,14 @@ pub(super) struct DispatchTable {
 enum TaskState {
     #[default]
     Absent,
-    /// The task will look at the table again.
+    /// The task will read the table again before it sleeps.
     Woken,
     Asleep,
 }
 
 impl DispatchTable {
-    /// A waiter gives up. If it wastes a place, it gets the result of that place, whose call is returned.
+    /// Removes a waiter that gives up. If no other waiter can use its shared place, assigns the place to the leaving
+    /// waiter for cleanup, and returns the place's call.
     pub(super) fn leave(&mut self, id: &Id) -> Option<AcquireCall> {
         let leaving = self.waiters.remove(&id.number)?;
         if let Some(throttled) = &leaving.throttled {
@@ -89,7 +100,7 @@ impl DispatchTable {
     }
 }
 
-/// See the module.
+/// The state that the callers of one connection share with its dispatch task.
 pub(super) struct Dispatcher {
     table: Mutex<DispatchTable>,
     /// Calls that a caller has started, and whose replies the task has to await. This lock is held from when a call
@@ -133,7 +144,8 @@ impl Dispatcher {
         result
     }
 
-    /// The same, but the calls that `change` returns are on the connection before this returns.
+    /// Like [`update`](Self::update), but starts the steps that `change` returns, so that their calls are on the
+    /// connection before this returns.
     pub(super) fn update_and_send<T>(
         self: &Arc<Self>,
         change: impl FnOnce(&mut DispatchTable) -> (T, Vec<DispatchStep>),
@@ -175,7 +187,8 @@ impl Dispatcher {
         }
     }
 
-    /// Starts the next step, and adds it to `work` with those that callers have started. `false` if there was none.
+    /// Starts the controller's next step. Adds it to `work`, along with the steps that callers have started. Returns
+    /// whether anything was added.
     fn start_next(self: &Arc<Self>, work: &mut FuturesUnordered<BoxFuture<'static, ()>>) -> bool {
         let mut started = self.started.lock();
         let mut table = self.table.lock();
@@ -224,7 +237,7 @@ impl Dispatcher {
         }
     }
 
-    /// Ends the task, unless a step has come meanwhile.
+    /// Marks the task as ended, unless it was woken meanwhile. Returns whether the task must exit.
     fn retire(&self) -> bool {
         let mut table = self.table.lock();
         if table.task == TaskState::Asleep {
@@ -235,7 +248,7 @@ impl Dispatcher {
     }
 }
 
-/// The first poll puts a call on its connection.
+/// Polls a step once, which puts its call on the connection. Returns the rest of the step.
 fn start(mut step: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
     let first = task::unconstrained(&mut step).poll_unpin(&mut Context::from_waker(Waker::noop()));
     if first == Poll::Pending { step } else { ready(()).boxed() }
@@ -285,8 +298,9 @@ impl Dispatch {
         }
     }
 
-    /// Sends the call, and reports its answer to the controller. `None` a response timeout after it was `abandoned`.
-    /// Until then it is in flight, or waiters that give up would make room for calls that the server has no time for.
+    /// Sends the call, and reports its answer to the controller. Returns `None` if there is still no answer one
+    /// response timeout after `abandoned` resolves. The call counts as in flight until then. Otherwise waiters that
+    /// give up would make room for more calls to an overloaded server.
     async fn send(&self, abandoned: impl Future<Output = ()>) -> Option<AskedAll> {
         let core = &self.session.core;
         let mut is_abandoned = false;
@@ -315,7 +329,8 @@ impl Dispatch {
         asked
     }
 
-    /// Records until when this task has run without a gap, because a blocked thread delays replies too. Reports a stall.
+    /// Records until when this task has run without a gap, to distinguish a blocked thread from a slow server. Also
+    /// notifies the controller if the call outlasts its permit's stall timeout.
     async fn heartbeat(&self, awake_until: &mut Moment) -> Infallible {
         let end = now().plus(self.session.core.settings.timeouts.response);
         let mut stalls_at = self.permit.stall_timeout().map(|timeout| now().plus(timeout));
@@ -329,7 +344,7 @@ impl Dispatch {
         pending().await
     }
 
-    /// Waiters watch the time themselves.
+    /// The wait without its deadline, because each waiter enforces its own timeout.
     fn unlimited_wait(&self) -> Wait {
         Wait { until: Moment::NEVER, ..self.wait }
     }
@@ -343,7 +358,7 @@ impl Dispatch {
             refused.extend(table.waiters.remove(&waiter));
         }
         if table.controller.has_step() {
-            // The step of a queued place does not end here, so the task would not look again.
+            // The future of a queued place stays pending, so the task needs a wake-up to start the next step.
             self.dispatcher.changed.notify_one();
         }
         drop(table);
@@ -381,8 +396,8 @@ impl DispatchTask {
                 self.0 = None;
                 return;
             }
-            // All replies that have arrived are delivered before this task yields, because the first caller may then
-            // block the thread until the time of the others is up. The window bounds their number.
+            // Deliver all available replies before yielding: the first caller to run may block the thread until the
+            // others time out. The congestion window bounds the number of replies.
             task::unconstrained(async {
                 tokio::select! {
                     biased;

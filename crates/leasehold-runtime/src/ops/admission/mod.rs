@@ -1,7 +1,14 @@
-//! The way of an acquire to the server: on the fast path, or through a local queue. `state/admission` has the algorithm.
+//! Admission control: keeps a flood of acquires from overloading Redis and delaying releases.
 //!
-//! The caller of a queued acquire waits in `waiting`. The `dispatcher` of its connection sends the `call`, and passes the
-//! answer back. Meanwhile, `report` informs operators.
+//! On the fast path, an acquire sends its own call. If too many calls are in flight, the session is not open yet, or
+//! the lock is throttled already, the acquire joins a *local queue* in this process instead. Its caller waits in
+//! `waiting`, while the connection's `dispatcher` sends the `call` and passes the answer back. `report` informs
+//! operators, and `state/admission` has the algorithm.
+//!
+//! An [`Attempt`] reports refusals and timeouts to the controller. After several of them, equal acquires are coalesced:
+//! they share refusals, or *places* (entries in the lock's queue in Redis).
+//!
+//! The calls of one task for one lock keep their order: see [`flush_task`].
 
 mod call;
 mod dispatcher;
@@ -36,8 +43,8 @@ type ConnectionKey = (runtime::Id, Option<Address>);
 /// The admission control of a session.
 #[derive(Default)]
 pub(crate) struct Admission {
-    /// The calls in flight on the fast path. They are not part of any window, because an acquire that is no longer
-    /// polled goes on counting.
+    /// The calls in flight on the fast path. They count against no congestion window, because an acquire that is no
+    /// longer polled would occupy the window indefinitely.
     direct_calls: AtomicUsize,
     /// How many dispatchers have a task. Usually none has, and then there is no local queue to look for.
     running: Arc<AtomicUsize>,
@@ -73,7 +80,7 @@ pub(crate) async fn enter(session: &SessionHandle, plan: Arc<Plan>, wait: Wait) 
     asked
 }
 
-/// Asks for all members of a multi-lock with one call, which takes its turn among those of the first member.
+/// Asks for all members of a multi-lock with one call. Under load, the call waits in the first member's local queue.
 pub(crate) async fn enter_all(
     session: &SessionHandle,
     plans: Arc<[Arc<Plan>]>,
@@ -99,7 +106,7 @@ pub(crate) fn is_overloaded(core: &Core, spec: &Spec) -> bool {
     running_dispatcher(core, spec).is_some_and(|dispatcher| dispatcher.is_overloaded(spec.key()))
 }
 
-/// The calling task is about to make another call for this lock. Its acquires in the local queue are sent first.
+/// Sends the calling task's locally queued acquires of this lock, so that its next call cannot overtake them.
 pub(super) fn flush_task(core: &Core, spec: &Spec) {
     if let Some(dispatcher) = running_dispatcher(core, spec) {
         let task = task::try_id();
@@ -150,7 +157,7 @@ fn dispatcher(core: &Core, spec: &Spec) -> Option<Arc<Dispatcher>> {
     Some(dispatchers.get_or_insert_with(&(runtime, master), || Dispatcher::new(running.clone())))
 }
 
-/// The same, if the session may have a local queue.
+/// Like [`dispatcher()`], but skips the lookup if the session has no local queue.
 fn running_dispatcher(core: &Core, spec: &Spec) -> Option<Arc<Dispatcher>> {
     (core.admission.running.load(Ordering::Relaxed) > 0).then(|| dispatcher(core, spec))?
 }
@@ -168,12 +175,13 @@ fn shares(plan: &Plan, wait: Wait) -> Shares<CoalescingKey> {
     }
 }
 
-/// The call of an acquire on the fast path, or any waiter's own place. Dropping this reports that it has failed.
+/// A drop guard around a fast-path call, or a wait in the lock's queue in Redis. Unless disarmed, it reports a failure
+/// to the controller, as a sign of overload.
 pub(super) struct Attempt<'a> {
     core: &'a Core,
     plan: &'a Plan,
     wait: Wait,
-    /// When the waiter got its place; `None` for a call.
+    /// When the waiter joined the queue in Redis; `None` for a fast-path call.
     queued_at: Option<Moment>,
 }
 
@@ -187,7 +195,8 @@ impl<'a> Attempt<'a> {
         std::mem::forget(self);
     }
 
-    /// `None` if the failure is of no use to the controller. A wasted shared place was counted already, and shares nothing.
+    /// Classifies the failure; `None` if the controller should ignore it. That includes a wasted shared place, which
+    /// was counted already, and whose `shares` is `Nothing`.
     fn setback(&self, shares: &Shares<CoalescingKey>) -> Option<Setback> {
         let Wait { began, until, queues, .. } = self.wait;
         // A timeout says nothing about Redis if the wait was very short, was mostly spent in the process, or is noticed
@@ -196,7 +205,7 @@ impl<'a> Attempt<'a> {
         let at_redis = until.since(self.queued_at.unwrap_or(began));
         let has_timed_out =
             until.passed() && at_redis > half.max(MAX_QUEUEING_DELAY) && now().since(until) < half;
-        // A caller that tries a lock again and again, beside no other, sets its own pace.
+        // A lone caller that tries in a loop waits for each reply, so it cannot overload Redis.
         let is_lone_try = !queues && self.core.admission.direct_calls.load(Ordering::Relaxed) == 1;
         match (shares, self.queued_at) {
             (Shares::Nothing, _) | (Shares::Refusals(_), Some(_)) => None,

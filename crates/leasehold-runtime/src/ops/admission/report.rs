@@ -1,4 +1,5 @@
-//! Shows operators that a session throttles: a gauge of the acquires, and events when an episode starts and ends.
+//! Shows operators that admission control is holding acquires back. A gauge counts those acquires, and events mark the
+//! start and end of an *episode*, which lasts until no throttling was reported for [`REPORT_INTERVAL`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ impl Episode {
         self.0.lock().is_some()
     }
 
-    /// Returns the end of the episode, or ends it if that has come.
+    /// Returns when the episode ends. If that time has passed, clears the episode and returns `None`.
     fn remaining(&self) -> Option<Moment> {
         let mut end = self.0.lock();
         end.take_if(|end| end.passed());
@@ -28,7 +29,7 @@ impl Episode {
     }
 }
 
-/// An acquire that has neither a call nor a place, until this is dropped.
+/// Counts an acquire as throttled until dropped: it has neither a call in flight nor a place in the queue in Redis.
 pub(super) struct Throttled {
     session: SessionHandle,
     spec: Arc<Spec>,
@@ -48,12 +49,12 @@ impl Throttled {
         }
     }
 
-    /// This acquire gives up, or moves into the place of one that has.
+    /// Called when this acquire gives up, or inherits the place of an acquire that gave up.
     pub(super) fn report_failure(&self) {
         self.report_if_longer_than(MAX_QUEUEING_DELAY);
     }
 
-    /// A short delay, as in a burst, is no news.
+    /// Short delays are normal in a burst, and are not reported.
     fn report_if_longer_than(&self, delay: Duration) {
         if now().since(self.since) > delay {
             report_throttling(&self.session, &self.spec);

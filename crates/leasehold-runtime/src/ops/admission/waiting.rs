@@ -1,4 +1,7 @@
-//! The caller's side of an acquire in a local queue: it waits for the dispatcher's answer, and watches the time.
+//! The caller's side of an acquire that admission control holds back in a local (in-process) queue.
+//!
+//! The caller waits for the dispatcher's answer and enforces its own timeout. If the caller gives up, the worker
+//! cancels what the dispatcher has sent for it: its own call, or a shared *place* in the lock's queue in Redis (I9).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +43,8 @@ pub(super) async fn wait_in_queue(
             pending.call = None;
             return asked.map_err(no_runtime)?;
         }
-        // An acquire with an owner may be a re-entry, which a drain allows. It needs no budget, so its turn comes soon.
+        // An acquire with an owner may be a re-entry, which a drain allows. It is not rate-limited, so its call is sent
+        // soon.
         () = core.acquisitions.closed.cancelled(), if call.plans()[0].acquisition.is_plain => {
             return Err(AcquireError::Closed { name: spec.name().clone() });
         }
@@ -50,9 +54,9 @@ pub(super) async fn wait_in_queue(
     let ended = now();
     let cause = core.topology.opening.error().or_else(|| health(core, spec).last_failure());
     let cause = cause.unwrap_or_else(BackendError::timed_out);
-    // The waiter's call or place may be in flight, and has as long as leaving the queue would. A multi-lock keeps its
-    // own account of the time after its wait. After the thread was blocked, any acquire lets the dispatcher deliver the
-    // replies that have arrived meanwhile.
+    // The waiter's call or place may be in flight, so allow a grace period as long as that for leaving the queue. A
+    // multi-lock budgets its own overtime. If the thread was blocked, every acquire gives the dispatcher time to
+    // deliver the replies that have arrived meanwhile.
     let may_linger = matches!(call, AcquireCall::Lock(_)) && is_backlog(core, spec, wait, &cause);
     let grace = if may_linger { leaving(core) } else { overslept.min(leaving(core)) };
     let late = match grace.is_zero() {
@@ -67,7 +71,8 @@ pub(super) async fn wait_in_queue(
     asked
 }
 
-/// Returns how late it has woken up. A try that gets no reply has a second response timeout, as on the fast path.
+/// Sleeps until the wait ends, and returns how late the task woke up. An unanswered try gets a second response timeout,
+/// as on the fast path.
 async fn time_is_up(core: &Core, spec: &Spec, wait: Wait) -> Duration {
     let mut until = wait.until;
     sleep_until(until).await;
@@ -85,7 +90,8 @@ struct PendingAnswer<'a> {
     answer: oneshot::Receiver<AskedAll>,
     /// `None` once the acquire has left the local queue.
     id: Option<Id>,
-    /// What may have to be undone on the server: the acquire's own call, or the place that it has left with.
+    /// The call that may have to be undone on the server: the acquire's own, or that of a shared place that was
+    /// assigned to the acquire when it left.
     call: Option<AcquireCall>,
 }
 

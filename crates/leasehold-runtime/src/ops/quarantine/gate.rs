@@ -1,4 +1,8 @@
-//! The gate that every new guard has to pass, and what an acquire does if it is refused.
+//! The *gate*: the check that a grant must pass before it becomes a guard, if the session has a quarantine (I24).
+//!
+//! The acquire asks the worker for a *confirmation*: a renewal that a majority of the servers acknowledges. The grant
+//! passes if, in addition, the master cannot have lost data within the longest lease. Otherwise a waiting acquire
+//! releases the grant, sleeps, and tries again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +19,7 @@ use crate::options::validate_lease;
 use crate::state::{Evidence, Gate, HoldState, Unconfirmed};
 use crate::telemetry;
 
-/// The pause before another acquire, if the master had too few replicas for the last one, or too many.
+/// The delay before an acquire retries, if the master had too few replicas or too many.
 const REPLICA_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Lets a grant pass the gate, if the session has one, and gives it the full lease.
@@ -31,7 +35,7 @@ pub(crate) async fn admit(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
     })
 }
 
-/// The same for a hold that continues another one, so that a fixed lease does not begin again.
+/// Like [`admit`], for an adopted or upgraded hold. A fixed lease keeps its remaining time instead of restarting.
 pub(crate) async fn admit_successor(hold: &Hold) -> Result<(), Unconfirmed> {
     let (Some(gate), options) = (&hold.session.core.gate, hold.state.plan.options()) else {
         return Ok(());
@@ -40,8 +44,8 @@ pub(crate) async fn admit_successor(hold: &Hold) -> Result<(), Unconfirmed> {
     Box::pin(pass(hold, gate, lease, Moment::NEVER)).await
 }
 
-/// Whether a hold that was exchanged for `old` is admitted. One that follows an exclusive hold excludes nobody new, so
-/// it only takes over the confirmed deadline.
+/// Returns whether `new`, which replaces `old`, is admitted. A downgrade excludes nobody new, so it only inherits the
+/// confirmed deadline.
 pub(crate) async fn admit_exchanged(new: &Hold, old: &Hold) -> bool {
     if new.session.core.gate.is_some() && old.state.is_exclusive() {
         return new.state.move_deadline(0, old.state.deadline(), Evidence::Gate);
@@ -49,7 +53,7 @@ pub(crate) async fn admit_exchanged(new: &Hold, old: &Hold) -> bool {
     admit_successor(new).await.is_ok()
 }
 
-/// Whether a new guard could pass the gate. For calls that can't be undone if it does not.
+/// Checks in advance that a new guard could pass the gate, because an adoption or an upgrade can't be undone.
 pub(crate) async fn check_gate(core: &Core) -> Result<(), Unconfirmed> {
     let Some(gate) = &core.gate else { return Ok(()) };
     core.check_open().await.map_err(Unconfirmed::Failed)?;
@@ -87,7 +91,7 @@ fn not_admitted(gate: &Gate, name: Name, why: Unconfirmed) -> AcquireError {
     }
 }
 
-/// How long to pause before another acquire, if the gate has refused the last one.
+/// The delay before the next attempt; `None` unless `error` is a refusal by the gate that waiting can resolve.
 pub(crate) fn pause_after(core: &Core, error: &AcquireError) -> Option<Duration> {
     core.gate.as_ref()?;
     if let AcquireError::Quarantined { retry_after, .. } = error {
@@ -98,7 +102,7 @@ pub(crate) fn pause_after(core: &Core, error: &AcquireError) -> Option<Duration>
         .then(|| jittered(REPLICA_RETRY_INTERVAL))
 }
 
-/// Gives up a refused grant and pauses, but not beyond `until` or a shutdown. Returns the error as it is then.
+/// Releases a refused grant and sleeps, but not beyond `until` or a shutdown. Returns `error`, brought up to date.
 pub(crate) async fn sit_out(
     hold: Hold,
     mut error: AcquireError,
@@ -120,7 +124,8 @@ pub(crate) async fn sit_out(
     error
 }
 
-/// Asks for a confirmation, and again while the server does not answer, until `until`.
+/// Asks the worker to confirm a hold, and retries transient failures until `until`. `is_new` is set for a grant at the
+/// gate, and unset for an extension.
 pub(crate) async fn await_majority(
     gate: &Gate,
     state: &Arc<HoldState>,
@@ -130,7 +135,8 @@ pub(crate) async fn await_majority(
 ) -> Result<(), Unconfirmed> {
     let mut pauses = Backoff::new(Duration::from_millis(5), Duration::from_millis(200));
     let mut last = Failure::timed_out();
-    // A grant can be given back, but a guard has to outlast a dead link.
+    // A dead replica connection briefly counts as one replica too many. A new grant can be released, but an existing
+    // guard has to retry until the master stops counting that connection.
     let may_pass = |failure: &Failure| failure.transient || !is_new && failure.error.is_crowded();
     let asking = async {
         loop {
@@ -148,7 +154,7 @@ pub(crate) async fn await_majority(
         () = sleep_until(until) => None,
     };
     match answer {
-        // The caller needs to know why its grant has run out.
+        // The grant expired during the retries, so report the failure that caused them.
         Some(Err(Unconfirmed::Gone)) if is_new && !last.timed_out && state.deadline().passed() => {
             Err(Unconfirmed::Failed(last))
         }

@@ -1,5 +1,15 @@
-//! The quarantine (I24). Without the option, these operations do nothing. `state/quarantine.rs` has the holds that wait
-//! for a confirmation, and `worker/quarantine.rs` confirms them.
+//! The quarantine keeps locks exclusive even if Redis loses data or has two masters (I24).
+//!
+//! After a restart or a failover, Redis may have forgotten a lock that a guard still relies on. So a key, the *marker*,
+//! records when the server last may have lost data, and no guard is created until the longest lease has passed since
+//! then. Two rules enforce this; `PROTOCOL.md` has the proof:
+//!
+//! - A guard's deadline moves only by a *confirmation*: a renewal that a majority of the servers acknowledges
+//!   (`pipeline`).
+//! - A new guard needs a confirmation that also finds the marker old enough (`gate`).
+//!
+//! Without the option, these operations do nothing. `state/quarantine.rs` has the holds that wait for a confirmation,
+//! and `worker/quarantine.rs` confirms them.
 
 mod gate;
 mod pipeline;

@@ -1,4 +1,8 @@
-//! A confirmation is one pipeline: renewals, a write, the wait for a majority, and then the marker.
+//! Sends a quarantine's *confirmation*, which proves that a majority of the servers has some holds (I24).
+//!
+//! It is one pipeline on one connection: the renewals, a write, `WAIT`, and a read of the *marker*. That key records
+//! when the server last may have lost data. It also stores the *numbers* that all processes must agree on: the count of
+//! servers and the longest lease. A *link* is a replica's connection, as its master lists it.
 
 use std::time::Duration;
 
@@ -20,14 +24,14 @@ const DEAD_LINK_TIMEOUT: Duration = Duration::from_millis(3500);
 pub(crate) struct Replies {
     /// One reply for each call.
     pub(crate) renewals: Vec<Reply>,
-    /// How many replicas have followed the server since then. `None` if the count proves nothing: there was nothing to
+    /// How many replicas have acknowledged the renewals. `None` if the count proves nothing: there was nothing to
     /// write, or a replica may have been counted twice.
     pub(crate) replicas: Option<u64>,
     pub(crate) marker: Marker,
     pub(crate) past: Past,
 }
 
-/// Sends the pipeline once. It has to be answered `within` this time, and may use `wait` of that for the replicas.
+/// Sends the pipeline once. `within` is the timeout of the whole pipeline, and `wait` that of its `WAIT`.
 pub(crate) async fn send_pipeline(
     core: &Core,
     gate: &Gate,
@@ -39,7 +43,7 @@ pub(crate) async fn send_pipeline(
     let (key, count) = (quarantine::key(&core.settings.prefix), renewals.len());
     let read = gate.begin_read(quarantine::read(&key, servers, whole_ms(lease)));
     if core.topology.is_mute_at(&key) && gate.was_fit() {
-        // Lost messages look the same, and the inbox tests the server again soon.
+        // Fail transiently: the messages may only have been lost, and the session soon tests Pub/Sub again.
         return Err(Failure::no_master("no messages arrive, so a proxy may hide several servers"));
     }
     if !core.topology.mixes_keys() {
@@ -60,7 +64,7 @@ pub(crate) async fn send_pipeline(
         let words = Words::new().with("WAIT").with_all([wanted, whole_ms(wait).max(1)]);
         steps.push(Step::Command(words));
     }
-    // It comes last, so that it shows a replica that has attached during the wait.
+    // Read the marker last, so that it shows a replica that has attached during the wait.
     steps.push(Step::Script(read));
     let mut renewals =
         gate.router.in_order(&steps, within).await.map_err(|failure| explained(core, failure))?;
@@ -140,7 +144,8 @@ pub(crate) async fn read_marker(core: &Core, gate: &Gate, waits: bool) -> Result
     twice(|| send_pipeline(core, gate, Vec::new(), within, wait)).await
 }
 
-/// Checks that the server of a new session is fit, and begins its quarantine. Trouble that passes is left to the acquires.
+/// Checks that a new session's server supports a quarantine, and creates the marker if needed. Ignores transient
+/// errors, which later acquires handle.
 pub(crate) async fn check_fitness(core: &Core) -> Result<(), Failure> {
     let Some(gate) = &core.gate else { return Ok(()) };
     let until = now().plus(DEAD_LINK_TIMEOUT);
