@@ -128,7 +128,9 @@ impl fmt::Debug for Member {
 /// # Cancel safety
 /// Dropping the future releases what was acquired.
 pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, AcquireError> {
-    members.iter().try_for_each(|member| member.0.check_process())?;
+    for member in members {
+        member.0.check_process()?;
+    }
     let began = now();
     if let Some(first) = first_of_one_call(members) {
         let wait = Wait::trying(&first.handle().core);
@@ -162,9 +164,12 @@ pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, Acqui
 /// # Cancel safety
 /// Dropping the future releases what was acquired. If it is not polled for a lease, that is no longer renewed.
 pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, AcquireError> {
-    members.iter().try_for_each(|member| member.0.check_process())?;
+    for member in members {
+        member.0.check_process()?;
+    }
     let has_quarantine = members.iter().any(|member| member.handle().core.has_quarantine());
-    let (began, mut budget) = (now(), Budget::new(now(), wait, has_quarantine));
+    let began = now();
+    let mut budget = Budget::new(now(), wait, has_quarantine);
     // The fast path's error under a quarantine. It is reported if the first member then gets no answer in time.
     let mut refusal = None;
     // An overloaded member is busy, so a call for all members would only add to the load.
@@ -172,7 +177,8 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
     if let Some(first) = first_of_one_call(members)
         && (budget.is_try || !members.iter().any(is_busy))
     {
-        let (core, whole) = (&first.handle().core, Wait::up_to(wait, &first.handle().core));
+        let core = &first.handle().core;
+        let whole = Wait::up_to(wait, &first.handle().core);
         // Each member can wait for the end of a quarantine, or for a server that confirms it.
         let can_wait = |error: &AcquireError| {
             whole.queues

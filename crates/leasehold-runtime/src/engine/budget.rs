@@ -37,7 +37,8 @@ pub(super) const UNLIMITED: Allowance =
 
 impl Budget {
     pub(super) fn new(now: Moment, wait: Duration, has_quarantine: bool) -> Self {
-        let (until, is_try) = (now.plus(wait), wait < MIN_WAIT);
+        let until = now.plus(wait);
+        let is_try = wait < MIN_WAIT;
         Self { until, is_try, has_quarantine, overtime: None, has_asked: false }
     }
 
@@ -126,7 +127,8 @@ mod tests {
         let ms = Duration::from_millis;
         let at = |time| Moment::NEVER.minus(ms(10_000)).plus(ms(time));
         for (rule, wait, has_quarantine, steps, (time, is_overtime, is_cut_short)) in ROWS {
-            let (mut budget, mut last) = (Budget::new(at(0), ms(wait), has_quarantine), None);
+            let mut budget = Budget::new(at(0), ms(wait), has_quarantine);
+            let mut last = None;
             for step in steps {
                 match *step {
                     Member(now) => last = Some(budget.for_member(at(now))),

@@ -84,10 +84,8 @@ impl<M: Exclusive> Passing<M> {
         limit: Option<Duration>,
         option: Option<&'static str>,
     ) -> Result<PassingGuard<M>, AcquireError> {
-        let (wait, name) = (
-            Wait { option, ..Wait::queued(limit.unwrap_or(Duration::MAX)) },
-            self.process.request.spec.name(),
-        );
+        let wait = Wait { option, ..Wait::queued(limit.unwrap_or(Duration::MAX)) };
+        let name = self.process.request.spec.name();
         let acquired = match limit {
             Some(limit) if limit < MIN_WAIT => self.try_acquire().await?,
             Some(_) | None => self.acquire_in(wait).await?,
@@ -107,7 +105,8 @@ impl<M: Exclusive> Passing<M> {
 
     /// `None` if the lock was busy for the whole wait.
     async fn acquire_in(&self, wait: Wait) -> Result<Option<PassingGuard<M>>, AcquireError> {
-        let (process, name) = (&self.process, || self.process.request.spec.name().clone());
+        let process = &self.process;
+        let name = || self.process.request.spec.name().clone();
         let failed = |source| AcquireError::Backend { name: name(), source };
         process.request.check_process()?;
         check_runtime().map_err(failed)?;
@@ -208,7 +207,8 @@ impl<M: Exclusive> PassingGuard<M> {
     /// # Cancel safety
     /// Dropping the future still releases the lock.
     pub async fn release(mut self) -> Result<(), ReleaseError> {
-        match self.turn.take().and_then(|turn| self.using.pass(turn)) {
+        let Some(turn) = self.turn.take() else { return Ok(()) };
+        match self.using.pass(turn) {
             Some(guard) => guard.release().await,
             None => Ok(()),
         }
@@ -217,7 +217,9 @@ impl<M: Exclusive> PassingGuard<M> {
 
 impl<M: Exclusive> Drop for PassingGuard<M> {
     fn drop(&mut self) {
-        drop(self.turn.take().and_then(|turn| self.using.pass(turn)));
+        if let Some(turn) = self.turn.take() {
+            drop(self.using.pass(turn));
+        }
     }
 }
 

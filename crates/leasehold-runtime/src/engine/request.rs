@@ -144,7 +144,8 @@ impl<M: Mode> Request<M> {
         let mut request = self.clone();
         async move {
             let position = Position(request.position.get_or_insert_default().subscribe());
-            let (session, spec) = (&request.session.handle, &request.spec);
+            let session = &request.session.handle;
+            let spec = &request.spec;
             request.check_process()?;
             let limit = spec.options.max_wait.unwrap_or(Duration::MAX);
             let wait = Wait { queues: true, ..Wait::up_to(limit, &session.core) };
@@ -169,7 +170,8 @@ impl<M: Mode> Request<M> {
         limit: Option<Duration>,
         option: Option<&'static str>,
     ) -> impl Future<Output = Result<Guard<M>, AcquireError>> + Send + use<M> {
-        let (request, name) = (self.clone(), self.spec.name().clone());
+        let request = self.clone();
+        let name = self.spec.name().clone();
         async move {
             let wait =
                 |core: &Core| Wait { option, ..Wait::up_to(limit.unwrap_or(Duration::MAX), core) };

@@ -56,7 +56,8 @@ pub async fn survey(
     objects: &[(&str, &Name)],
 ) -> Result<Vec<Surveyed>, BackendError> {
     session.handle.core.check_open().await.map_err(|failure| failure.error)?;
-    let (topology, prefix) = (&session.handle.core.topology, session.prefix());
+    let topology = &session.handle.core.topology;
+    let prefix = session.prefix();
     let objects: Vec<_> = objects
         .iter()
         .map(|&(kind, name)| ObjectName {
@@ -81,7 +82,11 @@ pub async fn survey(
         while let Some(reply) = replies.next().await {
             let has_learned = mixed_keys && !topology.mixes_keys();
             match reply {
-                Ok(found) => found.into_iter().for_each(|(at, it)| results[at] = Some(it)),
+                Ok(found) => {
+                    for (at, surveyed) in found {
+                        results[at] = Some(surveyed);
+                    }
+                }
                 Err(error) if error.kind() == BackendErrorKind::CrossSlot && has_learned => break,
                 Err(error) => return Err(error),
             }

@@ -86,7 +86,8 @@ impl TopicLine {
         check_runtime().map_err(WaitError::Backend)?;
         let began = now();
         let until = within.map_or(Moment::NEVER, |within| began.plus(within));
-        let (topics, key) = (&self.session.handle.core.topics, self.topic.key());
+        let topics = &self.session.handle.core.topics;
+        let key = self.topic.key();
         let (sender, mut outcome) = oneshot::channel();
         let number = topics.enter(&self.topic, round, sender).ok_or(WaitError::Closed)?;
         let _waiting = TopicWait { line: self, number };
@@ -111,7 +112,8 @@ struct TopicWait<'a> {
 
 impl Drop for TopicWait<'_> {
     fn drop(&mut self) {
-        let (session, key) = (&self.line.session.handle, self.line.topic.key());
+        let session = &self.line.session.handle;
+        let key = self.line.topic.key();
         if let Some(registration) = session.core.topics.leave(key, self.number) {
             session.give(Task::Leave(registration));
         }

@@ -107,7 +107,8 @@ async fn queued(
     position: u64,
     overdue: Duration,
 ) -> Result<Hold, AcquireError> {
-    let (core, plan) = (flight.session.core.clone(), flight.plan.clone());
+    let core = flight.session.core.clone();
+    let plan = flight.plan.clone();
     let attempt = Attempt::in_queue(&core, &plan, wait);
     tokio::select! {
         biased;
@@ -117,7 +118,8 @@ async fn queued(
         }
         () = sleep_until(wait.until) => drop(attempt),
     }
-    let (ended, asking) = (now(), leaving(&core).saturating_sub(overdue));
+    let ended = now();
+    let asking = leaving(&core).saturating_sub(overdue);
     let outcome = tokio::select! {
         biased;
         outcome = flight.decision() => outcome,
@@ -143,7 +145,9 @@ fn timed_out(
     first_position: u64,
     left: Option<(ReleaseReply, Option<Occupancy>)>,
 ) -> AcquireError {
-    let (mut position, mut found, mut remaining) = (Some(first_position), None, None);
+    let mut position = Some(first_position);
+    let mut found = None;
+    let mut remaining = None;
     if let Some((ReleaseReply::Left { position: at, left_ms, now_us, holder, .. }, occupancy)) =
         left
     {

@@ -22,7 +22,8 @@ pub(crate) async fn adopt(
     plan: Arc<Plan>,
     call: impl FnOnce(&Keys, Acquisition<'_>, Terms) -> Call,
 ) -> Result<Hold, AdoptError> {
-    let (core, name) = (&session.core, plan.name().clone());
+    let core = &session.core;
+    let name = plan.name().clone();
     let closed = || AdoptError::Closed { name: name.clone() };
     let failed = |source| AdoptError::Backend { name: name.clone(), source };
     let lost = |reason| AdoptError::Lost(Lost { name: name.clone(), reason });

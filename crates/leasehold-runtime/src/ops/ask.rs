@@ -67,7 +67,8 @@ impl Entered {
 
 /// Asks for a lock, and joins its queue if necessary.
 pub(super) async fn ask(session: &SessionHandle, plan: &Arc<Plan>, wait: Wait) -> Asked {
-    let (core, name) = (&session.core, plan.name().clone());
+    let core = &session.core;
+    let name = plan.name().clone();
     if core.deadline(wait.began, u64::MAX, plan.options().lease) <= wait.began {
         // The clock margin is longer than the lease: no grant could be of use.
         return Err(AcquireError::ValidityTooShort { name, remaining: Duration::ZERO });

@@ -46,7 +46,9 @@ pub(super) async fn ask_all(session: &SessionHandle, plans: &[Arc<Plan>], wait: 
     }
     // With these two replies, the call or a duplicate may hold some members. Dropping `flights` releases them.
     if !matches!(reply, MultiReply::Taken { .. } | MultiReply::Torn { .. }) {
-        flights.iter_mut().for_each(InFlight::nothing_left);
+        for flight in &mut flights {
+            flight.nothing_left();
+        }
     }
     let name = |which: u64| {
         let at = usize::try_from(which).unwrap_or_default();

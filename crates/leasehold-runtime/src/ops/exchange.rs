@@ -35,7 +35,8 @@ pub(crate) async fn exchange(
     plan: Arc<Plan>,
     call: impl FnOnce(&Keys, &[u8], Acquisition<'_>, Terms) -> Call,
 ) -> Result<Hold, NotExchanged> {
-    let (session, options) = (old.session.clone(), plan.options());
+    let session = old.session.clone();
+    let options = plan.options();
     if options.renewed && old.state.deadline().left() < options.lease / 2 {
         // If this fails, the exchange will report why.
         drop(extend(&session, &old.state, options.lease).await);
@@ -51,7 +52,8 @@ pub(crate) async fn exchange(
     let Some(mut new) = InFlight::begin(&session, plan.clone(), Cleanup::Release) else {
         return Err(NotExchanged::Lost(old.lost(LostReason::Shutdown)));
     };
-    let (core, until) = (&session.core, old.state.deadline());
+    let core = &session.core;
+    let until = old.state.deadline();
     plan.continues(&old.state.plan);
     let ended = &old.state.plan.acquisition.id;
     let call = call(plan.spec.keys(), ended, plan.acquisition.wire(), core.terms());

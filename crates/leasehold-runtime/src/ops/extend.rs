@@ -23,7 +23,8 @@ pub(crate) async fn extend(
     if let Some(reason) = state.lost() {
         return Err(state.loss(reason).into());
     }
-    let (core, lease) = (&session.core, state.allowed(by));
+    let core = &session.core;
+    let lease = state.allowed(by);
     let until = state.deadline().min(now().plus(core.settings.timeouts.response));
     state.plan.may_end_at(until.plus(lease));
     if let Some(gate) = &core.gate {

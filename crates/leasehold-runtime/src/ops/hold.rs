@@ -70,7 +70,8 @@ impl Hold {
 
     /// Fails if the hold is lost, or has less than a tenth of its first lease left.
     pub(crate) fn check_validity(&self) -> Result<(), AcquireError> {
-        let (plan, remaining) = (&self.state.plan, self.state.remaining());
+        let plan = &self.state.plan;
+        let remaining = self.state.remaining();
         if remaining.is_zero()
             && let Some(reason) = self.state.known_loss()
         {
@@ -92,7 +93,8 @@ impl Hold {
     /// or to be polled.
     pub(crate) fn hand_out(mut self) -> Self {
         if !std::mem::replace(&mut self.guarded, true) {
-            let (plan, now) = (&self.state.plan, now());
+            let plan = &self.state.plan;
+            let now = now();
             if self.session.core.has_quarantine() && !self.state.is_admitted() {
                 self.state.lose(LostReason::Expired); // I24: every guard is made here
             }
@@ -109,7 +111,8 @@ impl Hold {
     /// have a lost hold, so the worker releases it.
     pub(crate) fn leave(&mut self) -> Result<Calls, LostReason> {
         self.finished = true;
-        let (core, uuid) = (&self.session.core, self.state.plan.uuid());
+        let core = &self.session.core;
+        let uuid = self.state.plan.uuid();
         let lost = self.state.release();
         core.schedule.remove(&self.job()); // I3: stop renewing before releasing
         let calls = core.acquisitions.end(uuid).unwrap_or(Calls::Answered);
@@ -196,7 +199,9 @@ pub(crate) fn end_after_loss(holds: Vec<Hold>) {
 pub(crate) async fn attending<F: Future>(holds: &[Hold], step: F) -> F::Output {
     let attend = async {
         loop {
-            holds.iter().for_each(|hold| hold.state.attend());
+            for hold in holds {
+                hold.state.attend();
+            }
             let pause = holds.iter().map(|hold| hold.lease() / 2).min();
             sleep_until(pause.map_or(Moment::NEVER, |pause| now().plus(pause))).await;
         }

@@ -94,12 +94,19 @@ impl InFlight {
         if self.outcome.is_terminated() {
             return Ok(Reply::Decided(self.decision().await));
         }
-        let (core, own) = (&self.session.core, self.plan.uuid());
+        let core = &self.session.core;
+        let own = self.plan.uuid();
         let uuids: Vec<_> = others.iter().map(|it| it.plan.uuid()).collect();
         let all = || std::iter::once(own).chain(uuids.iter().copied());
         let known = std::mem::replace(&mut self.known, true);
-        others.iter_mut().for_each(|it| it.known = true);
-        let sent = || all().for_each(|uuid| core.acquisitions.sent(uuid));
+        for other in &mut *others {
+            other.known = true;
+        }
+        let sent = || {
+            for uuid in all() {
+                core.acquisitions.sent(uuid);
+            }
+        };
         sent();
         // Never resend after a cancellation: only a tombstone would reject the call, and a failover may lose it.
         let is_wanted = || !core.acquisitions.has_ended(own);
@@ -117,11 +124,15 @@ impl InFlight {
         };
         let surely_not_run = answer.as_ref().is_err_and(|failed| !failed.doubtful);
         if answer.is_ok() || surely_not_run {
-            all().for_each(|uuid| core.acquisitions.answered(uuid));
+            for uuid in all() {
+                core.acquisitions.answered(uuid);
+            }
         }
         if surely_not_run {
             self.known = known;
-            others.iter_mut().for_each(|it| it.known = known);
+            for other in &mut *others {
+                other.known = known;
+            }
         }
         answer.map(Reply::Answer)
     }
@@ -145,7 +156,8 @@ impl InFlight {
         &mut self,
         until: Moment,
     ) -> Result<Option<(ReleaseReply, Option<Occupancy>)>, Granted> {
-        let (core, uuid) = (&self.session.core, self.plan.uuid());
+        let core = &self.session.core;
+        let uuid = self.plan.uuid();
         let (waiter, calls) = core.acquisitions.refuse(uuid).ok_or(Granted)?;
         // I9: this call leaves a grant in place. So until its reply is read, `Drop` must request a real release.
         self.withdrawn = Some(calls);
@@ -177,7 +189,10 @@ impl InFlight {
             return None;
         }
         let state = HoldState::new(self.plan.clone(), token, deadline, core.events.clone());
-        let state = Some(Arc::new(state)).filter(|state| core.acquisitions.keep(state))?;
+        let state = Arc::new(state);
+        if !core.acquisitions.keep(&state) {
+            return None;
+        }
         self.withdrawn = None;
         Some(state)
     }
@@ -242,7 +257,8 @@ impl Drop for InFlight {
         if self.finished {
             return;
         }
-        let (acquisitions, uuid) = (&self.session.core.acquisitions, self.plan.uuid());
+        let acquisitions = &self.session.core.acquisitions;
+        let uuid = self.plan.uuid();
         match self.withdrawn.or_else(|| acquisitions.end(uuid)) {
             Some(Calls::Answered) if !self.known => acquisitions.forget(uuid),
             Some(calls) => self.session.end(&self.plan, calls, self.cleanup),

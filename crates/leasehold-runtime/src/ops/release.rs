@@ -20,7 +20,8 @@ use crate::state::{Cleanup, HoldState};
 /// Releases a hold. If no reply comes or the future is dropped, the worker retries until the lease has ended.
 pub(crate) async fn release(mut hold: Hold) -> Result<(), ReleaseError> {
     let calls = hold.leave().map_err(|reason| hold.state.loss(reason))?;
-    let (session, state) = (hold.session.clone(), hold.state.clone());
+    let session = hold.session.clone();
+    let state = hold.state.clone();
     let cleanup = Some(Cleanup::ReleaseAndReport { doubtful: false });
     Releasing { session, state, calls, cleanup }.send().await
 }
@@ -79,7 +80,8 @@ struct Releasing {
 
 impl Releasing {
     async fn send(mut self) -> Result<(), ReleaseError> {
-        let (core, plan) = (self.session.core.clone(), self.state.plan.clone());
+        let core = self.session.core.clone();
+        let plan = self.state.plan.clone();
         flush_task(&core, &plan.spec);
         let call = plan.release(self.calls, core.terms());
         let until = now().plus(core.settings.timeouts.response * 2);

@@ -34,7 +34,8 @@ pub(crate) async fn replicated(hold: &Hold) -> Result<(), AcquireError> {
 /// Returns `Ok` also if the hold is lost. This takes two round trips: a renewal, because `WAIT` needs something that
 /// this connection has written, and the `WAIT` itself.
 async fn await_replicas(hold: &Hold, wanted: Replicas) -> Result<(), AcquireError> {
-    let (core, state) = (&hold.session.core, &hold.state);
+    let core = &hold.session.core;
+    let state = &hold.state;
     let router = || {
         let Timeouts { connect, response } = core.settings.timeouts;
         let response = response.saturating_add(wanted.within);
@@ -42,7 +43,8 @@ async fn await_replicas(hold: &Hold, wanted: Replicas) -> Result<(), AcquireErro
     };
     let until = now().plus(wanted.within).plus(core.settings.timeouts.response);
     let mut pauses = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
-    let (mut left_ms, name) = (0, state.plan.name().clone());
+    let mut left_ms = 0;
+    let name = state.plan.name().clone();
     loop {
         // The slot may have moved since the last attempt.
         let server = core.topology.master_of(state.plan.spec.key());
@@ -76,18 +78,22 @@ async fn await_replicas(hold: &Hold, wanted: Replicas) -> Result<(), AcquireErro
 /// Waits for the previous batch to finish, and then sends all waiting requests as one batch.
 async fn serve(core: Arc<Core>, waiters: Arc<ReplicaWaiters>) {
     let _permit = waiters.turn.lock().await;
-    let (batch, wanted) = (waiters.take_waiting(), waiters.wanted);
+    let batch = waiters.take_waiting();
+    let wanted = waiters.wanted;
     if batch.is_empty() {
         return;
     }
     let lease_ms: Vec<_> = batch.iter().map(lease_ms).collect();
     let renewal = |(request, ms): (&ReplicationRequest, &u64)| request.state.plan.renew(*ms);
     let calls: Vec<_> = batch.iter().zip(&lease_ms).map(renewal).collect();
-    let (sent, wait_ms, router) = (now(), whole_ms(wanted.within), &waiters.router);
+    let sent = now();
+    let wait_ms = whole_ms(wanted.within);
+    let router = &waiters.router;
     let answer = router.replicate(&waiters.server, &calls, wanted.count, wait_ms).await;
     let (replies, replicas) = answer.unwrap_or_else(|failure| (vec![Err(failure); batch.len()], 0));
     for ((request, asked_ms), reply) in batch.into_iter().zip(lease_ms).zip(replies) {
-        let (state, lease) = (&request.state, request.state.plan.options().lease);
+        let state = &request.state;
+        let lease = request.state.plan.options().lease;
         let renewed = reply.map_or_else(Renewed::Failed, |reply| Renewed::one(&reply));
         let answer = match renewed.apply(&core, state, sent, lease) {
             Renewed::Held { left_ms, .. } if left_ms <= asked_ms => Ok(Acknowledged::By(replicas)),

@@ -85,7 +85,9 @@ pub(super) async fn send_while(
     let may_send = core.opener.check().and_then(|()| check_runtime());
     may_send.map_err(|error| NoAnswer { error, doubtful: false, unanswered: false })?;
     let mut pauses = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
-    let (mut doubtful, mut unanswered, mut hurried) = (false, false, false);
+    let mut doubtful = false;
+    let mut unanswered = false;
+    let mut hurried = false;
     let mut earlier: Option<BackendError> = None;
     let mut slow_copy = SlowCopy(None);
     let is_try = caller == Caller::Trying;
@@ -112,7 +114,8 @@ pub(super) async fn send_while(
             unanswered |= !failure.is_refusal;
             copy_lost();
             if failure.timed_out && caller == Caller::Trying {
-                (caller, until) = (Caller::User, until.plus(core.settings.timeouts.response));
+                caller = Caller::User;
+                until = until.plus(core.settings.timeouts.response);
             }
         }
         // A timeout at the end of the wait does not show what is wrong with the server. Report the previous error.

@@ -13,7 +13,7 @@
 //! polled, or on its runtime. Passing the lock between tasks does not involve the worker.
 
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use leasehold_lua::Share;
@@ -134,7 +134,8 @@ impl<M: Exclusive> LocalLock<M> {
 
     /// Lets the next task go on as soon as this hold is lost, even if its task keeps the guard.
     pub(super) fn watch(self: &Arc<Self>, hold: &Hold) {
-        let (process, id) = (Arc::downgrade(self), hold.state.plan.uuid());
+        let process = Arc::downgrade(self);
+        let id = hold.state.plan.uuid();
         hold.state.on_loss(move || {
             if let Some(process) = process.upgrade() {
                 process.ended(id);
@@ -154,7 +155,8 @@ impl<M: Exclusive> LocalLock<M> {
     /// change goes through here.
     fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut PassingState<M>) -> T) -> T {
         let mut state = self.state.lock();
-        let (output, now) = (change(&mut state), now());
+        let output = change(&mut state);
+        let now = now();
         let others = state.line.pass_absent(now);
         let given_up = state.give_up_unwanted(now);
         let is_offered = matches!(state.lock, Lock::Offered(..));
@@ -162,8 +164,12 @@ impl<M: Exclusive> LocalLock<M> {
         let tasks = [self.ask(&mut state, now), self.set_alarm(&mut state)];
         drop(state);
         drop(given_up);
-        tasks.into_iter().flatten().for_each(|task| self.request.session.handle.give(task));
-        first.into_iter().chain(others).for_each(Waker::wake);
+        for task in tasks.into_iter().flatten() {
+            self.request.session.handle.give(task);
+        }
+        for waker in first.into_iter().chain(others) {
+            waker.wake();
+        }
         output
     }
 
@@ -179,7 +185,8 @@ impl<M: Exclusive> LocalLock<M> {
             request.spec = Arc::new(request.spec.sharing(Share::Passing));
         }
         state.calls += 1;
-        let (number, (wanted, unwanted)) = (state.calls, oneshot::channel());
+        let number = state.calls;
+        let (wanted, unwanted) = oneshot::channel();
         state.lock = Lock::Asked(Call { number, began: now, position, _wanted: wanted });
         let wait = Wait { caller: Caller::Worker, ..Wait::up_to(Duration::MAX, self.core()) };
         let process = Arc::downgrade(self);
@@ -260,7 +267,10 @@ impl<M: Exclusive> PassingState<M> {
             Lock::Elsewhere | Lock::Used(_) | Lock::Releasing(..) => false,
         };
         let is_over = is_unwanted || self.lock.deadline() <= now;
-        is_over.then(|| std::mem::replace(&mut self.lock, Lock::Elsewhere))
+        if !is_over {
+            return None;
+        }
+        Some(std::mem::replace(&mut self.lock, Lock::Elsewhere))
     }
 
     /// Takes the offer, if there is one. Also returns the id of its hold, which is in use from now on.
@@ -315,7 +325,9 @@ impl<'a, M: Exclusive> WaitingTask<'a, M> {
         let taken = self.process.change(|state| {
             state.line.polled(self.number, context.waker(), patience);
             state.line.first().filter(|first| *first == self.number)?;
-            state.take_offer().inspect(|_| state.line.step_aside(self.number))
+            let taken = state.take_offer()?;
+            state.line.step_aside(self.number);
+            Some(taken)
         });
         let Some((offer, hold)) = taken else { return Poll::Pending };
         Poll::Ready((offer, Use { process: self.process.clone(), hold }))
@@ -352,7 +364,8 @@ impl<M: Exclusive> Use<M> {
             self.hold = None;
             return Some(turn.guard);
         }
-        let (hold, id) = (&turn.guard.hold, turn.guard.hold.state.plan.uuid());
+        let hold = &turn.guard.hold;
+        let id = turn.guard.hold.state.plan.uuid();
         let may_pass = turn.passes > 0
             && !self.process.core().acquisitions.closed.is_cancelled()
             && !turn.end.passed()
@@ -363,7 +376,8 @@ impl<M: Exclusive> Use<M> {
                 return Some(turn.guard);
             }
             if may_pass && state.was_contended {
-                let (end, passes) = (turn.end, turn.passes - 1);
+                let end = turn.end;
+                let passes = turn.passes - 1;
                 state.lock = Lock::Offered(Offer::Passed(Turn { passes, ..turn }), end);
                 return None;
             }

@@ -83,7 +83,11 @@ impl TaskQueue {
             return Vec::new();
         }
         self.present.retain(|_, waiter| waiter.due > now);
-        self.present.values_mut().filter_map(|waiter| waiter.call(now)).collect()
+        let mut wakers = Vec::new();
+        for waiter in self.present.values_mut() {
+            wakers.extend(waiter.call(now));
+        }
+        wakers
     }
 }
 
@@ -93,9 +97,10 @@ impl QueuedTask {
     }
 
     fn call(&mut self, now: Moment) -> Option<Waker> {
-        (self.due == Moment::NEVER).then(|| {
-            self.due = now.plus(self.patience);
-            self.waker.clone()
-        })
+        if self.due != Moment::NEVER {
+            return None;
+        }
+        self.due = now.plus(self.patience);
+        Some(self.waker.clone())
     }
 }

@@ -176,12 +176,15 @@ impl Majority {
 
     /// Resolves when the majority is gone. The future may outlive the lock.
     pub(super) fn until_lost(self: &Arc<Self>) -> impl Future<Output = LostReason> + Send + use<> {
-        let (this, end) = (Arc::downgrade(self), self.end.clone());
+        let this = Arc::downgrade(self);
+        let end = self.end.clone();
         async move {
             let mut reached = std::pin::pin!(end.reached.cancelled());
             std::future::poll_fn(|context| {
                 // The deadlines count even if the worker is late.
-                this.upgrade().and_then(|this| this.lost());
+                if let Some(this) = this.upgrade() {
+                    this.lost();
+                }
                 reached.as_mut().poll(context)
             })
             .await;

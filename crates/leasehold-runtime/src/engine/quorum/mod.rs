@@ -61,7 +61,8 @@ impl Quorum {
         wait: Duration,
         mut retries: u32,
     ) -> Result<Self, AcquireError> {
-        let (began, until) = (now(), now().plus(wait));
+        let began = now();
+        let until = now().plus(wait);
         let mut pauses = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
         loop {
             let refused = match Self::try_acquire(nodes).await {
@@ -109,7 +110,8 @@ impl Quorum {
 
     /// Resolves when the majority is gone; never if the lock is released first.
     pub fn until_lost(&self) -> impl Future<Output = Lost> + Send + use<> {
-        let (lost, name) = (self.0.until_lost(), self.name().clone());
+        let lost = self.0.until_lost();
+        let name = self.name().clone();
         async move { Lost { name, reason: lost.await } }
     }
 
@@ -118,7 +120,8 @@ impl Quorum {
     /// # Errors
     /// The first [`ExtendError`], if less than a majority was extended.
     pub async fn extend(&self, by: Duration) -> Result<(), ExtendError> {
-        let (nodes, states) = (&self.0.nodes, self.0.states());
+        let nodes = &self.0.nodes;
+        let states = self.0.states();
         let extended = join_all(states.iter().map(|(session, state)| async move {
             let extending = ops::extend(session, state, by);
             let extended = tokio::time::timeout(nodes.timeout(), extending).await;

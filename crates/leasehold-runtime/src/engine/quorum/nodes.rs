@@ -131,7 +131,8 @@ impl Nodes {
     pub(super) async fn ask_all(&self) -> Result<Option<Vec<Option<Hold>>>, AcquireError> {
         self.0.nodes.iter().try_for_each(|node| node.request.check_process())?;
         check_runtime().map_err(|error| self.failed(error))?;
-        let (uuid, began) = (new_uuid(), now());
+        let uuid = new_uuid();
+        let began = now();
         let ask = |at: usize| async move { (at, self.ask(at, uuid, self.timeout()).await) };
         let mut asking: FuturesUnordered<_> = (0..self.count()).map(ask).collect();
         let mut open: Vec<_> = self.0.nodes.iter().map(Some).collect();
@@ -259,12 +260,14 @@ impl Votes<'_> {
 
     /// Whether the servers that have not replied, `open` of them, cannot change the outcome any more.
     fn are_decided(&self, open: usize) -> bool {
-        let (granted, majority) = (self.granted(), self.nodes.majority());
+        let granted = self.granted();
+        let majority = self.nodes.majority();
         granted >= majority || granted + open < majority
     }
 
     fn verdict(self) -> Result<Option<Vec<Option<Hold>>>, AcquireError> {
-        let (granted, majority) = (self.granted(), self.nodes.majority());
+        let granted = self.granted();
+        let majority = self.nodes.majority();
         if granted + self.busy >= majority && granted < majority {
             return Ok(None);
         }

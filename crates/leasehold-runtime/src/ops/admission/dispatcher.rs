@@ -173,7 +173,11 @@ impl Dispatcher {
         has_work: bool,
         table: &mut DispatchTable,
     ) -> impl FnOnce() + use<'_> {
-        let before = has_work.then(|| std::mem::replace(&mut table.task, TaskState::Woken));
+        let before = if has_work {
+            Some(std::mem::replace(&mut table.task, TaskState::Woken))
+        } else {
+            None
+        };
         if before == Some(TaskState::Absent) {
             self.running.fetch_add(1, Ordering::Relaxed);
         }
@@ -192,7 +196,10 @@ impl Dispatcher {
     fn start_next(self: &Arc<Self>, work: &mut FuturesUnordered<BoxFuture<'static, ()>>) -> bool {
         let mut started = self.started.lock();
         let mut table = self.table.lock();
-        let next = table.controller.next_step().and_then(|step| self.prepare(&mut table, step));
+        let next = match table.controller.next_step() {
+            Some(step) => self.prepare(&mut table, step),
+            None => None,
+        };
         let has_work = next.is_some() || !started.is_empty();
         table.task = if has_work { TaskState::Woken } else { TaskState::Asleep };
         drop(table);

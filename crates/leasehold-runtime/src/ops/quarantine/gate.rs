@@ -24,7 +24,8 @@ const REPLICA_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Lets a grant pass the gate, if the session has one, and gives it the full lease.
 pub(crate) async fn admit(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
-    let (core, plan) = (&hold.session.core, &hold.state.plan);
+    let core = &hold.session.core;
+    let plan = &hold.state.plan;
     let Some(gate) = &core.gate else { return Ok(()) };
     validate_lease(plan.options().lease, core.settings.ceiling())?;
     let until = wait.until.max(now().plus(wait.to_confirm.saturating_sub(hold.overdue)));
@@ -37,9 +38,8 @@ pub(crate) async fn admit(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
 
 /// Like [`admit`], for an adopted or upgraded hold. A fixed lease keeps its remaining time instead of restarting.
 pub(crate) async fn admit_successor(hold: &Hold) -> Result<(), Unconfirmed> {
-    let (Some(gate), options) = (&hold.session.core.gate, hold.state.plan.options()) else {
-        return Ok(());
-    };
+    let Some(gate) = &hold.session.core.gate else { return Ok(()) };
+    let options = hold.state.plan.options();
     let lease = if options.renewed { options.lease } else { hold.state.remaining() };
     Box::pin(pass(hold, gate, lease, Moment::NEVER)).await
 }
@@ -67,11 +67,15 @@ pub(crate) async fn check_gate(core: &Core) -> Result<(), Unconfirmed> {
 }
 
 async fn pass(hold: &Hold, gate: &Gate, lease: Duration, until: Moment) -> Result<(), Unconfirmed> {
-    let (state, response) = (&hold.state, hold.session.core.settings.timeouts.response);
+    let state = &hold.state;
+    let response = hold.session.core.settings.timeouts.response;
     let until = until.min(now().plus(response));
     let passed = await_majority(gate, state, state.allowed(lease), true, until).await;
     telemetry::at_gate(&state.plan.spec, matches!(passed, Err(Unconfirmed::Young(_))));
-    passed.inspect(|()| hold.reschedule())
+    if passed.is_ok() {
+        hold.reschedule();
+    }
+    passed
 }
 
 /// The known reason why no acquire of this session can succeed at present, if there is one.
@@ -109,7 +113,8 @@ pub(crate) async fn sit_out(
     pause: Duration,
     until: Moment,
 ) -> AcquireError {
-    let (core, name) = (hold.session.core.clone(), hold.state.plan.name().clone());
+    let core = hold.session.core.clone();
+    let name = hold.state.plan.name().clone();
     drop(hold);
     let end = now().plus(pause);
     tokio::select! {

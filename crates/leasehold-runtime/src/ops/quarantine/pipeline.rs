@@ -40,7 +40,8 @@ pub(crate) async fn send_pipeline(
     wait: Duration,
 ) -> Result<Replies, Failure> {
     let Quarantine { servers, lease } = gate.quarantine;
-    let (key, count) = (quarantine::key(&core.settings.prefix), renewals.len());
+    let key = quarantine::key(&core.settings.prefix);
+    let count = renewals.len();
     let read = gate.begin_read(quarantine::read(&key, servers, whole_ms(lease)));
     if core.topology.is_mute_at(&key) && gate.was_fit() {
         // Fail transiently: the messages may only have been lost, and the session soon tests Pub/Sub again.
@@ -91,7 +92,11 @@ async fn defer_to_others(
     within: Duration,
 ) -> Result<(), Failure> {
     let read = [Step::Command(Words::new().with("HMGET").with(key).with("servers").with("lease"))];
-    let replies = gate.router.in_order(&read, within).await.inspect_err(|_| gate.saw_outage())?;
+    let replies = gate.router.in_order(&read, within).await;
+    if replies.is_err() {
+        gate.saw_outage();
+    }
+    let replies = replies?;
     let own = (gate.quarantine.servers.into(), whole_ms(gate.quarantine.lease));
     match declared_numbers(&replies) {
         Some(numbers) if numbers == own => Ok(()),
@@ -125,7 +130,11 @@ fn note_marker(
     if let Err(Unfit::OtherNumbers(_, lease_ms)) = marker {
         gate.saw_other_numbers(Duration::from_millis(lease_ms));
     }
-    let marker = marker.map_err(|it| refusal(&it, key)).inspect_err(|it| gate.saw_refusal(it))?;
+    let marker = marker.map_err(|it| refusal(&it, key));
+    if let Err(failure) = &marker {
+        gate.saw_refusal(failure);
+    }
+    let marker = marker?;
     let past = Past::decode(reply).map_err(Failure::unreadable)?;
     let left = left_at(gate.quarantine, marker, marker.now_us);
     if gate.saw_marker(marker.since_us, left, past.clone()) && !left.is_zero() {
@@ -168,7 +177,8 @@ pub(crate) fn left_at(quarantine: Quarantine, marker: Marker, at_us: u64) -> Dur
 
 fn explained(core: &Core, mut failure: Failure) -> Failure {
     core.note_failure(&failure);
-    let (kind, detail) = (failure.error.kind(), failure.error.detail());
+    let kind = failure.error.kind();
+    let detail = failure.error.detail();
     if matches!(kind, NoPermission | Unsupported) {
         let text =
             format!("{detail} (a quarantine needs INFO in scripts, and with several servers WAIT)");
