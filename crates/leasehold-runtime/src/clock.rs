@@ -1,9 +1,15 @@
-//! The only module that reads time. Local deadlines use a monotonic clock that goes on while the machine is suspended.
-//! The order of waiters and the leases depend only on the server's clock.
+//! The only module that reads time. It also converts leases on the server into local deadlines.
 //!
-//! A local deadline must never be later than the server's (I2). The server ran a call after it was sent, so the time of
-//! sending plus the lease would be safe if both clocks ran at the same rate. [`Drift`] subtracts what they may differ
-//! by: 1 % and 2 ms by default, as in the Redlock article
+//! Leases and the order of waiters depend only on the server's clock. But a guard has to know without a round trip
+//! whether it still holds its lock. So it keeps a deadline on a local monotonic clock, which also counts the time for
+//! which the machine was suspended. A local deadline must never be later than the server's (I2):
+//!
+//! * A lease in a reply counts from when the call was sent, because the server cannot have run the call earlier.
+//! * A lease in a Pub/Sub message has no such call, and the message may be delayed. So the message carries the server's
+//!   time of the grant, and a [`Sample`] of the server's clock from a reply converts that to local time.
+//!
+//! Both rules would be safe if the clocks ran at the same rate. [`Drift`] subtracts an allowance for the difference: 1
+//! % and 2 ms by default, as in the Redlock article
 //! (<https://redis.io/docs/latest/develop/use/patterns/distributed-locks/>).
 
 mod suspend;
@@ -14,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use crate::random::random;
 
-/// A point of the local monotonic clock, in nanoseconds since this process first asked.
+/// An instant of the local monotonic clock, in nanoseconds since one second before the process first read the clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment(u64);
 
@@ -23,7 +29,7 @@ pub(crate) struct Moment(u64);
 #[expect(clippy::disallowed_methods, reason = "this is the one clock module")]
 pub(crate) fn now() -> Moment {
     static ANCHOR: OnceLock<Instant> = OnceLock::new();
-    // The anchor is one second in the past, so that a moment shortly before the first one exists too.
+    // The clock starts at one second, so that moments shortly before the first reading can be represented.
     let after = |time| Moment(1_000_000_000).plus(time);
     if let Some(time) = crate::simulation::time() {
         return after(time);
@@ -55,7 +61,7 @@ impl Moment {
         Self(self.0.saturating_sub(nanos(duration)))
     }
 
-    /// The time from `earlier` until this moment; zero if it is not earlier.
+    /// The time from `earlier` until this moment, saturating at zero.
     pub(crate) fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -76,7 +82,7 @@ impl Moment {
     }
 }
 
-/// Nothing is due.
+/// Defaults to `NEVER`, so that an unset deadline is never due.
 impl Default for Moment {
     fn default() -> Self {
         Self::NEVER
@@ -108,13 +114,12 @@ impl AtomicMoment {
     }
 }
 
-/// Sleeps until a moment of this clock. Timers stand still while the machine is suspended, so this may end that much
-/// too late.
+/// Sleeps until `moment`. Timers stand still while the machine is suspended, so a suspend delays the wake-up.
 pub(crate) async fn sleep_until(moment: Moment) {
     if moment == Moment::NEVER {
         std::future::pending().await
     }
-    // tokio's timer counts whole milliseconds and rounds up: never early, at most one late.
+    // tokio's timer rounds up to whole milliseconds, so the sleep never ends early.
     tokio::time::sleep(moment.left()).await;
 }
 
@@ -125,12 +130,12 @@ pub(crate) async fn sleep_towards(moment: Moment) {
     sleep_until(if moment == Moment::NEVER { moment } else { moment.min(latest) }).await;
 }
 
-/// How much faster than the server's the local clock may seem to run.
+/// The allowance for the local clock and the server's drifting apart over a span of time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Drift {
-    /// Share of the span, in millionths.
+    /// The proportional part, in millionths of the span.
     pub(crate) rate_ppm: u32,
-    /// Added to that share.
+    /// The fixed part.
     pub(crate) margin: Duration,
 }
 
@@ -139,14 +144,15 @@ impl Drift {
         span.saturating_mul(self.rate_ppm) / 1_000_000 + self.margin
     }
 
-    /// The local deadline of a hold that a reply reports: it had `left` when the server ran the call, after `sent`.
+    /// The local deadline of a lease that had `left` to run, according to the reply to a call that was sent at `sent`.
     pub(crate) fn deadline_of_reply(self, sent: Moment, left: Duration) -> Moment {
         sent.plus(left).minus(self.of(left))
     }
 
-    /// The local deadline of a hold that a push reports: granted at `granted_us` of the server's clock for `lease`.
-    /// `sample` ties that clock to ours; it may be newer than the grant. Capped by the arrival: a server clock that was
-    /// set forward must not make it later.
+    /// The local deadline of a `lease` that began at server time `granted_us`, according to a Pub/Sub message.
+    ///
+    /// `sample` converts server time to local time, and may be newer than the grant. The result is at most `lease`
+    /// after the message was `received`, in case the server's clock was set forward.
     pub(crate) fn deadline_of_push(
         self,
         sample: Sample,
@@ -161,20 +167,20 @@ impl Drift {
     }
 }
 
-/// A pair of readings: the server's clock said `server_us` not before `sent`.
+/// Relates the two clocks: a call that was sent at local time `sent` ran at server time `server_us`.
 #[derive(Clone, Copy)]
 pub(crate) struct Sample {
     pub(crate) sent: Moment,
     pub(crate) server_us: u64,
 }
 
-/// The session's knowledge of a server's clock.
+/// Keeps the newest sample of a server's clock, and detects when that clock is set back.
 #[derive(Clone, Copy)]
 pub(crate) struct ServerClock {
     newest: Sample,
-    /// When the newest reading had arrived.
+    /// When the reply with `newest` arrived.
     received: Moment,
-    /// The clock was set back: it may have shown the times up to this one twice.
+    /// Server times up to this value are ambiguous: the clock was set back, and may show them twice. 0 if it never was.
     repeated_us: u64,
 }
 
@@ -183,15 +189,15 @@ impl ServerClock {
         Self { newest: first, received: now(), repeated_us: 0 }
     }
 
-    /// Adds a reading that has just arrived.
+    /// Records the sample from a reply that has just arrived, unless a more recent call has already supplied one.
     pub(crate) fn read(&mut self, sample: Sample) {
         if sample.sent <= self.newest.sent {
             return;
         }
         let received = now();
         let before = Duration::from_micros(self.newest.server_us);
-        // No clock runs more than one percent slow or fast. Two calls that were under way together may have run in
-        // either order.
+        // The earliest time that the server can report unless its clock was set back. This assumes at most 1 % of
+        // drift, and allows for two calls that were in flight together to have run in either order.
         let least = before + sample.sent.since(self.received) * 99 / 100;
         let least = least.saturating_sub(self.received.since(sample.sent) * 101 / 100);
         if Duration::from_micros(sample.server_us) < least {
@@ -202,21 +208,20 @@ impl ServerClock {
         (self.newest, self.received) = (sample, received);
     }
 
-    /// The newest reading, if it shows how old a time of the server is. If the clock was set back since, that time
-    /// would look younger than it is.
+    /// Returns the sample with which to convert `server_us` to local time. Returns `None` if the clock may have been
+    /// set back since `server_us`, because a grant from that time would look more recent than it is.
     pub(crate) fn sample_for(&self, server_us: u64) -> Option<Sample> {
         (server_us > self.repeated_us).then_some(self.newest)
     }
 }
 
-/// A random duration from three quarters of the pause to all of it, so that clients that started together do not stay
-/// in step.
+/// Returns a random 75 to 100 % of `delay`, so that clients that started together do not stay in step.
 pub(crate) fn jittered(pause: Duration) -> Duration {
     let share = u32::try_from(random() % 256).unwrap_or(0);
     pause - pause / 4 * share / 255
 }
 
-/// Pauses that double from `first` to `most`, jittered.
+/// Exponential backoff with jitter: the delay doubles from `first` up to `max`.
 #[derive(Clone)]
 pub(crate) struct Backoff {
     next: Duration,
@@ -229,6 +234,7 @@ impl Backoff {
         Self { next: first, first, most }
     }
 
+    /// Returns the delay before the next retry.
     pub(crate) fn pause(&mut self) -> Duration {
         let pause = self.next;
         self.next = (pause * 2).min(self.most);

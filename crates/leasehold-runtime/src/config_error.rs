@@ -12,7 +12,7 @@ pub struct ConfigError {
     message: Vec<Part>,
 }
 
-/// A part of a message.
+/// A part of a message. The names of settings are kept separate, so that `message_with` can replace them.
 #[derive(Clone, PartialEq, Eq)]
 enum Part {
     Setting(&'static str),
@@ -35,8 +35,10 @@ impl ConfigError {
         Self { setting: "address", message: vec![Part::Text(format!("invalid address: {cause}"))] }
     }
 
-    /// Checks durations, each with its name, its bounds, and a description of them. The description has backticks around
-    /// the names of other settings.
+    /// Returns an error for the first duration that is out of range.
+    ///
+    /// Each rule is `(setting, value, allowed range, the range in words)`. In those words, backticks enclose the names
+    /// of other settings.
     pub(crate) fn check(
         rules: impl IntoIterator<
             Item = (&'static str, Duration, RangeInclusive<Duration>, &'static str),

@@ -195,7 +195,7 @@ impl AcquireError {
         }
     }
 
-    /// Whether another attempt may end differently.
+    /// Whether the failure is transient. Narrower than `is_retryable`, which also accepts a busy lock, for example.
     pub(crate) fn is_transient(&self) -> bool {
         if let Self::Backend { source, .. } = self {
             return source.is_transient();
@@ -203,7 +203,7 @@ impl AcquireError {
         matches!(self, Self::ValidityTooShort { .. } | Self::Quarantined { .. })
     }
 
-    /// A hold was lost before its caller got the guard.
+    /// The error for a lock that was granted, but lost before the caller got the guard.
     pub(crate) fn lost(name: Name, reason: LostReason) -> Self {
         if reason == LostReason::Shutdown {
             return Self::Closed { name };
@@ -211,7 +211,7 @@ impl AcquireError {
         Self::ValidityTooShort { name, remaining: Duration::ZERO }
     }
 
-    /// The lock was busy, and the server was not asked for details.
+    /// A timeout without details about the holder or the queue, for which the server was not asked.
     pub(crate) fn busy(name: Name, waited: Duration) -> Self {
         Self::TimedOut {
             name,
@@ -244,7 +244,7 @@ pub enum LostReason {
 }
 
 impl LostReason {
-    /// The reason a script gives for a hold that does not exist.
+    /// Converts a script's reason why the lock is not held.
     pub(crate) fn of(why: Why) -> Self {
         match why {
             Why::Absent => Self::Expired,
@@ -296,8 +296,8 @@ pub enum ReleaseError {
         /// The last thing that went wrong.
         source: BackendError,
     },
-    /// The release did not reach the server, or was refused. The session tries again in the background, and goes on until
-    /// the lease ends if the cause may pass.
+    /// The release did not reach the server, or was refused. The session retries in the background, and goes on until
+    /// the lease ends if the cause is transient.
     #[error("releasing \"{name}\" failed: {source}; it may stay held until its lease ends")]
     Backend {
         /// The lock.

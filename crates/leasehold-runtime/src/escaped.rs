@@ -1,4 +1,4 @@
-//! Prints text that other processes or servers have written.
+//! Escapes untrusted text from other processes or servers, so that it can't forge log lines or control a terminal.
 
 use std::fmt;
 

@@ -9,7 +9,7 @@ use crate::holder::Trace;
 use crate::name::Name;
 use crate::shield::shielded;
 
-/// Events about a lasting condition come at most this often, however often the condition comes and goes.
+/// The minimum interval between events about a lasting condition, even if the condition flaps.
 pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Something that operators may want to know. It contains neither passwords nor ids of acquisitions.
@@ -212,12 +212,13 @@ pub(crate) type Callback = dyn Fn(&Event) + Send + Sync;
 pub(crate) struct Events(pub(crate) Option<Arc<Callback>>);
 
 impl Events {
-    /// Logs the event, and calls the user's callback. If either panics, neither the renewals nor the caller may stop.
+    /// Logs the event, and calls the user's callback. Catches their panics, which must not stop the watchdog or the
+    /// caller.
     pub(crate) fn emit(&self, event: &Event) {
         self.emit_for(None, event);
     }
 
-    /// The same for an event of one acquisition, whose trace goes into the log.
+    /// Like `emit`, but also logs the trace (printable id) of the acquisition that the event concerns.
     #[cfg_attr(not(feature = "tracing"), expect(unused_variables, reason = "there is no log"))]
     pub(crate) fn emit_for(&self, trace: impl Into<Option<Trace>>, event: &Event) {
         #[cfg(feature = "tracing")]

@@ -1,12 +1,12 @@
-//! Noticing a fork.
+//! Detects that a session is used in a forked child process.
 //!
-//! A forked child has a copy of each session, but not its thread. It shares the sockets with its parent, and a mutex that
-//! another thread held during the fork stays locked forever. So the child must not touch the session at all: calls fail
-//! first, and what it drops is leaked.
+//! A forked child has a copy of each session, but not the session's thread. The child shares the sockets with its
+//! parent, and a mutex that another thread held during the fork stays locked forever. So the child must not touch the
+//! session's state: calls fail early, and destructors leak instead of cleaning up.
 
 use crate::error::{BackendError, BackendErrorKind};
 
-/// The process that has opened a session. It counts forks, because asking for the pid would slow every call down.
+/// Identifies the process that opened a session. Uses a fork counter, because `getpid` would slow every call down.
 pub(crate) struct Opener(forkguard::Guard);
 
 impl Opener {
@@ -14,13 +14,13 @@ impl Opener {
         Self(forkguard::new())
     }
 
-    /// Whether the caller is in another process, which has inherited the session.
+    /// Whether the caller runs in a forked child of the process that opened the session.
     pub(crate) fn is_elsewhere(&self) -> bool {
-        // A guard reports a fork only once, so a copy is asked.
+        // `detected_fork` reports each fork only once per guard, so it is called on a clone.
         self.0.clone().detected_fork()
     }
 
-    /// Fails in such a process.
+    /// Returns an error in a forked child.
     pub(crate) fn check(&self) -> Result<(), BackendError> {
         if self.is_elsewhere() { Err(inherited()) } else { Ok(()) }
     }

@@ -1,4 +1,7 @@
-//! Holders and waiters, as people see them. Other processes have written this data, so nothing may depend on it.
+//! Descriptions of a lock's holders and waiters, for operators and for error messages.
+//!
+//! Label, host, pid and trace come from the note that each client stores in Redis when it asks for a lock. Other
+//! processes have written these notes, so correctness must never depend on them.
 
 use std::fmt;
 use std::time::Duration;
@@ -38,21 +41,23 @@ pub struct Holder {
     /// This is no holder, but the pause of a semaphore, which ends after `remaining`. Only
     /// [`TimedOut`](crate::AcquireError::TimedOut) reports a pause in this way.
     pub paused: bool,
+    /// The random, printable id of the holder's session.
     pub(crate) session: u64,
     pub(crate) id: RedactedId,
     pub(crate) contention: Contention,
 }
 
-/// Further facts for the message of a timeout that names this holder. `TimedOut` itself can't get new fields.
+/// Details for the message of a timeout that names this holder. They are kept in `Holder`, because a new field in
+/// `AcquireError::TimedOut` would be a breaking change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Contention {
     /// How many waiters were ahead when the caller joined the queue.
     pub(crate) first_position: u64,
-    /// `None` for a lock.
+    /// The limit and the usage of a semaphore; `None` for other locks.
     pub(crate) occupancy: Option<Occupancy>,
 }
 
-/// The acquisition's id, for the call that ends it. I19: `Debug` does not print it.
+/// The secret id with which an operator's call ends a hold or a wait. I19: `Debug` does not print it.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct RedactedId(pub(crate) Vec<u8>);
 
@@ -76,11 +81,11 @@ impl fmt::Display for Holder {
 }
 
 impl Holder {
-    /// A hold as a script listed it at `now_us`, server clock. A note of another version shows as an unknown holder.
+    /// Converts a hold that a script listed at server time `now_us`. An undecodable note yields an unknown holder.
     pub(crate) fn new(listed: Listed, now_us: u64) -> Self {
         let note = Note::decode(&listed.note).unwrap_or_default();
         let now_ms = now_us / 1000;
-        // Its start is unknown if its note is lost.
+        // `since_ms` is 0 if Redis has lost the hold's note. The hold then shows as just begun.
         let since_ms = if listed.since_ms == 0 { now_ms } else { listed.since_ms };
         Self {
             label: note.label,
@@ -104,7 +109,7 @@ impl Holder {
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Trace(pub(crate) u64);
 
-/// As it is displayed, so that logs of both kinds can be put together.
+/// Uses the same digits as `Display`, so that one search finds both forms in logs.
 impl fmt::Debug for Trace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Trace({self})")

@@ -1,7 +1,7 @@
 //! A mutex that is not poisoned by panics.
 //!
-//! Unit tests get that of loom, which tries every order in which threads can lock it. So they have to use it inside
-//! `loom::model`.
+//! In unit tests it wraps loom's mutex, so that loom can explore every order in which threads lock it. A unit test that
+//! uses this mutex therefore has to run inside `loom::model`.
 
 use std::sync::PoisonError;
 #[cfg(not(test))]

@@ -1,4 +1,7 @@
-//! Options of a lock.
+//! The options of a lock, their defaults and their validation.
+//!
+//! Some options constrain each other: a renewed lease can't exceed `hold_at_most`, for example. [`Given`] records which
+//! of them the user has set, and their setters recompute the remaining defaults to fit.
 
 use std::time::Duration;
 
@@ -36,34 +39,35 @@ const DEFAULT_REPLICA_TIMEOUT: Duration = Duration::from_millis(100);
 #[must_use]
 pub struct LockOptions {
     pub(crate) lease: Duration,
+    /// Whether the watchdog renews the lease; `false` for a fixed lease.
     pub(crate) renewed: bool,
-    /// `None`: without end.
+    /// `None` means no limit.
     pub(crate) hold_at_most: Option<Duration>,
     pub(crate) hold_at_least: Duration,
-    /// `None`: without end.
+    /// `None` means no limit.
     pub(crate) max_wait: Option<Duration>,
     pub(crate) max_waiters: Option<u32>,
     pub(crate) label: String,
     pub(crate) class: &'static str,
     pub(crate) replicas: Option<Replicas>,
-    /// How long a fair lock waits for a waiter that is absent; zero if it does not.
+    /// `wait_for_absent`: how long a fair lock waits for a disconnected waiter; zero if it skips such waiters.
     pub(crate) absence: Duration,
     /// How long the session keeps a fair lock's grant for a waiter that has not collected it.
     pub(crate) keep_turn: Option<Duration>,
     pub(crate) given: Given,
 }
 
-/// Which of the options that limit each other the user has set. The others are defaults, and give way.
+/// Records which of the interdependent options the user has set. The others are defaults, which adapt to those.
 #[derive(Debug, Clone, Copy, Default, Eq)]
 pub(crate) struct Given {
     pub(crate) lease: bool,
     pub(crate) hold_at_most: bool,
     pub(crate) replicas_within: bool,
-    /// The longest lease of the session's quarantine.
+    /// The upper bound for leases, if the session has a quarantine.
     pub(crate) ceiling: Option<Duration>,
 }
 
-/// Options with the same values are equal, wherever the values come from.
+/// Always equal, so that comparing `LockOptions` ignores whether a value was set or is a default.
 impl PartialEq for Given {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -85,7 +89,7 @@ pub(crate) struct Quarantine {
 }
 
 impl Quarantine {
-    /// This many replicas and their master are a majority.
+    /// How many replicas form a majority together with their master.
     pub(crate) fn replicas(self) -> u32 {
         self.servers / 2
     }
@@ -242,7 +246,7 @@ impl LockOptions {
         self.lease
     }
 
-    /// Moves each default just as far as the given options need it.
+    /// Recomputes each unset option: its default, adjusted just enough to agree with the options that the user has set.
     pub(crate) fn with_fitting_defaults(mut self) -> Self {
         let Given { lease, hold_at_most, replicas_within, ceiling } = self.given;
         if !lease {
@@ -299,7 +303,7 @@ impl LockOptions {
     }
 }
 
-/// A lease of 0 would delete the key. `ceiling` is the longest lease of a quarantine.
+/// Checks the bounds of a lease. A lease of 0 would delete the key. `ceiling` is the longest lease of a quarantine.
 pub(crate) fn validate_lease(
     lease: Duration,
     ceiling: Option<Duration>,
@@ -315,7 +319,7 @@ pub(crate) fn validate_lease(
     ])
 }
 
-/// Milliseconds for the server. I2: they are rounded up, so that a lease never ends there before it does here.
+/// Converts to milliseconds for a script. I2: rounds up, so that a lease never ends in Redis before it ends locally.
 pub(crate) fn whole_ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }

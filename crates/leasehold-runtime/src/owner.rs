@@ -47,7 +47,7 @@ impl Owner {
         Ok(Self(name.into()))
     }
 
-    /// The owner of an acquisition that nobody else has an owner for. Its id is as random and as secret as an owner.
+    /// The default owner of an acquisition: its uuid, which is as random and as secret as the result of `Owner::new`.
     pub(crate) fn of(acquisition: &str) -> Self {
         Self(acquisition.into())
     }

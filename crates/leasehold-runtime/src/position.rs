@@ -1,4 +1,4 @@
-//! How many waiters are ahead of a call that waits.
+//! Reports a waiting acquire's position in the lock's queue to the user, over a `watch` channel.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -44,10 +44,11 @@ impl Position {
     }
 }
 
-/// One wait that publishes its position.
+/// The sending side of a [`Position`], for one wait. All waits of a request share the channel.
 pub(crate) struct Seat {
     position: watch::Sender<Option<u64>>,
-    /// The wait is over. The worker may still have news for it.
+    /// Set when the wait ends, so that late updates from the session's thread are ignored. Only accessed under the
+    /// channel's lock.
     over: AtomicBool,
 }
 
@@ -62,7 +63,7 @@ impl Seat {
         });
     }
 
-    /// Only the first call counts, because the next wait of the request may have begun since.
+    /// Publishes the end of the wait. Further calls do nothing, because the request's next wait may have begun since.
     pub(crate) fn end(&self) {
         self.position.send_if_modified(|shown| {
             let ends_now = !self.over.swap(true, Ordering::Relaxed);

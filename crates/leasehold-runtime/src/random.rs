@@ -1,7 +1,7 @@
-//! The only source of random numbers. Each one comes from the system at the moment when it is needed.
+//! The only source of random numbers. Every call asks the operating system; nothing is buffered.
 //!
-//! A fork, or a clone of a virtual machine, would copy a stock of bytes or the state of a generator. Two processes would
-//! then have the same id, and hold a lock together. `Uuid::new_v4` has such a state if any crate turns on `fast-rng`.
+//! A fork, or a clone of a virtual machine, would copy buffered bytes or the state of a generator. Two processes would
+//! then create the same id, and hold a lock together. `Uuid::new_v4` has such a state if any crate turns on `fast-rng`.
 
 use uuid::{Builder, Uuid};
 
@@ -10,12 +10,12 @@ pub(crate) fn random() -> u64 {
     u64::from_le_bytes(bytes())
 }
 
-/// An id that nobody else has, and nobody can guess.
+/// A unique, unguessable id.
 pub(crate) fn new_uuid() -> Uuid {
     Builder::from_random_bytes(bytes()).into_uuid()
 }
 
-/// Such an id as 32 hexadecimal digits.
+/// A new uuid as 32 hexadecimal digits.
 pub(crate) fn new_id() -> String {
     new_uuid().simple().to_string()
 }

@@ -50,7 +50,7 @@ impl<'de> Deserialize<'de> for LockOptions {
     }
 }
 
-/// Leaves out the defaults that give way to other options, so that they still do when they are read again.
+/// Omits unset options whose defaults adapt to other options, so that they still adapt after a round trip.
 impl Serialize for LockOptions {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let (given, usual) = (self.given, Self::default());
@@ -72,6 +72,7 @@ impl Serialize for LockOptions {
     }
 }
 
+/// The serialized form of [`LockOptions`].
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, expecting = "the options of a lock")]
 struct Fields {
@@ -107,7 +108,7 @@ fn usual_wait() -> Option<Duration> {
     LockOptions::default().max_wait
 }
 
-/// A class lives as long as the process, like its metrics. Each is stored once, however often a file is read.
+/// Interns a metrics class as a `&'static str`. Each distinct class is leaked once, however often a file is read.
 fn keep(class: String) -> &'static str {
     static CLASSES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let mut classes = CLASSES.lock().unwrap_or_else(PoisonError::into_inner);

@@ -2,8 +2,8 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Runs code that calls one of them; `None` if it panics. The panic hook has reported that, and nothing in a session
-/// depends on such a call.
+/// Runs `call`, and returns `None` if it panics. Ignoring the panic is safe: the panic hook has already reported it,
+/// and no state of a session depends on callbacks, logs or metrics.
 pub(crate) fn shielded<T>(call: impl FnOnce() -> T) -> Option<T> {
     catch_unwind(AssertUnwindSafe(call)).ok()
 }

@@ -1,6 +1,10 @@
-//! Lets a simulation replace the network, the session's thread and the start of the clock. On a thread where no
-//! simulation runs, nothing here has any effect. Without the feature `simulation`, `simulation_off.rs` takes the place
-//! of this file, so no other module depends on the feature.
+//! Hooks with which the deterministic simulation replaces the network, the session's thread and the clock.
+//!
+//! A simulation runs many client processes as tasks on one thread. While a task is polled or dropped, a thread-local
+//! names its [`Process`]. New tasks and connections belong to that process, so a test can freeze it as a whole.
+//!
+//! On a thread without a simulation, the hooks change no behaviour. Without the feature `simulation`,
+//! `simulation_off.rs` replaces this file, so no other module depends on the feature.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -33,7 +37,7 @@ pub trait Process: Send + Sync {
     /// If nobody listens there.
     fn connect(&self, host: &str, port: u16) -> std::io::Result<Box<dyn Stream>>;
 
-    /// Whether its tasks stand still. If so, `waker` is woken when they go on.
+    /// Whether the process is frozen, so that its tasks must not be polled. If so, `waker` is woken when it resumes.
     fn is_frozen(&self, waker: &Waker) -> bool;
 }
 
@@ -41,7 +45,7 @@ pub trait Process: Send + Sync {
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
-/// From now on this thread simulates, and its clock counts from here.
+/// Starts a simulation on this thread. The simulated clock counts from this call.
 pub fn start() {
     #[expect(clippy::disallowed_methods, reason = "the clock module asks for it")]
     START.set(Some(Instant::now()));
@@ -72,7 +76,7 @@ pub(crate) fn has_admission_control() -> bool {
     HAS_ADMISSION_CONTROL.get()
 }
 
-/// Counts a rare situation, so that a long run can say what it never met.
+/// Counts a rare situation, so that a long run can report which situations it never covered.
 pub fn mark(situation: &'static str) {
     MARKS.with_borrow_mut(|marks| *marks.entry(situation).or_default() += 1);
 }
@@ -94,7 +98,7 @@ pub async fn run<F: Future>(process: Arc<dyn Process>, future: F) -> F::Output {
     .await
 }
 
-/// A future is dropped in its process too, because that may start a task.
+/// Drops a future inside its process, because the future's destructor may spawn a task.
 struct Inside<F> {
     process: Arc<dyn Process>,
     future: Option<Pin<Box<F>>>,
@@ -106,6 +110,7 @@ impl<F> Drop for Inside<F> {
     }
 }
 
+/// Runs `step` with `process` as the current process.
 fn enter<T>(process: &Arc<dyn Process>, step: impl FnOnce() -> T) -> T {
     let outside = PROCESS.replace(Some(process.clone()));
     let result = step();
@@ -134,7 +139,8 @@ fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     drop(tokio::spawn(here(task)));
 }
 
-/// Connects over the simulated network. Outside a simulated process it connects as `really` does.
+/// Connects over the simulated network. Outside a simulated process, or without plain TCP, awaits `real_connect`
+/// instead.
 pub(crate) async fn connect(
     client: &Client,
     config: &AsyncConnectionConfig,
@@ -154,7 +160,7 @@ pub(crate) async fn connect(
     Ok(connection)
 }
 
-/// Tokio's set of tasks; they run in the process that spawns them.
+/// A tokio `JoinSet` whose tasks run in the simulated process that spawns them.
 #[derive(Debug)]
 pub(crate) struct JoinSet<T>(tokio::task::JoinSet<T>);
 

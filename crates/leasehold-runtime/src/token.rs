@@ -50,7 +50,7 @@ impl FromStr for FencingToken {
     type Err = ConfigError;
 
     fn from_str(text: &str) -> Result<Self, ConfigError> {
-        // I19: the text may be an owner that was taken for a token.
+        // I19: the error omits the text, which may be an owner (a secret) that was passed by mistake.
         let given = || format!("another text of {} bytes", text.len());
         text.parse().map(Self).map_err(|_| ConfigError::new("token", "a whole number", given()))
     }

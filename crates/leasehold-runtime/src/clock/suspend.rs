@@ -1,13 +1,21 @@
-//! The time that `Instant` has missed because the machine was suspended.
+//! Measures the time that `Instant` has missed because the machine was suspended.
 //!
-//! On Linux and on Apple's systems, `Instant` stands still during a suspend, while leases on the server run out. The
-//! local clock adds this time to `Instant`, on which tokio's timers run.
+//! On Linux and on Apple's systems, `Instant` stands still during a suspend, while leases on the server run out. A
+//! guard would then claim a lock that has expired (I2), so `clock::now` adds the missed time to `Instant`, on which
+//! tokio's timers run.
+//!
+//! This module compares `Instant` (the time *awake*) with a system clock that keeps running (the *uptime*). The *gap*
+//! between the two starts at a *baseline*, and each suspend widens it. The missed time is the gap minus the baseline.
+//!
+//! * The missed time never decreases, so the local clock stays monotonic.
+//! * A thread that is preempted between reading the two clocks never causes a false suspend.
+//! * The baseline only decreases, and no faster than the clocks can drift apart.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Two clocks are never read at the same moment. A smaller step between them is no suspend.
+/// The two clocks can't be read at the same instant, so a smaller growth of the gap does not count as a suspend.
 const MAX_NOISE_US: i64 = 1000;
 
 /// How fast the two clocks can drift apart, in millionths. On Apple's systems, NTP adjusts only the uptime, by up to
@@ -22,7 +30,8 @@ pub(super) fn missed() -> Duration {
     static COMPARED_IN: AtomicU64 = AtomicU64::new(u64::MAX);
     let Some(uptime) = uptime() else { return Duration::ZERO };
     let gap = GAP.get_or_init(|| Gap::new(Instant::now(), DRIFT_PPM));
-    // Comparing takes time, and a suspend can hide only in a pause that is at least as long.
+    // Comparing costs three clock readings, so it is done once per period. Any suspend that is longer than a period
+    // moves the uptime into a new one.
     let period = uptime.as_secs() << 10 | u64::from(uptime.subsec_nanos() >> 20);
     if COMPARED_IN.load(Ordering::Acquire) != period {
         gap.compare();
@@ -58,11 +67,11 @@ struct Gap<C> {
     /// The gap as it would be without any suspend.
     baseline: AtomicI64,
     missed: AtomicI64,
-    /// The time awake up to which the baseline has followed the drift.
+    /// The time awake at the latest comparison. The time since then limits how far the baseline may move.
     followed: AtomicI64,
 }
 
-/// A thread can be paused between two readings, so the gap is only known to lie between two bounds.
+/// One measurement of the gap. The thread can be preempted between the clocks, so the result is a pair of bounds.
 struct Reading {
     least: i64,
     most: i64,
@@ -78,7 +87,8 @@ impl Reading {
 
 impl<C: Clocks> Gap<C> {
     fn new(clocks: C, drift_ppm: i64) -> Self {
-        // A pause in the only reading would hide that much of the first suspend.
+        // Measures twice: preemption during a single measurement would inflate the baseline, and hide part of a
+        // suspend.
         let (first, second) = (Reading::of(&clocks), Reading::of(&clocks));
         let (baseline, followed) = (first.most.min(second.most).into(), second.awake.into());
         Self { clocks, drift_ppm, baseline, missed: 0.into(), followed }
@@ -88,18 +98,20 @@ impl<C: Clocks> Gap<C> {
         Duration::from_micros(self.missed.load(Ordering::Acquire).unsigned_abs())
     }
 
-    /// Only the lower bound can show a suspend, and only the upper one can lower the baseline. So a pause never looks
-    /// like a suspend, now or later.
+    /// Measures the gap, and updates the missed time and the baseline.
+    ///
+    /// Only the lower bound can show a suspend, and only the upper bound can lower the baseline. So preemption never
+    /// looks like a suspend, now or later.
     fn compare(&self) {
-        // These come first, because another thread may change them on the basis of a later reading.
+        // Load these before reading the clocks. Otherwise they could reflect a later measurement of another thread.
         let missed = self.missed.load(Ordering::Acquire);
         let baseline = self.baseline.load(Ordering::Acquire);
         let Reading { least, most, awake } = Reading::of(&self.clocks);
         if least - baseline >= missed + MAX_NOISE_US {
             self.missed.fetch_max(least - baseline, Ordering::AcqRel);
         }
-        // A gap that drifts shut would hide a part of the next suspend. One that drifts open counts as missed time,
-        // which only ends leases earlier.
+        // If drift narrows the gap, the baseline has to follow, or part of the next suspend would be hidden. Drift that
+        // widens the gap counts as missed time, which is safe: local deadlines only come earlier.
         let elapsed = (awake - self.followed.fetch_max(awake, Ordering::AcqRel)).max(0);
         let allowed = (elapsed * self.drift_ppm + 999_999) / 1_000_000;
         self.baseline.fetch_min((most - missed).max(baseline - allowed), Ordering::AcqRel);

@@ -1,7 +1,9 @@
-//! Explains a timeout: how many waiters were ahead, why the queue stood still, and who held the lock.
+//! Builds the message of `AcquireError::TimedOut`: how many waiters were ahead, what blocked them, and who held the
+//! lock.
 //!
-//! All facts come with the reply to the waiter that leaves. The first waiter never fits (I21), so what it wants follows
-//! from the holds: more permits than are free, or to write while others read.
+//! This needs no further call, because Redis describes a holder when the waiter leaves the queue. The reply does not
+//! say what the first waiter wants. But that waiter would have the lock if there were room for it (I21). So it must
+//! want more permits than are free, or want to write while others read.
 
 use std::time::Duration;
 
@@ -9,7 +11,9 @@ use leasehold_lua::semaphore::Occupancy;
 
 use crate::holder::Holder;
 
-/// The part of the message after the time waited.
+/// Returns the part of the message that follows the time waited.
+///
+/// `option` names the option that set the timeout. `is_own` says that `holder` belongs to the caller's session.
 pub(super) fn details(
     option: Option<&str>,
     position: Option<u64>,
@@ -33,7 +37,8 @@ pub(super) fn details(
     clauses.join("; ")
 }
 
-/// Waiters with equal timeouts give up in order, so the last position alone would hide a long queue.
+/// Describes how many waiters were ahead when the caller joined the queue, and when it left. Waiters with equal
+/// timeouts give up in order, so the final position alone would hide a long queue.
 fn backlog(at_first: u64, at_end: u64) -> Option<String> {
     let waiters = |count| match count {
         1 => "1 waiter was ahead".to_owned(),
@@ -45,7 +50,7 @@ fn backlog(at_first: u64, at_end: u64) -> Option<String> {
     (at_end > 0).then(|| waiters(at_end))
 }
 
-/// Why a lock that several can hold had no room for the caller.
+/// Describes why a semaphore or a read-write lock had no room for the caller.
 fn obstacle(holder: &Holder, ahead: u64) -> Option<String> {
     let Some(Occupancy { limit, used }) = holder.contention.occupancy else {
         let is_behind_writer = !holder.exclusive && ahead > 0;
@@ -60,7 +65,8 @@ fn obstacle(holder: &Holder, ahead: u64) -> Option<String> {
     Some(format!("{used} of {limit} permits taken{shortage}"))
 }
 
-/// Only a lock says "itself": the tasks of a session share a semaphore all the time.
+/// Describes the holder. "This session itself" hints at a self-deadlock, so the text for a semaphore avoids it: tasks
+/// of one session routinely compete for permits.
 fn hold(holder: &Holder, is_own: bool) -> String {
     let is_permit = holder.contention.occupancy.is_some();
     if holder.cooling {
@@ -77,7 +83,7 @@ fn hold(holder: &Holder, is_own: bool) -> String {
     format!("held{mode} by {session}{holder}")
 }
 
-/// Durations for people: whole seconds from ten seconds on, else whole milliseconds.
+/// Truncates a duration for display: to seconds from 10 s on, and to milliseconds from 1 ms on.
 pub(crate) fn rounded(duration: Duration) -> Duration {
     if duration.as_secs() >= 10 {
         return Duration::from_secs(duration.as_secs());

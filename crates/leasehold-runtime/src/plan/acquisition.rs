@@ -1,4 +1,11 @@
-//! One attempt to acquire something, and the calls that belong to it.
+//! An acquisition is one attempt to get a lock, from its first call to its release. While it has the lock, it is a
+//! hold.
+//!
+//! A [`Plan`] pairs an [`Acquisition`] with the [`Spec`] of its lock, and builds the script calls that acquire, renew
+//! and release. It sends nothing. Every call carries the acquisition's unique id, which makes a resend idempotent (I6)
+//! and keeps a release from ending another hold (I8). The `Terms` of a call are the session's settings for the scripts.
+//!
+//! The caller and the worker (the session's background thread) share a plan, so mutable fields are synchronised.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,11 +26,11 @@ use crate::owner::Owner;
 use crate::position::Seat;
 use crate::random::uuid_and_number;
 
-/// How a session presents itself to others.
+/// Identifies a session to the scripts and to operators.
 pub(crate) struct Identity {
     /// The channel where the session receives messages.
     pub(crate) inbox: Vec<u8>,
-    /// A random number that may be printed.
+    /// A random id of the session. Unlike `inbox`, it is no secret and may be printed.
     pub(crate) trace: u64,
     pub(crate) host: String,
     pub(crate) pid: u32,
@@ -37,33 +44,36 @@ pub struct Acquisition {
     pub(crate) id: Vec<u8>,
     pub(crate) owner: Owner,
     pub(crate) trace: Trace,
+    /// Describes this client to operators: host, pid, label and traces. Stored in Redis with the acquisition.
     pub(crate) note: Vec<u8>,
     pub(crate) lease_ms: u64,
     /// Publishes the position in the queue, if the request has a [`Position`](crate::Position).
     pub(crate) seat: Option<Seat>,
-    /// Its caller has chosen neither its owner nor its id, and does not watch its position. So an equal one will do.
+    /// The caller has chosen neither the owner nor the id, and does not watch its queue position. So admission control
+    /// may coalesce this acquire with equal ones.
     pub(crate) is_plain: bool,
-    /// It belongs to a [`Place`](crate::Place) that nobody awaits yet.
+    /// The acquisition belongs to a [`Place`](crate::Place) that nobody awaits yet.
     is_parked: AtomicBool,
-    /// The token of a grant that the worker has yet to claim; 0 if there is none.
+    /// The fencing token of a grant that the worker has yet to claim (renew for the first time); 0 if there is none.
     pub(crate) unclaimed_token: AtomicU64,
     /// The latest time at which the hold can end on the server, if that may be after its lease.
     latest_end: Mutex<Option<Moment>>,
-    /// Empty as long as nobody has held the lock.
+    /// Unset until the caller gets a guard, or the acquisition takes over an earlier hold.
     start: OnceLock<HoldStart>,
 }
 
 /// The moment from which `hold_at_least` counts.
 #[derive(Clone, Copy)]
 enum HoldStart {
-    /// The caller got the guard then.
+    /// When the caller got the guard.
     Guard(Moment),
-    /// The hold was adopted, and only the server knows when it began.
+    /// When the server granted the lock. The hold was adopted from an earlier holder, so only the server knows the
+    /// time.
     Grant,
 }
 
 impl Acquisition {
-    /// An attempt with this uuid and for this owner, or with new ones.
+    /// Creates an acquisition. `uuid` defaults to a random one, and `owner` to the uuid.
     pub(crate) fn new(
         uuid: Option<Uuid>,
         identity: &Identity,
@@ -110,11 +120,12 @@ impl fmt::Debug for Acquisition {
     }
 }
 
-/// What has become of the earlier calls of an acquisition that ends.
+/// Whether an acquisition still has unanswered calls when it is released or cancelled.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Calls {
     Answered,
-    /// One may still arrive at the server, and must then find that it is too late.
+    /// A call may still reach the server. The release has to leave a tombstone, so that the late call has no effect
+    /// (I9).
     UnderWay,
 }
 
@@ -151,31 +162,32 @@ impl Plan {
         *self.acquisition.latest_end.lock()
     }
 
-    /// A call that is about to be sent may make the hold last until `end`.
+    /// Records that a call that is about to be sent may extend the hold until `end`.
     pub(crate) fn may_end_at(&self, end: Moment) {
         let mut latest = self.acquisition.latest_end.lock();
         *latest = latest.max(Some(end));
     }
 
-    /// The hold continues another one, and ends when that one would have. Somebody has had a guard for it already.
+    /// Records that this hold takes over an earlier hold, which lasts until `end` at the latest. The earlier hold had a
+    /// guard, so the new guard does not restart `hold_at_least`.
     pub(crate) fn inherits_end(&self, end: Option<Moment>) {
         *self.acquisition.latest_end.lock() = end;
         self.acquisition.start.get_or_init(|| HoldStart::Grant);
     }
 
-    /// The hold continues one of this session, whose guard and end still count.
+    /// Takes over the start and the latest end of `earlier`, the hold that an upgrade or a downgrade replaces.
     pub(crate) fn continues(&self, earlier: &Self) {
         let start = earlier.acquisition.start.get().copied();
         self.acquisition.start.get_or_init(|| start.unwrap_or(HoldStart::Grant));
         self.inherits_end(earlier.latest_end());
     }
 
-    /// The caller gets the guard. Only the first guard counts.
+    /// Records when the caller got the guard, unless the hold already has a start.
     pub(crate) fn handed_out(&self, at: Moment) {
         self.acquisition.start.get_or_init(|| HoldStart::Guard(at));
     }
 
-    /// Its [`Position`](crate::Position) shows that the wait is over.
+    /// Notifies the request's [`Position`](crate::Position), if any, that the wait is over.
     pub(crate) fn end_wait(&self) {
         if let Some(seat) = &self.acquisition.seat {
             seat.end();
@@ -191,8 +203,8 @@ impl Plan {
         }
     }
 
-    /// How long after a call the lock waits for this waiter if it is absent; 0 if it does not. An absence may begin
-    /// just before the next check.
+    /// How long after this waiter's last call a fair lock keeps its place; 0 without `wait_for_absent`. Includes one
+    /// check interval, because the waiter may disconnect just before its next periodic check.
     pub(crate) fn absent_ms(&self, terms: Terms) -> u64 {
         let absence = self.options().absence;
         if absence.is_zero() { 0 } else { whole_ms(absence) + terms.check_ms }
@@ -206,19 +218,20 @@ impl Plan {
         self.spec.verbs.renew_in_moving_slot(self.spec.keys(), &self.acquisition.id, lease_ms)
     }
 
-    /// For a slot that has moved only in part. It names no key but the holds, so the hold may lose its note.
+    /// A renewal for a migrating cluster slot that has the lock's keys on different nodes. The call names only the key
+    /// of the holds, so the hold's note may expire.
     pub(crate) fn renew_without_notes(&self, lease_ms: u64) -> Call {
         let (call, holds) = (self.renew(lease_ms), &*self.spec.keys().holds);
         Call { keys: Words::new().with_all(call.keys.iter().map(|_| holds)), ..call }
     }
 
-    /// Leaves the queue, unless the lock has been granted already.
+    /// The call that leaves the queue, but keeps the lock if it has been granted already.
     pub(crate) fn leave(&self, calls: Calls, terms: Terms) -> Call {
         let (spec, id) = (&self.spec, &self.acquisition.id);
         spec.verbs.leave(spec.keys(), id, calls == Calls::UnderWay, terms)
     }
 
-    /// Ends the hold.
+    /// The call that ends the hold. The lock then stays closed for the rest of `hold_at_least`.
     pub(crate) fn release(&self, calls: Calls, terms: Terms) -> Call {
         let (spec, at_least) = (&self.spec, self.options().hold_at_least);
         match self.acquisition.start.get().filter(|_| !at_least.is_zero()) {
@@ -232,7 +245,7 @@ impl Plan {
         }
     }
 
-    /// Ends an acquisition that nobody ever held: it leaves the queue, and `hold_at_least` does not apply.
+    /// The call that ends an acquisition whose caller never got a guard, so `hold_at_least` does not apply.
     pub(crate) fn cancel(&self, calls: Calls, terms: Terms) -> Call {
         self.end(calls, Duration::ZERO, terms)
     }

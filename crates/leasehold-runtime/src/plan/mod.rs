@@ -1,4 +1,7 @@
-//! Plans as pure values: names and options turned into calls of scripts. No I/O, no clock.
+//! Turns names and options into script calls, which higher layers send. This layer does no I/O.
+//!
+//! A [`Spec`] describes a lock, an [`Acquisition`] is one attempt to get it, and a [`Plan`] pairs the two. A [`Topic`]
+//! describes something that tasks wait for without holding it, such as a latch.
 
 mod acquisition;
 mod spec;

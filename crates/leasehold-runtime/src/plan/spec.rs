@@ -1,4 +1,8 @@
-//! The lock to acquire, and how.
+//! [`Spec`], with which a primitive describes its lock to the runtime, and the key for coalescing acquires of that
+//! lock.
+//!
+//! A spec's `Verbs` build the script calls for its kind of lock. Its `Share` is how much of the lock it acquires: all
+//! of it, read access, or a number of permits.
 
 use std::fmt;
 use std::sync::Arc;
@@ -86,18 +90,18 @@ impl Spec {
         self.share
     }
 
-    /// Each of its waiters has a place of its own, however many there are.
+    /// Whether this is a fair lock. Its waiters never share a place in the queue, even under overload.
     pub(crate) fn is_fair_lock(&self) -> bool {
         self.verbs.kind == fair::VERBS.kind
     }
 
-    /// Whether the server's limit is reported for the first time, if it differs.
+    /// Returns `true` only once for this spec and its clones, so that a differing limit on the server is reported once.
     pub(crate) fn is_first_limit_report(&self) -> bool {
         !self.limit_reported.swap(true, Ordering::Relaxed)
     }
 
-    /// The key that stands for the lock: it determines the cluster slot, and waiters with equal keys ask the server
-    /// together.
+    /// The Redis key that identifies the lock. It determines the cluster slot, and a session batches the periodic
+    /// checks of all waiters with the same key.
     pub(crate) fn key(&self) -> &Arc<[u8]> {
         &self.keys.holds
     }
@@ -113,9 +117,10 @@ impl fmt::Debug for Spec {
     }
 }
 
-/// What an acquire asks of its lock. One call can answer several acquires with equal keys.
+/// Decides which acquires of one lock admission control may coalesce: one call can answer those with equal keys.
 pub(crate) struct CoalescingKey {
     spec: Arc<Spec>,
+    /// Whether the acquire joins the queue if the lock is busy; `false` for a try.
     queues: bool,
 }
 
@@ -124,14 +129,16 @@ impl CoalescingKey {
         Self { spec, queues }
     }
 
-    /// Whether the acquire is a try, or has `max_waiters`. Such acquires share only refusals.
+    /// Whether Redis may refuse the acquire instead of queueing it: it is a try, or has `max_waiters`. Coalescing
+    /// shares only refusals among such acquires.
     pub(crate) fn may_be_refused(&self) -> bool {
         !self.queues || self.spec.options.max_waiters.is_some()
     }
 
+    /// The values that have to be equal. The options are listed in full, so that a new option forces a decision here.
     fn parts(&self) -> impl PartialEq {
         let Spec { verbs, share, limit, options, .. } = &*self.spec;
-        // Each waiter watches its own `max_wait` and `keep_turn`, which Redis never sees.
+        // Each waiter enforces its own `max_wait` and `keep_turn`, which Redis never sees.
         let LockOptions {
             max_wait: _,
             keep_turn: _,
@@ -146,7 +153,7 @@ impl CoalescingKey {
             replicas,
             absence,
         } = options;
-        // A place stores its label, and a refusal stores nothing.
+        // A queue entry stores the label, so sharing an entry requires equal labels. Sharing a refusal does not.
         let label = (!self.may_be_refused()).then_some(label);
         let request = (std::ptr::from_ref(*verbs), share, limit, self.queues, max_waiters, absence);
         let hold = (lease, renewed, hold_at_most, hold_at_least, label, class, replicas);

@@ -1,4 +1,7 @@
-//! Topics: things that many tasks wait for and nobody holds. A latch is one.
+//! The interface between the runtime and a topic: something that many tasks wait for and nobody holds, such as a latch.
+//!
+//! The primitive builds the calls and decodes the replies. The session waits for a message, and also polls the topic (a
+//! "look") in case the message is lost (I11).
 
 use std::fmt;
 use std::sync::Arc;

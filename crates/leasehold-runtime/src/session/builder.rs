@@ -1,4 +1,8 @@
-//! Options of a session, and how it is opened.
+//! The options of a session, and the code that opens it.
+//!
+//! Opening validates the options and starts the worker, the session's background thread. The worker connects,
+//! subscribes to the session's Pub/Sub channel (its inbox) and checks the server. `connect` waits for the outcome of
+//! one attempt. `connect_lazy` returns at once, and the worker retries until it succeeds.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, resume_unwind};
@@ -33,7 +37,7 @@ pub struct SessionBuilder {
     topology: Topology,
     commands: Option<Commands>,
     settings: Settings,
-    /// The user's choice. Without one, it depends on other settings.
+    /// `None` if the user has not set the interval. `finalize_settings` then derives it from other settings.
     check_every: Option<Duration>,
     events: Events,
     #[cfg(feature = "token-based-authentication")]
@@ -101,7 +105,7 @@ impl SessionBuilder {
 
     /// How often waiters ask the server, in case a message was lost. Allowed: 1 ms to 1 s, at most half the
     /// [`grant_lease`](Self::grant_lease), and at most a third of the [`waiter_deadline`](Self::waiter_deadline).
-    /// Default: the longest pause that is allowed, usually a second. All waiters of the session for one lock ask together.
+    /// Default: the longest interval that is allowed, usually a second. All waiters of the session for one lock ask together.
     /// While Redis is behind, those that are not the first may wait for a third of their deadline.
     pub fn check_every(mut self, pause: Duration) -> Self {
         self.check_every = Some(pause);
@@ -298,7 +302,8 @@ impl SessionBuilder {
     ) -> Result<T, E> {
         let session = self.connect().await?;
         let result = AssertUnwindSafe(work(session.clone())).catch_unwind().await;
-        session.handle.stop(StopKind::ShutdownUnlessDraining, SHUTDOWN_TIMEOUT).await; // `Session::run` says how to learn its result.
+        // The result is ignored. The docs of `Session::run` explain how a caller can get it.
+        session.handle.stop(StopKind::ShutdownUnlessDraining, SHUTDOWN_TIMEOUT).await;
         result.unwrap_or_else(|panic| resume_unwind(panic))
     }
 
@@ -325,7 +330,7 @@ impl SessionBuilder {
         let (has_commands, (ready, opened)) = (self.commands.is_some(), oneshot::channel());
         let session = self.start(Start::Eager(ready))?;
         opened.await.map_err(|_| no_worker(&"it has stopped"))??;
-        // These steps are boxed, because the future of every caller would contain them.
+        // These futures are boxed, so that they don't enlarge the future of every caller.
         let connected = Box::pin(connect_to_masters(&session.handle.core)).await;
         connected.map_err(|failure| ConnectError::Connect(failure.error))?;
         if has_commands {
@@ -444,7 +449,9 @@ impl SessionBuilder {
     }
 }
 
-/// Connects to the masters that deliver messages. One that has failed since then is left out, as long as another is up.
+/// Opens the callers' connection to each master whose inbox is up.
+///
+/// A master may have failed since the worker reached it, so transient failures are ignored if any master is up.
 async fn connect_to_masters(core: &Core) -> Result<(), Failure> {
     let masters = core.heard_masters();
     let results = join_all(masters.iter().map(|master| core.commands.connect(master))).await;
@@ -457,7 +464,7 @@ fn no_worker(why: &dyn fmt::Display) -> ConnectError {
     ConnectError::Connect(BackendError::new(BackendErrorKind::NoThread, why.to_string()))
 }
 
-/// Identifies this process to people who look at a holder. A `|` would end the host name too early.
+/// Identifies this process to operators who list holders. `|` is replaced, because it separates the fields in Redis.
 fn host_and_pid() -> (String, u32) {
     if crate::simulation::is_running() {
         return ("simulation".to_owned(), 1);

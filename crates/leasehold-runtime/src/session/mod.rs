@@ -1,4 +1,7 @@
-//! Sessions.
+//! [`Session`], the public handle to a client's connections and to its background thread (the worker).
+//!
+//! The type is a thin wrapper around `SessionHandle`, which has the shared state. `server` parses addresses, `builder`
+//! opens a session, and `preflight` diagnoses its servers on request.
 
 mod builder;
 mod preflight;

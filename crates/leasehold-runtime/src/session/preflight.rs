@@ -1,4 +1,13 @@
-//! The preflight: whether a server is fit for locks.
+//! The preflight: diagnoses whether a server is fit for locks, for `Session::preflight` and `leasehold doctor`.
+//!
+//! A server can accept connections and still break locks later: it may evict keys, deny a rarely used command, or sit
+//! behind a proxy that leads to several masters. The preflight therefore examines each master in two ways:
+//!
+//! * `settings`, `memory` and `quarantine` assess what the server reports about itself.
+//! * `trials` and `same_data` run the real scripts on throwaway locks with random names.
+//!
+//! A refused command becomes a finding. A failure to connect or to log in aborts the preflight, except that a transient
+//! failure of one of several masters is a finding too. The user's locks are never touched.
 
 mod examined;
 mod findings;
@@ -16,7 +25,7 @@ use crate::error::BackendError;
 use crate::escaped::Escaped;
 use crate::handle::Core;
 
-/// Checks every master of a cluster, and names it in its findings.
+/// Checks every master. If there are several, each finding begins with the address of its master.
 pub(super) async fn run(core: &Core) -> Result<Preflight, BackendError> {
     core.check_open().await.map_err(|failure| failure.error)?;
     let masters = core.background.masters().await.map_err(|failure| failure.error)?;
@@ -38,6 +47,7 @@ pub(super) async fn run(core: &Core) -> Result<Preflight, BackendError> {
     Ok(Preflight { findings })
 }
 
+/// Runs all checks on one master.
 async fn check(examined: Examined<'_>) -> Result<Vec<(Subject, Assessment)>, BackendError> {
     let info = settings::Info::of(examined).await?;
     let mut found = info.verdicts();

@@ -1,4 +1,4 @@
-//! The providers of credentials that the user has given to a builder.
+//! Keeps the user's providers of rotating credentials until the builder opens the session.
 
 use redis::StreamingCredentialsProvider;
 
@@ -13,7 +13,7 @@ pub(super) struct Providers {
 }
 
 impl Providers {
-    /// Lets the servers of a topology get their credentials from these providers.
+    /// Subscribes to the providers, and makes connections to the servers of `topology` log in with their credentials.
     pub(super) fn subscribe(self, mut topology: Topology) -> Result<Topology, ConnectError> {
         if self.of_sentinels.is_some() && !topology.is_watched() {
             let error = ConfigError::new("sentinel_credentials", "used with sentinels", "without");

@@ -1,4 +1,6 @@
-//! The servers that a session connects to.
+//! [`Server`], the address that a user gives to a session, and its conversion to the `ConnectionInfo` of redis-rs.
+//!
+//! `From` cannot fail, so it only stores a URL, which is parsed when it is used. `FromStr` parses at once.
 
 #[cfg(feature = "tokio-rustls-comp")]
 mod certificates;
@@ -56,7 +58,7 @@ enum ServerInput {
     Client(Box<ConnectionInfo>),
 }
 
-/// The address may contain a password.
+/// Prints a placeholder, because the address may contain a password (I19).
 impl std::fmt::Debug for ServerInput {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("..")
@@ -88,7 +90,7 @@ impl Server {
         Self::from(name_or_address).master().settings().map(Self::of)
     }
 
-    /// A master that sentinels know. Its name alone is enough.
+    /// Interprets the input as a master that sentinels monitor, which may be given by its name alone.
     pub(super) fn master(self) -> Self {
         match &self.0 {
             ServerInput::Url(text) => url::of_master(text).into(),
@@ -98,7 +100,7 @@ impl Server {
 
     /// The settings for connecting to this server.
     pub(super) fn read(self) -> Result<ConnectionInfo, ConnectError> {
-        // Programs rely on `Url` for every address that the client library cannot parse.
+        // Users match on `ConnectError::Url`, so it remains the error for a refused address that redis-rs can't parse.
         let is_malformed = matches!(&self.0, ServerInput::Url(text) if url::bare(text).into_connection_info().is_err());
         self.settings().map_err(|error| if is_malformed { ConnectError::Url } else { error.into() })
     }

@@ -57,7 +57,7 @@ fn labels_of(spec: &Spec) -> LabelSet {
     labels!("class" => spec.options.class, "primitive" => spec.verbs.primitive(spec.share()))
 }
 
-/// A call that is waiting for a lock.
+/// The metrics of one acquire, which counts as waiting from `begin` until `ended`.
 pub(super) struct WaitMetrics {
     labels: LabelSet,
     gauge: Gauge,
@@ -84,7 +84,7 @@ impl WaitMetrics {
     }
 }
 
-/// An acquire that admission control holds back, until it is dropped.
+/// Counts an acquire as held back by admission control until this value is dropped.
 pub(super) struct ThrottledMetrics(Gauge);
 
 impl ThrottledMetrics {
@@ -101,7 +101,7 @@ impl Drop for ThrottledMetrics {
     }
 }
 
-/// A hold that is in a guard, until it is dropped.
+/// Counts a lock as held until this value is dropped, and then records for how long.
 pub(super) struct HoldMetrics {
     gauge: Gauge,
     held_for: Histogram,
@@ -129,7 +129,7 @@ impl Drop for HoldMetrics {
     }
 }
 
-/// A hold ended before it was released.
+/// Counts a lock that was lost before its release.
 pub(crate) fn lost(spec: &Spec, reason: LostReason) {
     counter!(LOSSES, &labels_of(spec), "reason" => reason_label(reason)).increment(1);
 }
@@ -154,7 +154,7 @@ fn reason_label(reason: LostReason) -> &'static str {
     }
 }
 
-/// A renewal was answered, `lag` after it was due.
+/// Records that a renewal was answered `lag` after it was due.
 pub(crate) fn renewed(spec: &Spec, lag: Duration) {
     histogram!(RENEWAL_LAG, &labels_of(spec)).record(lag);
 }

@@ -1,6 +1,9 @@
-//! Metrics and spans of acquires and holds, for operators, each behind a feature of its own.
+//! Records metrics and tracing spans for acquires and for held locks.
 //!
-//! The worker records what happens to holds, so all of that is shielded from panics of the recorder and the log.
+//! Without the feature `metrics` or `tracing`, a module of no-ops replaces the real one, so callers need no `cfg`.
+//!
+//! The user's metrics recorder or tracing subscriber may panic, which must not stop the worker (the session's
+//! background thread). So everything that the worker records goes through `shielded`, which catches panics.
 
 #[cfg_attr(not(feature = "metrics"), path = "metrics_off.rs")]
 mod metrics;
@@ -20,14 +23,14 @@ use crate::token::FencingToken;
 pub(crate) use metrics::describe;
 use spans::Span;
 
-/// A call that is waiting for a lock, until it is dropped.
+/// The metrics and the span of one acquire. `Drop` records the outcome, which is "dropped" unless `ended` was called.
 pub(crate) struct Acquiring {
     waiting: metrics::WaitMetrics,
     span: Span,
-    /// `None` if nothing records how long it takes.
+    /// When the acquire began. `None` if both features are off, which saves reading the clock.
     since: Option<Moment>,
     outcome: &'static str,
-    /// The trace of its latest attempt; 0 before the first.
+    /// The trace (printable id) of the acquire's latest attempt; 0 before the first.
     trace: AtomicU64,
 }
 
@@ -38,21 +41,21 @@ impl Acquiring {
         Self { waiting, span, since, outcome: "dropped", trace: AtomicU64::new(0) }
     }
 
-    /// Notes the trace of an attempt, and passes its plan on.
+    /// Remembers the trace of a new attempt, and returns `plan` unchanged.
     pub(crate) fn attempt(&self, plan: Arc<Plan>) -> Arc<Plan> {
         self.trace.store(plan.acquisition.trace.0, Ordering::Relaxed);
         plan
     }
 
-    /// Runs the call in its span.
+    /// Runs `call` inside the acquire's span.
     pub(crate) async fn run<F: Future>(&self, call: F) -> F::Output {
         self.span.run(call).await
     }
 
-    /// The call returns: with a hold, without one because the lock is busy, or with an error.
+    /// Records the result of the acquire. `Ok(None)` means that the lock was busy.
     pub(crate) fn ended(mut self, acquired: Result<Option<(&Plan, FencingToken)>, &AcquireError>) {
         if let Ok(Some((plan, token))) = acquired {
-            // Under overload, the hold may come from the place of an equal acquire.
+            // With request coalescing, the lock may have been granted to another caller's attempt, with another trace.
             *self.trace.get_mut() = plan.acquisition.trace.0;
             self.span.granted(token);
         }
@@ -93,7 +96,7 @@ fn outcome<T>(acquired: Result<Option<T>, &AcquireError>) -> &'static str {
     }
 }
 
-/// Counts an acquire that admission control holds back, until it is dropped.
+/// Counts an acquire as held back by admission control until this value is dropped.
 pub(crate) struct ThrottledGauge(Option<metrics::ThrottledMetrics>);
 
 impl ThrottledGauge {
@@ -108,7 +111,7 @@ impl Drop for ThrottledGauge {
     }
 }
 
-/// A hold that is in a guard, until it is dropped.
+/// The metrics and the span of a lock whose caller has got the guard. Dropping this value ends both.
 pub(crate) struct Held {
     metrics: Option<metrics::HoldMetrics>,
     span: Option<Span>,
@@ -120,7 +123,7 @@ impl Held {
         Self { metrics, span: shielded(|| Span::hold(&plan.spec, token, plan.acquisition.trace)) }
     }
 
-    /// The hold ends because the lock was lost.
+    /// Records in the span why the lock was lost, and ends the span and the metrics.
     pub(crate) fn lost(self, reason: LostReason) {
         shielded(|| self.span.as_ref().map(|span| span.lost(reason)));
     }
@@ -133,12 +136,12 @@ impl Drop for Held {
     }
 }
 
-/// A hold ended before it was released.
+/// Counts a lock that was lost before its release.
 pub(crate) fn lost(spec: &Spec, reason: LostReason) {
     shielded(|| metrics::lost(spec, reason));
 }
 
-/// A renewal was answered, `lag` after it was due.
+/// Records that a renewal was answered `lag` after it was due.
 pub(crate) fn renewed(spec: &Spec, lag: Duration) {
     shielded(|| metrics::renewed(spec, lag));
 }
@@ -151,18 +154,19 @@ pub(crate) fn missed_turn(spec: &Spec) {
     shielded(|| metrics::missed_turn(spec));
 }
 
-/// A caller will go on without this lock if its server is unreachable.
+/// Registers the fail-open counter, for a caller that will proceed without the lock if Redis is unreachable.
 pub(crate) fn may_bypass(spec: &Spec) {
-    // An alert on the first bypass needs a counter that was zero before.
+    // An alert on the first increment needs a counter that was zero before.
     shielded(|| metrics::bypassed(spec, 0));
 }
 
-/// A caller goes on without this lock.
+/// Counts a caller that fails open: it proceeds without the lock.
 pub(crate) fn bypassed(spec: &Spec) {
     shielded(|| metrics::bypassed(spec, 1));
 }
 
-/// A grant has come to the gate of a quarantine. An alert needs a counter that was zero before the first refusal.
+/// Counts a grant if a quarantine has refused it. Other grants add zero, because an alert on the first refusal needs a
+/// counter that was zero before.
 pub(crate) fn at_gate(spec: &Spec, is_refused: bool) {
     shielded(|| metrics::quarantined(spec, is_refused.into()));
 }

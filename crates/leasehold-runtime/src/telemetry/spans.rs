@@ -1,8 +1,8 @@
 //! The spans that the feature `tracing` records. Without the feature, `spans_off.rs` takes the place of this
 //! module.
 //!
-//! A hold is a span of its own, next to that of its acquire: it begins where the guard is handed out, so its parent is
-//! the caller's span.
+//! An `acquire` span covers the wait for a lock, and a `hold` span the time for which the lock is held. The two are
+//! siblings: the `hold` span begins where the guard is handed out, so its parent is the caller's span.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::token::FencingToken;
 pub(super) struct Span(tracing::Span);
 
 impl Span {
-    /// A call that asks for a lock.
+    /// Opens the span of an acquire.
     pub(super) fn acquire(spec: &Spec) -> Self {
         Self(info_span!(
             "acquire",
@@ -30,7 +30,7 @@ impl Span {
         ))
     }
 
-    /// A hold that is in a guard.
+    /// Opens the span of a held lock.
     pub(super) fn hold(spec: &Spec, token: FencingToken, trace: Trace) -> Self {
         let (lock, primitive) = (spec.name(), spec.verbs.primitive(spec.share()));
         let span = Self(info_span!("hold", %lock, primitive, %trace, token = Empty, lost = Empty));
@@ -42,7 +42,7 @@ impl Span {
         call.instrument(self.0.clone()).await
     }
 
-    /// Permits have no token.
+    /// Records the fencing token, unless it is 0, which stands for none. Permits of a semaphore have no token.
     pub(super) fn granted(&self, token: FencingToken) {
         if token.get() > 0 {
             self.0.record("token", token.get());

@@ -1,4 +1,4 @@
-//! The server that the preflight examines.
+//! Helpers for all checks of the preflight: sending commands to the examined master, and naming throwaway locks on it.
 
 use leasehold_lua::{Call, Keys, ObjectName, Reply};
 
@@ -7,6 +7,7 @@ use crate::error::{BackendError, BackendErrorKind};
 use crate::handle::Core;
 use crate::random::random;
 
+/// The master that is being examined, and the session that reaches it.
 #[derive(Clone, Copy)]
 pub(super) struct Examined<'a> {
     pub(super) core: &'a Core,
@@ -18,12 +19,14 @@ impl Examined<'_> {
         self.core.background.command(self.server, words).await.map_err(|failure| failure.error)
     }
 
+    /// Runs a script on the master of its keys. Retries once if the call needs a new connection.
     pub(super) async fn call(self, call: &Call) -> Result<Reply, BackendError> {
         let within = self.core.settings.timeouts.response;
         twice(|| self.core.background.call(call, within)).await.map_err(|failure| failure.error)
     }
 
-    /// The keys of `count` locks with random names, at this server if it has any slots to speak of.
+    /// Returns the keys of up to `count` randomly named locks whose slots belong to this master. If no such name is
+    /// found, returns the keys of one lock in any slot.
     pub(super) fn locks(self, kind: &str, count: u16) -> Vec<Keys> {
         let (prefix, random) = (&self.core.settings.prefix, random());
         let keys_of = |number| {
@@ -37,18 +40,18 @@ impl Examined<'_> {
         locks
     }
 
-    /// The keys of one such lock.
+    /// Returns the keys of one randomly named lock, chosen as in `locks`.
     pub(super) fn lock(self, kind: &str) -> Keys {
         self.locks(kind, 1).swap_remove(0)
     }
 
-    /// The limit and the token of a lock would stay for a while. If the user may not delete them, they do.
+    /// Deletes a lock's fencing token and a semaphore's limit, which outlast a release. If `DEL` fails, they expire.
     pub(super) async fn remove(self, keys: &Keys) {
         drop(self.command(&[b"DEL", &keys.holds, &keys.token]).await);
     }
 }
 
-/// Passes on an error that ends the preflight. Any other one is a refusal, which becomes a finding.
+/// Classifies an error: `Err` aborts the preflight, and `Ok` is a refusal that the caller reports as a finding.
 pub(super) fn refusal(error: BackendError) -> Result<BackendError, BackendError> {
     use BackendErrorKind::{Auth, Tls, Unreachable};
     if matches!(error.kind(), Unreachable | Auth | Tls) { Err(error) } else { Ok(error) }

@@ -1,4 +1,4 @@
-//! The findings of the preflight.
+//! The report of `Session::preflight`, which diagnoses whether a server is fit for locks.
 
 use std::fmt;
 
@@ -91,7 +91,7 @@ impl fmt::Display for Preflight {
 /// How bad a finding is, and its text.
 pub(super) type Assessment = (Severity, String);
 
-/// The preflight could not find something out.
+/// The assessment of a check that was inconclusive.
 pub(super) fn unknown(why: impl fmt::Display) -> Assessment {
     (Severity::Note, format!("unknown: {why}"))
 }

@@ -1,5 +1,7 @@
-//! The memory that fencing tokens take. Each name that was locked leaves one behind for `fence_memory`, which adds up
-//! if every order or request has a name of its own.
+//! The preflight's estimate of the memory that fencing tokens take, extrapolated from one `SCAN` step and `DBSIZE`.
+//!
+//! A lock's token key outlives the release, until the session's `fence_memory` has passed. These keys add up if every
+//! order or request has a lock name of its own.
 
 use leasehold_lua::Reply;
 use leasehold_lua::keys::LAYOUT;
@@ -10,13 +12,13 @@ use super::findings::{Assessment, unknown};
 use super::settings::Info;
 use crate::error::BackendError;
 
-/// How many keys the sample has. A scan returns keys in the order of their hashes, so its first step is a fair sample.
+/// The `COUNT` of the scan. `SCAN` returns keys in the order of their hashes, so its first step is a fair sample.
 const SAMPLE: &[u8] = b"1000";
 
-/// What a key with a number and an expiry takes in addition to its name.
+/// The memory overhead of a key with an integer value and an expiry, excluding the key's name.
 const BYTES_PER_KEY: u64 = 100;
 
-/// On a server without `maxmemory`, less than this is no concern even if nothing else is stored.
+/// Without `maxmemory`, tokens below this total size cause no warning, even if the server stores nothing else.
 const MIN_REPORTED_BYTES: u64 = 16 << 20;
 
 /// Warns if tokens take a quarter of `maxmemory`, or of the memory in use if there is no limit.

@@ -1,4 +1,8 @@
-//! Whether the server is fit for the session's quarantine.
+//! The preflight's check of the option `quarantine`: whether locks can be granted now, and if not, why.
+//!
+//! With that option, a majority of the servers has to confirm each grant. And after any event that may have lost data,
+//! such as a restart, nothing is granted for the longest lease. A key in Redis, the marker, records when and why the
+//! latest such period began.
 
 use std::time::Duration;
 
@@ -9,7 +13,7 @@ use crate::error::{BackendError, rounded};
 use crate::handle::Core;
 use crate::ops::{Replies, left_at, read_marker};
 
-/// `None` if the session has no quarantine.
+/// Reads the marker and assesses it. Returns `None` if the session has no quarantine.
 pub(super) async fn verdict(core: &Core) -> Result<Option<Assessment>, BackendError> {
     let Some(gate) = &core.gate else { return Ok(None) };
     let Replies { marker, past, replicas, .. } = match read_marker(core, gate, true).await {
@@ -28,7 +32,8 @@ pub(super) async fn verdict(core: &Core) -> Result<Option<Assessment>, BackendEr
         let text = "a failover, a restart or an eviction gives no second holder";
         (Good, format!("{present}; {text}, but new ones wait for {:?}", quarantine.lease))
     } else if repeated_for >= quarantine.lease * 3 / 2 {
-        // Markers count as repeated only if they are less than this apart, so there were at least three.
+        // `first_us` is the start of a series of quarantines that began less than 1.5 leases apart. So a series this
+        // long has at least three.
         let text = format!("its quarantine has kept restarting for {:?}", rounded(repeated_for));
         (
             Problem,
@@ -45,7 +50,7 @@ pub(super) async fn verdict(core: &Core) -> Result<Option<Assessment>, BackendEr
     }))
 }
 
-/// What began a quarantine, and the remedy if that keeps happening.
+/// Returns the wording for the cause of a quarantine, and the remedy if that cause recurs.
 fn explain(cause: Option<&str>) -> (&'static str, &'static str) {
     match cause {
         Some("restart") => ("of a restart", "the server's log shows why it restarts"),

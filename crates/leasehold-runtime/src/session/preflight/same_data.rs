@@ -1,8 +1,9 @@
-//! Whether every connection to an address sees the same locks.
+//! The preflight's check that all connections to an address reach the same master.
 //!
-//! A load balancer may lead to two masters, for example after a failed one has come back. Each connection stays with one
-//! of them, so all other trials pass. This one holds a lock, and renews it over new connections. It needs no right and no
-//! command that locks don't need, and a proxy routes it as it routes them.
+//! A load balancer may lead to two masters, for example after a failed master has come back. Each connection sticks to
+//! one master, so all other checks pass. This check acquires a lock, and renews it over several new connections: a
+//! renewal that finds no lock has reached another master. The check uses the ordinary lock scripts, so it needs no
+//! further permission, and a proxy routes its calls like those of real locks.
 
 use futures_util::future::join_all;
 use leasehold_lua::mutex::VERBS;
@@ -16,11 +17,11 @@ use super::trials::{LEASE_MS, acquisition, new_id};
 use crate::backend::Router;
 use crate::error::BackendError;
 
-/// If a balancer picks one of two masters at random, this many connections all miss the other in one case of 256. They
-/// are open at the same time, because it may pick the master that has the fewest.
+/// If a balancer picks one of two masters at random, the chance that this many connections all reach the lock's master
+/// is 1 in 256. They are open at the same time, because a balancer may pick the master with the fewest connections.
 const CONNECTIONS: usize = 8;
 
-/// `None` if all see the same, or if no lock can be acquired, which other trials report.
+/// Returns `None` if all connections see the lock, or if the session's own calls fail, which other checks report.
 pub(super) async fn verdict(examined: Examined<'_>) -> Option<Assessment> {
     let Examined { core, server } = examined;
     // Connecting may be slow, so it is done before the lease begins.
@@ -38,6 +39,7 @@ pub(super) async fn verdict(examined: Examined<'_>) -> Option<Assessment> {
     verdict
 }
 
+/// Sends `renew` over each of the new connections, and reports those that fail or don't find the lock.
 async fn compare(
     examined: Examined<'_>,
     routers: &[Result<Router, BackendError>],
@@ -54,8 +56,8 @@ async fn compare(
         }
     };
     let answers = join_all(routers.iter().map(|router| finds_lock(router.as_ref()))).await;
-    // A renewal never creates a hold (I4). So if the lock still exists, it did when the others missed it, and neither an
-    // eviction nor a failover is the cause.
+    // A renewal never creates a hold (I4). So if the session's own connection still finds the lock, the lock existed
+    // when the new connections missed it. That rules out an eviction or a failover as the cause.
     if !finds_lock(Ok(&core.background)).await.ok()? {
         return Some(unknown("whether all connections see the same data; a lock has vanished"));
     }

@@ -1,4 +1,6 @@
-//! What a server says about itself. Hosted servers leave much of it out, and then it is unknown.
+//! The preflight's checks of a server's configuration and clock, based on `INFO`, `WAIT` and `TIME`.
+//!
+//! Hosted servers omit many fields of `INFO`. A check whose field is missing reports "unknown".
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -14,7 +16,7 @@ use crate::error::{BackendError, BackendErrorKind};
 /// The reply to `INFO`.
 pub(super) struct Info {
     fields: HashMap<String, String>,
-    /// Why a field is missing.
+    /// The explanation for a missing field: either `INFO` failed, or its reply omits the field.
     silence: String,
 }
 
@@ -51,7 +53,8 @@ impl Info {
         self.fields.get(field).map(String::as_str)
     }
 
-    /// The trials show whether a server works. Its version does not: Kvrocks calls itself Redis 4.0.
+    /// Reports the version without judging it, because it proves nothing: Kvrocks calls itself Redis 4.0. The checks in
+    /// `trials.rs` show whether the server works.
     fn version(&self) -> Option<Assessment> {
         let named =
             |name| Some((Good, format!("{name} {}", self.get(&format!("{name}_version"))?)));
@@ -107,7 +110,7 @@ impl Info {
     }
 }
 
-/// Reports a server without `WAIT`. A wait for no replicas returns at once.
+/// Reports a server that lacks `WAIT`. The check waits for zero replicas, so it returns at once.
 pub(super) async fn wait(examined: Examined<'_>) -> Result<Option<Assessment>, BackendError> {
     use BackendErrorKind::{Server, Unsupported};
     let Err(error) = examined.command(&[b"WAIT", b"0", b"1"]).await else { return Ok(None) };
@@ -118,6 +121,7 @@ pub(super) async fn wait(examined: Examined<'_>) -> Result<Option<Assessment>, B
     Ok(is_missing.then(|| (Note, format!("wait_replicas {works}, because WAIT fails: {error}"))))
 }
 
+/// Compares the server's clock with the local wall clock at the midpoint of the round trip.
 pub(super) async fn clock(examined: Examined<'_>) -> Result<Assessment, BackendError> {
     let before = wall();
     let reply = match examined.command(&[b"TIME"]).await {
@@ -125,7 +129,7 @@ pub(super) async fn clock(examined: Examined<'_>) -> Result<Assessment, BackendE
         Err(error) if error.kind() == BackendErrorKind::NoPermission => {
             return Ok((Problem, "the user may not call TIME, so no script can run".into()));
         }
-        // A proxy may refuse it although scripts can call it.
+        // A proxy may refuse `TIME` from a client although scripts can call it.
         Err(error) => return Ok(unknown(format_args!("TIME fails: {}", refusal(error)?))),
     };
     let ours = before + wall().saturating_sub(before) / 2;

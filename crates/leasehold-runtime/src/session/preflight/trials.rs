@@ -1,4 +1,6 @@
-//! What the preflight tries out, on locks with random names.
+//! The preflight's trials: checks that run the real scripts on throwaway locks with random names.
+//!
+//! They test the Redis user's permissions, the hand-over of a released lock to a waiter, and batched renewals.
 
 use std::collections::HashMap;
 
@@ -19,10 +21,10 @@ use crate::random::random;
 /// Long enough for all calls of a trial, even if the server is far away.
 pub(super) const LEASE_MS: u64 = 5_000;
 
-/// If an address hides two shards, this many locks are at only one of them in less than one case of a hundred.
+/// If a proxy hides two shards, the chance that this many locks all land on the same shard is below 1%.
 const RENEWAL_SAMPLE_SIZE: u16 = 8;
 
-/// Runs every script and every command once, so that what is missing shows before the first job needs it.
+/// Runs every script and every command once, to reveal a missing permission or command before a real lock needs it.
 pub(super) async fn rights(examined: Examined<'_>) -> Result<Vec<Assessment>, BackendError> {
     let (core, mut missing) = (examined.core, Vec::new());
     for trial in trial::of_all_kinds().collect::<Vec<_>>() {
@@ -63,7 +65,7 @@ async fn commands(examined: Examined<'_>) -> Result<Vec<Assessment>, BackendErro
     let verdict =
         |(name, error)| (Warning, format!("some calls fail, because {name} does: {error}"));
     let mut verdicts: Vec<_> = refused.into_iter().map(verdict).collect();
-    // While another client has loaded the scripts, no trial needs it.
+    // `EVAL` needs its own test: if the scripts are already cached, the trials above only use `EVALSHA`.
     let key = examined.lock(VERBS.kind).holds;
     if let Err(error) = examined.command(&[b"EVAL", b"return 1", b"1", &key]).await {
         let text = "all calls fail once the server has forgotten the scripts, because EVAL does";
@@ -110,7 +112,7 @@ pub(super) async fn hand_over(examined: Examined<'_>) -> Result<Assessment, Back
     subscribers(examined).await
 }
 
-/// Returns what a check says about the waiter after the release.
+/// Acquires a lock, queues a waiter and releases the lock. Returns the waiter's state as the script `check` reports it.
 async fn pass_on(
     examined: Examined<'_>,
     keys: &Keys,
@@ -129,7 +131,9 @@ async fn pass_on(
     Ok(CheckReply::decode(&checked)?)
 }
 
-/// Scripts recognise a crashed waiter by its missing subscription. They ignore a refusal, so no trial shows it.
+/// Checks that `PUBSUB NUMSUB` is allowed, and that the session receives messages from this master.
+///
+/// Scripts use that command to detect crashed waiters. They ignore a refusal, so running them does not reveal one.
 async fn subscribers(examined: Examined<'_>) -> Result<Assessment, BackendError> {
     let Examined { core, server } = examined;
     if let Err(error) = examined.command(&[b"PUBSUB", b"NUMSUB", &core.identity.inbox]).await {
@@ -153,7 +157,7 @@ pub(super) async fn renewals(examined: Examined<'_>) -> Result<Assessment, Backe
                 .await?;
         }
         match renew(examined, &locks, &id).await {
-            // The session has learned from that.
+            // `CROSSSLOT` has taught the session to batch by hash tag, so the retry uses separate calls.
             Err(error) if error.kind() == BackendErrorKind::CrossSlot => {
                 renew(examined, &locks, &id).await
             }
@@ -181,7 +185,7 @@ pub(super) async fn renewals(examined: Examined<'_>) -> Result<Assessment, Backe
     Ok(verdict)
 }
 
-/// Returns how many of the locks were renewed.
+/// Renews the locks, with one call for each set of keys that may share a script. Returns how many were renewed.
 async fn renew(examined: Examined<'_>, locks: &[Keys], id: &[u8]) -> Result<usize, BackendError> {
     let (mut calls, mut renewed) = (HashMap::<_, Call>::new(), 0);
     for keys in locks {

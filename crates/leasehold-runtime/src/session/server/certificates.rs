@@ -1,4 +1,4 @@
-//! Reads certificates and keys as people store them.
+//! Validates the user's TLS certificates and keys, after undoing what editors and environment variables do to PEM.
 
 use redis::{Client, ClientTlsConfig, ConnectionAddr, ConnectionInfo, TlsCertificates};
 use rustls::RootCertStore;
@@ -7,11 +7,13 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::config_error::ConfigError;
 
-/// The first byte of a certificate or a key in binary form.
+/// The first byte of a DER-encoded certificate or key.
 const DER_SEQUENCE: u8 = 0x30;
 
-/// Adds certificates to the settings. The client library would take a file without any for an empty list, and the
-/// handshake would fail with no word about the file.
+/// Validates the certificates, and adds them to `settings`.
+///
+/// redis-rs treats a file without certificates as an empty list. The handshake would then fail with an error that does
+/// not mention the file.
 pub(super) fn add(
     settings: ConnectionInfo,
     given: &TlsCertificates,
@@ -22,11 +24,12 @@ pub(super) fn add(
     let root_cert = given.root_cert.as_deref().map(authorities).transpose()?;
     let client_tls = given.client_tls.as_ref().map(identity).transpose()?;
     let client = Client::build_with_tls(settings, TlsCertificates { client_tls, root_cert });
-    // Native TLS, if it is built in as well, reads fewer kinds of keys.
+    // The key has passed rustls's parser. But native TLS, if it is compiled in too, supports fewer key formats.
     let client = client.map_err(|_| ConfigError::because("client_key", "is not supported"))?;
     Ok(client.get_connection_info().clone())
 }
 
+/// Validates the root certificates, and returns them as normalized PEM.
 fn authorities(given: &[u8]) -> Result<Vec<u8>, ConfigError> {
     let (_, unusable) =
         RootCertStore::empty().add_parsable_certificates(certificates("root_cert", given)?);
@@ -36,6 +39,7 @@ fn authorities(given: &[u8]) -> Result<Vec<u8>, ConfigError> {
     Ok(repaired(given).into())
 }
 
+/// Validates the client's certificate and key, and returns them as normalized PEM.
 fn identity(given: &ClientTlsConfig) -> Result<ClientTlsConfig, ConfigError> {
     certificates("client_cert", &given.client_cert)?;
     let key = repaired(&given.client_key);

@@ -1,6 +1,7 @@
-//! The parameters of an address. Addresses are shared with the clients of other languages, each of which has its own.
+//! Applies the query parameters of a Redis URL to the connection settings.
 //!
-//! Those that choose the database, the credentials or TLS are followed or refused. All others are ignored.
+//! Users share URLs with Redis clients of other languages, and each client has its own parameter names. A parameter
+//! that selects the database, the credentials or TLS is either honoured or refused. All other parameters are ignored.
 
 use redis::{ConnectionAddr, ConnectionInfo};
 
@@ -9,7 +10,7 @@ use crate::config_error::ConfigError;
 /// The parameters that name a file with certificates: the authorities, the client's certificate, and its key.
 const FILES: [&str; 3] = ["ssl_ca_certs", "ssl_certfile", "ssl_keyfile"];
 
-/// What a parameter chooses.
+/// The setting that a parameter selects.
 #[derive(Clone, Copy, PartialEq)]
 enum ParameterKind {
     Database,
@@ -18,7 +19,7 @@ enum ParameterKind {
     Encryption,
     /// Whether the server's certificate has to be valid. It is verified anyway, which satisfies either choice.
     Verification,
-    /// One of [`FILES`].
+    /// An index into [`FILES`].
     File(usize),
     OtherTls,
 }
@@ -55,7 +56,7 @@ impl ParameterKind {
     }
 }
 
-/// Follows the parameters, or says which of them contradicts the address.
+/// Applies the parameters to `settings`. Fails if a parameter is unsupported or contradicts the rest of the URL.
 pub(super) fn apply(
     settings: ConnectionInfo,
     parameters: &[(String, String)],
@@ -76,7 +77,7 @@ pub(super) fn apply(
     }
 }
 
-/// Whether the value of this parameter is a name or a secret, in which people write `@` as it is.
+/// Whether the value of this parameter is a name, a password or a path, in which users leave `@` unescaped.
 pub(super) fn takes_at_sign(name: &str) -> bool {
     let is_text = matches!(
         ParameterKind::of(name),
@@ -85,7 +86,8 @@ pub(super) fn takes_at_sign(name: &str) -> bool {
     !name.contains('@') && (is_text || letters(name).ends_with("name"))
 }
 
-/// A name without what clients disagree about: case and separators. Web pages turn the `&` before it into `&amp;`.
+/// Reduces a parameter name to lower-case letters, because clients differ in case and separators. Also strips the
+/// `amp;` that remains when a web page has turned the preceding `&` into `&amp;`.
 fn letters(name: &str) -> String {
     let name = name.strip_prefix("amp;").unwrap_or(name);
     name.chars().filter(char::is_ascii_alphabetic).map(|it| it.to_ascii_lowercase()).collect()
@@ -115,14 +117,14 @@ fn check(settings: &ConnectionInfo, name: &str, value: &str) -> Result<(), Strin
     Err(cause.to_owned())
 }
 
-/// Whether a parameter that matters was appended to this value with a second `?`, or with `;`.
+/// Whether a recognised parameter was appended to `value` with `?` or `;` instead of `&`.
 fn hides_parameter(value: &str) -> bool {
     let mut appended = value.split(['?', ';']).skip(1).filter_map(|pair| pair.split_once('='));
     appended.any(|(name, _)| ParameterKind::of(name).is_some())
 }
 
-/// Never switches to the database of a parameter: older processes with this address ignore it, so they would hold the
-/// same locks in another database.
+/// Refuses a parameter that names another database than the URL selects. Switching to that database would be unsafe:
+/// earlier releases ignore the parameter, so old and new processes would hold the same lock in different databases.
 fn check_database(settings: &ConnectionInfo, name: &str, value: &str) -> Result<(), String> {
     let is_socket = matches!(settings.addr(), ConnectionAddr::Unix(_));
     let used = settings.redis_settings().db();

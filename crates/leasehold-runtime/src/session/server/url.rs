@@ -1,6 +1,9 @@
-//! Reads an address as people paste it.
+//! Parses a Redis URL. Tolerates the quotes and whitespace of pasted text, and explains common mistakes.
 //!
-//! I19: in a malformed address, any part may belong to the password. So errors quote nothing.
+//! redis-rs does the actual parsing. Before that, this module refuses ambiguous URLs, such as those in which an
+//! unescaped character would turn part of the password into the host.
+//!
+//! I19: in a malformed URL, any part may belong to the password. So errors never quote the input.
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisError, parse_redis_url};
@@ -17,13 +20,13 @@ const SEVERAL: &str = "it contains a comma, but has to name one server";
 /// The settings for connecting to the server at this address.
 pub(super) fn read(text: &str) -> Result<ConnectionInfo, ConfigError> {
     let invalid = |cause: &str| ConfigError::of_address(cause);
-    // Parsers of URLs skip these characters anywhere.
+    // URL parsers skip these characters anywhere, so the checks below have to skip them too.
     let text = &bare(text).replace(['\t', '\n', '\r'], "");
     let parts = Parts::of(text);
     if let Some(cause) = parts.ambiguity() {
         return Err(invalid(cause));
     }
-    // The client library wants a host after a password, even for a socket.
+    // redis-rs requires a host after a password, even for a Unix socket.
     let text = if parts.is_socket() && parts.authority.ends_with('@') {
         &format!("{}://{}localhost{}", parts.scheme, parts.authority, parts.rest)
     } else {
@@ -33,7 +36,7 @@ pub(super) fn read(text: &str) -> Result<ConnectionInfo, ConfigError> {
     let settings = url.clone().into_connection_info().map_err(|error| invalid(flaw(&error)))?;
     let mut given: Vec<_> = url.query_pairs().into_owned().collect();
     if parts.is_socket() {
-        // The client library reads the credentials of a socket only from its parameters.
+        // redis-rs reads the credentials for a Unix socket only from the query parameters.
         let credentials =
             [("username", url.username()), ("password", url.password().unwrap_or(""))];
         for (name, value) in credentials.into_iter().filter(|_| url.password().is_some()) {
@@ -43,14 +46,14 @@ pub(super) fn read(text: &str) -> Result<ConnectionInfo, ConfigError> {
     parameters::apply(with_decoded_host(settings), &given)
 }
 
-/// The address without what surrounds it in files: a byte order mark, spaces, line breaks and quotes.
+/// Strips surrounding byte order marks, whitespace and matching quotes.
 pub(super) fn bare(text: &str) -> &str {
     let text = text.trim_matches(|it| it <= ' ' || it == '\u{feff}');
     let inside = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
     inside('"').or_else(|| inside('\'')).map_or(text, bare)
 }
 
-/// The address of a master that is given by its name, or by an address with or without a scheme.
+/// Returns the URL for a Sentinel master. `text` is the master's name, or a URL with or without a scheme.
 pub(super) fn of_master(text: &str) -> String {
     let text = bare(text);
     if text.contains("://") {
@@ -93,7 +96,8 @@ impl<'a> Parts<'a> {
         self.authority.rsplit('@').next().unwrap_or_default()
     }
 
-    /// Why the supposed host may be a part of the password. It must then neither be looked up nor printed.
+    /// Returns an error message if the apparent host may contain part of a password, or lists several servers. Such a
+    /// host must be neither resolved nor printed.
     fn ambiguity(&self) -> Option<&'static str> {
         if !self.is_tcp() && !self.is_socket() {
             return None;
@@ -113,7 +117,7 @@ impl<'a> Parts<'a> {
         }
     }
 
-    /// Why `text` is not the URL of a server.
+    /// Returns the error message for `text`, which `parse_redis_url` has rejected.
     fn flaw(&self, text: &str) -> &'static str {
         let host = self.host_and_port();
         if text.is_empty() {
@@ -145,7 +149,7 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// The format of clients for .NET, which some services show to their customers.
+/// Whether `text` is a .NET connection string (`host:port,password=…`), as some hosting services display them.
 fn is_connection_string(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
     [",password=", ";password=", ",ssl="].iter().any(|option| text.contains(option))
@@ -155,8 +159,8 @@ fn is_bad_port(port: &str) -> bool {
     !port.ends_with(']') && port.parse::<u16>().is_err()
 }
 
-/// Whether an `@` after the host may be the end of a password that contains `/`, `?` or `#`. Only in the value of some
-/// parameters does it have a better explanation.
+/// Whether an `@` after the host may be the end of a password that contains `/`, `?` or `#`. An `@` is legitimate there
+/// only in the value of a parameter that takes a name, a password or a path.
 fn has_stray_at_sign(rest: &str) -> bool {
     let (rest, fragment) = rest.split_once('#').unwrap_or((rest, ""));
     let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
@@ -166,7 +170,7 @@ fn has_stray_at_sign(rest: &str) -> bool {
     in_query || path.contains('@') || fragment.contains('@')
 }
 
-/// Why the client library refuses a URL. Its own text may quote the address.
+/// Translates an error of redis-rs into a fixed message, because the original text may quote the URL (I19).
 fn flaw(error: &RedisError) -> &'static str {
     const CAUSES: [(&str, &str); 8] = [
         ("database number", "the database must be a number, as in redis://host:port/1"),
@@ -183,7 +187,7 @@ fn flaw(error: &RedisError) -> &'static str {
     cause.map_or("it is not supported on this platform", |(_, cause)| cause)
 }
 
-/// The name of a master takes the place of the host, and may contain anything.
+/// Percent-decodes the host. For a Sentinel master, the host is the master's name, which may contain any character.
 fn with_decoded_host(settings: ConnectionInfo) -> ConnectionInfo {
     let mut address = settings.addr().clone();
     if let ConnectionAddr::Tcp(host, _) | ConnectionAddr::TcpTls { host, .. } = &mut address {
