@@ -1,4 +1,7 @@
-//! The handle of a session: everything that callers and the worker share, and the worker's tasks.
+//! The state that a session's callers share with its worker, the background thread that renews leases and cleans up.
+//!
+//! `Core` has the settings, connections and tables. `SessionHandle` adds the channel on which callers send the worker a
+//! `Task`. The worker keeps only the `Core`, so it stops when the last handle is dropped.
 
 use std::collections::{HashMap, HashSet};
 use std::pin::Pin;
@@ -78,21 +81,21 @@ pub(crate) struct Core {
     /// The one exception to the layers: it contains acquires in flight, which themselves refer to the session.
     pub(crate) admission: Admission,
     inboxes: Mutex<InboxStatus>,
-    /// Messages may not arrive any more, although no connection has ended.
+    /// Requests a test of the inboxes (the Pub/Sub subscriptions): messages seem to be missing on a live connection.
     pub(crate) inbox_doubted: Notify,
     pub(crate) events: Events,
-    /// Wakes callers that pause before another attempt, because the server is back.
+    /// Wakes callers from their retry backoff, because the server is back.
     pub(crate) came_back: Notify,
     pub(crate) counters: Counters,
-    /// For the worker's calls, apart from renewals.
+    /// Limits the worker's calls, apart from renewals.
     calls: CallLimits,
-    /// For cleanups, which keep their turns during the pauses between their calls.
+    /// Limits cancellations, as `releases` does releases. A cleanup keeps its permit between retries.
     cancels: CallLimits,
     releases: CallLimits,
-    /// For waiters whose time is up.
+    /// Limits the calls with which timed-out waiters leave their queues.
     leaves: CallLimits,
     clocks: Mutex<FxHashMap<Address, ServerClock>>,
-    /// All but the floor, which is `highest_token`.
+    /// The settings sent with script calls. Their `floor` is filled in from `highest_token`.
     terms: Terms,
     highest_token: AtomicU64,
     reported_limits: Mutex<HashSet<ReportedLimit>>,
@@ -158,13 +161,13 @@ impl Core {
         }
     }
 
-    /// Fails unless the session is open in this process. Calls for a key need not ask, because the router holds them back.
+    /// Fails unless the session is open in this process. Calls for a key can skip this: the router holds them back.
     pub(crate) async fn check_open(&self) -> Result<(), Failure> {
         self.opener.check().map_err(Failure::new)?;
         Box::pin(self.topology.opening.check(now().plus(self.settings.timeouts.response))).await
     }
 
-    /// Waits until the worker may send another call to the server of this key. The call keeps the turn until it ends.
+    /// Waits until the worker may send another call to the server of this key. Keep the permit until the call ends.
     ///
     /// There may be tens of thousands of releases and checks at a time, and they share a connection with the renewals,
     /// which must not wait behind all of them.
@@ -172,15 +175,15 @@ impl Core {
         self.calls.take(self.topology.master_of(key)).await
     }
 
-    /// Waits until the worker may begin another cleanup at the server of this key. Without a limit, all of them would
-    /// keep calling a server that is down. A release does not wait for the turns of waiters that have given up.
+    /// Waits until the worker may begin another cleanup at the server of this key. Without a limit, all cleanups would
+    /// keep calling a server that is down. Releases have their own limit, so they never wait for cancellations.
     pub(crate) async fn cleanup_permit(&self, key: &[u8], cleanup: Cleanup) -> CallPermit {
         let master = self.topology.master_of(key);
         if cleanup != Cleanup::Cancel {
             return self.releases.take(master).await;
         }
-        // Thousands of waiters give up when the server is slowest, and renewals wait behind them. Only a distant server
-        // that keeps up needs all turns.
+        // Thousands of waiters give up when the server is slowest, and renewals wait behind their cancellations. So
+        // each takes four permits. Only a distant server that keeps up needs the full concurrency.
         let server = self.topology.health(&master);
         let count = if server.is_distant() && !server.is_behind() { 1 } else { 4 };
         self.cancels.take_many(master, count).await
@@ -192,13 +195,13 @@ impl Core {
         self.leaves.take(self.topology.master_of(key)).await
     }
 
-    /// Whether another cancellation at the server of this key would have to wait for its turn.
+    /// Whether another cancellation at the server of this key would have to wait for a permit.
     pub(crate) fn cancels_wait(&self, key: &[u8]) -> bool {
         self.cancels.are_taken(&self.topology.master_of(key))
     }
 
-    /// Closes the session because its worker has died: nothing would be renewed, checked or cleaned up any more. What
-    /// the server has ends with its lease.
+    /// Closes the session because its worker has died: nothing would be renewed, checked or cleaned up any more. The
+    /// session's holds and waiters are left to expire on the server.
     pub(crate) fn abandon(&self) {
         self.abandoned.get_or_init(|| self.leftovers());
         self.acquisitions.abandon();
@@ -216,8 +219,9 @@ impl Core {
         Terms { floor: self.highest_token.load(Ordering::Relaxed), ..self.terms }
     }
 
-    /// Reports that the server has another limit: once for each semaphore value. With the lowest limit, that is usual
-    /// during a rollout, and a web service may create a value for each request. So the session leaves out repeats.
+    /// Reports that the server has a different limit, once per `Semaphore` value. With `with_lowest_limit`, that is
+    /// normal during a rollout, and a web service may create a value per request. So the session deduplicates those
+    /// reports.
     pub(crate) fn report_limit(&self, spec: &Spec, server: u32) {
         let Some(ours) = spec.limit.filter(|_| spec.is_first_limit_report()) else { return };
         if std::ptr::eq(spec.verbs, &semaphore::LOWEST) {
@@ -232,9 +236,10 @@ impl Core {
         self.events.emit(&Event::LimitDiffers { name: spec.name().clone(), ours, server });
     }
 
-    /// I5: the next token that this session causes is larger than all it has seen.
+    /// Records a fencing token. I5: the next token that this session causes is larger than all it has seen.
     pub(crate) fn saw_token(&self, token: u64) {
-        // The locks of a group get the same token, so most calls need not write to this shared cache line.
+        // Locks acquired in one batched call get the same token, so most calls need not write to this shared cache
+        // line.
         if token > self.highest_token.load(Ordering::Relaxed) {
             self.highest_token.fetch_max(token, Ordering::Relaxed);
         }
@@ -278,9 +283,9 @@ impl Core {
         }
     }
 
-    /// A reply from the server of this key contained its clock.
+    /// Records the server's time from a reply for this key.
     pub(crate) fn read_clock(&self, key: &[u8], sample: Sample) {
-        // If the key has moved since, it may be the clock of the server that had it before.
+        // If the key has moved since, the sample may come from its previous server.
         if self.topology.is_unchanged_since(sample.sent) {
             let mut clocks = self.clocks.lock();
             let clock = clocks.entry(self.topology.master_of(key));
@@ -288,12 +293,13 @@ impl Core {
         }
     }
 
-    /// A reading of the clock of this key's server that shows how old its time `server_us` is.
+    /// A sample of the clock of this key's server, from which the age of the timestamp `server_us` can be computed.
     pub(crate) fn clock_sample(&self, key: &[u8], server_us: u64) -> Option<Sample> {
         self.clocks.lock().get(&self.topology.master_of(key))?.sample_for(server_us)
     }
 
-    /// Messages may have been lost, and connections may lead to other servers.
+    /// Makes all renewals and checks due now, because messages may have been lost. Also drops the clock samples,
+    /// because connections may now lead to other servers.
     pub(crate) fn ask_about_everything(&self) {
         self.clocks.lock().clear();
         self.schedule.ask_about_all();
@@ -303,14 +309,14 @@ impl Core {
         self.breakers.watch(server, || self.topology.health(server))
     }
 
-    /// If an outage would cause this error, the worker finds out whether the server is down.
+    /// Requests a health check of the server if `error` is typical of an outage.
     pub(crate) fn suspect(&self, server: &Address, error: &BackendError) {
         if error.is_outage() {
             self.breakers.suspect(&self.breaker_of(server));
         }
     }
 
-    /// Why calls for this key fail, if its master is known to be down. A backlog never causes that.
+    /// The cause of the outage, if the circuit breaker of this key's master is open. A backlog never opens the breaker.
     pub(crate) fn known_outage(&self, key: &[u8]) -> Option<BackendError> {
         let watch =
             self.breakers.are_any().then(|| self.breaker_of(&self.topology.master_of(key)))?;
@@ -318,7 +324,7 @@ impl Core {
         watch.is_down().then(|| cause().unwrap_or_else(BackendError::timed_out))
     }
 
-    /// If the server has become a replica, grants are published elsewhere.
+    /// Requests a test of the inboxes if the server has become a replica, because grants are then published elsewhere.
     pub(crate) fn note_failure(&self, failure: &Failure) {
         if failure.error.kind() == BackendErrorKind::ReadOnly {
             self.inbox_doubted.notify_waiters();
@@ -342,9 +348,9 @@ struct InboxStatus {
 pub(crate) enum Task {
     /// End this acquisition.
     End { plan: Arc<Plan>, calls: Calls, cleanup: Cleanup },
-    /// Claim the grant of this acquisition, which came with this token, before it counts.
+    /// Renew a grant that may be about to expire, before its waiter gets it. `token` came with the grant.
     Claim { plan: Arc<Plan>, token: u64 },
-    /// Remove this registration.
+    /// Remove the session from the listeners of a topic, such as a latch.
     Leave(Registration),
     /// Run this until it ends or the worker does. It must not keep a session handle for long.
     Run(Pin<Box<dyn Future<Output = ()> + Send>>),
@@ -386,7 +392,7 @@ pub(crate) struct SessionHandle {
     worker: Arc<WorkerQueue>,
 }
 
-/// The way to the worker, which all handles of a session share.
+/// The channel to the worker, which all handles of a session share.
 struct WorkerQueue {
     core: Arc<Core>,
     tasks: mpsc::UnboundedSender<Task>,

@@ -1,8 +1,13 @@
-//! Going on without a lock while its server is unreachable.
+//! Fail-open: lets a caller go on without its lock (a *bypass*) while the lock's server is unreachable.
 //!
-//! A caller can't tell an outage from a backlog, or from its own lack of CPU time. So it goes on only with the word of
-//! the server's watcher, a task of the worker. Once that has found the server down, callers stop waiting for it until it
-//! answers again. So no caller pays for finding out whether an outage is over.
+//! A caller can't tell an outage from a backlog, or from its own lack of CPU time. So a timeout alone is not enough.
+//! While the acquire waits, the worker runs a health check of the server (`worker/health.rs`). The caller fails open if
+//!
+//! - the server's circuit breaker is open, or opens during the wait, or
+//! - the acquire gets no reply, and the health check or a refusal confirms that the server is unreachable.
+//!
+//! While the breaker is open, callers send nothing. The health check keeps probing, and any reply closes the breaker.
+//! So no caller pays for finding out whether an outage is over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +51,7 @@ pub async fn acquire_or_bypass<M: Mode>(
             () = until_down(session, spec, watch, patience) => {}
         }
     }
-    // The watcher may not have noticed yet that an outage has ended in a refusal.
+    // The server may be back but refuse to open the session, before the health check has noticed. That is no outage.
     if let Some(source) = session.core.topology.opening.error().filter(|it| !it.is_outage()) {
         return Err(AcquireError::Backend { name: spec.name().clone(), source });
     }
@@ -61,28 +66,30 @@ fn breaker_of(core: &Core, spec: &Spec) -> Arc<CircuitBreaker> {
     core.breaker_of(&core.topology.master_of(spec.key()))
 }
 
-/// A quarter of the wait. The probe begins after one, and needs another. That leaves half of the wait for late timers.
+/// The silence after which the server is probed: at most a quarter of the wait. The probe needs another quarter, which
+/// leaves half of the wait for late timers.
 fn patience(core: &Core, spec: &Spec) -> Duration {
     let wait = spec.options.max_wait.unwrap_or(Duration::MAX);
     let wait = if wait < MIN_WAIT { core.settings.timeouts.response } else { wait };
     HEALTH_CHECK_TIMEOUT.min(wait / 4)
 }
 
-/// A waiter that Redis has queued has a position.
+/// Whether Redis may not have answered the acquire. A timeout with a position shows that Redis has queued the waiter.
 fn got_no_answer(error: &AcquireError) -> bool {
     matches!(error, AcquireError::TimedOut { position: None, .. })
         || matches!(error, AcquireError::Backend { source, .. } if source.is_outage())
 }
 
-/// Whether the master has answered nothing for half of the wait, and either says why or has a witness to its silence.
+/// Whether the master has been silent for two idle timeouts, and either refuses calls or has left the health check
+/// without a reply for one idle timeout.
 fn is_out(core: &Core, spec: &Spec, patience: Duration) -> bool {
     let watch = breaker_of(core, spec);
     let has_witness = watch.finding().is_some_and(|finding| finding.listened >= patience);
     watch.health.silence() >= patience * 2 && (has_witness || watch.health.refuses())
 }
 
-/// Has the lock's master watched, and resolves when it is down. A waiter in the queue gets no error in an outage, and
-/// neither does one that waits forever.
+/// Keeps a health check running for the lock's master, and resolves when its breaker opens. The acquire's result is not
+/// enough: neither a queued waiter nor a waiter without a timeout gets an error in an outage.
 async fn until_down(
     session: &SessionHandle,
     spec: &Arc<Spec>,
@@ -102,7 +109,7 @@ async fn until_down(
     }
 }
 
-/// Keeps a server watched.
+/// Keeps a caller registered with a breaker, so that the server's health check goes on.
 struct HealthCheckGuard<'a> {
     watch: &'a CircuitBreaker,
     patience: Duration,

@@ -1,4 +1,7 @@
-//! What an acquire reports when its time is up and no reply has come: a backlog is no outage.
+//! Chooses the error of an acquire that runs out of time without a reply.
+//!
+//! If the server still answers other calls, it only has a backlog, and the error is `TimedOut`. If it has gone silent,
+//! the error is `Backend`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,18 +13,18 @@ use crate::error::{AcquireError, BackendError};
 use crate::handle::Core;
 use crate::plan::Spec;
 
-/// Timers count whole milliseconds, so one that is this late is on time.
+/// Timers count whole milliseconds, so a timer that is this late is still on time.
 const MAX_TIMER_DELAY: Duration = Duration::from_millis(2);
 
 /// A call and its reply pass through several tasks. Each of them may have been as late as the caller is.
 const MAX_TASK_HOPS: u32 = 3;
 
-/// The error of an acquire whose time is up, and whose last step has failed with `error`. For one that has sent no call,
-/// that is [`BackendError::timed_out`].
+/// The error of an acquire whose time is up, and whose last step has failed with `error`. For an acquire that has sent
+/// no call, pass [`BackendError::timed_out`].
 ///
-/// A waiting acquire has merely timed out, unless its master has owed the session an answer for half of the wait without
-/// giving any. An error that is no timeout, such as a refused connection, is kept. A try keeps any error. So does
-/// `enqueue`, which does not come here.
+/// A waiting acquire has merely timed out, unless its master has left all calls of the session unanswered for half of
+/// the wait. Any `error` other than a timeout, such as a refused connection, is kept. A try keeps every error. So does
+/// `enqueue`, which does not call this function.
 pub(crate) fn unanswered(
     core: &Core,
     spec: &Spec,
@@ -43,7 +46,7 @@ pub(crate) fn unanswered(
     }
 }
 
-/// The same for any error of an acquire, whichever step has failed.
+/// Applies [`unanswered`] to a backend error from any step of an acquire. Other errors are returned unchanged.
 pub(crate) fn blame(core: &Core, spec: &Spec, wait: Wait, error: AcquireError) -> AcquireError {
     let AcquireError::Backend { source, .. } = error else { return error };
     unanswered(core, spec, wait, source)
@@ -67,7 +70,7 @@ fn is_silent(core: &Core, spec: &Spec, wait: Wait) -> bool {
     master.silence() >= (half + late * MAX_TASK_HOPS).min(response)
 }
 
-/// The liveness of a lock's master.
+/// The health of a lock's master.
 pub(super) fn health(core: &Core, spec: &Spec) -> Arc<ServerHealth> {
     core.topology.health(&core.topology.master_of(spec.key()))
 }

@@ -1,4 +1,8 @@
-//! Every acquisition of this session that may still get a reply or a message.
+//! The table of this session's acquisitions that may still get a reply or a message.
+//!
+//! An acquisition is one attempt to get a lock, from its first call to its release. Its grant can arrive in a reply, in
+//! a Pub/Sub message or in a check (the worker's periodic query about waiters), and can race with a timeout or a
+//! shutdown. This table decides those races: every change of phase happens under its mutex, and the first one wins.
 //!
 //! An acquisition is in this table from before its first call is sent until the server has ended it:
 //!
@@ -8,8 +12,9 @@
 //! ```
 //!
 //! Only a waiting acquisition can be granted. A grant for any other is ignored: releasing it could end a hold that is
-//! in use, and then two would hold the lock. There is one way back from `Ending`: the reply to a waiter that leaves the
-//! queue may say that it holds. A grant is given back only if Redis has confirmed the end of its waiter: see `finished`.
+//! in use, and then two callers would hold the lock. There is one way back from `Ending`: the reply to a waiter that
+//! leaves the queue may say that it holds. A grant is given back only if Redis has confirmed the end of its waiter: see
+//! `finished`.
 
 mod closing;
 mod finished;
@@ -53,8 +58,8 @@ pub(crate) enum Cleanup {
     Cancel,
     /// Somebody held the lock, and the caller has learned the result already.
     Release,
-    /// Somebody held the lock and dropped the guard, so an event reports it if the lock was lost. `doubtful`: an
-    /// earlier copy of the release got no reply, and may be the reason why the lock is not held any more (I7).
+    /// The holder dropped the guard, so an event reports a loss of the lock. If `doubtful`, an earlier attempt to
+    /// release got no reply, and may be the reason why the lock is not held any more (I7).
     ReleaseAndReport { doubtful: bool },
 }
 
@@ -69,14 +74,15 @@ struct Tracked {
     phase: AcquisitionPhase,
     /// Calls that were sent and got no reply. They may still arrive at the server.
     in_flight: u32,
-    /// How a shutdown ends it while it waits.
+    /// How a shutdown ends the acquisition if it is still waiting.
     cleanup: Cleanup,
-    /// A shutdown leaves it to its guard to end the hold.
+    /// If set, a shutdown does not release the hold, and leaves that to the guard.
     is_spared: bool,
     place: QueuePlace,
-    /// When a reminder wants its first check. The message may come before the reply to the acquire.
+    /// The latest time for the first check, as set by a reminder: a message that says when the current hold ends. The
+    /// reminder may arrive before the reply to the acquire.
     check_by: Moment,
-    /// Its number among the waiters of its lock.
+    /// The acquisition's sequence number among this session's waiters for the lock, while it is queued.
     number: Option<u64>,
     has_queued: bool,
     /// The server's time of the last grant that a message has announced.
@@ -92,16 +98,17 @@ impl Tracked {
 /// What the server has last said about a waiter.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct QueuePlace {
-    /// Its place in the queue; 0 is the tail.
+    /// The number by which Redis sorts the queue. With 0, the next check puts the waiter at the tail.
     pub(crate) ticket: u64,
-    /// The server's time until which a fair lock waits for it if it is absent; 0 if it does not.
+    /// The server's time until which a fair lock has promised to wait for this waiter if it is absent, or else 0.
     pub(crate) promised_ms: u64,
-    /// When the session learned this. `None` if no check may leave it out: it has no place, or a promise to renew.
+    /// When the reply arrived. `None` if no check may skip the waiter, because it lacks a place or must renew a
+    /// promise.
     pub(crate) heard: Option<Moment>,
 }
 
 impl QueuePlace {
-    /// After a call that ran at `now_us`, and asked the lock to wait for `absent_ms`.
+    /// The place reported by a call that ran at `now_us`, and asked the lock to wait `absent_ms` for absent waiters.
     pub(crate) fn new(ticket: u64, now_us: u64, absent_ms: u64) -> Self {
         let promised_ms = if absent_ms == 0 { 0 } else { now_us / 1000 + absent_ms };
         Self { ticket, promised_ms, heard: (absent_ms == 0).then(now) }
@@ -142,7 +149,7 @@ impl AcquisitionTable {
     }
 }
 
-/// The pauses after checks that have failed.
+/// The backoff after failed checks.
 fn pauses() -> Backoff {
     Backoff::new(Duration::from_millis(10), Duration::from_millis(200))
 }
@@ -151,9 +158,9 @@ fn pauses() -> Backoff {
 pub(crate) struct Acquisitions {
     table: Mutex<AcquisitionTable>,
     schedule: Arc<Schedule>,
-    /// The table has become empty.
+    /// Notified when the table becomes empty.
     emptied: Notify,
-    /// Cancelled when a shutdown or a drain begins, for callers that pause between two acquisitions.
+    /// Cancelled when a shutdown or a drain begins, for callers that sleep between two acquisitions.
     pub(crate) closed: CancellationToken,
 }
 
@@ -195,7 +202,7 @@ impl Acquisitions {
         is_accepted
     }
 
-    /// A call of the acquisition is sent, or sent again.
+    /// Counts a call of the acquisition as in flight. Each resend counts too.
     pub(crate) fn sent(&self, uuid: Uuid) {
         if let Some(tracked) = self.table.lock().tracked.get_mut(&uuid) {
             tracked.in_flight += 1;
@@ -232,7 +239,7 @@ impl Acquisitions {
         true
     }
 
-    /// A lock has more waiters than its checks ask for, so the others need checks of their own.
+    /// Schedules checks of all waiters for a lock. The regular check covers only the front waiters.
     pub(crate) fn check_all(&self, key: &Arc<[u8]>) {
         let job = Job::CheckAll(key.clone());
         if !self.schedule.has(&job) {
@@ -240,7 +247,7 @@ impl Acquisitions {
         }
     }
 
-    /// A hold for which this acquisition waits ends at `end`, so it has to check by then.
+    /// Brings the waiter's next check forward to `end`, when the hold that it waits for ends.
     pub(crate) fn check_by(&self, uuid: Uuid, end: Moment) {
         if let Some(tracked) = self.table.lock().tracked.get_mut(&uuid) {
             tracked.check_by = tracked.check_by.min(end);
@@ -255,7 +262,7 @@ impl Acquisitions {
         matches!(tracked.phase, AcquisitionPhase::Waiting(_)).then(|| tracked.plan.clone())
     }
 
-    /// A message announces a grant that the server has made at `granted_us`. `None` if it has to be ignored.
+    /// Finds the acquisition for a message about a grant made at `granted_us`. `None` if the message must be ignored.
     pub(crate) fn pushed(&self, uuid: Uuid, granted_us: u64) -> Option<Grantee> {
         let mut table = self.table.lock();
         let Some(tracked) = table.tracked.get_mut(&uuid) else {
@@ -267,7 +274,8 @@ impl Acquisitions {
             .then(|| Grantee::Waiting(tracked.plan.clone()))
     }
 
-    /// A waiting acquisition becomes a hold, and its waiter has to be notified. Any other is ignored.
+    /// Turns a waiting acquisition into a hold, and returns the channel to notify its waiter. `None` in any other
+    /// phase.
     pub(crate) fn grant(
         &self,
         plan: &Arc<Plan>,
@@ -281,7 +289,8 @@ impl Acquisitions {
         Some((state, waiter))
     }
 
-    /// A waiting acquisition will not be granted. Returns where to report that.
+    /// Ends a wait without a grant, and returns the channel to notify its waiter. `None` if the acquisition is not
+    /// waiting.
     pub(crate) fn refuse(&self, uuid: Uuid) -> Option<(oneshot::Sender<Outcome>, Calls)> {
         self.end_wait(uuid, AcquisitionPhase::Ending)
     }
@@ -314,7 +323,7 @@ impl Acquisitions {
         }
     }
 
-    /// Whether it is being ended, or has been.
+    /// Whether the acquisition is ending, or has been forgotten.
     pub(crate) fn has_ended(&self, uuid: Uuid) -> bool {
         self.table
             .lock()
@@ -323,7 +332,7 @@ impl Acquisitions {
             .is_none_or(|it| matches!(it.phase, AcquisitionPhase::Ending))
     }
 
-    /// The acquisition is about to end. `None` if somebody else is ending it.
+    /// Moves the acquisition to `Ending`. `None` if another task has done so first.
     pub(crate) fn end(&self, uuid: Uuid) -> Option<Calls> {
         let ended = self.advance(uuid, AcquisitionPhase::Ending, |phase| {
             !matches!(phase, AcquisitionPhase::Ending)
@@ -335,7 +344,7 @@ impl Acquisitions {
         Some(calls)
     }
 
-    /// Changes the phase if the present one is `right`, and returns that one.
+    /// Changes the phase if the current phase passes `is_expected`, and returns the previous phase.
     fn advance(
         &self,
         uuid: Uuid,
@@ -352,12 +361,12 @@ impl Acquisitions {
         Some((before, calls))
     }
 
-    /// The session has nothing more to do for the acquisition.
+    /// Removes an acquisition for which the session has nothing more to do.
     pub(crate) fn forget(&self, uuid: Uuid) {
         self.remove(&mut self.table.lock(), uuid);
     }
 
-    /// The same, after Redis has confirmed its release or cancellation.
+    /// Removes an acquisition whose end Redis has confirmed. If it has ever queued, `finished` remembers it.
     pub(crate) fn finish(&self, uuid: Uuid) {
         let mut table = self.table.lock();
         if let Some(tracked) = self.remove(&mut table, uuid).filter(|it| it.has_queued) {
@@ -382,8 +391,8 @@ impl Acquisitions {
         }
     }
 
-    /// The first `most` waiters for one lock, in the order of their tickets. If they were skipped, they return in this
-    /// order, and the first may get the lock before the others are back.
+    /// Up to `limit` waiters for one lock, in ticket order. If Redis has skipped them as absent, a check puts them back
+    /// in this order, and the first may get the lock before the others are back.
     pub(crate) fn waiters(&self, key: &Arc<[u8]>, most: usize) -> Vec<Arc<Plan>> {
         let table = self.table.lock();
         let members = table.groups.get(key).into_iter().flat_map(|group| group.members.values());
@@ -397,9 +406,9 @@ impl Acquisitions {
         count.try_into().unwrap_or(u32::MAX)
     }
 
-    /// A check of these acquisitions is about to be sent. Returns those that still wait.
+    /// Returns the acquisitions that still wait, and counts the check that is about to be sent as in flight for each.
     ///
-    /// Apart from the first, it leaves out those of which the session has heard within the time to `spare` them.
+    /// Skips waiters whose place was confirmed less than `min_age` ago, but never the first waiter.
     pub(crate) fn asking(
         &self,
         plans: &[Arc<Plan>],
@@ -422,8 +431,7 @@ impl Acquisitions {
         waiting
     }
 
-    /// The result of a check that was sent with the ticket `asked`. It does not count if the acquisition has lost its
-    /// place since.
+    /// Stores the place reported by a check that was sent with the ticket `asked`, unless the ticket has changed since.
     pub(crate) fn placed(&self, uuid: Uuid, asked: u64, place: QueuePlace) {
         let mut table = self.table.lock();
         if table.tracked.get(&uuid).is_some_and(|it| it.place.ticket == asked) {
@@ -431,7 +439,8 @@ impl Acquisitions {
         }
     }
 
-    /// The waiter missed its turn: the next check puts it at the tail of the queue. Returns whether it had a place to lose.
+    /// Makes the next check put a waiter that missed its grant at the tail. Returns whether the waiter had a place to
+    /// lose.
     #[must_use]
     pub(crate) fn to_tail(&self, uuid: Uuid) -> bool {
         let mut table = self.table.lock();

@@ -1,4 +1,5 @@
-//! Limits on what a session does at a time. Each server has its own, so one that does not answer delays no other.
+//! Concurrency limits for a session's calls. Each server has its own semaphore, so an unresponsive server does not
+//! delay calls to the others.
 
 use std::sync::Arc;
 
@@ -7,23 +8,23 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::backend::Address;
 use crate::pruning_map::PruningMap;
 
-/// How many turns there are for each server. A renewal may have to wait for as many calls.
+/// The number of permits per server. A renewal may have to wait behind this many calls.
 const MAX_CALLS_PER_SERVER: usize = 256;
 
-/// The turns of all servers.
+/// One semaphore per server.
 #[derive(Default)]
 pub(crate) struct CallLimits(PruningMap<Address, Semaphore>);
 
-/// A turn, which ends when it is dropped.
+/// Returns its permits when dropped. Always `Some`, because the semaphores are never closed.
 pub(crate) type CallPermit = Option<OwnedSemaphorePermit>;
 
 impl CallLimits {
-    /// Waits for a turn at this server. Callers get their turns in the order in which they came.
+    /// Waits for a permit for `server`. Callers are served in FIFO order.
     pub(crate) async fn take(&self, server: Address) -> CallPermit {
         self.take_many(server, 1).await
     }
 
-    /// The same for something that counts as several.
+    /// Waits for `count` permits, for work that has to run with less concurrency.
     pub(crate) async fn take_many(&self, server: Address, count: u32) -> CallPermit {
         self.of(&server).acquire_many_owned(count).await.ok() // Never closed.
     }

@@ -1,4 +1,12 @@
-//! Which servers are unreachable, for callers that do not wait for the end of an outage.
+//! One circuit breaker per server, so that tries and fail-open callers need not wait during an outage.
+//!
+//! A timeout alone does not prove an outage: the server may have a backlog, or this process may lack CPU time. So
+//! callers never open a breaker themselves. They register here, as does code that suspects an outage, and the worker
+//! starts a health check (`worker/health.rs`) that probes the server and records what it finds.
+//!
+//! - The breaker opens (`is_down`) after two failed probes and `HEALTH_CHECK_TIMEOUT` without any reply.
+//! - It closes as soon as the server answers any call of the session, or the health check ends.
+//! - A server has at most one health check at a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,20 +22,20 @@ use crate::mutex::Mutex;
 use crate::plan::Spec;
 use crate::pruning_map::PruningMap;
 
-/// The longest time without an answer before a server is probed, and how long probes have to fail before it is down.
+/// The longest silence before a health check sends a probe, and how long probes must fail before the breaker opens.
 pub(crate) const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The same time for a server that is suspected.
+/// The silence after which a suspected server is probed.
 const SUSPECT_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The outages that a session knows of.
+/// The circuit breakers of a session.
 #[derive(Default)]
 pub(crate) struct CircuitBreakers {
     watches: PruningMap<Address, CircuitBreaker>,
-    /// The watches that need a watcher.
+    /// The breakers for which the worker has yet to start a health check.
     unwatched: Mutex<Vec<Arc<CircuitBreaker>>>,
     watcher_needed: Notify,
-    /// How many servers were found down. Usually none was, and then there is no watch to look for.
+    /// How many breakers have opened. Usually 0, and then callers skip the lookup.
     down: Arc<AtomicUsize>,
     reports: Mutex<Reports>,
 }
@@ -39,7 +47,7 @@ struct Reports {
 }
 
 impl CircuitBreakers {
-    /// The watch of a server. `health` is called for a new one.
+    /// Returns the breaker of a server. Calls `health` only to create a new breaker.
     pub(crate) fn watch(
         &self,
         server: &Address,
@@ -62,7 +70,7 @@ impl CircuitBreakers {
         self.down.load(Ordering::Relaxed) > 0
     }
 
-    /// Adds a caller that waits for this lock, and has its server watched until it [leaves](CircuitBreaker::leave).
+    /// Registers a caller that waits for `lock`. A health check runs until the caller [leaves](CircuitBreaker::leave).
     pub(crate) fn enter(&self, watch: &Arc<CircuitBreaker>, lock: &Arc<Spec>, patience: Duration) {
         self.watch_for(watch, patience, |state| {
             *state.callers.entry(patience).or_default() += 1;
@@ -70,7 +78,7 @@ impl CircuitBreakers {
         });
     }
 
-    /// Has a server watched until it answers a call.
+    /// Requests a health check that lasts until the server answers a call.
     pub(crate) fn suspect(&self, watch: &Arc<CircuitBreaker>) {
         self.watch_for(watch, SUSPECT_TIMEOUT, |state| state.is_suspected = true);
     }
@@ -96,7 +104,7 @@ impl CircuitBreakers {
         }
     }
 
-    /// Waits until a server needs a watcher.
+    /// Waits for a breaker that needs a health check.
     pub(crate) async fn next_unwatched(&self) -> Arc<CircuitBreaker> {
         loop {
             let next = self.unwatched.lock().pop();
@@ -107,7 +115,7 @@ impl CircuitBreakers {
         }
     }
 
-    /// Counts a bypassed request. If an event is due, returns how many there were since the last one.
+    /// Counts a request that went on without its lock. If an event is due, returns the count since the last event.
     pub(crate) fn count_bypass(&self) -> Option<u64> {
         let mut reports = self.reports.lock();
         reports.unreported += 1;
@@ -119,13 +127,13 @@ impl CircuitBreakers {
     }
 }
 
-/// The callers that wait for one server, and what its watcher has found.
+/// The breaker of one server: the callers that wait for the server, and the result of its health check.
 pub(crate) struct CircuitBreaker {
     pub(crate) server: Address,
     pub(crate) health: Arc<ServerHealth>,
-    /// Wakes the callers.
+    /// Wakes the callers when the breaker opens.
     pub(crate) went_down: Notify,
-    /// Wakes the watcher, because a caller has less patience than it knows of.
+    /// Wakes the health check to schedule its probe earlier.
     pub(crate) hurry: Notify,
     down: Arc<AtomicUsize>,
     state: Mutex<BreakerState>,
@@ -133,23 +141,23 @@ pub(crate) struct CircuitBreaker {
 
 #[derive(Default)]
 struct BreakerState {
-    /// How many callers have each patience: the time without an answer after which they need a probe.
+    /// The number of callers for each idle timeout: the time without a reply after which a caller needs a probe.
     callers: BTreeMap<Duration, usize>,
     /// The lock of the latest caller.
     lock: Option<Arc<Spec>>,
-    /// Something has failed as it would in an outage, since the watcher last went on.
+    /// An error typical of an outage has occurred in the current round of the health check.
     is_suspected: bool,
-    /// The patience that the watcher goes by. `None` if there is no watcher.
+    /// The idle timeout that the health check uses. `None` if no health check is running or requested.
     patience: Option<Duration>,
     finding: Option<ProbeResult>,
 }
 
-/// What a probe without an answer has shown so far. Any answer of the server voids it.
+/// What unanswered probes have shown so far. Any reply from the server invalidates it.
 #[derive(Clone, Copy)]
 pub(crate) struct ProbeResult {
     /// The server's last answer before the probe.
     pub(crate) last_answer: Moment,
-    /// How long the watcher was awake and heard nothing.
+    /// How long the health check has waited for a reply, counting only time in which its thread could have read one.
     pub(crate) listened: Duration,
     pub(crate) is_down: bool,
 }
@@ -168,7 +176,7 @@ impl CircuitBreaker {
         self.state.lock().lock.clone()
     }
 
-    /// The least patience of any caller since the watcher last went on.
+    /// The shortest idle timeout that was requested in the current round of the health check.
     pub(crate) fn patience(&self) -> Option<Duration> {
         self.state.lock().patience
     }
@@ -179,7 +187,7 @@ impl CircuitBreaker {
         state.is_suspected || !state.callers.is_empty()
     }
 
-    /// The watcher goes on for the present callers. Returns `false` if there are none, and it has to end.
+    /// Begins the next round of the health check. Returns `false` if no caller waits, and the health check has to end.
     pub(crate) fn go_on(&self) -> bool {
         let mut state = self.state.lock();
         state.is_suspected = false;
@@ -196,7 +204,7 @@ impl CircuitBreaker {
         self.finding().is_some_and(|finding| finding.is_down)
     }
 
-    /// Records what the probe has found; `None` when it ends.
+    /// Records the probe's result, and wakes the callers if the breaker opens. Pass `None` when probing ends.
     pub(crate) fn found(&self, finding: Option<ProbeResult>) {
         let before = std::mem::replace(&mut self.state.lock().finding, finding);
         let [was_down, is_down] = [before, finding].map(|it| it.is_some_and(|it| it.is_down));

@@ -1,4 +1,13 @@
-//! The present state of a hold.
+//! The local state of a hold, which is an acquisition that has its lock.
+//!
+//! A guard must know without a round trip whether it still holds, even if the worker is late. So each hold has a local
+//! deadline. Renewals move the deadline, and readers compare it with the clock themselves. `HoldPhase` says whether the
+//! hold has ended, and `Custody` how far the grant has come on its way from the session to a guard.
+//!
+//! - I2: the local deadline is never later than the end of the lease on the server.
+//! - A recorded loss is final. It is reported once, when the hold has or gets a guard.
+//! - I24: with a quarantine, a new hold needs a confirmation from a majority of the servers, called the gate. After the
+//!   gate, a reply from a single server no longer moves the deadline.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -19,7 +28,7 @@ use crate::token::FencingToken;
 pub(crate) struct HoldState {
     pub(crate) plan: Arc<Plan>,
     pub(crate) token: FencingToken,
-    /// When the session learned that it holds.
+    /// When the grant was received.
     pub(crate) since: Moment,
     inner: Mutex<HoldFields>,
     /// Cancelled when the hold is lost.
@@ -33,7 +42,7 @@ struct HoldFields {
     custody: Custody,
     /// I2: the hold counts as lost from this moment on, which is never later than the end of the lease on the server.
     deadline: Moment,
-    /// I24: it has passed the gate of a quarantine, so only a majority moves its deadline.
+    /// I24: the hold has passed the gate of a quarantine, so only a majority moves its deadline.
     is_admitted: bool,
     /// The end of `hold_at_most`, which counts from when the guard is handed out.
     limit: Moment,
@@ -45,15 +54,15 @@ struct HoldFields {
     weight: u32,
     /// Exists from when a guard is handed out until the hold ends. Only then is a loss reported.
     guarded: Option<telemetry::Held>,
-    /// Before that: when the acquire that has this hold was last seen to be polled.
+    /// When the acquire future was last known to be polled. Matters only until a guard is handed out.
     attended: Moment,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum HoldPhase {
     Held,
-    /// Another hold is about to take its place. Until that is decided, a loss may be a consequence of the exchange, so
-    /// it is only remembered.
+    /// Another hold is about to replace this hold, as in an upgrade or a downgrade. That exchange may itself look like
+    /// a loss, so a loss is only remembered until the outcome is known.
     Suspended(Option<LostReason>),
     /// Released or given away: nothing that happens later is a loss.
     Released,
@@ -65,7 +74,8 @@ enum HoldPhase {
 enum Custody {
     /// The waiter has not collected the grant.
     Session,
-    /// The same, but the session gives the grant up at `deadline`. Until then, it renews it if `renew_by` is set.
+    /// Not collected yet, and the session releases the grant at `deadline`. Until then, the watchdog renews it with the
+    /// lease `renew_by`, if that is set.
     Expiring { deadline: Moment, renew_by: Option<Duration> },
     /// The acquire has the hold, and checks that it is usable.
     Acquire,
@@ -75,14 +85,14 @@ enum Custody {
     Revoked,
 }
 
-/// What shows that a hold lasts until a new deadline.
+/// The evidence that a hold lasts until a new deadline.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Evidence {
-    /// One server has said so.
+    /// The reply of a single server.
     Reply,
-    /// A majority of the servers has confirmed it.
+    /// A confirmation by a majority of the servers.
     Majority,
-    /// The same, at a server that is out of quarantine.
+    /// A confirmation by a majority, whose master is also out of quarantine.
     Gate,
 }
 
@@ -137,7 +147,7 @@ impl HoldState {
         self.inner.lock().limit
     }
 
-    /// The hold ends then at the latest. If it continues an earlier one, the `hold_at_most` of that one still counts.
+    /// Caps the hold at `limit`. If it continues an earlier hold, the earlier `hold_at_most` still applies.
     pub(crate) fn limit_to(&self, limit: Moment) {
         let mut inner = self.inner.lock();
         inner.limit = inner.limit.min(limit);
@@ -149,8 +159,10 @@ impl HoldState {
         self.move_deadline(token, deadline, Evidence::Reply)
     }
 
-    /// The only place where a deadline moves. A larger token than ours belongs to a later hold: the server lost this
-    /// one, and a delayed copy of its acquire took the lock again. Returns whether this hold goes on.
+    /// The only place where a deadline moves. Returns whether this hold goes on.
+    ///
+    /// A larger token than ours belongs to a later hold: the server lost this hold, and a delayed duplicate of its
+    /// acquire took the lock again.
     #[must_use]
     pub(crate) fn move_deadline(&self, token: u64, deadline: Moment, evidence: Evidence) -> bool {
         if token > self.token.get() {
@@ -160,7 +172,7 @@ impl HoldState {
         let mut inner = self.inner.lock();
         match evidence {
             Evidence::Reply if inner.is_admitted => return true,
-            // I24: in the gap, another server may have let somebody else in.
+            // I24: since the deadline passed, another server may have granted the lock to another client.
             Evidence::Majority | Evidence::Gate if inner.deadline().passed() => {
                 let reason = inner.why_expired();
                 drop(inner);
@@ -189,8 +201,8 @@ impl HoldState {
         inner.failed_renewals
     }
 
-    /// When the worker has to act: to renew the hold, which is due at `renewal`, or because the hold ends. Renewals
-    /// that are due at about the same time share a call, so one may be early by a 64th of the lease, at most 100 ms.
+    /// When the watchdog has to act next: at `renewal`, or when the hold ends. Renewals that are due at about the same
+    /// time are batched, so a renewal may be early by a 64th of the lease, at most 100 ms.
     pub(crate) fn next_due(&self, renewal: Moment) -> Moment {
         let inner = self.inner.lock();
         let renewal = inner.renewal_lease(self.plan.options()).map(|lease| {
@@ -233,13 +245,13 @@ impl HoldState {
         matches!(self.inner.lock().custody, Custody::Expiring { .. })
     }
 
-    /// Whether the waiter has let that deadline pass. If so, it can't [collect](Self::collect) the grant any more.
+    /// Whether the collection deadline has passed. If so, the waiter can't [collect](Self::collect) the grant any more.
     pub(crate) fn is_forfeited(&self) -> bool {
         self.inner.lock().is_forfeited()
     }
 
-    /// The waiter takes the grant. Returns whether it had a deadline for that. After the deadline, the grant is lost even
-    /// if the worker has not released it yet.
+    /// Hands the grant to its waiter, and returns whether it had a collection deadline or was revoked. After that
+    /// deadline, the grant is lost even if the worker has not released it yet.
     #[must_use]
     pub(crate) fn collect(&self) -> bool {
         let mut inner = self.inner.lock();
@@ -276,13 +288,13 @@ impl HoldState {
         reports
     }
 
-    /// The acquire that has this hold is still being polled.
+    /// Records that the acquire future is still being polled.
     pub(crate) fn attend(&self) {
         self.inner.lock().attended = now();
     }
 
-    /// Whether the hold is worth a renewal. One that is in no guard may belong to a future that is no longer polled,
-    /// and must not keep others waiting for that.
+    /// Whether the watchdog should renew the hold. A hold not yet wrapped in a guard may belong to a future that is no
+    /// longer polled, and must not keep others waiting forever.
     pub(crate) fn is_wanted(&self) -> bool {
         let inner = self.inner.lock();
         match inner.custody {
@@ -332,7 +344,7 @@ impl HoldState {
         }
     }
 
-    /// The hold is lost. Only the first reason counts.
+    /// Records the loss of the hold. Only the first reason counts.
     pub(crate) fn lose(&self, reason: LostReason) {
         let guarded = {
             let mut inner = self.inner.lock();
@@ -365,7 +377,7 @@ impl HoldState {
         );
     }
 
-    /// Calls this when the hold is lost, or now if it is lost already. At most one callback.
+    /// Runs `call` when the hold is lost, or now if it is lost already. Only the first callback is kept.
     pub(crate) fn on_loss(&self, call: impl Fn() + Send + Sync + 'static) {
         drop(self.on_loss.set(Box::new(call)));
         if self.known_loss().is_some()
@@ -423,7 +435,7 @@ impl HoldState {
         matches!(self.inner.lock().phase, HoldPhase::Suspended(_))
     }
 
-    /// Another hold is about to take its place.
+    /// Defers losses, because another hold is about to replace this hold. Fails if it is lost already.
     pub(crate) fn suspend(&self) -> Result<(), LostReason> {
         self.enter(HoldPhase::Suspended(None))
     }
@@ -440,7 +452,7 @@ impl HoldState {
         Ok(())
     }
 
-    /// No other hold took its place. A loss that was remembered meanwhile counts now.
+    /// Undoes `suspend`, because the hold was not replaced. A deferred loss takes effect now.
     pub(crate) fn resume(&self) {
         let mut inner = self.inner.lock();
         let HoldPhase::Suspended(heard) = inner.phase else { return };
@@ -465,12 +477,14 @@ impl HoldFields {
         if let Custody::Expiring { renew_by, .. } = self.custody {
             return renew_by;
         }
-        // A fixed lease begins with the guard. Until then, a kept turn must not depend on its future being polled.
+        // A fixed lease begins with the guard. Until then, a grant with `keep_turn` is renewed, so that it does not
+        // depend on its future being polled.
         let is_kept = self.custody == Custody::Acquire && options.keep_turn.is_some();
         (options.renewed || is_kept).then_some(options.lease)
     }
 
-    /// A grant that a shutdown has ended was not missed by its waiter.
+    /// Whether the waiter has missed the collection deadline. A grant that a shutdown has ended does not count as
+    /// missed.
     fn is_forfeited(&self) -> bool {
         matches!(self.custody, Custody::Expiring { deadline, .. } if deadline.passed())
             && self.phase != HoldPhase::Lost(LostReason::Shutdown)

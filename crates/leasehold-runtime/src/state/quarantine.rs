@@ -1,6 +1,11 @@
-//! The holds of a session with a quarantine that wait for their confirmation (I24).
+//! The queue of holds that wait for a confirmation, in a session with a quarantine (I24).
 //!
-//! The worker asks for all of them at once, over a connection for nothing else, because `WAIT` blocks it.
+//! A server that has lost data may grant a lock that is still held. So a quarantine gives out no guard until the server
+//! has gone without such a change for the longest lease. A key called the *marker* stores when that time began. A
+//! *confirmation* renews holds, waits for a majority of the servers, and reads the marker. A new hold's confirmation is
+//! its *gate*.
+//!
+//! `worker/quarantine.rs` confirms all queued holds at once. It uses a dedicated connection, because `WAIT` blocks it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,27 +24,27 @@ use crate::options::Quarantine;
 pub(crate) struct Gate {
     pub(crate) quarantine: Quarantine,
     pub(crate) router: Router,
-    /// Wakes the worker.
+    /// Wakes the worker when a hold joins the queue.
     pub(crate) knocked: Notify,
     waiting: Mutex<Vec<Ask>>,
     seen: Mutex<MarkerObservation>,
 }
 
-/// What the last replies have shown. It explains errors, and lets no guard pass.
+/// What the latest replies have shown. Used to explain errors, never to let a hold pass the gate.
 #[derive(Default)]
 struct MarkerObservation {
     /// The beginning of the marker on the server's clock, and the end of its quarantine on ours.
     marker: Option<(u64, Moment)>,
     /// How many replicas acknowledged the last write, if they were too few.
     too_few: Option<u64>,
-    /// The refusal of a master with too many replicas.
+    /// The error from a master that has too many replicas.
     crowded: Option<Failure>,
     past: Option<Past>,
     /// When the last read of the marker was sent.
     asked: Option<Moment>,
-    /// The lease of the processes whose numbers have kept this session out from its start.
+    /// The lease of other processes, if their different quarantine settings have kept this session out from its start.
     other_lease: Option<Duration>,
-    /// Since when the server has been reachable without their marker.
+    /// Since when the server has been reachable without the marker of those processes.
     missing_since: Option<Moment>,
 }
 
@@ -67,7 +72,7 @@ pub(crate) enum Unconfirmed {
 }
 
 impl Unconfirmed {
-    /// For errors that have no variant for each cause.
+    /// Converts the cause for error types that have no variant for it.
     pub(crate) fn into_error(self) -> BackendError {
         use BackendErrorKind::{Quarantined, Server, Unreachable};
         match self {
@@ -101,14 +106,14 @@ impl Gate {
         answer.await.unwrap_or(Err(Unconfirmed::Gone))
     }
 
-    /// Everybody who waits now. I3: a hold that is being released is not renewed.
+    /// Takes all requests whose callers still wait. I3: a hold that is being released is not renewed.
     pub(crate) fn take_waiting(&self) -> Vec<Ask> {
         let mut waiting = std::mem::take(&mut *self.waiting.lock());
         waiting.retain(|ask| !ask.reply.is_closed() && ask.state.is_held());
         waiting
     }
 
-    /// Notes that this read of the marker is sent now, and adds to it what the last one has shown.
+    /// Records that the marker is being read now, and adds the result of the previous read to the call.
     pub(crate) fn begin_read(&self, mut read: Call) -> Call {
         let mut seen = self.seen.lock();
         seen.asked = Some(now());
@@ -120,7 +125,7 @@ impl Gate {
         self.seen.lock().asked
     }
 
-    /// Returns whether this marker is news.
+    /// Records a marker, and returns whether it differs from the previous marker.
     pub(crate) fn saw_marker(&self, since_us: u64, left: Duration, past: Past) -> bool {
         let mut seen = self.seen.lock();
         (seen.past, seen.crowded) = (Some(past), None);
@@ -133,24 +138,24 @@ impl Gate {
         self.seen.lock().crowded = failure.error.is_crowded().then(|| failure.clone());
     }
 
-    /// The marker has the numbers of other processes, with this lease.
+    /// Records that the marker has the different quarantine settings of other processes, which use `lease`.
     pub(crate) fn saw_other_numbers(&self, lease: Duration) {
         let mut seen = self.seen.lock();
         seen.other_lease = seen.marker.is_none().then_some(lease);
         seen.missing_since = None;
     }
 
-    /// The lease of those processes, unless this session's numbers have ever been accepted.
+    /// The lease of processes with different settings, unless this session's settings have ever been accepted.
     pub(crate) fn other_lease(&self) -> Option<Duration> {
         self.seen.lock().other_lease
     }
 
-    /// Returns for how long their marker has been missing.
+    /// Records that the marker of the other processes is missing, and returns for how long.
     pub(crate) fn saw_no_marker(&self) -> Duration {
         now().since(*self.seen.lock().missing_since.get_or_insert_with(now))
     }
 
-    /// Nobody can restore a marker during an outage, so its time counts again from the end.
+    /// Resets the time for which the marker has been missing, because no process can restore it during an outage.
     pub(crate) fn saw_outage(&self) {
         self.seen.lock().missing_since = None;
     }

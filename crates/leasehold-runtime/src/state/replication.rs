@@ -1,7 +1,8 @@
 //! Holds that wait until replicas have acknowledged them.
 //!
-//! Redis's `WAIT` is about what its own connection has written, and blocks that connection. So each combination of
-//! server and options has a connection for nothing else, and the holds that are waiting for it share one `WAIT`.
+//! Redis's `WAIT` covers only the writes of its own connection, and blocks that connection. So each combination of
+//! server and options has a dedicated connection. `ops/replicate.rs` renews the waiting holds on it, to have a write to
+//! acknowledge, and they share one `WAIT`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -32,12 +33,12 @@ impl Replication {
     }
 }
 
-/// The holds that wait for the same replicas, equally long.
+/// The holds that wait at one server, for the same number of replicas and with the same timeout.
 pub(crate) struct ReplicaWaiters {
     pub(crate) server: Address,
     pub(crate) wanted: Replicas,
     pub(crate) router: Router,
-    /// The task that has the turn asks for all that wait.
+    /// The task that holds this mutex sends the calls for all waiting holds.
     pub(crate) turn: tokio::sync::Mutex<()>,
     pub(crate) waiting: Mutex<Vec<ReplicationRequest>>,
 }
@@ -59,7 +60,7 @@ pub(crate) enum Acknowledged {
 }
 
 impl ReplicaWaiters {
-    /// Everybody who waits now. One `WAIT` serves all of them.
+    /// Takes all requests whose callers still wait. One `WAIT` serves all of them.
     pub(crate) fn take_waiting(&self) -> Vec<ReplicationRequest> {
         let waiting = std::mem::take(&mut *self.waiting.lock());
         waiting.into_iter().filter(|request| !request.reply.is_closed()).collect()

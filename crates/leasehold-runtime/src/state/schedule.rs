@@ -1,4 +1,12 @@
-//! The jobs of the worker, and when each is due.
+//! The worker's timer queue: its recurring jobs, and when each is due.
+//!
+//! A session may have thousands of leases to renew and waiters to check. They share one ordered set and one timer, so
+//! the worker takes all due jobs at once and can batch their calls. Taking a job yields a `Run`, which schedules the
+//! next run when it finishes.
+//!
+//! - A job is not due again while it runs. A request to run it earlier is kept until the run finishes.
+//! - A run that fails or is dropped is retried with backoff.
+//! - A run never brings a removed job back (I3).
 
 use std::collections::BTreeSet;
 use std::collections::hash_map::Entry::Vacant;
@@ -21,13 +29,13 @@ pub(crate) enum Job {
     Renew(Uuid),
     /// Ask the server what became of the first waiters for this lock.
     Check(Arc<[u8]>),
-    /// The same for all of them, while there are more than that.
+    /// Check all waiters for this lock, while there are more than `Check` covers.
     CheckAll(Arc<[u8]>),
-    /// Ask the server for the state of this topic, which is called a look.
+    /// Poll the state of this topic, such as a latch.
     Look(Arc<[u8]>),
 }
 
-/// A uuid is random, so the table needs no costly hash for it. Users choose the keys, and those do get one.
+/// A uuid is random, so it needs no costly hash. Lock keys come from users, so they get a collision-resistant hash.
 impl Hash for Job {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         static SECRET: LazyLock<RandomState> = LazyLock::new(RandomState::new);
@@ -41,14 +49,14 @@ impl Hash for Job {
 /// When a job is due.
 type Due = (Moment, u64, Job);
 
-/// Many renewals are due at the same moment. The number sorts them like their uuids, and is faster to compare.
+/// Builds a sort key. Many renewals are due at the same moment, and half a uuid breaks ties faster than a whole `Job`.
 fn due_at(at: Moment, job: Job) -> Due {
     (at, if let Job::Renew(uuid) = job { uuid.as_u64_pair().0 } else { u64::MAX }, job)
 }
 
-/// One run of a job. It schedules the next one. If it is dropped before that, it counts as failed.
+/// One run of a job, which schedules the next run. If it is dropped without doing so, it counts as failed.
 ///
-/// The job may be removed and added again while it runs. Then it has other runs, and this one schedules nothing.
+/// If the job is removed and added again meanwhile, this run is stale and schedules nothing.
 pub(crate) struct Run {
     pub(crate) job: Job,
     /// Since when the job is due.
@@ -66,7 +74,7 @@ impl Run {
         });
     }
 
-    /// The run has failed: the next one is due after a pause that grows, and no later than `latest`.
+    /// Schedules a retry with backoff, no later than `latest`.
     pub(crate) fn next_soon(&self, latest: Moment) {
         self.schedule.finish(self, |pauses| now().plus(pauses.pause()).min(latest));
     }
@@ -78,7 +86,7 @@ impl Drop for Run {
     }
 }
 
-/// When each job is due. A job that was taken rests until its run schedules it again.
+/// When each job is due. A job that was taken is not due until its run schedules it again.
 #[derive(Default)]
 pub(crate) struct Schedule {
     table: Mutex<JobTable>,
@@ -106,7 +114,7 @@ struct ScheduledJob {
 }
 
 impl Schedule {
-    /// Adds a job, or brings it forward. `pauses` are those after failed runs.
+    /// Adds a job, or brings it forward. `backoff` applies after failed runs.
     pub(crate) fn add(&self, job: Job, at: Moment, pauses: impl FnOnce() -> Backoff) {
         let mut table = self.table.lock();
         if let Vacant(place) = table.entries.entry(job.clone()) {
@@ -131,7 +139,7 @@ impl Schedule {
         self.add(job, state.next_due(due), || Backoff::new(first_pause, longest_pause));
     }
 
-    /// Whether a job is due at some time, or runs.
+    /// Whether a job is scheduled or running.
     pub(crate) fn has(&self, job: &Job) -> bool {
         self.table.lock().entries.contains_key(job)
     }
@@ -173,7 +181,7 @@ impl Schedule {
         self.set(table, &run.job, at);
     }
 
-    /// Wakes the worker if it expects to sleep for longer.
+    /// Reschedules a job, and wakes the worker if it would sleep past `at`.
     fn set(&self, mut table: MutexGuard<'_, JobTable>, job: &Job, at: Moment) {
         let Some(entry) = table.entries.get_mut(job) else { return };
         let before = std::mem::replace(&mut entry.at, at);
@@ -190,10 +198,10 @@ impl Schedule {
         }
     }
 
-    /// Waits until something is due, and takes all of it.
+    /// Waits until a job is due, and takes all due jobs.
     ///
     /// # Cancel safety
-    /// Nothing is lost: what was taken is returned at once.
+    /// No job is lost: there is no await between taking the jobs and returning them.
     pub(crate) async fn due(self: &Arc<Self>) -> Vec<Run> {
         loop {
             let next = match self.take_due() {
@@ -223,7 +231,8 @@ impl Schedule {
         if !taken.is_empty() {
             return Ok(taken);
         }
-        // The worker keeps a time even if its job is gone. Otherwise each short hold would wake it for its first renewal.
+        // Keep the wake-up time even if its job is gone. Otherwise every short hold would wake the worker by scheduling
+        // its first renewal.
         let kept = if table.sleeps_until > at { table.sleeps_until } else { Moment::NEVER };
         table.sleeps_until = table.due.first().map_or(kept, |(first, ..)| kept.min(*first));
         Err(table.sleeps_until)

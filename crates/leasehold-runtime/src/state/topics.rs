@@ -1,8 +1,13 @@
 //! Which tasks of this session wait for which topic.
 //!
-//! Tasks that wait for the same topic share one registration at the server, and the worker asks for all of them. Such a
-//! question is called a look. Each task waits for the round that it names, or else for the one that the first look
-//! after its arrival found. An earlier look says nothing about it.
+//! A *topic* is something in Redis that tasks wait for without holding it, such as a latch. Each use of it is a
+//! *round*.
+//!
+//! Tasks that wait for the same topic share one registration at the server, which sends a message when a round ends.
+//! Messages can be lost, so the worker also polls the topic (a `Look`) for all of these tasks (I11).
+//!
+//! A task waits for the round that it names, or else for the round found by the first poll sent after it joined. An
+//! earlier poll may describe an earlier round, so it never applies to that task.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -25,11 +30,11 @@ type Sender = oneshot::Sender<Result<Ended, WaitError>>;
 #[derive(Clone)]
 pub(crate) struct Registration {
     pub(crate) topic: Arc<dyn Topic>,
-    /// Identifies it at the server, which begins its messages with it.
+    /// Identifies the registration at the server. Messages for the registration begin with this id.
     pub(crate) uuid: String,
 }
 
-/// A look that is about to be sent.
+/// A poll that is about to be sent.
 pub(crate) struct DueLook {
     pub(crate) registration: Registration,
     number: u64,
@@ -39,22 +44,22 @@ pub(crate) struct DueLook {
 struct TopicWaiter {
     number: u64,
     sender: Sender,
-    /// How many looks had been sent when the task came.
+    /// How many polls had been sent when the task joined.
     since: u64,
     /// The round that the task waits for.
     round: Option<u64>,
-    /// Whether a look was answered that was sent after the task came.
+    /// Whether a poll sent after the task joined has been answered.
     has_looked: bool,
 }
 
 struct TopicEntry {
     registration: Registration,
     waiters: Vec<TopicWaiter>,
-    /// How many looks have been sent.
+    /// How many polls have been sent.
     looks: u64,
-    /// The latest message. It may have overtaken the reply to the look that registered this session.
+    /// The latest message. It may have overtaken the reply to the poll that registered this session.
     pushed: Option<News>,
-    /// The error of the last look, if it failed.
+    /// The error of the last poll, if it failed.
     failure: Option<BackendError>,
 }
 
@@ -91,7 +96,7 @@ impl Topics {
         self.table.lock().entries.values().map(|entry| entry.waiters.len()).sum()
     }
 
-    /// A task begins to wait, and a look is due. Returns the number of the task, or `None` after a shutdown.
+    /// Adds a waiting task, and makes a poll due now. Returns the number of the task, or `None` after a shutdown.
     pub(crate) fn enter(
         &self,
         topic: &Arc<dyn Topic>,
@@ -123,7 +128,7 @@ impl Topics {
         Some(number)
     }
 
-    /// The error for a task that has `waited` as long as it wanted to; `None` if its wait has just ended.
+    /// The error for a task that has timed out; `None` if its wait has just ended in another way.
     pub(crate) fn timed_out(
         &self,
         key: &Arc<[u8]>,
@@ -135,7 +140,7 @@ impl Topics {
         if entry.waiters.iter().find(|it| it.number == waiter)?.has_looked {
             return Some(WaitError::TimedOut { waited });
         }
-        // No look was answered since the task came.
+        // No poll was answered since the task joined.
         Some(WaitError::Backend(entry.failure.clone().unwrap_or_else(BackendError::timed_out)))
     }
 
@@ -148,7 +153,7 @@ impl Topics {
         self.end_if_unused(&mut table, key).filter(|_| registered)
     }
 
-    /// A look at this topic is about to be sent.
+    /// Numbers a poll that is about to be sent. `None` if no task waits for the topic any more.
     pub(crate) fn begin_look(&self, key: &Arc<[u8]>, run: Run) -> Option<DueLook> {
         let mut table = self.table.lock();
         let entry = table.entries.get_mut(key)?;
@@ -156,8 +161,8 @@ impl Topics {
         Some(DueLook { registration: entry.registration.clone(), number: entry.looks, run })
     }
 
-    /// A look was answered. The next one is due at `next`, or soon if that is `None`. Returns the registration if
-    /// nobody needs it any more.
+    /// Applies the reply to a poll. The next poll is due at `next`, or after a backoff if that is `None`. Returns the
+    /// registration if it has to be removed from the server.
     pub(crate) fn looked(
         &self,
         due: &DueLook,
@@ -168,7 +173,7 @@ impl Topics {
         let registered = look.news.state == ONGOING;
         let mut table = self.table.lock();
         let Some(entry) = table.entry_of(&due.registration) else {
-            // Everybody left while it was under way.
+            // All tasks left while the poll was in flight.
             return registered.then(|| due.registration.clone());
         };
         entry.failure = None;
@@ -179,7 +184,7 @@ impl Topics {
         left
     }
 
-    /// A look failed. A failure that will not pass ends the waits that it was sent for.
+    /// Records a failed poll. A permanent failure ends the waits of the tasks that joined before the poll was sent.
     pub(crate) fn look_failed(&self, due: &DueLook, failure: &Failure) -> Option<Registration> {
         let mut table = self.table.lock();
         let entry = table.entry_of(&due.registration)?;
@@ -226,7 +231,7 @@ impl Topics {
         left
     }
 
-    /// Schedules the next look, unless nobody waits any more.
+    /// Schedules the next poll, unless no task waits any more.
     fn finish_look(
         &self,
         table: &mut TopicTable,
@@ -267,7 +272,7 @@ impl TopicEntry {
         over.map(|waiter| (outcome(&waiter), waiter.sender)).collect()
     }
 
-    /// Applies what a look found to the tasks that came before it was sent.
+    /// Applies the result of a poll to the tasks that joined before it was sent.
     fn judge(&mut self, look: u64, news: News, outcomes: &[News]) -> Over {
         let is_over = |round| news.state != ONGOING || round != news.round;
         let outcome = |round| outcomes.iter().copied().find(|it| Some(it.round) == round);

@@ -1,8 +1,11 @@
-//! Checks: the session asks the server about its waiters for one lock, so no waiter depends on a message (I11). A check
-//! also shows that they are alive, and lets the server grant a lock whose lease has ended.
+//! Checks: the session periodically asks the server what became of its waiters for one lock.
 //!
-//! One call asks for the first waiters, whenever their turn may have come. If there are more, another job asks for all
-//! of them at a steady pace. So neither has to wait for the other.
+//! Grants are announced over Pub/Sub, which can lose messages. A check finds such grants, so no waiter depends on a
+//! message (I11). It is also the waiters' heartbeat, and lets the server grant a lock whose lease has ended.
+//!
+//! `check` covers the front waiters in one call, whenever they may have been granted the lock. If there are more
+//! waiters, `check_all` covers all of them at a steady pace. Neither job waits for the other, and each call has a
+//! bounded size (I18).
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
@@ -25,10 +28,10 @@ use crate::state::{QueuePlace, Run};
 /// One call asks for at most this many waiters.
 const MAX_WAITERS_PER_CHECK: usize = 100;
 
-/// The calls for all waiters follow each other at least at this pace, in calls per `check_every`.
+/// The slowest pace of `check_all`, in calls per `check_every`.
 const MIN_CHECKS_PER_INTERVAL: u32 = 100;
 
-/// The most calls that one lock has under way. That leaves turns for the first waiters, and for other locks.
+/// The bound for one lock's `check_all`. It leaves call permits for the front waiters, and for other locks.
 const MAX_CHECKS_IN_FLIGHT: usize = 128;
 
 /// What the replies to one call and its repetitions have shown.
@@ -64,8 +67,8 @@ pub(super) async fn check(grants: Grants, key: Arc<[u8]>, run: Run) {
             grants.pace.forget(&key);
             run.next_at(next);
         }
-        // While the inbox is down, or after a failure, the next check comes after a short pause. The server expects it
-        // within a grant lease, or it passes the waiters.
+        // While the subscription is down, or after a failure, check again after a short backoff. Without a subscriber,
+        // the server skips waiters that have not checked within a grant lease.
         next => {
             grants.pace.forget(&key);
             run.next_soon(next.unwrap_or(latest));
@@ -73,9 +76,9 @@ pub(super) async fn check(grants: Grants, key: Arc<[u8]>, run: Run) {
     }
 }
 
-/// Asks for all waiters for one lock. The calls don't wait for each other's replies, and the next pass counts from the
-/// beginning of this one, so a long queue makes nobody look absent. They are spread over the time between two passes,
-/// because a burst would hold up the first waiters.
+/// Checks all waiters for one lock. The calls overlap, and the next pass counts from the beginning of this pass, so a
+/// long queue makes no waiter miss its heartbeat. The calls are spread over the time between two passes, because a
+/// burst would hold up the front waiters.
 pub(super) async fn check_all(grants: Grants, key: Arc<[u8]>, run: Run) {
     let (grants, core, began) = (&grants, &grants.core, now());
     let plans = core.acquisitions.waiters(&key, usize::MAX);
@@ -83,8 +86,8 @@ pub(super) async fn check_all(grants: Grants, key: Arc<[u8]>, run: Run) {
     let count = u32::try_from(chunks.len()).unwrap_or(u32::MAX);
     let spacing = core.settings.check_every / count.max(MIN_CHECKS_PER_INTERVAL);
     let first = ask(grants, chunks.next().unwrap_or_default()).await;
-    // Twice as many as this pace needs at this distance. If the session or the server is too slow for it, more would only
-    // stand before the first waiters' calls.
+    // Allow twice as many calls in flight as this pace needs at the measured latency. If the session or the server
+    // can't keep up, more calls would only delay those of the front waiters.
     let needed = now().since(began).as_nanos() / spacing.as_nanos().max(1) + 1;
     let under_way = usize::try_from(2 * needed).unwrap_or(usize::MAX).min(MAX_CHECKS_IN_FLIGHT);
     let ask_in_turn = |(number, chunk): (u32, _)| async move {
@@ -103,17 +106,17 @@ pub(super) async fn check_all(grants: Grants, key: Arc<[u8]>, run: Run) {
     }
 }
 
-/// How many waiters count as the first ones. Polls are frequent, so they ask for fewer.
+/// How many waiters `check` covers. Without messages it runs much more often, so it covers fewer.
 fn first_few(grants: &Grants, key: &[u8]) -> usize {
     if gets_messages(grants, key) { MAX_WAITERS_PER_CHECK } else { MAX_WAITERS_PER_POLL }
 }
 
-/// A waiter has to find its grant before that ends, so it checks at least once in its own lease.
+/// Caps `check_ms` at the waiters' shortest lease, because a waiter has to find its grant before the grant expires.
 fn shortest_lease<'a>(plans: impl IntoIterator<Item = &'a Arc<Plan>>, check_ms: u64) -> u64 {
     plans.into_iter().map(|plan| plan.acquisition.lease_ms).fold(check_ms, u64::min)
 }
 
-/// Asks for these waiters in one call, and again as long as the script wants that.
+/// Checks these waiters in one call, and repeats the call while the script reports unfinished work.
 async fn ask(grants: &Grants, plans: &[Arc<Plan>]) -> CheckSummary {
     let mut seen = CheckSummary::default();
     if let Some(first) = plans.first() {
@@ -122,7 +125,7 @@ async fn ask(grants: &Grants, plans: &[Arc<Plan>]) -> CheckSummary {
     seen
 }
 
-/// Continues if the script wants the same call again.
+/// Sends one check and applies its reply. Returns `Continue` if the script asks for the same call again.
 async fn check_chunk(
     grants: &Grants,
     spec: &Spec,
@@ -131,14 +134,14 @@ async fn check_chunk(
 ) -> ControlFlow<()> {
     let core = &grants.core;
     let _permit = core.call_permit(spec.key()).await;
-    // Choose the waiters after the pause. One that has left meanwhile would be put back into the queue, and the lock
-    // would be granted to nobody (I9).
+    // Choose the waiters only after getting the permit. A waiter that has left meanwhile would be put back into the
+    // queue, and the lock would be granted to nobody (I9).
     let asked = core.acquisitions.asking(plans, time_to_spare(grants, spec.key()));
     if asked.is_empty() {
         return Break(());
     }
     core.counters.checks.fetch_add(1, Ordering::Relaxed);
-    // The waiters of a session are absent together, so the longest time that one of them asks for applies to all.
+    // The waiters of a session lose their connection together, so their longest `wait_for_absent` applies to all.
     let terms = core.terms();
     let absent_ms = asked.iter().map(|(plan, _)| plan.absent_ms(terms)).max().unwrap_or(0);
     let (sent, call) = (now(), call_for(spec, &asked, terms, absent_ms));
@@ -150,7 +153,7 @@ async fn check_chunk(
         Ok(reply) => reply,
         Err(failure) => {
             core.note_failure(&failure);
-            // A refusal that will not pass ends the waits. Any other failure leads to another check.
+            // A permanent failure ends the waits. A transient failure leads to another check.
             for (plan, _) in asked.iter().filter(|_| !failure.transient) {
                 let (name, source) = (plan.name().clone(), failure.error.clone());
                 grants.refuse(plan, true, AcquireError::Backend { name, source });
@@ -178,8 +181,10 @@ async fn check_chunk(
     if reply.again { Continue(()) } else { Break(()) }
 }
 
-/// Checking a waiter costs the server about as much as an acquire, and renewals wait behind it. So while the server is
-/// behind, or the session with its cancellations, a waiter that gets messages is checked only as its deadline requires.
+/// For how long after a waiter's last check further checks may skip it.
+///
+/// Checking a waiter costs the server about as much as an acquire, and renewals wait behind it. So while the server or
+/// the session's cancellations have a backlog, a waiter that gets messages is checked only as its deadline requires.
 fn time_to_spare(grants: &Grants, key: &[u8]) -> Duration {
     let core = &grants.core;
     let is_behind = core.topology.health(&core.topology.master_of(key)).is_behind();
@@ -209,8 +214,8 @@ fn call_for(spec: &Spec, asked: &[(Arc<Plan>, QueuePlace)], terms: Terms, absent
     fair::check_patiently(spec.keys(), waiting, terms, absent_ms, promised_ms)
 }
 
-/// Regular pauses are jittered, so that sessions that started together do not stay in step. A shorter one ends exactly
-/// with a lease.
+/// The delay until the next check. The regular interval is jittered, so that sessions that started together do not stay
+/// in step. A shorter delay gets no jitter, because it is timed for the end of a lease.
 pub(super) fn pause(core: &Core, check_ms: u64) -> Duration {
     let pause = Duration::from_millis(check_ms);
     if pause >= core.settings.check_every {
@@ -231,7 +236,7 @@ fn settle(grants: &Grants, plan: &Arc<Plan>, sent: Moment, answer: &CheckAnswer)
         }
         CheckAnswer::Taken { token, left_ms } => {
             if left_ms < plan.acquisition.lease_ms {
-                // It was granted before this check, so its message is late or lost.
+                // The lock was granted before this check, so the message is late or lost.
                 core.inbox_doubted.notify_waiters();
             }
             let deadline = core.deadline(sent, left_ms, plan.options().lease);

@@ -1,4 +1,7 @@
-//! Ending what a dropped guard, a dropped future or a lost hold has left on the server.
+//! Removes what a dropped guard, a dropped future or a lost hold has left on the server (I9).
+//!
+//! `Drop` can't await, so the worker sends the release or cancellation, and retries it through an outage. For a dropped
+//! guard, an event reports a lost lock or an unknown outcome (I7).
 
 use std::sync::Arc;
 
@@ -20,8 +23,8 @@ pub(super) enum End {
     GivenUp,
 }
 
-/// Ends an acquisition. It tries until the server replies, or until everything has ended by itself. The wait for its
-/// turn counts towards that time, so an outage leaves nothing in memory for longer.
+/// Ends an acquisition, retrying until the server replies or the acquisition has expired there. The wait for a permit
+/// counts towards that time, so an outage keeps no cleanup in memory for longer.
 pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, calls: Calls, cleanup: Cleanup) -> End {
     if !core.topology.opening.is_open() {
         core.acquisitions.forget(plan.uuid()); // Its calls were never sent.
@@ -29,7 +32,7 @@ pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, calls: Calls, cleanup:
     }
     let until = ends_by_itself(&core, &plan, cleanup);
     let verdict = match timeout(until.left(), core.cleanup_permit(plan.spec.key(), cleanup)).await {
-        // Boxed, because tens of thousands of cleanups may wait for their turns.
+        // Boxed, because tens of thousands of cleanups may wait for permits.
         Ok(_permit) => Box::pin(ask(&core, &plan, calls, cleanup, until)).await,
         Err(_) => None,
     };
@@ -66,8 +69,8 @@ pub(super) async fn give_back(core: Arc<Core>, waiter: FinishedWaiter) {
     }
 }
 
-/// A hold ends with its lease, or with its extension. A waiter ends with its deadline, and the grant that it may get
-/// until then.
+/// When the acquisition expires without a cleanup. A hold ends with its lease or its extension. A waiter lasts until
+/// its deadline, plus the lease of a grant that it may get until then.
 fn ends_by_itself(core: &Core, plan: &Plan, cleanup: Cleanup) -> Moment {
     let settings = &core.settings;
     let mut longest = plan.options().lease.max(settings.timeouts.response);
@@ -78,7 +81,7 @@ fn ends_by_itself(core: &Core, plan: &Plan, cleanup: Cleanup) -> Moment {
     plan.latest_end().map_or(end, |latest| latest.max(end))
 }
 
-/// `None` if the server has not replied.
+/// Sends the release or cancellation, with retries. `None` if no readable reply has come.
 async fn ask(
     core: &Core,
     plan: &Plan,
@@ -92,7 +95,8 @@ async fn ask(
     loop {
         let end = if cleanup == Cleanup::Cancel { Plan::cancel } else { Plan::release };
         let call = end(plan, calls, core.terms());
-        // A release says how much of a cool-down is left, so an outage must not make it old.
+        // A release carries the remaining time of `hold_at_least`. That goes stale in an outage, so the call is rebuilt
+        // after each response timeout.
         let is_dated = cleanup != Cleanup::Cancel && !plan.options().hold_at_least.is_zero();
         let fresh_for = core.settings.timeouts.response;
         let stale = if is_dated { until.min(now().plus(fresh_for)) } else { until };

@@ -1,4 +1,11 @@
-//! Turns the grants that messages and checks report into holds.
+//! Turns grants into holds, and dispatches the session's other Pub/Sub messages.
+//!
+//! A release *grants* the lock to the next waiter, with a short *grant lease*. The session learns of that from a
+//! message or from a periodic check (`checks.rs`). Either may be late, and a guard must not outlast its lease (I2). So:
+//!
+//! - If at least a third of the grant lease is known to be left, the waiter gets the hold at once.
+//! - Otherwise the worker first *claims* the grant, by renewing it.
+//! - If the grant has expired, the waiter has *missed* it, and goes to the tail of the queue or fails.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -61,7 +68,7 @@ impl Grants {
             Push::Cancelled { .. } => {
                 self.refused(uuid, false, |name| AcquireError::Cancelled { name });
             }
-            // I25. Timers count whole milliseconds.
+            // I25: state 0 is a reminder, which says when the current hold ends. Round up to the next millisecond.
             Push::Over { round: left_ms, state: 0, .. } => {
                 let end = now().plus(Duration::from_millis(left_ms.saturating_add(1)));
                 self.core.acquisitions.check_by(uuid, end);
@@ -73,8 +80,9 @@ impl Grants {
         }
     }
 
-    /// The message is enough if it shows that most of the lease is left. Otherwise the grant has to be claimed.
-    /// The message is ignored if the acquisition holds the lock already, or if the call that ends it will undo this grant.
+    /// Handles a message about a grant. The grant has to be claimed unless a third of its lease is known to be left.
+    /// The message is ignored if the acquisition holds the lock already, or if the call that ends it will undo this
+    /// grant.
     fn granted(&self, uuid: Uuid, token: u64, lease: Duration, at_us: u64) {
         let (core, received) = (&self.core, now());
         let plan = match core.acquisitions.pushed(uuid, at_us) {
@@ -119,9 +127,9 @@ impl Grants {
         let granted = core.acquisitions.grant(plan, token, deadline, &core.events);
         let Some((state, waiter)) = granted else { return };
         watch_grant(core, &state);
-        // If it never does, the session's other waiters may get the lock when the grant ends.
+        // If the waiter never collects the grant, the session's other waiters may get the lock when the grant ends.
         core.schedule.bring_forward(&Job::Check(plan.spec.key().clone()), deadline);
-        // If nobody receives it, its future was dropped just now, and has the worker end it.
+        // If the send fails, the future was dropped just now, and its `Drop` has the worker end the hold.
         drop(waiter.send(Outcome::Granted(state)));
     }
 
@@ -148,7 +156,7 @@ impl Grants {
         drop(waiter.send(Outcome::Refused(error)));
     }
 
-    /// Somebody else has ended a hold.
+    /// Records that another client has ended a hold, by force or by adopting it.
     fn ended(&self, uuid: Uuid, reason: LostReason) {
         if let Some(state) = self.core.acquisitions.held(uuid) {
             self.core.schedule.remove(&Job::Renew(uuid));
@@ -156,7 +164,7 @@ impl Grants {
         }
     }
 
-    /// A waiter missed its turn: its grant has run out. It joins the tail of the queue, or fails.
+    /// Handles a grant that expired before its waiter got it. The waiter joins the tail of the queue, or fails.
     pub(super) fn missed(&self, plan: &Arc<Plan>) {
         mark!("a grant ran out before its waiter heard of it");
         let acquisitions = &self.core.acquisitions;
@@ -190,9 +198,9 @@ impl Grants {
     }
 }
 
-/// Claims a grant of which little or an unknown part is left: renews it for another grant lease before it counts.
-/// `token` came with the grant. If that grant has run out and the lock was granted to the same waiter again, the reply
-/// contains a larger one.
+/// Renews a grant that may be about to expire for another grant lease, and then hands it to its waiter. `token` came
+/// with the grant. If that grant has expired and the same waiter was granted the lock again, the reply has a larger
+/// token.
 pub(super) async fn claim(grants: Grants, plan: Arc<Plan>, token: u64) {
     let core = &grants.core;
     if core.acquisitions.waiting(plan.uuid()).is_none() {

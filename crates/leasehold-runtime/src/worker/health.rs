@@ -1,7 +1,12 @@
-//! Finds out whether a server is down. Then tries fail at once, and callers with `fail_open` go on without their locks.
+//! Health checks, which open and close the circuit breakers of `state/health.rs`. While a server's breaker is open,
+//! tries fail at once, and fail-open callers go on without their locks.
 //!
-//! If such callers wait or the session suspects an outage, and the server answers no call, its watcher probes it. An
-//! answer to any call of the session ends the probe, which may itself be behind a backlog.
+//! A health check runs while fail-open callers wait or the session suspects an outage. If the server has answered
+//! nothing for an idle timeout, the health check probes it. The breaker opens after two failed probes and
+//! `HEALTH_CHECK_TIMEOUT` of silence. Overload must not open it, so:
+//!
+//! - A reply to any call of the session ends the probing, because the probe itself may be behind a backlog.
+//! - Silence counts only while the worker gets the CPU time to read a reply.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -21,15 +26,15 @@ use crate::state::{CircuitBreaker, HEALTH_CHECK_TIMEOUT, ProbeResult};
 /// While a server is down and a probe hangs, a new connection is tried this often.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The pause after a failed probe, and the shortest one between the routine probes of a session that throttles.
+/// The delay after a failed probe, and the shortest interval between routine probes while admission control throttles.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The resolution of timers, and so the shortest step in which the watcher listens.
+/// The resolution of timers, and so the shortest step in which silence is measured.
 const MIN_LISTEN_INTERVAL: Duration = Duration::from_millis(1);
 
 const MAX_LISTEN_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Runs the watchers that are asked for. A shutdown drops them, so a closed session bypasses nothing.
+/// Runs the requested health checks. A shutdown drops them, so a closed session never fails open.
 pub(super) async fn serve(core: Arc<Core>) {
     let mut watchers = FuturesUnordered::new();
     loop {
@@ -41,7 +46,7 @@ pub(super) async fn serve(core: Arc<Core>) {
     }
 }
 
-/// The only watcher of a server.
+/// The only health check of a server.
 struct Watcher<'a> {
     core: &'a Core,
     watch: Arc<CircuitBreaker>,
@@ -57,7 +62,7 @@ impl Watcher<'_> {
                 () = watch.hurry.notified() => continue,
                 () = sleep_until(self.probe_due(probed, patience)) => {}
             }
-            // If the callers have given up already, the next ones need the result.
+            // Unanswered calls justify a probe even if their callers have given up: the next callers need the result.
             let is_wanted = watch.is_wanted() || !watch.health.silence().is_zero();
             if is_wanted && self.probe_due(probed, patience).passed() {
                 self.until_answered().await;
@@ -69,8 +74,9 @@ impl Watcher<'_> {
         }
     }
 
-    /// A server is probed when it has answered nothing for `patience`. But a session that throttles makes few calls, and
-    /// the probes of a whole fleet would saturate the server. So it waits longer, unless an answer is owed.
+    /// A server is probed when it has answered nothing for `idle_timeout`. But a throttled session makes few calls, and
+    /// the probes of a whole fleet would saturate the server. So such a session waits longer, unless a call is
+    /// unanswered.
     fn probe_due(&self, probed: Moment, patience: Duration) -> Moment {
         let health = &self.watch.health;
         let last_contact = health.last_answer().max(probed);
@@ -109,8 +115,8 @@ impl Watcher<'_> {
         answer.is_err_and(|failure| failure.error.is_outage())
     }
 
-    /// A script, because the Redis user may lack the right to `PING`. It inspects the lock of a caller, if there is one.
-    /// `None` after a failover: the call would go to another server, and say nothing about this one.
+    /// Builds the probe: a script, because the Redis user may lack the right to `PING`. It inspects a caller's lock, if
+    /// any. `None` after a failover: the call would go to another server, and say nothing about this server.
     fn probe(&self) -> Option<Call> {
         let (core, server) = (self.core, &self.watch.server);
         match self.watch.lock().filter(|lock| core.topology.master_of(lock.key()) == *server) {
@@ -119,8 +125,8 @@ impl Watcher<'_> {
         }
     }
 
-    /// A probe that was lost in the outage would hide the server's return for a whole timeout. These calls are too
-    /// impatient to show an outage, but an answer to one ends it.
+    /// Probes on new connections while the breaker is open, because a probe lost in the outage would hide the server's
+    /// return for a whole timeout. These calls time out too early to prove an outage, but a reply closes the breaker.
     async fn try_new_connections(&self, call: &Call) -> Infallible {
         let timeouts = Timeouts { connect: RECONNECT_INTERVAL, response: RECONNECT_INTERVAL };
         let mut next = now().plus(PROBE_INTERVAL);
@@ -136,8 +142,8 @@ impl Watcher<'_> {
 
     /// Measures the silence of the server, until it answers a call.
     ///
-    /// Silence counts only while this thread is awake to read an answer. So it sleeps in steps that are a small part of
-    /// what it has counted, and leaves out the time that it oversleeps. A step that ends very late counts as one tick.
+    /// Silence counts only while this thread could read an answer. So the task sleeps in steps that are a fraction of
+    /// the silence so far, and does not count oversleeping. A step that ends very late counts as one timer tick.
     async fn listen(&self, has_failed_twice: &AtomicBool) {
         let (watch, mut listened) = (&self.watch, Duration::ZERO);
         let last_answer = watch.health.last_answer();
@@ -154,7 +160,7 @@ impl Watcher<'_> {
     }
 }
 
-/// A server counts as down only while a probe can notice its return.
+/// Closes the breaker, which may stay open only while a probe can notice the server's return.
 impl Drop for Watcher<'_> {
     fn drop(&mut self) {
         self.watch.found(None);

@@ -1,5 +1,12 @@
-//! The inbox at one server. This tests that messages arrive, opens a new connection if they do not, and checks on every
-//! waiter whenever messages may have been lost. If the server turns out to be mute, the session does without an inbox.
+//! Maintains the *inbox* at one server: the Pub/Sub subscription on which the session learns that it was granted a
+//! lock.
+//!
+//! A subscription can stop delivering without being closed. So the session publishes a nonce (a *proof*) to itself:
+//! after subscribing, as a heartbeat, and when messages seem to be missing. If the nonce does not arrive, the session
+//! reconnects. It checks every waiter whenever messages may have been lost (I11).
+//!
+//! A server that delivers no messages is *mute*. There the session has no subscription, its waiters poll, and it
+//! repeats the test with backoff.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -23,14 +30,14 @@ const MIN_TEST_INTERVAL: Duration = Duration::from_secs(1);
 /// Proxies close a quiet connection, HAProxy often after 30 seconds. So the inbox is tested this often in any case.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
-/// The longest pause between two tests of a mute server.
+/// The longest interval between two tests of a mute server.
 const MAX_MUTE_TEST_INTERVAL: Duration = Duration::from_secs(60);
 
-/// During a failover, a server may seem mute for a moment. So an open session believes it only after this many tests.
-/// So does a new one with a quarantine, which would refuse such a server.
+/// During a failover, a server may seem mute for a moment. So an open session needs this many failed tests in a row. So
+/// does a new session with a quarantine, which would refuse a mute server.
 const MAX_FAILED_TESTS: u32 = 3;
 
-/// A report of the connection to the worker itself.
+/// What the subscription reports to the task that maintains it.
 pub(super) enum Signal {
     Proof(String),
     Down,
@@ -43,11 +50,11 @@ pub(super) enum Inbox {
     /// A subscription, and what its connection reports.
     Open(Subscription, Signals),
     /// Waiters poll. There must be no subscription, because scripts keep the place of a waiter between two polls only
-    /// if they see none.
+    /// if its inbox has no subscriber.
     Mute,
 }
 
-/// Runs until it is aborted. Begins with the inbox that was `opened`, if one was.
+/// Keeps the inbox open until this task is aborted. Begins with `opened`, if there is an inbox already.
 pub(super) async fn keep(grants: Grants, server: Address, mut opened: Option<Inbox>) {
     let core = &grants.core;
     let mut is_reported_down = opened.is_none();
@@ -122,7 +129,7 @@ async fn reopen(grants: &Grants, server: &Address) -> Inbox {
 }
 
 fn do_without(core: &Core, server: &Address, failure: Failure) -> Inbox {
-    // An attempt to open the session may still fail, and each one would report this again.
+    // Report only once the session is open. Otherwise every failed attempt to open it would emit the event again.
     if core.topology.abilities.set_mute(server, Some(failure.error))
         && core.topology.opening.is_open()
     {
@@ -176,7 +183,7 @@ async fn until_lost(core: &Core, server: &Address, signals: &mut Signals) {
             }
             () = doubted => {}
         }
-        // Scripts are in doubt only if no grant has arrived since the last test.
+        // Also test messages from scripts, but only if no grant has arrived since the last test.
         let pushed = core.counters.pushed_grants.load(Ordering::Relaxed);
         let with_scripts = pushed_before.replace(pushed) == Some(pushed);
         if test(core, server, &core.identity.inbox, signals, with_scripts).await.is_err() {
@@ -203,8 +210,8 @@ async fn listen(grants: &Grants, server: &Address, channel: &[u8]) -> Result<Inb
     Ok(Inbox::Open(subscription, signals))
 }
 
-/// Publishes a message where grants are published, and waits for it to arrive. `with_scripts`: so do some scripts,
-/// because a server may treat their messages differently.
+/// Publishes a nonce where grants are published, and waits for it to arrive. If `with_scripts`, probe scripts publish
+/// it too, because a server may treat their messages differently.
 async fn test(
     core: &Core,
     server: &Address,

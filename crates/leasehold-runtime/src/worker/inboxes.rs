@@ -1,5 +1,7 @@
-//! Keeps an inbox open at every server that publishes grants: the one server, or each master of a cluster, because only
-//! the server that runs a script knows who listens to it.
+//! Keeps an inbox (the session's Pub/Sub subscription) open at every master, and follows changes of the topology.
+//!
+//! A cluster needs an inbox at each master. Scripts count subscribers to tell whether a waiter is alive, and see only
+//! the subscribers of their own server.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -19,8 +21,8 @@ const MIN_LOOKUP_INTERVAL: Duration = Duration::from_millis(100);
 /// Each master, and its inbox unless it is down.
 pub(super) type Opened = Vec<(Address, Option<Inbox>)>;
 
-/// Opens an inbox at each master. Those that are down for now get none, as long as one is up. They come last, so the
-/// session reports them as it would if they had failed later.
+/// Opens an inbox at each master. Transient failures are tolerated as long as one master is up. Failed masters come
+/// last in the result, so the session reports them as it would if they had failed later.
 pub(super) async fn open(grants: &Grants) -> Result<Opened, ConnectError> {
     let servers = grants.core.background.masters().await;
     let servers = servers.map_err(|failure| ConnectError::Connect(failure.error))?;
@@ -28,7 +30,7 @@ pub(super) async fn open(grants: &Grants) -> Result<Opened, ConnectError> {
     let is_any_up = results.iter().any(Result::is_ok);
     let mut opened = Vec::new();
     let mut results: Vec<_> = servers.into_iter().zip(results).collect();
-    // A refusal says more than that another master is down.
+    // Sort transient failures last, because a permanent failure is the more useful error.
     results.sort_by_key(|(_, result)| result.as_ref().is_err_and(|failure| failure.transient));
     for (server, result) in results {
         match result {
@@ -66,7 +68,7 @@ impl Inboxes {
         core.background.discover_sentinels().await;
         loop {
             core.topology.masters_changed().await;
-            // If nobody answers, everything stays as it is, and the failures of the inboxes lead here again.
+            // If the lookup fails, nothing changes. Failing inboxes trigger another lookup.
             if let Ok(servers) = core.background.masters().await {
                 self.follow(servers);
                 core.background.discover_sentinels().await;

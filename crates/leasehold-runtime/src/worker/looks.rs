@@ -1,4 +1,7 @@
-//! Looks: the session asks the server for the state of a topic, for all tasks that wait for it (I11).
+//! Polls topics: things that tasks wait for without holding them, such as latches.
+//!
+//! One poll (a `Look`) serves all tasks of the session that wait for the topic. It registers the session for the
+//! topic's message, and reads the state in case that message is lost (I11). `state/topics.rs` keeps the waiting tasks.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,7 +15,7 @@ use crate::ops::{Caller, send};
 use crate::plan::Listener;
 use crate::state::{Registration, Run};
 
-/// Looks once, and schedules the next look.
+/// Polls a topic once, and schedules the next poll.
 pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
     let core = &grants.core;
     let Some(due) = core.topics.begin_look(&key, run) else { return };
@@ -45,7 +48,7 @@ fn listener<'a>(core: &'a Core, registration: &'a Registration) -> Listener<'a> 
     Listener { uuid: &registration.uuid, inbox: &core.identity.inbox }
 }
 
-/// Removes a registration. It tries until the server would have removed it anyway.
+/// Removes the session from a topic's listeners. Retries until the registration would have expired anyway.
 pub(super) async fn leave(core: Arc<Core>, registration: Registration) {
     if !core.topology.opening.is_open() {
         return; // It was never sent.

@@ -1,5 +1,5 @@
-//! The worker: the thread of a session. It receives messages, checks on waiters, renews holds and cleans up, whatever
-//! the runtimes of the user are doing.
+//! The worker: the background thread of a session. It receives messages, checks on waiters, runs the watchdog that
+//! renews leases, and cleans up, whatever the runtimes of the user are doing. `run.rs` has its event loop.
 
 mod checks;
 mod cleanup;

@@ -22,7 +22,7 @@ pub(crate) enum Start {
     Lazy { has_commands: bool },
 }
 
-/// Opens the session, and then keeps its inboxes open until it is aborted.
+/// Opens the session, and then keeps its inboxes (Pub/Sub subscriptions) open until this task is aborted.
 pub(super) async fn run(grants: Grants, start: Start) {
     let core = grants.core.clone();
     let (opened, ready) = match start {
@@ -52,7 +52,7 @@ async fn keep_trying(grants: &Grants, has_commands: bool) -> Opened {
             Ok(opened) => return opened,
             Err(error) => report(core, &error),
         }
-        // The remedy may be to point the address at another server.
+        // Start from scratch, because an operator may fix the problem by pointing the address at another server.
         core.topology.forget();
         core.background.disconnect_all();
         core.gate.iter().for_each(|gate| gate.router.disconnect_all());
@@ -60,7 +60,7 @@ async fn keep_trying(grants: &Grants, has_commands: bool) -> Opened {
     }
 }
 
-/// Makes the checks that no lock may be granted without.
+/// Makes one attempt to open the session, with all checks that must pass before a lock may be granted.
 async fn attempt(grants: &Grants, has_commands: bool) -> Result<Opened, ConnectError> {
     let core = &grants.core;
     #[cfg(feature = "token-based-authentication")]
@@ -91,8 +91,8 @@ async fn leads_to_same_database(core: &Core) -> Result<bool, Failure> {
     Ok(found == Reply::Int(1))
 }
 
-/// Lets calls fail with the cause, and emits an event if it is a new one. The text of an outage changes with the server
-/// that was asked last.
+/// Stores the cause for calls to fail with, and emits an event if the cause is new. Outages are compared only by kind,
+/// because their text depends on the server that was tried last.
 fn report(core: &Core, error: &ConnectError) {
     let reason = error.to_string();
     let cause = if let ConnectError::Connect(cause) | ConnectError::Inbox(cause) = error {

@@ -12,19 +12,19 @@ use uuid::Uuid;
 use crate::clock::{Moment, jittered, now};
 use crate::mutex::Mutex;
 
-/// The pause of the first waiter when the queue has just moved. Each waiter ahead adds as much again.
+/// The poll interval of the first waiter when the queue has just moved. Each waiter ahead adds as much again.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The pause of the first waiter grows to this while the queue stands still.
+/// The poll interval of the first waiter grows to this while the queue stands still.
 const STALLED_POLL_INTERVAL: Duration = Duration::from_millis(40);
 
-/// The pause far back in a queue. Many readers can be granted a lock at once, so it does not grow further.
+/// The poll interval far back in a queue. Many readers can be granted a lock at once, so it does not grow further.
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A session polls no more often than this, for all locks together.
 const MIN_SESSION_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Nobody waits any more for a lock whose poll is this late.
+/// A lock whose poll is overdue by this much is assumed to have no waiters left.
 const STALE_POLL_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A poll asks for this many waiters. The others are checked as often as with messages.
@@ -33,7 +33,7 @@ pub(super) const MAX_WAITERS_PER_POLL: usize = 16;
 /// The position of the session's first waiter for a lock, and its id.
 pub(super) type Front = (u64, Uuid);
 
-/// The locks and topics that a session polls.
+/// The locks and topics (such as latches) that a session polls.
 #[derive(Default)]
 pub(super) struct Pace(Mutex<PollTable>);
 

@@ -42,9 +42,10 @@ pub(super) async fn probe(
     mute.map_or(Ok(sent), |why| Err(Failure::mute(&format!("scripts send no messages: {why}"))))
 }
 
-/// A probe that sends no message, for this server or for a master that is unknown. `None` if it is a former master.
+/// A probe that publishes nothing, routed to `server`, which may stand for a master that is not known yet. `None` if
+/// `server` is no longer a master.
 ///
-/// The key varies, so that one bad shard behind a proxy does not look like an outage of all.
+/// The key varies, so that one bad shard behind a proxy does not look like an outage of all shards.
 pub(super) fn empty_probe(core: &Core, server: &Address) -> Option<Call> {
     let first = u32::from(random().to_le_bytes()[0]);
     let mut candidates = core.topology.spread(server, 1, |number| keys_of(core, first + number));
@@ -75,7 +76,7 @@ async fn try_several_slots(core: &Core, server: &Address, calls: &[Call]) {
     }
 }
 
-/// Why a server refuses all scripts. A sentinel does, too.
+/// The error for a server that refuses all scripts. The server may be a sentinel, which gets its own advice.
 async fn without_scripts(core: &Core, server: &Address, refusal: &Failure) -> Failure {
     match core.background.command(server, &[b"ROLE"]).await {
         Ok(Reply::List(role)) if role.first() == Some(&Reply::Bytes(b"sentinel".into())) => {

@@ -1,4 +1,11 @@
-//! Confirms the renewals of a session with a quarantine, all that wait in one pipeline (I24), and watches its marker.
+//! Confirms the grants and renewals of a session with a quarantine (I24).
+//!
+//! A restart or a failover can lose a hold, so a single server's reply is not enough. This task takes all holds queued
+//! in `state/quarantine.rs` and sends one pipeline, a *confirmation*. The pipeline renews them, awaits the replicas
+//! with `WAIT`, and reads the *marker*: a key that stores when the server may last have lost data or gained a replica.
+//!
+//! - A hold's deadline moves only if a majority of the servers has its renewal.
+//! - A new hold also needs a marker as old as the longest lease, so that any lost hold has expired.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -56,10 +63,11 @@ async fn watch(core: &Core, gate: &Gate) {
 }
 
 async fn confirm(core: &Core, gate: &Gate, asks: Vec<Ask>) {
-    // Half of what the most urgent hold has left, so that another attempt is possible.
+    // Time out after half of what the most urgent hold has left, so that a retry is possible.
     let left = asks.iter().map(|ask| ask.state.deadline().left()).min().unwrap_or(Duration::MAX);
     let within = (left / 2).max(MIN_CONFIRMATION_TIMEOUT).min(core.settings.timeouts.response);
-    // A caller that is about to give up should still learn that replicas are missing. But healthy ones need some time.
+    // End `WAIT` before the last caller gives up, so that it learns that replicas are missing. The lower bound gives
+    // healthy replicas time to acknowledge.
     let longest = asks.iter().map(|ask| ask.until.left()).max().unwrap_or_default();
     let wait = (within / 2).min((longest - longest / 4).max(MIN_CONFIRMATION_TIMEOUT / 2));
     let (calls, groups) = sort_into_calls(gate, asks);
@@ -133,7 +141,8 @@ impl Confirmation<'_> {
         if ask.is_new && !left.is_zero() {
             return Err(Unconfirmed::Young(left));
         }
-        // The next attempt will find a marker to write to, and count each replica once.
+        // Without a valid count, fail transiently. The retry will find a marker to write to, and count each replica
+        // once.
         let replicas =
             self.replies.replicas.ok_or_else(|| Unconfirmed::Failed(Failure::timed_out()))?;
         if replicas < quarantine.replicas().into() {

@@ -42,7 +42,7 @@ pub(super) async fn serve(core: Arc<Core>) {
     }
 }
 
-/// Pauses, and returns whether a master has run a script `since` then, or does so now.
+/// Sleeps for one interval, and returns whether a master has run a script after `since`. Probes the masters if needed.
 async fn is_in_service(core: &Core, since: Moment) -> bool {
     tokio::time::sleep(PROBE_INTERVAL).await;
     if !has_served(core, since) {

@@ -1,4 +1,12 @@
-//! The loop of the worker, the drain and the shutdown.
+//! The event loop of the worker, which is the session's background thread.
+//!
+//! Leases must be renewed and dropped guards released even if the user's runtime is blocked or gone. So the worker has
+//! a runtime of its own, on which it spawns the tasks that callers send and the scheduled jobs that are due. It ends in
+//! one of three ways (I20):
+//!
+//! - The last handle is dropped: the worker finishes the remaining cleanups.
+//! - A drain ends all waits, and keeps renewing until the guards are gone or time is up. It releases no guard's lock.
+//! - A shutdown also releases the locks of guards, except those of leader roles and periodic jobs.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -55,7 +63,7 @@ struct Worker {
     running: JoinSet<()>,
     /// Each task ends an acquisition.
     cleanups: JoinSet<End>,
-    /// Tasks for others. They are aborted when the worker stops.
+    /// Health checks, and the futures of `Task::Run`. They are aborted when the worker stops.
     background: JoinSet<()>,
     /// How many cleanups have given up during a drain or a shutdown.
     given_up: usize,
@@ -183,13 +191,13 @@ impl Worker {
         }
     }
 
-    /// The loop goes on, so holders notice nothing. Of several drains, the earliest deadline counts.
+    /// Ends all waits. The loop goes on, so holders notice nothing. Of several drains, the earliest deadline counts.
     fn begin_drain(&mut self, within: Duration) {
         self.drain_until = Some(now().plus(within).min(self.drain_until.unwrap_or(Moment::NEVER)));
         self.end_on_server(self.core.acquisitions.drain());
     }
 
-    /// I20: ends everything, in at most `within`. What is not answered by then ends with its lease.
+    /// I20: ends all waits and holds, in at most `within`. A hold that is not released by then ends with its lease.
     async fn shut_down(&mut self, tasks: &mut mpsc::UnboundedReceiver<Task>, within: Duration) {
         // The background tasks end first, so that none of them acquires anything any more.
         self.background.shutdown().await;
@@ -209,8 +217,9 @@ impl Worker {
         }
     }
 
-    /// Work that has not stopped by now keeps its lock until the lease ends. A drain also reports the guards that a
-    /// shutdown has interrupted.
+    /// Gives up on the remaining acquisitions, and reports them to the callers that wait for the session's end. Work
+    /// that has not stopped keeps its lock until the lease ends. A drain also reports the guards that a shutdown has
+    /// interrupted.
     fn abandon(&mut self, tasks: &mut mpsc::UnboundedReceiver<Task>, interrupted_guards: usize) {
         let Leftovers { guards, unanswered } = self.core.leftovers();
         self.core.acquisitions.abandon();
@@ -226,8 +235,8 @@ impl Worker {
         }
     }
 
-    /// Finishes what is under way, and what arrives meanwhile. A release that a user has begun is waited for too: if
-    /// its future is dropped, the worker has to go on with it.
+    /// Finishes the running tasks, and those that arrive meanwhile. Also waits for releases that users have begun: if
+    /// such a future is dropped, the worker has to complete the release.
     async fn finish(&mut self, tasks: &mut mpsc::UnboundedReceiver<Task>) {
         let core = self.core.clone();
         loop {

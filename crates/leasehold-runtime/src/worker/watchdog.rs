@@ -1,4 +1,14 @@
-//! Renewals: many holds in one call, each with its own answer.
+//! The watchdog, which renews the leases of the locks that a session holds.
+//!
+//! A lease expires so that a crashed holder frees its lock. A live holder must therefore keep renewing it, and a
+//! session may have thousands of holds. Each hold is due after a third of its lease. `batches` groups the due holds by
+//! destination, script and urgency, and `renew` sends each batch as one call, with a separate result per hold. A failed
+//! renewal is retried with backoff until the hold's deadline. Then the hold is lost.
+//!
+//! - I2: a new deadline counts from when the call was sent, so it is never later than the server's.
+//! - I3: a hold whose release has begun is left out of its batch.
+//! - I18: batches are bounded, so no call blocks the server for long.
+//! - I24: with a quarantine, renewals go through `quarantine.rs`, which has a majority of the servers confirm them.
 
 use std::collections::HashMap;
 use std::slice;
@@ -23,7 +33,7 @@ use crate::telemetry;
 /// One call renews at most this many holds, which takes the server about a quarter of a millisecond.
 pub(super) const MAX_BATCH_SIZE: usize = 128;
 
-/// With no more than this left, a hold does not wait for its turn: it needs time for two attempts.
+/// With no more than this left, a hold does not wait for a renewal permit: it needs time for two attempts.
 const MIN_RENEWAL_MARGIN: Duration = Duration::from_secs(4);
 
 /// A hold that is due for renewal.
@@ -33,7 +43,7 @@ pub(super) struct Renewal {
     lease: Duration,
 }
 
-/// Sorts the due holds into calls. Those that have ended are reported instead.
+/// Groups the due holds into batches of one call each. Expired holds are reported as lost instead.
 pub(super) fn batches(core: &Core, due: Vec<(Uuid, Run)>) -> Vec<Vec<Renewal>> {
     let mut renewals = Vec::with_capacity(due.len());
     for (uuid, run) in due {
@@ -69,15 +79,14 @@ pub(super) fn batches(core: &Core, due: Vec<(Uuid, Run)>) -> Vec<Vec<Renewal>> {
     full
 }
 
-/// Sends one batch once, when it is its turn or cannot wait any longer. Holds that get no answer are due again
-/// after a pause.
+/// Sends a batch once, when it gets a permit or cannot wait any longer. Failed renewals are rescheduled with backoff.
 pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
     let Some(first) = batch.first() else { return };
-    // The first hold is the most urgent one. Nothing else would report its loss.
+    // The first hold is the most urgent. Stop waiting before it expires, because nothing else would report its loss.
     let spare = first.state.deadline().left().saturating_sub(MIN_RENEWAL_MARGIN);
     let turn = core.background.renewal_permit(first.state.plan.spec.key());
     let _permit = tokio::time::timeout(spare, turn).await;
-    // Meanwhile some may have been released, which ends their jobs, or lost.
+    // During the wait, holds may have been lost or released. A release has removed its job already.
     batch.retain(|Renewal { state, run, .. }| {
         let is_held = state.is_held();
         if state.known_loss().is_some() {
@@ -90,7 +99,7 @@ pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
     }
     match send(&core, &batch, Plan::renew).await {
         Ok(()) => {}
-        // A move may take longer than a lease. Some holds may be at the new node already, so each has to ask alone.
+        // A slot migration may outlast a lease. Some holds may be at the new node already, so renew each separately.
         Err(failure) if failure.is_slot_moving() => {
             join_all(batch.iter().map(|renewal| renew_in_moving_slot(&core, renewal))).await;
         }
@@ -100,7 +109,8 @@ pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
     }
 }
 
-/// Names both keys of the hold if they are at the same node, and otherwise only the one that keeps others out.
+/// Renews a hold during a slot migration. If its two keys are on different nodes, renews only the key that excludes
+/// other clients, and not the key with the notes for operators.
 async fn renew_in_moving_slot(core: &Core, renewal: &Renewal) {
     let alone = slice::from_ref(renewal);
     let mut sent = send(core, alone, Plan::renew_in_moving_slot).await;
@@ -110,7 +120,7 @@ async fn renew_in_moving_slot(core: &Core, renewal: &Renewal) {
     sent.unwrap_or_else(|_| failed(core, renewal));
 }
 
-/// I24: with a quarantine, only a confirmation counts as a renewal.
+/// I24: with a quarantine, a renewal counts only when a majority of the servers has confirmed it.
 async fn renew_at_gate(core: &Core, gate: &Gate, renewal: &Renewal) {
     let Renewal { state, run, lease } = renewal;
     let asked = now();
@@ -122,7 +132,7 @@ async fn renew_at_gate(core: &Core, gate: &Gate, renewal: &Renewal) {
     match confirmed {
         Ok(()) => succeeded(core, renewal, asked),
         Err(Unconfirmed::Gone) if state.known_loss().is_some() => core.schedule.remove(&run.job),
-        // It was released or is being exchanged, which has ended its job.
+        // The hold was released or is being replaced by another hold, which has removed its job.
         Err(Unconfirmed::Gone) => {}
         Err(_) => failed(core, renewal),
     }
@@ -164,7 +174,7 @@ async fn send(
     Ok(())
 }
 
-/// Resolves when a hold has expired. That comes before the end of its renewal only if the machine was suspended.
+/// Resolves when a hold of the batch has expired. That precedes the call's timeout only if the machine was suspended.
 async fn first_expiry(batch: &[Renewal]) {
     let first = batch.iter().map(|renewal| renewal.state.deadline()).min().unwrap_or(Moment::NEVER);
     while !first.passed() {

@@ -1,4 +1,8 @@
-//! How the table closes: by a drain, which spares the guards, or by a shutdown, which spares only roles and jobs.
+//! Closes the table of acquisitions when the session ends.
+//!
+//! A drain ends all waits, but lets existing guards finish and their owners re-enter. A shutdown also ends the holds,
+//! except those of leader roles and periodic jobs, whose work has to stop first. Both return the acquisitions that the
+//! worker must then end on the server (I20).
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -44,7 +48,7 @@ impl AcquisitionTable {
         }
     }
 
-    /// The keys of the guards that are not known to be lost.
+    /// The lock and owner of each guard that is not known to be lost.
     fn reentry_keys(&self) -> impl Iterator<Item = (&[u8], &str)> {
         self.tracked.values().filter_map(|tracked| match &tracked.phase {
             AcquisitionPhase::Held(state) if state.has_guard() && state.known_loss().is_none() => {
@@ -93,7 +97,7 @@ impl Acquisitions {
             let reenters = tracked.number.is_none()
                 && !tracked.plan.is_parked()
                 && reentry_key(&tracked.plan).is_some_and(|key| held.contains(&key));
-            // Cancelling an adoption or an exchange would release the hold that it continues.
+            // An adoption, an upgrade or a downgrade replaces an existing hold, which a cancellation would release.
             let continues_a_hold = reenters || tracked.cleanup == Cleanup::Release;
             let is_spared = match &tracked.phase {
                 _ if continues_a_hold => true,

@@ -1,10 +1,10 @@
 //! The waiters whose release or cancellation Redis has confirmed lately.
 //!
-//! A failover can lose the end of a waiter. The new master then grants it the lock, which stays idle for a grant lease.
-//! So the session remembers such waiters, and gives their grants back at once.
+//! A failover can lose the write that ended a waiter. The new master then grants that waiter the lock, which stays idle
+//! until the grant's short lease ends. So the session remembers such waiters, and gives their grants back at once.
 //!
-//! I1: an acquisition that is merely unknown may be a detached hold, and one that is leaving may yet keep its grant. Only
-//! a confirmed end proves that nobody relies on it.
+//! I1: an acquisition that is merely unknown may be a detached hold, and a waiter that is leaving may yet keep its
+//! grant. Only a confirmed end proves that no caller relies on the grant.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ const MAX_WAITERS: usize = 4096;
 /// Redis grants nothing to a waiter after its deadline, which is 10 seconds by default.
 const MAX_AGE: Duration = Duration::from_secs(30);
 
-/// It keeps no [`Plan`], which would keep the waiter's [`Position`](crate::Position) open.
+/// The data needed to cancel a grant. A whole [`Plan`] would keep the waiter's [`Position`](crate::Position) open.
 pub(crate) struct FinishedWaiter {
     spec: Arc<Spec>,
     id: Vec<u8>,
@@ -55,8 +55,8 @@ impl Finished {
         self.evict(at);
     }
 
-    /// Removes a waiter that was granted the lock at `granted_us`, unless that is no news: in a cluster, a message arrives
-    /// once from each master.
+    /// Removes a waiter that was granted the lock at `granted_us`, unless the message is a duplicate: in a cluster, a
+    /// message arrives once from each master.
     pub(super) fn take(
         &mut self,
         uuid: Uuid,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::feedback::Verdict;
 use super::window::LatencySample;
 
-/// The budget gets one call in each such interval, unless it has backed off. So a lock that has room is found at once.
+/// The budget gains one call per interval, unless it has backed off. So the session soon notices when a lock has room.
 pub(super) const MIN_REFILL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// If the latencies of two replies in a row differ by more than this, calls queue at the server.
@@ -49,7 +49,7 @@ impl CallBudget {
         self.calls = (self.calls + calls).min(self.capacity());
     }
 
-    /// A call that keeps the order of its task is sent even if the budget is empty.
+    /// Saturates, because a call is sent even with an empty budget if the order of its task's calls requires that.
     pub(super) fn spend(&mut self) {
         self.calls = self.calls.saturating_sub(1);
     }
@@ -58,7 +58,7 @@ impl CallBudget {
     pub(super) fn answered(&mut self, verdict: Verdict, sample: LatencySample) {
         let latency = sample.latency;
         let last = if sample.was_blocked { None } else { self.last_latency.replace(latency) };
-        // A place or a grant for nobody earns no further calls.
+        // A call whose caller has given up earns no further calls.
         let verdict = if sample.is_abandoned { Verdict::Failed } else { verdict };
         let has_jumped = last.is_some_and(|last| last.abs_diff(latency) > MAX_JITTER);
         let doubled = self.refill_interval * 2;
@@ -73,8 +73,8 @@ impl CallBudget {
                 self.recover();
                 self.add(2);
             }
-            // A noisy network jumps too. So a session backs off only as far as others keep the queue full, and a try
-            // for two round trips.
+            // Latency also jumps on a noisy network. So the backoff is capped: in proportion to the sessions that keep
+            // the queue full, or at two round trips for a try.
             Verdict::QueueFull { sessions } if has_jumped => {
                 self.back_off(doubled.min(MAX_JITTER * sessions))
             }

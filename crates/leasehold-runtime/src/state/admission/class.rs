@@ -1,4 +1,14 @@
-//! Coalescing: a class of equal acquires, and which call answers which of them.
+//! Request coalescing: decides which call answers which acquire, within a *class* of interchangeable acquires.
+//!
+//! Under overload, one call per acquire is mostly wasted on refusals and on waiters that give up. So a class shares the
+//! results of its calls, in one of two ways:
+//!
+//! - Refusals: "busy" or "queue full" also answers the acquires that have not sent a call yet.
+//! - Places, which are entries in the lock's queue in Redis: the nth place serves the nth oldest waiter. When a waiter
+//!   gives up, the waiters behind it move up without a call.
+//!
+//! A call answers only acquires that began before it was sent. Waiters and calls are numbered by one counter, so
+//! comparing their numbers decides that. `throttle.rs` limits the calls and places.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::iter::once;
@@ -23,11 +33,11 @@ pub(crate) enum Shares<K> {
 pub(crate) enum Vacancy {
     /// A waiter that had no place gets it.
     Filled { waiter: u64 },
-    /// No other waiter may have it, so it leaves the queue with the one that gives up.
+    /// No other waiter may have the place, so the waiter that gives up removes it from the queue in Redis.
     Wasted { call: u64 },
 }
 
-/// Waiters and calls appear here as the numbers of their ids.
+/// The interchangeable acquires of one lock. Waiters and calls appear here as the numbers of their ids.
 pub(super) struct Class<K, T> {
     pub(super) shares: Shares<K>,
     /// The waiters that have neither a call nor a place, and their tasks.
@@ -64,7 +74,7 @@ impl<K, T: Ord + Copy> Class<K, T> {
         }
     }
 
-    /// Whether a call on the fast path could overtake one of this class, or escape its throttle.
+    /// Whether a call on the fast path could overtake an acquire of this class, or escape its throttle.
     pub(super) fn is_busy(&self) -> bool {
         let has_waiters = self.has_unsent() || !self.placed.is_empty();
         has_waiters || self.in_flight > 0 || self.throttle.is_coalescing()
@@ -117,7 +127,7 @@ impl<K, T: Ord + Copy> Class<K, T> {
         self.unsent_by_task.insert((task, waiter));
     }
 
-    /// Sends a call for the whole class. For now, the place is that of `waiter`.
+    /// Records a call that takes a shared place. For now, the place is assigned to `waiter`.
     pub(super) fn take_place(&mut self, call: u64, waiter: u64) {
         self.in_flight += 1;
         self.remove_unsent(waiter);
@@ -125,7 +135,7 @@ impl<K, T: Ord + Copy> Class<K, T> {
         self.places.push_back(SharedPlace { call, below: call, grants_before: self.grants });
     }
 
-    /// Sends a call for one waiter, which leaves the class.
+    /// Records a call for a single waiter, which leaves the class.
     pub(super) fn send_own(&mut self, waiter: u64) {
         self.in_flight += 1;
         self.remove_unsent(waiter);

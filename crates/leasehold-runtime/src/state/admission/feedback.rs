@@ -7,7 +7,8 @@ pub(crate) enum Verdict {
     Queued,
     /// A try is refused.
     Busy,
-    /// An acquire with `max_waiters` is refused. `sessions` estimates how many share the queue, from this one's part of it.
+    /// An acquire with `max_waiters` is refused. `sessions` estimates how many sessions share the queue, from this
+    /// session's fraction of the waiters.
     QueueFull {
         sessions: u32,
     },
@@ -15,14 +16,14 @@ pub(crate) enum Verdict {
     Failed,
 }
 
-/// How an acquire outside the local queues has failed.
+/// How an acquire has failed that was not waiting in one of the process's local queues.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Setback {
     /// The call was refused, or its caller did not wait for the answer.
     NotAccepted,
-    /// The caller has left the queue in Redis.
+    /// The caller has left the queue in Redis without a grant. `by_oldest`: it was the session's oldest waiter.
     WastedPlace { by_oldest: bool },
-    /// A whole wait was not enough for an answer, or for the session's oldest place. As after a retransmission timeout in
-    /// TCP, the limit starts again from its minimum.
+    /// A whole wait has passed without a reply, or without a grant to the session's oldest waiter. As after a
+    /// retransmission timeout in TCP, the limit starts again from its minimum.
     TimedOut,
 }

@@ -10,7 +10,8 @@
 //! # Algorithm
 //!
 //! Up to [`MAX_DIRECT_CALLS`] acquires of a session take the fast path, and send their own calls. The others join the
-//! *local queue* of their lock, which is divided into at most [`MAX_CLASSES`] *classes* of equal acquires.
+//! *local queue* of their lock, which is divided into at most [`MAX_CLASSES`] *classes* of equal acquires. Acquires are
+//! *equal* if the same call could serve any of them.
 //!
 //! **The congestion window** (`window.rs`) bounds the calls in flight on the connection, between [`MIN_WINDOW`] and
 //! [`MAX_WINDOW`]. It shrinks while replies take [`MAX_QUEUEING_DELAY`] longer than the baseline latency, or if the first
@@ -81,7 +82,8 @@ pub(crate) struct Id {
 pub(crate) enum DispatchStep {
     /// Send the waiter's own call, and report when it is [answered](Controller::answered).
     Send { call: Id, permit: Permit, waiter: u64 },
-    /// Take a place with a copy of the waiter's call. Report its answer, and when it is [decided](Controller::decided).
+    /// Send a call like the waiter's to take a shared place. Report its answer, and when it is
+    /// [decided](Controller::decided).
     TakePlace { call: Id, permit: Permit, waiter: u64 },
     /// Report when the timer has [fired](Controller::timer_fired).
     Sleep(Id, Timer, Duration),
@@ -127,7 +129,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         self.queues.get(lock).is_some_and(LocalQueue::has_unsent)
     }
 
-    /// An acquire joins its local queue. Run the steps first, so that it overtakes no other acquire of its task.
+    /// Adds an acquire to its local queue. Run the returned steps first, so that it overtakes no acquire of its task.
     pub(crate) fn join(
         &mut self,
         lock: &LockKey,
@@ -146,7 +148,8 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         (waiter, flushed)
     }
 
-    /// A task is about to make another call for this lock. Its waiters send theirs first, whatever the limits are.
+    /// Sends a task's queued acquires regardless of the limits, because the task is about to make another call for the
+    /// lock.
     pub(crate) fn flush_task(&mut self, lock: &LockKey, task: T) -> Vec<DispatchStep> {
         let mut steps = Vec::new();
         while let Some(queue) = self.queues.get(lock)
@@ -158,7 +161,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         steps
     }
 
-    /// A waiter in a local queue gives up. If it had a place, returns what becomes of that.
+    /// Removes a waiter that gives up. If it had a place, returns what becomes of the place.
     pub(crate) fn leave(&mut self, waiter: &Id) -> Option<Vacancy> {
         let is_congested = self.window.is_congested();
         self.update(&waiter.lock, waiter.class, |class| class.leave(waiter.number, is_congested))?
@@ -196,7 +199,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         refused.unwrap_or_default()
     }
 
-    /// A place was granted, or has failed. Returns its waiter, unless one has left with it.
+    /// A place was granted, or has failed. Returns its waiter, unless the place was wasted before.
     pub(crate) fn decided(&mut self, call: &Id, is_granted: bool) -> Option<u64> {
         self.update(&call.lock, call.class, |class| class.decided(call.number, is_granted))?
     }
@@ -210,8 +213,8 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         !self.timers.is_empty() || self.window.has_room() && !self.turns.is_empty()
     }
 
-    /// The queues take turns: the one that has waited longest, so that none starves, and then the newest. If more comes
-    /// than the connection can carry, only the newest still has waiters with time for an answer.
+    /// Alternates between the queue that has waited longest, so that none starves, and the newest queue. If the load
+    /// exceeds the connection's capacity, only the newest queue still has waiters with time for an answer.
     pub(crate) fn next_step(&mut self) -> Option<DispatchStep> {
         if !self.timers.is_empty() || !self.has_step() {
             return self.timers.pop_front();
@@ -230,7 +233,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         Some(DispatchStep::TakePlace { call, permit: self.window.acquire(), waiter })
     }
 
-    /// Nobody runs the steps any more. The numbers go on, so that an earlier id is never taken for a later one.
+    /// Resets the controller when no dispatcher runs its steps any more. The counter is kept, so ids are never reused.
     pub(crate) fn clear(&mut self) {
         *self = Self { last_number: self.last_number, ..Self::default() };
     }
@@ -245,8 +248,8 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         Id { lock: lock.clone(), class, number: self.last_number }
     }
 
-    /// Changes a class, and starts the timers that it needs. Its queue then waits for a turn if it has a call to send,
-    /// and is forgotten if it is unused.
+    /// Changes a class, and starts the timers that it needs. Its queue then waits for the congestion window if it has a
+    /// call to send, and is removed if it is unused.
     fn update<R>(
         &mut self,
         lock: &LockKey,

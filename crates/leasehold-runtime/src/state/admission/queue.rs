@@ -1,14 +1,16 @@
-//! The local queue of a lock: its acquires that wait in the process, in classes of equal ones.
+//! The local queue of a lock: the acquires that admission control holds back in the process.
+//!
+//! The queue is divided into classes. The acquires of a class are interchangeable, so they can share calls.
 
 use super::class::{Class, Shares};
 use super::window::MAX_WINDOW;
 
-/// If a queue has this many classes, further kinds of acquires share nothing. Each event looks at all classes.
+/// If a queue has this many classes, further kinds of acquires share nothing. Each event scans all classes.
 pub(super) const MAX_CLASSES: usize = 16;
 
 pub(super) struct LocalQueue<K, T> {
     pub(super) classes: Vec<Class<K, T>>,
-    /// The queue's key among those that wait for the congestion window.
+    /// This queue's key in `Controller::ready`, while it waits for room in the congestion window.
     pub(super) turn: Option<u64>,
     /// A call may still be waiting for a lazy session to open. Several such calls would resume in any order, so the queue
     /// has one class and one call in flight until the open session has answered.

@@ -1,4 +1,6 @@
-//! The rules of admission control, as a table of short stories, and what holds after any events.
+//! Tests of admission control: a table of event sequences with their effects, and a property test of the invariants.
+//!
+//! In the expected effects, `w1` is the first waiter and `c1` the first call.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +31,7 @@ fn at_once() -> LatencySample {
     LatencySample::default()
 }
 
-/// Waiters and calls count from 1, each in its order.
+/// An event for the controller. Waiters and calls are numbered separately, from 1.
 #[derive(Clone, Debug)]
 enum Input {
     /// Acquires join the queue: how many, what they share, and their task.
@@ -187,7 +189,7 @@ impl Rig {
     }
 }
 
-/// Each row is a rule, and events with what they cause.
+/// Makes a test of each row: a rule's name, followed by `event => expected effects`.
 macro_rules! rules {
     ($($rule:ident: $($event:expr => $caused:expr),+;)+) => {$(
         #[test]
@@ -480,7 +482,8 @@ fn any_event() -> impl Strategy<Value = Input> {
 }
 
 impl Rig {
-    /// Plays an event, whose number counts among the waiters or calls that it can happen to.
+    /// Plays an event, reading its number as an index into the eligible waiters or calls. Skips it if that is out of
+    /// range.
     fn play_if_possible(&mut self, event: Input) {
         let mut waiting = (1..=self.waiters.len()).filter(|it| !self.served.contains_key(it));
         let mut answered = self.undecided.iter().filter(|it| !self.unanswered.contains(it));

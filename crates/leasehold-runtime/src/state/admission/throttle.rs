@@ -1,4 +1,8 @@
-//! When a class of equal acquires coalesces, and how many places or calls it gets meanwhile.
+//! Decides when a class of interchangeable acquires coalesces (shares its calls), and limits the class meanwhile.
+//!
+//! Repeated failures start the coalescing, and a quiet interval ends it. The *place window* limits the class's entries
+//! in the lock's queue in Redis, with additive increase and multiplicative decrease. The call budget limits the rate of
+//! calls that Redis may refuse.
 
 use std::time::Duration;
 
@@ -79,9 +83,9 @@ impl Throttle {
 
     /// A place leaves the queue unused, and `granted` others were granted while it waited.
     ///
-    /// If the oldest waiter has run out of time, the queue is too long, and the window is halved. Many places are wasted
-    /// in a row then, so it keeps half of what the lock has served in that time. A younger waiter may just have been
-    /// cancelled, which happens in a healthy service too. Its place only undoes one grant.
+    /// If the oldest waiter has run out of time, the queue is too long, and the window is halved. Many places are
+    /// wasted in a row then, so halving stops at half of `granted`. A younger waiter may just have been cancelled,
+    /// which happens in a healthy service too. Then the window only shrinks by one.
     pub(super) fn place_wasted(&mut self, by_oldest: bool, granted: usize) {
         let halved = self.place_window.max(granted) / 2;
         let smaller = if by_oldest { halved } else { self.place_window - 1 };

@@ -1,7 +1,7 @@
 //! The congestion window of a connection: how many acquires may be in flight.
 //!
-//! A slow reply means either a queue at the server, which a smaller window shortens, or a long way, for which a large
-//! window is needed. The baseline latency tells them apart. As in BBR and in gradient limiters, it is measured again
+//! A slow reply means either a queue at the server, which a smaller window shortens, or a distant server, which needs a
+//! large window. The baseline latency tells them apart. As in BBR and in gradient limiters, it is measured again
 //! whenever few calls are in flight. So if the server moves away, the window shrinks at most once, and then reopens.
 
 use std::time::Duration;
@@ -12,7 +12,7 @@ pub(crate) const MAX_DIRECT_CALLS: usize = 128;
 /// The largest window, and the initial one. The batches of a connection carry no more calls at a time.
 pub(super) const MAX_WINDOW: usize = 1024;
 
-/// Late replies shrink the window as far as this: one batch. With less, a busy process could not keep a limit in use.
+/// Late replies shrink the window down to one batch. With less, a busy process could not keep a semaphore fully used.
 pub(super) const MIN_WINDOW: usize = 32;
 
 /// A reply is late if it takes this much longer than the baseline. Releases wait as long behind the acquires.
@@ -27,7 +27,8 @@ pub(super) struct Window {
     in_flight: usize,
     /// The lowest latency since the latest call that was sent with at most [`MIN_WINDOW`] in flight.
     baseline: Duration,
-    /// The window was not fully open after the latest reply. A stall alone may be a dead connection.
+    /// The window was not fully open after the latest reply. A stall does not set this: the connection may just be
+    /// dead.
     is_congested: bool,
 }
 
@@ -53,7 +54,7 @@ pub(crate) struct LatencySample {
     pub(crate) was_blocked: bool,
     /// The caller has given up meanwhile.
     pub(crate) is_abandoned: bool,
-    /// Cancellations wait for their turns: dropped callers join the queues in Redis faster than they leave them.
+    /// Cancellations have a backlog: dropped callers join the queues in Redis faster than they leave them.
     pub(crate) cancels_wait: bool,
 }
 
