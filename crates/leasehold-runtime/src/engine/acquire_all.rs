@@ -185,7 +185,7 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
                 && has_quarantine
                 && (error.is_transient() || pause_after(core, error).is_some())
         };
-        match watch(&mut budget, pin!(at_once(first, members, whole))).await {
+        match run_step(&mut budget, pin!(at_once(first, members, whole))).await {
             Ok(Some(holds)) => return bundle(holds, budget.for_restart(now())).await,
             Ok(None) => {}
             Err(error) if can_wait(&error) => refusal = Some(error),
@@ -235,7 +235,7 @@ async fn roll_back(holds: Vec<Hold>, began: Moment) {
 }
 
 /// Runs a step. Starts the budget's overtime if the step, under a quarantine, outlasts the wait.
-async fn watch<T>(budget: &mut Budget, mut step: Pin<&mut impl Future<Output = T>>) -> T {
+async fn run_step<T>(budget: &mut Budget, mut step: Pin<&mut impl Future<Output = T>>) -> T {
     tokio::select! {
         biased;
         () = sleep_until(budget.alarm()) => budget.overrun(now()),
@@ -251,8 +251,8 @@ async fn acquire_next(budget: &mut Budget, member: &Member) -> Result<Option<Hol
         true => Wait { to_confirm: Duration::ZERO, ..Wait::once(time) },
         false => Wait::up_to(time, &member.handle().core),
     };
-    match watch(budget, pin!(member.0.hold(wait, None))).await {
-        Err(error) if is_cut_short && is_silence(&error) => Ok(None),
+    match run_step(budget, pin!(member.0.hold(wait, None))).await {
+        Err(error) if is_cut_short && is_unreachable(&error) => Ok(None),
         Err(AcquireError::TimedOut { position: None, .. }) => Ok(None),
         acquired => acquired,
     }
@@ -263,14 +263,14 @@ async fn acquire_next(budget: &mut Budget, member: &Member) -> Result<Option<Hol
 async fn bundle(holds: Vec<Hold>, allowance: Allowance) -> Result<Bundle, AcquireError> {
     let restarting = try_join_all(holds.iter().map(|hold| restart_lease(hold, allowance.time)));
     match attending(&holds, restarting).await {
-        Err(error) if !(allowance.is_cut_short && is_silence(&error)) => return Err(error),
+        Err(error) if !(allowance.is_cut_short && is_unreachable(&error)) => return Err(error),
         // The bundle lasts only as long as its shortest lease.
         Ok(_) | Err(_) => holds.iter().try_for_each(Hold::check_validity)?,
     }
     Bundle::new(holds)
 }
 
-pub(super) fn is_silence(error: &AcquireError) -> bool {
+pub(super) fn is_unreachable(error: &AcquireError) -> bool {
     let AcquireError::Backend { source, .. } = error else { return false };
     source.kind() == BackendErrorKind::Unreachable
 }

@@ -141,7 +141,7 @@ impl<M: Exclusive> Passing<M> {
             Offer::Failed(error) => return Err(error),
             Offer::Granted(hold) => hold,
         };
-        self.process.watch(&hold);
+        self.process.advance_on_loss(&hold);
         let restarted = restart_lease(&hold, until.left().max(MAX_OVERTIME)).await;
         match restarted.and_then(|()| hold.check_validity()) {
             Ok(()) => Ok(Some(Turn::begin(Guard::granted(hold)?))),

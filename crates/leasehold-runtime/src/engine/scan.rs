@@ -9,7 +9,7 @@ use crate::name::Name;
 use crate::session::Session;
 
 /// How many keys one step visits. That takes the server less than a millisecond.
-const STEP: &[u8] = b"1000";
+const KEYS_PER_STEP: &[u8] = b"1000";
 
 /// A lock, semaphore or latch that a [`Scan`] has found.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -77,7 +77,8 @@ impl Scan {
     /// [`BackendError`] if Redis is unreachable, or refuses the call. Calling it again repeats the step.
     pub async fn step(&mut self) -> Result<Option<Vec<Found>>, BackendError> {
         let Some(master) = self.masters.last() else { return Ok(None) };
-        let words: [&[u8]; 6] = [b"SCAN", &self.cursor, b"MATCH", &self.pattern, b"COUNT", STEP];
+        let words: [&[u8]; 6] =
+            [b"SCAN", &self.cursor, b"MATCH", &self.pattern, b"COUNT", KEYS_PER_STEP];
         self.session.handle.core.opener.check()?;
         let reply = self.session.handle.core.background.command(master, &words).await;
         let Reply::List(parts) = reply.map_err(|failure| failure.error)? else {

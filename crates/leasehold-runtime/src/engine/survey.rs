@@ -70,13 +70,13 @@ pub async fn survey(
     let mut results = vec![None; objects.len()];
     while results.iter().any(Option::is_none) {
         let mixed_keys = topology.mixes_keys();
-        let mut companies: HashMap<_, Vec<usize>> = HashMap::new();
+        let mut groups: HashMap<_, Vec<usize>> = HashMap::new();
         for at in (0..objects.len()).filter(|at| results[*at].is_none()) {
-            let company = (!mixed_keys).then(|| topology.company_of(&Keys::new(objects[at]).holds));
-            companies.entry(company).or_default().push(at);
+            let group = (!mixed_keys).then(|| topology.company_of(&Keys::new(objects[at]).holds));
+            groups.entry(group).or_default().push(at);
         }
-        let batches = companies.values().flat_map(|places| places.chunks(MAX_BATCH_SIZE));
-        let calls = stream::iter(batches).map(|places| read(session, &objects, places));
+        let batches = groups.values().flat_map(|indexes| indexes.chunks(MAX_BATCH_SIZE));
+        let calls = stream::iter(batches).map(|indexes| read(session, &objects, indexes));
         // Whole batches go one at a time, so that other clients are served in between.
         let mut replies = calls.buffer_unordered(if mixed_keys { 1 } else { MAX_CALLS_IN_FLIGHT });
         while let Some(reply) = replies.next().await {
@@ -99,12 +99,12 @@ pub async fn survey(
 async fn read(
     session: &Session,
     objects: &[ObjectName<'_>],
-    places: &[usize],
+    indexes: &[usize],
 ) -> Result<Vec<(usize, Surveyed)>, BackendError> {
-    let batch_of = |places: &[usize]| places.iter().map(|at| objects[*at]).collect::<Vec<_>>();
+    let batch_of = |indexes: &[usize]| indexes.iter().map(|at| objects[*at]).collect::<Vec<_>>();
     let (mutexes, mut others): (Vec<_>, Vec<_>) =
-        places.iter().partition(|at| is_like_mutex(objects[**at].kind));
-    let mut found = Vec::with_capacity(places.len());
+        indexes.iter().partition(|at| is_like_mutex(objects[**at].kind));
+    let mut found = Vec::with_capacity(indexes.len());
     if !mutexes.is_empty() {
         let mut shown =
             Shown::decode_glance(&ask(session, |_| glance(&batch_of(&mutexes))).await?)?

@@ -20,10 +20,10 @@ use super::ask::Entered;
 use super::health::health;
 use super::hold::Hold;
 use super::in_flight::{Granted, InFlight};
-use super::quarantine::{pause_after, sit_out};
+use super::quarantine::{pause_after, release_and_sleep};
 use super::uncollected::miss_turn;
 use super::usable::check_usable;
-use super::wait::{MIN_WAIT, Wait, leaving};
+use super::wait::{MIN_WAIT, Wait, leave_timeout};
 use crate::clock::{now, sleep_until};
 use crate::error::AcquireError;
 use crate::handle::SessionHandle;
@@ -77,20 +77,20 @@ pub(crate) async fn acquire(
             usable = Box::pin(check_usable(&hold, wait)).await;
         }
         let Err(mut error) = usable else { return Ok(Some(hold)) };
-        let pause = pause_after(&session.core, &error);
+        let delay = pause_after(&session.core, &error);
         // Retry only if the gate refused the grant, or the error is transient, as for a grant that has expired.
-        if !wait.queues || pause.is_none() && !error.is_transient() {
+        if !wait.queues || delay.is_none() && !error.is_transient() {
             return Err(error);
         }
         let spec = &hold.state.plan.spec;
         // The gate may refuse ten times a second, which counts as one missed turn.
-        let is_repeat = was_refused_by_gate && pause.is_some();
-        was_refused_by_gate = pause.is_some();
+        let is_repeat = was_refused_by_gate && delay.is_some();
+        was_refused_by_gate = delay.is_some();
         if (wait.until.left() >= MIN_WAIT && !is_repeat) || spec.options.keep_turn.is_some() {
             miss_turn(&session.core, &hold.state.plan)?;
         }
-        if let Some(pause) = pause {
-            error = Box::pin(sit_out(hold, error, pause, wait.until)).await;
+        if let Some(delay) = delay {
+            error = Box::pin(release_and_sleep(hold, error, delay, wait.until)).await;
         }
         if wait.until.left() < MIN_WAIT {
             return Err(error);
@@ -119,16 +119,16 @@ async fn queued(
         () = sleep_until(wait.until) => drop(attempt),
     }
     let ended = now();
-    let asking = leaving(&core).saturating_sub(overdue);
+    let time_to_leave = leave_timeout(&core).saturating_sub(overdue);
     let outcome = tokio::select! {
         biased;
         outcome = flight.decision() => outcome,
-        turn = timeout(asking / 2, core.leave_permit(plan.spec.key())) => {
-            if turn.is_err() || health(&core, &plan.spec).is_behind() {
+        permit = timeout(time_to_leave / 2, core.leave_permit(plan.spec.key())) => {
+            if permit.is_err() || health(&core, &plan.spec).is_behind() {
                 // The reply would come too late. Dropping `flight` leaves the cancellation to the worker.
                 return Err(timed_out(&flight, wait, position, None));
             }
-            match flight.withdraw(ended.plus(asking)).await {
+            match flight.withdraw(ended.plus(time_to_leave)).await {
                 Ok(reply) => return Err(timed_out(&flight, wait, position, reply)),
                 Err(Granted) => flight.decision().await,
             }

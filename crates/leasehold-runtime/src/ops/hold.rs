@@ -202,8 +202,8 @@ pub(crate) async fn attending<F: Future>(holds: &[Hold], step: F) -> F::Output {
             for hold in holds {
                 hold.state.attend();
             }
-            let pause = holds.iter().map(|hold| hold.lease() / 2).min();
-            sleep_until(pause.map_or(Moment::NEVER, |pause| now().plus(pause))).await;
+            let interval = holds.iter().map(|hold| hold.lease() / 2).min();
+            sleep_until(interval.map_or(Moment::NEVER, |interval| now().plus(interval))).await;
         }
     };
     tokio::select! {

@@ -42,7 +42,7 @@ async fn await_replicas(hold: &Hold, wanted: Replicas) -> Result<(), AcquireErro
         Router::new(&core.topology, None, Timeouts { connect, response })
     };
     let until = now().plus(wanted.within).plus(core.settings.timeouts.response);
-    let mut pauses = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
+    let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
     let mut left_ms = 0;
     let name = state.plan.name().clone();
     loop {
@@ -67,7 +67,7 @@ async fn await_replicas(hold: &Hold, wanted: Replicas) -> Result<(), AcquireErro
             }
             Err(failure) => failure,
         };
-        let resume = now().plus(pauses.pause());
+        let resume = now().plus(backoff.pause());
         if !failure.transient || resume >= until {
             return Err(AcquireError::Backend { name, source: failure.error });
         }

@@ -80,29 +80,29 @@ pub(super) async fn send_while(
     call: &Arc<Call>,
     mut until: Moment,
     is_wanted: impl Fn() -> bool,
-    mut copy_lost: impl FnMut(),
+    mut on_doubt: impl FnMut(),
 ) -> Result<Answer, NoAnswer> {
     let may_send = core.opener.check().and_then(|()| check_runtime());
     may_send.map_err(|error| NoAnswer { error, doubtful: false, unanswered: false })?;
-    let mut pauses = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+    let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
     let mut doubtful = false;
     let mut unanswered = false;
-    let mut hurried = false;
+    let mut skipped_backoff = false;
     let mut earlier: Option<BackendError> = None;
-    let mut slow_copy = SlowCopy(None);
+    let mut slow_attempt = SlowAttempt(None);
     let is_try = caller == Caller::Trying;
     loop {
         if is_try && let Some(error) = core.known_outage(key_of(call)) {
             return Err(NoAnswer { error, doubtful, unanswered });
         }
         let (sent, mut failure) =
-            match slow_copy.race(pin!(send_once(core, caller, call, until, &is_wanted))).await {
+            match slow_attempt.race(pin!(send_once(core, caller, call, until, &is_wanted))).await {
                 Continue((sent, Ok(reply))) => return Ok(Answer { reply, sent, doubtful }),
                 Continue((sent, Err(failure))) => (sent, failure),
                 Break(answer) => return Ok(answer),
             };
         if let Some(reply) = failure.pending.take() {
-            slow_copy = SlowCopy(Some((sent, reply.0())));
+            slow_attempt = SlowAttempt(Some((sent, reply.0())));
         }
         core.note_failure(&failure);
         if is_try {
@@ -112,7 +112,7 @@ pub(super) async fn send_while(
         if failure.may_have_run {
             doubtful = true;
             unanswered |= !failure.is_refusal;
-            copy_lost();
+            on_doubt();
             if failure.timed_out && caller == Caller::Trying {
                 caller = Caller::User;
                 until = until.plus(core.settings.timeouts.response);
@@ -126,17 +126,17 @@ pub(super) async fn send_while(
         if !failure.transient || until.passed() || !is_wanted() {
             return Err(NoAnswer { error, doubtful, unanswered });
         }
-        if needs_new_connection && !std::mem::replace(&mut hurried, true) {
+        if needs_new_connection && !std::mem::replace(&mut skipped_backoff, true) {
             continue;
         }
-        let resume = now().max(sent).plus(pauses.pause());
+        let resume = now().max(sent).plus(backoff.pause());
         if resume.plus(MIN_ATTEMPT_TIMEOUT) >= until {
-            let answer = slow_copy.race(Box::pin(sleep_until(until))).await.break_value();
+            let answer = slow_attempt.race(Box::pin(sleep_until(until))).await.break_value();
             return answer.ok_or(NoAnswer { error, doubtful, unanswered });
         }
         // Boxed, because few calls get here and every caller's future would contain it.
-        let pause = Box::pin(timeout(resume.left(), core.came_back.notified()));
-        if let Break(answer) = slow_copy.race(pause).await {
+        let delay = Box::pin(timeout(resume.left(), core.came_back.notified()));
+        if let Break(answer) = slow_attempt.race(delay).await {
             return Ok(answer);
         }
         if !is_wanted() {
@@ -148,9 +148,9 @@ pub(super) async fn send_while(
 
 /// The send time and pending reply of an attempt whose idle connection is presumed dead. The connection may only be
 /// slow, so the next attempt is a hedged request: the first reply to either attempt is the answer.
-struct SlowCopy(Option<(Moment, ReplyFuture)>);
+struct SlowAttempt(Option<(Moment, ReplyFuture)>);
 
-impl SlowCopy {
+impl SlowAttempt {
     /// Runs `step`, unless the slow attempt is answered first. A failure of the slow attempt is ignored.
     fn race<F: Future + Unpin>(
         &mut self,

@@ -33,7 +33,7 @@ pub(crate) const CONFIRM_TIMEOUT: Duration = Duration::from_millis(250);
 pub(super) const LEAVE_TIMEOUT: Duration = MAX_HEALTHY_LATENCY;
 
 /// [`LEAVE_TIMEOUT`], capped at the session's response timeout.
-pub(super) fn leaving(core: &Core) -> Duration {
+pub(super) fn leave_timeout(core: &Core) -> Duration {
     LEAVE_TIMEOUT.min(core.settings.timeouts.response)
 }
 

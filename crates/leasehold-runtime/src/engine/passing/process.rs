@@ -43,7 +43,7 @@ pub(super) struct LocalLock<M: Exclusive> {
 }
 
 struct PassingState<M: Exclusive> {
-    line: TaskQueue,
+    queue: TaskQueue,
     lock: Lock<M>,
     /// Another task was waiting at the last release.
     was_contended: bool,
@@ -100,7 +100,7 @@ impl<M: Exclusive> Turn<M> {
 impl<M: Exclusive> LocalLock<M> {
     pub(super) fn new(request: Request<M>) -> Arc<Self> {
         let state = PassingState {
-            line: TaskQueue::default(),
+            queue: TaskQueue::default(),
             lock: Lock::Elsewhere,
             was_contended: false,
             calls: 0,
@@ -116,7 +116,7 @@ impl<M: Exclusive> LocalLock<M> {
     /// Whether a task has the lock or waits for it.
     pub(super) fn is_busy(&self) -> bool {
         let state = self.state.lock();
-        state.line.first().is_some() || !state.lock.is_unused()
+        state.queue.first().is_some() || !state.lock.is_unused()
     }
 
     /// Registers a hold from `try_acquire`, which skips the local queue. If the worker has started an acquire
@@ -128,12 +128,12 @@ impl<M: Exclusive> LocalLock<M> {
                 state.lock = Lock::Used(id);
             }
         });
-        self.watch(hold);
+        self.advance_on_loss(hold);
         Use { process: self.clone(), hold: Some(id) }
     }
 
     /// Lets the next task go on as soon as this hold is lost, even if its task keeps the guard.
-    pub(super) fn watch(self: &Arc<Self>, hold: &Hold) {
+    pub(super) fn advance_on_loss(self: &Arc<Self>, hold: &Hold) {
         let process = Arc::downgrade(self);
         let id = hold.state.plan.uuid();
         hold.state.on_loss(move || {
@@ -157,10 +157,10 @@ impl<M: Exclusive> LocalLock<M> {
         let mut state = self.state.lock();
         let output = change(&mut state);
         let now = now();
-        let others = state.line.pass_absent(now);
+        let others = state.queue.skip_absent(now);
         let given_up = state.give_up_unwanted(now);
         let is_offered = matches!(state.lock, Lock::Offered(..));
-        let first = if is_offered { state.line.call_first(now) } else { None };
+        let first = if is_offered { state.queue.notify_first(now) } else { None };
         let tasks = [self.ask(&mut state, now), self.set_alarm(&mut state)];
         drop(state);
         drop(given_up);
@@ -176,7 +176,7 @@ impl<M: Exclusive> LocalLock<M> {
     /// Returns an acquire for the worker to run, if the first task needs the lock. A task that was woken and not yet
     /// polled doesn't count, because it may be about to be skipped.
     fn ask(self: &Arc<Self>, state: &mut PassingState<M>, now: Moment) -> Option<Task> {
-        let is_wanted = state.line.first().is_some() && state.line.due() == Moment::NEVER;
+        let is_wanted = state.queue.first().is_some() && state.queue.due() == Moment::NEVER;
         if !(matches!(state.lock, Lock::Elsewhere) && is_wanted) {
             return None;
         }
@@ -207,7 +207,7 @@ impl<M: Exclusive> LocalLock<M> {
     /// Whether to reserve tokens for passing. I5: if a lone task did so, tokens could outrun the server's clock.
     fn expects_to_pass(&self, state: &PassingState<M>) -> bool {
         let options = &self.request.spec.options;
-        (state.line.len() > 1 || state.was_contended)
+        (state.queue.len() > 1 || state.was_contended)
             && options.renewed // Otherwise each task has a right to the full lease …
             && options.hold_at_least.is_zero() // … and here to keep others out for a while.
     }
@@ -228,8 +228,8 @@ impl<M: Exclusive> LocalLock<M> {
 
     /// Has the worker wake up at the next deadline, unless it will before that anyway.
     fn set_alarm(self: &Arc<Self>, state: &mut PassingState<M>) -> Option<Task> {
-        let at = state.lock.deadline().min(state.line.due());
-        if state.line.len() == 0 || at >= state.alarm {
+        let at = state.lock.deadline().min(state.queue.due());
+        if state.queue.len() == 0 || at >= state.alarm {
             return None;
         }
         state.alarm = at;
@@ -262,8 +262,8 @@ impl<M: Exclusive> PassingState<M> {
     fn give_up_unwanted(&mut self, now: Moment) -> Option<Lock<M>> {
         let is_unwanted = match self.lock {
             // Don't keep an error for a task that arrives later.
-            Lock::Asked(_) | Lock::Offered(Offer::Failed(_), _) => self.line.first().is_none(),
-            Lock::Offered(..) => self.line.len() == 0,
+            Lock::Asked(_) | Lock::Offered(Offer::Failed(_), _) => self.queue.first().is_none(),
+            Lock::Offered(..) => self.queue.len() == 0,
             Lock::Elsewhere | Lock::Used(_) | Lock::Releasing(..) => false,
         };
         let is_over = is_unwanted || self.lock.deadline() <= now;
@@ -315,18 +315,18 @@ pub(super) struct WaitingTask<'a, M: Exclusive> {
 
 impl<'a, M: Exclusive> WaitingTask<'a, M> {
     pub(super) fn begin(process: &'a Arc<LocalLock<M>>) -> Self {
-        let number = process.change(|state| state.line.join());
+        let number = process.change(|state| state.queue.join());
         Self { process, number, joined: now() }
     }
 
     /// Ready when this task is the first, and there is an offer.
     pub(super) fn poll_offer(&self, context: &Context<'_>) -> Poll<(Offer<M>, Use<M>)> {
-        let patience = self.process.core().settings.grant_lease.max(WAKE_TIMEOUT);
+        let wake_timeout = self.process.core().settings.grant_lease.max(WAKE_TIMEOUT);
         let taken = self.process.change(|state| {
-            state.line.polled(self.number, context.waker(), patience);
-            state.line.first().filter(|first| *first == self.number)?;
+            state.queue.polled(self.number, context.waker(), wake_timeout);
+            state.queue.first().filter(|first| *first == self.number)?;
             let taken = state.take_offer()?;
-            state.line.step_aside(self.number);
+            state.queue.step_aside(self.number);
             Some(taken)
         });
         let Some((offer, hold)) = taken else { return Poll::Pending };
@@ -346,7 +346,7 @@ impl<'a, M: Exclusive> WaitingTask<'a, M> {
 
 impl<M: Exclusive> Drop for WaitingTask<'_, M> {
     fn drop(&mut self) {
-        self.process.change(|state| state.line.leave(self.number));
+        self.process.change(|state| state.queue.leave(self.number));
     }
 }
 
@@ -371,7 +371,7 @@ impl<M: Exclusive> Use<M> {
             && !turn.end.passed()
             && hold.check_validity().is_ok();
         let unpassed = self.process.change(|state| {
-            state.was_contended = state.line.first().is_some();
+            state.was_contended = state.queue.first().is_some();
             if !matches!(state.lock, Lock::Used(used) if used == id) {
                 return Some(turn.guard);
             }

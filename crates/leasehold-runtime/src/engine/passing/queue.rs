@@ -23,7 +23,7 @@ pub(super) struct TaskQueue {
 
 struct QueuedTask {
     waker: Waker,
-    patience: Duration,
+    wake_timeout: Duration,
     /// When the task counts as absent. `NEVER` unless it was woken and has not been polled since.
     due: Moment,
 }
@@ -40,8 +40,8 @@ impl TaskQueue {
 
     /// Records that a task was polled. An absent task rejoins with the given `wake_timeout`, so that it does not starve
     /// on a runtime that is always slow.
-    pub(super) fn polled(&mut self, number: u64, waker: &Waker, patience: Duration) {
-        let waiter = self.present.entry(number).or_insert_with(|| QueuedTask::new(patience));
+    pub(super) fn polled(&mut self, number: u64, waker: &Waker, wake_timeout: Duration) {
+        let waiter = self.present.entry(number).or_insert_with(|| QueuedTask::new(wake_timeout));
         waiter.waker.clone_from(waker);
         waiter.due = Moment::NEVER;
     }
@@ -72,35 +72,35 @@ impl TaskQueue {
     }
 
     /// Returns the waker of the first task, unless it was woken already.
-    pub(super) fn call_first(&mut self, now: Moment) -> Option<Waker> {
-        self.present.values_mut().next()?.call(now)
+    pub(super) fn notify_first(&mut self, now: Moment) -> Option<Waker> {
+        self.present.values_mut().next()?.notify(now)
     }
 
     /// If the first task is overdue, skips all overdue tasks, and returns wakers for the rest. Their timeouts then run
     /// concurrently, so any number of absent tasks delays the queue only once more.
-    pub(super) fn pass_absent(&mut self, now: Moment) -> Vec<Waker> {
+    pub(super) fn skip_absent(&mut self, now: Moment) -> Vec<Waker> {
         if self.due() > now {
             return Vec::new();
         }
         self.present.retain(|_, waiter| waiter.due > now);
         let mut wakers = Vec::new();
         for waiter in self.present.values_mut() {
-            wakers.extend(waiter.call(now));
+            wakers.extend(waiter.notify(now));
         }
         wakers
     }
 }
 
 impl QueuedTask {
-    fn new(patience: Duration) -> Self {
-        Self { waker: Waker::noop().clone(), patience, due: Moment::NEVER }
+    fn new(wake_timeout: Duration) -> Self {
+        Self { waker: Waker::noop().clone(), wake_timeout, due: Moment::NEVER }
     }
 
-    fn call(&mut self, now: Moment) -> Option<Waker> {
+    fn notify(&mut self, now: Moment) -> Option<Waker> {
         if self.due != Moment::NEVER {
             return None;
         }
-        self.due = now.plus(self.patience);
+        self.due = now.plus(self.wake_timeout);
         Some(self.waker.clone())
     }
 }

@@ -75,8 +75,8 @@ impl Majority {
         }
         for (at, state) in states.iter().enumerate() {
             match state {
-                Some(state) => this.watch(at, state),
-                None => this.ask_again(at),
+                Some(state) => this.reacquire_on_loss(at, state),
+                None => this.reacquire(at),
             }
         }
         this
@@ -135,24 +135,24 @@ impl Majority {
     }
 
     /// Registers a callback for the loss of this hold, which reacquires it if a majority remains.
-    fn watch(self: &Arc<Self>, at: usize, state: &Arc<HoldState>) {
+    fn reacquire_on_loss(self: &Arc<Self>, at: usize, state: &Arc<HoldState>) {
         let this = Arc::downgrade(self);
         state.on_loss(move || {
             if let Some(this) = this.upgrade()
                 && this.lost().is_none()
             {
-                this.ask_again(at);
+                this.reacquire(at);
             }
         });
     }
 
     /// Reacquires the hold at server `at`. The task runs on the worker of that server's session, and so ends with the
     /// session. Does nothing for a fixed lease, which must not be prolonged.
-    fn ask_again(self: &Arc<Self>, at: usize) {
+    fn reacquire(self: &Arc<Self>, at: usize) {
         if let Some(session) = self.nodes.sessions().nth(at)
             && self.nodes.options().renewed
         {
-            session.give(Task::Run(Box::pin(ask_again(Arc::downgrade(self), at))));
+            session.give(Task::Run(Box::pin(reacquire(Arc::downgrade(self), at))));
         }
     }
 
@@ -171,7 +171,7 @@ impl Majority {
         let before = members.holds[at].replace(hold.hand_out());
         drop(members);
         drop(before);
-        self.watch(at, &state);
+        self.reacquire_on_loss(at, &state);
     }
 
     /// Resolves when the majority is gone. The future may outlive the lock.
@@ -201,12 +201,12 @@ fn most_common_loss(states: &[Option<Arc<HoldState>>]) -> LostReason {
 
 /// Retries until server `at` grants the lock, or the lock is released or lost. Keeps only a weak reference between
 /// attempts.
-async fn ask_again(majority: Weak<Majority>, at: usize) {
+async fn reacquire(majority: Weak<Majority>, at: usize) {
     let Some(lease) = majority.upgrade().map(|this| this.nodes.options().lease) else { return };
     let second = std::time::Duration::from_secs(1);
-    let mut pauses = Backoff::new((lease / 6).min(second), (lease / 3).min(10 * second));
+    let mut backoff = Backoff::new((lease / 6).min(second), (lease / 3).min(10 * second));
     loop {
-        tokio::time::sleep(pauses.pause()).await;
+        tokio::time::sleep(backoff.pause()).await;
         let Some(this) = majority.upgrade() else { return };
         if this.lost().is_some() || this.members.lock().over {
             return;

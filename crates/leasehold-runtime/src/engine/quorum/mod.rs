@@ -63,7 +63,7 @@ impl Quorum {
     ) -> Result<Self, AcquireError> {
         let began = now();
         let until = now().plus(wait);
-        let mut pauses = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+        let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
         loop {
             let refused = match Self::try_acquire(nodes).await {
                 Ok(Some(quorum)) => return Ok(quorum),
@@ -78,7 +78,7 @@ impl Quorum {
             tokio::select! {
                 biased;
                 () = nodes.closed() => return Err(AcquireError::Closed { name: nodes.name().clone() }),
-                () = sleep_until(until.min(now().plus(pauses.pause()))) => {}
+                () = sleep_until(until.min(now().plus(backoff.pause()))) => {}
             }
         }
     }

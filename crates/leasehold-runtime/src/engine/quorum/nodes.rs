@@ -18,7 +18,7 @@ use uuid::Uuid;
 use crate::backend::Failure;
 use crate::clock::{Moment, now};
 use crate::config_error::ConfigError;
-use crate::engine::acquire_all::is_silence;
+use crate::engine::acquire_all::is_unreachable;
 use crate::engine::request::Request;
 use crate::error::{AcquireError, BackendError};
 use crate::guard::Any;
@@ -171,7 +171,7 @@ impl Nodes {
             Ok(()) => node.request.hold(Wait::once(timeout), Some(uuid)).await,
             Err(error) => Err(error),
         };
-        node.silent.store(answer.as_ref().is_err_and(is_silence), Ordering::Relaxed);
+        node.silent.store(answer.as_ref().is_err_and(is_unreachable), Ordering::Relaxed);
         answer
     }
 
@@ -273,7 +273,7 @@ impl Votes<'_> {
         }
         if granted < majority {
             // Prefer any other error to "unreachable", which is transient.
-            let worst = self.errors.into_iter().min_by_key(is_silence);
+            let worst = self.errors.into_iter().min_by_key(is_unreachable);
             return Err(worst.unwrap_or_else(|| self.nodes.failed(BackendError::timed_out())));
         }
         let deadlines = self.holds.iter().flatten().map(|hold| hold.state.deadline());

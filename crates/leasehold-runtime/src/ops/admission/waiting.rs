@@ -19,7 +19,7 @@ use crate::handle::{Core, SessionHandle};
 use crate::ops::ask_all::AskedAll;
 use crate::ops::health::{health, is_backlog};
 use crate::ops::retry::Caller;
-use crate::ops::wait::{Wait, leaving};
+use crate::ops::wait::{Wait, leave_timeout};
 use crate::plan::{Calls, CoalescingKey, Spec};
 use crate::state::{Cleanup, Id, Shares};
 use crate::tokio_quirks::vacate_lifo_slot;
@@ -58,7 +58,7 @@ pub(super) async fn wait_in_queue(
     // multi-lock budgets its own overtime. If the thread was blocked, every acquire gives the dispatcher time to
     // deliver the replies that have arrived meanwhile.
     let may_linger = matches!(call, AcquireCall::Lock(_)) && is_backlog(core, spec, wait, &cause);
-    let grace = if may_linger { leaving(core) } else { overslept.min(leaving(core)) };
+    let grace = if may_linger { leave_timeout(core) } else { overslept.min(leave_timeout(core)) };
     let late = match grace.is_zero() {
         true => pending.answer.try_recv().ok(),
         false => timeout(grace, &mut pending.answer).await.ok().and_then(Result::ok),

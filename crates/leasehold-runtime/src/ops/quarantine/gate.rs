@@ -107,16 +107,16 @@ pub(crate) fn pause_after(core: &Core, error: &AcquireError) -> Option<Duration>
 }
 
 /// Releases a refused grant and sleeps, but not beyond `until` or a shutdown. Returns `error`, brought up to date.
-pub(crate) async fn sit_out(
+pub(crate) async fn release_and_sleep(
     hold: Hold,
     mut error: AcquireError,
-    pause: Duration,
+    delay: Duration,
     until: Moment,
 ) -> AcquireError {
     let core = hold.session.core.clone();
     let name = hold.state.plan.name().clone();
     drop(hold);
-    let end = now().plus(pause);
+    let end = now().plus(delay);
     tokio::select! {
         biased;
         () = core.acquisitions.closed.cancelled() => return AcquireError::Closed { name },
@@ -138,18 +138,19 @@ pub(crate) async fn await_majority(
     is_new: bool,
     until: Moment,
 ) -> Result<(), Unconfirmed> {
-    let mut pauses = Backoff::new(Duration::from_millis(5), Duration::from_millis(200));
+    let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(200));
     let mut last = Failure::timed_out();
     // A dead replica connection briefly counts as one replica too many. A new grant can be released, but an existing
     // guard has to retry until the master stops counting that connection.
-    let may_pass = |failure: &Failure| failure.transient || !is_new && failure.error.is_crowded();
+    let is_retryable =
+        |failure: &Failure| failure.transient || !is_new && failure.error.is_crowded();
     let asking = async {
         loop {
             match gate.ask(state, lease, is_new, until).await {
-                Err(Unconfirmed::Failed(failure)) if may_pass(&failure) => last = failure,
+                Err(Unconfirmed::Failed(failure)) if is_retryable(&failure) => last = failure,
                 answer => return answer,
             }
-            sleep_until(now().plus(pauses.pause())).await;
+            sleep_until(now().plus(backoff.pause())).await;
         }
     };
     let answer = tokio::select! {

@@ -15,5 +15,7 @@ mod gate;
 mod pipeline;
 
 pub(crate) use gate::{admit, hindrance, pause_after};
-pub(super) use gate::{admit_exchanged, admit_successor, await_majority, check_gate, sit_out};
+pub(super) use gate::{
+    admit_exchanged, admit_successor, await_majority, check_gate, release_and_sleep,
+};
 pub(crate) use pipeline::{Replies, check_fitness, left_at, read_marker, send_pipeline};
