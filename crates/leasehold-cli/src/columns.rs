@@ -21,14 +21,14 @@ const MAX_PREFERRED_NAME_WIDTH: usize = 48;
 const MIN_LONG_NAME_WIDTH: usize = 32;
 
 /// The columns that give way, in this order, and the width that each keeps at least.
-const GIVING_WAY: [(usize, usize); 6] =
+const SHRINK_STEPS: [(usize, usize); 6] =
     [(LEASE, 0), (HOLDER, 12), (OLDEST_WAIT, 0), (HELD_FOR, 0), (HOLDER, 0), (NAME, 12)];
 
 /// The width of each column. One of width 0 is left out.
 pub(crate) struct Columns {
     widths: [usize; SUMMARY.len()],
     /// The width for names to which the other columns give way.
-    name_needs: usize,
+    reserved_name_width: usize,
     cuts_holders: bool,
     cuts_names: bool,
 }
@@ -43,10 +43,10 @@ impl Columns {
             needs.map(
                 |width| if width <= MAX_PREFERRED_NAME_WIDTH { width } else { MIN_LONG_NAME_WIDTH },
             );
-        let name_needs = needs.fold(SUMMARY[NAME].len(), usize::max);
+        let reserved_name_width = needs.fold(SUMMARY[NAME].len(), usize::max);
         Self {
             widths: std::array::from_fn(widest),
-            name_needs,
+            reserved_name_width,
             cuts_holders: false,
             cuts_names: false,
         }
@@ -55,8 +55,8 @@ impl Columns {
     /// Fits them into a terminal.
     pub(crate) fn within(mut self, room: usize) -> Self {
         let wanted = self.widths;
-        self.widths[NAME] = self.name_needs;
-        for (at, least) in GIVING_WAY {
+        self.widths[NAME] = self.reserved_name_width;
+        for (at, least) in SHRINK_STEPS {
             let excess = self.total().saturating_sub(room);
             if excess > 0 {
                 let narrower = if least == 0 { 0 } else { self.widths[at].saturating_sub(excess) };

@@ -101,7 +101,7 @@ impl Connection {
     }
 
     async fn open_with(&self, quarantine: Option<(u32, Duration)>) -> Result<Session, Failure> {
-        let (end, mut said) = (uptime().saturating_add(self.wait_for_redis), String::new());
+        let (end, mut last_message) = (uptime().saturating_add(self.wait_for_redis), String::new());
         loop {
             let failure = match self.try_open(quarantine).await {
                 Ok(session) => return Ok(session),
@@ -111,7 +111,7 @@ impl Connection {
             if left.is_zero() || failure.cause.as_ref().is_none_or(is_permanent) {
                 return Err(failure);
             }
-            if std::mem::replace(&mut said, failure.to_string()) != said {
+            if std::mem::replace(&mut last_message, failure.to_string()) != last_message {
                 say(format!("{failure}; still trying"));
             }
             tokio::time::sleep(RECONNECT_INTERVAL.min(left)).await;

@@ -17,7 +17,7 @@ use crate::failure::{BUSY, CONFIG, Failure, LOST};
 use crate::messages::say;
 use crate::pattern::name;
 use crate::program::{self, Program};
-use crate::supervisor::{DEFAULT_GRACE, End, Lease, Patience, Setup, Supervisor};
+use crate::supervisor::{DEFAULT_GRACE, End, Lease, Setup, SignalPolicy, Supervisor};
 use crate::times::{self, FOREVER, uptime};
 
 /// The default of `--ttl`, unless another flag needs a shorter or a longer one.
@@ -138,12 +138,12 @@ pub(crate) async fn semaphore(connection: &Connection, it: Semaphore) -> Result<
 
 /// Runs a command in each term as the leader, and returns its exit code as soon as it ends by itself.
 pub(crate) async fn lead(connection: &Connection, common: &Common) -> Result<u8, Failure> {
-    let mut work = Work::new(connection, common, Duration::ZERO, Patience::Standby)?;
-    let session = work.supervisor.wait_for(connection.open_for_locks()).await?;
-    let acquirer = work.acquirer(&session, Wanted::Lock(LockKind::Mutex))?;
+    let mut locked = LockedCommand::new(connection, common, Duration::ZERO, SignalPolicy::Standby)?;
+    let session = locked.supervisor.wait_for(connection.open_for_locks()).await?;
+    let acquirer = locked.acquirer(&session, Wanted::Lock(LockKind::Mutex))?;
     let ended = loop {
-        match work.run(acquirer.as_standby(), &acquirer).await {
-            Ok(End::Lost) if !work.supervisor.is_stopped() => say("no longer the leader"),
+        match locked.run(acquirer.as_standby(), &acquirer).await {
+            Ok(End::Lost) if !locked.supervisor.is_stopped() => say("no longer the leader"),
             ended => break ended,
         }
     };
@@ -156,11 +156,12 @@ async fn once(
     wait: &Wait,
     wanted: Wanted,
 ) -> Result<u8, Failure> {
-    let mut work = Work::new(connection, common, wait.at_least, Patience::None)?;
-    let session = work.supervisor.wait_for(connection.open_for_locks()).await?;
-    let acquirer = work.acquirer(&session, wanted)?;
+    let mut locked =
+        LockedCommand::new(connection, common, wait.at_least, SignalPolicy::ExitOnFatal)?;
+    let session = locked.supervisor.wait_for(connection.open_for_locks()).await?;
+    let acquirer = locked.acquirer(&session, wanted)?;
     let limit = if wait.nonblock { Some(Duration::ZERO) } else { wait.wait };
-    let ended = work.run(acquirer.within(limit), &acquirer).await;
+    let ended = locked.run(acquirer.within(limit), &acquirer).await;
     let ended = ended.map_err(|failure| failure.with_busy_code(wait.conflict_exit_code));
     finish(&session, ended, wait.lost_exit_code).await
 }
@@ -175,7 +176,7 @@ async fn finish(session: &Session, ended: Result<End, Failure>, lost: u8) -> Res
 }
 
 /// A command, and how to hold its lock.
-struct Work<'a> {
+struct LockedCommand<'a> {
     supervisor: Supervisor,
     common: &'a Common,
     command: Vec<OsString>,
@@ -184,13 +185,13 @@ struct Work<'a> {
     grace: Duration,
 }
 
-impl<'a> Work<'a> {
+impl<'a> LockedCommand<'a> {
     /// Checks everything. Nothing is sent yet.
     fn new(
         connection: &Connection,
         common: &'a Common,
         at_least: Duration,
-        patience: Patience,
+        policy: SignalPolicy,
     ) -> Result<Self, Failure> {
         let command = common.program.words()?;
         let fitting = DEFAULT_TTL
@@ -213,7 +214,7 @@ impl<'a> Work<'a> {
             };
             return Err(Failure::usage(format!("--grace is longer than half of {flag}")));
         }
-        Ok(Self { supervisor: Supervisor::new(patience)?, common, command, options, ttl, grace })
+        Ok(Self { supervisor: Supervisor::new(policy)?, common, command, options, ttl, grace })
     }
 
     fn acquirer(&self, session: &Session, wanted: Wanted) -> Result<Acquirer, Failure> {

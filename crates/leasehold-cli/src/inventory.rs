@@ -76,7 +76,7 @@ pub(crate) async fn complete(
     name: &Name,
     lock: &mut Lock,
 ) -> Result<(), Failure> {
-    let Some(inspect) = holds(session, lock.kind, name)? else { return Ok(()) };
+    let Some(inspect) = inspector(session, lock.kind, name)? else { return Ok(()) };
     if lock.holders_omitted > 0 {
         lock.holders = inspect.all_holders().await?.into_iter().map(Holder::from).collect();
         lock.holders_omitted = 0;
@@ -90,7 +90,7 @@ pub(crate) async fn complete(
 }
 
 /// Returns what can list and end the holds of a lock, or `None` for a latch, which nobody holds.
-pub(crate) fn holds(
+pub(crate) fn inspector(
     session: &Session,
     kind: Kind,
     name: &Name,

@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::messages::say;
 use crate::pattern::name;
 use crate::program;
-use crate::supervisor::{DEFAULT_GRACE, End, Patience, Setup, Supervisor};
+use crate::supervisor::{DEFAULT_GRACE, End, Setup, SignalPolicy, Supervisor};
 use crate::times;
 
 #[derive(Subcommand)]
@@ -81,10 +81,10 @@ pub(crate) async fn run(connection: &Connection, latch: Latch) -> Result<u8, Fai
         Latch::CountDown { name: given, job, keep_alive, command } => {
             let name = name(&given)?;
             program::check(&command)?;
-            let mut supervisor = Supervisor::new(Patience::None)?;
+            let mut supervisor = Supervisor::new(SignalPolicy::ExitOnFatal)?;
             let session = supervisor.wait_for(connection.open()).await?;
             let latch = Handle::new(&session, name)?;
-            let running = succeed(&command, &mut supervisor);
+            let running = run_command(&command, &mut supervisor);
             let code =
                 if keep_alive { latch.keep_alive_during(running).await? } else { running.await? };
             if code == 0 {
@@ -98,7 +98,7 @@ pub(crate) async fn run(connection: &Connection, latch: Latch) -> Result<u8, Fai
         Latch::Wait { name: given, wait, command } => {
             let name = name(&given)?;
             program::check(&command)?;
-            let mut supervisor = Supervisor::new(Patience::None)?;
+            let mut supervisor = Supervisor::new(SignalPolicy::ExitOnFatal)?;
             let session = supervisor.wait_for(connection.open()).await?;
             let latch = Handle::with_options(&session, name, options)?;
             let opening = async {
@@ -108,7 +108,7 @@ pub(crate) async fn run(connection: &Connection, latch: Latch) -> Result<u8, Fai
                 }
             };
             supervisor.wait_for(opening).await?;
-            succeed(&command, &mut supervisor).await
+            run_command(&command, &mut supervisor).await
         }
         Latch::Reset { name: given } => {
             let name = name(&given)?;
@@ -120,7 +120,7 @@ pub(crate) async fn run(connection: &Connection, latch: Latch) -> Result<u8, Fai
 }
 
 /// Runs the command without a lock, so only the warden's death makes it `Lost`. Returns its exit code, or 0 if empty.
-async fn succeed(command: &[OsString], supervisor: &mut Supervisor) -> Result<u8, Failure> {
+async fn run_command(command: &[OsString], supervisor: &mut Supervisor) -> Result<u8, Failure> {
     if command.is_empty() {
         return Ok(0);
     }

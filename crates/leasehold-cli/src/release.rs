@@ -5,7 +5,7 @@ use leasehold::FairLock;
 
 use crate::connect::Connection;
 use crate::failure::Failure;
-use crate::inventory::holds;
+use crate::inventory::inspector;
 use crate::kind::Kind;
 use crate::messages::say;
 use crate::pattern::FullName;
@@ -55,7 +55,7 @@ pub(crate) async fn force(connection: &Connection, force: ForceRelease) -> Resul
     let kinds = force.lock.kind.map_or_else(|| Kind::value_variants().to_vec(), |it| vec![it]);
     let mut locks = Vec::new();
     for kind in kinds {
-        let Some(inspect) = holds(&session, kind, &name)? else { continue };
+        let Some(inspect) = inspector(&session, kind, &name)? else { continue };
         let is_meant = |holder: &leasehold::Holder| {
             force.trace.as_ref().is_none_or(|trace| *trace == holder.trace.to_string())
         };

@@ -19,7 +19,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 use crate::failure::by_signal;
 
 /// The signals that are not forwarded: they cannot be caught, or report a fault or the I/O of this process.
-const OWN: [Signal; 12] = [
+const NOT_FORWARDED: [Signal; 12] = [
     Signal::ABORT,
     Signal::BUS,
     Signal::FPE,
@@ -63,7 +63,7 @@ impl Received {
 pub(crate) struct Signals {
     delivery: SignalDelivery<UnixStream, WithRawSiginfo>,
     /// Becomes readable when a signal arrives.
-    alarm: tokio::net::UnixStream,
+    wakeup: tokio::net::UnixStream,
     received: VecDeque<Received>,
     /// How many more polls may find no terminal, before its SIGHUP is no longer expected.
     terminal_polls: u8,
@@ -76,12 +76,12 @@ impl Signals {
     pub(crate) fn receive() -> io::Result<Self> {
         let (reader, writer) = UnixStream::pair()?;
         reader.set_nonblocking(true)?;
-        let alarm = tokio::net::UnixStream::from_std(reader.try_clone()?)?;
+        let wakeup = tokio::net::UnixStream::from_std(reader.try_clone()?)?;
         let delivery = deliver(reader, writer, &not_ignored(forwarded()))?;
         let mut each_second = interval(Duration::from_secs(1));
         each_second.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let terminal_polls = if has_terminal() { TERMINAL_POLLS } else { 0 };
-        Ok(Self { delivery, alarm, received: VecDeque::new(), terminal_polls, each_second })
+        Ok(Self { delivery, wakeup, received: VecDeque::new(), terminal_polls, each_second })
     }
 
     /// Whether the terminal has just gone. A process that has outlived it gets SIGHUP for other reasons.
@@ -96,7 +96,7 @@ impl Signals {
     }
 
     /// Notes that the signals so far came before the command existed, so none of them has reached it.
-    pub(crate) fn precede_command(&mut self) {
+    pub(crate) fn mark_missed_by_command(&mut self) {
         self.collect();
         self.received.iter_mut().for_each(|received| received.has_reached_group = false);
     }
@@ -126,10 +126,10 @@ impl Signals {
                     self.terminal_polls =
                         if has_terminal() { TERMINAL_POLLS } else { self.terminal_polls - 1 };
                 }
-                if ready!(self.alarm.poll_read_ready(context)).is_err() {
+                if ready!(self.wakeup.poll_read_ready(context)).is_err() {
                     return Poll::Pending; // The runtime is ending.
                 }
-                drop(self.alarm.try_read(&mut [0; 64])); // So the runtime learns that it is empty.
+                drop(self.wakeup.try_read(&mut [0; 64])); // So the runtime learns that it is empty.
             }
         })
         .await
@@ -157,7 +157,7 @@ fn deliver(
 fn forwarded() -> Vec<i32> {
     // At a terminal, Ctrl-Z has to stop this process too, or the shell would go on waiting for it.
     let is_own = |signal: &Signal| {
-        OWN.contains(signal)
+        NOT_FORWARDED.contains(signal)
             || *signal == Signal::CHILD
             || *signal == Signal::TSTP && has_terminal()
     };

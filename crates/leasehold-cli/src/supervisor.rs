@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use self::family::Family;
 use self::machine::{Action, Event, Machine};
-pub(crate) use self::machine::{End, Patience};
+pub(crate) use self::machine::{End, SignalPolicy};
 use self::warden::{KILL_INTERVAL, NEVER};
 pub(crate) use self::warden::{is_warden, serve_as_warden};
 use crate::failure::Failure;
@@ -51,10 +51,10 @@ pub(crate) struct Supervisor {
 
 impl Supervisor {
     /// From now on, no signal that can be forwarded ends this process by itself.
-    pub(crate) fn new(patience: Patience) -> Result<Self, Failure> {
+    pub(crate) fn new(policy: SignalPolicy) -> Result<Self, Failure> {
         processes::adopt_orphans();
         let signals = Signals::receive()?;
-        Ok(Self { machine: Machine::new(patience), signals })
+        Ok(Self { machine: Machine::new(policy), signals })
     }
 
     /// Whether somebody has asked this process to stop.
@@ -103,7 +103,7 @@ impl Supervisor {
             match event.map_or(Action::Nothing, |event| self.machine.step(event)) {
                 Action::Nothing | Action::GiveUp(_) => {}
                 Action::Forward(received) => family.forward(received),
-                Action::Dismiss => {
+                Action::TerminateLeftovers => {
                     family.terminate(true);
                     grace_ends.get_or_insert(uptime() + grace);
                 }
@@ -123,7 +123,7 @@ impl Supervisor {
                     }
                 }
                 Action::Finish(end) => {
-                    family.dismiss(was_ending);
+                    family.stop_warden(was_ending);
                     return Ok(end);
                 }
             }
@@ -142,16 +142,16 @@ impl Supervisor {
         if machine.is_ending() && family.is_gone() {
             return Some(Event::AllGone);
         }
-        if !machine.is_ending() && family.is_unguarded() && !family.sees_program() {
+        if !machine.is_ending() && family.is_warden_gone() && !family.sees_program() {
             say("the warden was killed, so the command is killed too");
             return Some(Event::LeaseOver);
         }
         if machine.is_killing() {
             family.kill();
         }
-        let reserved = if machine.has_warned() { Duration::ZERO } else { grace };
-        let (alarm, pause) =
-            lease.map_or((None, NEVER), |lease| lease.check(family, reserved, &machine));
+        let warn_before = if machine.has_warned() { Duration::ZERO } else { grace };
+        let (alarm, delay) =
+            lease.map_or((None, NEVER), |lease| lease.check(family, warn_before, &machine));
         if alarm.is_some() {
             return alarm;
         }
@@ -169,7 +169,7 @@ impl Supervisor {
             () = sleep(KILL_INTERVAL), if machine.is_killing() => None,
             () = &mut lost, if !machine.is_killing() => Some(Event::LeaseOver),
             () = sleep(grace_left), if !machine.is_killing() => Some(Event::GraceOver),
-            () = sleep(pause) => None,
+            () = sleep(delay) => None,
         }
     }
 
@@ -196,7 +196,7 @@ impl Lease<'_> {
     fn check(
         &self,
         family: &mut Family,
-        reserved: Duration,
+        warn_before: Duration,
         machine: &Machine,
     ) -> (Option<Event>, Duration) {
         if machine.is_killing() {
@@ -207,10 +207,10 @@ impl Lease<'_> {
         if left.is_zero() {
             return (Some(Event::LeaseOver), NEVER);
         }
-        family.allow(now + left);
-        let event = (left <= reserved).then_some(Event::LeaseEnding);
+        family.set_deadline(now + left);
+        let event = (left <= warn_before).then_some(Event::LeaseEnding);
         // The warden has to learn of renewals long before its time is up.
-        (event, left.saturating_sub(reserved).min(left / 8))
+        (event, left.saturating_sub(warn_before).min(left / 8))
     }
 
     fn warning(&self) -> &'static str {

@@ -19,7 +19,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use self::board::Board;
 use self::screen::Screen;
-use self::tour::Tour;
+use self::tour::Poller;
 use crate::connect::Connection;
 use crate::failure::Failure;
 use crate::pattern::Pattern;
@@ -60,18 +60,18 @@ async fn show(
     signals: &mut Signals,
 ) -> Result<(), Failure> {
     let board = RefCell::new(Board::new(top.limit.into()));
-    let mut touring = pin!(Tour::new(session, &top.text, &board, top.every).run());
+    let mut polling = pin!(Poller::new(session, &top.text, &board, top.every).run());
     let (mut events, mut screen, mut redraw) =
         (events(), Screen::default(), interval(REDRAW_INTERVAL));
     redraw.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            never = &mut touring => match never {},
-            event = events.recv() => if screen.is_left_by(event) { return Ok(()) },
+            never = &mut polling => match never {},
+            event = events.recv() => if screen.should_quit_after(event) { return Ok(()) },
             received = signals.next() => if received.is_fatal() {
                 return Err(Failure::of_signal(received.signal));
             },
-            _ = redraw.tick() => if !board.borrow_mut().take_news() { continue },
+            _ = redraw.tick() => if !board.borrow_mut().take_dirty() { continue },
         }
         terminal.draw(|frame| screen.draw(&board.borrow(), frame))?;
     }

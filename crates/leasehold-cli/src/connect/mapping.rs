@@ -6,13 +6,13 @@ use std::str::FromStr;
 /// `FROM=TO`
 #[derive(Clone, Default)]
 pub(super) struct Rule {
-    from: Place,
-    to: Place,
+    from: Endpoint,
+    to: Endpoint,
 }
 
 /// Without a port, it fits any port, or keeps the one that was announced.
 #[derive(Clone, Default)]
-struct Place {
+struct Endpoint {
     host: String,
     port: Option<u16>,
 }
@@ -45,14 +45,14 @@ impl FromStr for Rule {
         }
         let rule = || {
             let (from, to) = text.split_once('=')?;
-            let (from, to) = (Place::read(from.trim())?, Place::read(to.trim())?);
+            let (from, to) = (Endpoint::read(from.trim())?, Endpoint::read(to.trim())?);
             (to.host != "*").then_some(Self { from, to })
         };
         rule().ok_or("write it as 10.0.0.1:7000=host:7001, [fd00::1]=host or *=host")
     }
 }
 
-impl Place {
+impl Endpoint {
     fn read(text: &str) -> Option<Self> {
         let (host, port) = match text.rsplit_once(':') {
             Some((host, port)) if !text.ends_with(']') => (host, Some(port.parse().ok()?)),

@@ -73,16 +73,16 @@ impl Acquirer {
 
     /// Acquires the lock with its full lease, waiting up to `wait`, or forever.
     pub(super) async fn within(&self, wait: Option<Duration>) -> Result<Guard<Any>, Failure> {
-        self.lengthen(self.acquire(wait).await?).await
+        self.extend_to_ttl(self.acquire(wait).await?).await
     }
 
     /// The same for a standby, which goes on waiting whatever Redis says, as a leader would go on renewing. Only a
     /// setup that has never worked is reported at once.
     pub(super) async fn as_standby(&self) -> Result<Guard<Any>, Failure> {
-        let mut said = String::new();
+        let mut last_message = String::new();
         loop {
             let failure = match self.acquire(None).await {
-                Ok(guard) => match self.lengthen(guard).await {
+                Ok(guard) => match self.extend_to_ttl(guard).await {
                     Ok(guard) => return Ok(guard),
                     Err(failure) => failure,
                 },
@@ -94,7 +94,7 @@ impl Acquirer {
             if failure.is_usage() {
                 return Err(failure);
             }
-            if std::mem::replace(&mut said, failure.to_string()) != said {
+            if std::mem::replace(&mut last_message, failure.to_string()) != last_message {
                 say(format!("{failure}; still waiting"));
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -102,7 +102,7 @@ impl Acquirer {
     }
 
     /// A lock that was handed over has only a short lease at first.
-    async fn lengthen(&self, guard: Guard<Any>) -> Result<Guard<Any>, Failure> {
+    async fn extend_to_ttl(&self, guard: Guard<Any>) -> Result<Guard<Any>, Failure> {
         self.was_accepted.set(true);
         guard.extend(self.ttl).await?;
         Ok(guard)

@@ -18,7 +18,8 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
 use super::machine::Event;
 use super::processes::{
-    Process, are_visible, children, descendants, is_in_our_group, kill_family, pid_of, reap, send,
+    Process, children, descendants, has_usable_procfs, is_in_our_group, kill_family, pid_of, reap,
+    send,
 };
 use super::warden::{NAME, Report, Start};
 use crate::failure::Failure;
@@ -41,10 +42,10 @@ pub(super) struct Family {
     /// The process group in which it has started; `None` if that is ours.
     own_group: Option<Pid>,
     /// Children that this process had before: a shell may have started them, and then replaced itself with this program.
-    strangers: Vec<Pid>,
+    unrelated: Vec<Pid>,
     /// The processes that have got SIGTERM.
-    asked: HashSet<Pid>,
-    has_complained: bool,
+    sent_sigterm: HashSet<Pid>,
+    has_reported_unkillable: bool,
 }
 
 impl Family {
@@ -56,12 +57,12 @@ impl Family {
         signals: &mut Signals,
     ) -> Result<Option<Self>, Failure> {
         let others = if reap(|_, _| ()) { descendants(getpid(), &[]) } else { Vec::new() };
-        let strangers = others.into_iter().map(|process| process.pid).collect();
+        let unrelated = others.into_iter().map(|process| process.pid).collect();
         // Only the foreground group can read from a terminal, and gets its Ctrl-C. Without a terminal, a group of its own
         // keeps a signal to our group from reaching the command twice.
         let shares_group = has_terminal();
         let (warden, socket) = start_warden(shares_group)?;
-        signals.precede_command();
+        signals.mark_missed_by_command();
         let (reports, mut orders) = socket.into_split();
         let mut reports = BufReader::new(reports).lines();
         let start = Start { command: command.to_vec(), environment, until, shares_group };
@@ -70,7 +71,7 @@ impl Family {
         let program = match next_report(&mut reports).await {
             Some(Report::Started { pid, has_missed_key }) => {
                 if has_missed_key {
-                    signals.precede_command();
+                    signals.mark_missed_by_command();
                 }
                 pid_of(pid)
             }
@@ -92,16 +93,16 @@ impl Family {
             reports: Some(reports),
             program,
             own_group: (!shares_group).then_some(warden),
-            strangers,
-            asked: HashSet::new(),
-            has_complained: false,
+            unrelated,
+            sent_sigterm: HashSet::new(),
+            has_reported_unkillable: false,
         }))
     }
 
     /// Lets the command run until this uptime, and no longer unless this is called again.
     ///
     /// If somebody has killed the warden, this process goes on alone.
-    pub(super) fn allow(&mut self, until: Duration) {
+    pub(super) fn set_deadline(&mut self, until: Duration) {
         self.until = until;
         let order = serde_json::to_string(&until).unwrap_or_default() + "\n";
         rustix::io::write(self.orders.as_ref(), order.as_bytes()).ok();
@@ -131,7 +132,7 @@ impl Family {
         let mut event = None;
         reap(|pid, code| {
             self.was_warden_killed |= self.warden.take_if(|it| *it == pid).is_some() && code != 0;
-            self.strangers.retain(|stranger| *stranger != pid);
+            self.unrelated.retain(|other| *other != pid);
             if self.program.take_if(|program| *program == pid).is_some() {
                 event = Some(Event::Exited(code));
             }
@@ -140,7 +141,7 @@ impl Family {
     }
 
     /// Whether the warden has ended, and all of its reports are read.
-    pub(super) fn is_unguarded(&self) -> bool {
+    pub(super) fn is_warden_gone(&self) -> bool {
         self.warden.is_none() && self.reports.is_none()
     }
 
@@ -151,7 +152,7 @@ impl Family {
 
     /// The answer is exact, because a child of this process stays in sight until it is reaped here.
     pub(super) fn is_gone(&self) -> bool {
-        self.is_unguarded() && self.children().is_empty()
+        self.is_warden_gone() && self.children().is_empty()
     }
 
     /// Sends a signal to the command and to those processes that are still in its group. At a terminal, the command gets
@@ -177,35 +178,35 @@ impl Family {
     /// Sends SIGTERM to every process that has not got it. With `spares_children`, those that have got it are left to end
     /// the children in their own group, as a service does with its workers.
     pub(super) fn terminate(&mut self, spares_children: bool) {
-        let (mut carers, mut targets) = (HashMap::new(), Vec::from_iter(self.program));
+        let (mut spared, mut targets) = (HashMap::new(), Vec::from_iter(self.program));
         for Process { pid, parent, group, .. } in self.members() {
-            if self.asked.contains(&pid) || carers.get(&parent) == Some(&group) {
-                carers.extend(spares_children.then_some((pid, group)));
+            if self.sent_sigterm.contains(&pid) || spared.get(&parent) == Some(&group) {
+                spared.extend(spares_children.then_some((pid, group)));
             } else if self.program != Some(pid) {
                 targets.push(pid);
             }
         }
-        targets.retain(|pid| !self.asked.contains(pid));
+        targets.retain(|pid| !self.sent_sigterm.contains(pid));
         self.send(&targets, false, Signal::TERM);
     }
 
     /// Call it until all are gone.
     pub(super) fn kill(&mut self) {
-        self.allow(Duration::ZERO);
+        self.set_deadline(Duration::ZERO);
         self.warden.map(|warden| send(warden, Signal::CONT)); // It has to reap them.
         let refused = kill_family(self.program, self.root());
-        if let Some(pid) = refused.filter(|_| !self.has_complained) {
+        if let Some(pid) = refused.filter(|_| !self.has_reported_unkillable) {
             say(format!(
                 "process {} belongs to another user and cannot be killed",
                 pid.as_raw_pid()
             ));
-            self.has_complained = true;
+            self.has_reported_unkillable = true;
         }
     }
 
     /// Ends the warden. With `sweeps`, nothing of the command may be left.
-    pub(super) fn dismiss(self, sweeps: bool) {
-        if let Some(group) = self.own_group.filter(|_| sweeps && !are_visible()) {
+    pub(super) fn stop_warden(self, kills_leftovers: bool) {
+        if let Some(group) = self.own_group.filter(|_| kills_leftovers && !has_usable_procfs()) {
             kill_process_group(group, Signal::KILL).ok();
         }
         if let Some(warden) = self.warden {
@@ -220,7 +221,7 @@ impl Family {
     /// A shell has to get the signal no later than its child, or it would go on with its next step. So `targets` begins
     /// with the parents, and a whole group gets it at once.
     fn send(&mut self, targets: &[Pid], is_for_group: bool, signal: Signal) {
-        let whole = self.own_group.filter(|_| is_for_group || !are_visible());
+        let whole = self.own_group.filter(|_| is_for_group || !has_usable_procfs());
         let is_outside = |pid: &&Pid| whole.is_none_or(|group| getpgid(Some(**pid)) != Ok(group));
         // A process that is stopped could not act on a request to end.
         let wakes = [Signal::TERM, Signal::INT, Signal::HUP].contains(&signal);
@@ -230,15 +231,15 @@ impl Family {
                 send(pid, signal);
             }
         }
-        self.asked.extend(targets.iter().filter(|_| signal == Signal::TERM));
+        self.sent_sigterm.extend(targets.iter().filter(|_| signal == Signal::TERM));
     }
 
     fn members(&self) -> Vec<Process> {
-        self.root().map_or_else(Vec::new, |(root, strangers)| descendants(root, strangers))
+        self.root().map_or_else(Vec::new, |(root, unrelated)| descendants(root, unrelated))
     }
 
     fn children(&self) -> Vec<Pid> {
-        self.root().map_or_else(Vec::new, |(root, strangers)| children(root, strangers))
+        self.root().map_or_else(Vec::new, |(root, unrelated)| children(root, unrelated))
     }
 
     /// The process above the command, and those of its children that do not belong to the command. The first process of a
@@ -246,7 +247,7 @@ impl Family {
     fn root(&self) -> Option<(Pid, &[Pid])> {
         match self.warden {
             Some(warden) => Some((warden, &[])),
-            None => self.was_warden_killed.then(|| (getpid(), &*self.strangers)),
+            None => self.was_warden_killed.then(|| (getpid(), &*self.unrelated)),
         }
     }
 }

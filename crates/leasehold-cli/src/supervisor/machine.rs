@@ -15,9 +15,9 @@ use crate::signals::Received;
 
 /// Which fatal signals a process survives while it waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Patience {
+pub(crate) enum SignalPolicy {
     /// None, like flock.
-    None,
+    ExitOnFatal,
     /// Those that it would survive as the leader: a reload that is sent to every machine must not end the standbys.
     Standby,
 }
@@ -62,7 +62,7 @@ pub(super) enum Action {
     /// Pass a signal on to the command.
     Forward(Received),
     /// Ask what the command has left behind to end, and begin the grace.
-    Dismiss,
+    TerminateLeftovers,
     /// Ask every process to end, and begin the grace.
     Warn,
     /// Kill every process, until all are gone.
@@ -82,7 +82,7 @@ pub(crate) enum End {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Machine {
     state: State,
-    patience: Patience,
+    policy: SignalPolicy,
     /// Somebody has asked this process to stop. Nothing takes that back.
     is_stopped: bool,
     /// The result, as far as it is known.
@@ -90,8 +90,8 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    pub(super) fn new(patience: Patience) -> Self {
-        Self { state: State::Waiting, patience, is_stopped: false, end: None }
+    pub(super) fn new(policy: SignalPolicy) -> Self {
+        Self { state: State::Waiting, policy, is_stopped: false, end: None }
     }
 
     pub(super) fn is_stopped(&self) -> bool {
@@ -119,7 +119,7 @@ impl Machine {
         self.is_stopped |= is_stop;
         let (state, action) = match (self.state, event) {
             (Waiting, Event::Signal(it)) if !it.is_fatal() => (Waiting, Action::Nothing),
-            (Waiting, Event::Signal(_)) if self.patience == Patience::Standby && !is_stop => {
+            (Waiting, Event::Signal(_)) if self.policy == SignalPolicy::Standby && !is_stop => {
                 (Waiting, Action::Nothing)
             }
             (Waiting, Event::Signal(it) | Event::HangUp(it)) => (Over, Action::GiveUp(it.signal)),
@@ -139,7 +139,7 @@ impl Machine {
             (Running, Event::Exited(code)) => (Waiting, Action::Finish(End::Exited(code))),
             (Draining, Event::Exited(code)) => {
                 self.end = Some(End::Exited(code));
-                (Draining, Action::Dismiss)
+                (Draining, Action::TerminateLeftovers)
             }
 
             (Running | Draining, Event::LeaseEnding) => {
@@ -198,7 +198,7 @@ mod tests {
             }
             assert!(!(runs && event == Event::LeaseOver) || next.is_killing(), "{history:?}");
             assert!(!(runs && matches!(action, Action::GiveUp(_))), "{history:?}");
-            if event == events[1] && (runs || machine.patience == Patience::Standby) {
+            if event == events[1] && (runs || machine.policy == SignalPolicy::Standby) {
                 assert_eq!(next.state, machine.state, "it is only forwarded: {history:?}");
             }
             if history.len() < 6 {
@@ -210,8 +210,8 @@ mod tests {
 
     #[test]
     fn promises_hold_in_every_order_of_events() {
-        for patience in [Patience::None, Patience::Standby] {
-            explore(Machine::new(patience), &mut Vec::new());
+        for policy in [SignalPolicy::ExitOnFatal, SignalPolicy::Standby] {
+            explore(Machine::new(policy), &mut Vec::new());
         }
     }
 }

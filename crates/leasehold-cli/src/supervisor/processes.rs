@@ -44,7 +44,7 @@ fn code_of(status: WaitStatus) -> u8 {
 }
 
 /// Whether [`descendants`] works. A `/proc` of another namespace would show other numbers than signals need.
-pub(super) fn are_visible() -> bool {
+pub(super) fn has_usable_procfs() -> bool {
     let own = getpid().as_raw_pid().to_string();
     cfg!(target_os = "linux") && fs::read_link("/proc/self").is_ok_and(|it| it.as_os_str() == &*own)
 }
@@ -54,7 +54,7 @@ pub(super) fn is_in_our_group(pid: Pid) -> bool {
     if cfg!(target_os = "linux") {
         // In a container, the system calls may answer 0, which rustix does not expect.
         let group = |pid: Pid| read(pid.as_raw_pid())?.group;
-        return !are_visible() || group(pid) == group(getpid());
+        return !has_usable_procfs() || group(pid) == group(getpid());
     }
     getpgid(Some(pid)) == getpgid(None)
 }
@@ -63,18 +63,19 @@ pub(super) fn is_in_our_group(pid: Pid) -> bool {
 pub(super) fn leads_session() -> bool {
     let own = getpid();
     if cfg!(target_os = "linux") {
-        return !are_visible() || read(own.as_raw_pid()).is_some_and(|it| it.session == Some(own));
+        return !has_usable_procfs()
+            || read(own.as_raw_pid()).is_some_and(|it| it.session == Some(own));
     }
     getsid(None) == Ok(own)
 }
 
 /// All descendants of `root`, each after its parent, except for `strangers` and theirs. Those that have ended count until
 /// they are reaped.
-pub(super) fn descendants(root: Pid, strangers: &[Pid]) -> Vec<Process> {
+pub(super) fn descendants(root: Pid, unrelated: &[Pid]) -> Vec<Process> {
     let mut children: HashMap<Pid, Vec<Process>> = HashMap::new();
-    let all = are_visible().then(|| numbers_in("/proc")).into_iter().flatten();
+    let all = has_usable_procfs().then(|| numbers_in("/proc")).into_iter().flatten();
     for process in all.filter_map(read) {
-        if process.pid != root && !strangers.contains(&process.pid) {
+        if process.pid != root && !unrelated.contains(&process.pid) {
             children.entry(process.parent).or_default().push(process);
         }
     }
@@ -87,11 +88,11 @@ pub(super) fn descendants(root: Pid, strangers: &[Pid]) -> Vec<Process> {
 }
 
 /// Those of the [`descendants`] whose parent is `root`.
-pub(super) fn children(root: Pid, strangers: &[Pid]) -> Vec<Pid> {
-    if has_lists() {
-        return children_of(root).into_iter().filter(|child| !strangers.contains(child)).collect();
+pub(super) fn children(root: Pid, unrelated: &[Pid]) -> Vec<Pid> {
+    if has_child_lists() {
+        return children_of(root).into_iter().filter(|child| !unrelated.contains(child)).collect();
     }
-    descendants(root, strangers).iter().filter(|it| it.parent == root).map(|it| it.pid).collect()
+    descendants(root, unrelated).iter().filter(|it| it.parent == root).map(|it| it.pid).collect()
 }
 
 /// Kills `program` and the [`descendants`] of a root. It may miss one whose relatives end meanwhile, so it has to be
@@ -101,8 +102,8 @@ pub(super) fn kill_family(program: Option<Pid>, root: Option<(Pid, &[Pid])>) -> 
     program.map(|program| send(program, Signal::STOP));
     let mut refused = None;
     let mut kill = |pid| refused = refused.or((!send(pid, Signal::KILL)).then_some(pid));
-    if let Some((root, strangers)) = root {
-        sweep(root, strangers, &mut kill);
+    if let Some((root, unrelated)) = root {
+        sweep(root, unrelated, &mut kill);
     }
     program.map(kill);
     refused
@@ -110,18 +111,18 @@ pub(super) fn kill_family(program: Option<Pid>, root: Option<(Pid, &[Pid])>) -> 
 
 /// Whether the kernel lists the children of a process. On a busy machine, reading all processes instead takes longer than
 /// a lease has left.
-fn has_lists() -> bool {
-    are_visible() && Path::new("/proc/thread-self/children").exists()
+fn has_child_lists() -> bool {
+    has_usable_procfs() && Path::new("/proc/thread-self/children").exists()
 }
 
 /// Calls `kill` for each of the [`descendants`], parents first.
-fn sweep(root: Pid, strangers: &[Pid], mut kill: impl FnMut(Pid)) {
-    if !has_lists() {
-        return descendants(root, strangers).into_iter().for_each(|process| kill(process.pid));
+fn sweep(root: Pid, unrelated: &[Pid], mut kill: impl FnMut(Pid)) {
+    if !has_child_lists() {
+        return descendants(root, unrelated).into_iter().for_each(|process| kill(process.pid));
     }
     // The root is read again at the end, because it adopts the children of those that have died.
     let (mut seen, mut parents) =
-        (HashSet::<Pid>::from_iter(strangers.iter().copied()), vec![root; 2]);
+        (HashSet::<Pid>::from_iter(unrelated.iter().copied()), vec![root; 2]);
     while let Some(parent) = parents.pop() {
         let children = children_of(parent); // A dead process has none.
         if parent != root {
@@ -211,7 +212,7 @@ mod tests {
         }
         assert_eq!([&found, &killed], [&family; 2]);
         assert_eq!(direct, [&family[..1], &[]]);
-        assert!(!has_lists() || read.is_none_or(|read| read < 50), "{read:?}");
+        assert!(!has_child_lists() || read.is_none_or(|read| read < 50), "{read:?}");
     }
 
     #[test]

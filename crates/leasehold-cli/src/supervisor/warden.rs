@@ -22,7 +22,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::WriteHalf;
 use tokio::time::{sleep, timeout};
 
-use super::processes::{adopt_orphans, are_visible, kill_family, reap};
+use super::processes::{adopt_orphans, has_usable_procfs, kill_family, reap};
 use crate::signals::Signals;
 use crate::times::uptime;
 
@@ -157,7 +157,7 @@ async fn report(reports: &mut WriteHalf<'_>, report: Report) -> io::Result<()> {
 /// Returns whether it is worth another round.
 fn kill_all(program: Option<Pid>, shares_group: bool) -> bool {
     kill_family(program, Some((getpid(), &[])));
-    if are_visible() || program.is_some() {
+    if has_usable_procfs() || program.is_some() {
         return true;
     }
     if !shares_group {
@@ -173,8 +173,8 @@ async fn follow_orders(
     uptime: impl Fn() -> Duration,
 ) {
     loop {
-        let pause = until.saturating_sub(uptime()).min(CLOCK_CHECK_INTERVAL);
-        match timeout(pause, orders.next_line()).await {
+        let delay = until.saturating_sub(uptime()).min(CLOCK_CHECK_INTERVAL);
+        match timeout(delay, orders.next_line()).await {
             Ok(Ok(Some(order))) => until = serde_json::from_str(&order).unwrap_or_default(),
             Err(_) if uptime() < until => {}
             Ok(Ok(None) | Err(_)) | Err(_) => return,
@@ -192,7 +192,7 @@ mod tests {
 
     #[tokio::test]
     async fn time_runs_out_during_a_suspend() {
-        let (_first_process, orders) = tokio::io::duplex(64);
+        let (_supervisor, orders) = tokio::io::duplex(64);
         let clock = Cell::new(Duration::ZERO);
         let following = async {
             follow_orders(BufReader::new(orders).lines(), HOUR, || clock.get()).await;

@@ -30,28 +30,33 @@ pub(super) struct Board {
     /// What the present round has found so far.
     pub(super) counting: Count,
     /// The error of the last round, if it failed. The rows stay.
-    pub(super) trouble: Option<String>,
-    has_news: bool,
+    pub(super) error: Option<String>,
+    is_dirty: bool,
 }
 
 impl Board {
     pub(super) fn new(limit: usize) -> Self {
         let counting = Count::default();
-        Self { rows: Vec::new(), limit, total: None, counting, trouble: None, has_news: true }
+        Self { rows: Vec::new(), limit, total: None, counting, error: None, is_dirty: true }
     }
 
     /// Whether anything has changed since the last call.
-    pub(super) fn take_news(&mut self) -> bool {
-        std::mem::take(&mut self.has_news)
+    pub(super) fn take_dirty(&mut self) -> bool {
+        std::mem::take(&mut self.is_dirty)
     }
 
     /// Replaces what is known about these locks. With `counts`, they are new to the present round.
-    pub(super) fn update(&mut self, entries: &[Entry], locks: Vec<Option<Lock>>, counts: bool) {
+    pub(super) fn update(
+        &mut self,
+        entries: &[Entry],
+        locks: Vec<Option<Lock>>,
+        adds_to_total: bool,
+    ) {
         let (read, replaced) = (uptime(), entries.iter().collect::<HashSet<_>>());
         self.rows.retain(|row| !replaced.contains(&row.entry));
         for (entry, lock) in entries.iter().zip(locks) {
             let Some(lock) = lock.filter(Lock::is_in_use) else { continue };
-            if counts {
+            if adds_to_total {
                 self.counting.locks += 1;
                 self.counting.waiting += lock.waiting;
             }
@@ -67,7 +72,7 @@ impl Board {
             rank(a).cmp(&rank(b)).then_with(|| a.entry.order().cmp(&b.entry.order()))
         });
         self.rows.truncate(self.limit);
-        (self.trouble, self.has_news) = (None, true);
+        (self.error, self.is_dirty) = (None, true);
     }
 
     /// The locks on the board that have not been read since this uptime.
@@ -76,11 +81,11 @@ impl Board {
     }
 
     /// A round that began at this uptime has ended, or has failed with this error.
-    pub(super) fn end_round(&mut self, began: Duration, trouble: Option<String>) {
+    pub(super) fn end_round(&mut self, began: Duration, error: Option<String>) {
         let count = std::mem::take(&mut self.counting);
-        if trouble.is_none() {
+        if error.is_none() {
             self.total = Some((count, began));
         }
-        (self.trouble, self.has_news) = (trouble, true);
+        (self.error, self.is_dirty) = (error, true);
     }
 }

@@ -15,9 +15,9 @@ const MAX_CREDIT: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct Pace {
     /// The shortest round trip of a call that hardly gives the server any work.
-    travel: Option<Duration>,
+    round_trip: Option<Duration>,
     /// The uptime at which the earlier calls are paid for.
-    paid: Duration,
+    next_call_at: Duration,
 }
 
 impl Pace {
@@ -29,7 +29,7 @@ impl Pace {
         let began = uptime();
         self.run(call).await?;
         let took = uptime() - began;
-        self.travel = Some(self.travel.map_or(took, |travel| travel.min(took)));
+        self.round_trip = Some(self.round_trip.map_or(took, |round_trip| round_trip.min(took)));
         Ok(())
     }
 
@@ -39,9 +39,9 @@ impl Pace {
         &mut self,
         call: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
-        let rest = self.paid.saturating_sub(uptime());
-        if !rest.is_zero() {
-            sleep(rest).await;
+        let delay = self.next_call_at.saturating_sub(uptime());
+        if !delay.is_zero() {
+            sleep(delay).await;
         }
         let began = uptime();
         let result = call.await?; // A call that has waited through an outage was no work.
@@ -52,9 +52,10 @@ impl Pace {
     fn charge(&mut self, began: Duration, ended: Duration) {
         // No call keeps the server busy for longer than the credit covers. A slower one has waited for something else.
         let work = (ended - began)
-            .saturating_sub(self.travel.unwrap_or(Duration::MAX))
+            .saturating_sub(self.round_trip.unwrap_or(Duration::MAX))
             .min(MAX_CREDIT / TIME_PER_WORK);
-        self.paid = self.paid.max(began.saturating_sub(MAX_CREDIT)) + work * TIME_PER_WORK;
+        self.next_call_at =
+            self.next_call_at.max(began.saturating_sub(MAX_CREDIT)) + work * TIME_PER_WORK;
     }
 }
 
@@ -66,15 +67,18 @@ mod tests {
 
     #[test]
     fn server_works_for_less_than_a_twentieth_of_the_time() {
-        for travel in [MS / 10, MS, 80 * MS] {
-            let mut pace = Pace { travel: Some(travel), ..Pace::default() };
+        for round_trip in [MS / 10, MS, 80 * MS] {
+            let mut pace = Pace { round_trip: Some(round_trip), ..Pace::default() };
             let (start, mut now, mut work) = (10_000 * MS, 10_000 * MS, Duration::ZERO);
             while now < start + 60_000 * MS {
-                let began = now.max(pace.paid);
-                (now, work) = (began + travel + 2 * MS, work + 2 * MS);
+                let began = now.max(pace.next_call_at);
+                (now, work) = (began + round_trip + 2 * MS, work + 2 * MS);
                 pace.charge(began, now);
             }
-            assert!(work * 20 < now - start && work * 45 > now - start, "{work:?} at {travel:?}");
+            assert!(
+                work * 20 < now - start && work * 45 > now - start,
+                "{work:?} at {round_trip:?}"
+            );
         }
     }
 }

@@ -24,7 +24,7 @@ pub(super) struct Screen {
 impl Screen {
     /// Handles an event, such as an arrow key. Returns whether to exit: the user wants to, or the terminal was closed.
     #[expect(clippy::wildcard_enum_match_arm, reason = "other keys do nothing")]
-    pub(super) fn is_left_by(&mut self, event: Option<Event>) -> bool {
+    pub(super) fn should_quit_after(&mut self, event: Option<Event>) -> bool {
         let Some(event) = event else { return true };
         let Some(key) = event.as_key_press_event() else { return false };
         match key.code {
@@ -39,8 +39,8 @@ impl Screen {
     pub(super) fn draw(&mut self, board: &Board, frame: &mut Frame<'_>) {
         let heights = [Constraint::Length(1), Constraint::Length(1), Constraint::Fill(1)];
         let [top, header, rest] = Layout::vertical(heights).areas(frame.area());
-        let title = match &board.trouble {
-            Some(trouble) => Line::from(format!("out of date: {trouble}")).red(),
+        let title = match &board.error {
+            Some(error) => Line::from(format!("out of date: {error}")).red(),
             None => Line::from(title(board) + ". Press q to quit"),
         };
         frame.render_widget(title, top);

@@ -25,7 +25,7 @@ const MAX_BATCH_SIZE: usize = 100;
 /// How many steps the search for queues takes in each interruption.
 const MAX_QUEUE_SCAN_STEPS: usize = 50;
 
-pub(super) struct Tour<'a> {
+pub(super) struct Poller<'a> {
     session: &'a Session,
     pattern: &'a Pattern,
     board: &'a RefCell<Board>,
@@ -35,7 +35,7 @@ pub(super) struct Tour<'a> {
     queues: Option<Search<'a>>,
 }
 
-impl<'a> Tour<'a> {
+impl<'a> Poller<'a> {
     pub(super) fn new(
         session: &'a Session,
         pattern: &'a Pattern,
@@ -48,19 +48,18 @@ impl<'a> Tour<'a> {
     pub(super) async fn run(mut self) -> Infallible {
         loop {
             let began = uptime();
-            let trouble =
-                Box::pin(self.round(began)).await.err().map(|failure| failure.to_string());
+            let error = Box::pin(self.round(began)).await.err().map(|failure| failure.to_string());
             // The pace does not see the fixed cost of a call, or one that fails, so there is always a pause.
-            let least = Duration::from_millis(if trouble.is_some() { 1000 } else { 20 });
-            self.board.borrow_mut().end_round(began, trouble);
-            sleep(self.every.max(least)).await;
+            let min_delay = Duration::from_millis(if error.is_some() { 1000 } else { 20 });
+            self.board.borrow_mut().end_round(began, error);
+            sleep(self.every.max(min_delay)).await;
         }
     }
 
     async fn round(&mut self, began: Duration) -> Result<(), Failure> {
-        let nothing = [Entry { kind: Kind::Mutex, name: Name::new("leasehold top") }];
+        let dummy = [Entry { kind: Kind::Mutex, name: Name::new("leasehold top") }];
         for _ in 0..2 {
-            self.pace.probe(read(self.session, &nothing)).await?;
+            self.pace.probe(read(self.session, &dummy)).await?;
         }
         let mut search = Search::new(Scan::begin(self.session).await?, self.pattern);
         let mut interruption = began.saturating_add(self.every);
@@ -95,10 +94,10 @@ impl<'a> Tour<'a> {
         Ok(())
     }
 
-    async fn read(&mut self, entries: &[Entry], counts: bool) -> Result<(), Failure> {
+    async fn read(&mut self, entries: &[Entry], adds_to_total: bool) -> Result<(), Failure> {
         for batch in entries.chunks(MAX_BATCH_SIZE) {
             let locks = self.pace.run(read(self.session, batch)).await?;
-            self.board.borrow_mut().update(batch, locks, counts);
+            self.board.borrow_mut().update(batch, locks, adds_to_total);
         }
         Ok(())
     }
