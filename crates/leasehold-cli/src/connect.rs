@@ -101,7 +101,8 @@ impl Connection {
     }
 
     async fn open_with(&self, quarantine: Option<(u32, Duration)>) -> Result<Session, Failure> {
-        let (end, mut last_message) = (uptime().saturating_add(self.wait_for_redis), String::new());
+        let end = uptime().saturating_add(self.wait_for_redis);
+        let mut last_message = String::new();
         loop {
             let failure = match self.try_open(quarantine).await {
                 Ok(session) => return Ok(session),
@@ -181,9 +182,14 @@ fn split(list: &str) -> Vec<&str> {
     let commas = list.match_indices(',').map(|(at, _)| at);
     let ends = commas.filter(|at| begins_with_scheme(&list[*at..])).chain([list.len()]);
     let mut start = 0;
-    let urls =
-        ends.map(|end| list[std::mem::replace(&mut start, end)..end].trim_matches(is_around));
-    let urls: Vec<_> = urls.filter(|url| !url.is_empty()).collect();
+    let mut urls = Vec::new();
+    for end in ends {
+        let url = list[start..end].trim_matches(is_around);
+        if !url.is_empty() {
+            urls.push(url);
+        }
+        start = end;
+    }
     if urls.is_empty() { vec![""] } else { urls }
 }
 

@@ -45,7 +45,13 @@ impl<'a> Search<'a> {
         let wanted = found.into_iter().filter(|it| self.pattern.matches(&it.name));
         let known =
             wanted.filter_map(|it| Some(Entry { kind: Kind::of(&it.kind)?, name: it.name }));
-        Ok(Some(known.filter(|entry| self.seen.insert(entry.clone())).collect()))
+        let mut unseen = Vec::new();
+        for entry in known {
+            if self.seen.insert(entry.clone()) {
+                unseen.push(entry);
+            }
+        }
+        Ok(Some(unseen))
     }
 }
 

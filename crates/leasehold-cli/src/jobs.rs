@@ -82,7 +82,8 @@ pub(crate) async fn run(connection: &Connection, it: Job) -> Result<u8, Failure>
 }
 
 async fn find_all(session: &Session) -> Result<Vec<Name>, BackendError> {
-    let (mut scan, mut names) = (Scan::begin(session).await?, Vec::<Name>::new());
+    let mut scan = Scan::begin(session).await?;
+    let mut names = Vec::<Name>::new();
     while let Some(found) = scan.step().await? {
         names.extend(found.into_iter().filter(|it| it.kind == job::KIND).map(|it| it.name));
     }
@@ -94,7 +95,8 @@ async fn find_all(session: &Session) -> Result<Vec<Name>, BackendError> {
 }
 
 async fn status(session: &Session, name: &Name) -> Result<Option<Status>, Failure> {
-    let (prefix, group) = (session.prefix(), name.group());
+    let prefix = session.prefix();
+    let group = name.group();
     let call = job::read(ObjectName { prefix, kind: job::KIND, group, name: name.as_bytes() });
     let record = Record::decode(&ask(session, |_| call).await?).map_err(BackendError::from)?;
     if record.last.is_none() && record.next_ms == 0 {

@@ -35,12 +35,14 @@ pub(crate) struct Ls {
 /// After an error, the locks that were found are still printed.
 pub(crate) async fn run(connection: &Connection, ls: Ls) -> Result<u8, Failure> {
     let session = connection.open().await?;
-    let (mut progress, mut entries) = (Progress::new(), Vec::new());
+    let mut progress = Progress::new();
+    let mut entries = Vec::new();
     let searched = search(&session, &ls.text, &mut entries, &mut progress).await;
     entries.sort_unstable_by(|one, other| one.order().cmp(&other.order()));
     let mut printer = Printer { is_json: ls.output.is_json(), columns: None, count: 0 };
     let limit = ls.limit.map_or(usize::MAX, |limit| limit as usize);
-    let (mut rest, mut has_more) = (&*entries, false);
+    let mut rest = &*entries;
+    let mut has_more = false;
     while !rest.is_empty() && !has_more {
         let room = limit - printer.count;
         let page;
@@ -145,7 +147,8 @@ impl Progress {
 
     fn show(&mut self, text: std::fmt::Arguments<'_>) {
         if uptime() >= self.next {
-            (self.next, self.is_shown) = (uptime() + Self::REDRAW_INTERVAL, true);
+            self.next = uptime() + Self::REDRAW_INTERVAL;
+            self.is_shown = true;
             drop(write!(stderr(), "\rleasehold: {text}\x1b[K"));
         }
     }

@@ -96,7 +96,8 @@ async fn run(Arguments { connection, verb }: Arguments) -> Result<u8, Failure> {
             report::print(&script)
         }
         Verb::Man { command } => {
-            let (mut about, mut page) = (Arguments::command(), Vec::new());
+            let mut about = Arguments::command();
+            let mut page = Vec::new();
             about.build();
             if let Some(name) = command {
                 let found = about.find_subcommand(name).cloned();

@@ -24,7 +24,11 @@ pub(crate) fn say(text: impl Display) {
     let line = format!("leasehold: {text}\n");
     let writer = WRITER.get_or_init(|| {
         let (writer, tasks) = sync_channel::<Task>(MAX_QUEUED_MESSAGES);
-        let work = move || tasks.into_iter().for_each(|task| task());
+        let work = move || {
+            for task in tasks {
+                task();
+            }
+        };
         drop(std::thread::Builder::new().spawn(work)); // Without a thread, there are no messages.
         writer
     });

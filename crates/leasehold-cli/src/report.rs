@@ -125,9 +125,9 @@ pub(crate) fn table<const COLUMNS: usize>(
     if table.is_empty() {
         return String::new();
     }
-    table.column_iter_mut().for_each(|column| {
+    for column in table.column_iter_mut() {
         column.set_padding((0, 2));
-    });
+    }
     table.lines().map(|line| line.trim_end().to_owned()).collect::<Vec<_>>().join("\n")
 }
 
@@ -225,7 +225,8 @@ impl Holder {
             true => "released, still closed".into(),
             false => share(kind, self.exclusive, self.permits),
         };
-        let (held, lease) = (short(self.held_ms), short(self.remaining_ms));
+        let held = short(self.held_ms);
+        let lease = short(self.remaining_ms);
         [self.title(), self.trace.clone(), held, lease, permits]
     }
 }
@@ -252,7 +253,9 @@ impl Waiter {
 #[cfg(test)]
 impl Waiter {
     pub(crate) fn of_age(waiting_ms: u64) -> Self {
-        let (label, host, trace) = (String::new(), String::new(), String::new());
+        let label = String::new();
+        let host = String::new();
+        let trace = String::new();
         Self {
             position: 0,
             label,

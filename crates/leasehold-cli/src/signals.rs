@@ -98,7 +98,9 @@ impl Signals {
     /// Notes that the signals so far came before the command existed, so none of them has reached it.
     pub(crate) fn mark_missed_by_command(&mut self) {
         self.collect();
-        self.received.iter_mut().for_each(|received| received.has_reached_group = false);
+        for received in &mut self.received {
+            received.has_reached_group = false;
+        }
     }
 
     fn collect(&mut self) {
@@ -218,7 +220,8 @@ mod tests {
     /// The system refuses a handler for the number 100, as it does for a reserved signal.
     #[test]
     fn reserved_signal_is_left_out() {
-        let ((reader, writer), urgent) = (UnixStream::pair().unwrap(), Signal::URG.as_raw());
+        let (reader, writer) = UnixStream::pair().unwrap();
+        let urgent = Signal::URG.as_raw();
         let mut delivery = deliver(reader, writer, &[100, urgent]).unwrap();
         signal_hook::low_level::raise(urgent).unwrap();
         assert!(delivery.pending().any(|info| info.si_signo == urgent));

@@ -99,7 +99,8 @@ impl Supervisor {
         let mut grace_ends = None;
         loop {
             let event = self.next_event(&mut family, lease.as_ref(), grace, grace_ends).await;
-            let (was_ending, has_warned) = (self.machine.is_ending(), self.machine.has_warned());
+            let was_ending = self.machine.is_ending();
+            let has_warned = self.machine.has_warned();
             match event.map_or(Action::Nothing, |event| self.machine.step(event)) {
                 Action::Nothing | Action::GiveUp(_) => {}
                 Action::Forward(received) => family.forward(received),
@@ -108,7 +109,9 @@ impl Supervisor {
                     grace_ends.get_or_insert(uptime() + grace);
                 }
                 Action::Warn => {
-                    lease.iter().for_each(|lease| say(lease.warning()));
+                    if let Some(lease) = &lease {
+                        say(lease.warning());
+                    }
                     family.terminate(false);
                     grace_ends.get_or_insert(uptime() + grace);
                 }
@@ -203,7 +206,8 @@ impl Lease<'_> {
             return (None, NEVER);
         }
         // The clock comes first: if this process is frozen in between, the time is too short and not too long.
-        let (now, left) = (uptime(), self.left());
+        let now = uptime();
+        let left = self.left();
         if left.is_zero() {
             return (Some(Event::LeaseOver), NEVER);
         }

@@ -29,7 +29,9 @@ pub(crate) fn parse_limit(text: &str) -> Result<Duration, String> {
 
 /// A duration in a short form, such as `9.9s` or `1m 1s`.
 pub(crate) fn short(ms: u64) -> String {
-    let (seconds, minutes, hours) = (ms / 1000, ms / 60_000, ms / 3_600_000);
+    let seconds = ms / 1000;
+    let minutes = ms / 60_000;
+    let hours = ms / 3_600_000;
     match seconds {
         0..10 => format!("{seconds}.{}s", ms % 1000 / 100),
         10..60 => format!("{seconds}s"),

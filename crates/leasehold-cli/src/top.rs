@@ -61,8 +61,9 @@ async fn show(
 ) -> Result<(), Failure> {
     let board = RefCell::new(Board::new(top.limit.into()));
     let mut polling = pin!(Poller::new(session, &top.text, &board, top.every).run());
-    let (mut events, mut screen, mut redraw) =
-        (events(), Screen::default(), interval(REDRAW_INTERVAL));
+    let mut events = events();
+    let mut screen = Screen::default();
+    let mut redraw = interval(REDRAW_INTERVAL);
     redraw.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {

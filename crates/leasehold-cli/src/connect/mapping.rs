@@ -45,7 +45,8 @@ impl FromStr for Rule {
         }
         let rule = || {
             let (from, to) = text.split_once('=')?;
-            let (from, to) = (Endpoint::read(from.trim())?, Endpoint::read(to.trim())?);
+            let from = Endpoint::read(from.trim())?;
+            let to = Endpoint::read(to.trim())?;
             (to.host != "*").then_some(Self { from, to })
         };
         rule().ok_or("write it as 10.0.0.1:7000=host:7001, [fd00::1]=host or *=host")

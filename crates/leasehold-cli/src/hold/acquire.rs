@@ -63,7 +63,8 @@ impl Acquirer {
         options: LockOptions,
         ttl: Duration,
     ) -> Self {
-        let (session, options) = (session.clone(), options.wait_forever());
+        let session = session.clone();
+        let options = options.wait_forever();
         Self { session, name, wanted, options, ttl, was_accepted: Cell::new(false) }
     }
 
@@ -110,7 +111,9 @@ impl Acquirer {
 
     /// The lock that is wanted, whatever its kind.
     fn lock(&self) -> Result<Member, ConfigError> {
-        let (session, name, options) = (&self.session, self.name.clone(), self.options.clone());
+        let session = &self.session;
+        let name = self.name.clone();
+        let options = self.options.clone();
         Ok(match self.wanted {
             Wanted::Lock(kind) => match kind {
                 LockKind::Mutex => {

@@ -131,7 +131,10 @@ impl Family {
     pub(super) fn reap(&mut self) -> Option<Event> {
         let mut event = None;
         reap(|pid, code| {
-            self.was_warden_killed |= self.warden.take_if(|it| *it == pid).is_some() && code != 0;
+            if self.warden == Some(pid) {
+                self.warden = None;
+                self.was_warden_killed |= code != 0;
+            }
             self.unrelated.retain(|other| *other != pid);
             if self.program.take_if(|program| *program == pid).is_some() {
                 event = Some(Event::Exited(code));
@@ -178,10 +181,13 @@ impl Family {
     /// Sends SIGTERM to every process that has not got it. With `spares_children`, those that have got it are left to end
     /// the children in their own group, as a service does with its workers.
     pub(super) fn terminate(&mut self, spares_children: bool) {
-        let (mut spared, mut targets) = (HashMap::new(), Vec::from_iter(self.program));
+        let mut spared = HashMap::new();
+        let mut targets = Vec::from_iter(self.program);
         for Process { pid, parent, group, .. } in self.members() {
             if self.sent_sigterm.contains(&pid) || spared.get(&parent) == Some(&group) {
-                spared.extend(spares_children.then_some((pid, group)));
+                if spares_children {
+                    spared.insert(pid, group);
+                }
             } else if self.program != Some(pid) {
                 targets.push(pid);
             }
@@ -193,7 +199,9 @@ impl Family {
     /// Call it until all are gone.
     pub(super) fn kill(&mut self) {
         self.set_deadline(Duration::ZERO);
-        self.warden.map(|warden| send(warden, Signal::CONT)); // It has to reap them.
+        if let Some(warden) = self.warden {
+            send(warden, Signal::CONT); // A stopped warden could not reap the killed processes.
+        }
         let refused = kill_family(self.program, self.root());
         if let Some(pid) = refused.filter(|_| !self.has_reported_unkillable) {
             say(format!(
@@ -226,12 +234,16 @@ impl Family {
         // A process that is stopped could not act on a request to end.
         let wakes = [Signal::TERM, Signal::INT, Signal::HUP].contains(&signal);
         for signal in [signal].into_iter().chain(wakes.then_some(Signal::CONT)) {
-            whole.map(|group| kill_process_group(group, signal));
+            if let Some(group) = whole {
+                kill_process_group(group, signal).ok();
+            }
             for &pid in targets.iter().filter(is_outside) {
                 send(pid, signal);
             }
         }
-        self.sent_sigterm.extend(targets.iter().filter(|_| signal == Signal::TERM));
+        if signal == Signal::TERM {
+            self.sent_sigterm.extend(targets);
+        }
     }
 
     fn members(&self) -> Vec<Process> {
@@ -259,8 +271,10 @@ fn start_warden(shares_group: bool) -> io::Result<(Pid, UnixStream)> {
         command.process_group(0);
     }
     let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
-    let (input, mut space) = (stdin(), [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
-    let (mut control, sent) = (SendAncillaryBuffer::new(&mut space), [input.as_fd()]);
+    let input = stdin();
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    let sent = [input.as_fd()];
     control.push(SendAncillaryMessage::ScmRights(&sent));
     sendmsg(&ours, &[IoSlice::new(&[0])], &mut control, SendFlags::empty())?;
     ours.set_nonblocking(true)?;

@@ -79,7 +79,8 @@ pub(super) fn descendants(root: Pid, unrelated: &[Pid]) -> Vec<Process> {
             children.entry(process.parent).or_default().push(process);
         }
     }
-    let (mut found, mut next) = (children.remove(&root).unwrap_or_default(), 0);
+    let mut found = children.remove(&root).unwrap_or_default();
+    let mut next = 0;
     while let Some(process) = found.get(next) {
         found.extend(children.remove(&process.pid).unwrap_or_default());
         next += 1;
@@ -99,13 +100,21 @@ pub(super) fn children(root: Pid, unrelated: &[Pid]) -> Vec<Pid> {
 /// repeated. Returns a process that this user may not kill.
 pub(super) fn kill_family(program: Option<Pid>, root: Option<(Pid, &[Pid])>) -> Option<Pid> {
     // Its work has to end at once. But if it died now, its children would get out of sight wherever adoption is refused.
-    program.map(|program| send(program, Signal::STOP));
+    if let Some(program) = program {
+        send(program, Signal::STOP);
+    }
     let mut refused = None;
-    let mut kill = |pid| refused = refused.or((!send(pid, Signal::KILL)).then_some(pid));
+    let mut kill = |pid| {
+        if !send(pid, Signal::KILL) {
+            refused = refused.or(Some(pid));
+        }
+    };
     if let Some((root, unrelated)) = root {
         sweep(root, unrelated, &mut kill);
     }
-    program.map(kill);
+    if let Some(program) = program {
+        kill(program);
+    }
     refused
 }
 
@@ -118,17 +127,24 @@ fn has_child_lists() -> bool {
 /// Calls `kill` for each of the [`descendants`], parents first.
 fn sweep(root: Pid, unrelated: &[Pid], mut kill: impl FnMut(Pid)) {
     if !has_child_lists() {
-        return descendants(root, unrelated).into_iter().for_each(|process| kill(process.pid));
+        for process in descendants(root, unrelated) {
+            kill(process.pid);
+        }
+        return;
     }
     // The root is read again at the end, because it adopts the children of those that have died.
-    let (mut seen, mut parents) =
-        (HashSet::<Pid>::from_iter(unrelated.iter().copied()), vec![root; 2]);
+    let mut seen = HashSet::<Pid>::from_iter(unrelated.iter().copied());
+    let mut parents = vec![root; 2];
     while let Some(parent) = parents.pop() {
         let children = children_of(parent); // A dead process has none.
         if parent != root {
             kill(parent);
         }
-        parents.extend(children.into_iter().filter(|child| seen.insert(*child)));
+        for child in children {
+            if seen.insert(child) {
+                parents.push(child);
+            }
+        }
     }
 }
 
@@ -151,7 +167,8 @@ fn read(pid: i32) -> Option<Process> {
     let fields = str::from_utf8(line.rsplit(|byte| *byte == b')').next()?).ok()?;
     let mut numbers = fields.split_whitespace().skip(1).map(|it| it.parse().ok().and_then(pid_of));
     // The first process of a namespace has no parent in it.
-    let (pid, parent) = (pid_of(pid)?, numbers.next()?);
+    let pid = pid_of(pid)?;
+    let parent = numbers.next()?;
     Some(Process {
         pid,
         parent: parent.unwrap_or(pid),
@@ -193,7 +210,8 @@ mod tests {
         let mut root = start("sh -c 'sleep 60 & echo $$ $!; wait' & wait");
         let line = BufReader::new(root.stdout.take().unwrap()).lines().next().unwrap().unwrap();
         let family: Vec<_> = line.split(' ').filter_map(|pid| pid_of(pid.parse().ok()?)).collect();
-        let (top, mut found) = (Pid::from_child(&root), Vec::new());
+        let top = Pid::from_child(&root);
+        let mut found = Vec::new();
         let before = reads();
         sweep(top, &[], |pid| found.push(pid));
         let direct = [children(top, &[]), children(top, &family[..1])];

@@ -97,8 +97,8 @@ async fn serve() -> io::Result<()> {
     };
     // From here on, an error means that the first process is gone, and must not end this one.
     drop(report(&mut reports, Report::Started { pid: program.as_raw_pid(), has_missed_key }).await);
-    let (mut expiry, mut is_expired) =
-        (Box::pin(follow_orders(orders, start.until, uptime)), false);
+    let mut expiry = Box::pin(follow_orders(orders, start.until, uptime));
+    let mut is_expired = false;
     let mut program = Some(program);
     loop {
         tokio::select! {
@@ -110,8 +110,12 @@ async fn serve() -> io::Result<()> {
             () = sleep(KILL_INTERVAL), if is_expired => {}
         }
         let mut exit = None;
-        let has_children =
-            reap(|pid, code| exit = program.take_if(|it| *it == pid).map(|_| code).or(exit));
+        let has_children = reap(|pid, code| {
+            if program == Some(pid) {
+                program = None;
+                exit = Some(code);
+            }
+        });
         if let Some(code) = exit {
             drop(report(&mut reports, Report::Exited { code }).await);
         }

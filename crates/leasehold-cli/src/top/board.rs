@@ -52,7 +52,8 @@ impl Board {
         locks: Vec<Option<Lock>>,
         adds_to_total: bool,
     ) {
-        let (read, replaced) = (uptime(), entries.iter().collect::<HashSet<_>>());
+        let read = uptime();
+        let replaced = entries.iter().collect::<HashSet<_>>();
         self.rows.retain(|row| !replaced.contains(&row.entry));
         for (entry, lock) in entries.iter().zip(locks) {
             let Some(lock) = lock.filter(Lock::is_in_use) else { continue };
@@ -72,7 +73,8 @@ impl Board {
             rank(a).cmp(&rank(b)).then_with(|| a.entry.order().cmp(&b.entry.order()))
         });
         self.rows.truncate(self.limit);
-        (self.error, self.is_dirty) = (None, true);
+        self.error = None;
+        self.is_dirty = true;
     }
 
     /// The locks on the board that have not been read since this uptime.
@@ -86,6 +88,7 @@ impl Board {
         if error.is_none() {
             self.total = Some((count, began));
         }
-        (self.error, self.is_dirty) = (error, true);
+        self.error = error;
+        self.is_dirty = true;
     }
 }

@@ -69,10 +69,13 @@ mod tests {
     fn server_works_for_less_than_a_twentieth_of_the_time() {
         for round_trip in [MS / 10, MS, 80 * MS] {
             let mut pace = Pace { round_trip: Some(round_trip), ..Pace::default() };
-            let (start, mut now, mut work) = (10_000 * MS, 10_000 * MS, Duration::ZERO);
+            let start = 10_000 * MS;
+            let mut now = 10_000 * MS;
+            let mut work = Duration::ZERO;
             while now < start + 60_000 * MS {
                 let began = now.max(pace.next_call_at);
-                (now, work) = (began + round_trip + 2 * MS, work + 2 * MS);
+                now = began + round_trip + 2 * MS;
+                work += 2 * MS;
                 pace.charge(began, now);
             }
             assert!(
