@@ -1,4 +1,4 @@
-//! All subcommands.
+//! The top-level clap parser. Each subcommand's flags are defined in the module that implements it.
 
 use clap::{Parser, Subcommand};
 use clap_complete::Shell;

@@ -1,4 +1,4 @@
-//! The layout of a table of locks. In a narrow terminal, the other columns make room for the names.
+//! The column widths of `ls` and `top`. In a narrow terminal, other columns shrink or disappear to make room for names.
 
 use unicode_truncate::UnicodeTruncateStr;
 use unicode_width::UnicodeWidthStr;
@@ -14,27 +14,27 @@ const LEASE: usize = 4;
 const OLDEST_WAIT: usize = 6;
 const GAP: usize = 2;
 
-/// Other columns give way to names of up to this width.
+/// Other columns shrink so that names of up to this width fit in full.
 const MAX_PREFERRED_NAME_WIDTH: usize = 48;
 
-/// They give this much to a name that is longer, and does not fit anyway.
+/// The width reserved for a longer name, which would not fit anyway.
 const MIN_LONG_NAME_WIDTH: usize = 32;
 
-/// The columns that give way, in this order, and the width that each keeps at least.
+/// Steps of (column, minimum width), applied in order until the table fits. A minimum of 0 hides the column.
 const SHRINK_STEPS: [(usize, usize); 6] =
     [(LEASE, 0), (HOLDER, 12), (OLDEST_WAIT, 0), (HELD_FOR, 0), (HOLDER, 0), (NAME, 12)];
 
-/// The width of each column. One of width 0 is left out.
+/// The width of each column. A column of width 0 is hidden.
 pub(crate) struct Columns {
     widths: [usize; SUMMARY.len()],
-    /// The width for names to which the other columns give way.
+    /// The width that the name column keeps while other columns can still shrink.
     reserved_name_width: usize,
     cuts_holders: bool,
     cuts_names: bool,
 }
 
 impl Columns {
-    /// Wide enough for these rows. Nothing is cut, so a wider cell pushes its neighbours aside.
+    /// Sizes the columns for `rows`. Nothing is truncated, so a wider cell in a later row shifts the cells after it.
     pub(crate) fn of(rows: &[Cells]) -> Self {
         let widest =
             |at: usize| rows.iter().map(|row| row[at].width()).fold(SUMMARY[at].len(), usize::max);
@@ -52,7 +52,7 @@ impl Columns {
         }
     }
 
-    /// Fits them into a terminal.
+    /// Shrinks the table towards the terminal width `room`, then gives any spare width to the names and holders.
     pub(crate) fn within(mut self, room: usize) -> Self {
         let wanted = self.widths;
         self.widths[NAME] = self.reserved_name_width;
@@ -72,7 +72,7 @@ impl Columns {
         Self { cuts_holders: true, ..self }
     }
 
-    /// A name that is too long loses its middle, because names differ most at their ends.
+    /// Enables truncation of long names. The middle is cut out, because names differ most at their ends.
     pub(crate) fn cutting_names(self) -> Self {
         Self { cuts_names: true, ..self }
     }

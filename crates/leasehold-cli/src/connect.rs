@@ -1,4 +1,6 @@
-//! Opens the session.
+//! The connection flags that all subcommands share, and how they open a [`Session`] to Redis.
+//!
+//! Transient failures to connect are retried for as long as `--wait-for-redis` allows.
 
 mod mapping;
 mod quarantine;
@@ -90,7 +92,8 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Opens a session that holds no locks. It leaves `--quarantine` out, because the first numbers are binding.
+    /// Opens a session that will hold no locks. Ignores `--quarantine`, because the first numbers that Redis is given
+    /// bind all later sessions.
     pub(crate) async fn open(&self) -> Result<Session, Failure> {
         self.open_with(None).await
     }
@@ -120,7 +123,7 @@ impl Connection {
     }
 
     async fn try_open(&self, quarantine: Option<(u32, Duration)>) -> Result<Session, Failure> {
-        // An error means that there is a provider already.
+        // An error means that a crypto provider is already installed.
         #[allow(deprecated, reason = "since rustls 0.23.48, but aws-lc-rs is a large C library")]
         drop(rustls::crypto::ring::default_provider().install_default());
         let builder = self.builder()?.prefix(&self.prefix).connect_timeout(self.connect_timeout);
@@ -169,7 +172,7 @@ impl Connection {
     }
 }
 
-/// The addresses in a list; at least one. Only a comma before a scheme separates them, so passwords may contain commas.
+/// Splits a list into at least one address. Only a comma before a scheme separates, so passwords may contain commas.
 fn split(list: &str) -> Vec<&str> {
     let list = list.trim();
     // Quotes may surround the list, or each address.
@@ -193,7 +196,7 @@ fn split(list: &str) -> Vec<&str> {
     if urls.is_empty() { vec![""] } else { urls }
 }
 
-/// Reads a time. It may be empty, as a variable often is.
+/// Parses a duration. An empty value, which is common for environment variables, means zero.
 fn parse_or_zero(text: &str) -> Result<Duration, String> {
     if text.trim().is_empty() { Ok(Duration::ZERO) } else { times::parse(text) }
 }

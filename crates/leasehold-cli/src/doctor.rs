@@ -1,4 +1,4 @@
-//! `doctor`: is this server fit for locks?
+//! `doctor`: checks whether the Redis server is suitable for locks, and prints the findings.
 
 use clap::Args;
 use leasehold::{BackendErrorKind, Finding, Severity};
@@ -8,7 +8,7 @@ use crate::connect::Connection;
 use crate::failure::Failure;
 use crate::report::{Output, table};
 
-/// Locks do not work on this server.
+/// The exit code if locks do not work on this server.
 const UNFIT: u8 = 1;
 
 #[derive(Args)]
@@ -47,10 +47,10 @@ pub(crate) async fn run(connection: &Connection, doctor: Doctor) -> Result<u8, F
     Ok(code)
 }
 
-/// No session opens on a server that lacks a feature, but that is a finding too.
+/// Converts a failure to connect into a finding, if the cause is that the server lacks a required feature.
 fn unfit_server(failure: &Failure) -> Option<FindingRow> {
     let cause = failure.cause.as_ref().filter(|it| it.kind() == BackendErrorKind::Unsupported)?;
-    // The message begins with its kind, which the subject replaces.
+    // Strip the error kind from the message, because the subject column replaces it.
     let text = cause.to_string();
     let why = text.strip_prefix(&format!("{}: ", cause.kind())).unwrap_or(&text);
     Some(FindingRow { severity: "problem".into(), subject: "server".into(), text: why.into() })

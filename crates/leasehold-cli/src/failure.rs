@@ -1,4 +1,4 @@
-//! Exit codes, and errors in words.
+//! [`Failure`], the error type of all subcommands: maps the library's errors to an exit code and a message.
 
 use std::error::Error;
 use std::fmt;
@@ -17,11 +17,11 @@ use crate::messages::say;
 pub(crate) const USAGE: u8 = 64;
 /// Redis is unreachable, or refuses the call.
 const UNAVAILABLE: u8 = 69;
-/// This program cannot go on.
+/// An internal error, such as failed I/O.
 const INTERNAL: u8 = 70;
 /// The lock was busy, or the latch did not open.
 pub(crate) const BUSY: u8 = 75;
-/// A file or a limit does not fit.
+/// A certificate file is unusable, or a semaphore's limit conflicts with the request.
 pub(crate) const CONFIG: u8 = 78;
 /// The lock was lost while the command ran.
 pub(crate) const LOST: u8 = 79;
@@ -34,9 +34,9 @@ const NOT_FOUND: u8 = 127;
 #[derive(Debug)]
 pub(crate) struct Failure {
     code: u8,
-    /// For people. Empty if there is nothing to say.
+    /// The message for standard error. If it is empty, nothing is printed.
     text: String,
-    /// Somebody else holds the lock, and nothing is wrong.
+    /// The failure is ordinary contention: another client holds the lock.
     is_routine: bool,
     /// The error of Redis, if it kept the session from opening.
     pub(crate) cause: Option<BackendError>,
@@ -47,7 +47,7 @@ impl Failure {
         Self { code, text: text.into(), is_routine: false, cause: None }
     }
 
-    /// Somebody else has held the lock for the whole wait.
+    /// The wait for the lock timed out.
     fn busy(text: String) -> Self {
         Self { is_routine: true, ..Self::new(BUSY, text) }
     }
@@ -56,7 +56,7 @@ impl Failure {
         Self::new(USAGE, text)
     }
 
-    /// I19: the argument is not repeated.
+    /// An argument looks like an address. The message does not quote it, because it may contain a password (I19).
     pub(crate) fn misplaced_address() -> Self {
         Self::usage(
             "an argument does not fit, and is not repeated because it may contain a password; \
@@ -75,8 +75,8 @@ impl Failure {
         Self::new(by_signal(signal.as_raw()), "")
     }
 
-    /// The same failure with another exit code, if it is because the lock was busy. With 0, that is a success, and cron
-    /// must not send a mail about it.
+    /// Replaces the exit code [`BUSY`] with `code`. With 0, contention counts as success, so its message is dropped
+    /// unless standard error is a terminal: cron would send it as a mail.
     pub(crate) fn with_busy_code(self, code: u8) -> Self {
         match self.code {
             BUSY if code == 0 && self.is_routine && !io::stderr().is_terminal() => {
@@ -87,12 +87,12 @@ impl Failure {
         }
     }
 
-    /// Whether it is the fault of the arguments.
+    /// Whether the arguments caused the failure.
     pub(crate) fn is_usage(&self) -> bool {
         [USAGE, CONFIG].contains(&self.code)
     }
 
-    /// Says what has failed, and returns the exit code.
+    /// Prints the message, and returns the exit code.
     pub(crate) fn report(&self) -> u8 {
         if !self.text.is_empty() {
             say(&self.text);
@@ -101,7 +101,7 @@ impl Failure {
     }
 }
 
-/// Whether an error of Redis stays until somebody changes a user, a key, an address or a flag.
+/// Whether a Redis error persists until an operator changes a Redis user, a key, an address or a flag.
 pub(crate) fn is_permanent(error: &BackendError) -> bool {
     use leasehold::BackendErrorKind::{
         Auth, CrossSlot, NoPermission, NoThread, Tls, Unsupported, WrongType,
@@ -162,10 +162,10 @@ impl From<ConnectError> for Failure {
     }
 }
 
-/// The options that help, if a TLS handshake has failed.
+/// A hint that names the flags that fix a failed TLS handshake.
 #[expect(clippy::wildcard_enum_match_arm, reason = "no option helps against the others")]
 fn remedy(error: &BackendError) -> Option<&'static str> {
-    // The client library wraps the error of rustls twice.
+    // redis-rs wraps the rustls error twice.
     let cause = error.source()?.source()?.downcast_ref::<Arc<dyn Error + Send + Sync>>()?;
     Some(match cause.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref()? {
         InvalidCertificate(NotValidForNameContext { presented, .. }) if !presented.is_empty() => {
@@ -190,7 +190,7 @@ impl From<AcquireError> for Failure {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others mean that it is busy")]
     fn from(error: AcquireError) -> Self {
         let code = match &error {
-            // "After 0 s" would be a strange thing to say.
+            // The library's message would say "after 0 s".
             AcquireError::TimedOut { name, waited, .. } if waited.is_zero() => {
                 return Self::busy(format!("\"{name}\" is busy"));
             }

@@ -1,4 +1,7 @@
-//! `lock`, `semaphore` and `lead`: run a command while something is held.
+//! `lock`, `semaphore` and `lead`: run the user's command while holding a lock or permits.
+//!
+//! Each subcommand validates its flags, connects, acquires (`hold/acquire.rs`), runs the command and releases. The
+//! [`Supervisor`] stops the command if the lock is lost. `lead` then waits for the lock again; the other two exit.
 
 mod acquire;
 mod nesting;
@@ -166,7 +169,7 @@ async fn once(
     finish(&session, ended, wait.lost_exit_code).await
 }
 
-/// Closes the session, and returns the exit code.
+/// Closes the session, and returns the command's exit code, or `lost` if the lock was lost.
 async fn finish(session: &Session, ended: Result<End, Failure>, lost: u8) -> Result<u8, Failure> {
     drop(session.shutdown(SHUTDOWN_TIMEOUT).await); // A hold whose release gets no reply ends with its lease.
     Ok(match ended? {
@@ -175,7 +178,7 @@ async fn finish(session: &Session, ended: Result<End, Failure>, lost: u8) -> Res
     })
 }
 
-/// A command, and how to hold its lock.
+/// A command, with the validated settings of the lock that it runs under.
 struct LockedCommand<'a> {
     supervisor: Supervisor,
     common: &'a Common,
@@ -186,7 +189,7 @@ struct LockedCommand<'a> {
 }
 
 impl<'a> LockedCommand<'a> {
-    /// Checks everything. Nothing is sent yet.
+    /// Validates the flags and derives their defaults, without contacting Redis.
     fn new(
         connection: &Connection,
         common: &'a Common,
@@ -252,7 +255,7 @@ impl<'a> LockedCommand<'a> {
     }
 
     fn environment(&self, guard: &Guard<Any>, acquirer: &Acquirer) -> Vec<(String, OsString)> {
-        // A reader would get the token of the last writer.
+        // Only exclusive holders export a fencing token. A reader would see the token of the last writer.
         let fence = seen_token(guard).filter(|_| acquirer.is_exclusive());
         let variables = [
             ("LEASEHOLD_KEY", Some(self.common.name.clone())),
@@ -274,7 +277,7 @@ fn options(ttl: Duration, max_hold: Duration) -> LockOptions {
 mod tests {
     use super::*;
 
-    /// The simulation shows that such a hold outlasts a week.
+    /// The simulation tests show that a hold with `hold_forever` outlasts a week.
     #[test]
     fn forever_removes_the_limit_of_the_hold() {
         let options = options(DEFAULT_TTL, times::parse_limit("forever").unwrap());

@@ -1,4 +1,7 @@
-//! Finds the locks that are in use, with their holders and waiters.
+//! Reads locks, with their holders and waiters, for subcommands such as `ls`, `top` and `inspect`.
+//!
+//! [`Search`] scans the keys for names, and [`read`] fetches the state of many locks together. Long lists of holders
+//! and waiters are truncated there; [`complete`] fetches them in full.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -13,7 +16,7 @@ use crate::pattern::Pattern;
 use crate::report::{Holder, Lock, Waiter};
 use crate::times::millis;
 
-/// A lock that has a key, and has not been read yet.
+/// Identifies a lock to read.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Entry {
     pub(crate) kind: Kind,
@@ -21,7 +24,7 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    /// Sorts by name.
+    /// The sort key: group, name, kind.
     pub(crate) fn order(&self) -> impl Ord {
         (self.name.group(), self.name.as_bytes(), self.kind)
     }
@@ -39,7 +42,7 @@ impl<'a> Search<'a> {
         Self { scan, pattern, seen: HashSet::new() }
     }
 
-    /// What the next round trip finds; `None` after the last one.
+    /// Scans for one round trip, and returns the new matches. Returns `None` once the scan is complete.
     pub(crate) async fn step(&mut self) -> Result<Option<Vec<Entry>>, Failure> {
         let Some(found) = self.scan.step().await? else { return Ok(None) };
         let wanted = found.into_iter().filter(|it| self.pattern.matches(&it.name));
@@ -55,7 +58,7 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Reads these locks, in their order. One that the server knows nothing about is `None`.
+/// Reads the state of each entry, in order. A lock that has no state on the server yields `None`.
 pub(crate) async fn read(
     session: &Session,
     entries: &[Entry],
@@ -76,7 +79,7 @@ pub(crate) async fn named(
     Ok(read(session, &entries).await?.into_iter().flatten().collect())
 }
 
-/// Reads a lock's shortened lists again, in full.
+/// Replaces a lock's truncated lists of holders and waiters with the full lists.
 pub(crate) async fn complete(
     session: &Session,
     name: &Name,
@@ -95,7 +98,7 @@ pub(crate) async fn complete(
     Ok(())
 }
 
-/// Returns what can list and end the holds of a lock, or `None` for a latch, which nobody holds.
+/// Returns a handle that lists and force-releases the holds of a lock, or `None` for a latch, which has no holders.
 pub(crate) fn inspector(
     session: &Session,
     kind: Kind,

@@ -1,4 +1,7 @@
-//! `job`: the last and the next run of periodic jobs.
+//! `job`: shows the last and the next run of the periodic jobs of `leasehold-leader`.
+//!
+//! A *tick* is a time at which a job is scheduled. Each job keeps a record in Redis, and runs under a mutex of the same
+//! name. An unfinished run is shown as running if that mutex is locked, and otherwise as interrupted.
 
 use std::ffi::OsString;
 use std::time::{Duration, SystemTime};
@@ -18,7 +21,7 @@ use crate::release::NOTHING_DONE;
 use crate::report::{Output, table};
 use crate::times::short;
 
-/// Any process of a job moves its next tick on much sooner than this after it has come.
+/// A tick is overdue after this delay. Any live process of the job would have recorded the following tick much sooner.
 const MAX_TICK_DELAY_MS: u64 = 10_000;
 
 #[derive(Args)]
@@ -37,14 +40,14 @@ struct Jobs {
     jobs: Vec<Status>,
 }
 
-/// Its times are milliseconds since 1970, by the server's clock.
+/// The state of one job. Times are Unix milliseconds, by the server's clock.
 #[derive(Serialize)]
 struct Status {
     group: Option<String>,
     name: String,
     last: Option<Last>,
     next_ms: Option<u64>,
-    /// The next tick has come, and no process has noticed that.
+    /// `next_ms` is well in the past, and no process has advanced it.
     overdue: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The kinds of things that operators can look at.
+//! The kinds of primitives that the subcommands for operators can list and inspect.
 
 use clap::ValueEnum;
 use serde::Serialize;
@@ -22,12 +22,12 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// `None` for the record of a job, and for kinds that only later versions know.
+    /// Parses the kind in a Redis key. Returns `None` for job records, and for kinds that only later versions know.
     pub(crate) fn of(name: &str) -> Option<Self> {
         Self::value_variants().iter().copied().find(|kind| kind.as_str() == name)
     }
 
-    /// Its name in the Redis keys.
+    /// The kind's name in Redis keys.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Mutex => "mutex",

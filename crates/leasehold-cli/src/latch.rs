@@ -1,4 +1,5 @@
-//! `latch`: wait for jobs on other machines.
+//! `latch`: arms, counts down, awaits or resets a countdown latch, so that a script can wait for jobs on other
+//! machines.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -119,7 +120,9 @@ pub(crate) async fn run(connection: &Connection, latch: Latch) -> Result<u8, Fai
     }
 }
 
-/// Runs the command without a lock, so only the warden's death makes it `Lost`. Returns its exit code, or 0 if empty.
+/// Runs the command without a lock, and returns its exit code, or 0 if `command` is empty.
+///
+/// Without a lease, `End::Lost` can only mean that the command's parent process, the warden, was killed.
 async fn run_command(command: &[OsString], supervisor: &mut Supervisor) -> Result<u8, Failure> {
     if command.is_empty() {
         return Ok(0);

@@ -1,4 +1,4 @@
-//! `limit`: shows the limit of a semaphore, sets it, or takes it back.
+//! `limit`: shows, sets or resets the number of permits of a semaphore.
 
 use clap::Args;
 use leasehold::Semaphore;
@@ -29,7 +29,7 @@ pub(crate) struct Limit {
     output: Output,
 }
 
-/// Prints the semaphore as it is afterwards.
+/// Applies the requested change, if any, and prints the semaphore's resulting state.
 pub(crate) async fn run(connection: &Connection, it: Limit) -> Result<u8, Failure> {
     let name = it.semaphore.read()?;
     let session = connection.open().await?;

@@ -32,7 +32,7 @@ pub(crate) struct Ls {
     output: Output,
 }
 
-/// After an error, the locks that were found are still printed.
+/// Lists the locks. If the scan fails midway, prints the locks found so far before returning the error.
 pub(crate) async fn run(connection: &Connection, ls: Ls) -> Result<u8, Failure> {
     let session = connection.open().await?;
     let mut progress = Progress::new();
@@ -56,7 +56,7 @@ pub(crate) async fn run(connection: &Connection, ls: Ls) -> Result<u8, Failure> 
         progress.show(format_args!("{} of {} read", entries.len() - rest.len(), entries.len()));
     }
     drop(progress);
-    // The JSON of an incomplete list has no end, so that no program takes it for the whole.
+    // After a failed scan, leave the JSON unterminated, so that no program mistakes it for the complete list.
     searched?;
     printer.finish(has_more)
 }
@@ -77,7 +77,7 @@ async fn search(
 
 struct Printer {
     is_json: bool,
-    /// Those of the first page.
+    /// The column widths, computed from the first page and reused for later pages.
     columns: Option<Columns>,
     count: usize,
 }
@@ -126,7 +126,7 @@ fn terminal_width() -> Option<usize> {
     size.ok().map(|(width, _)| width.into()).filter(|width| *width > 0)
 }
 
-/// A line at the terminal that shows how far a long listing is.
+/// A progress line for slow listings, shown if standard error is a terminal.
 struct Progress {
     /// The uptime of the next update.
     next: Duration,
@@ -153,7 +153,8 @@ impl Progress {
         }
     }
 
-    /// Rows that go to the terminal, or to a pager, are progress enough.
+    /// Turns the progress line off, unless the output goes to a file. Rows in a terminal or a pager already show
+    /// progress.
     fn clear_for_output(&mut self) {
         let output = std::fs::metadata("/dev/stdout");
         if !output.is_ok_and(|output| output.is_file()) {

@@ -5,7 +5,7 @@
 //! - `arguments` has all subcommands. `hold` and `latch` run commands; `ls`, `top`, `show`, `release`, `limit`, `pause`,
 //!   `jobs` and `doctor` are for operators.
 //! - `supervisor` runs a command for as long as a lock is held, with the help of `signals`.
-//! - `inventory` asks Redis who holds and who waits, and `report` says it in JSON or, with `columns`, in tables.
+//! - `inventory` reads holders and waiters from Redis, and `report` prints them as JSON or, with `columns`, as tables.
 //! - `connect` opens the session, `failure` has the exit codes, and `messages` writes to standard error.
 
 mod arguments;
@@ -40,7 +40,7 @@ use clap::{CommandFactory, Parser};
 use crate::arguments::{Arguments, Verb};
 use crate::failure::{Failure, USAGE};
 
-/// Everything happens on this thread, except for the renewals, for which the session has a thread of its own.
+/// Runs on a single-threaded runtime. The watchdog renews leases on the session's own thread.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     if supervisor::is_warden() {
@@ -50,7 +50,7 @@ async fn main() -> ExitCode {
         Ok(arguments) => run(arguments).await.unwrap_or_else(|failure| failure.report()),
         Err(error) if may_quote_a_password(&error) => Failure::misplaced_address().report(),
         Err(error) => {
-            drop(error.print()); // Nobody is left to read an error.
+            drop(error.print()); // There is nowhere to report a failed write.
             if error.use_stderr() { USAGE } else { 0 }
         }
     };
@@ -59,7 +59,7 @@ async fn main() -> ExitCode {
     code.into()
 }
 
-/// I19: whether the error repeats an argument that looks like an address, or like a piece of one.
+/// Whether clap's error quotes an argument that looks like part of an address or a key, and must not be printed (I19).
 fn may_quote_a_password(error: &clap::Error) -> bool {
     error.context().any(|(kind, value)| {
         let is_input = matches!(

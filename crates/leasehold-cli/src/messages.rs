@@ -1,7 +1,7 @@
-//! Messages on standard error.
+//! Non-blocking messages on standard error.
 //!
-//! A thread of its own writes them. So a pipe that is full or closed, or a terminal that is paused, never keeps this
-//! process from stopping a command in time.
+//! A dedicated thread writes them. So a full or closed pipe, or a paused terminal, never keeps this process from
+//! stopping the user's command before its lease ends.
 
 use std::fmt::Display;
 use std::io::{Write, stderr};
@@ -9,17 +9,17 @@ use std::sync::OnceLock;
 use std::sync::mpsc::{SyncSender, channel, sync_channel};
 use std::time::Duration;
 
-/// If this many messages wait for a reader, further ones are dropped.
+/// Further messages are dropped while this many are waiting to be written.
 const MAX_QUEUED_MESSAGES: usize = 256;
 
-/// How long the end of this process waits for a reader.
+/// How long the process waits at exit for queued messages to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Task = Box<dyn FnOnce() + Send>;
 
 static WRITER: OnceLock<SyncSender<Task>> = OnceLock::new();
 
-/// Says one line, without waiting.
+/// Queues one line for standard error, without blocking.
 pub(crate) fn say(text: impl Display) {
     let line = format!("leasehold: {text}\n");
     let writer = WRITER.get_or_init(|| {
@@ -29,13 +29,13 @@ pub(crate) fn say(text: impl Display) {
                 task();
             }
         };
-        drop(std::thread::Builder::new().spawn(work)); // Without a thread, there are no messages.
+        drop(std::thread::Builder::new().spawn(work)); // If spawning fails, messages are dropped.
         writer
     });
     drop(writer.try_send(Box::new(move || drop(stderr().write_all(line.as_bytes())))));
 }
 
-/// Waits until all messages are written, but not for long.
+/// Waits up to [`FLUSH_TIMEOUT`] for the queued messages to be written. Returns at once if the queue is full.
 pub(crate) fn flush() {
     let Some(writer) = WRITER.get() else { return };
     let (last, all_written) = channel::<()>();

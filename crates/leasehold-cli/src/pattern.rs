@@ -1,4 +1,4 @@
-//! Names of locks as people type them, and patterns for them.
+//! Parses lock names from the command line, and the patterns by which `ls` and `top` filter them.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -9,7 +9,7 @@ use wildmatch::WildMatch;
 
 use crate::failure::Failure;
 
-/// Names are bytes, and need not be text.
+/// Validates a name without a group. Names are bytes, and need not be UTF-8.
 pub(crate) fn name(given: &OsStr) -> Result<Name, Failure> {
     name_in(None, given)
 }
@@ -39,7 +39,7 @@ impl FullName {
     }
 }
 
-/// Selects the names that contain a text, or that it describes with `*` and `?`.
+/// Matches a name that contains the text, or that matches it as a glob with `*` and `?`.
 #[derive(Clone)]
 pub(crate) struct Pattern {
     text: Vec<u8>,
@@ -55,7 +55,7 @@ impl From<OsString> for Pattern {
 }
 
 impl Pattern {
-    /// A name in a group counts both alone and as `group/name`.
+    /// A name in a group is tried both alone and as `group/name`.
     pub(crate) fn matches(&self, name: &Name) -> bool {
         let in_group = |group: &[u8]| self.matches_text(&[group, b"/", name.as_bytes()].concat());
         self.matches_text(name.as_bytes()) || name.group().is_some_and(in_group)

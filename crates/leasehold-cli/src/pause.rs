@@ -1,4 +1,4 @@
-//! `pause` and `resume`: stop and restart the grants of a semaphore.
+//! `pause` and `resume`: stop a semaphore from granting permits for a while, and let it grant them again.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::release::NOTHING_DONE;
 use crate::report::{Lock, Locks, Output, SUMMARY, table};
 use crate::times;
 
-/// A `Semaphore` needs a limit, but neither command stores it.
+/// `Semaphore::new` needs a limit, but neither subcommand writes it to Redis.
 const UNUSED_LIMIT: u32 = 1;
 
 #[derive(Args)]
@@ -38,7 +38,7 @@ pub(crate) struct Resume {
     output: Output,
 }
 
-/// Prints the semaphore as it is afterwards.
+/// Pauses the semaphore, and prints its resulting state.
 pub(crate) async fn pause(connection: &Connection, it: Pause) -> Result<u8, Failure> {
     let name = it.semaphore.read()?;
     let session = connection.open().await?;
@@ -51,7 +51,7 @@ pub(crate) async fn pause(connection: &Connection, it: Pause) -> Result<u8, Fail
     print(&it.output, locks)
 }
 
-/// Prints the semaphore as it is afterwards.
+/// Ends the pause, if any, and prints the semaphore's resulting state.
 pub(crate) async fn resume(connection: &Connection, it: Resume) -> Result<u8, Failure> {
     let name = it.semaphore.read()?;
     let session = connection.open().await?;

@@ -1,4 +1,4 @@
-//! The arguments that say what to run.
+//! The arguments that name the user's command: a program with its arguments, or a shell line after `-c`.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -28,7 +28,8 @@ impl Program {
     }
 }
 
-/// I19: an address without `--url` would be taken for the command, and be repeated in its label and in an error.
+/// Rejects a program name that looks like a Redis address. An address without `--url` is parsed as the command, and its
+/// password would leak into the holder's label and an error message (I19).
 pub(crate) fn check(command: &[OsString]) -> Result<(), Failure> {
     let program = command.first().map(|it| it.to_string_lossy().to_lowercase()).unwrap_or_default();
     if ["://", "password="].iter().any(|it| program.contains(it)) {
@@ -37,7 +38,7 @@ pub(crate) fn check(command: &[OsString]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What others see as the holder. It does not contain the arguments, which may contain secrets.
+/// The holder's default label: the program's file name. The arguments are left out, because they may contain secrets.
 pub(crate) fn label(command: &[OsString]) -> String {
     let program = command.first().and_then(|it| Path::new(it).file_name());
     program.unwrap_or_default().to_string_lossy().chars().take(32).collect()

@@ -1,4 +1,6 @@
-//! `force-release` takes a lock away from its holder, and `cancel` ends a wait.
+//! `force-release` takes a lock away from its holder, and `cancel` removes waiters from the queue of a fair lock.
+//!
+//! Both can select by *trace*: the id of a holder or waiter that `inspect` and `queue` print.
 
 use clap::{ArgGroup, Args, ValueEnum};
 use leasehold::FairLock;
@@ -12,7 +14,7 @@ use crate::pattern::FullName;
 use crate::report::{Holder, Lock, Locks, Output, Waiter, table};
 use crate::show::Named;
 
-/// There was nothing to end or to change.
+/// The exit code if there was nothing to show, end or change.
 pub(crate) const NOTHING_DONE: u8 = 1;
 
 #[derive(Args)]

@@ -49,7 +49,7 @@ pub(crate) struct Lock {
     /// The permits in use, and how many there are. `None` unless this is a semaphore.
     pub(crate) used: Option<u32>,
     pub(crate) limit: Option<u32>,
-    /// The rest of a semaphore's pause.
+    /// The time until a paused semaphore resumes.
     pub(crate) resumes_in_ms: Option<u64>,
     /// How many jobs the latch still waits for. `None` unless this is a latch.
     pub(crate) count: Option<u64>,
@@ -154,7 +154,7 @@ impl Lock {
         }
     }
 
-    /// A free semaphore is not, although it still has a limit.
+    /// Whether `ls` and `top` list the lock. An idle semaphore is not in use, although Redis still stores its limit.
     pub(crate) fn is_in_use(&self) -> bool {
         self.kind == Kind::Latch
             || !self.holders.is_empty()
@@ -192,7 +192,7 @@ impl Lock {
         self.holders.iter().map(|holder| holder.held_ms).max()
     }
 
-    /// A pause comes first, because a narrow terminal cuts the text off.
+    /// The HOLDER cell. A semaphore's pause comes first, because a narrow terminal truncates the text.
     fn state(&self) -> String {
         let held_by = self.held_by();
         let Some(left) = self.resumes_in_ms.map(short) else { return held_by };
@@ -321,12 +321,12 @@ fn plain(text: &str) -> String {
     text.chars().map(|it| if is_control(it) { '\u{fffd}' } else { it }).collect()
 }
 
-/// Also counts the characters that break a line, or change the direction of what follows.
+/// Like `char::is_control`, but includes Unicode line separators and bidirectional overrides.
 fn is_control(it: char) -> bool {
     it.is_control() || matches!(it, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// JSON in which all control characters are escaped. The format requires that only for those below the space.
+/// Serializes to JSON with all control characters escaped. JSON itself requires that only below U+0020.
 pub(crate) fn json(content: &impl Serialize) -> std::io::Result<String> {
     let mut text = String::new();
     for it in serde_json::to_string_pretty(content)?.chars() {

@@ -1,4 +1,4 @@
-//! `inspect` and `queue`: who holds, and who waits.
+//! `inspect` and `queue`: print the holders and waiters of the locks with a given name.
 
 use clap::Args;
 

@@ -1,4 +1,12 @@
-//! The signals that this process receives.
+//! Catches signals and queues them, mainly so that the supervisor can forward them to the user's command.
+//!
+//! The command should get each signal once, as if it had been started directly:
+//!
+//! - A terminal sends keys such as Ctrl-C to the whole foreground process group. These signals are flagged, so that
+//!   they are not forwarded to processes that already got them.
+//! - Signals that were ignored at startup, as under `nohup`, get no handler. So the command inherits them as ignored.
+//! - SIGHUP is a hang-up only if the terminal has just closed; otherwise it may ask for a reload. The terminal is
+//!   polled once a second to distinguish the two.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -44,12 +52,12 @@ static HAS_SEEN_CTRL_C: AtomicBool = AtomicBool::new(false);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Received {
     pub(crate) signal: Signal,
-    /// The terminal or the shell has sent it to the whole process group.
+    /// The terminal or the shell sent the signal to our whole process group.
     pub(crate) has_reached_group: bool,
 }
 
 impl Received {
-    /// Whether it would end a process that has no handler for it.
+    /// Whether the signal's default action terminates a process.
     pub(crate) fn is_fatal(self) -> bool {
         let name = signal_name(self.signal.as_raw()).unwrap_or_default();
         let is_harmless =
@@ -58,21 +66,20 @@ impl Received {
     }
 }
 
-/// The signals that are for the command, and `SIGCHLD`. None of them ends this process any more.
+/// A queue of the forwardable signals and `SIGCHLD`. Their handlers replace the default actions.
 #[derive(Debug)]
 pub(crate) struct Signals {
     delivery: SignalDelivery<UnixStream, WithRawSiginfo>,
     /// Becomes readable when a signal arrives.
     wakeup: tokio::net::UnixStream,
     received: VecDeque<Received>,
-    /// How many more polls may find no terminal, before its SIGHUP is no longer expected.
+    /// Counts down with each poll that finds no terminal. At 0, a SIGHUP no longer counts as a hang-up.
     terminal_polls: u8,
     each_second: Interval,
 }
 
 impl Signals {
-    /// Begins to receive the signals, except for those that the caller has switched off: `nohup` does that, and the
-    /// command inherits it.
+    /// Installs the handlers, except for forwardable signals that this process inherited as ignored.
     pub(crate) fn receive() -> io::Result<Self> {
         let (reader, writer) = UnixStream::pair()?;
         reader.set_nonblocking(true)?;
@@ -84,18 +91,18 @@ impl Signals {
         Ok(Self { delivery, wakeup, received: VecDeque::new(), terminal_polls, each_second })
     }
 
-    /// Whether the terminal has just gone. A process that has outlived it gets SIGHUP for other reasons.
+    /// Whether the terminal closed within the last [`TERMINAL_POLLS`] polls. A later SIGHUP has another cause.
     pub(crate) fn has_lost_terminal(&self) -> bool {
         self.terminal_polls > 0 && !has_terminal()
     }
 
-    /// The next signal that has arrived, even if the runtime has not noticed it yet.
+    /// Pops the next signal without waiting, even if tokio has not noticed its arrival yet.
     pub(crate) fn take(&mut self) -> Option<Received> {
         self.collect();
         self.received.pop_front()
     }
 
-    /// Notes that the signals so far came before the command existed, so none of them has reached it.
+    /// Records that the queued signals arrived before the command existed, so all of them must be forwarded.
     pub(crate) fn mark_missed_by_command(&mut self) {
         self.collect();
         for received in &mut self.received {
@@ -106,7 +113,7 @@ impl Signals {
     fn collect(&mut self) {
         for info in self.delivery.pending() {
             let Some(signal) = signal_of(info.si_signo) else { continue };
-            // On Linux, the code of a signal from a process is at most 0. Elsewhere, guess.
+            // On Linux, `si_code` is positive only if the kernel sent the signal. Elsewhere, guess.
             let is_from_terminal =
                 if cfg!(target_os = "linux") { info.si_code > 0 } else { has_terminal() };
             let name = signal_name(info.si_signo).unwrap_or_default();
@@ -117,7 +124,8 @@ impl Signals {
         }
     }
 
-    /// The next signal. Each poll finds one that has arrived, so a biased `select!` sees Ctrl-C before its effects.
+    /// Waits for the next signal. Every poll checks for pending signals directly, so a biased `select!` sees Ctrl-C
+    /// before its effects, such as the command's exit.
     pub(crate) async fn next(&mut self) -> Received {
         poll_fn(|context| {
             loop {
@@ -129,16 +137,17 @@ impl Signals {
                         if has_terminal() { TERMINAL_POLLS } else { self.terminal_polls - 1 };
                 }
                 if ready!(self.wakeup.poll_read_ready(context)).is_err() {
-                    return Poll::Pending; // The runtime is ending.
+                    return Poll::Pending; // The runtime is shutting down.
                 }
-                drop(self.wakeup.try_read(&mut [0; 64])); // So the runtime learns that it is empty.
+                drop(self.wakeup.try_read(&mut [0; 64])); // Clears tokio's readiness once the socket is empty.
             }
         })
         .await
     }
 }
 
-/// Catches `SIGCHLD`, and those of these signals that the system allows: Valgrind keeps a real-time signal for itself.
+/// Installs handlers for `SIGCHLD` and `numbers`. Skips signals that the system rejects: Valgrind reserves a real-time
+/// one.
 fn deliver(
     reader: UnixStream,
     writer: UnixStream,
@@ -155,7 +164,7 @@ fn deliver(
     Ok(delivery)
 }
 
-/// The numbers of the signals that are for the command.
+/// The numbers of the signals to forward to the command.
 fn forwarded() -> Vec<i32> {
     // At a terminal, Ctrl-Z has to stop this process too, or the shell would go on waiting for it.
     let is_own = |signal: &Signal| {
@@ -181,16 +190,17 @@ pub(crate) fn has_terminal() -> bool {
     std::fs::File::open("/dev/tty").is_ok()
 }
 
-/// A shell ends its script after Ctrl-C only if the command has died of it. It shows the same exit code either way.
+/// Re-raises SIGINT if `code` results from Ctrl-C. A shell aborts its script only if its child died of the signal,
+/// although it shows the same exit code either way.
 pub(crate) fn die_after_ctrl_c(code: u8) {
     let number = Signal::INT.as_raw();
-    // The first process of a container cannot die of its own signal.
+    // PID 1 of a container cannot be killed by its own signal.
     if code == by_signal(number) && HAS_SEEN_CTRL_C.load(Ordering::Relaxed) && !getpid().is_init() {
         drop(signal_hook::low_level::emulate_default_handler(number));
     }
 }
 
-/// Those of these signals that this process was not started to ignore. Asking `sigaction` would need unsafe code.
+/// Filters out the signals that this process inherited as ignored. Calling `sigaction` would need unsafe code.
 fn not_ignored(numbers: Vec<i32>) -> Vec<i32> {
     ask_proc(&numbers).or_else(|| ask_shell(&numbers)).unwrap_or(numbers)
 }
@@ -202,12 +212,12 @@ fn ask_proc(numbers: &[i32]) -> Option<Vec<i32>> {
     Some(numbers.iter().copied().filter(|number| ignored & (1 << (number - 1)) == 0).collect())
 }
 
-/// A shell inherits which signals are ignored, and POSIX forbids it to trap those. So it sends itself each signal, and
-/// prints the ones that arrive.
+/// The fallback without `/proc`. A shell inherits ignored signals, and POSIX forbids it to trap them. So the script
+/// traps each signal, sends it to itself, and prints the numbers that arrive.
 fn ask_shell(numbers: &[i32]) -> Option<Vec<i32>> {
     let script = r#"for n in "$@"; do trap "echo $n" $n; kill -$n $$; done"#;
     let mut shell = Command::new("/bin/sh");
-    // In a group of its own, it gets no signal that is meant for this process.
+    // In a separate process group, the shell gets no signal that is meant for this process.
     shell.args(["-c", script, "sh"]).args(numbers.iter().map(i32::to_string)).process_group(0);
     let output = shell.env_clear().output().ok().filter(|output| output.status.success())?;
     str::from_utf8(&output.stdout).ok()?.lines().map(|number| number.parse().ok()).collect()

@@ -1,4 +1,21 @@
-//! Runs a command for as long as a lock is held. `machine` decides, and `family` acts.
+//! Runs the user's command for as long as a lock is held.
+//!
+//! A command knows nothing about its lock. So it must be dead before the lease ends, together with all its descendants,
+//! even if this process is killed or paused. Three processes take part:
+//!
+//! - The *supervisor* (this process) holds the lock, and forwards signals to the command.
+//! - The *warden* (`warden.rs`) is the supervisor's child. It kills the command when a deadline passes or the
+//!   supervisor dies. The supervisor moves that deadline forward as the lease is renewed.
+//! - The command is the warden's child.
+//!
+//! [`Supervisor::run`] is an event loop. It feeds signals, the warden's reports and timers into a state machine
+//! (`machine.rs`), and applies the resulting actions to the command's process tree, the *family* (`family.rs`).
+//!
+//! If renewals stop, the family gets SIGTERM when `grace + reserve` is left of the lease, and SIGKILL when `reserve` is
+//! left. If the lock is lost, the family is killed at once. In both cases, and after a request to stop, `run` returns
+//! only when the whole family is gone. If the command exits by itself, its background processes keep running.
+//!
+//! Deadlines are values of [`uptime`], a clock that the supervisor and the warden share.
 
 mod family;
 mod machine;
@@ -38,7 +55,7 @@ pub(crate) struct Setup<'a> {
 /// The lock under which a command runs.
 pub(crate) struct Lease<'a> {
     pub(crate) guard: &'a Guard<Any>,
-    /// How much of the lease is left when the command is killed.
+    /// The safety margin: the command is killed this long before the lease ends.
     pub(crate) reserve: Duration,
     /// The uptime at which `--max-hold` is over.
     pub(crate) limit: Duration,
@@ -50,19 +67,19 @@ pub(crate) struct Supervisor {
 }
 
 impl Supervisor {
-    /// From now on, no signal that can be forwarded ends this process by itself.
+    /// Installs the signal handlers. From now on, forwardable signals no longer have their default effect.
     pub(crate) fn new(policy: SignalPolicy) -> Result<Self, Failure> {
         processes::adopt_orphans();
         let signals = Signals::receive()?;
         Ok(Self { machine: Machine::new(policy), signals })
     }
 
-    /// Whether somebody has asked this process to stop.
+    /// Whether this process was asked to stop, by SIGTERM, SIGINT or a hang-up of its terminal.
     pub(crate) fn is_stopped(&self) -> bool {
         self.machine.is_stopped()
     }
 
-    /// Runs a step that comes before the command, unless a signal ends the wait.
+    /// Awaits a step that precedes the command, such as connecting or acquiring. Fails if a signal ends the wait.
     pub(crate) async fn wait_for<T, E: Into<Failure>>(
         &mut self,
         step: impl Future<Output = Result<T, E>>,
@@ -74,7 +91,7 @@ impl Supervisor {
                 received = self.signals.next() => received,
                 done = &mut step => return done.map_err(Into::into),
             };
-            // The first process of a container inherits orphans at any time.
+            // As PID 1 of a container, this process can inherit orphans at any time.
             processes::reap(|_, _| ());
             let event = self.event_of(received);
             if let Some(Action::GiveUp(signal)) = event.map(|event| self.machine.step(event)) {
@@ -83,7 +100,7 @@ impl Supervisor {
         }
     }
 
-    /// Runs a command until it ends. If it is stopped, this returns when all that it has started is gone.
+    /// Runs a command until it exits. If the command is made to stop, also waits until all its descendants are gone.
     pub(crate) async fn run(
         &mut self,
         command: &[OsString],
@@ -118,7 +135,8 @@ impl Supervisor {
                 Action::Kill => {
                     let is_overdue = event == Some(Event::Overdue) || family.is_overdue();
                     family.kill();
-                    // If there is a grace, a process that runs warns the command before its time is up.
+                    // Given a grace period, the supervisor sends SIGTERM before the deadline. It has not, so it must
+                    // have been paused.
                     if is_overdue && !has_warned && !grace.is_zero() {
                         say(
                             "this process was paused for too much of the lease (--ttl), so the command was killed",
@@ -133,7 +151,7 @@ impl Supervisor {
         }
     }
 
-    /// Waits until something happens. `None` if that is of no interest to the machine.
+    /// Waits for a signal, a report or a timer. Returns `None` if the wake-up yields no event for the state machine.
     async fn next_event(
         &mut self,
         family: &mut Family,
@@ -176,7 +194,7 @@ impl Supervisor {
         }
     }
 
-    /// `None` if a child has ended.
+    /// Converts a signal to an event. Returns `None` for SIGCHLD.
     fn event_of(&self, received: Received) -> Option<Event> {
         match received.signal {
             Signal::CHILD => None,
@@ -195,7 +213,8 @@ impl Lease<'_> {
         self.guard.remaining().saturating_sub(self.reserve)
     }
 
-    /// Passes renewals on to the warden. Returns an event if no more than `reserved` is left, and when to check again.
+    /// Sends the current deadline to the warden. Returns an event if the command has at most `warn_before` left, and
+    /// the delay until the next check.
     fn check(
         &self,
         family: &mut Family,
@@ -205,7 +224,7 @@ impl Lease<'_> {
         if machine.is_killing() {
             return (None, NEVER);
         }
-        // The clock comes first: if this process is frozen in between, the time is too short and not too long.
+        // Read the clock first: if this process is paused between the two reads, the deadline is early, not late.
         let now = uptime();
         let left = self.left();
         if left.is_zero() {
@@ -213,7 +232,7 @@ impl Lease<'_> {
         }
         family.set_deadline(now + left);
         let event = (left <= warn_before).then_some(Event::LeaseEnding);
-        // The warden has to learn of renewals long before its time is up.
+        // Check often, so that the warden learns of a renewal long before its deadline.
         (event, left.saturating_sub(warn_before).min(left / 8))
     }
 

@@ -1,4 +1,4 @@
-//! Reads, prints and measures times.
+//! Parses and formats durations, and reads the clock that deadlines use.
 
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A clock that all processes share. Like a lease, it goes on while the machine is suspended.
+/// Reads a monotonic clock that all processes of the machine share. On Linux it counts suspended time, as a lease does.
 pub(crate) fn uptime() -> Duration {
     #[cfg(any(target_os = "linux", target_os = "android"))]
     let clock = ClockId::Boottime;

@@ -1,4 +1,7 @@
-//! `top`: all locks, live. `tour` reads them at a pace that Redis hardly notices, and `board` keeps those worth showing.
+//! `top`: a live view of all locks in the terminal.
+//!
+//! `tour` polls Redis, rate-limited by `pace`. `board` keeps the highest-ranking locks, and `screen` draws them.
+//! Polling and drawing run in the same task, so they share the board through a `RefCell`.
 
 mod board;
 mod pace;

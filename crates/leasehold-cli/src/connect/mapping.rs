@@ -1,4 +1,4 @@
-//! The rules of `--map-address`.
+//! `--map-address`: rewrites the addresses that a cluster or a sentinel announces, for clients behind NAT or a tunnel.
 
 use std::net::Ipv6Addr;
 use std::str::FromStr;
@@ -10,14 +10,14 @@ pub(super) struct Rule {
     to: Endpoint,
 }
 
-/// Without a port, it fits any port, or keeps the one that was announced.
+/// One side of a rule. Without a port, `from` matches any port, and `to` keeps the announced port.
 #[derive(Clone, Default)]
 struct Endpoint {
     host: String,
     port: Option<u16>,
 }
 
-/// The host and port to connect to, if these were announced.
+/// Maps an announced address by the first matching rule. Returns the address unchanged if no rule matches.
 pub(super) fn apply(rules: &[Rule], host: &str, port: u16) -> (String, u16) {
     let fits = |Rule { from, .. }: &&Rule| {
         let fits_host = from.host == "*" || from.host.eq_ignore_ascii_case(host);
@@ -30,7 +30,7 @@ pub(super) fn apply(rules: &[Rule], host: &str, port: u16) -> (String, u16) {
 }
 
 impl Rule {
-    /// It comes from an empty variable, and fits nothing.
+    /// Whether the rule was parsed from an empty value, such as an empty environment variable. It then matches nothing.
     pub(super) fn is_empty(&self) -> bool {
         self.from.host.is_empty()
     }

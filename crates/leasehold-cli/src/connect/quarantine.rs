@@ -1,11 +1,14 @@
-//! The value of `--quarantine`.
+//! Parses `--quarantine SERVERS,TIME`, the arguments of `SessionBuilder::quarantine`.
+//!
+//! A quarantine prevents a second holder after Redis may have lost locks, as in a failover: new holders wait until the
+//! earlier leases have ended.
 
 use std::str::FromStr;
 use std::time::Duration;
 
 use crate::times;
 
-/// The number of servers and the longest lease. `None` if the value is empty, as a variable often is.
+/// The number of servers and the longest lease. `None` for an empty value, which is common for environment variables.
 #[derive(Clone, Copy)]
 pub(super) struct Quarantine(pub(super) Option<(u32, Duration)>);
 

@@ -1,4 +1,4 @@
-//! The options for TLS.
+//! The `--tls-…` flags: reads the certificate files, and applies the settings to every `rediss://` address.
 
 use std::path::{Path, PathBuf};
 
@@ -83,7 +83,7 @@ impl Tls {
         Ok(is_any.then_some(TlsCertificates { client_tls, root_cert }))
     }
 
-    /// Puts the option and its file in place of the library's name for them.
+    /// Rewords a certificate error to name the flag and its file instead of the library's setting.
     fn name_the_file(&self, error: &ConfigError) -> Failure {
         let (option, file) = match error.setting() {
             "root_cert" => ("--tls-ca", &self.tls_ca),
@@ -95,19 +95,19 @@ impl Tls {
     }
 }
 
-/// Unlike clap's parser for paths, it accepts an empty one.
+/// A path parser that, unlike clap's, accepts an empty value.
 fn any_path() -> impl TypedValueParser<Value = PathBuf> {
     OsStringValueParser::new().map(PathBuf::from)
 }
 
-/// `None` if the name is empty, as a variable often is.
+/// Treats an empty path, which is common for environment variables, as not given.
 fn given(file: Option<&Path>) -> Option<&Path> {
     file.filter(|file| !file.to_string_lossy().trim().is_empty())
 }
 
 fn read(option: &str, file: &Path) -> Result<Vec<u8>, Failure> {
     std::fs::read(file).map_err(|error| {
-        // I19: the text may be a key.
+        // I19: the user may have passed a private key instead of its path, so don't print it.
         let text = if file.to_string_lossy().contains("-----BEGIN") {
             format!("{option} takes the name of a file, not its contents")
         } else {

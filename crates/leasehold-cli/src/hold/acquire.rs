@@ -1,4 +1,7 @@
-//! Acquires the lock under which a command runs.
+//! Acquires the lock or the permits under which the user's command runs.
+//!
+//! `lock` and `semaphore` fail at the first error. A *standby*, which is a `lead` process that is waiting to become the
+//! leader, retries instead.
 
 use std::cell::Cell;
 use std::io::{IsTerminal, stderr};
@@ -17,7 +20,7 @@ use super::nesting::warn_of_deadlock;
 use crate::failure::{Failure, is_permanent};
 use crate::messages::say;
 
-/// How long a standby pauses after Redis has refused it.
+/// The delay before a standby retries a failed acquire.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -28,7 +31,7 @@ pub(super) enum LockKind {
     Write,
 }
 
-/// The object to hold.
+/// The kind of lock, or the permits, to acquire.
 #[derive(Clone, Copy)]
 pub(super) enum Wanted {
     Lock(LockKind),
@@ -51,7 +54,7 @@ pub(super) struct Acquirer {
     wanted: Wanted,
     options: LockOptions,
     ttl: Duration,
-    /// Redis has let this process wait or hold before.
+    /// This process has queued for the lock or held it before, which proves that its configuration works.
     was_accepted: Cell<bool>,
 }
 
@@ -77,8 +80,8 @@ impl Acquirer {
         self.extend_to_ttl(self.acquire(wait).await?).await
     }
 
-    /// The same for a standby, which goes on waiting whatever Redis says, as a leader would go on renewing. Only a
-    /// setup that has never worked is reported at once.
+    /// Acquires the lock with its full lease, waiting forever and retrying after errors, as a leader retries renewals.
+    /// Fails only for wrong arguments, or for a permanent error if the configuration has never worked.
     pub(super) async fn as_standby(&self) -> Result<Guard<Any>, Failure> {
         let mut last_message = String::new();
         loop {
@@ -102,14 +105,14 @@ impl Acquirer {
         }
     }
 
-    /// A lock that was handed over has only a short lease at first.
+    /// Extends the lease to `ttl`. A lock that the previous holder handed over starts with only a short lease.
     async fn extend_to_ttl(&self, guard: Guard<Any>) -> Result<Guard<Any>, Failure> {
         self.was_accepted.set(true);
         guard.extend(self.ttl).await?;
         Ok(guard)
     }
 
-    /// The lock that is wanted, whatever its kind.
+    /// A type-erased handle to the wanted lock.
     fn lock(&self) -> Result<Member, ConfigError> {
         let session = &self.session;
         let name = self.name.clone();
@@ -134,7 +137,8 @@ impl Acquirer {
         })
     }
 
-    /// If somebody looks at the terminal, it shows how long the queue is.
+    /// Acquires the lock. While queued, warns of a deadlock with an enclosing command, and prints the position in the
+    /// queue if standard error is a terminal.
     async fn acquire(&self, wait: Option<Duration>) -> Result<Guard<Any>, AcquireError> {
         let (request, mut position) = self.lock()?.request().with_position();
         let mut acquiring = pin!(async {
@@ -150,7 +154,7 @@ impl Acquirer {
         loop {
             tokio::select! {
                 guard = &mut acquiring => return guard,
-                _ = &mut warning, if is_queued => {} // The acquire reports any trouble with Redis.
+                _ = &mut warning, if is_queued => {} // The acquire itself reports Redis errors.
                 Some(ahead) = position.next() => {
                     is_queued = true;
                     self.was_accepted.set(true);
@@ -163,7 +167,7 @@ impl Acquirer {
     }
 }
 
-/// Whether an error stays until somebody changes a user, a key, an address or a flag.
+/// Whether an error persists until an operator changes a Redis user, a key, an address or a flag.
 fn is_bad_setup(error: &AcquireError) -> bool {
     let AcquireError::Backend { source, .. } = error else {
         return matches!(error, AcquireError::ValidityTooShort { .. });

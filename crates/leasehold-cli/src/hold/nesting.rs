@@ -1,8 +1,9 @@
 //! Warns a command that waits for a lock that an enclosing command holds, as in `leasehold lock x -- leasehold lock x`.
 //!
-//! Each command adds the trace of its hold to a variable of its program. A command that has to wait looks for these traces
-//! among the holders, so the same name with another kind, prefix or server causes no warning. It goes on waiting, because
-//! it may run in the background, and outlive the enclosing command.
+//! A *trace* is the public id of a hold. Each `leasehold` process appends its trace to an environment variable that its
+//! command inherits. A nested `leasehold` that has to wait searches the lock's holders for these traces, so the same
+//! name with another kind, prefix or server causes no warning. The nested process keeps waiting after the warning,
+//! because it may be running in the background and outlive the enclosing command.
 
 use leasehold::{BackendError, Name, Trace};
 use leasehold_runtime::engine::Inspect;
@@ -16,8 +17,8 @@ pub(super) fn traces_with(own: Trace) -> String {
     std::env::var(TRACES).map_or_else(|_| own.to_string(), |outer| format!("{outer} {own}"))
 }
 
-/// Warns if enclosing commands leave no room for `permits`. A lock counts as one permit: even a reader that has to wait is
-/// behind a writer, which waits for the enclosing reader.
+/// Warns if enclosing commands hold so many permits that `permits` more exceed the limit. A lock counts as one permit.
+/// That is right even for readers: a queued reader is behind a writer, which waits for the enclosing reader.
 pub(super) async fn warn_of_deadlock(
     lock: &Inspect,
     name: &Name,

@@ -1,4 +1,12 @@
-//! The command, all that it has started, and their warden, as the first process sees them.
+//! The supervisor's handle on a *family*: the user's command and all its descendants.
+//!
+//! The supervisor (this process) holds the lock. It starts the command through the *warden*, a child process that kills
+//! the family at a deadline (see `warden.rs`). [`Family`] sends deadlines to the warden, reads its reports, and chooses
+//! the processes that get a signal.
+//!
+//! Normally the family consists of the warden's descendants. If the warden is killed, they are reparented to this
+//! process, and must be distinguished from its unrelated children. Without a usable `/proc`, only the command itself
+//! and its process group can be signalled.
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsString;
@@ -28,28 +36,28 @@ use crate::signals::{Received, Signals, has_terminal};
 use crate::times::uptime;
 
 pub(super) struct Family {
-    /// `None` when it has ended.
+    /// `None` once the warden has been reaped.
     warden: Option<Pid>,
-    /// Then the processes of the command have become those of this one.
+    /// If set, the command's processes were reparented to this process.
     was_warden_killed: bool,
     orders: OwnedWriteHalf,
     /// The deadline at which the warden kills the command, measured as the machine's uptime.
     until: Duration,
-    /// `None` after the last one.
+    /// The warden's reports; `None` after the end of the stream.
     reports: Option<Lines<BufReader<OwnedReadHalf>>>,
-    /// The command itself; `None` when it has ended.
+    /// The command's main process; `None` once it has exited, or if the warden never reported its pid.
     program: Option<Pid>,
-    /// The process group in which it has started; `None` if that is ours.
+    /// The process group in which the command started; `None` if it shares the supervisor's group.
     own_group: Option<Pid>,
-    /// Children that this process had before: a shell may have started them, and then replaced itself with this program.
+    /// Descendants of this process that predate the command. A shell may have started them before it called `exec`.
     unrelated: Vec<Pid>,
-    /// The processes that have got SIGTERM.
+    /// The processes that were already sent SIGTERM.
     sent_sigterm: HashSet<Pid>,
     has_reported_unkillable: bool,
 }
 
 impl Family {
-    /// Starts the command, which may run until the uptime `until`. `None` if that has passed.
+    /// Starts the warden and the command, which may run until the uptime `until`. Returns `None` if `until` has passed.
     pub(super) async fn start(
         command: &[OsString],
         environment: Vec<(String, OsString)>,
@@ -58,8 +66,8 @@ impl Family {
     ) -> Result<Option<Self>, Failure> {
         let others = if reap(|_, _| ()) { descendants(getpid(), &[]) } else { Vec::new() };
         let unrelated = others.into_iter().map(|process| process.pid).collect();
-        // Only the foreground group can read from a terminal, and gets its Ctrl-C. Without a terminal, a group of its own
-        // keeps a signal to our group from reaching the command twice.
+        // Only the foreground process group can read from a terminal and gets its Ctrl-C. Without a terminal, the
+        // command gets a separate group, so that a signal to our group does not reach it twice.
         let shares_group = has_terminal();
         let (warden, socket) = start_warden(shares_group)?;
         signals.mark_missed_by_command();
@@ -67,7 +75,7 @@ impl Family {
         let mut reports = BufReader::new(reports).lines();
         let start = Start { command: command.to_vec(), environment, until, shares_group };
         let start = serde_json::to_string(&start).map_err(io::Error::from)? + "\n";
-        drop(orders.write_all(start.as_bytes()).await); // The missing report shows a failure.
+        drop(orders.write_all(start.as_bytes()).await); // A failure shows up as a missing report.
         let program = match next_report(&mut reports).await {
             Some(Report::Started { pid, has_missed_key }) => {
                 if has_missed_key {
@@ -99,9 +107,9 @@ impl Family {
         }))
     }
 
-    /// Lets the command run until this uptime, and no longer unless this is called again.
+    /// Sets the uptime at which the warden kills the command.
     ///
-    /// If somebody has killed the warden, this process goes on alone.
+    /// Write errors are ignored: if the warden was killed, the supervisor enforces the deadline alone.
     pub(super) fn set_deadline(&mut self, until: Duration) {
         self.until = until;
         let order = serde_json::to_string(&until).unwrap_or_default() + "\n";
@@ -127,7 +135,7 @@ impl Family {
         }
     }
 
-    /// Collects the children of this process that have ended. The command is one of them if the warden was killed.
+    /// Reaps the exited children of this process. The command is such a child only if the warden was killed.
     pub(super) fn reap(&mut self) -> Option<Event> {
         let mut event = None;
         reap(|pid, code| {
@@ -148,22 +156,25 @@ impl Family {
         self.warden.is_none() && self.reports.is_none()
     }
 
-    /// Whether the command is among the processes that this one can wait for.
+    /// Whether the command is a child of [`Self::root`], so that its exit will be noticed.
     pub(super) fn sees_program(&self) -> bool {
         self.program.is_some_and(|program| self.children().contains(&program))
     }
 
-    /// The answer is exact, because a child of this process stays in sight until it is reaped here.
+    /// Whether the warden and the whole family are gone. This is race-free: a child stays listed until we reap it.
     pub(super) fn is_gone(&self) -> bool {
         self.is_warden_gone() && self.children().is_empty()
     }
 
-    /// Sends a signal to the command and to those processes that are still in its group. At a terminal, the command gets
-    /// it alone, and after its end, everything does.
+    /// Forwards a signal to the command and to the descendants that are still in its process group.
+    ///
+    /// If standard input is a terminal, only the command gets the signal. Once the command has exited, all remaining
+    /// descendants do. Processes that already got the signal as members of our group are skipped.
     pub(super) fn forward(&mut self, Received { signal, has_reached_group }: Received) {
         let is_for_group = self.program.is_some() && !stdin().is_terminal();
         let mut targets = Vec::from_iter(self.program);
-        // The group is followed no further than to another warden, which has a supervisor of its own.
+        // In a shared group, stop descending at the warden of a nested `leasehold`, whose own supervisor forwards
+        // signals.
         let mut parents: HashSet<_> = self.warden.into_iter().chain([getpid()]).collect();
         for Process { pid, parent, group, .. } in self.members() {
             let is_in_group = match self.own_group {
@@ -178,8 +189,8 @@ impl Family {
         self.send(&targets, is_for_group, signal);
     }
 
-    /// Sends SIGTERM to every process that has not got it. With `spares_children`, those that have got it are left to end
-    /// the children in their own group, as a service does with its workers.
+    /// Sends SIGTERM to every process that has not been sent one. If `spares_children`, a process that got SIGTERM
+    /// earlier is left to stop the descendants in its process group itself, as a service does with its workers.
     pub(super) fn terminate(&mut self, spares_children: bool) {
         let mut spared = HashMap::new();
         let mut targets = Vec::from_iter(self.program);
@@ -196,7 +207,7 @@ impl Family {
         self.send(&targets, false, Signal::TERM);
     }
 
-    /// Call it until all are gone.
+    /// Sends SIGKILL to the family. One call may miss a process, so repeat it until [`Self::is_gone`].
     pub(super) fn kill(&mut self) {
         self.set_deadline(Duration::ZERO);
         if let Some(warden) = self.warden {
@@ -212,26 +223,29 @@ impl Family {
         }
     }
 
-    /// Ends the warden. With `sweeps`, nothing of the command may be left.
+    /// Kills and reaps the warden. If `kills_leftovers` and `/proc` is unusable, also kills the command's own process
+    /// group.
     pub(super) fn stop_warden(self, kills_leftovers: bool) {
         if let Some(group) = self.own_group.filter(|_| kills_leftovers && !has_usable_procfs()) {
             kill_process_group(group, Signal::KILL).ok();
         }
         if let Some(warden) = self.warden {
             send(warden, Signal::KILL);
-            // It must be dead before its socket closes, or it would kill what lives on.
+            // The warden must be dead before its socket closes, or it would kill the command's background processes.
             while waitpid(Some(warden), WaitOptions::empty()).err() == Some(rustix::io::Errno::INTR)
             {
             }
         }
     }
 
-    /// A shell has to get the signal no later than its child, or it would go on with its next step. So `targets` begins
-    /// with the parents, and a whole group gets it at once.
+    /// Signals `targets`. Also signals the command's own group, if `is_for_group` or if `/proc` is unusable.
+    ///
+    /// A shell must get the signal no later than its child, or it would run its next step. So `targets` lists parents
+    /// first, and a group is signalled with a single call.
     fn send(&mut self, targets: &[Pid], is_for_group: bool, signal: Signal) {
         let whole = self.own_group.filter(|_| is_for_group || !has_usable_procfs());
         let is_outside = |pid: &&Pid| whole.is_none_or(|group| getpgid(Some(**pid)) != Ok(group));
-        // A process that is stopped could not act on a request to end.
+        // Follow up with SIGCONT, because a stopped process cannot act on a request to exit.
         let wakes = [Signal::TERM, Signal::INT, Signal::HUP].contains(&signal);
         for signal in [signal].into_iter().chain(wakes.then_some(Signal::CONT)) {
             if let Some(group) = whole {
@@ -254,8 +268,8 @@ impl Family {
         self.root().map_or_else(Vec::new, |(root, unrelated)| children(root, unrelated))
     }
 
-    /// The process above the command, and those of its children that do not belong to the command. The first process of a
-    /// container also adopts orphans that have nothing to do with the command.
+    /// The process whose descendants are the family, and the descendants to exclude. The root is this process only if
+    /// the warden was killed, because PID 1 of a container also adopts orphans that are unrelated to the command.
     fn root(&self) -> Option<(Pid, &[Pid])> {
         match self.warden {
             Some(warden) => Some((warden, &[])),

@@ -1,4 +1,10 @@
-//! What the supervisor does, as a state machine without I/O.
+//! The supervisor's decisions, as a state machine without I/O: when to signal or kill a command that runs under a lock.
+//!
+//! `supervisor.rs` feeds in [`Event`]s and carries out the [`Action`]s. The test at the end checks these invariants:
+//!
+//! - A request to stop is final: the machine never returns to `Waiting` afterwards.
+//! - If the lease ends while a command runs, all its processes are killed.
+//! - A run finishes only when all processes are gone, unless the command exits by itself in `Running`.
 //!
 //! ```text
 //!            Started         TERM, INT, HangUp          AllGone
@@ -13,12 +19,13 @@ use rustix::process::Signal;
 
 use crate::signals::Received;
 
-/// Which fatal signals a process survives while it waits.
+/// Which fatal signals end the supervisor while it waits to start the command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SignalPolicy {
-    /// None, like flock.
+    /// Every fatal signal, as with flock(1).
     ExitOnFatal,
-    /// Those that it would survive as the leader: a reload that is sent to every machine must not end the standbys.
+    /// Only requests to stop. A standby of `lead` survives the same signals as the leader, so that a reload signal sent
+    /// to every machine does not end the standbys.
     Standby,
 }
 
@@ -29,9 +36,9 @@ enum State {
     Running,
     /// The command was asked to stop. The lock is still renewed.
     Draining,
-    /// The lease is running out, and everything was warned.
+    /// The lease is running out, and all processes of the command were sent SIGTERM.
     Losing,
-    /// Everything is being killed.
+    /// All processes of the command are being sent SIGKILL.
     Killing,
     Over,
 }
@@ -42,14 +49,14 @@ pub(super) enum Event {
     /// The terminal is gone, which is a request to stop.
     HangUp(Received),
     Started,
-    /// The command itself has ended with this code. What it has started may go on.
+    /// The command itself has exited with this code. Its descendants may still run.
     Exited(u8),
     /// No process of the command is left.
     AllGone,
-    /// Only the grace is left of the lease.
+    /// At most the grace period (the time between SIGTERM and SIGKILL) is left until the command must be dead.
     LeaseEnding,
     LeaseOver,
-    /// The warden has not heard of a renewal in time.
+    /// The warden, a child process that enforces the deadline, did not learn of a renewal in time.
     Overdue,
     GraceOver,
 }
@@ -61,9 +68,9 @@ pub(super) enum Action {
     GiveUp(Signal),
     /// Pass a signal on to the command.
     Forward(Received),
-    /// Ask what the command has left behind to end, and begin the grace.
+    /// Send SIGTERM to the processes that outlived the command, and start the grace period.
     TerminateLeftovers,
-    /// Ask every process to end, and begin the grace.
+    /// Warn that the lease is ending: send SIGTERM to all processes of the command, and start the grace period.
     Warn,
     /// Kill every process, until all are gone.
     Kill,
@@ -73,9 +80,9 @@ pub(super) enum Action {
 /// How a command ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum End {
-    /// By itself, or by a signal from outside; with this exit code.
+    /// The command exited by itself or because of an external signal, with this exit code.
     Exited(u8),
-    /// It was stopped, because its lock was lost or about to be.
+    /// The command was stopped because its lock was lost, or about to be.
     Lost,
 }
 
@@ -83,9 +90,9 @@ pub(crate) enum End {
 pub(super) struct Machine {
     state: State,
     policy: SignalPolicy,
-    /// Somebody has asked this process to stop. Nothing takes that back.
+    /// This process was asked to stop. Never reset.
     is_stopped: bool,
-    /// The result, as far as it is known.
+    /// The outcome to report once all processes are gone.
     end: Option<End>,
 }
 
@@ -98,12 +105,12 @@ impl Machine {
         self.is_stopped
     }
 
-    /// Whether it waits for the last process of the command.
+    /// Whether the supervisor is waiting for all processes of the command to exit.
     pub(super) fn is_ending(&self) -> bool {
         matches!(self.state, State::Draining | State::Losing | State::Killing)
     }
 
-    /// Whether the command has been warned, so that only the end of the lease matters.
+    /// Whether [`Action::Warn`] is in effect, so that no further [`Event::LeaseEnding`] is needed.
     pub(super) fn has_warned(&self) -> bool {
         self.state == State::Losing
     }
@@ -135,7 +142,7 @@ impl Machine {
                 (state, Action::Forward(it))
             }
 
-            // What it has left in the background lives on.
+            // After a normal exit, the command's background processes keep running.
             (Running, Event::Exited(code)) => (Waiting, Action::Finish(End::Exited(code))),
             (Draining, Event::Exited(code)) => {
                 self.end = Some(End::Exited(code));

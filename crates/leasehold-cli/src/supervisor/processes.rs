@@ -1,7 +1,7 @@
-//! The processes below this one.
+//! Finds, signals and reaps descendant processes, so that a command can be killed together with all that it started.
 //!
-//! On Linux, a process can adopt the orphans among its descendants. Then none of them gets out of sight, whatever group or
-//! session it moves to. Other systems offer only process groups.
+//! On Linux, a subreaper adopts the orphans among its descendants. So `/proc` shows them all below it, whatever process
+//! group or session they move to. Other systems offer only process groups, and no descendants are found there.
 
 use std::collections::{HashMap, HashSet};
 use std::fs;
@@ -17,7 +17,7 @@ use crate::failure::by_signal;
 pub(super) struct Process {
     pub(super) pid: Pid,
     pub(super) parent: Pid,
-    /// `None` if it began outside of this namespace.
+    /// `None` if the process group was created outside this PID namespace.
     pub(super) group: Option<Pid>,
     session: Option<Pid>,
 }
@@ -27,7 +27,7 @@ pub(super) fn adopt_orphans() {
     rustix::process::set_child_subreaper(Some(getpid())).ok(); // Some sandboxes refuse it.
 }
 
-/// Collects the children that have ended, and calls `ended` with their exit codes. Returns whether any child is left.
+/// Reaps all exited children, and calls `ended` with each pid and exit code. Returns whether any child is left.
 pub(super) fn reap(mut ended: impl FnMut(Pid, u8)) -> bool {
     loop {
         match wait(WaitOptions::NOHANG) {
@@ -43,23 +43,23 @@ fn code_of(status: WaitStatus) -> u8 {
     status.exit_status().map_or_else(signal, |code| u8::try_from(code).unwrap_or(u8::MAX))
 }
 
-/// Whether [`descendants`] works. A `/proc` of another namespace would show other numbers than signals need.
+/// Whether [`descendants`] works. The `/proc` of another PID namespace shows pids that are wrong for `kill`.
 pub(super) fn has_usable_procfs() -> bool {
     let own = getpid().as_raw_pid().to_string();
     cfg!(target_os = "linux") && fs::read_link("/proc/self").is_ok_and(|it| it.as_os_str() == &*own)
 }
 
-/// Whether a process is in the group of this one. If that cannot be found out, it probably is.
+/// Whether `pid` is in our process group. On Linux without a usable `/proc`, assumes that it is.
 pub(super) fn is_in_our_group(pid: Pid) -> bool {
     if cfg!(target_os = "linux") {
-        // In a container, the system calls may answer 0, which rustix does not expect.
+        // Use `/proc`: in a container, `getpgid` and `getsid` may return 0, which rustix does not expect.
         let group = |pid: Pid| read(pid.as_raw_pid())?.group;
         return !has_usable_procfs() || group(pid) == group(getpid());
     }
     getpgid(Some(pid)) == getpgid(None)
 }
 
-/// When a terminal is closed, the kernel signals only the leader of its session.
+/// Whether this process is a session leader. When a terminal is closed, the kernel signals only the leader.
 pub(super) fn leads_session() -> bool {
     let own = getpid();
     if cfg!(target_os = "linux") {
@@ -69,8 +69,7 @@ pub(super) fn leads_session() -> bool {
     getsid(None) == Ok(own)
 }
 
-/// All descendants of `root`, each after its parent, except for `strangers` and theirs. Those that have ended count until
-/// they are reaped.
+/// All descendants of `root`, parents first, except for the subtrees of `unrelated`. Includes zombies.
 pub(super) fn descendants(root: Pid, unrelated: &[Pid]) -> Vec<Process> {
     let mut children: HashMap<Pid, Vec<Process>> = HashMap::new();
     let all = has_usable_procfs().then(|| numbers_in("/proc")).into_iter().flatten();
@@ -88,7 +87,7 @@ pub(super) fn descendants(root: Pid, unrelated: &[Pid]) -> Vec<Process> {
     found
 }
 
-/// Those of the [`descendants`] whose parent is `root`.
+/// The direct children of `root`, except for `unrelated`.
 pub(super) fn children(root: Pid, unrelated: &[Pid]) -> Vec<Pid> {
     if has_child_lists() {
         return children_of(root).into_iter().filter(|child| !unrelated.contains(child)).collect();
@@ -96,10 +95,11 @@ pub(super) fn children(root: Pid, unrelated: &[Pid]) -> Vec<Pid> {
     descendants(root, unrelated).iter().filter(|it| it.parent == root).map(|it| it.pid).collect()
 }
 
-/// Kills `program` and the [`descendants`] of a root. It may miss one whose relatives end meanwhile, so it has to be
-/// repeated. Returns a process that this user may not kill.
+/// Kills `program` and the [`descendants`] of `root`. Returns the first process that this user may not kill, if any.
+///
+/// A process can be missed if its relatives exit during the walk, so callers repeat the call.
 pub(super) fn kill_family(program: Option<Pid>, root: Option<(Pid, &[Pid])>) -> Option<Pid> {
-    // Its work has to end at once. But if it died now, its children would get out of sight wherever adoption is refused.
+    // Stop the program at once, but kill it last: without a subreaper, its orphans could no longer be found.
     if let Some(program) = program {
         send(program, Signal::STOP);
     }
@@ -118,8 +118,8 @@ pub(super) fn kill_family(program: Option<Pid>, root: Option<(Pid, &[Pid])>) -> 
     refused
 }
 
-/// Whether the kernel lists the children of a process. On a busy machine, reading all processes instead takes longer than
-/// a lease has left.
+/// Whether `/proc` lists the children of each thread. The fallback is to read every process, which on a busy machine
+/// takes longer than the lease has left.
 fn has_child_lists() -> bool {
     has_usable_procfs() && Path::new("/proc/thread-self/children").exists()
 }
@@ -132,11 +132,11 @@ fn sweep(root: Pid, unrelated: &[Pid], mut kill: impl FnMut(Pid)) {
         }
         return;
     }
-    // The root is read again at the end, because it adopts the children of those that have died.
+    // The root is on the stack twice: it is read again at the end, because it adopts the children of killed processes.
     let mut seen = HashSet::<Pid>::from_iter(unrelated.iter().copied());
     let mut parents = vec![root; 2];
     while let Some(parent) = parents.pop() {
-        let children = children_of(parent); // A dead process has none.
+        let children = children_of(parent); // Read before killing: a dead process has no children.
         if parent != root {
             kill(parent);
         }
@@ -148,7 +148,7 @@ fn sweep(root: Pid, unrelated: &[Pid], mut kill: impl FnMut(Pid)) {
     }
 }
 
-/// Each thread has a list of its own.
+/// The children of all threads of `parent`. The kernel keeps one list per thread.
 fn children_of(parent: Pid) -> Vec<Pid> {
     let threads = format!("/proc/{}/task", parent.as_raw_pid());
     let list = |thread| fs::read_to_string(format!("{threads}/{thread}/children")).ok();
@@ -163,10 +163,10 @@ fn numbers_in(folder: &str) -> impl Iterator<Item = i32> {
 
 fn read(pid: i32) -> Option<Process> {
     let line = fs::read(format!("/proc/{pid}/stat")).ok()?;
-    // The name before these fields may contain anything, even brackets.
+    // The process name precedes these fields, and may itself contain parentheses.
     let fields = str::from_utf8(line.rsplit(|byte| *byte == b')').next()?).ok()?;
     let mut numbers = fields.split_whitespace().skip(1).map(|it| it.parse().ok().and_then(pid_of));
-    // The first process of a namespace has no parent in it.
+    // PID 1 has no parent in its namespace.
     let pid = pid_of(pid)?;
     let parent = numbers.next()?;
     Some(Process {
@@ -181,7 +181,7 @@ pub(super) fn pid_of(number: i32) -> Option<Pid> {
     Pid::from_raw(number.max(0))
 }
 
-/// Returns `false` if this user may not send it. It is no failure if the process has ended.
+/// Sends a signal. Returns `false` only if permission is denied, not if the process is already gone.
 pub(super) fn send(pid: Pid, signal: Signal) -> bool {
     kill_process(pid, signal) != Err(rustix::io::Errno::PERM)
 }

@@ -1,11 +1,15 @@
-//! A second process, which starts the command, and ends it when the first one cannot.
+//! The warden: a child process that starts the user's command, and kills it if the supervisor cannot.
 //!
-//! If the first process is killed, or stands still for too long, somebody else gets the lock while the command goes on.
-//! The warden kills the command before that. It is the command's parent and adopts its orphans, so it also finds what the
-//! command has started. A signal at the parent's death (`PR_SET_PDEATHSIG`) would reach only the command itself.
+//! The supervisor is the `leasehold` process that holds the lock. If it is killed, or paused for too long, another
+//! client gets the lock while the command still runs. The warden is a dead man's switch against that: it kills the
+//! command when a deadline passes, or when the supervisor's socket closes.
 //!
-//! Its standard input is a socket. The first process sends the real standard input over it, a [`Start`], and then a new
-//! deadline from time to time. The warden answers with [`Report`]s. Each of these is a line of JSON.
+//! The warden is the command's parent and a subreaper, so it also finds the command's descendants. `PR_SET_PDEATHSIG`
+//! would reach only the command itself.
+//!
+//! The warden is this executable, started with [`NAME`] as `argv[0]` and a Unix socket as standard input. The
+//! supervisor first passes the descriptor of the real standard input over the socket. It then sends a [`Start`], and
+//! from time to time a new deadline (an *order*). The warden sends [`Report`]s. Each message is a line of JSON.
 
 use std::ffi::OsString;
 use std::io::{self, IoSliceMut};
@@ -26,10 +30,10 @@ use super::processes::{adopt_orphans, has_usable_procfs, kill_family, reap};
 use crate::signals::Signals;
 use crate::times::uptime;
 
-/// The name of the process. It is another one than that of the program, so `killall leasehold` does not hit it.
+/// The warden's process name. It differs from the executable's name, so that `killall leasehold` spares the warden.
 pub(super) const NAME: &str = "lock-warden";
 
-/// No command runs until this [`uptime`].
+/// An [`uptime`] or a delay that is too large to be reached.
 pub(super) const NEVER: Duration = Duration::from_secs(1 << 32);
 
 /// Timers stand still while the machine is suspended, so the warden reads the clock at least this often.
@@ -38,14 +42,14 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A process may start another one while it is being killed, so killing is repeated.
 pub(super) const KILL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The command does not travel in the warden's arguments, where `pkill -f` would find it.
+/// The supervisor's first message. The command is not in the warden's arguments, where `pkill -f` would match it.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Start {
     pub(super) command: Vec<OsString>,
     pub(super) environment: Vec<(String, OsString)>,
-    /// The [`uptime`] at which the command is killed, unless a later one follows.
+    /// The [`uptime`] at which the command is killed, unless the supervisor sends a new deadline.
     pub(super) until: Duration,
-    /// The warden and the command begin in the group of the first process.
+    /// Whether the warden and the command start in the supervisor's process group.
     pub(super) shares_group: bool,
 }
 
@@ -53,8 +57,8 @@ pub(super) struct Start {
 pub(super) enum Report {
     Started {
         pid: i32,
-        /// Somebody pressed Ctrl-C or Ctrl-\ before the command existed. The first process cannot know that, because
-        /// it may read this report long after the command has started.
+        /// The user pressed Ctrl-C or Ctrl-\ before the command existed. The supervisor cannot determine that itself,
+        /// because it may read this report long after the command has started.
         has_missed_key: bool,
     },
     NotStarted {
@@ -63,19 +67,19 @@ pub(super) enum Report {
     Exited {
         code: u8,
     },
-    /// The time is up, so the warden kills everything.
+    /// The deadline has passed. The warden kills all processes of the command, or does not start it.
     Expired,
 }
 
-/// Whether this process is to be the warden.
+/// Whether this process was started as the warden.
 pub(crate) fn is_warden() -> bool {
     std::env::args_os().next().is_some_and(|name| name == NAME)
 }
 
-/// Runs the warden. It ends with the last process of the command.
+/// Runs the warden until the last process of the command has exited.
 pub(crate) async fn serve_as_warden() -> ExitCode {
     #[cfg(target_os = "linux")]
-    rustix::thread::set_name(c"lock-warden").ok(); // The name is only for people.
+    rustix::thread::set_name(c"lock-warden").ok(); // The name is only cosmetic.
     serve().await.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
@@ -95,7 +99,7 @@ async fn serve() -> io::Result<()> {
         Ok(program) => program,
         Err(failure) => return report(&mut reports, failure).await,
     };
-    // From here on, an error means that the first process is gone, and must not end this one.
+    // From here on, ignore write errors: they mean that the supervisor is gone, and the warden must kill the command.
     drop(report(&mut reports, Report::Started { pid: program.as_raw_pid(), has_missed_key }).await);
     let mut expiry = Box::pin(follow_orders(orders, start.until, uptime));
     let mut is_expired = false;
@@ -132,7 +136,7 @@ fn receive_input(socket: impl AsFd) -> io::Result<OwnedFd> {
     let Some(RecvAncillaryMessage::ScmRights(mut sent)) = control.drain().next() else {
         return Err(io::ErrorKind::InvalidInput.into());
     };
-    // Unlike the original, the copy is closed when the command starts.
+    // Unlike the received descriptor, the duplicate is close-on-exec.
     sent.next().ok_or(io::ErrorKind::InvalidInput)?.try_clone()
 }
 
@@ -147,8 +151,9 @@ fn spawn(start: &Start, input: OwnedFd) -> Result<Pid, Report> {
     let child = Command::new(program).args(arguments).envs(environment).stdin(input).spawn();
     let child = child.map_err(|error| Report::NotStarted { os_error: error.raw_os_error() })?;
     if start.shares_group {
-        // Now neither Ctrl-Z nor `kill -9 %1` reaches the warden. In a mere group of its own, it would also make the
-        // kernel believe that a shell is there to continue a stopped command.
+        // Leave the session, so that neither Ctrl-Z nor `kill -9 %1` reaches the warden. A new process group would not
+        // do: the command's group could then never be orphaned, so the kernel would assume that a shell is there to
+        // continue a stopped command.
         setsid().ok();
     }
     Ok(Pid::from_child(&child))
@@ -158,7 +163,7 @@ async fn report(reports: &mut WriteHalf<'_>, report: Report) -> io::Result<()> {
     reports.write_all(format!("{}\n", serde_json::to_string(&report)?).as_bytes()).await
 }
 
-/// Returns whether it is worth another round.
+/// Kills the command and its descendants. Returns whether another attempt could find survivors.
 fn kill_all(program: Option<Pid>, shares_group: bool) -> bool {
     kill_family(program, Some((getpid(), &[])));
     if has_usable_procfs() || program.is_some() {
@@ -170,7 +175,7 @@ fn kill_all(program: Option<Pid>, shares_group: bool) -> bool {
     false
 }
 
-/// Returns when the time is up, or when the first process is gone.
+/// Reads new deadlines from the supervisor. Returns when the latest deadline passes, or the supervisor is gone.
 async fn follow_orders(
     mut orders: Lines<impl AsyncBufRead + Unpin>,
     mut until: Duration,

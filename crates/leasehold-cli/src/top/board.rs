@@ -1,4 +1,6 @@
-//! The locks that are worth showing, and how many there are in all.
+//! The data that `top` displays: the locks with the longest waits and holds, and the totals over all locks.
+//!
+//! `tour.rs` updates the board batch by batch, and `screen.rs` draws it. A *round* is one full scan of the keys.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -17,19 +19,19 @@ pub(super) struct Count {
 pub(super) struct Row {
     entry: Entry,
     pub(super) lock: Lock,
-    /// The uptime when it was read.
+    /// The uptime at which the lock was read.
     read: Duration,
 }
 
 pub(super) struct Board {
-    /// Those with the longest wait first, and then those that are held longest.
+    /// At most `limit` rows, sorted by longest wait, then by longest hold.
     pub(super) rows: Vec<Row>,
     limit: usize,
-    /// What the last complete round has found, and the uptime when it began.
+    /// The totals of the last complete round, and the uptime at which that round began.
     pub(super) total: Option<(Count, Duration)>,
-    /// What the present round has found so far.
+    /// The running totals of the current round.
     pub(super) counting: Count,
-    /// The error of the last round, if it failed. The rows stay.
+    /// The error of the last round, if it failed. The stale rows stay on display.
     pub(super) error: Option<String>,
     is_dirty: bool,
 }
@@ -45,7 +47,8 @@ impl Board {
         std::mem::take(&mut self.is_dirty)
     }
 
-    /// Replaces what is known about these locks. With `counts`, they are new to the present round.
+    /// Replaces the rows of `entries` with `locks`, which is in the same order, and drops locks that are no longer in
+    /// use. `adds_to_total` is set for the round's own scan, and not for extra reads, so that each lock counts once.
     pub(super) fn update(
         &mut self,
         entries: &[Entry],
@@ -63,7 +66,8 @@ impl Board {
             }
             self.rows.push(Row { entry: entry.clone(), lock, read });
         }
-        // The rows were read at different times. Whole seconds keep them from changing places because of that.
+        // The rows were read at different times, so rank them by when the wait or hold began. Rounding to seconds keeps
+        // jitter from reordering them.
         let rank = |row: &Row| {
             let since =
                 |ms: u64| Reverse((i128::from(millis(row.read)) - i128::from(ms)).div_euclid(1000));
@@ -77,12 +81,12 @@ impl Board {
         self.is_dirty = true;
     }
 
-    /// The locks on the board that have not been read since this uptime.
+    /// The locks on the board that were last read before the uptime `time`.
     pub(super) fn read_before(&self, time: Duration) -> Vec<Entry> {
         self.rows.iter().filter(|row| row.read < time).map(|row| row.entry.clone()).collect()
     }
 
-    /// A round that began at this uptime has ended, or has failed with this error.
+    /// Ends the round that started at the uptime `began`. Publishes its totals, unless it failed with `error`.
     pub(super) fn end_round(&mut self, began: Duration, error: Option<String>) {
         let count = std::mem::take(&mut self.counting);
         if error.is_none() {

@@ -1,4 +1,8 @@
-//! Keeps the share of the server's time that `top` takes below 5 %.
+//! A rate limiter that keeps `top` below 5 % of the Redis server's time.
+//!
+//! The server's work for a call is estimated as the call's duration minus the network round trip. Each call is charged
+//! [`TIME_PER_WORK`] times that work, and the next call waits until the charged time has passed. As in a token bucket,
+//! idle time builds up credit for a burst.
 
 use std::time::Duration;
 
@@ -6,22 +10,22 @@ use tokio::time::sleep;
 
 use crate::times::uptime;
 
-/// Each call is followed by so much rest that it has taken a 25th of the time.
+/// The elapsed time that is charged per unit of server work: a duty cycle of 4 %.
 const TIME_PER_WORK: u32 = 25;
 
-/// Rest counts for this long in advance, so that a small server is read without a pause.
+/// The most idle time that counts as credit. The burst lets a small server be read without delays.
 const MAX_CREDIT: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Pace {
-    /// The shortest round trip of a call that hardly gives the server any work.
+    /// The shortest duration of a probe, as an estimate of the network latency. Calls are free until it is known.
     round_trip: Option<Duration>,
-    /// The uptime at which the earlier calls are paid for.
+    /// The earliest uptime at which the next call may start.
     next_call_at: Duration,
 }
 
 impl Pace {
-    /// Makes a call that shows how far away the server is.
+    /// Measures the round trip with `call`, which must cost the server almost no work.
     pub(super) async fn probe<T, E>(
         &mut self,
         call: impl Future<Output = Result<T, E>>,
@@ -33,8 +37,8 @@ impl Pace {
         Ok(())
     }
 
-    /// Makes a call when the earlier ones are paid for. All of its time counts as work of the server, except for the
-    /// travel, so this errs on the slow side.
+    /// Waits until the rate limit allows `call`, and runs it. All of its duration beyond the round trip counts as
+    /// server work, so the limiter errs on the slow side.
     pub(super) async fn run<T, E>(
         &mut self,
         call: impl Future<Output = Result<T, E>>,
@@ -44,13 +48,14 @@ impl Pace {
             sleep(delay).await;
         }
         let began = uptime();
-        let result = call.await?; // A call that has waited through an outage was no work.
+        let result = call.await?; // A failed call is not charged: it may have waited through an outage.
         self.charge(began, uptime());
         Ok(result)
     }
 
     fn charge(&mut self, began: Duration, ended: Duration) {
-        // No call keeps the server busy for longer than the credit covers. A slower one has waited for something else.
+        // Cap the charge at `MAX_CREDIT`. No call needs more server work, so a slower call was delayed by something
+        // else.
         let work = (ended - began)
             .saturating_sub(self.round_trip.unwrap_or(Duration::MAX))
             .min(MAX_CREDIT / TIME_PER_WORK);

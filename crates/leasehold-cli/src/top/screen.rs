@@ -1,4 +1,4 @@
-//! Draws the board, and handles keys.
+//! The terminal UI of `top`: draws the [`Board`] (the ranked locks and their totals), and handles key presses.
 
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ impl Screen {
     }
 }
 
-/// It never shows more than is known.
+/// The status line with the totals. A partial or stale count is labelled as such.
 fn title(board: &Board) -> String {
     let say = |Count { locks, waiting }| {
         format!("{locks} {}, {waiting} waiting", if locks == 1 { "lock" } else { "locks" })

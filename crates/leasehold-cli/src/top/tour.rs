@@ -1,7 +1,8 @@
-//! Reads all locks, round after round.
+//! The polling loop of `top`. It keeps the [`Board`], the list of displayed locks, up to date.
 //!
-//! With many locks, a round takes long. So it is interrupted to read the locks on the board again, and to search for
-//! queues, which are what an operator wants to see first.
+//! Each *round* scans all keys and reads the locks that it finds, rate-limited by [`Pace`]. With many locks, a round
+//! takes long. So it is interrupted periodically to refresh the displayed locks, and to advance a second scan that
+//! finds only locks with waiters, which an operator wants to see first.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -19,10 +20,10 @@ use crate::kind::Kind;
 use crate::pattern::Pattern;
 use crate::times::uptime;
 
-/// How many locks are read between two rests.
+/// The most locks that one rate-limited call reads.
 const MAX_BATCH_SIZE: usize = 100;
 
-/// How many steps the search for queues takes in each interruption.
+/// The most steps that the scan for locks with waiters takes in one interruption.
 const MAX_QUEUE_SCAN_STEPS: usize = 50;
 
 pub(super) struct Poller<'a> {
@@ -31,7 +32,7 @@ pub(super) struct Poller<'a> {
     board: &'a RefCell<Board>,
     every: Duration,
     pace: Pace,
-    /// The search for queues, if one is under way.
+    /// The unfinished scan for locks with waiters, which the next interruption resumes.
     queues: Option<Search<'a>>,
 }
 
@@ -49,7 +50,7 @@ impl<'a> Poller<'a> {
         loop {
             let began = uptime();
             let error = Box::pin(self.round(began)).await.err().map(|failure| failure.to_string());
-            // The pace does not see the fixed cost of a call, or one that fails, so there is always a pause.
+            // The rate limiter charges neither the fixed cost of a call nor failed calls, so enforce a minimum delay.
             let min_delay = Duration::from_millis(if error.is_some() { 1000 } else { 20 });
             self.board.borrow_mut().end_round(began, error);
             sleep(self.every.max(min_delay)).await;
@@ -69,11 +70,11 @@ impl<'a> Poller<'a> {
             if now >= interruption {
                 self.refresh(now).await?;
                 self.search_queues().await?;
-                // The round keeps at least two thirds of the time.
+                // Leave at least two thirds of the time to the main scan.
                 interruption = uptime().saturating_add(self.every.max((uptime() - now) * 2));
             }
         }
-        self.refresh(began).await // Those that the round has not found are gone.
+        self.refresh(began).await // Drops the displayed locks that the scan no longer found.
     }
 
     async fn refresh(&mut self, read_before: Duration) -> Result<(), Failure> {
