@@ -13,7 +13,7 @@ use std::collections::{HashMap, HashSet};
 use redis::{ConnectionInfo, ProtocolVersion};
 
 use super::address::Address;
-use super::failure::{Failure, Lack};
+use super::failure::{Failure, MissingFeature};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::mutex::Mutex;
 
@@ -51,7 +51,7 @@ impl Abilities {
 
     /// Learns from the failure of a call or a connection.
     pub(super) fn learn_from(&self, failure: &Failure, server: &Address) {
-        if failure.lack == Some(Lack::Resp3) {
+        if failure.missing_feature == Some(MissingFeature::Resp3) {
             self.0.lock().resp2.insert(server.clone());
         }
         if failure.error.kind() == BackendErrorKind::CrossSlot {

@@ -94,11 +94,8 @@ async fn open(
 
 /// Opens a dedicated Pub/Sub connection, as RESP2 requires. It cannot log in again, so the server may close it when its
 /// credentials expire. The next connection then uses the new credentials.
-pub(super) async fn connect_to_listen(
-    server: &Endpoint,
-    within: Duration,
-) -> Result<PubSub, Failure> {
-    let client = Client::open(server.with_present_credentials()).map_err(Failure::connecting)?;
+pub(super) async fn connect_pubsub(server: &Endpoint, within: Duration) -> Result<PubSub, Failure> {
+    let client = Client::open(server.with_current_credentials()).map_err(Failure::connecting)?;
     let connecting = tokio::time::timeout(within, client.get_async_pubsub());
     let connecting = async { connecting.await.map_err(std::io::Error::from)? };
     Box::pin(explained(&server.info, within, connecting)).await
@@ -114,7 +111,7 @@ async fn explained<C>(
     let mut cause = None;
     // A plaintext port mistakes a TLS handshake for an incomplete command, and never replies. Start the diagnosis
     // halfway, because no time is left for it after the timeout.
-    let asking_meanwhile = async {
+    let early_diagnosis = async {
         if is_encrypted(server) {
             tokio::time::sleep(within / 2).await;
             cause = diagnosis::cause(server.addr(), end.left()).await;
@@ -124,13 +121,13 @@ async fn explained<C>(
     let connected = tokio::select! {
         biased;
         connected = connecting => connected,
-        never = asking_meanwhile => never,
+        never = early_diagnosis => never,
     };
     let error = match connected {
         Ok(connection) => return Ok(connection),
         Err(error) => without_password(error),
     };
-    if is_cut(&error) || error.kind() == ErrorKind::Parse {
+    if is_closed_by_server(&error) || error.kind() == ErrorKind::Parse {
         cause = diagnosis::cause(server.addr(), end.left()).await;
     }
     Err(unreachable(server, error, cause))
@@ -141,7 +138,7 @@ fn is_encrypted(server: &ConnectionInfo) -> bool {
 }
 
 /// Whether the server has accepted the connection, and closed it.
-fn is_cut(error: &RedisError) -> bool {
+fn is_closed_by_server(error: &RedisError) -> bool {
     use std::io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
     tls::io_error(error).is_some_and(|error| {
         matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof)
@@ -183,7 +180,7 @@ fn unreachable(server: &ConnectionInfo, error: RedisError, found: Option<String>
             return Failure { error, transient: false, ..failure };
         }
         Some(cause) => cause,
-        None if is_cut(&error) => {
+        None if is_closed_by_server(&error) => {
             // Before the handshake of TLS, a server cannot say that it is full.
             let full = if is_encrypted(server) { ", or a server that is full" } else { "" };
             format!(

@@ -20,7 +20,7 @@ use tokio::runtime;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::batching::{Batcher, Way};
+use super::batching::{Batcher, SendPath};
 use super::commands::{Commands, Connection, Pool, check_out};
 use super::connect::{Timeouts, connect};
 use super::endpoint::Endpoint;
@@ -53,13 +53,13 @@ pub(super) struct Connections {
     pool: Option<Pool>,
     timeouts: Timeouts,
     /// One script may run the calls of several locks.
-    groups: bool,
+    may_mix_locks: bool,
     table: Mutex<ConnectionTable>,
 }
 
 struct ConnectionTable {
     /// The user's connection, which all runtimes use until it breaks.
-    given: Option<ConnectionHandle>,
+    user_supplied: Option<ConnectionHandle>,
     /// The connections, by the runtime that has asked for each.
     opened: FxHashMap<runtime::Id, ConnectionHandle>,
     /// The blocked threads for which a connection was last replaced.
@@ -75,9 +75,9 @@ pub(super) struct ConnectionHandle {
 struct Shared {
     /// The outcome of connecting, once there is one. The channel closes when connecting has failed or its runtime has
     /// ended.
-    attempt: watch::Receiver<Option<Result<Open, Failure>>>,
+    attempt: watch::Receiver<Option<Result<OpenConnection, Failure>>>,
     /// A successful outcome, for calls to borrow. Cloning it for each call makes threads contend for its reference counts.
-    open: OnceLock<Open>,
+    open: OnceLock<OpenConnection>,
     batcher: Arc<Batcher>,
     /// Threads that were already blocked when this connection was requested, and so cannot be stalling it.
     blocked_before: Arc<[ThreadProgress]>,
@@ -85,16 +85,16 @@ struct Shared {
 
 /// An open connection. Clones share it.
 #[derive(Clone)]
-pub(super) struct Open {
+pub(super) struct OpenConnection {
     pub(super) connection: Connection,
     silence: Arc<Mutex<Silence>>,
-    longest_silence: Duration,
+    silence_timeout: Duration,
 }
 
 /// How long a server has been silent: since its last reply, or since the first call after that.
 struct Silence {
     since: Moment,
-    is_asked: bool,
+    awaits_reply: bool,
     /// The time of the latest call or reply. The reply to a cancelled call goes unnoticed.
     last_used: Moment,
     /// The connection has been unused for [`IDLE_TIMEOUT`] at some point since its last reply.
@@ -107,21 +107,22 @@ impl Connections {
         health: Arc<ServerHealth>,
         commands: Option<Commands>,
         timeouts: Timeouts,
-        groups: bool,
+        may_mix_locks: bool,
     ) -> Arc<Self> {
-        let (given, pool) =
+        let (user_supplied, pool) =
             commands.map_or((None, None), |commands| (commands.connection, commands.pool));
-        let given = given.map(|connection| {
-            let (_, attempt) = watch::channel(Some(Ok(Open::new(connection, Duration::ZERO))));
-            let batcher = Batcher::new(groups, timeouts.response, health.clone());
+        let user_supplied = user_supplied.map(|connection| {
+            let (_, attempt) =
+                watch::channel(Some(Ok(OpenConnection::new(connection, Duration::ZERO))));
+            let batcher = Batcher::new(may_mix_locks, timeouts.response, health.clone());
             ConnectionHandle::new(attempt, batcher, Arc::default())
         });
         let table = Mutex::new(ConnectionTable {
-            given,
+            user_supplied,
             opened: FxHashMap::default(),
             blocked: Arc::default(),
         });
-        Arc::new(Self { server, health, pool, timeouts, groups, table })
+        Arc::new(Self { server, health, pool, timeouts, may_mix_locks, table })
     }
 
     /// Returns the connection of the calling runtime, and begins to open it if there is none.
@@ -129,8 +130,8 @@ impl Connections {
     /// Connecting goes on if the caller gives up. So it succeeds even if it takes longer than any caller waits.
     pub(super) fn handle(self: &Arc<Self>) -> ConnectionHandle {
         let mut table = self.table.lock();
-        if let Some(given) = &table.given {
-            return given.clone();
+        if let Some(user_supplied) = &table.user_supplied {
+            return user_supplied.clone();
         }
         let runtime = runtime::Handle::current().id();
         let ConnectionTable { opened, blocked, .. } = &mut *table;
@@ -152,7 +153,7 @@ impl Connections {
             )]
             drop(tokio::spawn(connecting));
             let health = self.health.clone();
-            let batcher = Batcher::new(self.groups, self.timeouts.response, health);
+            let batcher = Batcher::new(self.may_mix_locks, self.timeouts.response, health);
             ConnectionHandle::new(attempt, batcher, blocked.clone())
         });
         handle.clone()
@@ -162,7 +163,7 @@ impl Connections {
     pub(super) fn close(&self, useless: &ConnectionHandle) {
         let is_useless = |handle: &ConnectionHandle| Arc::ptr_eq(&handle.shared, &useless.shared);
         let mut table = self.table.lock();
-        table.given.take_if(|given| is_useless(given));
+        table.user_supplied.take_if(|user_supplied| is_useless(user_supplied));
         table.opened.retain(|_, handle| !is_useless(handle));
     }
 
@@ -172,7 +173,7 @@ impl Connections {
     ///
     /// A thread that merely lacks CPU time looks the same, and a resent call may overtake other calls. So the first
     /// interval is as much of the call's remaining `time` as the call can spare.
-    pub(super) async fn until_held_up(
+    pub(super) async fn until_stalled(
         &self,
         handle: &ConnectionHandle,
         call: Option<&Arc<Call>>,
@@ -185,27 +186,31 @@ impl Connections {
             Some(queue) => (Some(queue.progress()), None),
             None => (None, handle.opened().map(|open| open.silence.lock().since)),
         };
-        let silence = handle.opened().map_or(MIN_SILENCE_TIMEOUT, |open| open.longest_silence);
-        let mut pause =
+        let silence = handle.opened().map_or(MIN_SILENCE_TIMEOUT, |open| open.silence_timeout);
+        let mut interval =
             (silence / 2).max(MAX_BLOCKED_THREAD_TIMEOUT.min(time / CALL_TIMEOUT_DIVISOR));
         loop {
             let busy = busy_threads();
             let before = progress();
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(interval).await;
             let blocked: Arc<[_]> =
                 busy_threads().into_iter().filter(|it| busy.contains(it)).collect();
-            let is_news = blocked.iter().any(|it| !handle.shared.blocked_before.contains(it));
-            if is_news && progress() == before {
+            let is_newly_blocked =
+                blocked.iter().any(|it| !handle.shared.blocked_before.contains(it));
+            if is_newly_blocked && progress() == before {
                 self.table.lock().blocked = blocked;
                 return self.close(handle);
             }
-            pause = pause.saturating_mul(2);
+            interval = interval.saturating_mul(2);
         }
     }
 
     /// Connects, and keeps the channel open for as long as the table has the connection. The end of the runtime ends
     /// this task too, and so closes the channel.
-    async fn connect(self: Arc<Self>, outcome: watch::Sender<Option<Result<Open, Failure>>>) {
+    async fn connect(
+        self: Arc<Self>,
+        outcome: watch::Sender<Option<Result<OpenConnection, Failure>>>,
+    ) {
         let opened = self.open().await;
         self.health.connecting_ended(opened.as_ref().err());
         drop(self);
@@ -216,7 +221,7 @@ impl Connections {
         }
     }
 
-    async fn open(&self) -> Result<Open, Failure> {
+    async fn open(&self) -> Result<OpenConnection, Failure> {
         let start = now();
         let within = self.timeouts.connect;
         let connection = match &self.pool {
@@ -232,13 +237,13 @@ impl Connections {
             checked.map_err(|_| Failure::connecting_timed_out())??;
             self.health.set_foreign(false);
         }
-        Ok(Open::new(connection, connecting_took))
+        Ok(OpenConnection::new(connection, connecting_took))
     }
 }
 
 impl ConnectionHandle {
     fn new(
-        attempt: watch::Receiver<Option<Result<Open, Failure>>>,
+        attempt: watch::Receiver<Option<Result<OpenConnection, Failure>>>,
         batcher: Arc<Batcher>,
         blocked_before: Arc<[ThreadProgress]>,
     ) -> Self {
@@ -247,7 +252,7 @@ impl ConnectionHandle {
     }
 
     /// Waits until the connection is open.
-    pub(super) async fn open(&self) -> Result<&Open, Failure> {
+    pub(super) async fn open(&self) -> Result<&OpenConnection, Failure> {
         let mut attempt = self.shared.attempt.clone();
         let outcome = attempt.wait_for(Option::is_some).await.ok().and_then(|done| done.clone());
         let open = outcome.unwrap_or_else(|| Err(Failure::connecting_timed_out()))?;
@@ -255,7 +260,7 @@ impl ConnectionHandle {
     }
 
     /// The connection, if it is open already.
-    pub(super) fn opened(&self) -> Option<&Open> {
+    pub(super) fn opened(&self) -> Option<&OpenConnection> {
         self.shared.open.get().or_else(|| {
             let open = self.shared.attempt.borrow().as_ref()?.as_ref().ok()?.clone();
             Some(self.shared.open.get_or_init(|| open))
@@ -268,26 +273,26 @@ impl ConnectionHandle {
     }
 
     /// Fixes the call's position in this connection's send order.
-    pub(super) fn join(&self, call: &Arc<Call>) -> Way {
+    pub(super) fn join(&self, call: &Arc<Call>) -> SendPath {
         let connection =
             |handle: Self| async move { Some(handle.open().await.ok()?.connection.clone()) };
         self.shared.batcher.join(call, || connection(self.clone()))
     }
 }
 
-impl Open {
+impl OpenConnection {
     fn new(connection: Connection, connecting_took: Duration) -> Self {
         let silence = Arc::new(Mutex::new(Silence::after_reply(now())));
-        let longest_silence = MIN_SILENCE_TIMEOUT.max(connecting_took * SILENCE_PER_CONNECT);
-        Self { connection, silence, longest_silence }
+        let silence_timeout = MIN_SILENCE_TIMEOUT.max(connecting_took * SILENCE_PER_CONNECT);
+        Self { connection, silence, silence_timeout }
     }
 
     /// Records that a call is sent. Returns whether the connection has been idle and has not replied since.
     pub(super) fn asked(&self, at: Moment) -> bool {
         let mut silence = self.silence.lock();
-        if !silence.is_asked {
+        if !silence.awaits_reply {
             silence.since = at;
-            silence.is_asked = true;
+            silence.awaits_reply = true;
         }
         silence.was_idle |= at.since(silence.last_used) >= IDLE_TIMEOUT;
         silence.last_used = at;
@@ -304,7 +309,7 @@ impl Open {
         // Sleep in steps, because a task that is rarely polled needs several polls to send a call and read its reply.
         const STEPS: u32 = 10;
         for _ in 0..STEPS {
-            tokio::time::sleep(self.longest_silence.max(time / CALL_TIMEOUT_DIVISOR) / STEPS).await;
+            tokio::time::sleep(self.silence_timeout.max(time / CALL_TIMEOUT_DIVISOR) / STEPS).await;
         }
         if !self.silence.lock().was_idle {
             std::future::pending().await
@@ -313,12 +318,12 @@ impl Open {
 
     /// Whether to presume that the connection is dead, if a call on it has got no reply.
     pub(super) fn is_silent(&self) -> bool {
-        now().since(self.silence.lock().since) >= self.longest_silence
+        now().since(self.silence.lock().since) >= self.silence_timeout
     }
 }
 
 impl Silence {
     fn after_reply(at: Moment) -> Self {
-        Self { since: at, is_asked: false, last_used: at, was_idle: false }
+        Self { since: at, awaits_reply: false, last_used: at, was_idle: false }
     }
 }

@@ -121,7 +121,7 @@ async fn follow(
     refused: &Notify,
 ) {
     loop {
-        let pause = sleep(MIN_RESUBSCRIBE_INTERVAL);
+        let backoff = sleep(MIN_RESUBSCRIBE_INTERVAL);
         let read = std::panic::AssertUnwindSafe(read(provider, latest)).catch_unwind().await;
         if read.is_err() {
             report(latest, "has panicked".to_owned());
@@ -129,7 +129,7 @@ async fn follow(
             report(latest, "gave nothing".to_owned());
         }
         refused.notified().await;
-        pause.await;
+        backoff.await;
     }
 }
 

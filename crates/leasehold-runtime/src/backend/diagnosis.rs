@@ -18,7 +18,7 @@ const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 const HELLO: &[u8] = b"*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n";
 
 /// A minimal TLS 1.2 `ClientHello`, in parts: headers, the random value, and an empty session id with one cipher suite.
-const TLS_GREETING: [&[u8]; 3] =
+const TLS_CLIENT_HELLO: [&[u8]; 3] =
     [b"\x16\x03\x01\x00\x2d\x01\x00\x00\x29\x03\x03", &[0; 32], b"\x00\x00\x02\xc0\x2f\x01\x00"];
 
 /// Returns the cause, if the server shows one in time. An error of the server begins with its code.
@@ -37,7 +37,7 @@ async fn examine(server: &ConnectionAddr) -> io::Result<Option<String>> {
         (true, true) => "that port does not speak TLS: use redis://",
         (false, true) => return Ok(None),
         (false, false) => {
-            let reply = ask(&mut open(server).await?, &TLS_GREETING.concat()).await;
+            let reply = ask(&mut open(server).await?, &TLS_CLIENT_HELLO.concat()).await;
             // A TLS alert or handshake record.
             let speaks_tls = matches!(reply[..], [0x15 | 0x16, 3, ..]);
             return Ok(speaks_tls.then(|| "that port wants TLS: use rediss://".into()));
@@ -70,9 +70,9 @@ async fn open(server: &ConnectionAddr) -> io::Result<Box<dyn Transport>> {
 }
 
 /// Returns the start of the reply, or nothing if the connection has ended.
-async fn ask(stream: &mut Box<dyn Transport>, question: &[u8]) -> Vec<u8> {
+async fn ask(stream: &mut Box<dyn Transport>, request: &[u8]) -> Vec<u8> {
     // A server that has closed the connection may have sent its reason before.
-    drop(stream.write_all(question).await);
+    drop(stream.write_all(request).await);
     let mut reply = Vec::with_capacity(4096);
     drop(stream.read_buf(&mut reply).await);
     reply

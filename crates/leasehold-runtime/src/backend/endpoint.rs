@@ -22,7 +22,7 @@ pub(super) struct Endpoint {
 
 impl Endpoint {
     /// The settings for a connection that cannot follow changes of the credentials.
-    pub(super) fn with_present_credentials(&self) -> ConnectionInfo {
+    pub(super) fn with_current_credentials(&self) -> ConnectionInfo {
         #[cfg(feature = "token-based-authentication")]
         if let Some(login) = self.credentials.as_ref().map(Credentials::current) {
             let settings = self.info.redis_settings().clone();

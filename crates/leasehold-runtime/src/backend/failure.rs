@@ -37,7 +37,7 @@ const BEFORE_ANY_WRITE: [&str; 4] = ["READONLY", "OOM", "NOREPLICAS", "MISCONF"]
 const CROWDED: &str = "which is more than were declared";
 
 const NO_CONNECTION: &str = "no connection in time";
-const HELD_UP: &str = "a blocked thread holds up the connection";
+const STALLED: &str = "a blocked thread holds up the connection";
 
 /// The remedy if a single address redirects calls.
 const USE_CLUSTER: &str =
@@ -61,7 +61,7 @@ pub(crate) struct Failure {
     /// If `is_stale`, the call's reply, which still arrives if the connection is only slow.
     pub(crate) pending: Option<PendingReply>,
     /// The optional feature that this failure shows the server to lack.
-    pub(super) lack: Option<Lack>,
+    pub(super) missing_feature: Option<MissingFeature>,
 }
 
 /// Returns the reply to a call in flight. Dropping the last clone abandons the call.
@@ -72,7 +72,7 @@ pub(crate) type ReplyFuture = BoxFuture<'static, Result<Reply, Failure>>;
 
 /// A server feature that a session can work without.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Lack {
+pub(super) enum MissingFeature {
     Resp3,
     Messages,
 }
@@ -97,7 +97,7 @@ impl Failure {
             timed_out: false,
             is_stale: false,
             pending: None,
-            lack: None,
+            missing_feature: None,
             error,
         }
     }
@@ -113,8 +113,8 @@ impl Failure {
     }
 
     /// The call may be stuck behind a blocked thread, and needs another connection.
-    pub(super) fn held_up() -> Self {
-        Self { may_have_run: true, ..Self::no_master(HELD_UP) }
+    pub(super) fn stalled() -> Self {
+        Self { may_have_run: true, ..Self::no_master(STALLED) }
     }
 
     /// The reply has an unknown layout.
@@ -143,7 +143,7 @@ impl Failure {
 
     /// The server's Pub/Sub messages do not reach the session.
     pub(crate) fn mute(why: &str) -> Self {
-        Self { lack: Some(Lack::Messages), ..Self::unfit(why) }
+        Self { missing_feature: Some(MissingFeature::Messages), ..Self::unfit(why) }
     }
 
     /// Reclassifies a failure of `SUBSCRIBE` or `PUBLISH`: a permanent refusal means that the server has no Pub/Sub. A
@@ -151,7 +151,11 @@ impl Failure {
     pub(super) fn of_pubsub(self) -> Self {
         let is_mute =
             !self.transient && matches!(self.error.kind(), Kind::Unsupported | Kind::Server);
-        Self { may_have_run: false, lack: self.lack.or(is_mute.then_some(Lack::Messages)), ..self }
+        Self {
+            may_have_run: false,
+            missing_feature: self.missing_feature.or(is_mute.then_some(MissingFeature::Messages)),
+            ..self
+        }
     }
 
     /// Adds the remedy to a redirect that a session with a single server cannot follow. Only `ASK` is transient.
@@ -169,7 +173,7 @@ impl Failure {
         }
         if refuses_resp3(&error) {
             // The server's text may repeat the arguments of `HELLO`, which contain the password.
-            return Self { lack: Some(Lack::Resp3), ..Self::unfit("RESP3") };
+            return Self { missing_feature: Some(MissingFeature::Resp3), ..Self::unfit("RESP3") };
         }
         Self { may_have_run: false, ..Self::from(error) }
     }
@@ -203,7 +207,7 @@ impl Failure {
 
     /// The server works, but sends the session no messages.
     pub(crate) fn is_mute(&self) -> bool {
-        self.lack == Some(Lack::Messages)
+        self.missing_feature == Some(MissingFeature::Messages)
     }
 
     /// The server has forgotten the script.
@@ -290,7 +294,7 @@ impl BackendError {
     /// Whether the error is a mere timeout, which overload can cause.
     pub(crate) fn is_timeout(&self) -> bool {
         let source = std::error::Error::source(self).and_then(|it| it.downcast_ref());
-        [Self::timed_out().detail(), NO_CONNECTION, HELD_UP].contains(&self.detail())
+        [Self::timed_out().detail(), NO_CONNECTION, STALLED].contains(&self.detail())
             || source.is_some_and(RedisError::is_timeout)
     }
 
@@ -403,8 +407,8 @@ mod tests {
             ("WRONGPASS invalid username-password pair", false),
             ("ERR max number of clients reached", false),
         ] {
-            let lack = Failure::connecting(error(text)).lack;
-            assert_eq!(lack == Some(Lack::Resp3), expected, "{text}");
+            let missing_feature = Failure::connecting(error(text)).missing_feature;
+            assert_eq!(missing_feature == Some(MissingFeature::Resp3), expected, "{text}");
         }
     }
 

@@ -22,12 +22,12 @@ const MAX_RANGES: usize = 16_384;
 pub(crate) struct Grace {
     period: Duration,
     /// The oldest comes first.
-    former: Mutex<VecDeque<Former>>,
+    former: Mutex<VecDeque<FormerMaster>>,
     /// The end of the latest period, so that calls usually need no lock.
     end: AtomicMoment,
 }
 
-struct Former {
+struct FormerMaster {
     slots: RangeInclusive<u16>,
     master: Address,
     until: Moment,
@@ -42,7 +42,11 @@ impl Grace {
     pub(super) fn begin(&self, ranges: impl IntoIterator<Item = (RangeInclusive<u16>, Address)>) {
         let mut former = self.former.lock();
         let until = now().plus(self.period);
-        former.extend(ranges.into_iter().map(|(slots, master)| Former { slots, master, until }));
+        former.extend(ranges.into_iter().map(|(slots, master)| FormerMaster {
+            slots,
+            master,
+            until,
+        }));
         while former.len() > MAX_RANGES || former.front().is_some_and(|it| it.until.passed()) {
             former.pop_front();
         }

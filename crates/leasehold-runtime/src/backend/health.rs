@@ -39,7 +39,7 @@ pub(crate) struct ServerHealth {
     /// Since its last answer, the server has refused a connection or reported that it is out of service.
     refuses: AtomicBool,
     /// Until when the server counts as [behind](Self::is_behind).
-    behind: AtomicMoment,
+    behind_until: AtomicMoment,
     is_near: AtomicBool,
     /// The latest transient error other than a timeout, and when it occurred.
     failure: Mutex<Option<(Moment, BackendError)>>,
@@ -57,7 +57,7 @@ impl ServerHealth {
             asked: AtomicMoment::new(if is_unknown { Moment::FIRST } else { Moment::NEVER }),
             served: AtomicMoment::new(Moment::FIRST),
             is_foreign: false.into(),
-            behind: AtomicMoment::new(Moment::FIRST),
+            behind_until: AtomicMoment::new(Moment::FIRST),
             is_near: false.into(),
             refuses: is_unknown.into(),
             failure: Mutex::default(),
@@ -100,7 +100,7 @@ impl ServerHealth {
 
     /// Whether a call that is sent now would probably have no answer within [`MAX_HEALTHY_LATENCY`].
     pub(crate) fn is_behind(&self) -> bool {
-        !self.behind.get().passed()
+        !self.behind_until.get().passed()
     }
 
     /// Whether no batch so far has been answered within [`MAX_NEARBY_LATENCY`].
@@ -135,7 +135,7 @@ impl ServerHealth {
     pub(super) fn took(&self, asked: Moment, at: Moment) {
         self.is_near.fetch_or(at.since(asked) <= MAX_NEARBY_LATENCY, Ordering::Relaxed);
         if at.since(asked) > MAX_HEALTHY_LATENCY {
-            self.behind.set(at.plus(MAX_HEALTHY_LATENCY));
+            self.behind_until.set(at.plus(MAX_HEALTHY_LATENCY));
         }
     }
 

@@ -23,10 +23,10 @@ use leasehold_lua::{Call, Reply, group};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::batching::Way;
+use super::batching::SendPath;
 use super::commands::Commands;
 use super::connect::Timeouts;
-use super::connections::{ConnectionHandle, Connections, Open};
+use super::connections::{ConnectionHandle, Connections, OpenConnection};
 use super::endpoint::Endpoint;
 use super::failure::{Failure, PendingReply};
 use super::health::ServerHealth;
@@ -53,7 +53,7 @@ pub(super) struct Node {
     health: Arc<ServerHealth>,
     timeouts: Timeouts,
     /// When a connection was last closed because it led to a replica.
-    left_replica: Mutex<Option<Moment>>,
+    last_replica_disconnect: Mutex<Option<Moment>>,
 }
 
 impl Node {
@@ -63,11 +63,12 @@ impl Node {
         health: Arc<ServerHealth>,
         commands: Option<Commands>,
         timeouts: Timeouts,
-        groups: bool,
+        may_mix_locks: bool,
     ) -> Self {
-        let connections = Connections::new(server, health.clone(), commands, timeouts, groups);
+        let connections =
+            Connections::new(server, health.clone(), commands, timeouts, may_mix_locks);
         let renewals = Arc::new(Semaphore::new(MAX_RENEWALS_IN_FLIGHT));
-        Self { renewals, connections, health, timeouts, left_replica: Mutex::default() }
+        Self { renewals, connections, health, timeouts, last_replica_disconnect: Mutex::default() }
     }
 
     /// Connects, if there is no connection yet.
@@ -85,22 +86,22 @@ impl Node {
         asking: bool,
     ) -> Result<Reply, Failure> {
         let handle = self.connections.handle();
-        let way = (!asking && group::takes(call)).then(|| handle.join(call));
-        let has_joined = way.is_some();
+        let path = (!asking && group::takes(call)).then(|| handle.join(call));
+        let has_joined = path.is_some();
         let mut pending = None;
-        let exchange = async |open: &Open, was_idle: bool| match way {
-            way if was_idle => {
-                pending.insert(self.pending_reply(open, way, call, asking)).0().await
+        let request = async |open: &OpenConnection, was_idle: bool| match path {
+            path if was_idle => {
+                pending.insert(self.pending_reply(open, path, call, asking)).0().await
             }
-            Some(way) => way.reply(&open.connection, call).await,
+            Some(path) => path.reply(&open.connection, call).await,
             // Box the rare path to keep the future small for all other calls.
             None => Box::pin(script::run(&mut open.connection.clone(), call, asking)).await,
         };
-        let reply = with_unconstrained_first_poll(pin!(self.exchange(
+        let reply = with_unconstrained_first_poll(pin!(self.request(
             &handle,
             time,
-            Sends::Call(call),
-            exchange
+            RequestKind::Call(call),
+            request
         )))
         .await;
         match reply {
@@ -116,8 +117,8 @@ impl Node {
     /// Makes a call whose reply can still be awaited after the request has failed early, for up to a response timeout.
     fn pending_reply(
         &self,
-        open: &Open,
-        way: Option<Way>,
+        open: &OpenConnection,
+        path: Option<SendPath>,
         call: &Arc<Call>,
         asking: bool,
     ) -> PendingReply {
@@ -126,8 +127,8 @@ impl Node {
         let health = self.health.clone();
         let asked = now();
         let reply = async move {
-            match way {
-                Some(way) => way.reply(&connection, &call).await,
+            match path {
+                Some(path) => path.reply(&connection, &call).await,
                 None => script::run(&mut connection, &call, asking).await,
             }
         };
@@ -144,10 +145,11 @@ impl Node {
 
     /// Sends a command that is not a script. Takes one round trip.
     pub(super) async fn command(&self, words: &[&[u8]]) -> Result<Reply, Failure> {
-        let exchange = async |open: &Open, _| {
+        let request = async |open: &OpenConnection, _| {
             script::send(&mut open.connection.clone(), script::plain(words), false).await
         };
-        self.exchange(&self.connections.handle(), self.full_time(), Sends::Command, exchange).await
+        self.request(&self.connections.handle(), self.full_time(), RequestKind::Command, request)
+            .await
     }
 
     /// Sends calls, and then waits up to `wait_ms` for `replicas` replicas to acknowledge them. Returns the replies and
@@ -160,7 +162,7 @@ impl Node {
         replicas: u32,
         wait_ms: u64,
     ) -> Result<(Vec<Result<Reply, Failure>>, u64), Failure> {
-        let exchange = async |open: &Open, _| {
+        let request = async |open: &OpenConnection, _| {
             let run = async |call| script::run(&mut open.connection.clone(), call, false).await;
             let replies = join_all(calls.iter().map(run)).await;
             open.replied(now()); // The connection works, however long `WAIT` takes.
@@ -181,7 +183,8 @@ impl Node {
                 Reply::Nil | Reply::Bytes(_) | Reply::List(_) => Ok((replies, 0)),
             }
         };
-        self.exchange(&self.connections.handle(), self.full_time(), Sends::Scripts, exchange).await
+        self.request(&self.connections.handle(), self.full_time(), RequestKind::Scripts, request)
+            .await
     }
 
     /// Sends steps over one connection, and returns their replies, or the first failure. Takes one round trip, or two if
@@ -191,13 +194,14 @@ impl Node {
         steps: &[Step],
         within: Duration,
     ) -> Result<Vec<Reply>, Failure> {
-        let exchange =
-            async |open: &Open, _| script::run_in_order(&mut open.connection.clone(), steps).await;
-        self.exchange(
+        let request = async |open: &OpenConnection, _| {
+            script::run_in_order(&mut open.connection.clone(), steps).await
+        };
+        self.request(
             &self.connections.handle(),
             now()..now().plus(within),
-            Sends::Scripts,
-            exchange,
+            RequestKind::Scripts,
+            request,
         )
         .await
     }
@@ -209,14 +213,14 @@ impl Node {
 
     /// Waits for the connection and runs `request` on it, all within `time`, which begins now. Discards the connection
     /// if it turns out to be unusable. The second argument of `request` is whether the connection was idle.
-    async fn exchange<T>(
+    async fn request<T>(
         &self,
         handle: &ConnectionHandle,
         time: Range<Moment>,
-        sends: Sends<'_>,
-        exchange: impl AsyncFnOnce(&Open, bool) -> Result<T, Failure>,
+        kind: RequestKind<'_>,
+        request: impl AsyncFnOnce(&OpenConnection, bool) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let health = (!matches!(sends, Sends::Command)).then_some(&*self.health);
+        let health = (!matches!(kind, RequestKind::Command)).then_some(&*self.health);
         if let Some(health) = health {
             health.asked(time.start);
         }
@@ -230,7 +234,7 @@ impl Node {
             None => {
                 let connecting = Box::pin(handle.open());
                 let connecting =
-                    Box::pin(self.within(handle, sends, now()..time.end, connecting)).await;
+                    Box::pin(self.within(handle, kind, now()..time.end, connecting)).await;
                 let open = connecting.unwrap_or_else(|| Err(Failure::connecting_timed_out()));
                 if let Err(failure) = &open {
                     ended(now(), Some(failure));
@@ -241,10 +245,10 @@ impl Node {
         let was_idle = open.asked(asked);
         let unanswered = ReplaceIfSilent { connections: &self.connections, handle, open };
         let reply = {
-            let exchanging = pin!(exchange(open, was_idle));
-            let step = pin!(self.within(handle, sends, asked..time.end, exchanging));
+            let in_flight = pin!(request(open, was_idle));
+            let step = pin!(self.within(handle, kind, asked..time.end, in_flight));
             match was_idle {
-                true => Box::pin(self.after_idling(handle, open, sends, time.end, step)).await,
+                true => Box::pin(self.after_idling(handle, open, kind, time.end, step)).await,
                 false => step.await,
             }
         };
@@ -267,17 +271,18 @@ impl Node {
     async fn within<T>(
         &self,
         handle: &ConnectionHandle,
-        sends: Sends<'_>,
+        kind: RequestKind<'_>,
         time: Range<Moment>,
         mut step: impl Future<Output = Result<T, Failure>> + Unpin,
     ) -> Option<Result<T, Failure>> {
-        let whole = time.end.since(time.start);
-        let looks_out = has_other_threads();
-        match timeout(if looks_out { whole.min(SLOW_CALL_TIMEOUT) } else { whole }, &mut step).await
+        let limit = time.end.since(time.start);
+        let detects_stalls = has_other_threads();
+        match timeout(if detects_stalls { limit.min(SLOW_CALL_TIMEOUT) } else { limit }, &mut step)
+            .await
         {
             Ok(ended) => Some(ended),
-            Err(_) if !looks_out || time.end.passed() => None,
-            Err(_) => Box::pin(self.overdue(handle, sends, time.end, step)).await,
+            Err(_) if !detects_stalls || time.end.passed() => None,
+            Err(_) => Box::pin(self.overdue(handle, kind, time.end, step)).await,
         }
     }
 
@@ -286,15 +291,15 @@ impl Node {
     async fn after_idling<T>(
         &self,
         handle: &ConnectionHandle,
-        open: &Open,
-        sends: Sends<'_>,
+        open: &OpenConnection,
+        kind: RequestKind<'_>,
         until: Moment,
         step: impl Future<Output = Option<Result<T, Failure>>>,
     ) -> Option<Result<T, Failure>> {
         let stale = async {
             open.until_stale(until.left()).await;
             self.connections.close(handle);
-            if let Sends::Call(call) = sends
+            if let RequestKind::Call(call) = kind
                 && !may_resend(call.script, Suspicion::Stale)
             {
                 std::future::pending().await
@@ -314,13 +319,13 @@ impl Node {
     async fn overdue<T>(
         &self,
         handle: &ConnectionHandle,
-        sends: Sends<'_>,
+        kind: RequestKind<'_>,
         until: Moment,
         step: impl Future<Output = Result<T, Failure>>,
     ) -> Option<Result<T, Failure>> {
-        let call = if let Sends::Call(call) = sends { Some(call) } else { None };
-        let held_up = async {
-            self.connections.until_held_up(handle, call, until.left()).await;
+        let call = if let RequestKind::Call(call) = kind { Some(call) } else { None };
+        let stalled = async {
+            self.connections.until_stalled(handle, call, until.left()).await;
             let may_repeat = |call: &Arc<Call>| {
                 may_resend(call.script, Suspicion::BlockedThread) || handle.has_not_sent(call)
             };
@@ -332,7 +337,7 @@ impl Node {
             biased;
             ended = step => Some(ended),
             () = sleep_until(until) => None,
-            () = held_up => Some(Err(Failure::held_up())),
+            () = stalled => Some(Err(Failure::stalled())),
         }
     }
 
@@ -342,7 +347,7 @@ impl Node {
         if !failure.is_refusal {
             return true;
         }
-        let mut last = self.left_replica.lock();
+        let mut last = self.last_replica_disconnect.lock();
         let may = last.is_none_or(|last| last.plus(MIN_RECONNECT_INTERVAL).passed());
         if may {
             *last = Some(now());
@@ -353,7 +358,7 @@ impl Node {
 
 /// What a request sends. Only scripts count towards the [`ServerHealth`].
 #[derive(Clone, Copy)]
-enum Sends<'a> {
+enum RequestKind<'a> {
     Call(&'a Arc<Call>),
     Scripts,
     Command,
@@ -363,7 +368,7 @@ enum Sends<'a> {
 struct ReplaceIfSilent<'a> {
     connections: &'a Connections,
     handle: &'a ConnectionHandle,
-    open: &'a Open,
+    open: &'a OpenConnection,
 }
 
 impl Drop for ReplaceIfSilent<'_> {

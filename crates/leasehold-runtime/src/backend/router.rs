@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use super::address::Address;
 use super::commands::Commands;
 use super::connect::Timeouts;
-use super::failure::{Failure, Lack, Redirect};
+use super::failure::{Failure, MissingFeature, Redirect};
 use super::node::Node;
 use super::script::Step;
 use super::subscription::{Receive, Subscription, SubscriptionEvent};
@@ -116,7 +116,7 @@ impl Router {
                 Err(failure) => failure,
             };
             // A server that redirects a call has not run it, so it does not run twice.
-            if !self.turns_to_resp2(&failure, &server) {
+            if !self.falls_back_to_resp2(&failure, &server) {
                 let slot = self.topology.slot_of(key);
                 (server, asking) = match self.topology.learn_from(&failure, &server, slot) {
                     Some(Redirect::Moved(to)) => (to, false),
@@ -286,7 +286,7 @@ impl Router {
                 Ok(reply) => return Ok(reply),
                 Err(failure) => failure,
             };
-            if !self.turns_to_resp2(&failure, server) || !std::mem::take(&mut is_first) {
+            if !self.falls_back_to_resp2(&failure, server) || !std::mem::take(&mut is_first) {
                 return Err(failure);
             }
         }
@@ -294,9 +294,9 @@ impl Router {
 
     /// Records which feature a failure shows the server to lack. Returns `true` if the server has refused RESP3: then
     /// the call was not sent, and the next attempt uses RESP2.
-    fn turns_to_resp2(&self, failure: &Failure, server: &Address) -> bool {
+    fn falls_back_to_resp2(&self, failure: &Failure, server: &Address) -> bool {
         self.topology.abilities.learn_from(failure, server);
-        let lacks_resp3 = failure.lack == Some(Lack::Resp3);
+        let lacks_resp3 = failure.missing_feature == Some(MissingFeature::Resp3);
         if lacks_resp3 {
             self.disconnect(server);
         }

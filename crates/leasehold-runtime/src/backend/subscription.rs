@@ -9,7 +9,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, FromRedisValue, PushInfo, PushKind, RedisResult};
 use tokio::time::timeout;
 
-use super::connect::{Timeouts, connect, connect_to_listen};
+use super::connect::{Timeouts, connect, connect_pubsub};
 use super::endpoint::Endpoint;
 use super::failure::Failure;
 use crate::simulation::JoinSet;
@@ -66,7 +66,7 @@ impl Subscription {
         timeouts: Timeouts,
         receive: Receive,
     ) -> Result<Self, Failure> {
-        let mut connection = connect_to_listen(server, timeouts.connect).await?;
+        let mut connection = connect_pubsub(server, timeouts.connect).await?;
         accepted(connection.subscribe(channel), timeouts).await?;
         let mut task = JoinSet::new();
         task.spawn(async move {

@@ -38,7 +38,7 @@ pub(super) struct Batch {
 
 struct CallGroup {
     /// Indices into `Batch::callers`, in the order of the replies.
-    places: Vec<usize>,
+    indices: Vec<usize>,
     has_several_locks: bool,
 }
 
@@ -55,7 +55,7 @@ fn may_concern_keys(failure: &Failure) -> bool {
 /// Sorts calls into groups. Each member is tagged with its index in `calls`.
 fn groups(calls: &[QueuedCall], may_mix_locks: bool) -> Vec<Group<'_, usize>> {
     let mut groups: Vec<Group<'_, usize>> = Vec::new();
-    'calls: for (place, QueuedCall { call, task, .. }) in calls.iter().enumerate() {
+    'calls: for (index, QueuedCall { call, task, .. }) in calls.iter().enumerate() {
         let comes_first = |(earlier, at): &(&Call, usize)| {
             (ptr::eq(earlier.script, call.script)
                 || calls[*at].task.zip(*task).is_none_or(|(one, two)| one == two))
@@ -63,14 +63,14 @@ fn groups(calls: &[QueuedCall], may_mix_locks: bool) -> Vec<Group<'_, usize>> {
         };
         for group in groups.iter_mut().rev() {
             if (may_mix_locks || is_same_lock(group.members()[0].0, call)) && group.accepts(call) {
-                group.add(call, place);
+                group.add(call, index);
                 continue 'calls;
             }
             if group.members().iter().any(comes_first) {
                 break;
             }
         }
-        groups.push(Group::new(call, place));
+        groups.push(Group::new(call, index));
     }
     groups
 }
@@ -80,9 +80,9 @@ impl Batch {
     pub(super) fn new(calls: Vec<QueuedCall>, may_mix_locks: bool) -> Self {
         let describe = |group: Group<'_, usize>| {
             let all = group.members();
-            let places = all.iter().map(|(_, place)| *place).collect();
+            let indices = all.iter().map(|(_, index)| *index).collect();
             let has_several_locks = !is_same_lock(all[0].0, all[all.len() - 1].0);
-            (group.call(), CallGroup { places, has_several_locks })
+            (group.call(), CallGroup { indices, has_several_locks })
         };
         let (commands, members) = groups(&calls, may_mix_locks).into_iter().map(describe).unzip();
         Self { commands, members, callers: calls.into_iter().map(|it| Some(it.caller)).collect() }
@@ -97,9 +97,9 @@ impl Batch {
     pub(super) fn answer(mut self, replies: Vec<Result<Value, Failure>>, refused: impl Fn()) {
         let mut replies = replies.into_iter();
         let lost = || Err(Failure::timed_out());
-        for CallGroup { places, has_several_locks } in self.members {
-            let is_group = places.len() > 1;
-            let callers = places.into_iter().filter_map(|place| self.callers[place].take());
+        for CallGroup { indices, has_several_locks } in self.members {
+            let is_group = indices.len() > 1;
+            let callers = indices.into_iter().filter_map(|index| self.callers[index].take());
             match replies.next().unwrap_or_else(lost) {
                 Ok(Value::Array(each)) if is_group => {
                     let each = each.into_iter().map(Ok).chain(std::iter::repeat_with(lost));

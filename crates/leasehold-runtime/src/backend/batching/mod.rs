@@ -54,9 +54,9 @@ const MAX_BATCHES_IN_FLIGHT: usize = 32;
 pub(super) struct Batcher {
     state: Mutex<BatcherState>,
     /// Each [`SendPath::Direct`] holds a clone, so the reference count shows whether a direct call is in flight.
-    alone: Arc<()>,
+    direct: Arc<()>,
     /// A group may span several locks, because all keys are at this server. Cleared if the server refuses such a group.
-    may_group: AtomicBool,
+    may_mix_locks: AtomicBool,
     response_timeout: Duration,
     health: Arc<ServerHealth>,
 }
@@ -68,38 +68,48 @@ struct BatcherState {
     queues: FxHashMap<runtime::Id, Weak<CallQueue>>,
     /// The scripts that have run on this connection. Any other script may fail with `NOSCRIPT` and be resent, so later
     /// calls wait for its reply.
-    known: Vec<&'static str>,
+    known_scripts: Vec<&'static str>,
 }
 
 /// How a call gets to the server.
-pub(super) enum Way {
+pub(super) enum SendPath {
     /// The caller sends the call, and must do so before it awaits anything, or later calls could overtake it.
-    Alone(Arc<()>),
+    Direct(Arc<()>),
     Queued(oneshot::Receiver<BatchedReply>),
 }
 
 impl Batcher {
     pub(super) fn new(
-        may_group: bool,
+        may_mix_locks: bool,
         response_timeout: Duration,
         health: Arc<ServerHealth>,
     ) -> Arc<Self> {
         let state = Mutex::default();
-        let alone = Arc::default();
-        Arc::new(Self { state, alone, may_group: may_group.into(), response_timeout, health })
+        let direct = Arc::default();
+        Arc::new(Self {
+            state,
+            direct,
+            may_mix_locks: may_mix_locks.into(),
+            response_timeout,
+            health,
+        })
     }
 
     /// Fixes the call's position in the send order. `connection` waits for the connection, which may not be open yet.
-    pub(super) fn join<F>(self: &Arc<Self>, call: &Arc<Call>, connection: impl FnOnce() -> F) -> Way
+    pub(super) fn join<F>(
+        self: &Arc<Self>,
+        call: &Arc<Call>,
+        connection: impl FnOnce() -> F,
+    ) -> SendPath
     where
         F: Future<Output = Option<Connection>> + Send + 'static,
     {
         let runtime = runtime::Handle::current().id();
         let mut state = self.state.lock();
         let queue = state.queues.get(&runtime).and_then(Weak::upgrade);
-        let is_idle = queue.is_none() && Arc::strong_count(&self.alone) == 1;
-        if is_idle && state.known.contains(&call.script.name()) {
-            return Way::Alone(self.alone.clone());
+        let is_idle = queue.is_none() && Arc::strong_count(&self.direct) == 1;
+        if is_idle && state.known_scripts.contains(&call.script.name()) {
+            return SendPath::Direct(self.direct.clone());
         }
         let (caller, answer) = oneshot::channel();
         let waiting = QueuedCall { call: call.clone(), task: own_task(), caller };
@@ -109,7 +119,7 @@ impl Batcher {
             if let Some(sender) = sender {
                 sender.wake();
             }
-            return Way::Queued(answer);
+            return SendPath::Queued(answer);
         }
         let calls = Arc::new(CallQueue::default());
         drop(calls.push(waiting));
@@ -122,7 +132,7 @@ impl Batcher {
             reason = "the others still need their answers if the first caller gives up"
         )]
         drop(tokio::spawn(sending));
-        Way::Queued(answer)
+        SendPath::Queued(answer)
     }
 
     /// The queue of the calling runtime, if it has one.
@@ -146,7 +156,7 @@ impl Batcher {
                     calls.batch_ended();
                     continue;
                 }
-                () = calls.has(1), if batches.len() < MAX_BATCHES_IN_FLIGHT => gather(&calls).await,
+                () = calls.has(1), if batches.len() < MAX_BATCHES_IN_FLIGHT => fill_batch(&calls).await,
             }
             let batch = self.next_calls(&calls);
             let Some(script) = batch.last().map(|last| last.call.script.name()) else { continue };
@@ -170,14 +180,14 @@ impl Batcher {
     }
 
     fn knows(&self, script: &'static str) -> bool {
-        self.state.lock().known.contains(&script)
+        self.state.lock().known_scripts.contains(&script)
     }
 
     /// Takes the calls for the next batch. A call whose script has not run on this connection yet ends the batch.
     fn next_calls(&self, calls: &CallQueue) -> Vec<QueuedCall> {
         let state = self.state.lock();
         let mut next =
-            calls.take(MAX_BATCH_SIZE, |it| !state.known.contains(&it.call.script.name()));
+            calls.take(MAX_BATCH_SIZE, |it| !state.known_scripts.contains(&it.call.script.name()));
         drop(state);
         // I9: leave out the calls whose callers are gone. If the runtime was blocked for more than a minute, the server
         // has forgotten their cancellation.
@@ -193,7 +203,7 @@ impl Batcher {
         mut connection: Connection,
     ) {
         let has_one_caller = calls.len() == 1;
-        let batch = Batch::new(calls, self.may_group.load(Ordering::Relaxed));
+        let batch = Batch::new(calls, self.may_mix_locks.load(Ordering::Relaxed));
         let sent = now();
         let running = script::run_all(&mut connection, batch.commands());
         let replies = tokio::time::timeout(self.response_timeout, running).await;
@@ -206,18 +216,18 @@ impl Batcher {
         }
         let is_final = |reply: &Result<_, Failure>| !reply.as_ref().is_err_and(|it| it.transient);
         if !self.knows(script) && replies.last().is_some_and(is_final) {
-            self.state.lock().known.push(script);
+            self.state.lock().known_scripts.push(script);
         }
         let this = self.clone();
         let answer =
-            move || batch.answer(replies, || this.may_group.store(false, Ordering::Relaxed));
+            move || batch.answer(replies, || this.may_mix_locks.store(false, Ordering::Relaxed));
         if has_one_caller { answer() } else { wake_after_ready_tasks(answer).await }
     }
 }
 
 /// Yields so that ready tasks can add their calls, and repeats while many do: the server runs a few large groups faster
 /// than many small ones. Returns as soon as a batch is full, so that the server works on it while the next batch fills.
-async fn gather(calls: &CallQueue) {
+async fn fill_batch(calls: &CallQueue) {
     const MIN_NEW_CALLS: usize = 4;
     let mut before = calls.len();
     loop {
@@ -233,15 +243,15 @@ async fn gather(calls: &CallQueue) {
     }
 }
 
-impl Way {
+impl SendPath {
     /// Returns the reply. Sends the call itself if it was not queued, or if the server has refused its group.
     pub(super) async fn reply(
         self,
         connection: &Connection,
         call: &Call,
     ) -> Result<Reply, Failure> {
-        let _alone = match self {
-            Self::Alone(alone) => Some(alone),
+        let _direct = match self {
+            Self::Direct(direct) => Some(direct),
             // The sender task drops a call unanswered only if its runtime shuts down.
             Self::Queued(answer) => match answer.await.map_err(|_| Failure::timed_out())? {
                 Some(reply) => return reply,

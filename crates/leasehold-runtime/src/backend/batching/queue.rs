@@ -51,13 +51,13 @@ impl CallQueue {
     }
 
     /// Waits until at least `min` calls are queued.
-    pub(super) fn has(&self, least: usize) -> impl Future<Output = ()> {
+    pub(super) fn has(&self, min: usize) -> impl Future<Output = ()> {
         poll_fn(move |context| {
             let mut inner = self.0.lock();
-            if inner.calls.len() >= least {
+            if inner.calls.len() >= min {
                 return Poll::Ready(());
             }
-            inner.wanted = Some((least, context.waker().clone()));
+            inner.wanted = Some((min, context.waker().clone()));
             Poll::Pending
         })
     }
@@ -65,11 +65,11 @@ impl CallQueue {
     /// Takes up to `max` calls from the front, and stops after the first call for which `is_last` is true.
     pub(super) fn take(
         &self,
-        most: usize,
+        max: usize,
         is_last: impl Fn(&QueuedCall) -> bool,
     ) -> Vec<QueuedCall> {
         let calls = &mut self.0.lock().calls;
-        let last = calls.iter().take(most).position(is_last);
-        calls.drain(..last.map_or(most.min(calls.len()), |last| last + 1)).collect()
+        let last = calls.iter().take(max).position(is_last);
+        calls.drain(..last.map_or(max.min(calls.len()), |last| last + 1)).collect()
     }
 }

@@ -28,9 +28,9 @@ impl Router {
 
     /// Asks a sentinel for its peers, if that is due. Ignores failures, because the Redis user may lack the permission.
     pub(crate) async fn discover_sentinels(&self) {
-        if let Some((source, question)) = self.topology.begin_discovery()
+        if let Some((source, lookup_command)) = self.topology.begin_discovery()
             && let Ok(Ok(reply)) =
-                timeout(self.timeouts.connect, self.command(&source, &question)).await
+                timeout(self.timeouts.connect, self.command(&source, &lookup_command)).await
         {
             self.topology.learn_sentinels(&reply, source);
         }
@@ -102,7 +102,7 @@ impl Router {
         source: &Address,
         is_named: &mut bool,
     ) -> Result<Vec<ClusterNode>, Failure> {
-        let reply = self.command(source, &self.topology.question()).await?;
+        let reply = self.command(source, &self.topology.lookup_command()).await?;
         let map = self.topology.read_masters(&reply, source)?;
         if self.topology.is_watched() {
             *is_named = true;

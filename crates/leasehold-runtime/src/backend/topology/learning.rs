@@ -117,7 +117,7 @@ impl Topology {
     }
 
     /// The command that asks a server for the masters.
-    pub(in crate::backend) fn question(&self) -> Vec<&[u8]> {
+    pub(in crate::backend) fn lookup_command(&self) -> Vec<&[u8]> {
         match &self.kind {
             Kind::Sentinels(name) => {
                 vec![b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", name.as_bytes()]
@@ -126,7 +126,7 @@ impl Topology {
         }
     }
 
-    /// Reads the answer to the [`question`](Self::question). The map has at least one master.
+    /// Reads the reply to the [`lookup_command`](Self::lookup_command). The map has at least one master.
     pub(in crate::backend) fn read_masters(
         &self,
         reply: &Reply,
