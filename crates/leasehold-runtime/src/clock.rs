@@ -8,8 +8,8 @@
 //! * A lease in a Pub/Sub message has no such call, and the message may be delayed. So the message carries the server's
 //!   time of the grant, and a [`Sample`] of the server's clock from a reply converts that to local time.
 //!
-//! Both rules would be safe if the clocks ran at the same rate. [`Drift`] subtracts an allowance for the difference: 1
-//! % and 2 ms by default, as in the Redlock article
+//! Both rules would be safe if the clocks ran at the same rate. [`Drift`] subtracts an allowance for the difference:
+//! 1 % and 2 ms by default, as in the Redlock article
 //! (<https://redis.io/docs/latest/develop/use/patterns/distributed-locks/>).
 
 mod suspend;
@@ -160,8 +160,8 @@ impl Drift {
         lease: Duration,
         received: Moment,
     ) -> Moment {
-        let (end, read) =
-            (Duration::from_micros(granted_us) + lease, Duration::from_micros(sample.server_us));
+        let end = Duration::from_micros(granted_us) + lease;
+        let read = Duration::from_micros(sample.server_us);
         let by_sample = sample.sent.plus(end.saturating_sub(read)).minus(read.saturating_sub(end));
         by_sample.minus(self.of(end.abs_diff(read))).min(received.plus(lease))
     }
@@ -205,7 +205,8 @@ impl ServerClock {
             let most_us = u64::try_from(most.as_micros()).unwrap_or(u64::MAX);
             self.repeated_us = self.repeated_us.max(most_us);
         }
-        (self.newest, self.received) = (sample, received);
+        self.newest = sample;
+        self.received = received;
     }
 
     /// Returns the sample with which to convert `server_us` to local time. Returns `None` if the clock may have been

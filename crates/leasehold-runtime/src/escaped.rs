@@ -8,10 +8,11 @@ pub(crate) struct Escaped<'a>(pub(crate) &'a str);
 impl fmt::Display for Escaped<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const HARMLESS: [char; 3] = ['"', '\'', '\\'];
-        self.0.split_inclusive(HARMLESS).try_for_each(|piece| {
+        for piece in self.0.split_inclusive(HARMLESS) {
             let (text, harmless) = piece.split_at(piece.trim_end_matches(HARMLESS).len());
-            write!(f, "{}{harmless}", text.escape_debug())
-        })
+            write!(f, "{}{harmless}", text.escape_debug())?;
+        }
+        Ok(())
     }
 }
 

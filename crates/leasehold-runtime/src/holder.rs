@@ -191,7 +191,8 @@ mod tests {
 
     #[test]
     fn holder_does_not_print_its_acquisition() {
-        let (id, note) = (b"secret|1|r|i".to_vec(), Note::default().encode());
+        let id = b"secret|1|r|i".to_vec();
+        let note = Note::default().encode();
         let listed =
             Listed { id, cooling: false, permits: 1, deadline_ms: 1_500, since_ms: 400, note };
         let holder = Holder::new(listed, 1_000_999);

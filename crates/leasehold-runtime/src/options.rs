@@ -123,7 +123,9 @@ impl LockOptions {
     /// free sooner. With a long one, it survives longer outages and pauses. No renewal goes beyond `hold_at_most`, so set
     /// that too if the work may outlast a long lease.
     pub fn lease(mut self, lease: Duration) -> Self {
-        (self.lease, self.given.lease, self.renewed) = (lease, true, true);
+        self.lease = lease;
+        self.given.lease = true;
+        self.renewed = true;
         self.with_fitting_defaults()
     }
 
@@ -135,7 +137,9 @@ impl LockOptions {
     ///
     /// The lease counts from when the caller gets the guard: if more than a tenth has passed by then, it begins again.
     pub fn fixed(mut self, lease: Duration) -> Self {
-        (self.lease, self.given.lease, self.renewed) = (lease, true, false);
+        self.lease = lease;
+        self.given.lease = true;
+        self.renewed = false;
         self.with_fitting_defaults()
     }
 
@@ -145,7 +149,8 @@ impl LockOptions {
     /// [`LostReason::HoldLimit`](crate::LostReason::HoldLimit). So a job that hangs cannot keep the lock forever.
     /// [`hold_forever`](Self::hold_forever) removes the limit.
     pub fn hold_at_most(mut self, most: Duration) -> Self {
-        (self.hold_at_most, self.given.hold_at_most) = (Some(most), true);
+        self.hold_at_most = Some(most);
+        self.given.hold_at_most = true;
         self.with_fitting_defaults()
     }
 
@@ -155,7 +160,8 @@ impl LockOptions {
     /// The lock of a crashed process is still free after its [`lease`](Self::lease), but a task that hangs keeps it. The
     /// lock can still be lost, so watch [`Guard::lost`](crate::Guard::lost). A [`fixed`](Self::fixed) lease ends as usual.
     pub fn hold_forever(mut self) -> Self {
-        (self.hold_at_most, self.given.hold_at_most) = (None, true);
+        self.hold_at_most = None;
+        self.given.hold_at_most = true;
         self.with_fitting_defaults()
     }
 
@@ -279,7 +285,8 @@ impl LockOptions {
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
         validate_lease(self.lease, self.given.ceiling)?;
         let none = Duration::ZERO;
-        let (shortest, longest) = (if self.renewed { MS } else { none }, self.longest_lease());
+        let shortest = if self.renewed { MS } else { none };
+        let longest = self.longest_lease();
         let within = self.replicas.map_or(MS, |replicas| replicas.within);
         ConfigError::check([
             ("hold_at_most", self.hold_at_most.unwrap_or(MS), shortest..=DAY * 7, "1 ms to 7 days"),

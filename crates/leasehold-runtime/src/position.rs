@@ -59,7 +59,11 @@ impl Seat {
 
     pub(crate) fn publish(&self, ahead: u64) {
         self.position.send_if_modified(|shown| {
-            !self.over.load(Ordering::Relaxed) && shown.replace(ahead) != Some(ahead)
+            if self.over.load(Ordering::Relaxed) {
+                return false;
+            }
+            let previous = shown.replace(ahead);
+            previous != Some(ahead)
         });
     }
 

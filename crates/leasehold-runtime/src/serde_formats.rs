@@ -31,17 +31,29 @@ impl<'de> Deserialize<'de> for LockOptions {
             return Err(Error::custom("lease and fixed exclude each other"));
         }
         let mut options = Self { max_wait: fields.max_wait, ..Self::default() };
-        options = fields.lease.into_iter().fold(options, Self::lease);
-        options = fields.fixed.into_iter().fold(options, Self::fixed);
+        if let Some(lease) = fields.lease {
+            options = options.lease(lease);
+        }
+        if let Some(fixed) = fields.fixed {
+            options = options.fixed(fixed);
+        }
         options = match fields.hold_at_most {
             Some(DurationText(Some(most))) => options.hold_at_most(most),
             Some(DurationText(None)) => options.hold_forever(),
             None => options,
         };
-        options = fields.hold_at_least.into_iter().fold(options, Self::hold_at_least);
-        options = fields.max_waiters.into_iter().fold(options, Self::max_waiters);
-        options = fields.label.into_iter().fold(options, Self::label);
-        options = fields.class.map(keep).into_iter().fold(options, Self::class);
+        if let Some(hold_at_least) = fields.hold_at_least {
+            options = options.hold_at_least(hold_at_least);
+        }
+        if let Some(max_waiters) = fields.max_waiters {
+            options = options.max_waiters(max_waiters);
+        }
+        if let Some(label) = fields.label {
+            options = options.label(label);
+        }
+        if let Some(class) = fields.class {
+            options = options.class(keep(class));
+        }
         if let Some(ReplicasTable { count, within }) = fields.wait_replicas {
             options = options.wait_replicas(count, within);
         }
@@ -53,7 +65,8 @@ impl<'de> Deserialize<'de> for LockOptions {
 /// Omits unset options whose defaults adapt to other options, so that they still adapt after a round trip.
 impl Serialize for LockOptions {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (given, usual) = (self.given, Self::default());
+        let given = self.given;
+        let usual = Self::default();
         let fields = Fields {
             lease: (given.lease && self.renewed).then_some(self.lease),
             fixed: (!self.renewed).then_some(self.lease),

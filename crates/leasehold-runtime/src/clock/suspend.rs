@@ -80,7 +80,9 @@ struct Reading {
 
 impl Reading {
     fn of(clocks: &impl Clocks) -> Self {
-        let (before, awake, after) = (clocks.uptime(), clocks.awake(), clocks.uptime());
+        let before = clocks.uptime();
+        let awake = clocks.awake();
+        let after = clocks.uptime();
         Self { least: before - awake, most: after - awake, awake }
     }
 }
@@ -89,8 +91,10 @@ impl<C: Clocks> Gap<C> {
     fn new(clocks: C, drift_ppm: i64) -> Self {
         // Measures twice: preemption during a single measurement would inflate the baseline, and hide part of a
         // suspend.
-        let (first, second) = (Reading::of(&clocks), Reading::of(&clocks));
-        let (baseline, followed) = (first.most.min(second.most).into(), second.awake.into());
+        let first = Reading::of(&clocks);
+        let second = Reading::of(&clocks);
+        let baseline = first.most.min(second.most).into();
+        let followed = second.awake.into();
         Self { clocks, drift_ppm, baseline, missed: 0.into(), followed }
     }
 

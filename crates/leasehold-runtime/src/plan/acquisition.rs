@@ -196,7 +196,8 @@ impl Plan {
 
     pub(crate) fn acquire(&self, mode: Mode, terms: Terms) -> Call {
         let Spec { verbs, limit, .. } = *self.spec;
-        let (keys, acquisition) = (self.spec.keys(), self.acquisition.wire());
+        let keys = self.spec.keys();
+        let acquisition = self.acquisition.wire();
         match self.absent_ms(terms) {
             0 => verbs.acquire(keys, limit, acquisition, mode, terms),
             absent_ms => fair::acquire_patiently(keys, acquisition, mode, terms, absent_ms),
@@ -221,25 +222,29 @@ impl Plan {
     /// A renewal for a migrating cluster slot that has the lock's keys on different nodes. The call names only the key
     /// of the holds, so the hold's note may expire.
     pub(crate) fn renew_without_notes(&self, lease_ms: u64) -> Call {
-        let (call, holds) = (self.renew(lease_ms), &*self.spec.keys().holds);
+        let call = self.renew(lease_ms);
+        let holds = &*self.spec.keys().holds;
         Call { keys: Words::new().with_all(call.keys.iter().map(|_| holds)), ..call }
     }
 
     /// The call that leaves the queue, but keeps the lock if it has been granted already.
     pub(crate) fn leave(&self, calls: Calls, terms: Terms) -> Call {
-        let (spec, id) = (&self.spec, &self.acquisition.id);
+        let spec = &self.spec;
+        let id = &self.acquisition.id;
         spec.verbs.leave(spec.keys(), id, calls == Calls::UnderWay, terms)
     }
 
     /// The call that ends the hold. The lock then stays closed for the rest of `hold_at_least`.
     pub(crate) fn release(&self, calls: Calls, terms: Terms) -> Call {
-        let (spec, at_least) = (&self.spec, self.options().hold_at_least);
+        let spec = &self.spec;
+        let at_least = self.options().hold_at_least;
         match self.acquisition.start.get().filter(|_| !at_least.is_zero()) {
             None => self.cancel(calls, terms),
             Some(HoldStart::Grant) => self.end(calls, at_least, terms),
             Some(HoldStart::Guard(at)) => {
                 let rest_ms = whole_ms(at.plus(at_least).left());
-                let (id, late) = (&self.acquisition.id, calls == Calls::UnderWay);
+                let id = &self.acquisition.id;
+                let late = calls == Calls::UnderWay;
                 spec.verbs.release_and_close(spec.keys(), id, late, rest_ms, terms)
             }
         }
@@ -251,7 +256,8 @@ impl Plan {
     }
 
     fn end(&self, calls: Calls, at_least: Duration, terms: Terms) -> Call {
-        let (spec, id) = (&self.spec, &self.acquisition.id);
+        let spec = &self.spec;
+        let id = &self.acquisition.id;
         spec.verbs.release(spec.keys(), id, calls == Calls::UnderWay, whole_ms(at_least), terms)
     }
 }

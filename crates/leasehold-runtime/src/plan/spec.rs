@@ -40,7 +40,8 @@ impl Spec {
     ) -> Result<Self, ConfigError> {
         name.validate()?;
         options.validate()?;
-        let (kind, group) = (verbs.kind, name.group());
+        let kind = verbs.kind;
+        let group = name.group();
         let keys = Keys::new(ObjectName { prefix, kind, group, name: name.as_bytes() });
         Ok(Self {
             name,

@@ -327,7 +327,8 @@ impl SessionBuilder {
     pub async fn connect(mut self) -> Result<Session, ConnectError> {
         self.settle()?;
         check_runtime().map_err(|_| ConnectError::NoRuntime)?;
-        let (has_commands, (ready, opened)) = (self.commands.is_some(), oneshot::channel());
+        let has_commands = self.commands.is_some();
+        let (ready, opened) = oneshot::channel();
         let session = self.start(Start::Eager(ready))?;
         opened.await.map_err(|_| no_worker(&"it has stopped"))??;
         // These futures are boxed, so that they don't enlarge the future of every caller.
@@ -401,10 +402,12 @@ impl SessionBuilder {
 
     fn validate(&self) -> Result<(), ConfigError> {
         let settings = &self.settings;
-        let (ms, second) = (Duration::from_millis(1), Duration::from_secs(1));
+        let ms = Duration::from_millis(1);
+        let second = Duration::from_secs(1);
         let day = second * 24 * 3600;
         let Drift { rate_ppm, margin } = settings.drift;
-        let (check_every, grant_lease) = (settings.check_every, settings.grant_lease);
+        let check_every = settings.check_every;
+        let grant_lease = settings.grant_lease;
         let most_often = second.min(grant_lease / 2);
         ConfigError::check([
             ("connect_timeout", settings.timeouts.connect, ms..=second * 60, "1 ms to 60 s"),

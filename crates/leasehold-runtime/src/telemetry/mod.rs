@@ -36,7 +36,8 @@ pub(crate) struct Acquiring {
 
 impl Acquiring {
     pub(crate) fn begin(spec: &Spec) -> Self {
-        let (waiting, span) = (metrics::WaitMetrics::begin(spec), Span::acquire(spec));
+        let waiting = metrics::WaitMetrics::begin(spec);
+        let span = Span::acquire(spec);
         let since = cfg!(any(feature = "metrics", feature = "tracing")).then(now);
         Self { waiting, span, since, outcome: "dropped", trace: AtomicU64::new(0) }
     }
@@ -125,7 +126,9 @@ impl Held {
 
     /// Records in the span why the lock was lost, and ends the span and the metrics.
     pub(crate) fn lost(self, reason: LostReason) {
-        shielded(|| self.span.as_ref().map(|span| span.lost(reason)));
+        if let Some(span) = &self.span {
+            shielded(|| span.lost(reason));
+        }
     }
 }
 

@@ -32,7 +32,8 @@ impl Span {
 
     /// Opens the span of a held lock.
     pub(super) fn hold(spec: &Spec, token: FencingToken, trace: Trace) -> Self {
-        let (lock, primitive) = (spec.name(), spec.verbs.primitive(spec.share()));
+        let lock = spec.name();
+        let primitive = spec.verbs.primitive(spec.share());
         let span = Self(info_span!("hold", %lock, primitive, %trace, token = Empty, lost = Empty));
         span.granted(token);
         span

@@ -28,7 +28,8 @@ impl Examined<'_> {
     /// Returns the keys of up to `count` randomly named locks whose slots belong to this master. If no such name is
     /// found, returns the keys of one lock in any slot.
     pub(super) fn locks(self, kind: &str, count: u16) -> Vec<Keys> {
-        let (prefix, random) = (&self.core.settings.prefix, random());
+        let prefix = &self.core.settings.prefix;
+        let random = random();
         let keys_of = |number| {
             let name = format!("preflight-{random:016x}-{number}");
             Keys::new(ObjectName { prefix, kind, group: None, name: name.as_bytes() })

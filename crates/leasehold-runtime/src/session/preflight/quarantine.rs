@@ -20,7 +20,8 @@ pub(super) async fn verdict(core: &Core) -> Result<Option<Assessment>, BackendEr
         Ok(reply) => reply,
         Err(failure) => return Ok(Some((Problem, refusal(failure.error)?.to_string()))),
     };
-    let (quarantine, left) = (gate.quarantine, left_at(gate.quarantine, marker, marker.now_us));
+    let quarantine = gate.quarantine;
+    let left = left_at(gate.quarantine, marker, marker.now_us);
     let present =
         format!("{} of {} servers are connected", marker.replicas + 1, quarantine.servers);
     let (cause, remedy) = explain(past.cause);

@@ -30,7 +30,8 @@ pub(super) async fn verdict(examined: Examined<'_>) -> Option<Assessment> {
         router.connect(server).await.map(|()| router).map_err(|failure| failure.error)
     };
     let routers = join_all((0..CONNECTIONS).map(connect)).await;
-    let (keys, id) = (examined.lock(VERBS.kind), new_id(&core.identity.inbox));
+    let keys = examined.lock(VERBS.kind);
+    let id = new_id(&core.identity.inbox);
     let acquire = VERBS.acquire(&keys, None, acquisition(&id), Mode::Try, core.terms());
     examined.call(&acquire).await.ok()?;
     let verdict = compare(examined, &routers, &VERBS.renew(&keys, &id, LEASE_MS)).await;

@@ -22,7 +22,8 @@ pub(super) struct Info {
 
 impl Info {
     pub(super) async fn of(examined: Examined<'_>) -> Result<Self, BackendError> {
-        let (mut text, mut silence) = (Vec::new(), "INFO does not say".to_owned());
+        let mut text = Vec::new();
+        let mut silence = "INFO does not say".to_owned();
         match examined.command(&[b"INFO"]).await {
             Ok(Reply::Bytes(bytes)) => text = bytes,
             Ok(Reply::Nil | Reply::Int(_) | Reply::List(_)) => {}

@@ -26,10 +26,12 @@ const RENEWAL_SAMPLE_SIZE: u16 = 8;
 
 /// Runs every script and every command once, to reveal a missing permission or command before a real lock needs it.
 pub(super) async fn rights(examined: Examined<'_>) -> Result<Vec<Assessment>, BackendError> {
-    let (core, mut missing) = (examined.core, Vec::new());
+    let core = examined.core;
+    let mut missing = Vec::new();
     for trial in trial::of_all_kinds().collect::<Vec<_>>() {
         let severity = if trial.is_essential { Problem } else { Warning };
-        let (keys, names) = (examined.lock(trial.kind), [new_name(), new_name()]);
+        let keys = examined.lock(trial.kind);
+        let names = [new_name(), new_name()];
         let names = [&*names[0], &*names[1]];
         for attempt in trial.attempts(&keys, names, &core.identity.inbox, core.terms()) {
             if let Err(error) = examined.call(&attempt.call).await {
@@ -118,7 +120,9 @@ async fn pass_on(
     keys: &Keys,
     inbox: &[u8],
 ) -> Result<CheckReply, BackendError> {
-    let (terms, held, waiting) = (examined.core.terms(), new_id(inbox), new_id(inbox));
+    let terms = examined.core.terms();
+    let held = new_id(inbox);
+    let waiting = new_id(inbox);
     let waiter = Acquisition { owner: "another", ..acquisition(&waiting) };
     for each in [acquisition(&held), waiter] {
         examined
@@ -148,7 +152,8 @@ async fn subscribers(examined: Examined<'_>) -> Result<Assessment, BackendError>
 
 /// Acquires several locks one by one, and renews them in as few calls as the session would.
 pub(super) async fn renewals(examined: Examined<'_>) -> Result<Assessment, BackendError> {
-    let (core, locks) = (examined.core, examined.locks(VERBS.kind, RENEWAL_SAMPLE_SIZE));
+    let core = examined.core;
+    let locks = examined.locks(VERBS.kind, RENEWAL_SAMPLE_SIZE);
     let id = new_id(&core.identity.inbox);
     let renewed = async {
         for keys in &locks {
@@ -187,7 +192,8 @@ pub(super) async fn renewals(examined: Examined<'_>) -> Result<Assessment, Backe
 
 /// Renews the locks, with one call for each set of keys that may share a script. Returns how many were renewed.
 async fn renew(examined: Examined<'_>, locks: &[Keys], id: &[u8]) -> Result<usize, BackendError> {
-    let (mut calls, mut renewed) = (HashMap::<_, Call>::new(), 0);
+    let mut calls = HashMap::<_, Call>::new();
+    let mut renewed = 0;
     for keys in locks {
         let call = VERBS.renew(keys, id, LEASE_MS);
         let others = calls.entry(examined.core.topology.company_of(&keys.holds));

@@ -102,7 +102,8 @@ impl<'a> Parts<'a> {
         if !self.is_tcp() && !self.is_socket() {
             return None;
         }
-        let (host, text) = (self.host_and_port(), [self.authority, self.rest].concat());
+        let host = self.host_and_port();
+        let text = [self.authority, self.rest].concat();
         let may_have_password = self.is_tcp() || self.authority.contains(':');
         if self.is_tcp() && [",redis://", ",rediss://"].iter().any(|it| text.contains(it)) {
             Some(SEVERAL)
