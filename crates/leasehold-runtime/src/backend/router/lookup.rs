@@ -28,9 +28,9 @@ impl Router {
 
     /// Asks a sentinel for its peers, if that is due. Ignores failures, because the Redis user may lack the permission.
     pub(crate) async fn discover_sentinels(&self) {
-        if let Some((source, lookup_command)) = self.topology.begin_discovery()
+        if let Some((source, command)) = self.topology.begin_discovery()
             && let Ok(Ok(reply)) =
-                timeout(self.timeouts.connect, self.command(&source, &lookup_command)).await
+                timeout(self.timeouts.connect, self.command(&source, &command)).await
         {
             self.topology.learn_sentinels(&reply, source);
         }
