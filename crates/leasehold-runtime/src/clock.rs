@@ -140,13 +140,13 @@ pub(crate) struct Drift {
 }
 
 impl Drift {
-    fn of(self, span: Duration) -> Duration {
+    fn allowance(self, span: Duration) -> Duration {
         span.saturating_mul(self.rate_ppm) / 1_000_000 + self.margin
     }
 
     /// The local deadline of a lease that had `left` to run, according to the reply to a call that was sent at `sent`.
     pub(crate) fn deadline_of_reply(self, sent: Moment, left: Duration) -> Moment {
-        sent.plus(left).minus(self.of(left))
+        sent.plus(left).minus(self.allowance(left))
     }
 
     /// The local deadline of a `lease` that began at server time `granted_us`, according to a Pub/Sub message.
@@ -163,7 +163,7 @@ impl Drift {
         let end = Duration::from_micros(granted_us) + lease;
         let read = Duration::from_micros(sample.server_us);
         let by_sample = sample.sent.plus(end.saturating_sub(read)).minus(read.saturating_sub(end));
-        by_sample.minus(self.of(end.abs_diff(read))).min(received.plus(lease))
+        by_sample.minus(self.allowance(end.abs_diff(read))).min(received.plus(lease))
     }
 }
 
@@ -181,12 +181,12 @@ pub(crate) struct ServerClock {
     /// When the reply with `newest` arrived.
     received: Moment,
     /// Server times up to this value are ambiguous: the clock was set back, and may show them twice. 0 if it never was.
-    repeated_us: u64,
+    ambiguous_until_us: u64,
 }
 
 impl ServerClock {
     pub(crate) fn new(first: Sample) -> Self {
-        Self { newest: first, received: now(), repeated_us: 0 }
+        Self { newest: first, received: now(), ambiguous_until_us: 0 }
     }
 
     /// Records the sample from a reply that has just arrived, unless a more recent call has already supplied one.
@@ -198,12 +198,12 @@ impl ServerClock {
         let before = Duration::from_micros(self.newest.server_us);
         // The earliest time that the server can report unless its clock was set back. This assumes at most 1 % of
         // drift, and allows for two calls that were in flight together to have run in either order.
-        let least = before + sample.sent.since(self.received) * 99 / 100;
-        let least = least.saturating_sub(self.received.since(sample.sent) * 101 / 100);
-        if Duration::from_micros(sample.server_us) < least {
-            let most = before + received.since(self.newest.sent) * 101 / 100;
-            let most_us = u64::try_from(most.as_micros()).unwrap_or(u64::MAX);
-            self.repeated_us = self.repeated_us.max(most_us);
+        let min = before + sample.sent.since(self.received) * 99 / 100;
+        let min = min.saturating_sub(self.received.since(sample.sent) * 101 / 100);
+        if Duration::from_micros(sample.server_us) < min {
+            let max = before + received.since(self.newest.sent) * 101 / 100;
+            let max_us = u64::try_from(max.as_micros()).unwrap_or(u64::MAX);
+            self.ambiguous_until_us = self.ambiguous_until_us.max(max_us);
         }
         self.newest = sample;
         self.received = received;
@@ -212,14 +212,14 @@ impl ServerClock {
     /// Returns the sample with which to convert `server_us` to local time. Returns `None` if the clock may have been
     /// set back since `server_us`, because a grant from that time would look more recent than it is.
     pub(crate) fn sample_for(&self, server_us: u64) -> Option<Sample> {
-        (server_us > self.repeated_us).then_some(self.newest)
+        (server_us > self.ambiguous_until_us).then_some(self.newest)
     }
 }
 
 /// Returns a random 75 to 100 % of `delay`, so that clients that started together do not stay in step.
-pub(crate) fn jittered(pause: Duration) -> Duration {
+pub(crate) fn jittered(delay: Duration) -> Duration {
     let share = u32::try_from(random() % 256).unwrap_or(0);
-    pause - pause / 4 * share / 255
+    delay - delay / 4 * share / 255
 }
 
 /// Exponential backoff with jitter: the delay doubles from `first` up to `max`.
@@ -227,19 +227,19 @@ pub(crate) fn jittered(pause: Duration) -> Duration {
 pub(crate) struct Backoff {
     next: Duration,
     first: Duration,
-    most: Duration,
+    max: Duration,
 }
 
 impl Backoff {
-    pub(crate) fn new(first: Duration, most: Duration) -> Self {
-        Self { next: first, first, most }
+    pub(crate) fn new(first: Duration, max: Duration) -> Self {
+        Self { next: first, first, max }
     }
 
     /// Returns the delay before the next retry.
     pub(crate) fn pause(&mut self) -> Duration {
-        let pause = self.next;
-        self.next = (pause * 2).min(self.most);
-        jittered(pause)
+        let delay = self.next;
+        self.next = (delay * 2).min(self.max);
+        jittered(delay)
     }
 
     pub(crate) fn reset(&mut self) {

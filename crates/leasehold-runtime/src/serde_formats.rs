@@ -52,7 +52,7 @@ impl<'de> Deserialize<'de> for LockOptions {
             options = options.label(label);
         }
         if let Some(class) = fields.class {
-            options = options.class(keep(class));
+            options = options.class(intern(class));
         }
         if let Some(ReplicasTable { count, within }) = fields.wait_replicas {
             options = options.wait_replicas(count, within);
@@ -66,7 +66,7 @@ impl<'de> Deserialize<'de> for LockOptions {
 impl Serialize for LockOptions {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let given = self.given;
-        let usual = Self::default();
+        let defaults = Self::default();
         let fields = Fields {
             lease: (given.lease && self.renewed).then_some(self.lease),
             fixed: (!self.renewed).then_some(self.lease),
@@ -74,8 +74,8 @@ impl Serialize for LockOptions {
             hold_at_least: Some(self.hold_at_least).filter(|least| !least.is_zero()),
             max_wait: self.max_wait,
             max_waiters: self.max_waiters,
-            label: Some(self.label.clone()).filter(|label| *label != usual.label),
-            class: (self.class != usual.class).then(|| self.class.to_owned()),
+            label: Some(self.label.clone()).filter(|label| *label != defaults.label),
+            class: (self.class != defaults.class).then(|| self.class.to_owned()),
             wait_replicas: self.replicas.map(|replicas| ReplicasTable {
                 count: replicas.count,
                 within: given.replicas_within.then_some(replicas.within),
@@ -122,7 +122,7 @@ fn usual_wait() -> Option<Duration> {
 }
 
 /// Interns a metrics class as a `&'static str`. Each distinct class is leaked once, however often a file is read.
-fn keep(class: String) -> &'static str {
+fn intern(class: String) -> &'static str {
     static CLASSES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let mut classes = CLASSES.lock().unwrap_or_else(PoisonError::into_inner);
     let kept = classes.get(&*class).copied().unwrap_or_else(|| class.leak());

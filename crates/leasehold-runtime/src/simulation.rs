@@ -88,7 +88,7 @@ pub fn take_marks() -> BTreeMap<&'static str, u64> {
 
 /// Runs a future in a process.
 pub async fn run<F: Future>(process: Arc<dyn Process>, future: F) -> F::Output {
-    let mut inside = Inside { process, future: Some(Box::pin(future)) };
+    let mut inside = ProcessFuture { process, future: Some(Box::pin(future)) };
     poll_fn(|context| match &mut inside.future {
         Some(future) if !inside.process.is_frozen(context.waker()) => {
             enter(&inside.process, || future.as_mut().poll(context))
@@ -99,12 +99,12 @@ pub async fn run<F: Future>(process: Arc<dyn Process>, future: F) -> F::Output {
 }
 
 /// Drops a future inside its process, because the future's destructor may spawn a task.
-struct Inside<F> {
+struct ProcessFuture<F> {
     process: Arc<dyn Process>,
     future: Option<Pin<Box<F>>>,
 }
 
-impl<F> Drop for Inside<F> {
+impl<F> Drop for ProcessFuture<F> {
     fn drop(&mut self) {
         enter(&self.process, || self.future = None);
     }
@@ -145,11 +145,11 @@ pub(crate) async fn connect(
     client: &Client,
     config: &AsyncConnectionConfig,
     within: Duration,
-    really: impl Future<Output = RedisResult<MultiplexedConnection>>,
+    real_connect: impl Future<Output = RedisResult<MultiplexedConnection>>,
 ) -> RedisResult<MultiplexedConnection> {
     let info = client.get_connection_info();
     let (Some(process), ConnectionAddr::Tcp(host, port)) = (current(), info.addr()) else {
-        return really.await;
+        return real_connect.await;
     };
     let stream = process.connect(host, *port)?;
     let opening =

@@ -27,7 +27,7 @@ pub(crate) fn connect<F: Future>(
     _client: &Client,
     _config: &AsyncConnectionConfig,
     _within: Duration,
-    really: F,
+    real_connect: F,
 ) -> F {
-    really
+    real_connect
 }

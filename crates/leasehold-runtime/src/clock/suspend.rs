@@ -68,13 +68,13 @@ struct Gap<C> {
     baseline: AtomicI64,
     missed: AtomicI64,
     /// The time awake at the latest comparison. The time since then limits how far the baseline may move.
-    followed: AtomicI64,
+    compared_at: AtomicI64,
 }
 
 /// One measurement of the gap. The thread can be preempted between the clocks, so the result is a pair of bounds.
 struct Reading {
-    least: i64,
-    most: i64,
+    lower: i64,
+    upper: i64,
     awake: i64,
 }
 
@@ -83,7 +83,7 @@ impl Reading {
         let before = clocks.uptime();
         let awake = clocks.awake();
         let after = clocks.uptime();
-        Self { least: before - awake, most: after - awake, awake }
+        Self { lower: before - awake, upper: after - awake, awake }
     }
 }
 
@@ -93,9 +93,9 @@ impl<C: Clocks> Gap<C> {
         // suspend.
         let first = Reading::of(&clocks);
         let second = Reading::of(&clocks);
-        let baseline = first.most.min(second.most).into();
-        let followed = second.awake.into();
-        Self { clocks, drift_ppm, baseline, missed: 0.into(), followed }
+        let baseline = first.upper.min(second.upper).into();
+        let compared_at = second.awake.into();
+        Self { clocks, drift_ppm, baseline, missed: 0.into(), compared_at }
     }
 
     fn missed(&self) -> Duration {
@@ -110,15 +110,15 @@ impl<C: Clocks> Gap<C> {
         // Load these before reading the clocks. Otherwise they could reflect a later measurement of another thread.
         let missed = self.missed.load(Ordering::Acquire);
         let baseline = self.baseline.load(Ordering::Acquire);
-        let Reading { least, most, awake } = Reading::of(&self.clocks);
-        if least - baseline >= missed + MAX_NOISE_US {
-            self.missed.fetch_max(least - baseline, Ordering::AcqRel);
+        let Reading { lower, upper, awake } = Reading::of(&self.clocks);
+        if lower - baseline >= missed + MAX_NOISE_US {
+            self.missed.fetch_max(lower - baseline, Ordering::AcqRel);
         }
         // If drift narrows the gap, the baseline has to follow, or part of the next suspend would be hidden. Drift that
         // widens the gap counts as missed time, which is safe: local deadlines only come earlier.
-        let elapsed = (awake - self.followed.fetch_max(awake, Ordering::AcqRel)).max(0);
+        let elapsed = (awake - self.compared_at.fetch_max(awake, Ordering::AcqRel)).max(0);
         let allowed = (elapsed * self.drift_ppm + 999_999) / 1_000_000;
-        self.baseline.fetch_min((most - missed).max(baseline - allowed), Ordering::AcqRel);
+        self.baseline.fetch_min((upper - missed).max(baseline - allowed), Ordering::AcqRel);
     }
 }
 

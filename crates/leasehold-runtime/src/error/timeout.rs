@@ -28,18 +28,18 @@ pub(super) fn details(
             clauses.push(format!("an operator has paused it for another {left:?}"));
         }
         Some(holder) => {
-            clauses.extend(backlog(holder.contention.first_position, ahead));
-            clauses.extend(obstacle(holder, ahead));
-            clauses.push(format!("{} (trace {})", hold(holder, is_own), holder.trace));
+            clauses.extend(describe_queue(holder.contention.first_position, ahead));
+            clauses.extend(describe_obstacle(holder, ahead));
+            clauses.push(format!("{} (trace {})", describe_holder(holder, is_own), holder.trace));
         }
-        None => clauses.extend(backlog(ahead, ahead)),
+        None => clauses.extend(describe_queue(ahead, ahead)),
     }
     clauses.join("; ")
 }
 
 /// Describes how many waiters were ahead when the caller joined the queue, and when it left. Waiters with equal
 /// timeouts give up in order, so the final position alone would hide a long queue.
-fn backlog(at_first: u64, at_end: u64) -> Option<String> {
+fn describe_queue(at_first: u64, at_end: u64) -> Option<String> {
     let waiters = |count| match count {
         1 => "1 waiter was ahead".to_owned(),
         _ => format!("{count} waiters were ahead"),
@@ -51,7 +51,7 @@ fn backlog(at_first: u64, at_end: u64) -> Option<String> {
 }
 
 /// Describes why a semaphore or a read-write lock had no room for the caller.
-fn obstacle(holder: &Holder, ahead: u64) -> Option<String> {
+fn describe_obstacle(holder: &Holder, ahead: u64) -> Option<String> {
     let Some(Occupancy { limit, used }) = holder.contention.occupancy else {
         let is_behind_writer = !holder.exclusive && ahead > 0;
         return is_behind_writer
@@ -67,7 +67,7 @@ fn obstacle(holder: &Holder, ahead: u64) -> Option<String> {
 
 /// Describes the holder. "This session itself" hints at a self-deadlock, so the text for a semaphore avoids it: tasks
 /// of one session routinely compete for permits.
-fn hold(holder: &Holder, is_own: bool) -> String {
+fn describe_holder(holder: &Holder, is_own: bool) -> String {
     let is_permit = holder.contention.occupancy.is_some();
     if holder.cooling {
         let left = rounded(holder.remaining);

@@ -325,7 +325,7 @@ impl SessionBuilder {
     /// # Cancel safety
     /// Dropping the future closes everything again.
     pub async fn connect(mut self) -> Result<Session, ConnectError> {
-        self.settle()?;
+        self.finalize_settings()?;
         check_runtime().map_err(|_| ConnectError::NoRuntime)?;
         let has_commands = self.commands.is_some();
         let (ready, opened) = oneshot::channel();
@@ -363,13 +363,13 @@ impl SessionBuilder {
     /// # Ok::<(), ConnectError>(())
     /// ```
     pub fn connect_lazy(mut self) -> Result<Session, ConnectError> {
-        self.settle()?;
+        self.finalize_settings()?;
         let has_commands = self.commands.is_some();
         self.start(Start::Lazy { has_commands })
     }
 
     /// Fills in the defaults that depend on other options, and validates the result.
-    fn settle(&mut self) -> Result<(), ConfigError> {
+    fn finalize_settings(&mut self) -> Result<(), ConfigError> {
         let Settings { check_every, grant_lease, waiter_deadline, .. } = self.settings;
         let fitting = check_every.min(grant_lease / 2).min(waiter_deadline / 3);
         self.settings.check_every =
@@ -395,8 +395,8 @@ impl SessionBuilder {
         };
         let commands = self.commands.map(|commands| commands.reporting_to(&self.events));
         let core = Arc::new(Core::new(self.settings, identity, topology, commands, self.events));
-        let (tasks, taken) = mpsc::unbounded_channel();
-        worker::start(core.clone(), taken, start).map_err(|error| no_worker(&error))?;
+        let (tasks, task_receiver) = mpsc::unbounded_channel();
+        worker::start(core.clone(), task_receiver, start).map_err(|error| no_worker(&error))?;
         Ok(Session { handle: SessionHandle::new(core, tasks) })
     }
 
@@ -408,7 +408,7 @@ impl SessionBuilder {
         let Drift { rate_ppm, margin } = settings.drift;
         let check_every = settings.check_every;
         let grant_lease = settings.grant_lease;
-        let most_often = second.min(grant_lease / 2);
+        let max_check_interval = second.min(grant_lease / 2);
         ConfigError::check([
             ("connect_timeout", settings.timeouts.connect, ms..=second * 60, "1 ms to 60 s"),
             ("response_timeout", settings.timeouts.response, ms..=second * 60, "1 ms to 60 s"),
@@ -416,7 +416,7 @@ impl SessionBuilder {
             (
                 "check_every",
                 check_every,
-                ms..=most_often,
+                ms..=max_check_interval,
                 "1 ms to 1 s, and at most half of `grant_lease`",
             ),
             (

@@ -50,15 +50,15 @@ pub(super) async fn run(core: &Core) -> Result<Preflight, BackendError> {
 /// Runs all checks on one master.
 async fn check(examined: Examined<'_>) -> Result<Vec<(Subject, Assessment)>, BackendError> {
     let info = settings::Info::of(examined).await?;
-    let mut found = info.verdicts();
-    found.extend(settings::wait(examined).await?.map(|verdict| (Subject::Replicas, verdict)));
-    let rights = trials::rights(examined).await?;
-    found.extend(rights.into_iter().map(|verdict| (Subject::Rights, verdict)));
+    let mut found = info.assessments();
+    found.extend(settings::wait(examined).await?.map(|assessment| (Subject::Replicas, assessment)));
+    let permissions = trials::permissions(examined).await?;
+    found.extend(permissions.into_iter().map(|assessment| (Subject::Rights, assessment)));
     found.push((Subject::Clock, settings::clock(examined).await?));
     found.push((Subject::Messages, trials::hand_over(examined).await?));
     found.push((Subject::Renewals, trials::renewals(examined).await?));
     found.push((Subject::Memory, memory::tokens(examined, &info).await?));
-    found.extend(quarantine::verdict(examined.core).await?.map(|it| (Subject::Quarantine, it)));
-    found.extend(Box::pin(same_data::verdict(examined)).await.map(|it| (Subject::Role, it)));
+    found.extend(quarantine::assess(examined.core).await?.map(|it| (Subject::Quarantine, it)));
+    found.extend(Box::pin(same_data::assess(examined)).await.map(|it| (Subject::Role, it)));
     Ok(found)
 }

@@ -101,7 +101,7 @@ impl Server {
     /// The settings for connecting to this server.
     pub(super) fn read(self) -> Result<ConnectionInfo, ConnectError> {
         // Users match on `ConnectError::Url`, so it remains the error for a refused address that redis-rs can't parse.
-        let is_malformed = matches!(&self.0, ServerInput::Url(text) if url::bare(text).into_connection_info().is_err());
+        let is_malformed = matches!(&self.0, ServerInput::Url(text) if url::trim(text).into_connection_info().is_err());
         self.settings().map_err(|error| if is_malformed { ConnectError::Url } else { error.into() })
     }
 

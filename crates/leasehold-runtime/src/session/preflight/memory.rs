@@ -13,7 +13,7 @@ use super::settings::Info;
 use crate::error::BackendError;
 
 /// The `COUNT` of the scan. `SCAN` returns keys in the order of their hashes, so its first step is a fair sample.
-const SAMPLE: &[u8] = b"1000";
+const SAMPLE_SIZE: &[u8] = b"1000";
 
 /// The memory overhead of a key with an integer value and an expiry, excluding the key's name.
 const BYTES_PER_KEY: u64 = 100;
@@ -32,16 +32,16 @@ pub(super) async fn tokens(
             return Ok(unknown(format_args!("SCAN or DBSIZE fails: {}", refusal(error)?)));
         }
     };
-    let much = match info.number("maxmemory").filter(|limit| *limit > 0) {
+    let threshold = match info.number("maxmemory").filter(|limit| *limit > 0) {
         Some(limit) => Some(limit / 4),
         None => info.number("used_memory").map(|used| (used / 4).max(MIN_REPORTED_BYTES)),
     };
     let found = format!("about {count} fencing tokens take {} kB", bytes / 1000);
-    Ok(match much {
+    Ok(match threshold {
         None if bytes >= MIN_REPORTED_BYTES => {
             unknown(format_args!("{found}, but INFO does not say of how much"))
         }
-        Some(much) if bytes >= much => {
+        Some(threshold) if bytes >= threshold => {
             let remedy = "set a shorter fence_memory, or zero if you don't use the tokens";
             (Warning, format!("{found}, a quarter of the server's memory or more: {remedy}"))
         }
@@ -51,7 +51,7 @@ pub(super) async fn tokens(
 
 /// How many tokens the server has, with any prefix, and how many bytes they take.
 async fn estimate(examined: Examined<'_>) -> Result<(u64, u64), BackendError> {
-    let scanned = examined.command(&[b"SCAN", b"0", b"COUNT", SAMPLE]).await?;
+    let scanned = examined.command(&[b"SCAN", b"0", b"COUNT", SAMPLE_SIZE]).await?;
     let size = examined.command(&[b"DBSIZE"]).await?;
     let unreadable = || BackendError::unexpected("the reply has an unknown layout");
     let (Reply::List(parts), Reply::Int(all)) = (scanned, size) else { return Err(unreadable()) };

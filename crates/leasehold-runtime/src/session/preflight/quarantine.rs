@@ -14,7 +14,7 @@ use crate::handle::Core;
 use crate::ops::{Replies, left_at, read_marker};
 
 /// Reads the marker and assesses it. Returns `None` if the session has no quarantine.
-pub(super) async fn verdict(core: &Core) -> Result<Option<Assessment>, BackendError> {
+pub(super) async fn assess(core: &Core) -> Result<Option<Assessment>, BackendError> {
     let Some(gate) = &core.gate else { return Ok(None) };
     let Replies { marker, past, replicas, .. } = match read_marker(core, gate, true).await {
         Ok(reply) => reply,

@@ -22,7 +22,7 @@ use crate::error::BackendError;
 const CONNECTIONS: usize = 8;
 
 /// Returns `None` if all connections see the lock, or if the session's own calls fail, which other checks report.
-pub(super) async fn verdict(examined: Examined<'_>) -> Option<Assessment> {
+pub(super) async fn assess(examined: Examined<'_>) -> Option<Assessment> {
     let Examined { core, server } = examined;
     // Connecting may be slow, so it is done before the lease begins.
     let connect = async |_| {
@@ -34,10 +34,10 @@ pub(super) async fn verdict(examined: Examined<'_>) -> Option<Assessment> {
     let id = new_id(&core.identity.inbox);
     let acquire = VERBS.acquire(&keys, None, acquisition(&id), Mode::Try, core.terms());
     examined.call(&acquire).await.ok()?;
-    let verdict = compare(examined, &routers, &VERBS.renew(&keys, &id, LEASE_MS)).await;
+    let assessment = compare(examined, &routers, &VERBS.renew(&keys, &id, LEASE_MS)).await;
     drop(examined.call(&VERBS.release(&keys, &id, false, 0, core.terms())).await);
     examined.remove(&keys).await;
-    verdict
+    assessment
 }
 
 /// Sends `renew` over each of the new connections, and reports those that fail or don't find the lock.

@@ -17,33 +17,35 @@ use crate::error::{BackendError, BackendErrorKind};
 pub(super) struct Info {
     fields: HashMap<String, String>,
     /// The explanation for a missing field: either `INFO` failed, or its reply omits the field.
-    silence: String,
+    why_missing: String,
 }
 
 impl Info {
     pub(super) async fn of(examined: Examined<'_>) -> Result<Self, BackendError> {
         let mut text = Vec::new();
-        let mut silence = "INFO does not say".to_owned();
+        let mut why_missing = "INFO does not say".to_owned();
         match examined.command(&[b"INFO"]).await {
             Ok(Reply::Bytes(bytes)) => text = bytes,
             Ok(Reply::Nil | Reply::Int(_) | Reply::List(_)) => {}
-            Err(error) => silence = format!("INFO fails: {}", refusal(error)?),
+            Err(error) => why_missing = format!("INFO fails: {}", refusal(error)?),
         }
         let text = String::from_utf8_lossy(&text);
         let pairs = text.lines().filter_map(|line| line.trim_end().split_once(':'));
         let fields = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-        Ok(Self { fields, silence })
+        Ok(Self { fields, why_missing })
     }
 
-    pub(super) fn verdicts(&self) -> Vec<(Subject, Assessment)> {
-        let verdicts = [
+    pub(super) fn assessments(&self) -> Vec<(Subject, Assessment)> {
+        let assessments = [
             (Subject::Server, self.version()),
             (Subject::Role, self.role()),
             (Subject::Eviction, self.eviction()),
             (Subject::Persistence, self.persistence()),
             (Subject::Replicas, self.replicas()),
         ];
-        verdicts.map(|(subject, it)| (subject, it.unwrap_or_else(|| unknown(&self.silence)))).into()
+        assessments
+            .map(|(subject, it)| (subject, it.unwrap_or_else(|| unknown(&self.why_missing))))
+            .into()
     }
 
     pub(super) fn number(&self, field: &str) -> Option<u64> {

@@ -25,7 +25,7 @@ pub(super) const LEASE_MS: u64 = 5_000;
 const RENEWAL_SAMPLE_SIZE: u16 = 8;
 
 /// Runs every script and every command once, to reveal a missing permission or command before a real lock needs it.
-pub(super) async fn rights(examined: Examined<'_>) -> Result<Vec<Assessment>, BackendError> {
+pub(super) async fn permissions(examined: Examined<'_>) -> Result<Vec<Assessment>, BackendError> {
     let core = examined.core;
     let mut missing = Vec::new();
     for trial in trial::of_all_kinds().collect::<Vec<_>>() {
@@ -64,16 +64,16 @@ async fn commands(examined: Examined<'_>) -> Result<Vec<Assessment>, BackendErro
     {
         refused.push(("ASKING".into(), refusal(error)?.to_string()));
     }
-    let verdict =
+    let assessment =
         |(name, error)| (Warning, format!("some calls fail, because {name} does: {error}"));
-    let mut verdicts: Vec<_> = refused.into_iter().map(verdict).collect();
+    let mut assessments: Vec<_> = refused.into_iter().map(assessment).collect();
     // `EVAL` needs its own test: if the scripts are already cached, the trials above only use `EVALSHA`.
     let key = examined.lock(VERBS.kind).holds;
     if let Err(error) = examined.command(&[b"EVAL", b"return 1", b"1", &key]).await {
         let text = "all calls fail once the server has forgotten the scripts, because EVAL does";
-        verdicts.push((Problem, format!("{text}: {}", refusal(error)?)));
+        assessments.push((Problem, format!("{text}: {}", refusal(error)?)));
     }
-    Ok(verdicts)
+    Ok(assessments)
 }
 
 /// Hands a lock over to a waiter, and waits for the message that the release sends.
@@ -92,7 +92,7 @@ pub(super) async fn hand_over(examined: Examined<'_>) -> Result<Assessment, Back
         None => Some(core.background.subscribe(server, &inbox, receive).await),
     };
     let keys = examined.lock(VERBS.kind);
-    let handed_over = pass_on(examined, &keys, &inbox).await;
+    let handed_over = release_to_waiter(examined, &keys, &inbox).await;
     examined.remove(&keys).await;
     match handed_over {
         Ok(check) if matches!(check.answers[..], [CheckAnswer::Taken { .. }]) => {}
@@ -115,7 +115,7 @@ pub(super) async fn hand_over(examined: Examined<'_>) -> Result<Assessment, Back
 }
 
 /// Acquires a lock, queues a waiter and releases the lock. Returns the waiter's state as the script `check` reports it.
-async fn pass_on(
+async fn release_to_waiter(
     examined: Examined<'_>,
     keys: &Keys,
     inbox: &[u8],
@@ -169,7 +169,7 @@ pub(super) async fn renewals(examined: Examined<'_>) -> Result<Assessment, Backe
             renewed => renewed,
         }
     };
-    let verdict = match renewed.await {
+    let assessment = match renewed.await {
         Ok(count) if count < locks.len() => {
             let why =
                 "the address may lead to several servers that don't check the keys of scripts";
@@ -187,7 +187,7 @@ pub(super) async fn renewals(examined: Examined<'_>) -> Result<Assessment, Backe
         drop(examined.call(&VERBS.release(keys, &id, false, 0, core.terms())).await);
         examined.remove(keys).await;
     }
-    Ok(verdict)
+    Ok(assessment)
 }
 
 /// Renews the locks, with one call for each set of keys that may share a script. Returns how many were renewed.

@@ -36,13 +36,13 @@ fn authorities(given: &[u8]) -> Result<Vec<u8>, ConfigError> {
     if unusable > 0 {
         return Err(ConfigError::because("root_cert", "contains a damaged certificate"));
     }
-    Ok(repaired(given).into())
+    Ok(normalize_pem(given).into())
 }
 
 /// Validates the client's certificate and key, and returns them as normalized PEM.
 fn identity(given: &ClientTlsConfig) -> Result<ClientTlsConfig, ConfigError> {
     certificates("client_cert", &given.client_cert)?;
-    let key = repaired(&given.client_key);
+    let key = normalize_pem(&given.client_key);
     if PrivateKeyDer::from_pem_slice(key.as_bytes()).is_err() {
         let cause = if key.contains("ENCRYPTED") {
             "is encrypted: remove its passphrase with `openssl pkey`"
@@ -51,7 +51,10 @@ fn identity(given: &ClientTlsConfig) -> Result<ClientTlsConfig, ConfigError> {
         };
         return Err(ConfigError::because("client_key", cause));
     }
-    Ok(ClientTlsConfig { client_cert: repaired(&given.client_cert).into(), client_key: key.into() })
+    Ok(ClientTlsConfig {
+        client_cert: normalize_pem(&given.client_cert).into(),
+        client_key: key.into(),
+    })
 }
 
 fn certificates(
@@ -59,7 +62,7 @@ fn certificates(
     given: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
     let found: Result<Vec<_>, _> =
-        CertificateDer::pem_slice_iter(repaired(given).as_bytes()).collect();
+        CertificateDer::pem_slice_iter(normalize_pem(given).as_bytes()).collect();
     let cause = match found {
         Ok(found) if !found.is_empty() => return Ok(found),
         Ok(_) if given.first() == Some(&DER_SEQUENCE) => {
@@ -73,7 +76,7 @@ fn certificates(
 
 /// PEM is ASCII, so dropping all other bytes removes byte order marks and decodes UTF-16. Line breaks are restored
 /// where they were escaped, or lost when files were joined.
-fn repaired(pem: &[u8]) -> String {
+fn normalize_pem(pem: &[u8]) -> String {
     let ascii = pem.iter().filter(|byte| (1..0x80).contains(*byte));
     let text: String = ascii.map(|byte| char::from(*byte)).collect();
     let text = text.replace("\\r", "").replace("\\n", "\n");

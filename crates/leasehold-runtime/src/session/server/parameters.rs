@@ -26,8 +26,8 @@ enum ParameterKind {
 
 impl ParameterKind {
     fn of(name: &str) -> Option<Self> {
-        let name = letters(name);
-        if let Some(file) = FILES.iter().position(|file| letters(file) == name) {
+        let name = normalize_name(name);
+        if let Some(file) = FILES.iter().position(|file| normalize_name(file) == name) {
             return Some(Self::File(file));
         }
         let has = |words: &[&str]| words.iter().any(|word| name.contains(word));
@@ -61,9 +61,9 @@ pub(super) fn apply(
     settings: ConnectionInfo,
     parameters: &[(String, String)],
 ) -> Result<ConnectionInfo, ConfigError> {
-    let values = |subject| {
+    let values = |kind| {
         let found =
-            parameters.iter().filter(move |(name, _)| ParameterKind::of(name) == Some(subject));
+            parameters.iter().filter(move |(name, _)| ParameterKind::of(name) == Some(kind));
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     };
     for (name, value) in parameters {
@@ -83,12 +83,12 @@ pub(super) fn takes_at_sign(name: &str) -> bool {
         ParameterKind::of(name),
         Some(ParameterKind::User | ParameterKind::Password | ParameterKind::File(_))
     );
-    !name.contains('@') && (is_text || letters(name).ends_with("name"))
+    !name.contains('@') && (is_text || normalize_name(name).ends_with("name"))
 }
 
 /// Reduces a parameter name to lower-case letters, because clients differ in case and separators. Also strips the
 /// `amp;` that remains when a web page has turned the preceding `&` into `&amp;`.
-fn letters(name: &str) -> String {
+fn normalize_name(name: &str) -> String {
     let name = name.strip_prefix("amp;").unwrap_or(name);
     name.chars().filter(char::is_ascii_alphabetic).map(|it| it.to_ascii_lowercase()).collect()
 }

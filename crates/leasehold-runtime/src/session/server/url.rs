@@ -15,13 +15,13 @@ const ENCODE_PASSWORD: &str = "the password must be percent-encoded: write / as 
     and % as %25. So must any @ after the host";
 const CONNECTION_STRING: &str = "this is a connection string: write host:port,password=…,ssl=True as \
     rediss://:password@host:port, or with redis:// if there is no TLS";
-const SEVERAL: &str = "it contains a comma, but has to name one server";
+const SEVERAL_SERVERS: &str = "it contains a comma, but has to name one server";
 
 /// The settings for connecting to the server at this address.
 pub(super) fn read(text: &str) -> Result<ConnectionInfo, ConfigError> {
     let invalid = |cause: &str| ConfigError::of_address(cause);
     // URL parsers skip these characters anywhere, so the checks below have to skip them too.
-    let text = &bare(text).replace(['\t', '\n', '\r'], "");
+    let text = &trim(text).replace(['\t', '\n', '\r'], "");
     let parts = Parts::of(text);
     if let Some(cause) = parts.ambiguity() {
         return Err(invalid(cause));
@@ -32,8 +32,9 @@ pub(super) fn read(text: &str) -> Result<ConnectionInfo, ConfigError> {
     } else {
         text
     };
-    let url = parse_redis_url(text).ok_or_else(|| invalid(parts.flaw(text)))?;
-    let settings = url.clone().into_connection_info().map_err(|error| invalid(flaw(&error)))?;
+    let url = parse_redis_url(text).ok_or_else(|| invalid(parts.diagnose(text)))?;
+    let settings =
+        url.clone().into_connection_info().map_err(|error| invalid(explain_error(&error)))?;
     let mut given: Vec<_> = url.query_pairs().into_owned().collect();
     if parts.is_socket() {
         // redis-rs reads the credentials for a Unix socket only from the query parameters.
@@ -47,15 +48,15 @@ pub(super) fn read(text: &str) -> Result<ConnectionInfo, ConfigError> {
 }
 
 /// Strips surrounding byte order marks, whitespace and matching quotes.
-pub(super) fn bare(text: &str) -> &str {
+pub(super) fn trim(text: &str) -> &str {
     let text = text.trim_matches(|it| it <= ' ' || it == '\u{feff}');
     let inside = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
-    inside('"').or_else(|| inside('\'')).map_or(text, bare)
+    inside('"').or_else(|| inside('\'')).map_or(text, trim)
 }
 
 /// Returns the URL for a Sentinel master. `text` is the master's name, or a URL with or without a scheme.
 pub(super) fn of_master(text: &str) -> String {
-    let text = bare(text);
+    let text = trim(text);
     if text.contains("://") {
         return text.to_owned();
     }
@@ -106,7 +107,7 @@ impl<'a> Parts<'a> {
         let text = [self.authority, self.rest].concat();
         let may_have_password = self.is_tcp() || self.authority.contains(':');
         if self.is_tcp() && [",redis://", ",rediss://"].iter().any(|it| text.contains(it)) {
-            Some(SEVERAL)
+            Some(SEVERAL_SERVERS)
         } else if is_connection_string(self.authority) {
             Some(CONNECTION_STRING)
         } else if may_have_password && has_stray_at_sign(self.rest) {
@@ -114,12 +115,12 @@ impl<'a> Parts<'a> {
         } else if host.contains('=') && host.contains([',', ';', '&']) {
             Some(CONNECTION_STRING)
         } else {
-            host.contains(',').then_some(SEVERAL)
+            host.contains(',').then_some(SEVERAL_SERVERS)
         }
     }
 
     /// Returns the error message for `text`, which `parse_redis_url` has rejected.
-    fn flaw(&self, text: &str) -> &'static str {
+    fn diagnose(&self, text: &str) -> &'static str {
         let host = self.host_and_port();
         if text.is_empty() {
             "it is empty"
@@ -172,7 +173,7 @@ fn has_stray_at_sign(rest: &str) -> bool {
 }
 
 /// Translates an error of redis-rs into a fixed message, because the original text may quote the URL (I19).
-fn flaw(error: &RedisError) -> &'static str {
+fn explain_error(error: &RedisError) -> &'static str {
     const CAUSES: [(&str, &str); 8] = [
         ("database number", "the database must be a number, as in redis://host:port/1"),
         ("Missing hostname", "it has no host"),
