@@ -119,7 +119,8 @@ impl Core {
         commands: Option<Commands>,
         events: Events,
     ) -> Self {
-        let (timeouts, schedule) = (settings.timeouts, Arc::new(Schedule::default()));
+        let timeouts = settings.timeouts;
+        let schedule = Arc::new(Schedule::default());
         topology.grace = Grace::new(settings.grant_lease);
         let topology = Arc::new(topology);
         Self {
@@ -223,7 +224,10 @@ impl Core {
     /// normal during a rollout, and a web service may create a value per request. So the session deduplicates those
     /// reports.
     pub(crate) fn report_limit(&self, spec: &Spec, server: u32) {
-        let Some(ours) = spec.limit.filter(|_| spec.is_first_limit_report()) else { return };
+        let Some(ours) = spec.limit else { return };
+        if !spec.is_first_limit_report() {
+            return;
+        }
         if std::ptr::eq(spec.verbs, &semaphore::LOWEST) {
             let mut reported = self.reported_limits.lock();
             if reported.len() >= MAX_REPORTED_LIMITS {
@@ -260,7 +264,8 @@ impl Core {
 
     /// The masters from which messages arrive.
     pub(crate) fn heard_masters(&self) -> Vec<Address> {
-        let (mut masters, inboxes) = (self.topology.masters(), self.inboxes.lock());
+        let mut masters = self.topology.masters();
+        let inboxes = self.inboxes.lock();
         masters.retain(|master| inboxes.servers.get(master) == Some(&true));
         masters
     }

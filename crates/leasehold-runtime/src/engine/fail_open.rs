@@ -38,9 +38,11 @@ pub async fn acquire_or_bypass<M: Mode>(
     request: &Request<M>,
 ) -> Result<Option<Guard<M>>, AcquireError> {
     request.check_process()?;
-    let (session, spec) = (&request.session.handle, &request.spec);
+    let session = &request.session.handle;
+    let spec = &request.spec;
     telemetry::may_bypass(spec);
-    let (watch, patience) = (breaker_of(&session.core, spec), patience(&session.core, spec));
+    let watch = breaker_of(&session.core, spec);
+    let patience = patience(&session.core, spec);
     if !watch.is_down() {
         tokio::select! {
             biased;

@@ -166,8 +166,12 @@ pub(crate) struct Acquisitions {
 
 impl Acquisitions {
     pub(crate) fn new(schedule: Arc<Schedule>) -> Self {
-        let (table, emptied, closed) = Default::default();
-        Self { table, schedule, emptied, closed }
+        Self {
+            table: Mutex::default(),
+            schedule,
+            emptied: Notify::new(),
+            closed: CancellationToken::new(),
+        }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -233,7 +237,8 @@ impl Acquisitions {
         let key = tracked.plan.spec.key();
         let group = groups.entry(key.clone()).or_default();
         group.members.insert((place.rank(), group.next), uuid);
-        (tracked.place, tracked.number) = (place, Some(group.next));
+        tracked.place = place;
+        tracked.number = Some(group.next);
         group.next += 1;
         self.schedule.add(Job::Check(key.clone()), check_at.min(tracked.check_by), pauses);
         true
@@ -301,7 +306,9 @@ impl Acquisitions {
         let mut table = self.table.lock();
         let is_open = table.status == Status::Open;
         let tracked = table.tracked.get_mut(&state.plan.uuid()).filter(|_| is_open);
-        tracked.map(|it| it.phase = AcquisitionPhase::Held(state.clone())).is_some()
+        let Some(tracked) = tracked else { return false };
+        tracked.phase = AcquisitionPhase::Held(state.clone());
+        true
     }
 
     fn end_wait(
@@ -353,7 +360,8 @@ impl Acquisitions {
     ) -> Option<(AcquisitionPhase, Calls)> {
         let mut table = self.table.lock();
         let tracked = table.tracked.get_mut(&uuid).filter(|it| right(&it.phase))?;
-        let (before, calls) = (std::mem::replace(&mut tracked.phase, next), tracked.calls());
+        let before = std::mem::replace(&mut tracked.phase, next);
+        let calls = tracked.calls();
         let plan = tracked.plan.clone();
         self.leave_group(&mut table, uuid);
         drop(table);
@@ -414,7 +422,8 @@ impl Acquisitions {
         plans: &[Arc<Plan>],
         spare: Duration,
     ) -> Vec<(Arc<Plan>, QueuePlace)> {
-        let (mut table, at) = (self.table.lock(), now());
+        let mut table = self.table.lock();
+        let at = now();
         let mut waiting = Vec::with_capacity(plans.len());
         for plan in plans {
             let tracked = table.tracked.get_mut(&plan.uuid());

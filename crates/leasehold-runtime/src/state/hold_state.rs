@@ -180,7 +180,8 @@ impl HoldState {
                 return false;
             }
             Evidence::Gate if !inner.is_admitted => {
-                (inner.deadline, inner.is_admitted) = (deadline, true)
+                inner.deadline = deadline;
+                inner.is_admitted = true;
             }
             Evidence::Reply | Evidence::Majority | Evidence::Gate => {
                 inner.deadline = inner.deadline.max(deadline)

@@ -88,8 +88,13 @@ impl Unconfirmed {
 
 impl Gate {
     pub(crate) fn new(quarantine: Quarantine, router: Router) -> Self {
-        let (knocked, waiting, seen) = Default::default();
-        Self { quarantine, router, knocked, waiting, seen }
+        Self {
+            quarantine,
+            router,
+            knocked: Notify::new(),
+            waiting: Mutex::default(),
+            seen: Mutex::default(),
+        }
     }
 
     /// Has the worker renew and confirm a hold, once. The worker moves its deadline.
@@ -117,7 +122,9 @@ impl Gate {
     pub(crate) fn begin_read(&self, mut read: Call) -> Call {
         let mut seen = self.seen.lock();
         seen.asked = Some(now());
-        seen.past.iter().for_each(|past| past.add_to(&mut read));
+        if let Some(past) = &seen.past {
+            past.add_to(&mut read);
+        }
         read
     }
 
@@ -128,7 +135,8 @@ impl Gate {
     /// Records a marker, and returns whether it differs from the previous marker.
     pub(crate) fn saw_marker(&self, since_us: u64, left: Duration, past: Past) -> bool {
         let mut seen = self.seen.lock();
-        (seen.past, seen.crowded) = (Some(past), None);
+        seen.past = Some(past);
+        seen.crowded = None;
         seen.other_lease = None;
         let before = seen.marker.replace((since_us, now().plus(left)));
         before.is_none_or(|(known_us, _)| known_us != since_us)

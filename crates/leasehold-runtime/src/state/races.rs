@@ -212,9 +212,11 @@ fn old_run_leaves_a_job_that_was_added_again_alone() {
 #[test]
 fn new_job_wakes_a_worker_that_falls_asleep() {
     loom::model(|| {
-        let (schedule, wakes) = (Arc::new(Schedule::default()), Arc::new(Counter::default()));
+        let schedule = Arc::new(Schedule::default());
+        let wakes = Arc::new(Counter::default());
         let waker = Waker::from(wakes.clone());
-        let (mut context, mut due) = (Context::from_waker(&waker), pin!(schedule.due()));
+        let mut context = Context::from_waker(&waker);
+        let mut due = pin!(schedule.due());
         let (mut polled, ()) = race(&schedule, |_| due.as_mut().poll(&mut context), add);
         if polled.is_pending() && wakes.get() > 0 {
             polled = due.poll(&mut context);
@@ -226,9 +228,11 @@ fn new_job_wakes_a_worker_that_falls_asleep() {
 #[test]
 fn only_the_first_of_many_short_holds_wakes_the_worker() {
     loom::model(|| {
-        let (schedule, wakes) = (Arc::new(Schedule::default()), Arc::new(Counter::default()));
+        let schedule = Arc::new(Schedule::default());
+        let wakes = Arc::new(Counter::default());
         let waker = Waker::from(wakes.clone());
-        let (mut context, mut due) = (Context::from_waker(&waker), pin!(schedule.due()));
+        let mut context = Context::from_waker(&waker);
+        let mut due = pin!(schedule.due());
         let timers = tokio::runtime::Builder::new_current_thread().enable_time().build();
         let timers = timers.expect("a runtime");
         let _entered = timers.enter();

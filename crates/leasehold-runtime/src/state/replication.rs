@@ -26,7 +26,9 @@ impl Replication {
     ) -> Arc<ReplicaWaiters> {
         let mut all = self.0.lock();
         let made = |key: &(Address, Replicas)| {
-            let (server, waiting, turn) = (key.0.clone(), Mutex::default(), Default::default());
+            let server = key.0.clone();
+            let waiting = Mutex::default();
+            let turn = tokio::sync::Mutex::default();
             Arc::new(ReplicaWaiters { server, wanted, router: router(), turn, waiting })
         };
         all.entry((server, wanted)).or_insert_with_key(made).clone()

@@ -158,10 +158,14 @@ impl Schedule {
     /// Makes all jobs due now: messages may have been lost, and so may holds.
     pub(crate) fn ask_about_all(&self) {
         let mut table = self.table.lock();
-        table.entries.values_mut().for_each(|entry| entry.pauses.reset());
+        for entry in table.entries.values_mut() {
+            entry.pauses.reset();
+        }
         let jobs: Vec<_> = table.entries.keys().cloned().collect();
         drop(table);
-        jobs.iter().for_each(|job| self.bring_forward(job, now()));
+        for job in &jobs {
+            self.bring_forward(job, now());
+        }
     }
 
     /// Removes a job. A run that has begun goes on.
@@ -217,7 +221,8 @@ impl Schedule {
 
     /// Takes the jobs that are due, or returns when the next one will be.
     pub(super) fn take_due(self: &Arc<Self>) -> Result<Vec<Run>, Moment> {
-        let (mut table, at) = (self.table.lock(), now());
+        let mut table = self.table.lock();
+        let at = now();
         let mut taken = Vec::new();
         while table.due.first().is_some_and(|(first, ..)| *first <= at) {
             let Some((due, _, job)) = table.due.pop_first() else { break };

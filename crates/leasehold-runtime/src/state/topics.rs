@@ -206,7 +206,8 @@ impl Topics {
         let found = entries.find(|(_, entry)| entry.registration.uuid == registration);
         let Some((key, entry)) = found else { return };
         entry.pushed = Some(news);
-        let (key, over) = (key.clone(), entry.end_round(news));
+        let key = key.clone();
+        let over = entry.end_round(news);
         // The script that sent the message has removed the registration.
         drop(self.end_if_unused(&mut table, &key));
         drop(table);
@@ -218,7 +219,8 @@ impl Topics {
     pub(crate) fn close(&self) -> Vec<Registration> {
         let mut table = self.table.lock();
         table.closed = true;
-        let (mut over, mut left) = (Vec::new(), Vec::new());
+        let mut over = Vec::new();
+        let mut left = Vec::new();
         for (key, mut entry) in table.entries.drain() {
             self.schedule.remove(&Job::Look(key));
             over.extend(entry.take(|_| true, |_| Err(WaitError::Closed)));
@@ -281,7 +283,8 @@ impl TopicEntry {
             |it| Ok(Ended { waited_for: it.round, news: outcome(it.round).unwrap_or(news) }),
         );
         for waiter in self.waiters.iter_mut().filter(|it| it.since < look) {
-            (waiter.round, waiter.has_looked) = (Some(news.round), true);
+            waiter.round = Some(news.round);
+            waiter.has_looked = true;
         }
         if let Some(pushed) = self.pushed {
             over.extend(self.end_round(pushed));

@@ -47,7 +47,8 @@ struct CheckSummary {
 
 /// Asks for the first waiters for one lock, and schedules their next check.
 pub(super) async fn check(grants: Grants, key: Arc<[u8]>, run: Run) {
-    let (core, first) = (&grants.core, first_few(&grants, &key));
+    let core = &grants.core;
+    let first = first_few(&grants, &key);
     let mut plans = core.acquisitions.waiters(&key, first + 1);
     let has_more = plans.len() > first;
     if has_more {
@@ -55,7 +56,8 @@ pub(super) async fn check(grants: Grants, key: Arc<[u8]>, run: Run) {
         core.acquisitions.check_all(&key);
     }
     let seen = ask(&grants, &plans).await;
-    let (hears, latest) = (core.hears_of(&key), now().plus(core.settings.check_every));
+    let hears = core.hears_of(&key);
+    let latest = now().plus(core.settings.check_every);
     match (!seen.has_failed).then_some(seen.due.min(latest)) {
         Some(next) if core.topology.is_mute_at(&key) || (hears && seen.is_unheard) => {
             run.next_at(grants.pace.polled(&key, seen.front, next));
@@ -80,7 +82,9 @@ pub(super) async fn check(grants: Grants, key: Arc<[u8]>, run: Run) {
 /// long queue makes no waiter miss its heartbeat. The calls are spread over the time between two passes, because a
 /// burst would hold up the front waiters.
 pub(super) async fn check_all(grants: Grants, key: Arc<[u8]>, run: Run) {
-    let (grants, core, began) = (&grants, &grants.core, now());
+    let grants = &grants;
+    let core = &grants.core;
+    let began = now();
     let plans = core.acquisitions.waiters(&key, usize::MAX);
     let mut chunks = plans.chunks(MAX_WAITERS_PER_CHECK);
     let count = u32::try_from(chunks.len()).unwrap_or(u32::MAX);
@@ -144,10 +148,13 @@ async fn check_chunk(
     // The waiters of a session lose their connection together, so their longest `wait_for_absent` applies to all.
     let terms = core.terms();
     let absent_ms = asked.iter().map(|(plan, _)| plan.absent_ms(terms)).max().unwrap_or(0);
-    let (sent, call) = (now(), call_for(spec, &asked, terms, absent_ms));
+    let sent = now();
+    let call = call_for(spec, &asked, terms, absent_ms);
     let answer = core.background.call(&call, core.settings.timeouts.response).await;
     if !answer.as_ref().is_err_and(|failure| failure.may_have_run) {
-        asked.iter().for_each(|(plan, _)| core.acquisitions.answered(plan.uuid()));
+        for (plan, _) in &asked {
+            core.acquisitions.answered(plan.uuid());
+        }
     }
     let reply = match answer.and_then(|reply| read(&reply, asked.len())) {
         Ok(reply) => reply,
@@ -155,7 +162,8 @@ async fn check_chunk(
             core.note_failure(&failure);
             // A permanent failure ends the waits. A transient failure leads to another check.
             for (plan, _) in asked.iter().filter(|_| !failure.transient) {
-                let (name, source) = (plan.name().clone(), failure.error.clone());
+                let name = plan.name().clone();
+                let source = failure.error.clone();
                 grants.refuse(plan, true, AcquireError::Backend { name, source });
             }
             seen.has_failed = true;
@@ -226,7 +234,8 @@ pub(super) fn pause(core: &Core, check_ms: u64) -> Duration {
 }
 
 fn settle(grants: &Grants, plan: &Arc<Plan>, sent: Moment, answer: &CheckAnswer) {
-    let (core, name) = (&grants.core, plan.name().clone());
+    let core = &grants.core;
+    let name = plan.name().clone();
     let error = match *answer {
         CheckAnswer::Queued { position, .. } => {
             if let Some(seat) = &plan.acquisition.seat {

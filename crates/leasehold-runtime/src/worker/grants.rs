@@ -84,7 +84,8 @@ impl Grants {
     /// The message is ignored if the acquisition holds the lock already, or if the call that ends it will undo this
     /// grant.
     fn granted(&self, uuid: Uuid, token: u64, lease: Duration, at_us: u64) {
-        let (core, received) = (&self.core, now());
+        let core = &self.core;
+        let received = now();
         let plan = match core.acquisitions.pushed(uuid, at_us) {
             Some(Grantee::Waiting(plan)) => plan,
             Some(Grantee::Finished(waiter)) => {
@@ -206,7 +207,8 @@ pub(super) async fn claim(grants: Grants, plan: Arc<Plan>, token: u64) {
     if core.acquisitions.waiting(plan.uuid()).is_none() {
         return;
     }
-    let (sent, lease) = (now(), core.settings.first_lease(plan.options()));
+    let sent = now();
+    let lease = core.settings.first_lease(plan.options());
     let call = plan.renew(whole_ms(lease));
     let reply = core.background.call(&call, core.settings.timeouts.response).await;
     match reply.map_or_else(Renewed::Failed, |reply| Renewed::one(&reply)) {

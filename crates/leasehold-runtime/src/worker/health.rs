@@ -118,7 +118,8 @@ impl Watcher<'_> {
     /// Builds the probe: a script, because the Redis user may lack the right to `PING`. It inspects a caller's lock, if
     /// any. `None` after a failover: the call would go to another server, and say nothing about this server.
     fn probe(&self) -> Option<Call> {
-        let (core, server) = (self.core, &self.watch.server);
+        let core = self.core;
+        let server = &self.watch.server;
         match self.watch.lock().filter(|lock| core.topology.master_of(lock.key()) == *server) {
             Some(lock) => Some(lock.verbs.inspect(lock.keys(), 0)),
             None => empty_probe(core, server),
@@ -145,16 +146,18 @@ impl Watcher<'_> {
     /// Silence counts only while this thread could read an answer. So the task sleeps in steps that are a fraction of
     /// the silence so far, and does not count oversleeping. A step that ends very late counts as one timer tick.
     async fn listen(&self, has_failed_twice: &AtomicBool) {
-        let (watch, mut listened) = (&self.watch, Duration::ZERO);
+        let watch = &self.watch;
+        let mut listened = Duration::ZERO;
         let last_answer = watch.health.last_answer();
         while watch.health.last_answer() == last_answer {
             let is_down =
                 listened >= HEALTH_CHECK_TIMEOUT && has_failed_twice.load(Ordering::Relaxed);
             watch.found(Some(ProbeResult { last_answer, listened, is_down }));
-            let (began, step) =
-                (now(), (listened / 4).clamp(MIN_LISTEN_INTERVAL, MAX_LISTEN_INTERVAL));
+            let began = now();
+            let step = (listened / 4).clamp(MIN_LISTEN_INTERVAL, MAX_LISTEN_INTERVAL);
             tokio::time::sleep(step).await;
-            let (slept, planned) = (now().since(began), step + MIN_LISTEN_INTERVAL);
+            let slept = now().since(began);
+            let planned = step + MIN_LISTEN_INTERVAL;
             listened += if slept > planned * 2 { MIN_LISTEN_INTERVAL } else { slept.min(planned) };
         }
     }

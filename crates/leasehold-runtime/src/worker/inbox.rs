@@ -84,7 +84,8 @@ pub(super) async fn keep(grants: Grants, server: Address, mut opened: Option<Inb
 
 /// Opens the inbox of a new session.
 pub(super) async fn open(grants: &Grants, server: &Address) -> Result<Inbox, Failure> {
-    let (core, inbox) = (&grants.core, &grants.core.identity.inbox);
+    let core = &grants.core;
+    let inbox = &grants.core.identity.inbox;
     let mut opened = listen(grants, server, inbox).await;
     for _ in 1..MAX_FAILED_TESTS {
         if core.has_quarantine() && opened.as_ref().is_err_and(Failure::is_mute) {
@@ -111,7 +112,8 @@ pub(super) fn refusal(failure: Failure) -> ConnectError {
 
 /// Tries to open the inbox until that succeeds, or the server has turned out to be mute.
 async fn reopen(grants: &Grants, server: &Address) -> Inbox {
-    let (core, mut mute_tests) = (&grants.core, 0);
+    let core = &grants.core;
+    let mut mute_tests = 0;
     let mut pauses = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
     loop {
         let failure = match listen(grants, server, &core.identity.inbox).await {
@@ -159,7 +161,8 @@ async fn while_mute(grants: &Grants, server: &Address) {
 /// Resolves when the connection has ended, or fails a test. It may lead to a server that no longer publishes grants, or
 /// may have stopped delivering without being closed.
 async fn until_lost(core: &Core, server: &Address, signals: &mut Signals) {
-    let (mut next_test, mut pushed_before) = (now(), None);
+    let mut next_test = now();
+    let mut pushed_before = None;
     let mut next_heartbeat = now().plus(HEARTBEAT_INTERVAL);
     loop {
         let doubted = async {

@@ -55,7 +55,9 @@ async fn keep_trying(grants: &Grants, has_commands: bool) -> Opened {
         // Start from scratch, because an operator may fix the problem by pointing the address at another server.
         core.topology.forget();
         core.background.disconnect_all();
-        core.gate.iter().for_each(|gate| gate.router.disconnect_all());
+        if let Some(gate) = &core.gate {
+            gate.router.disconnect_all();
+        }
         sleep_until(next).await;
     }
 }
@@ -100,7 +102,8 @@ fn report(core: &Core, error: &ConnectError) {
     } else {
         BackendError::new(BackendErrorKind::Unsupported, &reason)
     };
-    let (opening, kind) = (&core.topology.opening, cause.kind());
+    let opening = &core.topology.opening;
+    let kind = cause.kind();
     let is_known = opening.error().is_some_and(|known| {
         known.kind() == kind && (cause.is_outage() || known.detail() == cause.detail())
     });

@@ -58,7 +58,8 @@ impl Pace {
 
     /// Records a poll, and returns when the next one is due: at `latest`, or before.
     pub(super) fn polled(&self, key: &Arc<[u8]>, front: Option<Front>, latest: Moment) -> Moment {
-        let (mut table, at) = (self.0.lock(), now());
+        let mut table = self.0.lock();
+        let at = now();
         let others = table.sweep().saturating_sub(1);
         let new = Polled { front, moved: at, due: at };
         let polled = table.polled.entry(key.clone()).or_insert(new);

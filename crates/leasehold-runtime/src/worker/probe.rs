@@ -27,7 +27,8 @@ pub(super) async fn probe(
     let calls = calls(core, server, channel, message);
     let probing = join_all(calls.iter().map(|call| core.background.call_at(server, call)));
     let (replies, ()) = join(probing, try_several_slots(core, server, &calls)).await;
-    let (mut sent, mut mute) = (0, None);
+    let mut sent = 0;
+    let mut mute = None;
     for reply in replies {
         match reply.map(|reply| Probed::decode(&reply)) {
             Ok(Some(Probed { old, .. })) if is_missing(&old) => return Err(too_old()),
@@ -61,7 +62,8 @@ fn calls(core: &Core, server: &Address, channel: &[u8], message: &str) -> Vec<Ca
 }
 
 fn keys_of(core: &Core, number: u32) -> Keys {
-    let (prefix, name) = (&core.settings.prefix, format!("probe-{number}"));
+    let prefix = &core.settings.prefix;
+    let name = format!("probe-{number}");
     Keys::new(ObjectName { prefix, kind: "mutex", group: None, name: name.as_bytes() })
 }
 

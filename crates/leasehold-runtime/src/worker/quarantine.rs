@@ -86,19 +86,26 @@ async fn confirm(core: &Core, gate: &Gate, asks: Vec<Ask>) {
                 let reply = replies.renewals.get(at).unwrap_or(&Reply::Nil);
                 let (at_us, answers) = Renewed::all(reply, group.len());
                 let confirmation = Confirmation { core, gate, replies, sent, at_us };
-                group.iter().zip(answers).map(|(ask, it)| confirmation.settle(ask, it)).collect()
+                let mut verdicts = Vec::with_capacity(group.len());
+                for (ask, answer) in group.iter().zip(answers) {
+                    verdicts.push(confirmation.settle(ask, answer));
+                }
+                verdicts
             }
             Err(failure) => vec![Err(Unconfirmed::Failed(failure.clone())); group.len()],
         };
         // A caller may have given up.
-        group.into_iter().zip(verdicts).for_each(|(ask, verdict)| drop(ask.reply.send(verdict)));
+        for (ask, verdict) in group.into_iter().zip(verdicts) {
+            drop(ask.reply.send(verdict));
+        }
     }
 }
 
 /// Returns the calls, and the holds that each of them renews.
 fn sort_into_calls(gate: &Gate, mut asks: Vec<Ask>) -> (Vec<Call>, Vec<Vec<Ask>>) {
     asks.sort_by_cached_key(|ask| ask.state.plan.renew(1).script.name());
-    let (mut calls, mut groups): (Vec<Call>, Vec<Vec<Ask>>) = (Vec::new(), Vec::new());
+    let mut calls: Vec<Call> = Vec::new();
+    let mut groups: Vec<Vec<Ask>> = Vec::new();
     for ask in asks {
         let call = ask.state.plan.renew(whole_ms(ask.lease.min(gate.quarantine.lease)).max(1));
         match calls.last_mut().zip(groups.last_mut()) {

@@ -64,9 +64,11 @@ pub(super) fn batches(core: &Core, due: Vec<(Uuid, Run)>) -> Vec<Vec<Renewal>> {
     }
     // Holds with about the same time left share a call, because a call waits only as long as its most urgent hold can.
     renewals.sort_by_key(|renewal| renewal.state.deadline());
-    let (mut alike, mut full): (HashMap<_, Vec<Renewal>>, _) = (HashMap::new(), Vec::new());
+    let mut alike: HashMap<_, Vec<Renewal>> = HashMap::new();
+    let mut full = Vec::new();
     for renewal in renewals {
-        let (plan, left) = (&renewal.state.plan, renewal.state.deadline().left());
+        let plan = &renewal.state.plan;
+        let left = renewal.state.deadline().left();
         let urgency = whole_ms(left).max(1).ilog2() / 2;
         let company = core.topology.company_of(plan.spec.key());
         let batch = alike.entry((company, plan.renew(1).script.name(), urgency)).or_default();
@@ -104,8 +106,16 @@ pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
             join_all(batch.iter().map(|renewal| renew_in_moving_slot(&core, renewal))).await;
         }
         // The session has just learned that these holds need separate calls.
-        Err(_) if is_mixed(&core, &batch) => batch.iter().for_each(|it| it.run.next_at(now())),
-        Err(_) => batch.iter().for_each(|renewal| failed(&core, renewal)),
+        Err(_) if is_mixed(&core, &batch) => {
+            for renewal in &batch {
+                renewal.run.next_at(now());
+            }
+        }
+        Err(_) => {
+            for renewal in &batch {
+                failed(&core, renewal);
+            }
+        }
     }
 }
 
@@ -117,7 +127,9 @@ async fn renew_in_moving_slot(core: &Core, renewal: &Renewal) {
     if sent.as_ref().is_err_and(Failure::is_slot_moving) {
         sent = send(core, alone, Plan::renew_without_notes).await;
     }
-    sent.unwrap_or_else(|_| failed(core, renewal));
+    if sent.is_err() {
+        failed(core, renewal);
+    }
 }
 
 /// I24: with a quarantine, a renewal counts only when a majority of the servers has confirmed it.
@@ -155,14 +167,19 @@ async fn send(
     let mut calls =
         batch.iter().zip(&leases).map(|(it, lease_ms)| call_of(&it.state.plan, *lease_ms));
     let Some(mut call) = calls.next() else { return Ok(()) };
-    calls.for_each(|other| call.join(&other));
+    for other in calls {
+        call.join(&other);
+    }
     core.counters.renewals.fetch_add(1, Ordering::Relaxed);
     let reply = tokio::select! {
         biased;
         reply = core.background.call(&call, patience(batch, sent)) => reply,
         () = first_expiry(batch) => Err(Failure::timed_out()),
     };
-    let reply = reply.inspect_err(|failure| core.note_failure(failure))?;
+    if let Err(failure) = &reply {
+        core.note_failure(failure);
+    }
+    let reply = reply?;
     let (_, answers) = Renewed::all(&reply, batch.len());
     for ((renewal, lease_ms), answer) in batch.iter().zip(leases).zip(answers) {
         match answer.apply(core, &renewal.state, sent, Duration::from_millis(lease_ms)) {

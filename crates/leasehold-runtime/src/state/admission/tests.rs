@@ -87,7 +87,9 @@ impl Rig {
                     let (waiter, flushed) =
                         self.controller.join(&lock, shares.clone(), task, !self.is_opening);
                     self.waiters.push(waiter);
-                    flushed.into_iter().for_each(|step| self.take(step));
+                    for step in flushed {
+                        self.take(step);
+                    }
                 }
             }
             Leave(waiter) => {
@@ -99,7 +101,9 @@ impl Rig {
                 }
             }
             Release(task) => {
-                self.controller.flush_task(&lock, task).into_iter().for_each(|it| self.take(it))
+                for step in self.controller.flush_task(&lock, task) {
+                    self.take(step);
+                }
             }
             Answer(call, verdict) => self.answer(call, verdict, at_once()),
             Grant(call) | Fail(call) => {
@@ -113,16 +117,16 @@ impl Rig {
                 }
             }
             GaveUp(count, shares) => {
-                (0..count).for_each(|_| {
-                    self.controller.failed(
-                        &lock,
-                        shares.clone(),
-                        Setback::WastedPlace { by_oldest: true },
-                    )
-                });
+                let setback = Setback::WastedPlace { by_oldest: true };
+                for _ in 0..count {
+                    self.controller.failed(&lock, shares.clone(), setback);
+                }
             }
-            Refused(count, shares) => (0..count)
-                .for_each(|_| self.controller.failed(&lock, shares.clone(), Setback::NotAccepted)),
+            Refused(count, shares) => {
+                for _ in 0..count {
+                    self.controller.failed(&lock, shares.clone(), Setback::NotAccepted);
+                }
+            }
             Congest => {
                 let sample = LatencySample { cancels_wait: true, ..at_once() };
                 self.controller.window.adjust(sample);
@@ -181,7 +185,8 @@ impl Rig {
     }
 
     fn serve(&mut self, waiter: usize, call: usize, how: &str) {
-        let (waiting, sent) = (&self.waiters[waiter - 1], &self.calls[call - 1]);
+        let waiting = &self.waiters[waiter - 1];
+        let sent = &self.calls[call - 1];
         assert!(waiting.number < sent.number, "w{waiter} began after c{call} was sent");
         assert_eq!((&waiting.lock, waiting.class), (&sent.lock, sent.class));
         assert_eq!(self.served.insert(waiter, Some(call)).flatten(), None, "a second answer");
@@ -450,7 +455,9 @@ fn idle_connection_gets_the_whole_window() {
 #[test]
 fn locks_that_nobody_waits_for_are_forgotten_while_no_answer_comes() {
     let mut rig = rig_for_many_locks(MAX_WINDOW + 100);
-    (1..=rig.waiters.len()).for_each(|waiter| drop(rig.play(Leave(waiter))));
+    for waiter in 1..=rig.waiters.len() {
+        rig.play(Leave(waiter));
+    }
     rig.play(Fire(Observation));
     assert_eq!((rig.controller.queues.len(), rig.controller.turns.len()), (MAX_WINDOW, 0));
 }
@@ -458,7 +465,9 @@ fn locks_that_nobody_waits_for_are_forgotten_while_no_answer_comes() {
 #[test]
 fn queue_has_a_bounded_number_of_classes() {
     let mut rig = Rig::default();
-    (0..=u8::MAX).for_each(|like| drop(rig.play(Join(1, Shares::Places(like), like))));
+    for like in 0..=u8::MAX {
+        rig.play(Join(1, Shares::Places(like), like));
+    }
     assert_eq!(rig.controller.queues[&rig.lock].classes.len(), MAX_CLASSES + 1);
 }
 
@@ -496,7 +505,9 @@ impl Rig {
             Join(..) | Release(_) | GaveUp(..) | Refused(..) | Fire(_) | SetOpen(_)
             | TimedOut(_) => Some(event),
         };
-        event.into_iter().for_each(|event| drop(self.play(event)));
+        if let Some(event) = event {
+            self.play(event);
+        }
     }
 }
 
@@ -513,7 +524,8 @@ proptest! {
     fn every_waiter_is_served_in_the_order_of_its_task_and_nothing_is_left(
         events in prop::collection::vec(any_event(), 0..100),
     ) {
-        let (mut rig, mut tasks) = (Rig::default(), Vec::new());
+        let mut rig = Rig::default();
+        let mut tasks = Vec::new();
         for event in events {
             if let Join(count, shares, task) = &event {
                 tasks.extend(vec![(*task, matches!(shares, Shares::Refusals(_))); *count]);
