@@ -198,7 +198,7 @@ impl Core {
 
     /// Whether another cancellation at the server of this key would have to wait for a permit.
     pub(crate) fn cancels_wait(&self, key: &[u8]) -> bool {
-        self.cancels.are_taken(&self.topology.master_of(key))
+        self.cancels.is_exhausted(&self.topology.master_of(key))
     }
 
     /// Closes the session because its worker has died: nothing would be renewed, checked or cleaned up any more. The
@@ -305,13 +305,13 @@ impl Core {
 
     /// Makes all renewals and checks due now, because messages may have been lost. Also drops the clock samples,
     /// because connections may now lead to other servers.
-    pub(crate) fn ask_about_everything(&self) {
+    pub(crate) fn resynchronize(&self) {
         self.clocks.lock().clear();
-        self.schedule.ask_about_all();
+        self.schedule.make_all_due();
     }
 
     pub(crate) fn breaker_of(&self, server: &Address) -> Arc<CircuitBreaker> {
-        self.breakers.watch(server, || self.topology.health(server))
+        self.breakers.for_server(server, || self.topology.health(server))
     }
 
     /// Requests a health check of the server if `error` is typical of an outage.
@@ -323,10 +323,12 @@ impl Core {
 
     /// The cause of the outage, if the circuit breaker of this key's master is open. A backlog never opens the breaker.
     pub(crate) fn known_outage(&self, key: &[u8]) -> Option<BackendError> {
-        let watch =
-            self.breakers.are_any().then(|| self.breaker_of(&self.topology.master_of(key)))?;
-        let cause = || self.topology.opening.error().or_else(|| watch.health.last_failure());
-        watch.is_down().then(|| cause().unwrap_or_else(BackendError::timed_out))
+        let breaker = self
+            .breakers
+            .may_any_be_open()
+            .then(|| self.breaker_of(&self.topology.master_of(key)))?;
+        let cause = || self.topology.opening.error().or_else(|| breaker.health.last_failure());
+        breaker.is_down().then(|| cause().unwrap_or_else(BackendError::timed_out))
     }
 
     /// Requests a test of the inboxes if the server has become a replica, because grants are then published elsewhere.

@@ -41,16 +41,16 @@ pub async fn acquire_or_bypass<M: Mode>(
     let session = &request.session.handle;
     let spec = &request.spec;
     telemetry::may_bypass(spec);
-    let watch = breaker_of(&session.core, spec);
-    let patience = patience(&session.core, spec);
-    if !watch.is_down() {
+    let breaker = breaker_of(&session.core, spec);
+    let idle_timeout = idle_timeout(&session.core, spec);
+    if !breaker.is_down() {
         tokio::select! {
             biased;
             acquired = request.acquire() => match acquired {
-                Err(error) if got_no_answer(&error) && is_out(&session.core, spec, patience) => {}
+                Err(error) if got_no_answer(&error) && is_unreachable(&session.core, spec, idle_timeout) => {}
                 acquired => return acquired.map(Some),
             },
-            () = until_down(session, spec, watch, patience) => {}
+            () = until_down(session, spec, breaker, idle_timeout) => {}
         }
     }
     // The server may be back but refuse to open the session, before the health check has noticed. That is no outage.
@@ -70,7 +70,7 @@ fn breaker_of(core: &Core, spec: &Spec) -> Arc<CircuitBreaker> {
 
 /// The silence after which the server is probed: at most a quarter of the wait. The probe needs another quarter, which
 /// leaves half of the wait for late timers.
-fn patience(core: &Core, spec: &Spec) -> Duration {
+fn idle_timeout(core: &Core, spec: &Spec) -> Duration {
     let wait = spec.options.max_wait.unwrap_or(Duration::MAX);
     let wait = if wait < MIN_WAIT { core.settings.timeouts.response } else { wait };
     HEALTH_CHECK_TIMEOUT.min(wait / 4)
@@ -84,10 +84,10 @@ fn got_no_answer(error: &AcquireError) -> bool {
 
 /// Whether the master has been silent for two idle timeouts, and either refuses calls or has left the health check
 /// without a reply for one idle timeout.
-fn is_out(core: &Core, spec: &Spec, patience: Duration) -> bool {
-    let watch = breaker_of(core, spec);
-    let has_witness = watch.finding().is_some_and(|finding| finding.listened >= patience);
-    watch.health.silence() >= patience * 2 && (has_witness || watch.health.refuses())
+fn is_unreachable(core: &Core, spec: &Spec, idle_timeout: Duration) -> bool {
+    let breaker = breaker_of(core, spec);
+    let is_confirmed = breaker.probe_result().is_some_and(|result| result.listened >= idle_timeout);
+    breaker.health.silence() >= idle_timeout * 2 && (is_confirmed || breaker.health.refuses())
 }
 
 /// Keeps a health check running for the lock's master, and resolves when its breaker opens. The acquire's result is not
@@ -95,42 +95,42 @@ fn is_out(core: &Core, spec: &Spec, patience: Duration) -> bool {
 async fn until_down(
     session: &SessionHandle,
     spec: &Arc<Spec>,
-    mut watch: Arc<CircuitBreaker>,
-    patience: Duration,
+    mut breaker: Arc<CircuitBreaker>,
+    idle_timeout: Duration,
 ) {
     loop {
         {
-            let went_down = watch.went_down.notified();
-            if watch.is_down() {
+            let went_down = breaker.went_down.notified();
+            if breaker.is_down() {
                 return;
             }
-            let _caller = HealthCheckGuard::enter(session, spec, &watch, patience);
+            let _caller = HealthCheckGuard::enter(session, spec, &breaker, idle_timeout);
             tokio::time::timeout(HEALTH_CHECK_TIMEOUT, went_down).await.unwrap_or_default();
         }
-        watch = breaker_of(&session.core, spec); // The lock may have another master by now.
+        breaker = breaker_of(&session.core, spec); // The lock may have another master by now.
     }
 }
 
 /// Keeps a caller registered with a breaker, so that the server's health check goes on.
 struct HealthCheckGuard<'a> {
-    watch: &'a CircuitBreaker,
-    patience: Duration,
+    breaker: &'a CircuitBreaker,
+    idle_timeout: Duration,
 }
 
 impl<'a> HealthCheckGuard<'a> {
     fn enter(
         session: &SessionHandle,
         spec: &Arc<Spec>,
-        watch: &'a Arc<CircuitBreaker>,
-        patience: Duration,
+        breaker: &'a Arc<CircuitBreaker>,
+        idle_timeout: Duration,
     ) -> Self {
-        session.core.breakers.enter(watch, spec, patience);
-        Self { watch, patience }
+        session.core.breakers.enter(breaker, spec, idle_timeout);
+        Self { breaker, idle_timeout }
     }
 }
 
 impl Drop for HealthCheckGuard<'_> {
     fn drop(&mut self) {
-        self.watch.leave(self.patience);
+        self.breaker.leave(self.idle_timeout);
     }
 }

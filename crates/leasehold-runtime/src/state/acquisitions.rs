@@ -122,7 +122,7 @@ impl QueuePlace {
 
 /// The waiters of this session for one lock, by the [`rank`](QueuePlace::rank) of their places and then by their numbers.
 #[derive(Default)]
-struct Group {
+struct LockWaiters {
     members: BTreeMap<(u64, u64), Uuid>,
     next: u64,
 }
@@ -131,7 +131,7 @@ struct Group {
 struct AcquisitionTable {
     status: Status,
     tracked: FxHashMap<Uuid, Tracked>,
-    groups: HashMap<Arc<[u8]>, Group>,
+    waiters_by_lock: HashMap<Arc<[u8]>, LockWaiters>,
     finished: Finished,
 }
 
@@ -141,16 +141,16 @@ impl AcquisitionTable {
         let before = std::mem::replace(&mut tracked.place, place);
         let number = tracked.number.filter(|_| before.ticket != place.ticket);
         if let Some(number) = number
-            && let Some(group) = self.groups.get_mut(tracked.plan.spec.key())
+            && let Some(waiters) = self.waiters_by_lock.get_mut(tracked.plan.spec.key())
         {
-            group.members.remove(&(before.rank(), number));
-            group.members.insert((place.rank(), number), uuid);
+            waiters.members.remove(&(before.rank(), number));
+            waiters.members.insert((place.rank(), number), uuid);
         }
     }
 }
 
 /// The backoff after failed checks.
-fn pauses() -> Backoff {
+fn backoff() -> Backoff {
     Backoff::new(Duration::from_millis(10), Duration::from_millis(200))
 }
 
@@ -225,7 +225,7 @@ impl Acquisitions {
     #[must_use]
     pub(crate) fn queued(&self, uuid: Uuid, place: QueuePlace, check_at: Moment) -> bool {
         let mut table = self.table.lock();
-        let AcquisitionTable { tracked, groups, status, .. } = &mut *table;
+        let AcquisitionTable { tracked, waiters_by_lock, status, .. } = &mut *table;
         let Some(tracked) = tracked.get_mut(&uuid) else { return true };
         tracked.has_queued = true;
         if !matches!(tracked.phase, AcquisitionPhase::Waiting(_)) || tracked.number.is_some() {
@@ -235,12 +235,12 @@ impl Acquisitions {
             return false;
         }
         let key = tracked.plan.spec.key();
-        let group = groups.entry(key.clone()).or_default();
-        group.members.insert((place.rank(), group.next), uuid);
+        let waiters = waiters_by_lock.entry(key.clone()).or_default();
+        waiters.members.insert((place.rank(), waiters.next), uuid);
         tracked.place = place;
-        tracked.number = Some(group.next);
-        group.next += 1;
-        self.schedule.add(Job::Check(key.clone()), check_at.min(tracked.check_by), pauses);
+        tracked.number = Some(waiters.next);
+        waiters.next += 1;
+        self.schedule.add(Job::Check(key.clone()), check_at.min(tracked.check_by), backoff);
         true
     }
 
@@ -248,7 +248,7 @@ impl Acquisitions {
     pub(crate) fn check_all(&self, key: &Arc<[u8]>) {
         let job = Job::CheckAll(key.clone());
         if !self.schedule.has(&job) {
-            self.schedule.add(job, now(), pauses);
+            self.schedule.add(job, now(), backoff);
         }
     }
 
@@ -356,14 +356,14 @@ impl Acquisitions {
         &self,
         uuid: Uuid,
         next: AcquisitionPhase,
-        right: impl FnOnce(&AcquisitionPhase) -> bool,
+        is_expected: impl FnOnce(&AcquisitionPhase) -> bool,
     ) -> Option<(AcquisitionPhase, Calls)> {
         let mut table = self.table.lock();
-        let tracked = table.tracked.get_mut(&uuid).filter(|it| right(&it.phase))?;
+        let tracked = table.tracked.get_mut(&uuid).filter(|it| is_expected(&it.phase))?;
         let before = std::mem::replace(&mut tracked.phase, next);
         let calls = tracked.calls();
         let plan = tracked.plan.clone();
-        self.leave_group(&mut table, uuid);
+        self.remove_waiter(&mut table, uuid);
         drop(table);
         plan.end_wait();
         Some((before, calls))
@@ -383,7 +383,7 @@ impl Acquisitions {
     }
 
     fn remove(&self, table: &mut AcquisitionTable, uuid: Uuid) -> Option<Tracked> {
-        self.leave_group(table, uuid);
+        self.remove_waiter(table, uuid);
         let removed = table.tracked.remove(&uuid);
         if table.tracked.is_empty() {
             self.emptied.notify_waiters();
@@ -401,26 +401,27 @@ impl Acquisitions {
 
     /// Up to `limit` waiters for one lock, in ticket order. If Redis has skipped them as absent, a check puts them back
     /// in this order, and the first may get the lock before the others are back.
-    pub(crate) fn waiters(&self, key: &Arc<[u8]>, most: usize) -> Vec<Arc<Plan>> {
+    pub(crate) fn waiters(&self, key: &Arc<[u8]>, limit: usize) -> Vec<Arc<Plan>> {
         let table = self.table.lock();
-        let members = table.groups.get(key).into_iter().flat_map(|group| group.members.values());
-        let waiters = members.take(most).filter_map(|uuid| table.tracked.get(uuid));
+        let members = table.waiters_by_lock.get(key).into_iter().flat_map(|it| it.members.values());
+        let waiters = members.take(limit).filter_map(|uuid| table.tracked.get(uuid));
         waiters.map(|it| it.plan.clone()).collect()
     }
 
     /// How many waiters the session has in the queue of one lock.
     pub(crate) fn count_waiters(&self, key: &Arc<[u8]>) -> u32 {
-        let count = self.table.lock().groups.get(key).map_or(0, |group| group.members.len());
+        let count =
+            self.table.lock().waiters_by_lock.get(key).map_or(0, |waiters| waiters.members.len());
         count.try_into().unwrap_or(u32::MAX)
     }
 
     /// Returns the acquisitions that still wait, and counts the check that is about to be sent as in flight for each.
     ///
     /// Skips waiters whose place was confirmed less than `min_age` ago, but never the first waiter.
-    pub(crate) fn asking(
+    pub(crate) fn begin_check(
         &self,
         plans: &[Arc<Plan>],
-        spare: Duration,
+        min_age: Duration,
     ) -> Vec<(Arc<Plan>, QueuePlace)> {
         let mut table = self.table.lock();
         let at = now();
@@ -430,7 +431,7 @@ impl Acquisitions {
             let still_waits =
                 |tracked: &&mut Tracked| matches!(tracked.phase, AcquisitionPhase::Waiting(_));
             let is_due = |tracked: &&mut Tracked| {
-                waiting.is_empty() || tracked.place.heard.is_none_or(|it| at.since(it) >= spare)
+                waiting.is_empty() || tracked.place.heard.is_none_or(|it| at.since(it) >= min_age)
             };
             if let Some(tracked) = tracked.filter(still_waits).filter(is_due) {
                 tracked.in_flight += 1;
@@ -459,14 +460,14 @@ impl Acquisitions {
         had_place
     }
 
-    fn leave_group(&self, table: &mut AcquisitionTable, uuid: Uuid) {
+    fn remove_waiter(&self, table: &mut AcquisitionTable, uuid: Uuid) {
         let Some(tracked) = table.tracked.get_mut(&uuid) else { return };
         let Some(number) = tracked.number.take() else { return };
         let key = tracked.plan.spec.key();
-        let Some(group) = table.groups.get_mut(key) else { return };
-        group.members.remove(&(tracked.place.rank(), number));
-        if group.members.is_empty()
-            && let Some((key, _)) = table.groups.remove_entry(key)
+        let Some(waiters) = table.waiters_by_lock.get_mut(key) else { return };
+        waiters.members.remove(&(tracked.place.rank(), number));
+        if waiters.members.is_empty()
+            && let Some((key, _)) = table.waiters_by_lock.remove_entry(key)
         {
             self.schedule.remove(&Job::Check(key));
         }

@@ -29,8 +29,8 @@ impl CallLimits {
         self.of(&server).acquire_many_owned(count).await.ok() // Never closed.
     }
 
-    pub(crate) fn are_taken(&self, server: &Address) -> bool {
-        self.0.get(server).is_some_and(|turns| turns.available_permits() == 0)
+    pub(crate) fn is_exhausted(&self, server: &Address) -> bool {
+        self.0.get(server).is_some_and(|semaphore| semaphore.available_permits() == 0)
     }
 
     fn of(&self, server: &Address) -> Arc<Semaphore> {

@@ -31,10 +31,10 @@ const SUSPECT_TIMEOUT: Duration = Duration::from_millis(250);
 /// The circuit breakers of a session.
 #[derive(Default)]
 pub(crate) struct CircuitBreakers {
-    watches: PruningMap<Address, CircuitBreaker>,
+    by_server: PruningMap<Address, CircuitBreaker>,
     /// The breakers for which the worker has yet to start a health check.
-    unwatched: Mutex<Vec<Arc<CircuitBreaker>>>,
-    watcher_needed: Notify,
+    pending: Mutex<Vec<Arc<CircuitBreaker>>>,
+    check_requested: Notify,
     /// How many breakers have opened. Usually 0, and then callers skip the lookup.
     down: Arc<AtomicUsize>,
     reports: Mutex<Reports>,
@@ -48,17 +48,17 @@ struct Reports {
 
 impl CircuitBreakers {
     /// Returns the breaker of a server. Calls `health` only to create a new breaker.
-    pub(crate) fn watch(
+    pub(crate) fn for_server(
         &self,
         server: &Address,
         health: impl FnOnce() -> Arc<ServerHealth>,
     ) -> Arc<CircuitBreaker> {
-        self.watches.get_or_insert_with(server, || {
+        self.by_server.get_or_insert_with(server, || {
             Arc::new(CircuitBreaker {
                 server: server.clone(),
                 health: health(),
                 went_down: Notify::new(),
-                hurry: Notify::new(),
+                timeout_shortened: Notify::new(),
                 down: self.down.clone(),
                 state: Mutex::default(),
             })
@@ -66,52 +66,57 @@ impl CircuitBreakers {
     }
 
     /// Whether any server may be down.
-    pub(crate) fn are_any(&self) -> bool {
+    pub(crate) fn may_any_be_open(&self) -> bool {
         self.down.load(Ordering::Relaxed) > 0
     }
 
     /// Registers a caller that waits for `lock`. A health check runs until the caller [leaves](CircuitBreaker::leave).
-    pub(crate) fn enter(&self, watch: &Arc<CircuitBreaker>, lock: &Arc<Spec>, patience: Duration) {
-        self.watch_for(watch, patience, |state| {
-            *state.callers.entry(patience).or_default() += 1;
+    pub(crate) fn enter(
+        &self,
+        breaker: &Arc<CircuitBreaker>,
+        lock: &Arc<Spec>,
+        idle_timeout: Duration,
+    ) {
+        self.request_check(breaker, idle_timeout, |state| {
+            *state.callers.entry(idle_timeout).or_default() += 1;
             state.lock = Some(lock.clone());
         });
     }
 
     /// Requests a health check that lasts until the server answers a call.
-    pub(crate) fn suspect(&self, watch: &Arc<CircuitBreaker>) {
-        self.watch_for(watch, SUSPECT_TIMEOUT, |state| state.is_suspected = true);
+    pub(crate) fn suspect(&self, breaker: &Arc<CircuitBreaker>) {
+        self.request_check(breaker, SUSPECT_TIMEOUT, |state| state.is_suspected = true);
     }
 
-    fn watch_for(
+    fn request_check(
         &self,
-        watch: &Arc<CircuitBreaker>,
-        patience: Duration,
+        breaker: &Arc<CircuitBreaker>,
+        idle_timeout: Duration,
         change: impl FnOnce(&mut BreakerState),
     ) {
-        let mut state = watch.state.lock();
+        let mut state = breaker.state.lock();
         change(&mut state);
-        let known = state.patience;
-        state.patience = Some(patience.min(known.unwrap_or(patience)));
+        let known = state.idle_timeout;
+        state.idle_timeout = Some(idle_timeout.min(known.unwrap_or(idle_timeout)));
         drop(state);
         match known {
-            Some(known) if patience < known => watch.hurry.notify_one(),
+            Some(known) if idle_timeout < known => breaker.timeout_shortened.notify_one(),
             Some(_) => {}
             None => {
-                self.unwatched.lock().push(watch.clone());
-                self.watcher_needed.notify_one();
+                self.pending.lock().push(breaker.clone());
+                self.check_requested.notify_one();
             }
         }
     }
 
     /// Waits for a breaker that needs a health check.
-    pub(crate) async fn next_unwatched(&self) -> Arc<CircuitBreaker> {
+    pub(crate) async fn next_pending(&self) -> Arc<CircuitBreaker> {
         loop {
-            let next = self.unwatched.lock().pop();
-            if let Some(watch) = next {
-                return watch;
+            let next = self.pending.lock().pop();
+            if let Some(breaker) = next {
+                return breaker;
             }
-            self.watcher_needed.notified().await;
+            self.check_requested.notified().await;
         }
     }
 
@@ -134,7 +139,7 @@ pub(crate) struct CircuitBreaker {
     /// Wakes the callers when the breaker opens.
     pub(crate) went_down: Notify,
     /// Wakes the health check to schedule its probe earlier.
-    pub(crate) hurry: Notify,
+    pub(crate) timeout_shortened: Notify,
     down: Arc<AtomicUsize>,
     state: Mutex<BreakerState>,
 }
@@ -148,8 +153,8 @@ struct BreakerState {
     /// An error typical of an outage has occurred in the current round of the health check.
     is_suspected: bool,
     /// The idle timeout that the health check uses. `None` if no health check is running or requested.
-    patience: Option<Duration>,
-    finding: Option<ProbeResult>,
+    idle_timeout: Option<Duration>,
+    probe_result: Option<ProbeResult>,
 }
 
 /// What unanswered probes have shown so far. Any reply from the server invalidates it.
@@ -163,11 +168,11 @@ pub(crate) struct ProbeResult {
 }
 
 impl CircuitBreaker {
-    pub(crate) fn leave(&self, patience: Duration) {
+    pub(crate) fn leave(&self, idle_timeout: Duration) {
         let callers = &mut self.state.lock().callers;
-        match callers.get_mut(&patience) {
+        match callers.get_mut(&idle_timeout) {
             Some(count) if *count > 1 => *count -= 1,
-            Some(_) | None => drop(callers.remove(&patience)),
+            Some(_) | None => drop(callers.remove(&idle_timeout)),
         }
     }
 
@@ -177,8 +182,8 @@ impl CircuitBreaker {
     }
 
     /// The shortest idle timeout that was requested in the current round of the health check.
-    pub(crate) fn patience(&self) -> Option<Duration> {
-        self.state.lock().patience
+    pub(crate) fn idle_timeout(&self) -> Option<Duration> {
+        self.state.lock().idle_timeout
     }
 
     /// Whether callers wait, or the server is suspected.
@@ -188,26 +193,26 @@ impl CircuitBreaker {
     }
 
     /// Begins the next round of the health check. Returns `false` if no caller waits, and the health check has to end.
-    pub(crate) fn go_on(&self) -> bool {
+    pub(crate) fn begin_next_round(&self) -> bool {
         let mut state = self.state.lock();
         state.is_suspected = false;
-        state.patience = state.callers.first_key_value().map(|(patience, _)| *patience);
-        state.patience.is_some()
+        state.idle_timeout = state.callers.first_key_value().map(|(idle_timeout, _)| *idle_timeout);
+        state.idle_timeout.is_some()
     }
 
     /// What the probe has found, unless the server has answered a call since it began.
-    pub(crate) fn finding(&self) -> Option<ProbeResult> {
-        self.state.lock().finding.filter(|it| it.last_answer == self.health.last_answer())
+    pub(crate) fn probe_result(&self) -> Option<ProbeResult> {
+        self.state.lock().probe_result.filter(|it| it.last_answer == self.health.last_answer())
     }
 
     pub(crate) fn is_down(&self) -> bool {
-        self.finding().is_some_and(|finding| finding.is_down)
+        self.probe_result().is_some_and(|result| result.is_down)
     }
 
     /// Records the probe's result, and wakes the callers if the breaker opens. Pass `None` when probing ends.
-    pub(crate) fn found(&self, finding: Option<ProbeResult>) {
-        let before = std::mem::replace(&mut self.state.lock().finding, finding);
-        let [was_down, is_down] = [before, finding].map(|it| it.is_some_and(|it| it.is_down));
+    pub(crate) fn set_probe_result(&self, probe_result: Option<ProbeResult>) {
+        let before = std::mem::replace(&mut self.state.lock().probe_result, probe_result);
+        let [was_down, is_down] = [before, probe_result].map(|it| it.is_some_and(|it| it.is_down));
         if is_down && !was_down {
             self.down.fetch_add(1, Ordering::Relaxed);
             self.went_down.notify_waiters();

@@ -20,7 +20,7 @@ pub(crate) use admission::{
 pub(crate) use call_limits::{CallLimits, CallPermit};
 pub(crate) use health::{CircuitBreaker, CircuitBreakers, HEALTH_CHECK_TIMEOUT, ProbeResult};
 pub(crate) use hold_state::{Evidence, HoldState};
-pub(crate) use quarantine::{Ask, Gate, Unconfirmed};
+pub(crate) use quarantine::{ConfirmationRequest, Gate, Unconfirmed};
 pub(crate) use replication::{Acknowledged, ReplicaWaiters, Replication, ReplicationRequest};
 pub(crate) use schedule::{Job, Run, Schedule};
 pub(crate) use topics::{Registration, Topics};

@@ -25,8 +25,8 @@ pub(crate) struct Gate {
     pub(crate) quarantine: Quarantine,
     pub(crate) router: Router,
     /// Wakes the worker when a hold joins the queue.
-    pub(crate) knocked: Notify,
-    waiting: Mutex<Vec<Ask>>,
+    pub(crate) wake_worker: Notify,
+    waiting: Mutex<Vec<ConfirmationRequest>>,
     seen: Mutex<MarkerObservation>,
 }
 
@@ -49,7 +49,7 @@ struct MarkerObservation {
 }
 
 /// A renewal that has to be confirmed.
-pub(crate) struct Ask {
+pub(crate) struct ConfirmationRequest {
     pub(crate) state: Arc<HoldState>,
     pub(crate) lease: Duration,
     /// The hold is about to get its guard, so the marker has to be old enough.
@@ -91,7 +91,7 @@ impl Gate {
         Self {
             quarantine,
             router,
-            knocked: Notify::new(),
+            wake_worker: Notify::new(),
             waiting: Mutex::default(),
             seen: Mutex::default(),
         }
@@ -106,15 +106,21 @@ impl Gate {
         until: Moment,
     ) -> Result<(), Unconfirmed> {
         let (reply, answer) = oneshot::channel();
-        self.waiting.lock().push(Ask { state: state.clone(), lease, is_new, until, reply });
-        self.knocked.notify_one();
+        self.waiting.lock().push(ConfirmationRequest {
+            state: state.clone(),
+            lease,
+            is_new,
+            until,
+            reply,
+        });
+        self.wake_worker.notify_one();
         answer.await.unwrap_or(Err(Unconfirmed::Gone))
     }
 
     /// Takes all requests whose callers still wait. I3: a hold that is being released is not renewed.
-    pub(crate) fn take_waiting(&self) -> Vec<Ask> {
+    pub(crate) fn take_waiting(&self) -> Vec<ConfirmationRequest> {
         let mut waiting = std::mem::take(&mut *self.waiting.lock());
-        waiting.retain(|ask| !ask.reply.is_closed() && ask.state.is_held());
+        waiting.retain(|request| !request.reply.is_closed() && request.state.is_held());
         waiting
     }
 

@@ -179,7 +179,7 @@ fn running() -> (Arc<Schedule>, Run) {
 fn request_during_a_run_is_never_lost() {
     loom::model(|| {
         let (schedule, run) = running();
-        race(&schedule, |_| run.next_at(now().plus(HOUR)), |it| it.ask_about_all());
+        race(&schedule, |_| run.next_at(now().plus(HOUR)), |it| it.make_all_due());
         assert_eq!(take(&schedule).len(), 1);
     });
 }

@@ -68,15 +68,15 @@ pub(crate) struct Run {
 impl Run {
     /// The run has succeeded. The next one is due at `at`, or earlier if that was requested meanwhile.
     pub(crate) fn next_at(&self, at: Moment) {
-        self.schedule.finish(self, |pauses| {
-            pauses.reset();
+        self.schedule.finish(self, |backoff| {
+            backoff.reset();
             at
         });
     }
 
     /// Schedules a retry with backoff, no later than `latest`.
     pub(crate) fn next_soon(&self, latest: Moment) {
-        self.schedule.finish(self, |pauses| now().plus(pauses.pause()).min(latest));
+        self.schedule.finish(self, |backoff| now().plus(backoff.pause()).min(latest));
     }
 }
 
@@ -110,19 +110,19 @@ struct ScheduledJob {
     running: Option<u64>,
     /// Another run was requested by this time, while the job was running.
     again_by: Moment,
-    pauses: Backoff,
+    backoff: Backoff,
 }
 
 impl Schedule {
     /// Adds a job, or brings it forward. `backoff` applies after failed runs.
-    pub(crate) fn add(&self, job: Job, at: Moment, pauses: impl FnOnce() -> Backoff) {
+    pub(crate) fn add(&self, job: Job, at: Moment, backoff: impl FnOnce() -> Backoff) {
         let mut table = self.table.lock();
         if let Vacant(place) = table.entries.entry(job.clone()) {
             place.insert(ScheduledJob {
                 at,
                 running: None,
                 again_by: Moment::NEVER,
-                pauses: pauses(),
+                backoff: backoff(),
             });
             return self.enter(table, job, at);
         }
@@ -133,10 +133,10 @@ impl Schedule {
     /// Adds the job that renews a hold, and that notices its end.
     pub(crate) fn add_renewal(&self, state: &HoldState, due: Moment) {
         let lease = state.renewal_lease().unwrap_or(state.plan.options().lease);
-        let first_pause = Duration::from_millis(50).min(lease / 16);
-        let longest_pause = Duration::from_secs(1).min(lease / 6);
+        let min_delay = Duration::from_millis(50).min(lease / 16);
+        let max_delay = Duration::from_secs(1).min(lease / 6);
         let job = Job::Renew(state.plan.uuid());
-        self.add(job, state.next_due(due), || Backoff::new(first_pause, longest_pause));
+        self.add(job, state.next_due(due), || Backoff::new(min_delay, max_delay));
     }
 
     /// Whether a job is scheduled or running.
@@ -156,10 +156,10 @@ impl Schedule {
     }
 
     /// Makes all jobs due now: messages may have been lost, and so may holds.
-    pub(crate) fn ask_about_all(&self) {
+    pub(crate) fn make_all_due(&self) {
         let mut table = self.table.lock();
         for entry in table.entries.values_mut() {
-            entry.pauses.reset();
+            entry.backoff.reset();
         }
         let jobs: Vec<_> = table.entries.keys().cloned().collect();
         drop(table);
@@ -181,7 +181,7 @@ impl Schedule {
         let entry = table.entries.get_mut(&run.job);
         let Some(entry) = entry.filter(|it| it.running == Some(run.number)) else { return };
         entry.running = None;
-        let at = next(&mut entry.pauses).min(std::mem::take(&mut entry.again_by));
+        let at = next(&mut entry.backoff).min(std::mem::take(&mut entry.again_by));
         self.set(table, &run.job, at);
     }
 

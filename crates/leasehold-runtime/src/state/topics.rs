@@ -35,7 +35,7 @@ pub(crate) struct Registration {
 }
 
 /// A poll that is about to be sent.
-pub(crate) struct DueLook {
+pub(crate) struct DuePoll {
     pub(crate) registration: Registration,
     number: u64,
     run: Run,
@@ -49,14 +49,14 @@ struct TopicWaiter {
     /// The round that the task waits for.
     round: Option<u64>,
     /// Whether a poll sent after the task joined has been answered.
-    has_looked: bool,
+    was_polled: bool,
 }
 
 struct TopicEntry {
     registration: Registration,
     waiters: Vec<TopicWaiter>,
     /// How many polls have been sent.
-    looks: u64,
+    polls: u64,
     /// The latest message. It may have overtaken the reply to the poll that registered this session.
     pushed: Option<News>,
     /// The error of the last poll, if it failed.
@@ -78,9 +78,9 @@ pub(crate) struct Topics {
 }
 
 /// Waits that have ended. They are notified when the table is unlocked again.
-type Over = Vec<(Result<Ended, WaitError>, Sender)>;
+type EndedWaits = Vec<(Result<Ended, WaitError>, Sender)>;
 
-fn notify(over: Over) {
+fn notify(over: EndedWaits) {
     for (outcome, sender) in over {
         drop(sender.send(outcome)); // If nobody receives it, the wait was dropped just now.
     }
@@ -112,19 +112,19 @@ impl Topics {
         let entry = table.entries.entry(topic.key().clone()).or_insert_with(|| TopicEntry {
             registration: Registration { topic: topic.clone(), uuid: new_id() },
             waiters: Vec::new(),
-            looks: 0,
+            polls: 0,
             pushed: None,
             failure: None,
         });
         entry.waiters.push(TopicWaiter {
             number,
             sender,
-            since: entry.looks,
+            since: entry.polls,
             round,
-            has_looked: false,
+            was_polled: false,
         });
-        let pauses = || Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
-        self.schedule.add(Job::Look(topic.key().clone()), now(), pauses);
+        let backoff = || Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
+        self.schedule.add(Job::Look(topic.key().clone()), now(), backoff);
         Some(number)
     }
 
@@ -137,7 +137,7 @@ impl Topics {
     ) -> Option<WaitError> {
         let table = self.table.lock();
         let entry = table.entries.get(key)?;
-        if entry.waiters.iter().find(|it| it.number == waiter)?.has_looked {
+        if entry.waiters.iter().find(|it| it.number == waiter)?.was_polled {
             return Some(WaitError::TimedOut { waited });
         }
         // No poll was answered since the task joined.
@@ -149,23 +149,23 @@ impl Topics {
         let mut table = self.table.lock();
         let entry = table.entries.get_mut(key)?;
         entry.waiters.retain(|it| it.number != waiter);
-        let registered = entry.looks > 0;
+        let registered = entry.polls > 0;
         self.end_if_unused(&mut table, key).filter(|_| registered)
     }
 
     /// Numbers a poll that is about to be sent. `None` if no task waits for the topic any more.
-    pub(crate) fn begin_look(&self, key: &Arc<[u8]>, run: Run) -> Option<DueLook> {
+    pub(crate) fn begin_poll(&self, key: &Arc<[u8]>, run: Run) -> Option<DuePoll> {
         let mut table = self.table.lock();
         let entry = table.entries.get_mut(key)?;
-        entry.looks += 1;
-        Some(DueLook { registration: entry.registration.clone(), number: entry.looks, run })
+        entry.polls += 1;
+        Some(DuePoll { registration: entry.registration.clone(), number: entry.polls, run })
     }
 
     /// Applies the reply to a poll. The next poll is due at `next`, or after a backoff if that is `None`. Returns the
     /// registration if it has to be removed from the server.
-    pub(crate) fn looked(
+    pub(crate) fn poll_answered(
         &self,
-        due: &DueLook,
+        due: &DuePoll,
         look: Look,
         outcomes: &[News],
         next: Option<Moment>,
@@ -177,15 +177,15 @@ impl Topics {
             return registered.then(|| due.registration.clone());
         };
         entry.failure = None;
-        let over = entry.judge(due.number, look.news, outcomes);
-        let left = self.finish_look(&mut table, due, next).filter(|_| registered);
+        let over = entry.apply_poll(due.number, look.news, outcomes);
+        let unused = self.finish_poll(&mut table, due, next).filter(|_| registered);
         drop(table);
         notify(over);
-        left
+        unused
     }
 
     /// Records a failed poll. A permanent failure ends the waits of the tasks that joined before the poll was sent.
-    pub(crate) fn look_failed(&self, due: &DueLook, failure: &Failure) -> Option<Registration> {
+    pub(crate) fn poll_failed(&self, due: &DuePoll, failure: &Failure) -> Option<Registration> {
         let mut table = self.table.lock();
         let entry = table.entry_of(&due.registration)?;
         entry.failure = Some(failure.error.clone());
@@ -193,10 +193,10 @@ impl Topics {
             |waiter| !failure.transient && waiter.since < due.number,
             |_| Err(WaitError::Backend(failure.error.clone())),
         );
-        let left = self.finish_look(&mut table, due, None);
+        let unused = self.finish_poll(&mut table, due, None);
         drop(table);
         notify(over);
-        left
+        unused
     }
 
     /// A message says that a round is over.
@@ -220,24 +220,24 @@ impl Topics {
         let mut table = self.table.lock();
         table.closed = true;
         let mut over = Vec::new();
-        let mut left = Vec::new();
+        let mut unused = Vec::new();
         for (key, mut entry) in table.entries.drain() {
             self.schedule.remove(&Job::Look(key));
             over.extend(entry.take(|_| true, |_| Err(WaitError::Closed)));
-            if entry.looks > 0 {
-                left.push(entry.registration);
+            if entry.polls > 0 {
+                unused.push(entry.registration);
             }
         }
         drop(table);
         notify(over);
-        left
+        unused
     }
 
     /// Schedules the next poll, unless no task waits any more.
-    fn finish_look(
+    fn finish_poll(
         &self,
         table: &mut TopicTable,
-        due: &DueLook,
+        due: &DuePoll,
         next: Option<Moment>,
     ) -> Option<Registration> {
         match next {
@@ -269,13 +269,13 @@ impl TopicEntry {
         &mut self,
         which: impl Fn(&TopicWaiter) -> bool,
         outcome: impl Fn(&TopicWaiter) -> Result<Ended, WaitError>,
-    ) -> Over {
+    ) -> EndedWaits {
         let over = self.waiters.extract_if(.., |waiter| which(waiter));
         over.map(|waiter| (outcome(&waiter), waiter.sender)).collect()
     }
 
     /// Applies the result of a poll to the tasks that joined before it was sent.
-    fn judge(&mut self, look: u64, news: News, outcomes: &[News]) -> Over {
+    fn apply_poll(&mut self, look: u64, news: News, outcomes: &[News]) -> EndedWaits {
         let is_over = |round| news.state != ONGOING || round != news.round;
         let outcome = |round| outcomes.iter().copied().find(|it| Some(it.round) == round);
         let mut over = self.take(
@@ -284,7 +284,7 @@ impl TopicEntry {
         );
         for waiter in self.waiters.iter_mut().filter(|it| it.since < look) {
             waiter.round = Some(news.round);
-            waiter.has_looked = true;
+            waiter.was_polled = true;
         }
         if let Some(pushed) = self.pushed {
             over.extend(self.end_round(pushed));
@@ -293,7 +293,7 @@ impl TopicEntry {
     }
 
     /// Ends the waits for this round. The outcome of a round never changes, so the news may arrive at any time.
-    fn end_round(&mut self, news: News) -> Over {
+    fn end_round(&mut self, news: News) -> EndedWaits {
         let ended = Ended { waited_for: Some(news.round), news };
         self.take(|it| it.round == ended.waited_for, |_| Ok(ended))
     }

@@ -39,7 +39,7 @@ const MAX_CHECKS_IN_FLIGHT: usize = 128;
 struct CheckSummary {
     front: Option<Front>,
     /// The script saw no subscriber, so it will send no message.
-    is_unheard: bool,
+    lacks_subscriber: bool,
     has_failed: bool,
     /// When the next check is due.
     due: Moment,
@@ -48,20 +48,20 @@ struct CheckSummary {
 /// Asks for the first waiters for one lock, and schedules their next check.
 pub(super) async fn check(grants: Grants, key: Arc<[u8]>, run: Run) {
     let core = &grants.core;
-    let first = first_few(&grants, &key);
+    let first = front_size(&grants, &key);
     let mut plans = core.acquisitions.waiters(&key, first + 1);
     let has_more = plans.len() > first;
     if has_more {
         plans.truncate(first);
         core.acquisitions.check_all(&key);
     }
-    let seen = ask(&grants, &plans).await;
+    let summary = check_waiters(&grants, &plans).await;
     let hears = core.hears_of(&key);
     let latest = now().plus(core.settings.check_every);
-    match (!seen.has_failed).then_some(seen.due.min(latest)) {
-        Some(next) if core.topology.is_mute_at(&key) || (hears && seen.is_unheard) => {
-            run.next_at(grants.pace.polled(&key, seen.front, next));
-            if seen.front.is_none() && !has_more {
+    match (!summary.has_failed).then_some(summary.due.min(latest)) {
+        Some(next) if core.topology.is_mute_at(&key) || (hears && summary.lacks_subscriber) => {
+            run.next_at(grants.pace.polled(&key, summary.front, next));
+            if summary.front.is_none() && !has_more {
                 grants.pace.forget(&key);
             }
         }
@@ -89,21 +89,21 @@ pub(super) async fn check_all(grants: Grants, key: Arc<[u8]>, run: Run) {
     let mut chunks = plans.chunks(MAX_WAITERS_PER_CHECK);
     let count = u32::try_from(chunks.len()).unwrap_or(u32::MAX);
     let spacing = core.settings.check_every / count.max(MIN_CHECKS_PER_INTERVAL);
-    let first = ask(grants, chunks.next().unwrap_or_default()).await;
+    let first = check_waiters(grants, chunks.next().unwrap_or_default()).await;
     // Allow twice as many calls in flight as this pace needs at the measured latency. If the session or the server
     // can't keep up, more calls would only delay those of the front waiters.
     let needed = now().since(began).as_nanos() / spacing.as_nanos().max(1) + 1;
-    let under_way = usize::try_from(2 * needed).unwrap_or(usize::MAX).min(MAX_CHECKS_IN_FLIGHT);
-    let ask_in_turn = |(number, chunk): (u32, _)| async move {
+    let max_in_flight = usize::try_from(2 * needed).unwrap_or(usize::MAX).min(MAX_CHECKS_IN_FLIGHT);
+    let check_when_due = |(number, chunk): (u32, _)| async move {
         sleep_until(began.plus(spacing * number)).await;
-        ask(grants, chunk).await
+        check_waiters(grants, chunk).await
     };
-    let asking: Vec<_> = (1..).zip(chunks).map(ask_in_turn).collect();
-    let others: Vec<_> = stream::iter(asking).buffer_unordered(under_way).collect().await;
-    let next = began.plus(pause(core, shortest_lease(&plans, core.terms().check_ms)));
-    if first.has_failed || others.iter().any(|seen| seen.has_failed) {
+    let checks: Vec<_> = (1..).zip(chunks).map(check_when_due).collect();
+    let others: Vec<_> = stream::iter(checks).buffer_unordered(max_in_flight).collect().await;
+    let next = began.plus(check_delay(core, shortest_lease(&plans, core.terms().check_ms)));
+    if first.has_failed || others.iter().any(|summary| summary.has_failed) {
         run.next_soon(now().plus(core.settings.check_every));
-    } else if plans.len() > first_few(grants, &key) {
+    } else if plans.len() > front_size(grants, &key) {
         run.next_at(next);
     } else {
         core.schedule.remove(&run.job);
@@ -111,7 +111,7 @@ pub(super) async fn check_all(grants: Grants, key: Arc<[u8]>, run: Run) {
 }
 
 /// How many waiters `check` covers. Without messages it runs much more often, so it covers fewer.
-fn first_few(grants: &Grants, key: &[u8]) -> usize {
+fn front_size(grants: &Grants, key: &[u8]) -> usize {
     if gets_messages(grants, key) { MAX_WAITERS_PER_CHECK } else { MAX_WAITERS_PER_POLL }
 }
 
@@ -121,12 +121,12 @@ fn shortest_lease<'a>(plans: impl IntoIterator<Item = &'a Arc<Plan>>, check_ms: 
 }
 
 /// Checks these waiters in one call, and repeats the call while the script reports unfinished work.
-async fn ask(grants: &Grants, plans: &[Arc<Plan>]) -> CheckSummary {
-    let mut seen = CheckSummary::default();
+async fn check_waiters(grants: &Grants, plans: &[Arc<Plan>]) -> CheckSummary {
+    let mut summary = CheckSummary::default();
     if let Some(first) = plans.first() {
-        while check_chunk(grants, &first.spec, plans, &mut seen).await.is_continue() {}
+        while check_chunk(grants, &first.spec, plans, &mut summary).await.is_continue() {}
     }
-    seen
+    summary
 }
 
 /// Sends one check and applies its reply. Returns `Continue` if the script asks for the same call again.
@@ -134,13 +134,13 @@ async fn check_chunk(
     grants: &Grants,
     spec: &Spec,
     plans: &[Arc<Plan>],
-    seen: &mut CheckSummary,
+    summary: &mut CheckSummary,
 ) -> ControlFlow<()> {
     let core = &grants.core;
     let _permit = core.call_permit(spec.key()).await;
     // Choose the waiters only after getting the permit. A waiter that has left meanwhile would be put back into the
     // queue, and the lock would be granted to nobody (I9).
-    let asked = core.acquisitions.asking(plans, time_to_spare(grants, spec.key()));
+    let asked = core.acquisitions.begin_check(plans, min_recheck_age(grants, spec.key()));
     if asked.is_empty() {
         return Break(());
     }
@@ -166,7 +166,7 @@ async fn check_chunk(
                 let source = failure.error.clone();
                 grants.refuse(plan, true, AcquireError::Backend { name, source });
             }
-            seen.has_failed = true;
+            summary.has_failed = true;
             return Break(());
         }
     };
@@ -174,18 +174,18 @@ async fn check_chunk(
     for ((plan, place), answer) in asked.iter().zip(&reply.answers) {
         if let CheckAnswer::Queued { ticket, position } = *answer {
             let own = (position, plan.uuid());
-            seen.front = Some(seen.front.map_or(own, |front| front.min(own)));
+            summary.front = Some(summary.front.map_or(own, |front| front.min(own)));
             let new = QueuePlace::new(ticket, reply.now_us, absent_ms);
             core.acquisitions.placed(plan.uuid(), place.ticket, new);
         }
-        settle(grants, plan, sent, answer);
+        apply_answer(grants, plan, sent, answer);
     }
     if !reply.heard {
-        seen.is_unheard = true;
+        summary.lacks_subscriber = true;
         core.inbox_doubted.notify_waiters();
     }
     let check_ms = shortest_lease(asked.iter().map(|(plan, _)| plan), reply.check_ms);
-    seen.due = seen.due.min(now().plus(pause(core, check_ms)));
+    summary.due = summary.due.min(now().plus(check_delay(core, check_ms)));
     if reply.again { Continue(()) } else { Break(()) }
 }
 
@@ -193,7 +193,7 @@ async fn check_chunk(
 ///
 /// Checking a waiter costs the server about as much as an acquire, and renewals wait behind it. So while the server or
 /// the session's cancellations have a backlog, a waiter that gets messages is checked only as its deadline requires.
-fn time_to_spare(grants: &Grants, key: &[u8]) -> Duration {
+fn min_recheck_age(grants: &Grants, key: &[u8]) -> Duration {
     let core = &grants.core;
     let is_behind = core.topology.health(&core.topology.master_of(key)).is_behind();
     if (is_behind || core.cancels_wait(key)) && gets_messages(grants, key) {
@@ -224,16 +224,16 @@ fn call_for(spec: &Spec, asked: &[(Arc<Plan>, QueuePlace)], terms: Terms, absent
 
 /// The delay until the next check. The regular interval is jittered, so that sessions that started together do not stay
 /// in step. A shorter delay gets no jitter, because it is timed for the end of a lease.
-pub(super) fn pause(core: &Core, check_ms: u64) -> Duration {
-    let pause = Duration::from_millis(check_ms);
-    if pause >= core.settings.check_every {
-        jittered(pause)
+pub(super) fn check_delay(core: &Core, check_ms: u64) -> Duration {
+    let delay = Duration::from_millis(check_ms);
+    if delay >= core.settings.check_every {
+        jittered(delay)
     } else {
-        pause + Duration::from_millis(1)
+        delay + Duration::from_millis(1)
     }
 }
 
-fn settle(grants: &Grants, plan: &Arc<Plan>, sent: Moment, answer: &CheckAnswer) {
+fn apply_answer(grants: &Grants, plan: &Arc<Plan>, sent: Moment, answer: &CheckAnswer) {
     let core = &grants.core;
     let name = plan.name().clone();
     let error = match *answer {

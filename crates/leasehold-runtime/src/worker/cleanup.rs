@@ -30,10 +30,10 @@ pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, calls: Calls, cleanup:
         core.acquisitions.forget(plan.uuid()); // Its calls were never sent.
         return End::Certain;
     }
-    let until = ends_by_itself(&core, &plan, cleanup);
+    let until = expiry(&core, &plan, cleanup);
     let verdict = match timeout(until.left(), core.cleanup_permit(plan.spec.key(), cleanup)).await {
         // Boxed, because tens of thousands of cleanups may wait for permits.
-        Ok(_permit) => Box::pin(ask(&core, &plan, calls, cleanup, until)).await,
+        Ok(_permit) => Box::pin(send_with_retries(&core, &plan, calls, cleanup, until)).await,
         Err(_) => None,
     };
     match verdict {
@@ -71,7 +71,7 @@ pub(super) async fn give_back(core: Arc<Core>, waiter: FinishedWaiter) {
 
 /// When the acquisition expires without a cleanup. A hold ends with its lease or its extension. A waiter lasts until
 /// its deadline, plus the lease of a grant that it may get until then.
-fn ends_by_itself(core: &Core, plan: &Plan, cleanup: Cleanup) -> Moment {
+fn expiry(core: &Core, plan: &Plan, cleanup: Cleanup) -> Moment {
     let settings = &core.settings;
     let mut longest = plan.options().lease.max(settings.timeouts.response);
     if cleanup == Cleanup::Cancel {
@@ -82,7 +82,7 @@ fn ends_by_itself(core: &Core, plan: &Plan, cleanup: Cleanup) -> Moment {
 }
 
 /// Sends the release or cancellation, with retries. `None` if no readable reply has come.
-async fn ask(
+async fn send_with_retries(
     core: &Core,
     plan: &Plan,
     calls: Calls,

@@ -36,39 +36,41 @@ const MAX_LISTEN_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs the requested health checks. A shutdown drops them, so a closed session never fails open.
 pub(super) async fn serve(core: Arc<Core>) {
-    let mut watchers = FuturesUnordered::new();
+    let mut checks = FuturesUnordered::new();
     loop {
         tokio::select! {
             biased;
-            watch = core.breakers.next_unwatched() => watchers.push(Watcher { core: &core, watch }.run()),
-            Some(()) = watchers.next() => {}
+            breaker = core.breakers.next_pending() => {
+                checks.push(HealthCheck { core: &core, breaker }.run());
+            }
+            Some(()) = checks.next() => {}
         }
     }
 }
 
 /// The only health check of a server.
-struct Watcher<'a> {
+struct HealthCheck<'a> {
     core: &'a Core,
-    watch: Arc<CircuitBreaker>,
+    breaker: Arc<CircuitBreaker>,
 }
 
-impl Watcher<'_> {
+impl HealthCheck<'_> {
     async fn run(self) {
-        let watch = &self.watch;
+        let breaker = &self.breaker;
         let mut probed = now();
-        while let Some(patience) = watch.patience() {
+        while let Some(idle_timeout) = breaker.idle_timeout() {
             tokio::select! {
                 biased;
-                () = watch.hurry.notified() => continue,
-                () = sleep_until(self.probe_due(probed, patience)) => {}
+                () = breaker.timeout_shortened.notified() => continue,
+                () = sleep_until(self.probe_due(probed, idle_timeout)) => {}
             }
             // Unanswered calls justify a probe even if their callers have given up: the next callers need the result.
-            let is_wanted = watch.is_wanted() || !watch.health.silence().is_zero();
-            if is_wanted && self.probe_due(probed, patience).passed() {
+            let is_wanted = breaker.is_wanted() || !breaker.health.silence().is_zero();
+            if is_wanted && self.probe_due(probed, idle_timeout).passed() {
                 self.until_answered().await;
                 probed = now();
             }
-            if !watch.go_on() {
+            if !breaker.begin_next_round() {
                 return;
             }
         }
@@ -77,14 +79,14 @@ impl Watcher<'_> {
     /// A server is probed when it has answered nothing for `idle_timeout`. But a throttled session makes few calls, and
     /// the probes of a whole fleet would saturate the server. So such a session waits longer, unless a call is
     /// unanswered.
-    fn probe_due(&self, probed: Moment, patience: Duration) -> Moment {
-        let health = &self.watch.health;
+    fn probe_due(&self, probed: Moment, idle_timeout: Duration) -> Moment {
+        let health = &self.breaker.health;
         let last_contact = health.last_answer().max(probed);
         if !self.core.admission.is_throttling() {
-            return last_contact.plus(patience);
+            return last_contact.plus(idle_timeout);
         }
         let owed_since = now().minus(health.silence()).max(probed);
-        owed_since.plus(patience).min(last_contact.plus(patience.max(PROBE_INTERVAL)))
+        owed_since.plus(idle_timeout).min(last_contact.plus(idle_timeout.max(PROBE_INTERVAL)))
     }
 
     async fn until_answered(&self) {
@@ -100,9 +102,9 @@ impl Watcher<'_> {
         tokio::select! {
             biased;
             () = probing => {}
-            () = self.listen(&has_failed_twice) => {}
+            () = self.measure_silence(&has_failed_twice) => {}
         }
-        self.watch.found(None);
+        self.breaker.set_probe_result(None);
     }
 
     async fn probe_fails(&self) -> bool {
@@ -119,8 +121,8 @@ impl Watcher<'_> {
     /// any. `None` after a failover: the call would go to another server, and say nothing about this server.
     fn probe(&self) -> Option<Call> {
         let core = self.core;
-        let server = &self.watch.server;
-        match self.watch.lock().filter(|lock| core.topology.master_of(lock.key()) == *server) {
+        let server = &self.breaker.server;
+        match self.breaker.lock().filter(|lock| core.topology.master_of(lock.key()) == *server) {
             Some(lock) => Some(lock.verbs.inspect(lock.keys(), 0)),
             None => empty_probe(core, server),
         }
@@ -134,7 +136,7 @@ impl Watcher<'_> {
         loop {
             sleep_until(next).await;
             next = now().plus(RECONNECT_INTERVAL);
-            if self.watch.is_down() {
+            if self.breaker.is_down() {
                 let router = Router::new(&self.core.topology, None, timeouts);
                 drop(router.call(call, RECONNECT_INTERVAL).await);
             }
@@ -145,14 +147,14 @@ impl Watcher<'_> {
     ///
     /// Silence counts only while this thread could read an answer. So the task sleeps in steps that are a fraction of
     /// the silence so far, and does not count oversleeping. A step that ends very late counts as one timer tick.
-    async fn listen(&self, has_failed_twice: &AtomicBool) {
-        let watch = &self.watch;
+    async fn measure_silence(&self, has_failed_twice: &AtomicBool) {
+        let breaker = &self.breaker;
         let mut listened = Duration::ZERO;
-        let last_answer = watch.health.last_answer();
-        while watch.health.last_answer() == last_answer {
+        let last_answer = breaker.health.last_answer();
+        while breaker.health.last_answer() == last_answer {
             let is_down =
                 listened >= HEALTH_CHECK_TIMEOUT && has_failed_twice.load(Ordering::Relaxed);
-            watch.found(Some(ProbeResult { last_answer, listened, is_down }));
+            breaker.set_probe_result(Some(ProbeResult { last_answer, listened, is_down }));
             let began = now();
             let step = (listened / 4).clamp(MIN_LISTEN_INTERVAL, MAX_LISTEN_INTERVAL);
             tokio::time::sleep(step).await;
@@ -164,8 +166,8 @@ impl Watcher<'_> {
 }
 
 /// Closes the breaker, which may stay open only while a probe can notice the server's return.
-impl Drop for Watcher<'_> {
+impl Drop for HealthCheck<'_> {
     fn drop(&mut self) {
-        self.watch.found(None);
+        self.breaker.set_probe_result(None);
     }
 }

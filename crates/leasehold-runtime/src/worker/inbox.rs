@@ -71,14 +71,14 @@ pub(super) async fn keep(grants: Grants, server: Address, mut opened: Option<Inb
             core.events.emit(&Event::InboxUp);
         }
         core.inbox_is_up(&server, Some(true));
-        core.ask_about_everything();
+        core.resynchronize();
         core.came_back.notify_waiters();
         until_lost(core, &server, &mut signals).await;
         drop(subscription);
         is_reported_down = true;
         core.inbox_is_up(&server, Some(false));
         core.topology.doubt();
-        core.ask_about_everything();
+        core.resynchronize();
     }
 }
 
@@ -96,7 +96,7 @@ pub(super) async fn open(grants: &Grants, server: &Address) -> Result<Inbox, Fai
         // If there was no subscription, the server has not been probed yet.
         Err(failure) if failure.is_mute() => match probe(core, server, inbox, "").await {
             Err(unfit) if !unfit.is_mute() => Err(unfit),
-            Ok(_) | Err(_) => Ok(do_without(core, server, failure)),
+            Ok(_) | Err(_) => Ok(fall_back_to_polling(core, server, failure)),
         },
         opened => opened,
     }
@@ -114,7 +114,7 @@ pub(super) fn refusal(failure: Failure) -> ConnectError {
 async fn reopen(grants: &Grants, server: &Address) -> Inbox {
     let core = &grants.core;
     let mut mute_tests = 0;
-    let mut pauses = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+    let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
     loop {
         let failure = match listen(grants, server, &core.identity.inbox).await {
             Ok(inbox) => return inbox,
@@ -122,15 +122,15 @@ async fn reopen(grants: &Grants, server: &Address) -> Inbox {
         };
         mute_tests = if failure.is_mute() { mute_tests + 1 } else { 0 };
         if mute_tests == MAX_FAILED_TESTS {
-            return do_without(core, server, failure);
+            return fall_back_to_polling(core, server, failure);
         }
         core.topology.doubt();
         core.suspect(server, &failure.error);
-        tokio::time::sleep(pauses.pause()).await;
+        tokio::time::sleep(backoff.pause()).await;
     }
 }
 
-fn do_without(core: &Core, server: &Address, failure: Failure) -> Inbox {
+fn fall_back_to_polling(core: &Core, server: &Address, failure: Failure) -> Inbox {
     // Report only once the session is open. Otherwise every failed attempt to open it would emit the event again.
     if core.topology.abilities.set_mute(server, Some(failure.error))
         && core.topology.opening.is_open()
@@ -149,9 +149,9 @@ pub(super) fn report_if_mute(core: &Core, server: &Address) {
 /// Resolves when messages arrive after all. The tests use another channel, because the inbox must have no subscriber.
 async fn while_mute(grants: &Grants, server: &Address) {
     let channel = [&grants.core.identity.inbox, &b":test"[..]].concat();
-    let mut pauses = Backoff::new(MIN_TEST_INTERVAL, MAX_MUTE_TEST_INTERVAL);
+    let mut backoff = Backoff::new(MIN_TEST_INTERVAL, MAX_MUTE_TEST_INTERVAL);
     loop {
-        tokio::time::sleep(pauses.pause()).await;
+        tokio::time::sleep(backoff.pause()).await;
         if listen(grants, server, &channel).await.is_ok() {
             return;
         }

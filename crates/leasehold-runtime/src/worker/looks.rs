@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::checks::pause;
+use super::checks::check_delay;
 use super::grants::Grants;
 use crate::backend::Failure;
 use crate::clock::now;
@@ -18,28 +18,28 @@ use crate::state::{Registration, Run};
 /// Polls a topic once, and schedules the next poll.
 pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
     let core = &grants.core;
-    let Some(due) = core.topics.begin_look(&key, run) else { return };
+    let Some(due) = core.topics.begin_poll(&key, run) else { return };
     let topic = &due.registration.topic;
     let call = topic.look(listener(core, &due.registration), core.terms());
     core.counters.looks.fetch_add(1, Ordering::Relaxed);
     let _permit = core.call_permit(&key).await;
     let reply = core.background.call(&call, core.settings.timeouts.response).await;
     let read = |reply| topic.read(&reply).and_then(|look| Ok((look, topic.outcomes(&reply)?)));
-    let left = match reply.and_then(|reply| read(reply).map_err(Failure::unreadable)) {
+    let unused = match reply.and_then(|reply| read(reply).map_err(Failure::unreadable)) {
         Ok((look, outcomes)) => {
-            let usual = now().plus(pause(core, look.check_ms));
+            let usual = now().plus(check_delay(core, look.check_ms));
             let next = match core.topology.is_mute_at(&key) {
                 true => Some(grants.pace.polled(&key, None, usual)),
                 false => core.hears_of(&key).then_some(usual),
             };
-            core.topics.looked(&due, look, &outcomes, next)
+            core.topics.poll_answered(&due, look, &outcomes, next)
         }
         Err(failure) => {
             core.note_failure(&failure);
-            core.topics.look_failed(&due, &failure)
+            core.topics.poll_failed(&due, &failure)
         }
     };
-    if let Some(registration) = left {
+    if let Some(registration) = unused {
         grants.give(Task::Leave(registration));
     }
 }

@@ -45,9 +45,9 @@ pub(super) async fn run(grants: Grants, start: Start) {
 
 async fn keep_trying(grants: &Grants, has_commands: bool) -> Opened {
     let core = &grants.core;
-    let mut pauses = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+    let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
     loop {
-        let next = now().plus(pauses.pause());
+        let next = now().plus(backoff.pause());
         match attempt(grants, has_commands).await {
             Ok(opened) => return opened,
             Err(error) => report(core, &error),

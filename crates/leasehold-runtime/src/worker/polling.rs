@@ -69,9 +69,9 @@ impl Pace {
         let ahead = front.map_or(0, |(position, _)| position);
         let own = (at.since(polled.moved) / 4).clamp(MIN_POLL_INTERVAL, STALLED_POLL_INTERVAL)
             + times(MIN_POLL_INTERVAL, ahead);
-        let pause =
+        let interval =
             jittered(own.min(MAX_POLL_INTERVAL)).max(times(MIN_SESSION_POLL_INTERVAL, others));
-        polled.due = at.plus(pause).min(latest);
+        polled.due = at.plus(interval).min(latest);
         polled.due
     }
 
@@ -92,6 +92,6 @@ impl PollTable {
     }
 }
 
-fn times(pause: Duration, count: u64) -> Duration {
-    pause * u32::try_from(count).unwrap_or(u32::MAX)
+fn times(interval: Duration, count: u64) -> Duration {
+    interval * u32::try_from(count).unwrap_or(u32::MAX)
 }

@@ -19,7 +19,7 @@ use crate::clock::{Moment, now, sleep_until};
 use crate::handle::Core;
 use crate::ops::{Renewed, Replies, left_at, read_marker, send_pipeline};
 use crate::options::whole_ms;
-use crate::state::{Ask, Evidence, Gate, Unconfirmed};
+use crate::state::{ConfirmationRequest, Evidence, Gate, Unconfirmed};
 
 /// One hold that is about to end must not cut the confirmation of all others short.
 const MIN_CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(50);
@@ -32,23 +32,23 @@ pub(super) async fn serve(core: Arc<Core>) {
     let Some(gate) = &core.gate else { return };
     let confirming = async {
         loop {
-            gate.knocked.notified().await;
-            let asks = gate.take_waiting();
-            if !asks.is_empty() {
-                confirm(&core, gate, asks).await;
+            gate.wake_worker.notified().await;
+            let requests = gate.take_waiting();
+            if !requests.is_empty() {
+                confirm(&core, gate, requests).await;
             }
         }
     };
     tokio::select! {
         biased;
         never = confirming => never,
-        never = watch(&core, gate) => never,
+        never = poll_marker(&core, gate) => never,
     }
 }
 
 /// Reads the marker after a reconnection and while the session is idle, so that a quarantine begins with its cause, and
 /// not with the next acquire. The first read is left to the opening of the session.
-async fn watch(core: &Core, gate: &Gate) {
+async fn poll_marker(core: &Core, gate: &Gate) {
     let every = (gate.quarantine.lease / 3).max(MIN_MARKER_INTERVAL);
     let due = || gate.last_read().unwrap_or_else(now).plus(every);
     loop {
@@ -62,15 +62,19 @@ async fn watch(core: &Core, gate: &Gate) {
     }
 }
 
-async fn confirm(core: &Core, gate: &Gate, asks: Vec<Ask>) {
+async fn confirm(core: &Core, gate: &Gate, requests: Vec<ConfirmationRequest>) {
     // Time out after half of what the most urgent hold has left, so that a retry is possible.
-    let left = asks.iter().map(|ask| ask.state.deadline().left()).min().unwrap_or(Duration::MAX);
+    let left = requests
+        .iter()
+        .map(|request| request.state.deadline().left())
+        .min()
+        .unwrap_or(Duration::MAX);
     let within = (left / 2).max(MIN_CONFIRMATION_TIMEOUT).min(core.settings.timeouts.response);
     // End `WAIT` before the last caller gives up, so that it learns that replicas are missing. The lower bound gives
     // healthy replicas time to acknowledge.
-    let longest = asks.iter().map(|ask| ask.until.left()).max().unwrap_or_default();
+    let longest = requests.iter().map(|request| request.until.left()).max().unwrap_or_default();
     let wait = (within / 2).min((longest - longest / 4).max(MIN_CONFIRMATION_TIMEOUT / 2));
-    let (calls, groups) = sort_into_calls(gate, asks);
+    let (calls, groups) = sort_into_calls(gate, requests);
     core.counters.renewals.fetch_add(calls.len() as u64, Ordering::Relaxed);
     let sent = now();
     let replies = send_pipeline(core, gate, calls, within, wait).await;
@@ -87,37 +91,41 @@ async fn confirm(core: &Core, gate: &Gate, asks: Vec<Ask>) {
                 let (at_us, answers) = Renewed::all(reply, group.len());
                 let confirmation = Confirmation { core, gate, replies, sent, at_us };
                 let mut verdicts = Vec::with_capacity(group.len());
-                for (ask, answer) in group.iter().zip(answers) {
-                    verdicts.push(confirmation.settle(ask, answer));
+                for (request, answer) in group.iter().zip(answers) {
+                    verdicts.push(confirmation.apply(request, answer));
                 }
                 verdicts
             }
             Err(failure) => vec![Err(Unconfirmed::Failed(failure.clone())); group.len()],
         };
         // A caller may have given up.
-        for (ask, verdict) in group.into_iter().zip(verdicts) {
-            drop(ask.reply.send(verdict));
+        for (request, verdict) in group.into_iter().zip(verdicts) {
+            drop(request.reply.send(verdict));
         }
     }
 }
 
 /// Returns the calls, and the holds that each of them renews.
-fn sort_into_calls(gate: &Gate, mut asks: Vec<Ask>) -> (Vec<Call>, Vec<Vec<Ask>>) {
-    asks.sort_by_cached_key(|ask| ask.state.plan.renew(1).script.name());
+fn sort_into_calls(
+    gate: &Gate,
+    mut requests: Vec<ConfirmationRequest>,
+) -> (Vec<Call>, Vec<Vec<ConfirmationRequest>>) {
+    requests.sort_by_cached_key(|request| request.state.plan.renew(1).script.name());
     let mut calls: Vec<Call> = Vec::new();
-    let mut groups: Vec<Vec<Ask>> = Vec::new();
-    for ask in asks {
-        let call = ask.state.plan.renew(whole_ms(ask.lease.min(gate.quarantine.lease)).max(1));
+    let mut groups: Vec<Vec<ConfirmationRequest>> = Vec::new();
+    for request in requests {
+        let call =
+            request.state.plan.renew(whole_ms(request.lease.min(gate.quarantine.lease)).max(1));
         match calls.last_mut().zip(groups.last_mut()) {
             Some((last, group))
                 if last.script.name() == call.script.name() && group.len() < MAX_BATCH_SIZE =>
             {
                 last.join(&call);
-                group.push(ask);
+                group.push(request);
             }
             Some(_) | None => {
                 calls.push(call);
-                groups.push(vec![ask]);
+                groups.push(vec![request]);
             }
         }
     }
@@ -134,18 +142,18 @@ struct Confirmation<'a> {
 }
 
 impl Confirmation<'_> {
-    fn settle(&self, ask: &Ask, answer: Renewed) -> Result<(), Unconfirmed> {
+    fn apply(&self, request: &ConfirmationRequest, answer: Renewed) -> Result<(), Unconfirmed> {
         let quarantine = self.gate.quarantine;
         let (token, left_ms) = match answer {
             Renewed::Held { token, left_ms } => (token, left_ms),
             Renewed::Lost(reason) => {
-                ask.state.lose(reason);
+                request.state.lose(reason);
                 return Err(Unconfirmed::Gone);
             }
             Renewed::Failed(failure) => return Err(Unconfirmed::Failed(failure)),
         };
         let left = left_at(quarantine, self.replies.marker, self.at_us);
-        if ask.is_new && !left.is_zero() {
+        if request.is_new && !left.is_zero() {
             return Err(Unconfirmed::Young(left));
         }
         // Without a valid count, fail transiently. The retry will find a marker to write to, and count each replica
@@ -155,8 +163,12 @@ impl Confirmation<'_> {
         if replicas < quarantine.replicas().into() {
             return Err(Unconfirmed::TooFew(replicas));
         }
-        let deadline = self.core.deadline(self.sent, left_ms, ask.lease.min(quarantine.lease));
-        let evidence = if ask.is_new { Evidence::Gate } else { Evidence::Majority };
-        ask.state.move_deadline(token, deadline, evidence).then_some(()).ok_or(Unconfirmed::Gone)
+        let deadline = self.core.deadline(self.sent, left_ms, request.lease.min(quarantine.lease));
+        let evidence = if request.is_new { Evidence::Gate } else { Evidence::Majority };
+        request
+            .state
+            .move_deadline(token, deadline, evidence)
+            .then_some(())
+            .ok_or(Unconfirmed::Gone)
     }
 }

@@ -81,8 +81,8 @@ async fn run(core: Arc<Core>, mut tasks: mpsc::UnboundedReceiver<Task>, start: S
 }
 
 async fn work(core: Arc<Core>, tasks: &mut mpsc::UnboundedReceiver<Task>, start: Start) {
-    let (tasks_of_own, own) = mpsc::unbounded_channel();
-    let grants = grants::Grants { core: core.clone(), tasks: tasks_of_own, pace: Arc::default() };
+    let (own_sender, own) = mpsc::unbounded_channel();
+    let grants = grants::Grants { core: core.clone(), tasks: own_sender, pace: Arc::default() };
     let mut receiving = JoinSet::new();
     receiving.spawn(opening::run(grants.clone(), start));
     if core.has_quarantine() {

@@ -64,20 +64,21 @@ pub(super) fn batches(core: &Core, due: Vec<(Uuid, Run)>) -> Vec<Vec<Renewal>> {
     }
     // Holds with about the same time left share a call, because a call waits only as long as its most urgent hold can.
     renewals.sort_by_key(|renewal| renewal.state.deadline());
-    let mut alike: HashMap<_, Vec<Renewal>> = HashMap::new();
+    let mut open_batches: HashMap<_, Vec<Renewal>> = HashMap::new();
     let mut full = Vec::new();
     for renewal in renewals {
         let plan = &renewal.state.plan;
         let left = renewal.state.deadline().left();
         let urgency = whole_ms(left).max(1).ilog2() / 2;
         let company = core.topology.company_of(plan.spec.key());
-        let batch = alike.entry((company, plan.renew(1).script.name(), urgency)).or_default();
+        let batch =
+            open_batches.entry((company, plan.renew(1).script.name(), urgency)).or_default();
         batch.push(renewal);
         if batch.len() == MAX_BATCH_SIZE {
             full.push(std::mem::take(batch));
         }
     }
-    full.extend(alike.into_values().filter(|batch| !batch.is_empty()));
+    full.extend(open_batches.into_values().filter(|batch| !batch.is_empty()));
     full
 }
 
@@ -85,9 +86,9 @@ pub(super) fn batches(core: &Core, due: Vec<(Uuid, Run)>) -> Vec<Vec<Renewal>> {
 pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
     let Some(first) = batch.first() else { return };
     // The first hold is the most urgent. Stop waiting before it expires, because nothing else would report its loss.
-    let spare = first.state.deadline().left().saturating_sub(MIN_RENEWAL_MARGIN);
-    let turn = core.background.renewal_permit(first.state.plan.spec.key());
-    let _permit = tokio::time::timeout(spare, turn).await;
+    let max_wait = first.state.deadline().left().saturating_sub(MIN_RENEWAL_MARGIN);
+    let acquiring = core.background.renewal_permit(first.state.plan.spec.key());
+    let _permit = tokio::time::timeout(max_wait, acquiring).await;
     // During the wait, holds may have been lost or released. A release has removed its job already.
     batch.retain(|Renewal { state, run, .. }| {
         let is_held = state.is_held();
@@ -173,7 +174,7 @@ async fn send(
     core.counters.renewals.fetch_add(1, Ordering::Relaxed);
     let reply = tokio::select! {
         biased;
-        reply = core.background.call(&call, patience(batch, sent)) => reply,
+        reply = core.background.call(&call, call_timeout(batch, sent)) => reply,
         () = first_expiry(batch) => Err(Failure::timed_out()),
     };
     if let Err(failure) = &reply {
@@ -201,7 +202,7 @@ async fn first_expiry(batch: &[Renewal]) {
 
 /// Half of what the most urgent hold has left, so that a second and a third attempt are possible. No call waits
 /// longer than the response timeout.
-fn patience(batch: &[Renewal], sent: Moment) -> Duration {
+fn call_timeout(batch: &[Renewal], sent: Moment) -> Duration {
     let left = batch.iter().map(|renewal| renewal.state.deadline().since(sent)).min();
     (left.unwrap_or_default() / 2).max(Duration::from_millis(1))
 }

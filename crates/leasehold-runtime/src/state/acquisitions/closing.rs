@@ -131,7 +131,7 @@ impl Acquisitions {
         mut table: MutexGuard<'_, AcquisitionTable>,
         is_spared: impl Fn(&Tracked) -> bool,
     ) -> Vec<PendingCleanup> {
-        for (key, _) in table.groups.drain() {
+        for (key, _) in table.waiters_by_lock.drain() {
             self.schedule.remove(&Job::Check(key));
         }
         let mut ending = Vec::new();

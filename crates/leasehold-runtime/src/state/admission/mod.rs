@@ -93,8 +93,8 @@ pub(crate) enum DispatchStep {
 pub(crate) struct Controller<K, T> {
     queues: HashMap<LockKey, LocalQueue<K, T>>,
     /// The queues that have a call to send, in the order in which they began to wait for the window.
-    turns: BTreeMap<u64, LockKey>,
-    is_turn_of_newest: bool,
+    ready: BTreeMap<u64, LockKey>,
+    is_newest_next: bool,
     window: Window,
     timers: VecDeque<DispatchStep>,
     last_number: u64,
@@ -104,8 +104,8 @@ impl<K, T> Default for Controller<K, T> {
     fn default() -> Self {
         Self {
             queues: HashMap::new(),
-            turns: BTreeMap::new(),
-            is_turn_of_newest: false,
+            ready: BTreeMap::new(),
+            is_newest_next: false,
             window: Window::default(),
             timers: VecDeque::new(),
             last_number: 0,
@@ -195,7 +195,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
             if verdict == Verdict::Queued { self.window.share_of_busy_lock() } else { MAX_WINDOW };
         let refused = self
             .update(&call.lock, call.class, |class| class.answered(call.number, verdict, sample));
-        self.window.release(!self.turns.is_empty());
+        self.window.release(!self.ready.is_empty());
         refused.unwrap_or_default()
     }
 
@@ -210,7 +210,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
     }
 
     pub(crate) fn has_step(&self) -> bool {
-        !self.timers.is_empty() || self.window.has_room() && !self.turns.is_empty()
+        !self.timers.is_empty() || self.window.has_room() && !self.ready.is_empty()
     }
 
     /// Alternates between the queue that has waited longest, so that none starves, and the newest queue. If the load
@@ -220,10 +220,10 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
             return self.timers.pop_front();
         }
         let (_, lock) =
-            if self.is_turn_of_newest { self.turns.pop_last() } else { self.turns.pop_first() }?;
-        self.is_turn_of_newest = !self.is_turn_of_newest;
+            if self.is_newest_next { self.ready.pop_last() } else { self.ready.pop_first() }?;
+        self.is_newest_next = !self.is_newest_next;
         let queue = self.queues.get_mut(&lock)?;
-        queue.turn = None;
+        queue.ready_key = None;
         let (waiter, class) = queue.next_waiter()?;
         if !queue.classes[class].owns_places() {
             return Some(self.send_own(&lock, class, waiter));
@@ -264,15 +264,15 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
             let id = Id { lock: lock.clone(), class, number: self.last_number };
             self.timers.push_back(DispatchStep::Sleep(id, timer, duration));
         }
-        match (queue.turn, queue.next_waiter()) {
+        match (queue.ready_key, queue.next_waiter()) {
             (None, Some(_)) => {
                 self.last_number += 1;
-                queue.turn = Some(self.last_number);
-                self.turns.insert(self.last_number, lock.clone());
+                queue.ready_key = Some(self.last_number);
+                self.ready.insert(self.last_number, lock.clone());
             }
-            (Some(turn), None) => {
-                queue.turn = None;
-                self.turns.remove(&turn);
+            (Some(ready_key), None) => {
+                queue.ready_key = None;
+                self.ready.remove(&ready_key);
             }
             (None, None) | (Some(_), Some(_)) => {}
         }

@@ -11,7 +11,7 @@ pub(super) const MAX_CLASSES: usize = 16;
 pub(super) struct LocalQueue<K, T> {
     pub(super) classes: Vec<Class<K, T>>,
     /// This queue's key in `Controller::ready`, while it waits for room in the congestion window.
-    pub(super) turn: Option<u64>,
+    pub(super) ready_key: Option<u64>,
     /// A call may still be waiting for a lazy session to open. Several such calls would resume in any order, so the queue
     /// has one class and one call in flight until the open session has answered.
     pub(super) is_opening: bool,
@@ -21,7 +21,7 @@ pub(super) struct LocalQueue<K, T> {
 
 impl<K, T> Default for LocalQueue<K, T> {
     fn default() -> Self {
-        Self { classes: Vec::new(), turn: None, is_opening: false, max_in_flight: MAX_WINDOW }
+        Self { classes: Vec::new(), ready_key: None, is_opening: false, max_in_flight: MAX_WINDOW }
     }
 }
 

@@ -459,7 +459,7 @@ fn locks_that_nobody_waits_for_are_forgotten_while_no_answer_comes() {
         rig.play(Leave(waiter));
     }
     rig.play(Fire(Observation));
-    assert_eq!((rig.controller.queues.len(), rig.controller.turns.len()), (MAX_WINDOW, 0));
+    assert_eq!((rig.controller.queues.len(), rig.controller.ready.len()), (MAX_WINDOW, 0));
 }
 
 #[test]
@@ -538,7 +538,7 @@ proptest! {
             }
         }
         prop_assert_eq!(rig.served.len(), rig.waiters.len());
-        prop_assert!(rig.controller.queues.is_empty() && rig.controller.turns.is_empty());
+        prop_assert!(rig.controller.queues.is_empty() && rig.controller.ready.is_empty());
         prop_assert!(rig.controller.window.is_idle());
         let mut latest = BTreeMap::new();
         for (waiter, call) in rig.served.iter().filter(|(waiter, _)| !rig.left.contains(waiter)) {

@@ -33,7 +33,7 @@ enum ThrottleState {
 }
 
 pub(super) struct Throttle {
-    mode: ThrottleState,
+    state: ThrottleState,
     /// The failures in this interval.
     failures: usize,
     place_window: usize,
@@ -45,7 +45,7 @@ pub(super) struct Throttle {
 impl Default for Throttle {
     fn default() -> Self {
         Self {
-            mode: ThrottleState::Idle,
+            state: ThrottleState::Idle,
             failures: 0,
             place_window: MAX_WINDOW,
             budget: CallBudget::new(OBSERVATION_INTERVAL),
@@ -56,7 +56,7 @@ impl Default for Throttle {
 
 impl Throttle {
     pub(super) fn is_coalescing(&self) -> bool {
-        self.mode == ThrottleState::Coalescing
+        self.state == ThrottleState::Coalescing
     }
 
     pub(super) fn has_timer(&self) -> bool {
@@ -71,9 +71,9 @@ impl Throttle {
     pub(super) fn count_failures(&mut self, count: usize) {
         self.failures += count;
         if self.failures >= FAILURE_THRESHOLD {
-            self.mode = ThrottleState::Coalescing;
-        } else if self.mode == ThrottleState::Idle {
-            self.mode = ThrottleState::Observing;
+            self.state = ThrottleState::Coalescing;
+        } else if self.state == ThrottleState::Idle {
+            self.state = ThrottleState::Observing;
         }
     }
 
@@ -98,7 +98,7 @@ impl Throttle {
 
     /// Returns a timer that has to be started, and its duration.
     pub(super) fn next_timer(&mut self) -> Option<(Timer, Duration)> {
-        let observation = (self.mode != ThrottleState::Idle)
+        let observation = (self.state != ThrottleState::Idle)
             .then_some((Timer::Observation, OBSERVATION_INTERVAL));
         let refill = self.budget.next_refill().map(|interval| (Timer::Refill, interval));
         let mut needed = observation.into_iter().chain(refill);
