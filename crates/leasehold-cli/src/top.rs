@@ -1,12 +1,12 @@
 //! `top`: a live view of all locks in the terminal.
 //!
-//! `tour` polls Redis, rate-limited by `pace`. `board` keeps the highest-ranking locks, and `screen` draws them.
+//! `poller` polls Redis, rate-limited by `pace`. `board` keeps the highest-ranking locks, and `screen` draws them.
 //! Polling and drawing run in the same task, so they share the board through a `RefCell`.
 
 mod board;
 mod pace;
+mod poller;
 mod screen;
-mod tour;
 
 use std::cell::RefCell;
 use std::pin::pin;
@@ -21,8 +21,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{MissedTickBehavior, interval};
 
 use self::board::Board;
+use self::poller::Poller;
 use self::screen::Screen;
-use self::tour::Poller;
 use crate::connect::Connection;
 use crate::failure::Failure;
 use crate::pattern::Pattern;

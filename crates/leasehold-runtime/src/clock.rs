@@ -236,7 +236,7 @@ impl Backoff {
     }
 
     /// Returns the delay before the next retry.
-    pub(crate) fn pause(&mut self) -> Duration {
+    pub(crate) fn next_delay(&mut self) -> Duration {
         let delay = self.next;
         self.next = (delay * 2).min(self.max);
         jittered(delay)

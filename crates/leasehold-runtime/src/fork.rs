@@ -15,14 +15,14 @@ impl Opener {
     }
 
     /// Whether the caller runs in a forked child of the process that opened the session.
-    pub(crate) fn is_elsewhere(&self) -> bool {
+    pub(crate) fn is_forked_child(&self) -> bool {
         // `detected_fork` reports each fork only once per guard, so it is called on a clone.
         self.0.clone().detected_fork()
     }
 
     /// Returns an error in a forked child.
     pub(crate) fn check(&self) -> Result<(), BackendError> {
-        if self.is_elsewhere() { Err(inherited()) } else { Ok(()) }
+        if self.is_forked_child() { Err(inherited()) } else { Ok(()) }
     }
 }
 

@@ -257,7 +257,7 @@ impl Core {
     }
 
     /// Whether messages arrive from the server of this key.
-    pub(crate) fn hears_of(&self, key: &[u8]) -> bool {
+    pub(crate) fn has_inbox_for(&self, key: &[u8]) -> bool {
         let server = self.topology.master_of(key);
         self.inboxes.lock().servers.get(&server) == Some(&true) && !self.topology.is_mute_at(key)
     }
@@ -408,7 +408,7 @@ struct WorkerQueue {
 impl Drop for WorkerQueue {
     /// In a forked process, closing the queue or a connection would wake a thread of the parent.
     fn drop(&mut self) {
-        if self.core.opener.is_elsewhere() {
+        if self.core.opener.is_forked_child() {
             std::mem::forget((self.core.clone(), self.tasks.clone()));
         }
     }
@@ -425,7 +425,7 @@ impl SessionHandle {
 
     /// Gives the worker a task. After a shutdown there is no worker, and nothing left to do.
     pub(crate) fn give(&self, task: Task) {
-        if self.core.opener.is_elsewhere() {
+        if self.core.opener.is_forked_child() {
             return std::mem::forget(task);
         }
         drop(self.worker.tasks.send(task));
@@ -437,7 +437,7 @@ impl SessionHandle {
     }
 
     pub(crate) async fn stop(&self, kind: StopKind, within: Duration) -> Leftovers {
-        if self.core.opener.is_elsewhere() {
+        if self.core.opener.is_forked_child() {
             return Leftovers::default(); // All that the session holds belongs to the parent.
         }
         let (done, ended) = oneshot::channel();

@@ -45,14 +45,14 @@ impl Position {
 }
 
 /// The sending side of a [`Position`], for one wait. All waits of a request share the channel.
-pub(crate) struct Seat {
+pub(crate) struct PositionSender {
     position: watch::Sender<Option<u64>>,
     /// Set when the wait ends, so that late updates from the session's thread are ignored. Only accessed under the
     /// channel's lock.
     over: AtomicBool,
 }
 
-impl Seat {
+impl PositionSender {
     pub(crate) fn new(position: watch::Sender<Option<u64>>) -> Self {
         Self { position, over: AtomicBool::new(false) }
     }

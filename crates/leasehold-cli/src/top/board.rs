@@ -1,6 +1,6 @@
 //! The data that `top` displays: the locks with the longest waits and holds, and the totals over all locks.
 //!
-//! `tour.rs` updates the board batch by batch, and `screen.rs` draws it. A *round* is one full scan of the keys.
+//! `poller.rs` updates the board batch by batch, and `screen.rs` draws it. A *round* is one full scan of the keys.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;

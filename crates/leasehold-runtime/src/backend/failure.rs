@@ -123,7 +123,7 @@ impl Failure {
     }
 
     /// Locks cannot work on this server.
-    pub(crate) fn unfit(why: &str) -> Self {
+    pub(crate) fn unsupported(why: &str) -> Self {
         Self::new(BackendError::new(Kind::Unsupported, why))
     }
 
@@ -133,7 +133,7 @@ impl Failure {
         let remedy = "declare all of them, or detach a replica";
         let why =
             format!("no quarantine is possible: there are {servers} servers, {CROWDED}; {remedy}");
-        Self { transient: false, ..Self::unfit(&why) }
+        Self { transient: false, ..Self::unsupported(&why) }
     }
 
     /// A script that handles several items has caught this error for one of them.
@@ -143,7 +143,7 @@ impl Failure {
 
     /// The server's Pub/Sub messages do not reach the session.
     pub(crate) fn mute(why: &str) -> Self {
-        Self { missing_feature: Some(MissingFeature::Messages), ..Self::unfit(why) }
+        Self { missing_feature: Some(MissingFeature::Messages), ..Self::unsupported(why) }
     }
 
     /// Reclassifies a failure of `SUBSCRIBE` or `PUBLISH`: a permanent refusal means that the server has no Pub/Sub. A
@@ -173,7 +173,10 @@ impl Failure {
         }
         if refuses_resp3(&error) {
             // The server's text may repeat the arguments of `HELLO`, which contain the password.
-            return Self { missing_feature: Some(MissingFeature::Resp3), ..Self::unfit("RESP3") };
+            return Self {
+                missing_feature: Some(MissingFeature::Resp3),
+                ..Self::unsupported("RESP3")
+            };
         }
         Self { may_have_run: false, ..Self::from(error) }
     }

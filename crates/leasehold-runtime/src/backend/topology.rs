@@ -62,7 +62,7 @@ pub(crate) struct Topology {
 
 /// A class of keys that may appear together in one script call.
 #[derive(PartialEq, Eq, Hash)]
-pub(crate) enum Company {
+pub(crate) enum KeyClass {
     All,
     Slot(u16),
     /// The shards behind one address may divide the keys in any way, but they keep a hash tag together.
@@ -179,14 +179,14 @@ impl Topology {
     /// Classifies a key. Two locks may share a call if their keys are in the same class.
     ///
     /// I1: until the session is open, it doesn't know whether its address hides shards.
-    pub(crate) fn company_of(&self, key: &[u8]) -> Company {
+    pub(crate) fn key_class_of(&self, key: &[u8]) -> KeyClass {
         if self.is_cluster() {
-            Company::Slot(slot_of(key))
+            KeyClass::Slot(slot_of(key))
         } else if self.opening.is_open() && self.mixes_keys() {
-            Company::All
+            KeyClass::All
         } else {
             let tag = key.split(|byte| matches!(byte, b'{' | b'}')).nth(1);
-            Company::Tag(tag.unwrap_or(key).to_vec())
+            KeyClass::Tag(tag.unwrap_or(key).to_vec())
         }
     }
 
@@ -245,9 +245,9 @@ impl Topology {
     /// How to connect to a server.
     pub(super) fn connection_info(&self, server: &Address) -> Option<Endpoint> {
         let mut endpoint = match self.named.iter().find(|it| Address::of(it) == *server).cloned() {
-            Some(named) if self.is_watched() => self.access.sentinel(named),
+            Some(named) if self.uses_sentinels() => self.access.sentinel(named),
             Some(named) => self.access.master(named),
-            None => match server.as_sentinel().filter(|_| self.is_watched()) {
+            None => match server.as_sentinel().filter(|_| self.uses_sentinels()) {
                 Some((id, address)) => Endpoint {
                     identity: Some(IdentityCheck::Sentinel(id.to_owned())),
                     ..self.access.sentinel(self.access.announced(&address, self.named.first()?)?)
@@ -269,7 +269,7 @@ impl Topology {
     }
 
     /// Whether sentinels name the master.
-    pub(crate) fn is_watched(&self) -> bool {
+    pub(crate) fn uses_sentinels(&self) -> bool {
         matches!(self.kind, Kind::Sentinels(_))
     }
 

@@ -25,8 +25,8 @@ use crate::error::{AcquireError, BackendErrorKind};
 use crate::guard::{Any, LostFuture, Mode};
 use crate::handle::SessionHandle;
 use crate::ops::{
-    Entered, Hold, Wait, admit, attending, blame, cancel, enter_all, is_overloaded, pause_after,
-    replicated, restart_lease,
+    Entered, Hold, Wait, admit, attending, cancel, classify_error, enter_all, is_overloaded,
+    pause_after, replicated, restart_lease,
 };
 use crate::plan::Spec;
 use crate::session::Session;
@@ -108,8 +108,8 @@ impl Member {
 
     /// Whether one call can acquire both: they are in the same session, and in the same slot if the server has slots.
     fn shares_calls_with(&self, other: &Self) -> bool {
-        let company = |member: &Self| member.handle().core.topology.company_of(member.key());
-        self.handle().is_same(other.handle()) && company(self) == company(other)
+        let key_class = |member: &Self| member.handle().core.topology.key_class_of(member.key());
+        self.handle().is_same(other.handle()) && key_class(self) == key_class(other)
     }
 }
 
@@ -190,7 +190,7 @@ pub async fn acquire_all(members: &[Member], wait: Duration) -> Result<Bundle, A
             Ok(None) => {}
             Err(error) if can_wait(&error) => refusal = Some(error),
             Err(error) if needs_separate_calls(&error, members) => {}
-            Err(error) => return Err(blame(core, first.spec(), whole, error)),
+            Err(error) => return Err(classify_error(core, first.spec(), whole, error)),
         }
     }
     let mut holds: Vec<Hold> = Vec::with_capacity(members.len());

@@ -40,7 +40,7 @@ pub async fn acquire_or_bypass<M: Mode>(
     request.check_process()?;
     let session = &request.session.handle;
     let spec = &request.spec;
-    telemetry::may_bypass(spec);
+    telemetry::register_fail_open(spec);
     let breaker = breaker_of(&session.core, spec);
     let idle_timeout = idle_timeout(&session.core, spec);
     if !breaker.is_down() {

@@ -21,7 +21,7 @@ use super::request::Request;
 use crate::clock::{Moment, now, sleep_until};
 use crate::error::{AcquireError, BackendError, Lost, ReleaseError};
 use crate::guard::{Exclusive, Guard, while_held};
-use crate::ops::{MIN_WAIT, Wait, check_runtime, hindrance, restart_lease, unanswered};
+use crate::ops::{MIN_WAIT, Wait, check_runtime, known_refusal, restart_lease, unanswered};
 use crate::state::HoldState;
 use crate::token::FencingToken;
 
@@ -92,7 +92,7 @@ impl<M: Exclusive> Passing<M> {
         };
         acquired.ok_or_else(|| {
             // The worker retries when a quarantine refuses its grant, so that error has to be looked up here.
-            if let Some(error) = hindrance(self.process.core(), name) {
+            if let Some(error) = known_refusal(self.process.core(), name) {
                 return error;
             }
             let mut error = AcquireError::busy(name.clone(), now().since(wait.began));

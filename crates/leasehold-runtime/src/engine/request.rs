@@ -18,7 +18,7 @@ use crate::ops::{self, Entered, Hold, Parked, Wait};
 use crate::options::LockOptions;
 use crate::owner::Owner;
 use crate::plan::{Acquisition, Plan, Spec};
-use crate::position::{Position, Seat};
+use crate::position::{Position, PositionSender};
 use crate::session::Session;
 use crate::telemetry::Acquiring;
 
@@ -208,8 +208,9 @@ impl<M: Mode> Request<M> {
         let plan = || acquiring.attempt(self.plan(uuid));
         // Boxed, because it would make every caller's future large.
         let call = Box::pin(ops::acquire(&self.session.handle, plan, wait, entered));
-        let blame = |error| ops::blame(&self.session.handle.core, &self.spec, wait, error);
-        let acquired = acquiring.run(call).await.map_err(blame);
+        let classify_error =
+            |error| ops::classify_error(&self.session.handle.core, &self.spec, wait, error);
+        let acquired = acquiring.run(call).await.map_err(classify_error);
         let hold = acquired.as_ref().map(Option::as_ref);
         acquiring.ended(hold.map(|hold| hold.map(|it| (&*it.state.plan, it.state.token))));
         acquired
@@ -253,7 +254,7 @@ impl<M: Mode> Request<M> {
         let is_plain = uuid.is_none() && self.owner.is_none() && self.position.is_none();
         let mut acquisition = Acquisition::new(uuid, identity, &self.spec, self.owner.as_ref());
         acquisition.is_plain = is_plain;
-        acquisition.seat = self.position.clone().map(Seat::new);
+        acquisition.seat = self.position.clone().map(PositionSender::new);
         Arc::new(Plan { spec: self.spec.clone(), acquisition })
     }
 }

@@ -72,7 +72,7 @@ pub async fn survey(
         let mixed_keys = topology.mixes_keys();
         let mut groups: HashMap<_, Vec<usize>> = HashMap::new();
         for at in (0..objects.len()).filter(|at| results[*at].is_none()) {
-            let group = (!mixed_keys).then(|| topology.company_of(&Keys::new(objects[at]).holds));
+            let group = (!mixed_keys).then(|| topology.key_class_of(&Keys::new(objects[at]).holds));
             groups.entry(group).or_default().push(at);
         }
         let batches = groups.values().flat_map(|indexes| indexes.chunks(MAX_BATCH_SIZE));

@@ -160,7 +160,7 @@ fn read_clock(core: &Core, plan: &Plan, answer: &Answer, server_us: u64) {
 /// The delay before a new waiter's first check. Holders probably use the same lease as this waiter, so the lock may be
 /// free after one lease. Without Pub/Sub messages, the check comes sooner.
 fn first_check(core: &Core, plan: &Plan, check_ms: u64) -> Duration {
-    let heard = core.hears_of(plan.spec.key());
+    let heard = core.has_inbox_for(plan.spec.key());
     let longest = if heard { plan.options().lease } else { FIRST_POLL_INTERVAL };
     Duration::from_millis(check_ms).min(longest)
 }

@@ -47,7 +47,12 @@ pub(crate) fn unanswered(
 }
 
 /// Applies [`unanswered`] to a backend error from any step of an acquire. Other errors are returned unchanged.
-pub(crate) fn blame(core: &Core, spec: &Spec, wait: Wait, error: AcquireError) -> AcquireError {
+pub(crate) fn classify_error(
+    core: &Core,
+    spec: &Spec,
+    wait: Wait,
+    error: AcquireError,
+) -> AcquireError {
     let AcquireError::Backend { source, .. } = error else { return error };
     unanswered(core, spec, wait, source)
 }

@@ -176,7 +176,7 @@ impl Borrowed {
 impl Drop for Borrowed {
     fn drop(&mut self) {
         self.0.finished = true;
-        if !self.0.session.core.opener.is_elsewhere() {
+        if !self.0.session.core.opener.is_forked_child() {
             self.0.session.core.schedule.remove(&self.0.job());
         }
     }
@@ -218,7 +218,7 @@ impl Drop for Hold {
         if self.finished {
             return;
         }
-        if self.session.core.opener.is_elsewhere() {
+        if self.session.core.opener.is_forked_child() {
             return std::mem::forget(self.state.clone());
         }
         let cleanup = match (self.guarded, self.state.is_suspended()) {

@@ -250,7 +250,7 @@ impl InFlight {
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        if !self.finished && self.session.core.opener.is_elsewhere() {
+        if !self.finished && self.session.core.opener.is_forked_child() {
             return;
         }
         self.plan.end_wait();

@@ -29,11 +29,11 @@ pub(crate) use adopt::adopt;
 pub(crate) use ask::Entered;
 pub(crate) use exchange::{NotExchanged, exchange};
 pub(crate) use extend::extend;
-pub(crate) use health::{blame, unanswered};
+pub(crate) use health::{classify_error, unanswered};
 pub(crate) use hold::{Hold, attending, end_after_loss};
 pub(crate) use parked::Parked;
 pub(crate) use quarantine::{
-    Replies, admit, check_fitness, hindrance, left_at, pause_after, read_marker, send_pipeline,
+    Replies, admit, check_fitness, known_refusal, left_at, pause_after, read_marker, send_pipeline,
 };
 pub(crate) use release::{Released, cancel, release};
 pub(crate) use renewed::Renewed;

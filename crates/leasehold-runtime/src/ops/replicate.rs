@@ -67,7 +67,7 @@ async fn await_replicas(hold: &Hold, wanted: Replicas) -> Result<(), AcquireErro
             }
             Err(failure) => failure,
         };
-        let resume = now().plus(backoff.pause());
+        let resume = now().plus(backoff.next_delay());
         if !failure.transient || resume >= until {
             return Err(AcquireError::Backend { name, source: failure.error });
         }
@@ -77,7 +77,7 @@ async fn await_replicas(hold: &Hold, wanted: Replicas) -> Result<(), AcquireErro
 
 /// Waits for the previous batch to finish, and then sends all waiting requests as one batch.
 async fn serve(core: Arc<Core>, waiters: Arc<ReplicaWaiters>) {
-    let _permit = waiters.turn.lock().await;
+    let _permit = waiters.send_lock.lock().await;
     let batch = waiters.take_waiting();
     let wanted = waiters.wanted;
     if batch.is_empty() {

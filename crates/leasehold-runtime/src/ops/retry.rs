@@ -129,7 +129,7 @@ pub(super) async fn send_while(
         if needs_new_connection && !std::mem::replace(&mut skipped_backoff, true) {
             continue;
         }
-        let resume = now().max(sent).plus(backoff.pause());
+        let resume = now().max(sent).plus(backoff.next_delay());
         if resume.plus(MIN_ATTEMPT_TIMEOUT) >= until {
             let answer = slow_attempt.race(Box::pin(sleep_until(until))).await.break_value();
             return answer.ok_or(NoAnswer { error, doubtful, unanswered });

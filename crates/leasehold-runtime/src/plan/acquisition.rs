@@ -23,7 +23,7 @@ use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::options::{LockOptions, whole_ms};
 use crate::owner::Owner;
-use crate::position::Seat;
+use crate::position::PositionSender;
 use crate::random::uuid_and_number;
 
 /// Identifies a session to the scripts and to operators.
@@ -48,7 +48,7 @@ pub struct Acquisition {
     pub(crate) note: Vec<u8>,
     pub(crate) lease_ms: u64,
     /// Publishes the position in the queue, if the request has a [`Position`](crate::Position).
-    pub(crate) seat: Option<Seat>,
+    pub(crate) seat: Option<PositionSender>,
     /// The caller has chosen neither the owner nor the id, and does not watch its queue position. So admission control
     /// may coalesce this acquire with equal ones.
     pub(crate) is_plain: bool,
@@ -126,7 +126,7 @@ pub(crate) enum Calls {
     Answered,
     /// A call may still reach the server. The release has to leave a tombstone, so that the late call has no effect
     /// (I9).
-    UnderWay,
+    InFlight,
 }
 
 /// The lock to acquire, and one attempt to do so.
@@ -231,7 +231,7 @@ impl Plan {
     pub(crate) fn leave(&self, calls: Calls, terms: Terms) -> Call {
         let spec = &self.spec;
         let id = &self.acquisition.id;
-        spec.verbs.leave(spec.keys(), id, calls == Calls::UnderWay, terms)
+        spec.verbs.leave(spec.keys(), id, calls == Calls::InFlight, terms)
     }
 
     /// The call that ends the hold. The lock then stays closed for the rest of `hold_at_least`.
@@ -244,7 +244,7 @@ impl Plan {
             Some(HoldStart::Guard(at)) => {
                 let rest_ms = whole_ms(at.plus(at_least).left());
                 let id = &self.acquisition.id;
-                let late = calls == Calls::UnderWay;
+                let late = calls == Calls::InFlight;
                 spec.verbs.release_and_close(spec.keys(), id, late, rest_ms, terms)
             }
         }
@@ -258,6 +258,6 @@ impl Plan {
     fn end(&self, calls: Calls, at_least: Duration, terms: Terms) -> Call {
         let spec = &self.spec;
         let id = &self.acquisition.id;
-        spec.verbs.release(spec.keys(), id, calls == Calls::UnderWay, whole_ms(at_least), terms)
+        spec.verbs.release(spec.keys(), id, calls == Calls::InFlight, whole_ms(at_least), terms)
     }
 }

@@ -15,7 +15,7 @@ pub(super) struct Providers {
 impl Providers {
     /// Subscribes to the providers, and makes connections to the servers of `topology` log in with their credentials.
     pub(super) fn subscribe(self, mut topology: Topology) -> Result<Topology, ConnectError> {
-        if self.of_sentinels.is_some() && !topology.is_watched() {
+        if self.of_sentinels.is_some() && !topology.uses_sentinels() {
             let error = ConfigError::new("sentinel_credentials", "used with sentinels", "without");
             return Err(error.into());
         }

@@ -91,7 +91,7 @@ struct Tracked {
 
 impl Tracked {
     fn calls(&self) -> Calls {
-        if self.in_flight > 0 { Calls::UnderWay } else { Calls::Answered }
+        if self.in_flight > 0 { Calls::InFlight } else { Calls::Answered }
     }
 }
 

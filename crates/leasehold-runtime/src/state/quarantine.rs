@@ -153,7 +153,7 @@ impl Gate {
     }
 
     /// Records that the marker has the different quarantine settings of other processes, which use `lease`.
-    pub(crate) fn saw_other_numbers(&self, lease: Duration) {
+    pub(crate) fn saw_other_settings(&self, lease: Duration) {
         let mut seen = self.seen.lock();
         seen.other_lease = seen.marker.is_none().then_some(lease);
         seen.missing_since = None;
@@ -189,7 +189,7 @@ impl Gate {
     }
 
     /// The known reason why nothing is granted at present, if there is one.
-    pub(crate) fn hindrance(&self) -> Option<Unconfirmed> {
+    pub(crate) fn known_refusal(&self) -> Option<Unconfirmed> {
         let young = Some(self.left()).filter(|left| !left.is_zero()).map(Unconfirmed::Young);
         let seen = self.seen.lock();
         let crowded = seen.crowded.clone().map(Unconfirmed::Failed);

@@ -28,8 +28,8 @@ impl Replication {
         let made = |key: &(Address, Replicas)| {
             let server = key.0.clone();
             let waiting = Mutex::default();
-            let turn = tokio::sync::Mutex::default();
-            Arc::new(ReplicaWaiters { server, wanted, router: router(), turn, waiting })
+            let send_lock = tokio::sync::Mutex::default();
+            Arc::new(ReplicaWaiters { server, wanted, router: router(), send_lock, waiting })
         };
         all.entry((server, wanted)).or_insert_with_key(made).clone()
     }
@@ -41,7 +41,7 @@ pub(crate) struct ReplicaWaiters {
     pub(crate) wanted: Replicas,
     pub(crate) router: Router,
     /// The task that holds this mutex sends the calls for all waiting holds.
-    pub(crate) turn: tokio::sync::Mutex<()>,
+    pub(crate) send_lock: tokio::sync::Mutex<()>,
     pub(crate) waiting: Mutex<Vec<ReplicationRequest>>,
 }
 

@@ -76,7 +76,7 @@ impl Run {
 
     /// Schedules a retry with backoff, no later than `latest`.
     pub(crate) fn next_soon(&self, latest: Moment) {
-        self.schedule.finish(self, |backoff| now().plus(backoff.pause()).min(latest));
+        self.schedule.finish(self, |backoff| now().plus(backoff.next_delay()).min(latest));
     }
 }
 

@@ -158,7 +158,7 @@ pub(crate) fn missed_turn(spec: &Spec) {
 }
 
 /// Registers the fail-open counter, for a caller that will proceed without the lock if Redis is unreachable.
-pub(crate) fn may_bypass(spec: &Spec) {
+pub(crate) fn register_fail_open(spec: &Spec) {
     // An alert on the first increment needs a counter that was zero before.
     shielded(|| metrics::bypassed(spec, 0));
 }

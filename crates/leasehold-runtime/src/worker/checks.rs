@@ -56,7 +56,7 @@ pub(super) async fn check(grants: Grants, key: Arc<[u8]>, run: Run) {
         core.acquisitions.check_all(&key);
     }
     let summary = check_waiters(&grants, &plans).await;
-    let hears = core.hears_of(&key);
+    let hears = core.has_inbox_for(&key);
     let latest = now().plus(core.settings.check_every);
     match (!summary.has_failed).then_some(summary.due.min(latest)) {
         Some(next) if core.topology.is_mute_at(&key) || (hears && summary.lacks_subscriber) => {
@@ -204,7 +204,7 @@ fn min_recheck_age(grants: &Grants, key: &[u8]) -> Duration {
 }
 
 fn gets_messages(grants: &Grants, key: &[u8]) -> bool {
-    grants.core.hears_of(key) && !grants.pace.polls(key)
+    grants.core.has_inbox_for(key) && !grants.pace.polls(key)
 }
 
 fn read(reply: &Reply, count: usize) -> Result<CheckReply, Failure> {

@@ -149,7 +149,7 @@ impl Grants {
     /// granted to nobody (I9).
     pub(super) fn refuse(&self, plan: &Arc<Plan>, may_be_queued: bool, error: AcquireError) {
         let Some((waiter, calls)) = self.core.acquisitions.refuse(plan.uuid()) else { return };
-        if may_be_queued || calls == Calls::UnderWay {
+        if may_be_queued || calls == Calls::InFlight {
             self.give(Task::End { plan: plan.clone(), calls, cleanup: Cleanup::Cancel });
         } else {
             self.core.acquisitions.forget(plan.uuid());

@@ -126,7 +126,7 @@ async fn reopen(grants: &Grants, server: &Address) -> Inbox {
         }
         core.topology.doubt();
         core.suspect(server, &failure.error);
-        tokio::time::sleep(backoff.pause()).await;
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 
@@ -151,7 +151,7 @@ async fn while_mute(grants: &Grants, server: &Address) {
     let channel = [&grants.core.identity.inbox, &b":test"[..]].concat();
     let mut backoff = Backoff::new(MIN_TEST_INTERVAL, MAX_MUTE_TEST_INTERVAL);
     loop {
-        tokio::time::sleep(backoff.pause()).await;
+        tokio::time::sleep(backoff.next_delay()).await;
         if listen(grants, server, &channel).await.is_ok() {
             return;
         }

@@ -30,7 +30,7 @@ pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
             let usual = now().plus(check_delay(core, look.check_ms));
             let next = match core.topology.is_mute_at(&key) {
                 true => Some(grants.pace.polled(&key, None, usual)),
-                false => core.hears_of(&key).then_some(usual),
+                false => core.has_inbox_for(&key).then_some(usual),
             };
             core.topics.poll_answered(&due, look, &outcomes, next)
         }

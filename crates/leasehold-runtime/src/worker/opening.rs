@@ -47,7 +47,7 @@ async fn keep_trying(grants: &Grants, has_commands: bool) -> Opened {
     let core = &grants.core;
     let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
     loop {
-        let next = now().plus(backoff.pause());
+        let next = now().plus(backoff.next_delay());
         match attempt(grants, has_commands).await {
             Ok(opened) => return opened,
             Err(error) => report(core, &error),

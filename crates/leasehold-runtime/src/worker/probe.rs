@@ -82,12 +82,12 @@ async fn try_several_slots(core: &Core, server: &Address, calls: &[Call]) {
 async fn without_scripts(core: &Core, server: &Address, refusal: &Failure) -> Failure {
     match core.background.command(server, &[b"ROLE"]).await {
         Ok(Reply::List(role)) if role.first() == Some(&Reply::Bytes(b"sentinel".into())) => {
-            Failure::unfit(
+            Failure::unsupported(
                 "the address is a sentinel: use Session::sentinel_builder, or --sentinel in the command",
             )
         }
         Ok(_) | Err(_) => {
-            Failure::unfit(&format!("locks need Lua scripts ({})", refusal.error.detail()))
+            Failure::unsupported(&format!("locks need Lua scripts ({})", refusal.error.detail()))
         }
     }
 }
@@ -97,5 +97,5 @@ fn is_missing(error: &str) -> bool {
 }
 
 fn too_old() -> Failure {
-    Failure::unfit("its scripts cannot call ZMSCORE: locks need Redis 6.2 or newer")
+    Failure::unsupported("its scripts cannot call ZMSCORE: locks need Redis 6.2 or newer")
 }

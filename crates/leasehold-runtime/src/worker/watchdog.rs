@@ -70,9 +70,9 @@ pub(super) fn batches(core: &Core, due: Vec<(Uuid, Run)>) -> Vec<Vec<Renewal>> {
         let plan = &renewal.state.plan;
         let left = renewal.state.deadline().left();
         let urgency = whole_ms(left).max(1).ilog2() / 2;
-        let company = core.topology.company_of(plan.spec.key());
+        let key_class = core.topology.key_class_of(plan.spec.key());
         let batch =
-            open_batches.entry((company, plan.renew(1).script.name(), urgency)).or_default();
+            open_batches.entry((key_class, plan.renew(1).script.name(), urgency)).or_default();
         batch.push(renewal);
         if batch.len() == MAX_BATCH_SIZE {
             full.push(std::mem::take(batch));
@@ -152,8 +152,8 @@ async fn renew_at_gate(core: &Core, gate: &Gate, renewal: &Renewal) {
 }
 
 fn is_mixed(core: &Core, batch: &[Renewal]) -> bool {
-    let company = |renewal: &Renewal| core.topology.company_of(renewal.state.plan.spec.key());
-    batch.windows(2).any(|pair| company(&pair[0]) != company(&pair[1]))
+    let key_class = |renewal: &Renewal| core.topology.key_class_of(renewal.state.plan.spec.key());
+    batch.windows(2).any(|pair| key_class(&pair[0]) != key_class(&pair[1]))
 }
 
 /// Sends the renewals that `call_of` makes as one call, and acts on its answers.

@@ -104,7 +104,7 @@ impl Router {
     ) -> Result<Vec<ClusterNode>, Failure> {
         let reply = self.command(source, &self.topology.lookup_command()).await?;
         let map = self.topology.read_masters(&reply, source)?;
-        if self.topology.is_watched() {
+        if self.topology.uses_sentinels() {
             *is_named = true;
             self.check_role(&map[0].address).await?;
         } else {

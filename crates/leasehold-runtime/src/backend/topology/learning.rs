@@ -64,7 +64,7 @@ impl Topology {
     /// Reports a failure that a change of masters would explain, so that the session's background thread looks them up.
     pub(crate) fn doubt(&self) {
         let mut state = self.state.lock();
-        if state.doubted.is_none() && !self.is_watched() {
+        if state.doubted.is_none() && !self.uses_sentinels() {
             // The first node may be cut off from the others and know nothing new, so next time another one is asked
             // first.
             state.sources.rotate();
@@ -132,7 +132,7 @@ impl Topology {
         reply: &Reply,
         source: &Address,
     ) -> Result<Vec<ClusterNode>, Failure> {
-        if self.is_watched() {
+        if self.uses_sentinels() {
             let map =
                 read_address(items(reply), source).map(|it| vec![ClusterNode::sole_master(it)]);
             return map

@@ -252,7 +252,7 @@ impl<M: Exclusive> LocalLock<M> {
         let spec = &hold.state.plan.spec;
         let may_overtake = spec.share() == Share::Passing
             && spec.options.max_waiters.is_none()
-            && self.core().hears_of(spec.key());
+            && self.core().has_inbox_for(spec.key());
         if may_overtake { Duration::ZERO } else { WAKE_TIMEOUT }
     }
 }
@@ -360,7 +360,7 @@ pub(super) struct Use<M: Exclusive> {
 impl<M: Exclusive> Use<M> {
     /// Passes the lock to the next task. If nobody waits or the turn is over, returns it to be released.
     pub(super) fn pass(&mut self, turn: Turn<M>) -> Option<Guard<M>> {
-        if self.process.core().opener.is_elsewhere() {
+        if self.process.core().opener.is_forked_child() {
             self.hold = None;
             return Some(turn.guard);
         }

@@ -206,7 +206,7 @@ async fn reacquire(majority: Weak<Majority>, at: usize) {
     let second = std::time::Duration::from_secs(1);
     let mut backoff = Backoff::new((lease / 6).min(second), (lease / 3).min(10 * second));
     loop {
-        tokio::time::sleep(backoff.pause()).await;
+        tokio::time::sleep(backoff.next_delay()).await;
         let Some(this) = majority.upgrade() else { return };
         if this.lost().is_some() || this.members.lock().over {
             return;

@@ -78,7 +78,7 @@ impl Quorum {
             tokio::select! {
                 biased;
                 () = nodes.closed() => return Err(AcquireError::Closed { name: nodes.name().clone() }),
-                () = sleep_until(until.min(now().plus(backoff.pause()))) => {}
+                () = sleep_until(until.min(now().plus(backoff.next_delay()))) => {}
             }
         }
     }
@@ -155,7 +155,7 @@ impl Quorum {
 
 impl Drop for Quorum {
     fn drop(&mut self) {
-        if self.0.nodes.sessions().any(|session| session.core.opener.is_elsewhere()) {
+        if self.0.nodes.sessions().any(|session| session.core.opener.is_forked_child()) {
             return std::mem::forget(self.0.clone());
         }
         // Release explicitly, because a task that is reacquiring a hold may keep the `Arc` alive.

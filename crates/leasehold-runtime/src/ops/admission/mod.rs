@@ -232,7 +232,7 @@ impl Drop for Attempt<'_> {
     fn drop(&mut self) {
         let spec = &self.plan.spec;
         let shares = shares(self.plan, self.wait);
-        if !self.core.opener.is_elsewhere()
+        if !self.core.opener.is_forked_child()
             && let Some(setback) = self.setback(&shares)
             && let Some(dispatcher) = dispatcher(self.core, spec)
         {

@@ -136,7 +136,7 @@ impl Drop for PendingAnswer<'_> {
     /// I9: the worker cleans up, because nobody may drive the dispatcher's runtime any more. The dispatcher may also be
     /// about to send the call.
     fn drop(&mut self) {
-        if self.session.core.opener.is_elsewhere() {
+        if self.session.core.opener.is_forked_child() {
             return;
         }
         self.leave();
@@ -144,7 +144,7 @@ impl Drop for PendingAnswer<'_> {
         for plan in self.call.iter().flat_map(AcquireCall::plans) {
             plan.end_wait();
             if self.session.core.acquisitions.end(plan.uuid()).is_some() {
-                self.session.end(plan, Calls::UnderWay, Cleanup::Cancel);
+                self.session.end(plan, Calls::InFlight, Cleanup::Cancel);
                 was_sent = true;
             }
         }

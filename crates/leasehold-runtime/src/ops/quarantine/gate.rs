@@ -79,9 +79,9 @@ async fn pass(hold: &Hold, gate: &Gate, lease: Duration, until: Moment) -> Resul
 }
 
 /// The known reason why no acquire of this session can succeed at present, if there is one.
-pub(crate) fn hindrance(core: &Core, name: &Name) -> Option<AcquireError> {
+pub(crate) fn known_refusal(core: &Core, name: &Name) -> Option<AcquireError> {
     let gate = core.gate.as_ref()?;
-    Some(not_admitted(gate, name.clone(), gate.hindrance()?))
+    Some(not_admitted(gate, name.clone(), gate.known_refusal()?))
 }
 
 fn not_admitted(gate: &Gate, name: Name, why: Unconfirmed) -> AcquireError {
@@ -150,7 +150,7 @@ pub(crate) async fn await_majority(
                 Err(Unconfirmed::Failed(failure)) if is_retryable(&failure) => last = failure,
                 answer => return answer,
             }
-            sleep_until(now().plus(backoff.pause())).await;
+            sleep_until(now().plus(backoff.next_delay())).await;
         }
     };
     let answer = tokio::select! {
@@ -167,8 +167,8 @@ pub(crate) async fn await_majority(
         Some(answer) => answer,
         // The worker may be waiting for replicas that are known to be missing.
         None => {
-            let hindrance = gate.hindrance().filter(|_| is_new && last.timed_out);
-            Err(hindrance.unwrap_or(Unconfirmed::Failed(last)))
+            let known_refusal = gate.known_refusal().filter(|_| is_new && last.timed_out);
+            Err(known_refusal.unwrap_or(Unconfirmed::Failed(last)))
         }
     }
 }

@@ -14,7 +14,7 @@
 mod gate;
 mod pipeline;
 
-pub(crate) use gate::{admit, hindrance, pause_after};
+pub(crate) use gate::{admit, known_refusal, pause_after};
 pub(super) use gate::{
     admit_exchanged, admit_successor, await_majority, check_gate, release_and_sleep,
 };

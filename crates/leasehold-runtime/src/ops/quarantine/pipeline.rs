@@ -101,11 +101,11 @@ async fn defer_to_others(
     match declared_numbers(&replies) {
         Some(numbers) if numbers == own => Ok(()),
         Some((servers, lease_ms)) => {
-            gate.saw_other_numbers(Duration::from_millis(lease_ms));
+            gate.saw_other_settings(Duration::from_millis(lease_ms));
             Err(refusal(&Unfit::OtherNumbers(servers, lease_ms), key))
         }
         None if gate.saw_no_marker() >= other_lease => Ok(()),
-        None => Err(Failure::unfit(&format!(
+        None => Err(Failure::unsupported(&format!(
             "no quarantine is possible yet: other processes had declared other numbers, and have {other_lease:?} to declare them again"
         ))),
     }
@@ -128,7 +128,7 @@ fn note_marker(
 ) -> Result<(Marker, Past), Failure> {
     let marker = Marker::decode(reply).map_err(Failure::unreadable)?;
     if let Err(Unfit::OtherNumbers(_, lease_ms)) = marker {
-        gate.saw_other_numbers(Duration::from_millis(lease_ms));
+        gate.saw_other_settings(Duration::from_millis(lease_ms));
     }
     let marker = marker.map_err(|it| refusal(&it, key));
     if let Err(failure) = &marker {
@@ -198,5 +198,5 @@ fn refusal(unfit: &Unfit, key: &[u8]) -> Failure {
             String::from_utf8_lossy(key)
         ),
     };
-    Failure::unfit(&format!("no quarantine is possible: {why}"))
+    Failure::unsupported(&format!("no quarantine is possible: {why}"))
 }

@@ -196,7 +196,7 @@ async fn renew(examined: Examined<'_>, locks: &[Keys], id: &[u8]) -> Result<usiz
     let mut renewed = 0;
     for keys in locks {
         let call = VERBS.renew(keys, id, LEASE_MS);
-        let others = calls.entry(examined.core.topology.company_of(&keys.holds));
+        let others = calls.entry(examined.core.topology.key_class_of(&keys.holds));
         others.and_modify(|others| others.join(&call)).or_insert(call);
     }
     for call in calls.values() {
