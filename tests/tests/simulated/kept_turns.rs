@@ -243,3 +243,22 @@ fn turn_is_kept_while_a_fixed_lease_starts() {
         assert!(acquire.await.unwrap().is_held());
     });
 }
+
+/// A grant has the grant lease of the session that released the lock, which may be far shorter than the waiter's.
+#[test]
+fn waiter_with_long_grant_lease_keeps_its_turn() {
+    play(Kind::FairLock, async |rig| {
+        let other = rig.lock().await;
+        let hold = other.acquire().await;
+        let client = rig.client_with(|it| it.grant_lease(25 * SECOND)).await;
+        let first = waiter(&client.lock());
+        queue_has(&other, 1).await;
+        let second = waiter(&rig.lock().await);
+        queue_has(&other, 2).await;
+
+        drop(hold);
+        sleep(SECOND).await;
+        assert!(first.is_finished() && !second.is_finished());
+        assert_eq!(missed_turns(&client), 0);
+    });
+}
