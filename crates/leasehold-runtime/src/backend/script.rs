@@ -47,6 +47,41 @@ pub(super) async fn run_all(
 pub(crate) enum Step {
     Script(Call),
     Command(Words),
+    /// The command `WAIT`.
+    Wait {
+        replicas: u64,
+        timeout_ms: u64,
+    },
+}
+
+impl Step {
+    fn command(&self, script: fn(&Call) -> Cmd) -> Cmd {
+        match self {
+            Self::Script(call) => script(call),
+            Self::Command(words) => plain(&words.iter().collect::<Vec<_>>()),
+            Self::Wait { replicas, timeout_ms } => wait(*replicas, *timeout_ms),
+        }
+    }
+
+    /// The command for the second run. A `WAIT` that has timed out gets no more time: the pipeline would time out too,
+    /// and missing replicas would look like an unreachable server.
+    fn retry(&self, first: &Result<Value, Failure>) -> Cmd {
+        match (self, first) {
+            (Self::Wait { replicas, .. }, Ok(Value::Int(count)))
+                if count.unsigned_abs() < *replicas =>
+            {
+                wait(*replicas, 1)
+            }
+            _ => self.command(by_source),
+        }
+    }
+}
+
+/// The command `WAIT`. A timeout of 0 would mean forever.
+fn wait(replicas: u64, timeout_ms: u64) -> Cmd {
+    let mut command = redis::cmd("WAIT");
+    command.arg(replicas).arg(timeout_ms.max(1));
+    command
 }
 
 /// Runs steps in their order, in one pipeline. If the server has forgotten a script, all of them run again.
@@ -54,14 +89,12 @@ pub(super) async fn run_in_order(
     connection: &mut Connection,
     steps: &[Step],
 ) -> Result<Vec<Reply>, Failure> {
-    let command = |step: &Step, script: fn(&Call) -> Cmd| match step {
-        Step::Script(call) => script(call),
-        Step::Command(words) => plain(&words.iter().collect::<Vec<_>>()),
-    };
-    let commands = |script| steps.iter().map(|step| command(step, script)).collect::<Vec<_>>();
-    let mut results = send_all(connection, commands(by_hash)).await;
+    let commands: Vec<_> = steps.iter().map(|step| step.command(by_hash)).collect();
+    let mut results = send_all(connection, commands).await;
     if results.iter().any(|result| result.as_ref().is_err_and(Failure::is_unknown_script)) {
-        results = send_all(connection, commands(by_source)).await;
+        let commands: Vec<_> =
+            steps.iter().zip(&results).map(|(step, first)| step.retry(first)).collect();
+        results = send_all(connection, commands).await;
     }
     results.into_iter().map(|result| result.and_then(read)).collect()
 }

@@ -62,8 +62,7 @@ pub(crate) async fn send_pipeline(
     // The renewal of an extended hold writes nothing, and then `WAIT` would count replicas that have left long ago.
     steps.push(Step::Command(Words::new().with("PEXPIRE").with(&*key).with_all([LIFE_MS])));
     if servers > 1 {
-        let words = Words::new().with("WAIT").with_all([wanted, whole_ms(wait).max(1)]);
-        steps.push(Step::Command(words));
+        steps.push(Step::Wait { replicas: wanted, timeout_ms: whole_ms(wait) });
     }
     // Read the marker last, so that it shows a replica that has attached during the wait.
     steps.push(Step::Script(read));
