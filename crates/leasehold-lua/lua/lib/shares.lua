@@ -162,21 +162,29 @@ function Shares.describe(lock, member, deadline)
   return { id, #cooling, lock:weight_of(member), text(tonumber(deadline)), text(since), note }
 end
 
--- Describes the oldest hold of a sample (I18). New holds end first while they have the grant lease, and last once they
--- have their full lease. So the sample comes from the middle, where those are that have been renewed for a while.
+-- Describes the oldest hold of a sample (I18), or its oldest cool-down if those are the majority.
+-- New holds end first while they have the grant lease, and last once they have their full lease. So the sample begins
+-- after the grants, with the holds that have been renewed for a while.
 local MAX_SAMPLED = 16
 local function long_standing_hold(lock)
-  local live = redis.call('ZCOUNT', lock.holds, '(' .. since_text, '+inf')
-  if live == 0 then return nil end
-  local count = math.min(live, MAX_SAMPLED)
-  local first = math.floor((live - count) / 2) - live
-  -- Without their scores, which take the server longer to print than all the rest of leaving.
-  local members = redis.call('ZRANGE', lock.holds, text(first), text(first + count - 1))
-  local oldest, oldest_ms
-  for i, about in ipairs(redis.call('HMGET', lock.notes, unpack(members))) do
-    local since = tonumber(string.match(about or '', '^%d+') or now_ms)
-    if members[i] ~= lock.unlisted and (not oldest or since < oldest_ms) then oldest, oldest_ms = members[i], since end
+  local later = redis.call('ZCOUNT', lock.holds, '(' .. since_text, '+inf')
+  if later == 0 then return nil end
+  local count = math.min(later, MAX_SAMPLED)
+  if later > count then
+    later = math.max(count, redis.call('ZCOUNT', lock.holds, '(' .. text(now_ms + lock.terms.grant_ms), '+inf'))
   end
+  -- Without their scores, which take the server longer to print than all the rest of leaving.
+  local members = redis.call('ZRANGE', lock.holds, text(-later), text(count - 1 - later))
+  local active, cooling = { count = 0 }, { count = 0 }
+  for i, about in ipairs(redis.call('HMGET', lock.notes, unpack(members))) do
+    if members[i] ~= lock.unlisted then
+      local class = string.sub(members[i], 1, 1) == '-' and cooling or active
+      local since = tonumber(string.match(about or '', '^%d+') or now_ms)
+      if class.count == 0 or since < class.since then class.oldest, class.since = members[i], since end
+      class.count = class.count + 1
+    end
+  end
+  local oldest = cooling.count > active.count and cooling.oldest or active.oldest
   return oldest and lock:describe(oldest, score(lock, oldest))
 end
 

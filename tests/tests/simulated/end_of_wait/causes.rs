@@ -41,7 +41,9 @@ async fn run_jobs(semaphore: &Semaphore, count: u32) -> Vec<AcquireError> {
 #[test]
 fn hung_holder_is_named_instead_of_healthy_jobs() {
     play(Kind::AllPermits, async |rig| {
-        for (hung, healthy, wait, jobs) in [(3, 1, 5 * SECOND, 70), (80, 20, 250 * MS, 80)] {
+        for (hung, healthy, wait, jobs) in
+            [(3, 1, 5 * SECOND, 70), (80, 20, 250 * MS, 80), (4, 30, 250 * MS, 110)]
+        {
             let limit = hung + healthy;
             let exports = semaphore(&rig.client().await, limit, labelled("export"));
             exports.reset_limit().await.unwrap();
@@ -130,5 +132,20 @@ fn second_acquire_of_a_lock_blames_its_session() {
         assert!(message.contains("held by this session itself"));
         assert!(message.contains(&guard.trace().to_string()));
         guard.release().await.unwrap();
+    });
+}
+
+#[test]
+fn rate_limit_is_named_instead_of_a_running_job() {
+    play(Kind::AllPermits, async |rig| {
+        let calls = semaphore(&rig.client().await, 40, labelled("fetch").hold_at_least(MINUTE));
+        let running = semaphore(&rig.client().await, 40, labelled("job")).acquire().await.unwrap();
+        for _ in 0..39 {
+            assert!(run_jobs(&calls, 1).await.is_empty());
+            sleep(400 * MS).await;
+        }
+        assert_says(calls.acquire().await, &["hold_at_least", "another 35s"]);
+        running.release().await.unwrap();
+        sleep(MINUTE).await;
     });
 }
