@@ -21,6 +21,7 @@ local caller, pause_ms, terms = ARGV[1], tonumber(ARGV[2]), ARGV[3]
 --#include terms
 --#include marks
 --#include pause
+--#include limit
 --#include semaphore
 --#include settle
 
@@ -42,7 +43,9 @@ local function is_replaced(ends_ms, deadline) return ends_ms <= deadline + IDLE_
 local function expiry_without_pause()
   if not (paused_until and is_replaced(expiry, paused_until)) then return expiry end
   local _, replaced_ms = note_of(lock, PAUSE)
-  return math.min(expiry, math.max(tonumber(replaced_ms), last_deadline_of(lock), now_ms + IDLE_MS))
+  -- Processes may have stated their limits during the pause: see lib/limit.
+  local idle_ms = #read_origin(lock).processes > 0 and UNUSED_MS or IDLE_MS
+  return math.min(expiry, math.max(tonumber(replaced_ms), last_deadline_of(lock), now_ms + idle_ms))
 end
 
 local function expire_at(ends_ms)

@@ -129,3 +129,18 @@ fn huge_limit_is_refused_only_during_a_pause() {
         release_all([pool.take(PAUSE_WEIGHT).await]).await;
     });
 }
+
+#[test]
+fn lowest_limit_from_a_pause_outlasts_it() {
+    play(Kind::AllPermits, async |rig| {
+        let pool = Pool::new(rig, 3).await;
+        pool.pause(2 * HOUR).await.unwrap();
+        let lowest = Pool::new(rig, 2).await;
+        assert!(
+            lowest.semaphore.clone().with_lowest_limit().try_acquire().await.unwrap().is_none()
+        );
+        pool.resume().await.unwrap();
+        sleep(10 * MINUTE).await;
+        assert_eq!(pool.state().await, (2, 0, 0));
+    });
+}
