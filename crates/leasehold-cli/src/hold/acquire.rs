@@ -11,14 +11,15 @@ use std::time::Duration;
 use clap::ValueEnum;
 use futures_util::FutureExt;
 use leasehold::{
-    AcquireError, Any, ConfigError, FairLock, Guard, LockOptions, Mutex, Name, Owner, RwLock,
-    Semaphore, Session,
+    AcquireError, Any, BackendError, ConfigError, FairLock, Guard, LockOptions, Mutex, Name, Owner,
+    RwLock, Semaphore, Session,
 };
 use leasehold_runtime::engine::{Inspect, Lockable, Member};
 
 use super::nesting::warn_of_deadlock;
 use crate::failure::{Failure, is_permanent};
 use crate::messages::say;
+use crate::times::{millis, short};
 
 /// The delay before a standby retries a failed acquire.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -137,8 +138,18 @@ impl Acquirer {
         })
     }
 
-    /// Acquires the lock. While queued, warns of a deadlock with an enclosing command, and prints the position in the
-    /// queue if standard error is a terminal.
+    /// Warns of a pause, and of a deadlock with an enclosing command.
+    async fn warn_of_long_wait(&self, lock: &Inspect) -> Result<(), BackendError> {
+        if matches!(self.wanted, Wanted::Permits { .. })
+            && let (_, Some(left)) = lock.usage().await?
+        {
+            say(format!("\"{}\" is paused for another {}", self.name, short(millis(left))));
+        }
+        warn_of_deadlock(lock, &self.name, self.wanted.permits()).await
+    }
+
+    /// Acquires the lock. While queued, warns of a long wait, and prints the position in the queue if standard error is
+    /// a terminal.
     async fn acquire(&self, wait: Option<Duration>) -> Result<Guard<Any>, AcquireError> {
         let (request, mut position) = self.lock()?.request().with_position();
         let mut acquiring = pin!(async {
@@ -148,8 +159,7 @@ impl Acquirer {
             }
         });
         let inspect = Inspect::of(&request);
-        let mut warning =
-            Box::pin(warn_of_deadlock(&inspect, &self.name, self.wanted.permits()).fuse());
+        let mut warning = Box::pin(self.warn_of_long_wait(&inspect).fuse());
         let mut is_queued = false;
         loop {
             tokio::select! {

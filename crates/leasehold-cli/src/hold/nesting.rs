@@ -29,10 +29,13 @@ pub(super) async fn warn_of_deadlock(
     enclosing.retain(|holder| !holder.cooling && traces.contains(&holder.trace.to_string()));
     let Some(holder) = enclosing.first() else { return Ok(()) };
     let held: u32 = enclosing.iter().map(|holder| holder.permits).sum();
-    if held + permits > lock.inspection(0).await?.limit {
+    // Nobody overtakes a waiter, so this request is also stuck if one ahead of it is.
+    let waiters = lock.queue().await?.waiters;
+    let needed = waiters.iter().map(|waiter| waiter.permits).fold(permits, u32::max);
+    if held + needed > lock.inspection(0).await?.limit {
         say(format!(
             "probable deadlock: \"{name}\" is held by the leasehold command that started this one (pid {}); \
-             waiting until that command ends",
+             waiting anyway",
             holder.pid
         ));
     }

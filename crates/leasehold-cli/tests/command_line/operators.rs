@@ -290,3 +290,13 @@ fn completions_and_manual_are_printed() {
     assert!(ended(&server, &["man", "lock"]).1.contains("at\\-least"));
     assert_eq!(ended(&server, &["man", "nonsense"]).0, 64);
 }
+
+#[tokio::test]
+async fn waiting_command_reports_a_pause_at_once() {
+    let server = Server::start();
+    assert_eq!(ended(&server, &["pause", "gpu", "150m"]).0, 0);
+    let outer =
+        ["lock", "a", "sh", "-c", "exec \"$0\" semaphore gpu -N 1 true 2>&1", crate::PROGRAM];
+    let mut waiter = Running::start(&mut leasehold(&server.url(), &outer));
+    assert!(waiter.hear().await.unwrap().contains("is paused for another 2h"));
+}
