@@ -1,7 +1,7 @@
 //! The supervisor beside its command: other process groups, orphans, lost wardens, and readers that don't read.
 
 use std::io::Write;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use leasehold::{LockOptions, Mutex};
 use leasehold_tests::scene::{mutex, queued, run_command, session};
@@ -18,15 +18,24 @@ async fn lock(server: &Server) -> Mutex {
     mutex(&session(&server.url()).await, "a", LockOptions::default())
 }
 
-/// A column of `ps` for each child of a process.
-fn children(parent: Pid, column: &str) -> Vec<String> {
-    let arguments = ["-o", &format!("{column}="), "--ppid", &parent.as_raw_pid().to_string()];
-    let listed = Command::new("ps").args(arguments).output().expect("ps").stdout;
-    String::from_utf8_lossy(&listed).split_whitespace().map(str::to_owned).collect()
+/// The id and the name of each child of a process.
+fn children(parent: Pid) -> Vec<(Pid, String)> {
+    let child = |entry: std::fs::DirEntry| {
+        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
+        let stat = std::fs::read_to_string(entry.path().join("stat")).ok()?;
+        let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;
+        (fields.split(' ').nth(1)?.parse() == Ok(parent.as_raw_pid()))
+            .then(|| (pid, name.to_owned()))
+    };
+    std::fs::read_dir("/proc").expect("procfs").flatten().filter_map(child).collect()
+}
+
+fn child_names(parent: Pid) -> Vec<String> {
+    children(parent).into_iter().map(|(_, name)| name).collect()
 }
 
 fn only_child(parent: Pid) -> Pid {
-    Pid::from_raw(children(parent, "pid")[0].parse().expect("a number")).expect("a process")
+    children(parent)[0].0
 }
 
 #[tokio::test]
@@ -89,11 +98,11 @@ async fn supervision_goes_on_without_the_warden() {
     let (mut running, _keys) = Setting::NoTerminal.start(&server.url(), &words);
     running.hear().await.unwrap();
     stranger.hear("ready").await;
-    let mut named = children(running.pid(), "pid").into_iter().zip(children(running.pid(), "comm"));
+    let mut named = children(running.pid()).into_iter();
     let (warden, _) = named.find(|(_, name)| name == "lock-warden").unwrap();
-    kill_process(Pid::from_raw(warden.parse().unwrap()).unwrap(), Signal::KILL).unwrap();
+    kill_process(warden, Signal::KILL).unwrap();
     let adopted =
-        async || children(running.pid(), "comm").iter().filter(|it| *it == "sleep").count() == 2;
+        async || child_names(running.pid()).iter().filter(|it| *it == "sleep").count() == 2;
     eventually(PATIENCE, "it has adopted both", adopted).await;
     running.signal(Signal::TERM);
     assert_eq!(running.hear().await, None, "all of its processes are dead");
@@ -109,11 +118,9 @@ async fn orphans_are_reaped() {
         Running::start(&mut leasehold(&server.url(), &["lead", "a", "sh", "-c", script]));
     running.hear().await.unwrap();
     let warden = only_child(running.pid());
-    eventually(PATIENCE, "only the command is left", async || {
-        children(warden, "comm") == ["sleep"]
-    })
-    .await;
-    assert_eq!(children(running.pid(), "comm"), ["lock-warden"]);
+    eventually(PATIENCE, "only the command is left", async || child_names(warden) == ["sleep"])
+        .await;
+    assert_eq!(child_names(running.pid()), ["lock-warden"]);
 }
 
 #[tokio::test]

@@ -76,7 +76,8 @@ fn terminal() -> std::io::Result<(File, File)> {
 #[tokio::test]
 async fn command_at_a_terminal_stays_in_its_group() {
     let server = Server::start();
-    let script = "ps -o pgid= -p $$; ps -o tpgid= -p $$; exec sleep 1000";
+    // Its process group, and the foreground group of its terminal.
+    let script = "cut -d' ' -f5 /proc/$$/stat; cut -d' ' -f8 /proc/$$/stat; exec sleep 1000";
     for signal in [Signal::TERM, Signal::KILL] {
         let words = [PROGRAM, "lock", "a", "--", "sh", "-c", script];
         let (mut running, _keys) = Setting::Terminal.start(&server.url(), &words);
