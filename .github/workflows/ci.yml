@@ -21,4 +21,6 @@ jobs:
         run: |
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends apache2-utils lua-check lua5.4 postgresql prometheus redis-server shellcheck
+      - name: Install micromamba, which provides other toolchains and Valkey
+        uses: mamba-org/setup-micromamba@v2
       - run: .ci/run

@@ -1,7 +1,7 @@
 //! Runs the example `metrics` with a real Prometheus, which scrapes it, evaluates the alert rules and answers every
 //! query of the dashboard.
 //!
-//! These tests need Prometheus: `scripts/with-prometheus cargo test -p leasehold-examples metrics`.
+//! These tests need Prometheus: `scripts/with-prometheus cargo test -p leasehold-examples metrics -- --include-ignored`.
 
 use std::path::{Path, PathBuf};
 use std::process::Output;
