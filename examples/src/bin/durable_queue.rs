@@ -10,8 +10,9 @@
 //! - The claim counts the attempt, so crashes count too.
 //! - A token claims one job, and only the latest claim can finish it, once. So every call is safe to repeat.
 //!
-//! Delivery is **at least once**. Jobs are as durable as your Redis server, which must not evict keys. To adapt the
-//! example, replace `Job`, `run` and the first lines of `COMMIT`.
+//! Delivery is **at least once**. Jobs are as durable as your Redis server, which must not evict keys. A full server
+//! stops the workers too, so alert on its memory. To adapt the example,
+//! replace `Job`, `run` and the first lines of `COMMIT`.
 //!
 //! ```toml
 //! [dependencies]
@@ -71,7 +72,10 @@ async fn main() -> Result<(), Error> {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     match &arguments[..] {
         [command] if command == "submit" => submit(&store).await,
-        [command, slots] if command == "work" => work(&url, store, slots.parse()?).await,
+        [command, slots] if command == "work" => {
+            work(&url, store, slots.parse().map_err(|_| "the number of jobs must be 1 or more")?)
+                .await
+        }
         _ => Err("usage: submit < JOBS, or work JOBS_AT_A_TIME".into()),
     }
 }
@@ -109,13 +113,18 @@ async fn run(store: &Store, job: &Job<'_>, token: FencingToken) -> Result<i64, E
     if balance < 0 { Err("insufficient funds".into()) } else { Ok(balance) }
 }
 
-/// Stops at the first error, so that no job overtakes the failed one. Submit the same input again: known IDs are skipped.
+/// Stops at the first error, so that no job overtakes the failed one. Within `RETENTION`, you can submit the same input
+/// again, because known IDs are skipped. Later, start at the line that failed.
 async fn submit(store: &Store) -> Result<(), Error> {
-    let mut lines = BufReader::new(stdin()).lines();
+    let mut lines = BufReader::new(stdin()).split(b'\n');
     let mut number = 0_u64;
-    while let Some(line) = lines.next_line().await? {
+    while let Some(line) = lines.next_segment().await? {
         number += 1;
-        store.submit(line.as_bytes()).await.map_err(|error| format!("line {number}: {error}"))?;
+        let line = line.trim_ascii();
+        if line.is_empty() {
+            continue;
+        }
+        store.submit(line).await.map_err(|error| format!("line {number}: {error}"))?;
     }
     Ok(())
 }

@@ -10,7 +10,8 @@
 //! tokio = { version = "1", features = ["full"] }
 //! ```
 //!
-//! Run it with `REDIS_URL=redis://127.0.0.1/ cargo run`, also in several terminals at once.
+//! Run it with `REDIS_URL=redis://127.0.0.1/ cargo run`, also in several terminals at once. If you kill a process, its
+//! running jobs block their accounts for up to 30 s.
 
 use std::time::Duration;
 

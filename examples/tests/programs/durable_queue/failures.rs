@@ -122,8 +122,9 @@ async fn full_account_refuses_jobs_until_it_has_room() {
 async fn submit_stops_at_a_bad_line() {
     let queue = Queue::with_jobs("").await;
     for bad in ["a 2", "a 2 much 0", &format!("{} 2 1 0", "a".repeat(129))] {
-        let (success, printed) = queue.submit(&format!("a 1 1 0\n{bad}\na 3 1 0\n")).exit().await;
-        assert!(!success && printed.contains("line 2"), "{printed}");
+        let (success, printed) =
+            queue.submit(&format!("a 1 1 0\r\n\n{bad}\na 3 1 0\n")).exit().await;
+        assert!(!success && printed.contains("line 3"), "{printed}");
         assert_eq!(queue.list("jobs:a").await, ["a 1 1 0"]);
     }
 }
