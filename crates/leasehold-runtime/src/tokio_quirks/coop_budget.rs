@@ -3,7 +3,8 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 
-use tokio::task::unconstrained;
+/// Exempts every poll. The caller has to bound the work, or it starves other tasks.
+pub(crate) use tokio::task::unconstrained;
 
 /// Runs `future`, and exempts its first poll from the cooperative budget.
 ///

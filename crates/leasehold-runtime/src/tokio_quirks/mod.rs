@@ -4,7 +4,7 @@
 //! | Behaviour of tokio | Consequence | Workaround |
 //! |---|---|---|
 //! | A woken task waits in its thread's LIFO slot, where no other thread can steal it | A caller that blocks its thread stalls a task that serves others | `lifo_slot` vacates the slot; `blocked_threads` detects the remaining cases |
-//! | A task that has used up its cooperative budget gets `Pending` from ready resources | A task's later call overtakes an earlier one | `coop_budget` exempts the first poll; the dispatcher of admission control calls `unconstrained` itself |
+//! | A task that has used up its cooperative budget gets `Pending` from ready resources | A task's later call overtakes an earlier one | `coop_budget` exempts a future, or only its first poll |
 //! | Each task that is woken may unpark another thread | A batch of replies causes many context switches | `deferred_wake` wakes all callers from one deferred waker |
 //! | No other thread can steal a task that has yielded | A blocked thread stalls the task that sends batches | `deferred_wake` yields with a timeout |
 
@@ -14,6 +14,6 @@ mod deferred_wake;
 mod lifo_slot;
 
 pub(crate) use blocked_threads::{ThreadProgress, busy_threads, has_other_threads};
-pub(crate) use coop_budget::with_unconstrained_first_poll;
+pub(crate) use coop_budget::{unconstrained, with_unconstrained_first_poll};
 pub(crate) use deferred_wake::{wake_after_ready_tasks, yield_to_ready_tasks};
 pub(crate) use lifo_slot::{own_task, spawn_for_others, vacate_lifo_slot};

@@ -40,7 +40,7 @@ use crate::plan::{Acquisition, CoalescingKey, Plan};
 use crate::state::{
     Controller, DispatchStep, Id, LatencySample, MAX_QUEUEING_DELAY, Permit, Vacancy, Verdict,
 };
-use crate::tokio_quirks::{spawn_for_others, vacate_lifo_slot};
+use crate::tokio_quirks::{spawn_for_others, unconstrained, vacate_lifo_slot};
 
 /// Where the answer to an acquire goes.
 type ReplyTo = oneshot::Sender<AskedAll>;
@@ -257,7 +257,7 @@ impl Dispatcher {
 
 /// Polls a step once, which puts its call on the connection. Returns the rest of the step.
 fn start(mut step: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-    let first = task::unconstrained(&mut step).poll_unpin(&mut Context::from_waker(Waker::noop()));
+    let first = unconstrained(&mut step).poll_unpin(&mut Context::from_waker(Waker::noop()));
     if first == Poll::Pending { step } else { ready(()).boxed() }
 }
 
@@ -405,7 +405,7 @@ impl DispatchTask {
             }
             // Deliver all available replies before yielding: the first caller to run may block the thread until the
             // others time out. The congestion window bounds the number of replies.
-            task::unconstrained(async {
+            unconstrained(async {
                 tokio::select! {
                     biased;
                     Some(()) = work.next() => {}
