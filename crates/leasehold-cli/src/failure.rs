@@ -19,7 +19,7 @@ pub(crate) const USAGE: u8 = 64;
 const UNAVAILABLE: u8 = 69;
 /// An internal error, such as failed I/O.
 const INTERNAL: u8 = 70;
-/// The lock was busy, or the latch did not open.
+/// The lock was not acquired (it was busy or quarantined, for example), or the latch did not open.
 pub(crate) const BUSY: u8 = 75;
 /// A certificate file is unusable, or a semaphore's limit conflicts with the request.
 pub(crate) const CONFIG: u8 = 78;

@@ -45,6 +45,7 @@ const NOT_FORWARDED: [Signal; 12] = [
 /// No system has a signal with a higher number.
 const MAX_SIGNAL: i32 = 127;
 
+/// For this many polls after the terminal closes, a SIGHUP counts as a hang-up.
 const TERMINAL_POLLS: u8 = 2;
 
 static HAS_SEEN_CTRL_C: AtomicBool = AtomicBool::new(false);

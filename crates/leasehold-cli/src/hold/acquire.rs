@@ -48,7 +48,7 @@ impl Wanted {
     }
 }
 
-/// Acquires the object that a command needs.
+/// Acquires the lock or the permits that a command needs.
 pub(super) struct Acquirer {
     session: Session,
     name: Name,
@@ -81,7 +81,7 @@ impl Acquirer {
         self.extend_to_ttl(self.acquire(wait).await?).await
     }
 
-    /// Acquires the lock with its full lease, waiting forever and retrying after errors, as a leader retries renewals.
+    /// Acquires the lock with its full lease, waiting forever and retrying after errors.
     /// Fails only for wrong arguments, or for a permanent error if the configuration has never worked.
     pub(super) async fn as_standby(&self) -> Result<Guard<Any>, Failure> {
         let mut last_message = String::new();
@@ -138,7 +138,7 @@ impl Acquirer {
         })
     }
 
-    /// Warns of a pause, and of a deadlock with an enclosing command.
+    /// Warns if the semaphore is paused, or if a `leasehold` process that started this one holds the lock.
     async fn warn_of_long_wait(&self, lock: &Inspect) -> Result<(), BackendError> {
         if matches!(self.wanted, Wanted::Permits { .. })
             && let (_, Some(left)) = lock.usage().await?
@@ -148,8 +148,8 @@ impl Acquirer {
         warn_of_deadlock(lock, &self.name, self.wanted.permits()).await
     }
 
-    /// Acquires the lock. While queued, warns of a long wait, and prints the position in the queue if standard error is
-    /// a terminal.
+    /// Acquires the lock. Once queued, warns of a pause or a deadlock, and prints the position in the queue if standard
+    /// error is a terminal.
     async fn acquire(&self, wait: Option<Duration>) -> Result<Guard<Any>, AcquireError> {
         let (request, mut position) = self.lock()?.request().with_position();
         let mut acquiring = pin!(async {

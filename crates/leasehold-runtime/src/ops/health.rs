@@ -23,8 +23,9 @@ const MAX_TASK_HOPS: u32 = 3;
 /// no call, pass [`BackendError::timed_out`].
 ///
 /// A waiting acquire has merely timed out, unless its master has left all calls of the session unanswered for half of
-/// the wait. Any `error` other than a timeout, such as a refused connection, is kept. A try keeps every error. So does
-/// `enqueue`, which does not call this function.
+/// the wait, or half of the response timeout if that is shorter. Any `error` other than a timeout, such as a refused
+/// connection, is kept. An acquire that doesn't queue always gets `Backend`. So does `enqueue`, which does not call
+/// this function.
 pub(crate) fn unanswered(
     core: &Core,
     spec: &Spec,

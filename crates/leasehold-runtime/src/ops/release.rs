@@ -1,7 +1,8 @@
 //! Releasing a hold, and learning whether it was still held.
 //!
 //! The caller's task stops the renewals (I3), and sends the release. If that fails or the future is dropped, the worker
-//! retries in the background. The result is never a guess (I7): "not held" after a resend is reported as unknown.
+//! retries in the background. The result is never a guess (I7): "not held" is reported as unknown if an earlier attempt
+//! may have run.
 
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
-//! The time limits of an acquire: its deadline, and the grace periods after it. Those are for leaving the queue, and
-//! for the *confirmation* by a majority of the servers that a quarantine requires.
+//! The time limits of an acquire: its deadline, and the grace periods after it. One is for leaving the queue. The other
+//! is for the *confirmation*: with `SessionBuilder::quarantine`, a majority of the master and its replicas must
+//! acknowledge each grant.
 
 use std::time::Duration;
 
@@ -38,7 +39,8 @@ pub(super) fn leave_timeout(core: &Core) -> Duration {
 }
 
 impl Wait {
-    /// Doesn't queue, and waits up to `timeout` for a reply. A confirmation may add as much, up to [`CONFIRM_TIMEOUT`].
+    /// Doesn't queue, and waits up to `timeout` for a reply. A confirmation may add `timeout` or [`CONFIRM_TIMEOUT`],
+    /// whichever is shorter.
     pub(crate) fn once(timeout: Duration) -> Self {
         let began = now();
         Self {
@@ -51,7 +53,8 @@ impl Wait {
         }
     }
 
-    /// Doesn't queue, and waits one response timeout. If no reply comes, [`Caller::Trying`] allows a second one.
+    /// Doesn't queue, and waits one response timeout. If no reply comes, [`Caller::Trying`] resends the call and waits
+    /// as long again.
     pub(crate) fn trying(core: &Core) -> Self {
         Self { caller: Caller::Trying, ..Self::once(core.settings.timeouts.response) }
     }

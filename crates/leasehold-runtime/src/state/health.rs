@@ -1,11 +1,13 @@
 //! One circuit breaker per server, so that tries and fail-open callers need not wait during an outage.
 //!
 //! A timeout alone does not prove an outage: the server may have a backlog, or this process may lack CPU time. So
-//! callers never open a breaker themselves. They register here, as does code that suspects an outage, and the worker
-//! starts a health check (`worker/health.rs`) that probes the server and records what it finds.
+//! callers never open a breaker themselves. Fail-open callers register here while they wait, and a failed try or
+//! subscription marks the server as suspected. The worker then starts a health check (`worker/health.rs`) that probes
+//! the server and records what it finds.
 //!
 //! - The breaker opens (`is_down`) after two failed probes and `HEALTH_CHECK_TIMEOUT` without any reply.
-//! - It closes as soon as the server answers any call of the session, or the health check ends.
+//! - It closes when the server answers any script of the session, or the health check ends. Errors such as `LOADING`
+//!   don't count as answers.
 //! - A server has at most one health check at a time.
 
 use std::collections::BTreeMap;
@@ -35,7 +37,7 @@ pub(crate) struct CircuitBreakers {
     /// The breakers for which the worker has yet to start a health check.
     pending: Mutex<Vec<Arc<CircuitBreaker>>>,
     check_requested: Notify,
-    /// How many breakers have opened. Usually 0, and then callers skip the lookup.
+    /// How many breakers are recorded as open. Usually 0, and then callers skip the lookup.
     down: Arc<AtomicUsize>,
     reports: Mutex<Reports>,
 }
@@ -148,7 +150,7 @@ pub(crate) struct CircuitBreaker {
 struct BreakerState {
     /// The number of callers for each idle timeout: the time without a reply after which a caller needs a probe.
     callers: BTreeMap<Duration, usize>,
-    /// The lock of the latest caller.
+    /// The lock of the latest caller, which the probe inspects.
     lock: Option<Arc<Spec>>,
     /// An error typical of an outage has occurred in the current round of the health check.
     is_suspected: bool,
@@ -157,7 +159,7 @@ struct BreakerState {
     probe_result: Option<ProbeResult>,
 }
 
-/// What unanswered probes have shown so far. Any reply from the server invalidates it.
+/// What unanswered probes have shown so far. The server's next answer invalidates it.
 #[derive(Clone, Copy)]
 pub(crate) struct ProbeResult {
     /// The server's last answer before the probe.
@@ -192,7 +194,8 @@ impl CircuitBreaker {
         state.is_suspected || !state.callers.is_empty()
     }
 
-    /// Begins the next round of the health check. Returns `false` if no caller waits, and the health check has to end.
+    /// Begins the next round of the health check: an idle timeout, and then probes if the server has not answered.
+    /// Returns `false` if no caller waits, and the health check has to end.
     pub(crate) fn begin_next_round(&self) -> bool {
         let mut state = self.state.lock();
         state.is_suspected = false;

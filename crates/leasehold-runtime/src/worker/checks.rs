@@ -3,9 +3,9 @@
 //! Grants are announced over Pub/Sub, which can lose messages. A check finds such grants, so no waiter depends on a
 //! message (I11). It is also the waiters' heartbeat, and lets the server grant a lock whose lease has ended.
 //!
-//! `check` covers the front waiters in one call, whenever they may have been granted the lock. If there are more
-//! waiters, `check_all` covers all of them at a steady pace. Neither job waits for the other, and each call has a
-//! bounded size (I18).
+//! `check` covers this session's first waiters (the *front*) in one call. It runs once per `check_every`, and sooner if
+//! a lease ends or the session gets no messages. If there are more waiters, `check_all` covers all of them at a steady
+//! pace. Neither job waits for the other, and each call has a bounded size (I18).
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::handle::Core;
 use crate::plan::{Plan, Spec};
 use crate::state::{QueuePlace, Run};
 
-/// One call asks for at most this many waiters.
+/// One call checks at most this many waiters.
 const MAX_WAITERS_PER_CHECK: usize = 100;
 
 /// The slowest pace of `check_all`, in calls per `check_every`.
@@ -45,7 +45,7 @@ struct CheckSummary {
     due: Moment,
 }
 
-/// Asks for the first waiters for one lock, and schedules their next check.
+/// Checks this session's first waiters for one lock, and schedules their next check.
 pub(super) async fn check(grants: Grants, key: Arc<[u8]>, run: Run) {
     let core = &grants.core;
     let first = front_size(&grants, &key);
@@ -192,7 +192,8 @@ async fn check_chunk(
 /// For how long after a waiter's last check further checks may skip it.
 ///
 /// Checking a waiter costs the server about as much as an acquire, and renewals wait behind it. So while the server or
-/// the session's cancellations have a backlog, a waiter that gets messages is checked only as its deadline requires.
+/// the session's cancellations have a backlog, a waiter that gets messages is checked only after a third of
+/// `waiter_deadline`, its heartbeat timeout.
 fn min_recheck_age(grants: &Grants, key: &[u8]) -> Duration {
     let core = &grants.core;
     let is_behind = core.topology.health(&core.topology.master_of(key)).is_behind();

@@ -4,7 +4,7 @@
 //! message or from a periodic check (`checks.rs`). Either may be late, and a guard must not outlast its lease (I2). So:
 //!
 //! - If at least a third of the grant lease is known to be left, the waiter gets the hold at once.
-//! - Otherwise the worker first *claims* the grant, by renewing it.
+//! - Otherwise the grant's first renewal, its *claim*, comes before the waiter gets it.
 //! - If the grant has expired, the waiter has *missed* it, and goes to the tail of the queue or fails.
 
 use std::sync::Arc;
@@ -60,15 +60,16 @@ impl Grants {
             }
             Push::Forced { .. } => self.ended(uuid, LostReason::ForceReleased),
             Push::Adopted { .. } => self.ended(uuid, LostReason::NotOwner),
-            // The limit was lowered. If it has been raised since, a check may have put the waiter back into the queue,
-            // where the lock would be granted to nobody.
+            // The semaphore's limit fell below this waiter's permits. If it has been raised since, a check may have put
+            // the waiter back into the queue, where the lock would be granted to nobody.
             Push::Refused { .. } => {
                 self.refused(uuid, true, |name| AcquireError::NeverFits { name });
             }
             Push::Cancelled { .. } => {
                 self.refused(uuid, false, |name| AcquireError::Cancelled { name });
             }
-            // I25: state 0 is a reminder, which says when the current hold ends. Round up to the next millisecond.
+            // I25: a reminder reuses a latch's message, with state 0. `round` is then the time until the current hold
+            // ends. Round up to the next millisecond.
             Push::Over { round: left_ms, state: 0, .. } => {
                 let end = now().plus(Duration::from_millis(left_ms.saturating_add(1)));
                 self.core.acquisitions.check_by(uuid, end);
@@ -201,7 +202,7 @@ impl Grants {
     }
 }
 
-/// Renews a grant that may be about to expire for another grant lease, and then hands it to its waiter. `token` came
+/// Renews a grant by one grant lease, because it may be about to expire, and then hands it to its waiter. `token` came
 /// with the grant. If that grant has expired and the same waiter was granted the lock again, the reply has a larger
 /// token.
 pub(super) async fn claim(grants: Grants, plan: Arc<Plan>, token: u64) {

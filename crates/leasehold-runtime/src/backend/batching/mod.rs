@@ -189,8 +189,8 @@ impl Batcher {
         let mut next =
             calls.take(MAX_BATCH_SIZE, |it| !state.known_scripts.contains(&it.call.script.name()));
         drop(state);
-        // I9: leave out the calls whose callers are gone. If the runtime was blocked for more than a minute, the server
-        // has forgotten their cancellation.
+        // I9: leave out the calls whose callers are gone. If the runtime was blocked for more than a minute, the
+        // tombstone of their cancellation has expired.
         next.retain(|it| !it.caller.is_closed());
         next
     }
@@ -252,7 +252,7 @@ impl SendPath {
     ) -> Result<Reply, Failure> {
         let _direct = match self {
             Self::Direct(direct) => Some(direct),
-            // The sender task drops a call unanswered only if its runtime shuts down.
+            // The connection is open by now, so the sender task drops a call unanswered only if its runtime shuts down.
             Self::Queued(answer) => match answer.await.map_err(|_| Failure::timed_out())? {
                 Some(reply) => return reply,
                 None => None,

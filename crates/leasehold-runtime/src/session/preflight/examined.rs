@@ -1,4 +1,5 @@
-//! Helpers for all checks of the preflight: sending commands to the examined master, and naming throwaway locks on it.
+//! Helpers for `Session::preflight`, which tests whether a server is fit for locks: sending commands to the examined
+//! master, and naming throwaway locks on it.
 
 use leasehold_lua::{Call, Keys, ObjectName, Reply};
 

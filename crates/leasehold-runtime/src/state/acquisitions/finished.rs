@@ -3,8 +3,8 @@
 //! A failover can lose the write that ended a waiter. The new master then grants that waiter the lock, which stays idle
 //! until the grant's short lease ends. So the session remembers such waiters, and gives their grants back at once.
 //!
-//! I1: an acquisition that is merely unknown may be a detached hold, and a waiter that is leaving may yet keep its
-//! grant. Only a confirmed end proves that no caller relies on the grant.
+//! I1: an acquisition that the session no longer tracks may be a detached hold, and a waiter that is leaving may yet
+//! keep its grant. Only a confirmed end proves that no caller relies on the grant.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
