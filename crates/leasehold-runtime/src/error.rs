@@ -69,8 +69,9 @@ pub enum AcquireError {
         /// How many waiters were ahead at the end, or when it joined the queue if the server did not answer in time. `None`
         /// if the server has reported no place.
         position: Option<u64>,
-        /// The holder of the lock, if the server answered in time. Of several, it is the oldest in a sample of 16, but a
-        /// read-write lock prefers one in this session. It can also be a semaphore's [pause](Holder::paused).
+        /// The holder of the lock, if the server answered in time. Of several, it is the oldest in a sample of 16, or
+        /// the oldest cool-down if those are the majority. A read-write lock prefers one in this session. It can also
+        /// be a semaphore's [pause](Holder::paused).
         holder: Option<Box<Holder>>,
         /// How long the lock stays held unless it is renewed, if the server answered in time.
         remaining: Option<Duration>,

@@ -162,19 +162,29 @@ function Shares.describe(lock, member, deadline)
   return { id, #cooling, lock:weight_of(member), text(tonumber(deadline)), text(since), note }
 end
 
--- Describes the oldest hold of a sample (I18), or its oldest cool-down if those are the majority.
--- New holds end first while they have the grant lease, and last once they have their full lease. So the sample begins
--- after the grants, with the holds that have been renewed for a while.
-local MAX_SAMPLED = 16
-local function long_standing_hold(lock)
-  local later = redis.call('ZCOUNT', lock.holds, '(' .. since_text, '+inf')
-  if later == 0 then return nil end
-  local count = math.min(later, MAX_SAMPLED)
-  if later > count then
-    later = math.max(count, redis.call('ZCOUNT', lock.holds, '(' .. text(now_ms + lock.terms.grant_ms), '+inf'))
+-- Returns a sample of the live members (I18), without their scores, which take the server long to print.
+-- New holds end first while they have the grant lease, and last once they have their full lease. So the sample skips
+-- the grants. It has the next few members, which have been renewed for a while, and typical ones from the middle.
+local MAX_SAMPLED, MAX_EARLIEST = 16, 4
+local function sample_holds(lock)
+  local count = redis.call('ZCOUNT', lock.holds, '(' .. since_text, '+inf')
+  if count == 0 then return nil end
+  if count > MAX_SAMPLED then
+    count = math.max(MAX_SAMPLED, redis.call('ZCOUNT', lock.holds, '(' .. text(now_ms + lock.terms.grant_ms), '+inf'))
   end
-  -- Without their scores, which take the server longer to print than all the rest of leaving.
-  local members = redis.call('ZRANGE', lock.holds, text(-later), text(count - 1 - later))
+  if count <= MAX_SAMPLED then return redis.call('ZRANGE', lock.holds, text(-count), '-1') end
+  local members = redis.call('ZRANGE', lock.holds, text(-count), text(MAX_EARLIEST - 1 - count))
+  local from = math.floor((count - MAX_SAMPLED) / 2) - count
+  for i, member in ipairs(redis.call('ZRANGE', lock.holds, text(from + MAX_EARLIEST), text(from + MAX_SAMPLED - 1))) do
+    members[MAX_EARLIEST + i] = member
+  end
+  return members
+end
+
+-- Describes the oldest hold of a sample, or its oldest cool-down if those are the majority.
+local function long_standing_hold(lock)
+  local members = sample_holds(lock)
+  if not members then return nil end
   local active, cooling = { count = 0 }, { count = 0 }
   for i, about in ipairs(redis.call('HMGET', lock.notes, unpack(members))) do
     if members[i] ~= lock.unlisted then

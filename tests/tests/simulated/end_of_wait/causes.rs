@@ -136,16 +136,21 @@ fn second_acquire_of_a_lock_blames_its_session() {
 }
 
 #[test]
-fn rate_limit_is_named_instead_of_a_running_job() {
+fn rate_limit_is_named_instead_of_running_jobs() {
     play(Kind::AllPermits, async |rig| {
-        let calls = semaphore(&rig.client().await, 40, labelled("fetch").hold_at_least(MINUTE));
-        let running = semaphore(&rig.client().await, 40, labelled("job")).acquire().await.unwrap();
+        let calls = semaphore(&rig.client().await, 48, labelled("fetch").hold_at_least(MINUTE));
+        let jobs = semaphore(&rig.client().await, 48, labelled("job"));
+        let mut running = join_all((0..9).map(|_| jobs.acquire())).await;
         for _ in 0..39 {
             assert!(run_jobs(&calls, 1).await.is_empty());
             sleep(400 * MS).await;
         }
-        assert_says(calls.acquire().await, &["hold_at_least", "another 35s"]);
-        running.release().await.unwrap();
+        assert_says(calls.acquire().await, &["hold_at_least"]);
+        while let Some(permit) = running.pop() {
+            permit.unwrap().release().await.unwrap();
+        }
+        assert!(run_jobs(&calls, 9).await.is_empty());
+        assert_says(calls.acquire().await, &["hold_at_least", "another 30s"]);
         sleep(MINUTE).await;
     });
 }
