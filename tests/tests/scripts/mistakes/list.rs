@@ -275,7 +275,7 @@ pub(crate) const IN_PIECES: &[(&str, &str)] = mistakes! {
     "lasts(lock, cool_until)" => "";
     "    remove(lock, { id })\n  end\n  lock:ended(id)\n" => "    remove(lock, { id })\n  end\n";
     "first_to_end(lock, 1)[2]" => "first_to_end(lock, 2)[4]";
-    "(not oldest or since < oldest_ms)" => "not oldest";
+    "class.count == 0 or since < class.since" => "class.count == 0 or since > class.since";
     "return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or NO_HOLD\nend" => "return marks[2] and 1 or 0\nend";
     "return (marks[1] and FORCED) or (marks[2] and OTHER_HOLDER) or NO_HOLD\nend" => "return marks[1] and 2 or 0\nend";
     "  if not owner then return end\n  local mates" => "  local mates";

@@ -222,7 +222,10 @@ impl Lock {
             self.kind == Kind::ReadWrite && self.holds.iter().any(|hold| is_own(&hold));
         let holders = self.holds.iter().filter(|hold| !prefers_own || is_own(hold));
         let names_oldest = self.kind != Kind::Exclusive && !prefers_own && self.holds.len() < 16;
-        let oldest_ms = self.holds.iter().map(|hold| hold.since_ms).min();
+        let mostly_cools =
+            2 * self.holds.iter().filter(|hold| hold.cools).count() > self.holds.len();
+        let holders = holders.filter(|hold| !names_oldest || hold.cools == mostly_cools);
+        let oldest_ms = holders.clone().map(|hold| hold.since_ms).min();
         let holders = holders.filter(|hold| !names_oldest || Some(hold.since_ms) == oldest_ms);
         let mut holders = holders.map(|hold| self.listed(hold));
         let is_named = |holder: &Listed| matches!(actual, ReleaseReply::Left { holder: Some(other), .. } if other == holder);
