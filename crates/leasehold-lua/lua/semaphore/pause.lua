@@ -40,12 +40,19 @@ local expiry = now_ms + redis.call('PTTL', holds)
 -- I17: the keys outlast a pause by IDLE_MS. If that replaces their expiry, the pause keeps it in place of a token.
 local function is_replaced(ends_ms, deadline) return ends_ms <= deadline + IDLE_MS + MAX_SKEW_MS end
 
+-- A process may have stated the lowest limit during the pause, and such a limit is kept longer: see lib/limit.
+local function idle_ms()
+  local origin = read_origin(lock)
+  for _, process in ipairs(origin.processes) do
+    if process.number == origin.limit and not origin.is_set then return UNUSED_MS end
+  end
+  return IDLE_MS
+end
+
 local function expiry_without_pause()
   if not (paused_until and is_replaced(expiry, paused_until)) then return expiry end
   local _, replaced_ms = note_of(lock, PAUSE)
-  -- Processes may have stated their limits during the pause: see lib/limit.
-  local idle_ms = #read_origin(lock).processes > 0 and UNUSED_MS or IDLE_MS
-  return math.min(expiry, math.max(tonumber(replaced_ms), last_deadline_of(lock), now_ms + idle_ms))
+  return math.min(expiry, math.max(tonumber(replaced_ms), last_deadline_of(lock), now_ms + idle_ms()))
 end
 
 local function expire_at(ends_ms)

@@ -144,3 +144,16 @@ fn lowest_limit_from_a_pause_outlasts_it() {
         assert_eq!(pool.state().await, (2, 0, 0));
     });
 }
+
+#[test]
+fn pause_prolongs_no_limit_of_unknown_origin() {
+    play(Kind::AllPermits, async |rig| {
+        release_all([Pool::new(rig, 2).await.take(1).await]).await;
+        let raised = Pool::new(rig, 5).await.semaphore.clone().with_lowest_limit();
+        raised.acquire().await.unwrap().release().await.unwrap();
+        raised.pause(2 * HOUR).await.unwrap();
+        raised.resume().await.unwrap();
+        sleep(10 * MINUTE).await;
+        raised.many(5).unwrap().acquire().await.unwrap().release().await.unwrap();
+    });
+}
