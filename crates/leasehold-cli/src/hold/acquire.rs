@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use futures_util::FutureExt;
+use futures_util::future::Fuse;
 use leasehold::{
     AcquireError, Any, BackendError, ConfigError, FairLock, Guard, LockOptions, Mutex, Name, Owner,
     RwLock, Semaphore, Session,
@@ -139,13 +140,13 @@ impl Acquirer {
     }
 
     /// Warns if the semaphore is paused, or if a `leasehold` process that started this one holds the lock.
-    async fn warn_of_long_wait(&self, lock: &Inspect) -> Result<(), BackendError> {
+    async fn warn_of_long_wait(&self, lock: &Inspect, ahead: u64) -> Result<(), BackendError> {
         if matches!(self.wanted, Wanted::Permits { .. })
             && let (_, Some(left)) = lock.usage().await?
         {
             say(format!("\"{}\" is paused for another {}", self.name, short(millis(left))));
         }
-        warn_of_deadlock(lock, &self.name, self.wanted.permits()).await
+        warn_of_deadlock(lock, &self.name, self.wanted.permits(), ahead).await
     }
 
     /// Acquires the lock. Once queued, warns of a pause or a deadlock, and prints the position in the queue if standard
@@ -159,13 +160,16 @@ impl Acquirer {
             }
         });
         let inspect = Inspect::of(&request);
-        let mut warning = Box::pin(self.warn_of_long_wait(&inspect).fuse());
+        let mut warning = Box::pin(Fuse::terminated());
         let mut is_queued = false;
         loop {
             tokio::select! {
                 guard = &mut acquiring => return guard,
-                _ = &mut warning, if is_queued => {} // The acquire itself reports Redis errors.
+                _ = &mut warning => {} // The acquire itself reports Redis errors.
                 Some(ahead) = position.next() => {
+                    if !is_queued {
+                        warning.set(self.warn_of_long_wait(&inspect, ahead).fuse());
+                    }
                     is_queued = true;
                     self.was_accepted.set(true);
                     if stderr().is_terminal() {

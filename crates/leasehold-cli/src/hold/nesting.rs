@@ -23,6 +23,7 @@ pub(super) async fn warn_of_deadlock(
     lock: &Inspect,
     name: &Name,
     permits: u32,
+    ahead: u64,
 ) -> Result<(), BackendError> {
     let Ok(traces) = std::env::var(TRACES) else { return Ok(()) };
     let mut enclosing = lock.all_holders().await?;
@@ -31,7 +32,8 @@ pub(super) async fn warn_of_deadlock(
     let held: u32 = enclosing.iter().map(|holder| holder.permits).sum();
     // Nobody overtakes a waiter, so this request is also stuck if one ahead of it is.
     let waiters = lock.queue().await?.waiters;
-    let needed = waiters.iter().map(|waiter| waiter.permits).fold(permits, u32::max);
+    let waiters = waiters.iter().take(ahead.try_into().unwrap_or(usize::MAX));
+    let needed = waiters.map(|waiter| waiter.permits).fold(permits, u32::max);
     if held + needed > lock.inspection(0).await?.limit {
         say(format!(
             "probable deadlock: \"{name}\" is held by the leasehold command that started this one (pid {}); \

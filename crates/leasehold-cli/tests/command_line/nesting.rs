@@ -47,7 +47,7 @@ async fn waiting_for_another_process_does_not_warn() {
 async fn waiting_behind_a_request_for_enclosing_permits_warns() {
     let server = Server::start();
     let script = r#"LEASEHOLD_TRACES= "$0" semaphore x -N 2 --permits 2 true &
-        until "$0" ls x --json | grep -q '"waiting": *1'; do sleep 0.05; done
+        until "$0" ls x -o json | grep -q '"waiting": *1'; do sleep 0.05; done
         "$0" semaphore x -N 2 true 2>&1"#;
     let outer = ["semaphore", "x", "-N", "2", "--", "sh", "-c", script, PROGRAM];
     let mut running = Running::start(&mut leasehold(&server.url(), &outer));
