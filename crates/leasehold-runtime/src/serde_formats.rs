@@ -110,7 +110,7 @@ struct Fields {
 }
 
 #[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields, expecting = "a table with a count of replicas")]
+#[serde(rename = "Replicas", deny_unknown_fields, expecting = "a table with a count of replicas")]
 struct ReplicasTable {
     count: u32,
     #[serde(with = "optional", default, skip_serializing_if = "Option::is_none")]
