@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::MutexGuard;
 
 use crate::database::Database;
-use crate::store::{Hash, SortedSet, Value};
+use crate::store::{Hash, SortedSet, StoredValue};
 
 /// The data of a [`Server`](crate::Server), without what has expired. Reading it copies nothing, unlike a
 /// [`Snapshot`](crate::Snapshot).
@@ -61,12 +61,12 @@ impl<'a> Data<'a> {
     }
 
     fn hash(&self, key: &[u8]) -> Option<&Hash> {
-        let Value::Hash(hash) = self.0.store.value(key)? else { return None };
+        let StoredValue::Hash(hash) = self.0.store.value(key)? else { return None };
         Some(hash)
     }
 
     fn sorted_set(&self, key: &[u8]) -> Option<&SortedSet> {
-        let Value::SortedSet(set) = self.0.store.value(key)? else { return None };
+        let StoredValue::SortedSet(set) = self.0.store.value(key)? else { return None };
         Some(set)
     }
 }

@@ -54,14 +54,14 @@ pub(crate) fn of(store: &Store) -> Snapshot {
     store.live().map(item).collect()
 }
 
-fn value(value: &store::Value) -> Value {
+fn value(value: &store::StoredValue) -> Value {
     match value {
-        store::Value::Text(text) => Value::String(Bytes(text.clone())),
-        store::Value::Hash(hash) => {
+        store::StoredValue::Text(text) => Value::String(Bytes(text.clone())),
+        store::StoredValue::Hash(hash) => {
             let fields = hash.iter().map(|(field, value)| (&**field, &**value));
             Value::Hash(fields.map(|(field, value)| (field.into(), value.into())).collect())
         }
-        store::Value::SortedSet(set) => {
+        store::StoredValue::SortedSet(set) => {
             let members = set.members().iter();
             Value::SortedSet(members.map(|(score, member)| ((&**member).into(), *score)).collect())
         }
@@ -69,19 +69,19 @@ fn value(value: &store::Value) -> Value {
 }
 
 /// The reverse of [`value`].
-pub(crate) fn stored(value: &Value) -> store::Value {
+pub(crate) fn stored(value: &Value) -> store::StoredValue {
     match value {
-        Value::String(text) => store::Value::Text(text.0.clone()),
+        Value::String(text) => store::StoredValue::Text(text.0.clone()),
         Value::Hash(fields) => {
             let fields = fields.iter().map(|(field, value)| (field.0.clone(), value.0.clone()));
-            store::Value::Hash(fields.collect())
+            store::StoredValue::Hash(fields.collect())
         }
         Value::SortedSet(members) => {
             let mut set = store::SortedSet::default();
             for (member, score) in members {
                 set.insert(&member.0, *score);
             }
-            store::Value::SortedSet(set)
+            store::StoredValue::SortedSet(set)
         }
     }
 }

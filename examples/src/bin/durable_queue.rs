@@ -11,8 +11,8 @@
 //! - A token claims one job, and only the latest claim can finish it, once. So every call is safe to repeat.
 //!
 //! Delivery is **at least once**. Jobs are as durable as your Redis server, which must not evict keys. A full server
-//! stops the workers too, so alert on its memory. To adapt the example,
-//! replace `Job`, `run` and the first lines of `COMMIT`.
+//! stops the workers too, so alert on its memory. To adapt the example, replace `Job`, `run` and the first lines of
+//! `COMMIT`.
 //!
 //! ```toml
 //! [dependencies]

@@ -254,7 +254,7 @@ impl<M: Mode> Request<M> {
         let is_plain = uuid.is_none() && self.owner.is_none() && self.position.is_none();
         let mut acquisition = Acquisition::new(uuid, identity, &self.spec, self.owner.as_ref());
         acquisition.is_plain = is_plain;
-        acquisition.seat = self.position.clone().map(PositionSender::new);
+        acquisition.position_sender = self.position.clone().map(PositionSender::new);
         Arc::new(Plan { spec: self.spec.clone(), acquisition })
     }
 }

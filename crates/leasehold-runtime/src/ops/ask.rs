@@ -108,8 +108,8 @@ pub(super) async fn ask(session: &SessionHandle, plan: &Arc<Plan>, wait: Wait) -
         }
         AcquireReply::Queued { position, check_ms, ticket, now_us, .. } => {
             read_clock(core, plan, &answer, now_us);
-            if let Some(seat) = &plan.acquisition.seat {
-                seat.publish(position);
+            if let Some(position_sender) = &plan.acquisition.position_sender {
+                position_sender.publish(position);
             }
             let check_at = now().plus(first_check(core, plan, check_ms));
             let place = QueuePlace::new(ticket, now_us, plan.absent_ms(core.terms()));

@@ -48,7 +48,7 @@ pub struct Acquisition {
     pub(crate) note: Vec<u8>,
     pub(crate) lease_ms: u64,
     /// Publishes the position in the queue, if the request has a [`Position`](crate::Position).
-    pub(crate) seat: Option<PositionSender>,
+    pub(crate) position_sender: Option<PositionSender>,
     /// The caller has chosen neither the owner nor the id, and does not watch its queue position. So admission control
     /// may coalesce this acquire with equal ones.
     pub(crate) is_plain: bool,
@@ -94,7 +94,7 @@ impl Acquisition {
             trace: Trace(trace),
             note,
             lease_ms,
-            seat: None,
+            position_sender: None,
             is_plain: false,
             is_parked: AtomicBool::new(false),
             unclaimed_token: AtomicU64::new(0),
@@ -189,8 +189,8 @@ impl Plan {
 
     /// Notifies the request's [`Position`](crate::Position), if any, that the wait is over.
     pub(crate) fn end_wait(&self) {
-        if let Some(seat) = &self.acquisition.seat {
-            seat.end();
+        if let Some(position_sender) = &self.acquisition.position_sender {
+            position_sender.end();
         }
     }
 

@@ -239,8 +239,8 @@ fn apply_answer(grants: &Grants, plan: &Arc<Plan>, sent: Moment, answer: &CheckA
     let name = plan.name().clone();
     let error = match *answer {
         CheckAnswer::Queued { position, .. } => {
-            if let Some(seat) = &plan.acquisition.seat {
-                seat.publish(position);
+            if let Some(position_sender) = &plan.acquisition.position_sender {
+                position_sender.publish(position);
             }
             return;
         }

@@ -81,7 +81,7 @@ impl Grants {
         }
     }
 
-    /// Handles a message about a grant. The grant has to be claimed unless a third of its lease is known to be left.
+    /// Handles a message about a grant. The grant has to be claimed unless enough of its lease is known to be left.
     /// The message is ignored if the acquisition holds the lock already, or if the call that ends it will undo this
     /// grant.
     fn granted(&self, uuid: Uuid, token: u64, lease: Duration, at_us: u64) {

@@ -5,7 +5,7 @@ use super::{Arguments, Outcome};
 use crate::database::Database;
 use crate::error::Error;
 use crate::reply::Reply;
-use crate::store::{Text, Value};
+use crate::store::{StoredValue, Text};
 
 pub(super) fn get(database: &mut Database, arguments: Arguments<'_>) -> Outcome {
     let found = database.store.read::<Text>(arguments[0])?;
@@ -33,7 +33,7 @@ pub(super) fn set(database: &mut Database, arguments: Arguments<'_>) -> Outcome 
     if only_known && database.store.entry(key).is_none() {
         return Ok(Reply::Nil);
     }
-    database.store.set(key, Value::Text(value.to_vec()), expires_ms);
+    database.store.set(key, StoredValue::Text(value.to_vec()), expires_ms);
     Ok(old)
 }
 

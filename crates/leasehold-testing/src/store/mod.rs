@@ -16,7 +16,7 @@ pub(crate) type Hash = IndexMap<Vec<u8>, Vec<u8>, FxBuildHasher>;
 
 /// The value of a key.
 #[derive(Debug)]
-pub(crate) enum Value {
+pub(crate) enum StoredValue {
     Text(Text),
     Hash(Hash),
     SortedSet(SortedSet),
@@ -25,7 +25,7 @@ pub(crate) enum Value {
 /// A value and when it expires.
 #[derive(Debug)]
 pub(crate) struct Entry {
-    pub(crate) value: Value,
+    pub(crate) value: StoredValue,
     /// Milliseconds since the Unix epoch. The key still exists in that millisecond, and no longer in the next.
     pub(crate) expires_ms: Option<i64>,
 }
@@ -79,7 +79,7 @@ impl Store {
     }
 
     /// Replaces whatever the key held, its expiry included.
-    pub(crate) fn set(&mut self, key: &[u8], value: Value, expires_ms: Option<i64>) {
+    pub(crate) fn set(&mut self, key: &[u8], value: StoredValue, expires_ms: Option<i64>) {
         self.has_changed = true;
         self.entries.insert(key.to_vec(), Entry { value, expires_ms });
     }
@@ -148,7 +148,7 @@ impl Store {
     }
 
     /// The value of a live key, to look at.
-    pub(crate) fn value(&self, key: &[u8]) -> Option<&Value> {
+    pub(crate) fn value(&self, key: &[u8]) -> Option<&StoredValue> {
         let now_ms = self.now_ms();
         let entry = self.entries.get(key).filter(|entry| !entry.is_expired(now_ms));
         entry.map(|entry| &entry.value)
@@ -177,7 +177,7 @@ impl Entry {
     }
 }
 
-impl Value {
+impl StoredValue {
     fn is_empty(&self) -> bool {
         match self {
             Self::Text(_) => false,
@@ -190,20 +190,20 @@ impl Value {
 /// A type of value.
 pub(crate) trait Typed {
     /// The value as this type, if it is of this type.
-    fn of(value: &mut Value) -> Option<&mut Self>;
+    fn of(value: &mut StoredValue) -> Option<&mut Self>;
 
-    fn empty() -> Value;
+    fn empty() -> StoredValue;
 }
 
 macro_rules! typed {
     ($type:ty, $variant:ident) => {
         impl Typed for $type {
-            fn of(value: &mut Value) -> Option<&mut Self> {
-                if let Value::$variant(found) = value { Some(found) } else { None }
+            fn of(value: &mut StoredValue) -> Option<&mut Self> {
+                if let StoredValue::$variant(found) = value { Some(found) } else { None }
             }
 
-            fn empty() -> Value {
-                Value::$variant(Default::default())
+            fn empty() -> StoredValue {
+                StoredValue::$variant(Default::default())
             }
         }
     };
@@ -220,7 +220,7 @@ mod tests {
     #[test]
     fn expired_key_counts_as_a_change() {
         let mut store = Store::default();
-        store.set(b"key", Value::Text(Text::new()), Some(5));
+        store.set(b"key", StoredValue::Text(Text::new()), Some(5));
         assert!(store.take_change());
         store.set_now_us(5_999);
         assert!(!store.take_change());
