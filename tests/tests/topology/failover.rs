@@ -59,9 +59,14 @@ async fn survive(topology: &Topology, groups: &[String], changes: &[Change]) {
         let master = topology.master_of(&key).await;
         topology.replicated(master).await;
         let (start, watch) = (load.now(), Watch::start());
-        crowd.count_down();
+        // A master that fails may lose a count that it has just acknowledged, so then the count follows the failure.
+        let may_lose_writes = matches!(change, Change::Killed | Change::Frozen);
+        if !may_lose_writes {
+            crowd.count_down();
+        }
         change.apply(topology, master, &key).await;
-        if matches!(change, Change::Killed | Change::Frozen) {
+        if may_lose_writes {
+            crowd.count_down();
             // The new master may not know the locks that were granted around this time.
             forgotten.push(start.saturating_sub(LAG_NS)..load.now() + LAG_NS);
         }
