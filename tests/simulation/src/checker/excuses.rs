@@ -25,6 +25,9 @@ pub(crate) const AFTERMATH: Duration = Duration::from_secs(12);
 /// the hold has expired by then.
 const LONGEST_LEASE: Duration = Duration::from_secs(30);
 
+/// How long a tombstone refuses the late calls of an acquisition that has ended.
+const TOMBSTONE_LIFETIME: Duration = Duration::from_secs(60);
+
 /// The calls that a fault may make fail, and the holds that it may end.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Reach<'a> {
@@ -52,6 +55,8 @@ pub(super) struct Excuses {
     fair_lock_has_moved: bool,
     /// Until this time a former primary answers calls.
     two_primaries_until: Option<Instant>,
+    /// The longest time for which a slow network delays a packet.
+    max_packet_delay: Duration,
     /// The time and the length of each suspend.
     suspends: Vec<(Instant, Duration)>,
     /// The processes that have died. Their holds and places stay until they expire.
@@ -283,6 +288,19 @@ impl Checker {
     pub(crate) fn suspend(&self, span: Duration) {
         self.state.lock().excuses.suspends.push((Instant::now(), span));
         self.silence(Reach::Everybody, Duration::ZERO);
+        // Packets stay in flight during a simulated suspend, so by the server's clock they can outlast a tombstone.
+        let excuses = &mut self.state.lock().excuses;
+        let delay = excuses.max_packet_delay;
+        if delay + excuses.suspended_since(Instant::now() - delay) >= TOMBSTONE_LIFETIME {
+            excuses.cut_off.extend(Reach::Everybody, Instant::now());
+        }
+    }
+
+    /// An outage in which packets take up to `delay`.
+    pub(crate) fn slow_network(&self, reach: Reach<'_>, delay: Duration, end: Instant) {
+        self.outage(reach, end);
+        let excuses = &mut self.state.lock().excuses;
+        excuses.max_packet_delay = excuses.max_packet_delay.max(delay);
     }
 
     /// A process has died. It releases nothing, and the other clients have to wait until its holds expire.

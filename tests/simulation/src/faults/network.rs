@@ -126,7 +126,7 @@ impl Faults {
         let Some((connection, owner)) = self.draw_connection() else { return };
         let lag = span.min(Duration::from_secs(5));
         log!(self.world, "FAULT: a connection of {owner} delays all packets by {lag:?}");
-        self.world.checker.outage(Reach::Client(&owner), self.until);
+        self.world.checker.slow_network(Reach::Client(&owner), lag, self.until);
         self.world.server.delay(connection, lag);
     }
 
@@ -134,7 +134,7 @@ impl Faults {
     pub(super) fn slow_down(&mut self, _: Duration) {
         let (per_mille, slowest) = (self.random.u32(0..300), self.up_to(1_500));
         log!(self.world, "FAULT: {per_mille} of 1000 packets take up to {slowest:?}");
-        self.world.checker.outage(Reach::Everybody, self.until);
+        self.world.checker.slow_network(Reach::Everybody, slowest, self.until);
         self.world.network.slow_down(per_mille, slowest);
     }
 }
