@@ -10,10 +10,18 @@ use crate::promises::Promise;
 
 impl Checker {
     /// Watches a session that has a waiter. It has to begin a check within this time, unless a fault has affected it.
-    pub(crate) async fn expect_check(&self, label: &str, session: &Session, within: Duration) {
+    /// After an outage, its calls may go on failing for `recovery`.
+    pub(crate) async fn expect_check(
+        &self,
+        label: &str,
+        session: &Session,
+        within: Duration,
+        recovery: Duration,
+    ) {
         let (since, checks) = (Instant::now(), session.statistics().checks);
         sleep(within).await;
-        self.case(Promise::Checks).excused_if(self.calls_hit(label, since)).fails_if(
+        let is_hit = self.state.lock().excuses.calls_hit_within(recovery, label, since);
+        self.case(Promise::Checks).excused_if(is_hit).fails_if(
             session.statistics().checks == checks,
             format_args!("{label} waits for {within:?} without a check"),
         );

@@ -23,6 +23,8 @@ const CROWD: usize = 300;
 /// Longer than any request of this client is polled.
 const WAIT: Duration = Duration::from_secs(60);
 
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
 impl Client {
     /// Begins at some time before `until`, and then takes about a minute.
     pub(crate) async fn run_distant(world: World, seed: u64, until: Instant) {
@@ -37,7 +39,7 @@ impl Client {
         let round_trip = self.one_of(&[1_000, 2_200, 2_600]);
         log!(self.world, "{DISTANT} begins, with round trips of {round_trip:?}");
         self.world.network.set_distance(DISTANT, round_trip / 2);
-        let builder = self.world.deployment.session(0).response_timeout(Duration::from_secs(10));
+        let builder = self.world.deployment.session(0).response_timeout(RESPONSE_TIMEOUT);
         let connecting = builder.connect_timeout(Duration::from_secs(20)).connect();
         let Ok(session) = connecting.await else { return };
         self.sessions.push(session);
@@ -77,7 +79,8 @@ impl Client {
             sleep(round_trip * 2).await;
             // A check may have to connect and to load its script, and a pause follows it.
             let within = round_trip * 3 + Duration::from_secs(1);
-            self.world.checker.expect_check(&label, &self.sessions[0], within).await;
+            let recovery = RESPONSE_TIMEOUT + Duration::from_secs(1);
+            self.world.checker.expect_check(&label, &self.sessions[0], within, recovery).await;
         };
         tokio::select! {
             acquired = second => log!(self.world, "{label}: stops waiting: {acquired:?}"),
