@@ -72,7 +72,7 @@ impl Client {
         };
         let crowd = async {
             sleep(crowd_comes).await;
-            drop_requests(&lock).await;
+            self.drop_requests().await;
         };
         let others = async {
             drop(tokio::join!(timeout(first_leaves, lock.acquire_within(WAIT)), crowd));
@@ -93,7 +93,7 @@ impl Client {
         for server in self.world.deployment.servers() {
             server.silence_process(DISTANT, AFTERMATH * 2);
         }
-        drop_requests(&self.distant_lock(Duration::from_millis(300))).await;
+        self.drop_requests().await;
         self.world.checker.expect_cleanup(DISTANT, &self.sessions[0], 1).await;
     }
 
@@ -101,11 +101,16 @@ impl Client {
         let (name, options) = (Name::in_group(LOCK, DISTANT), LockOptions::default().lease(lease));
         Mutex::with_options(&self.sessions[0], name, options).expect("legal options")
     }
-}
 
-/// Begins a crowd of requests and drops them, so that the session has to cancel each of them.
-async fn drop_requests(lock: &Mutex) {
-    for _ in 0..CROWD {
-        drop(drop_after(1, lock.try_acquire()).await);
+    /// Begins a crowd of requests and drops them, so that the session has to cancel each of them. Each is for another
+    /// lock, or admission control would hold back all but the first few.
+    async fn drop_requests(&self) {
+        for number in 0..CROWD {
+            let name = Name::in_group(LOCK, format!("{DISTANT} {number}"));
+            let options = LockOptions::default().lease(Duration::from_millis(300));
+            let lock =
+                Mutex::with_options(&self.sessions[0], name, options).expect("legal options");
+            drop(drop_after(1, lock.try_acquire()).await);
+        }
     }
 }
