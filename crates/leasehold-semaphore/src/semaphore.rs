@@ -211,6 +211,10 @@ impl Semaphore {
     /// # Errors
     /// [`ConfigError`] if `permits` is not 1 to 999 999 999.
     pub fn many(&self, permits: u32) -> Result<Request<Permits>, ConfigError> {
+        // Fast path: a tower layer calls this for every request, usually for one permit.
+        if permits == 1 {
+            return Ok(self.one.clone());
+        }
         let spec = self.spec.sharing(Share::Weight(valid("permits", permits)?));
         Ok(Request::new(&self.session, Arc::new(spec)))
     }
