@@ -120,15 +120,16 @@ enum Route<'a> {
 }
 
 fn route<'a>(core: &'a Core, spec: &Spec, wait: Wait) -> Route<'a> {
+    let running = running_dispatcher(core, spec);
     let direct = DirectCall(&core.admission.direct_calls);
     let has_room = direct.0.fetch_add(1, Ordering::Relaxed) < MAX_DIRECT_CALLS
         && core.topology.opening.is_open()
-        && !running_dispatcher(core, spec).is_some_and(|it| it.holds_back(spec.key()));
+        && !running.as_ref().is_some_and(|it| it.holds_back(spec.key()));
     // The worker's calls have their own bound, and their own connection. In an outage, a try fails without a call.
     if !has_room
         && wait.caller != Caller::Worker
         && (wait.caller != Caller::Trying || core.known_outage(spec.key()).is_none())
-        && let Some(dispatcher) = dispatcher(core, spec)
+        && let Some(dispatcher) = running.or_else(|| dispatcher(core, spec))
     {
         return Route::Queued(dispatcher);
     }
