@@ -17,7 +17,7 @@ use crate::handle::Core;
 use crate::ops::{self, Entered, Hold, Parked, Wait};
 use crate::options::LockOptions;
 use crate::owner::Owner;
-use crate::plan::{Acquisition, Plan, Spec};
+use crate::plan::{Acquisition, LazyPlan, Plan, Spec};
 use crate::position::{Position, PositionSender};
 use crate::session::Session;
 use crate::telemetry::Acquiring;
@@ -150,8 +150,8 @@ impl<M: Mode> Request<M> {
             let limit = spec.options.max_wait.unwrap_or(Duration::MAX);
             let wait = Wait { queues: true, ..Wait::up_to(limit, &session.core) };
             let acquiring = Acquiring::begin(spec);
-            let plan = acquiring.attempt(request.plan(None));
-            let entered = acquiring.run(Box::pin(ops::enter(session, plan, wait)));
+            let plan = request.lazy_plan(None);
+            let entered = acquiring.run(Box::pin(ops::enter(session, plan, wait, &acquiring)));
             match entered.await {
                 Ok(entered) => {
                     Ok(Place { parked: entered.map(Parked::new), request, acquiring, position })
@@ -205,9 +205,9 @@ impl<M: Mode> Request<M> {
         wait: Wait,
         uuid: Option<Uuid>,
     ) -> Result<Option<Hold>, AcquireError> {
-        let plan = || acquiring.attempt(self.plan(uuid));
+        let plan = || self.lazy_plan(uuid);
         // Boxed, because it would make every caller's future large.
-        let call = Box::pin(ops::acquire(&self.session.handle, plan, wait, entered));
+        let call = Box::pin(ops::acquire(&self.session.handle, plan, wait, entered, &acquiring));
         let classify_error =
             |error| ops::classify_error(&self.session.handle.core, &self.spec, wait, error);
         let acquired = acquiring.run(call).await.map_err(classify_error);
@@ -251,11 +251,22 @@ impl<M: Mode> Request<M> {
     /// The plan of one attempt.
     pub(crate) fn plan(&self, uuid: Option<Uuid>) -> Arc<Plan> {
         let identity = &self.session.handle.core.identity;
-        let is_plain = uuid.is_none() && self.owner.is_none() && self.position.is_none();
         let mut acquisition = Acquisition::new(uuid, identity, &self.spec, self.owner.as_ref());
-        acquisition.is_plain = is_plain;
+        acquisition.is_plain = self.is_plain(uuid);
         acquisition.position_sender = self.position.clone().map(PositionSender::new);
         Arc::new(Plan { spec: self.spec.clone(), acquisition })
+    }
+
+    fn lazy_plan(&self, uuid: Option<Uuid>) -> LazyPlan {
+        if self.is_plain(uuid) {
+            LazyPlan::plain(self.spec.clone())
+        } else {
+            self.plan(uuid).into()
+        }
+    }
+
+    fn is_plain(&self, uuid: Option<Uuid>) -> bool {
+        uuid.is_none() && self.owner.is_none() && self.position.is_none()
     }
 }
 

@@ -8,7 +8,6 @@
 //! A waiter that times out leaves the queue, but keeps a grant that races with the timeout. Every attempt is owned by
 //! an [`InFlight`] or a [`Hold`], so dropping the future cleans up (I9).
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_lua::reply::ReleaseReply;
@@ -28,16 +27,18 @@ use crate::clock::{now, sleep_until};
 use crate::error::AcquireError;
 use crate::handle::SessionHandle;
 use crate::holder::{Contention, Holder};
-use crate::plan::Plan;
+use crate::plan::LazyPlan;
 use crate::state::Outcome;
+use crate::telemetry::Acquiring;
 
 /// Acquires a lock; `None` if it is busy and `wait` does not queue. `plan` makes the plan of one attempt. The first
 /// attempt may have been `entered` already. However it ends, nothing but a returned hold stays on the server.
 pub(crate) async fn acquire(
     session: &SessionHandle,
-    plan: impl Fn() -> Arc<Plan>,
+    plan: impl Fn() -> LazyPlan,
     wait: Wait,
     mut entered: Option<Entered>,
+    acquiring: &Acquiring,
 ) -> Result<Option<Hold>, AcquireError> {
     let mut earlier = None;
     let mut was_refused_by_gate = false;
@@ -45,7 +46,7 @@ pub(crate) async fn acquire(
         if entered.is_none() {
             let is_cut_short =
                 earlier.is_some() && wait.until.left() < session.core.settings.timeouts.response;
-            entered = match (enter(session, plan(), wait).await, earlier) {
+            entered = match (enter(session, plan(), wait, acquiring).await, earlier) {
                 // This attempt had too little time to show an outage. Report why the previous attempt failed.
                 (Err(AcquireError::Backend { .. }), Some(earlier))
                     if is_cut_short && wait.until.passed() =>

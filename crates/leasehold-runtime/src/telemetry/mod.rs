@@ -10,7 +10,6 @@ mod metrics;
 #[cfg_attr(not(feature = "tracing"), path = "spans_off.rs")]
 mod spans;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -30,7 +29,7 @@ pub(crate) struct Acquiring {
     /// When the acquire began. `None` if both features are off, which saves reading the clock.
     since: Option<Moment>,
     outcome: &'static str,
-    /// The trace (printable id) of the acquire's latest attempt; 0 before the first.
+    /// The trace (printable id) of the acquire's latest attempt; 0 until a call is sent.
     trace: AtomicU64,
 }
 
@@ -42,10 +41,9 @@ impl Acquiring {
         Self { waiting, span, since, outcome: "dropped", trace: AtomicU64::new(0) }
     }
 
-    /// Remembers the trace of a new attempt, and returns `plan` unchanged.
-    pub(crate) fn attempt(&self, plan: Arc<Plan>) -> Arc<Plan> {
+    /// Remembers the trace of a new attempt.
+    pub(crate) fn attempt(&self, plan: &Plan) {
         self.trace.store(plan.acquisition.trace.0, Ordering::Relaxed);
-        plan
     }
 
     /// Runs `call` inside the acquire's span.

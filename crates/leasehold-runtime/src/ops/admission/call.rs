@@ -8,32 +8,45 @@ use crate::handle::{Core, SessionHandle};
 use crate::ops::ask::{Entered, ask};
 use crate::ops::ask_all::{AskedAll, ask_all};
 use crate::ops::wait::Wait;
-use crate::plan::{Plan, Spec};
+use crate::plan::{LazyPlan, Plan, Spec};
 use crate::state::Verdict;
 
 #[derive(Clone)]
 pub(super) enum AcquireCall {
-    Lock(Arc<Plan>),
+    Lock(Arc<LazyPlan>),
     /// One plan for each member. Never empty.
     MultiLock(Arc<[Arc<Plan>]>),
 }
 
 impl AcquireCall {
+    /// The plans that were made so far.
     pub(super) fn plans(&self) -> &[Arc<Plan>] {
         match self {
-            Self::Lock(plan) => std::slice::from_ref(plan),
+            Self::Lock(plan) => plan.get().map_or(&[], std::slice::from_ref),
             Self::MultiLock(plans) => plans,
         }
     }
 
     /// The lock in whose local queue the call waits.
     pub(super) fn spec(&self) -> &Arc<Spec> {
-        &self.plans()[0].spec
+        match self {
+            Self::Lock(plan) => &plan.spec,
+            Self::MultiLock(plans) => &plans[0].spec,
+        }
+    }
+
+    pub(super) fn is_plain(&self) -> bool {
+        match self {
+            Self::Lock(plan) => plan.is_plain(),
+            Self::MultiLock(plans) => plans[0].acquisition.is_plain,
+        }
     }
 
     pub(super) async fn send(&self, session: &SessionHandle, wait: Wait) -> AskedAll {
         match self {
-            Self::Lock(plan) => ask(session, plan, wait).await.map(Vec::from_iter),
+            Self::Lock(plan) => {
+                ask(session, plan.force(&session.core.identity), wait).await.map(Vec::from_iter)
+            }
             Self::MultiLock(plans) => ask_all(session, plans, wait).await,
         }
     }

@@ -230,7 +230,8 @@ impl Dispatcher {
                 let session = waiter.session.clone();
                 let spec = waiter.call.spec().clone();
                 let acquisition = Acquisition::new(None, &session.core.identity, &spec, None);
-                let call = AcquireCall::Lock(Arc::new(Plan { spec, acquisition }));
+                let plan = Arc::new(Plan { spec, acquisition });
+                let call = AcquireCall::Lock(Arc::new(plan.into()));
                 let (assign, assigned) = oneshot::channel();
                 table.places.insert(id.number, (call.clone(), assign));
                 let dispatch =

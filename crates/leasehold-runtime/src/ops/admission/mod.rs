@@ -32,10 +32,11 @@ use crate::backend::Address;
 use crate::clock::{Moment, now};
 use crate::error::AcquireError;
 use crate::handle::{Core, SessionHandle};
-use crate::plan::{CoalescingKey, Plan, Spec};
+use crate::plan::{CoalescingKey, LazyPlan, Plan, Spec};
 use crate::pruning_map::PruningMap;
 use crate::simulation::has_admission_control;
 use crate::state::{MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, Setback, Shares};
+use crate::telemetry::Acquiring;
 
 /// A runtime's connection to a master. Until the session is open, the master is unknown.
 type ConnectionKey = (runtime::Id, Option<Address>);
@@ -59,19 +60,32 @@ impl Admission {
 }
 
 /// Asks for a lock, and joins its queue if necessary. `None` if it is busy and `wait` does not queue.
-pub(crate) async fn enter(session: &SessionHandle, plan: Arc<Plan>, wait: Wait) -> Asked {
+pub(crate) async fn enter(
+    session: &SessionHandle,
+    plan: LazyPlan,
+    wait: Wait,
+    acquiring: &Acquiring,
+) -> Asked {
     let core = &*session.core;
-    let spec = &*plan.spec;
-    let _direct = match route(core, spec, wait) {
+    let _direct = match route(core, &plan.spec, wait) {
         Route::Direct(direct) => direct,
         Route::Queued(dispatcher) => {
-            let call = AcquireCall::Lock(plan.clone());
-            let waiting = wait_in_queue(dispatcher, session, call, shares(&plan, wait), wait);
-            return Ok(waiting.await?.pop());
+            let shares = shares(&plan.spec, plan.is_plain(), wait);
+            let call = AcquireCall::Lock(Arc::new(plan));
+            let asked = wait_in_queue(dispatcher, session, &call, shares, wait).await;
+            // The acquire may have been given a shared place, which has a plan of its own.
+            match (asked.as_deref(), call.plans()) {
+                (Ok([entered]), _) => acquiring.attempt(&entered.flight.plan),
+                (_, [own]) => acquiring.attempt(own),
+                _ => {}
+            }
+            return Ok(asked?.pop());
         }
     };
-    let attempt = Attempt { core, plan: &plan, wait, queued_at: None };
-    let asked = ask(session, &plan, wait).await;
+    let plan = plan.force(&core.identity);
+    acquiring.attempt(plan);
+    let attempt = Attempt { core, plan, wait, queued_at: None };
+    let asked = ask(session, plan, wait).await;
     match &asked {
         Ok(None) | Err(AcquireError::Saturated { .. }) => drop(attempt),
         Err(AcquireError::Backend { source, .. }) if source.is_timeout() => drop(attempt),
@@ -96,7 +110,7 @@ pub(crate) async fn enter_all(
         Route::Direct(_direct) => ask_all(session, &plans, wait).await,
         Route::Queued(dispatcher) => {
             let call = AcquireCall::MultiLock(plans);
-            wait_in_queue(dispatcher, session, call, Shares::Nothing, wait).await
+            wait_in_queue(dispatcher, session, &call, Shares::Nothing, wait).await
         }
     }
 }
@@ -163,13 +177,13 @@ fn running_dispatcher(core: &Core, spec: &Spec) -> Option<Arc<Dispatcher>> {
     (core.admission.running.load(Ordering::Relaxed) > 0).then(|| dispatcher(core, spec))?
 }
 
-fn shares(plan: &Plan, wait: Wait) -> Shares<CoalescingKey> {
-    let key = CoalescingKey::new(plan.spec.clone(), wait.queues);
-    if !plan.acquisition.is_plain {
+fn shares(spec: &Arc<Spec>, is_plain: bool, wait: Wait) -> Shares<CoalescingKey> {
+    let key = CoalescingKey::new(spec.clone(), wait.queues);
+    if !is_plain {
         Shares::Nothing
     } else if key.may_be_refused() {
         Shares::Refusals(key)
-    } else if plan.spec.is_fair_lock() {
+    } else if spec.is_fair_lock() {
         Shares::Nothing
     } else {
         Shares::Places(key)
@@ -232,7 +246,7 @@ impl<'a> Attempt<'a> {
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
         let spec = &self.plan.spec;
-        let shares = shares(self.plan, self.wait);
+        let shares = shares(spec, self.plan.acquisition.is_plain, self.wait);
         if !self.core.opener.is_forked_child()
             && let Some(setback) = self.setback(&shares)
             && let Some(dispatcher) = dispatcher(self.core, spec)

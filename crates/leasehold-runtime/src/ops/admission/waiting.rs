@@ -27,13 +27,13 @@ use crate::tokio_quirks::vacate_lifo_slot;
 pub(super) async fn wait_in_queue(
     dispatcher: Arc<Dispatcher>,
     session: &SessionHandle,
-    call: AcquireCall,
+    call: &AcquireCall,
     shares: Shares<CoalescingKey>,
     wait: Wait,
 ) -> AskedAll {
     let core = &*session.core;
     let spec = call.spec();
-    let mut pending = PendingAnswer::join(dispatcher, session, &call, shares, wait);
+    let mut pending = PendingAnswer::join(dispatcher, session, call, shares, wait);
     let failed = |source| AcquireError::Backend { name: spec.name().clone(), source };
     let no_runtime = |_| failed(BackendError::new(BackendErrorKind::NoRuntime, ""));
     let overslept = tokio::select! {
@@ -45,7 +45,7 @@ pub(super) async fn wait_in_queue(
         }
         // An acquire with an owner may be a re-entry, which a drain allows. It is not rate-limited, so its call is sent
         // soon.
-        () = core.acquisitions.closed.cancelled(), if call.plans()[0].acquisition.is_plain => {
+        () = core.acquisitions.closed.cancelled(), if call.is_plain() => {
             return Err(AcquireError::Closed { name: spec.name().clone() });
         }
         overslept = time_is_up(core, spec, wait) => overslept,
