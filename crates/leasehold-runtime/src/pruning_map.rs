@@ -3,13 +3,14 @@
 //! A session keeps some state for each server. Servers come and go, so a plain map would grow for ever. Each insertion
 //! therefore removes the values to which only the map refers. A value in use is never removed, so all its users share it.
 
-use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::Arc;
 
+use rustc_hash::FxHashMap;
+
 use crate::mutex::Mutex;
 
-pub(crate) struct PruningMap<K, V>(Mutex<HashMap<K, Arc<V>>>);
+pub(crate) struct PruningMap<K, V>(Mutex<FxHashMap<K, Arc<V>>>);
 
 impl<K: Clone + Eq + Hash, V> PruningMap<K, V> {
     pub(crate) fn get(&self, key: &K) -> Option<Arc<V>> {

@@ -29,7 +29,7 @@ impl Opening {
 
     /// Why the latest attempt has failed, if the session is not open.
     pub(crate) fn error(&self) -> Option<BackendError> {
-        self.error.lock().clone().filter(|_| !self.is_open())
+        if self.is_open() { None } else { self.error.lock().clone() }
     }
 
     /// Whether calls may be sent. This waits only for the first attempt, and not beyond `until`.

@@ -1,5 +1,6 @@
 //! The error of a call that Redis did not answer, or refused.
 
+use std::borrow::Cow;
 use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
@@ -72,13 +73,13 @@ impl fmt::Display for BackendErrorKind {
 #[derive(Clone)]
 pub struct BackendError {
     kind: BackendErrorKind,
-    detail: String,
+    detail: Cow<'static, str>,
     source: Option<Arc<dyn Error + Send + Sync>>,
 }
 
 impl BackendError {
     pub(crate) fn new(kind: BackendErrorKind, detail: impl Into<String>) -> Self {
-        Self { kind, detail: detail.into(), source: None }
+        Self { kind, detail: Cow::Owned(detail.into()), source: None }
     }
 
     pub(crate) fn with_source(mut self, source: impl Error + Send + Sync + 'static) -> Self {
@@ -87,7 +88,8 @@ impl BackendError {
     }
 
     pub(crate) fn timed_out() -> Self {
-        Self::new(BackendErrorKind::Unreachable, "no reply in time")
+        let detail = Cow::Borrowed("no reply in time");
+        Self { kind: BackendErrorKind::Unreachable, detail, source: None }
     }
 
     /// For authors of primitives: a reply that their script never gives.

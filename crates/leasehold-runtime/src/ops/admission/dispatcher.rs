@@ -19,6 +19,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use futures_util::future::{BoxFuture, MaybeDone, maybe_done};
 use futures_util::stream::FuturesUnordered;
@@ -38,7 +39,8 @@ use crate::ops::uncollected::expire_unless_collected;
 use crate::ops::wait::Wait;
 use crate::plan::{Acquisition, CoalescingKey, Plan};
 use crate::state::{
-    Controller, DispatchStep, Id, LatencySample, MAX_QUEUEING_DELAY, Permit, Vacancy, Verdict,
+    Controller, DispatchStep, Id, LatencySample, MAX_QUEUEING_DELAY, OBSERVATION_INTERVAL, Permit,
+    Vacancy, Verdict,
 };
 use crate::tokio_quirks::{spawn_for_others, unconstrained, vacate_lifo_slot};
 
@@ -53,6 +55,16 @@ pub(super) struct QueuedAcquire {
     pub(super) reply_to: ReplyTo,
     /// `None` once the acquire has a shared place.
     pub(super) throttled: Option<Throttled>,
+}
+
+impl QueuedAcquire {
+    /// Stops counting the acquire as throttled, and reports a delay above `tolerance`. Short delays are normal in a
+    /// burst, so the tolerance is low only if a waiter has given up.
+    fn end_throttling(&mut self, tolerance: Duration) {
+        if self.throttled.take().is_some_and(|throttled| throttled.delay() > tolerance) {
+            report_throttling(&self.session, self.call.spec());
+        }
+    }
 }
 
 /// The controller, and the waiters and places that it refers to by number.
@@ -75,20 +87,34 @@ enum TaskState {
     Asleep,
 }
 
+/// How a waiter that gives up leaves its local queue.
+pub(super) enum Departure {
+    /// Its call or its answer is on the way.
+    AlreadySent,
+    /// No other waiter can use its shared place, so it has to clean up this call.
+    WithPlace(AcquireCall),
+    /// Redis has nothing that belongs to it. The caller drops it once the table is unlocked.
+    Unsent(QueuedAcquire),
+}
+
 impl DispatchTable {
-    /// Removes a waiter that gives up. If no other waiter can use its shared place, assigns the place to the leaving
-    /// waiter for cleanup, and returns the place's call.
-    pub(super) fn leave(&mut self, id: &Id) -> Option<AcquireCall> {
-        let leaving = self.waiters.remove(&id.number)?;
-        if let Some(throttled) = &leaving.throttled {
-            throttled.report_failure();
-        }
-        match self.controller.leave(id)? {
-            Vacancy::Wasted { call } => self.assign(call, leaving),
-            Vacancy::Filled { waiter } => {
-                self.waiters.get_mut(&waiter)?.throttled.take()?.report_failure();
-                None
+    /// Removes a waiter that gives up.
+    pub(super) fn leave(&mut self, id: &Id) -> Departure {
+        let Some(mut leaving) = self.waiters.remove(&id.number) else {
+            return Departure::AlreadySent;
+        };
+        leaving.end_throttling(MAX_QUEUEING_DELAY);
+        match self.controller.leave(id) {
+            Some(Vacancy::Wasted { call }) => {
+                self.assign(call, leaving).map_or(Departure::AlreadySent, Departure::WithPlace)
             }
+            Some(Vacancy::Filled { waiter }) => {
+                if let Some(successor) = self.waiters.get_mut(&waiter) {
+                    successor.end_throttling(MAX_QUEUEING_DELAY);
+                }
+                Departure::Unsent(leaving)
+            }
+            None => Departure::Unsent(leaving),
         }
     }
 
@@ -219,14 +245,15 @@ impl Dispatcher {
         let dispatcher = self.clone();
         match step {
             DispatchStep::Send { call: id, permit, waiter } => {
-                let QueuedAcquire { session, call, wait, reply_to, .. } =
-                    table.waiters.remove(&waiter)?;
+                let mut waiter = table.waiters.remove(&waiter)?;
+                waiter.end_throttling(OBSERVATION_INTERVAL);
+                let QueuedAcquire { session, call, wait, reply_to, .. } = waiter;
                 let dispatch = Dispatch { dispatcher, id, permit, session, call, wait };
                 Some(dispatch.run_own_call(reply_to).boxed())
             }
             DispatchStep::TakePlace { call: id, permit, waiter } => {
                 let waiter = table.waiters.get_mut(&waiter)?;
-                waiter.throttled = None;
+                waiter.end_throttling(OBSERVATION_INTERVAL);
                 let session = waiter.session.clone();
                 let spec = waiter.call.spec().clone();
                 let acquisition = Acquisition::new(None, &session.core.identity, &spec, None);

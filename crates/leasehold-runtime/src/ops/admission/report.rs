@@ -1,7 +1,6 @@
 //! Shows operators that admission control is holding acquires back. A gauge counts those acquires, and events mark the
 //! start and end of an *episode*, which lasts until no throttling was reported for [`REPORT_INTERVAL`].
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::{Moment, now, sleep_until};
@@ -9,7 +8,6 @@ use crate::event::{Event, REPORT_INTERVAL};
 use crate::handle::{SessionHandle, Task};
 use crate::mutex::Mutex;
 use crate::plan::Spec;
-use crate::state::{MAX_QUEUEING_DELAY, OBSERVATION_INTERVAL};
 use crate::telemetry::ThrottledGauge;
 
 /// When the current episode of throttling ends, unless another acquire is throttled. `None` between episodes.
@@ -31,40 +29,22 @@ impl Episode {
 
 /// Counts an acquire as throttled until dropped: it has neither a call in flight nor a place in the queue in Redis.
 pub(super) struct Throttled {
-    session: SessionHandle,
-    spec: Arc<Spec>,
     /// [`Moment::NEVER`] if the acquire waits for the session to open, which is no overload.
     since: Moment,
     _gauge: ThrottledGauge,
 }
 
 impl Throttled {
-    pub(super) fn new(session: &SessionHandle, spec: &Arc<Spec>) -> Self {
+    pub(super) fn new(session: &SessionHandle, spec: &Spec) -> Self {
         let is_open = session.core.topology.opening.is_open();
         Self {
-            session: session.clone(),
-            spec: spec.clone(),
             since: if is_open { now() } else { Moment::NEVER },
             _gauge: ThrottledGauge::new(spec),
         }
     }
 
-    /// Called when this acquire gives up, or inherits the place of an acquire that gave up.
-    pub(super) fn report_failure(&self) {
-        self.report_if_longer_than(MAX_QUEUEING_DELAY);
-    }
-
-    /// Short delays are normal in a burst, and are not reported.
-    fn report_if_longer_than(&self, delay: Duration) {
-        if now().since(self.since) > delay {
-            report_throttling(&self.session, &self.spec);
-        }
-    }
-}
-
-impl Drop for Throttled {
-    fn drop(&mut self) {
-        self.report_if_longer_than(OBSERVATION_INTERVAL);
+    pub(super) fn delay(&self) -> Duration {
+        now().since(self.since)
     }
 }
 

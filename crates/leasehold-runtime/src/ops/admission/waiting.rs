@@ -11,7 +11,7 @@ use tokio::task;
 use tokio::time::timeout;
 
 use super::call::AcquireCall;
-use super::dispatcher::{Dispatcher, QueuedAcquire};
+use super::dispatcher::{Departure, Dispatcher, QueuedAcquire};
 use super::report::Throttled;
 use crate::clock::{now, sleep_until};
 use crate::error::{AcquireError, BackendError, BackendErrorKind};
@@ -50,10 +50,13 @@ pub(super) async fn wait_in_queue(
         }
         overslept = time_is_up(core, spec, wait) => overslept,
     };
-    pending.leave();
-    let ended = now();
+    let may_be_answered = pending.leave();
     let cause = core.topology.opening.error().or_else(|| health(core, spec).last_failure());
     let cause = cause.unwrap_or_else(BackendError::timed_out);
+    if !may_be_answered {
+        return Err(failed(cause));
+    }
+    let ended = now();
     // The waiter's call or place may be in flight, so allow a grace period as long as that for leaving the queue. A
     // multi-lock budgets its own overtime. If the thread was blocked, every acquire gives the dispatcher time to
     // deliver the replies that have arrived meanwhile.
@@ -122,13 +125,23 @@ impl<'a> PendingAnswer<'a> {
         Self { session, dispatcher, answer, id: Some(id), call: Some(call.clone()) }
     }
 
-    fn leave(&mut self) {
-        if let Some(id) = self.id.take()
-            && let Some(place) = self.dispatcher.update(|table| table.leave(&id))
-        {
-            self.call = Some(place);
-            vacate_lifo_slot();
+    /// Leaves the local queue. Returns whether the acquire has a call or a place, whose answer may still come.
+    fn leave(&mut self) -> bool {
+        let Some(id) = self.id.take() else { return false };
+        match self.dispatcher.update(|table| table.leave(&id)) {
+            Departure::AlreadySent => {}
+            Departure::WithPlace(place) => {
+                self.call = Some(place);
+                vacate_lifo_slot();
+            }
+            Departure::Unsent(waiter) => {
+                // Otherwise dropping its sender would wake the current task.
+                self.answer.close();
+                drop(waiter);
+                return false;
+            }
         }
+        true
     }
 }
 
