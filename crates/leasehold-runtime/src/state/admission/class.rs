@@ -57,27 +57,7 @@ struct SharedPlace {
     call: u64,
     /// Only the waiters below this number may have the place.
     below: u64,
-    /// The waiter for which the place was taken.
-    first_waiter: u64,
     grants_before: usize,
-    window_before: usize,
-}
-
-impl SharedPlace {
-    /// Estimates the largest window whose places would be granted in time. `next` is the waiter that would have got
-    /// this place if one more had given up.
-    ///
-    /// A place passes from waiter to waiter until none may have it, so their numbers show how much of its lifetime it
-    /// has used. If that is half, the queue can be twice as long. Without this ceiling, the window would double once
-    /// more before the first wasted place could show that it is too large.
-    fn sustainable_window(&self, next: u64) -> usize {
-        if next >= self.below {
-            return 0;
-        }
-        let lifetime = self.below - self.first_waiter;
-        let used = next - self.first_waiter;
-        (self.window_before as u64 * lifetime).div_ceil(used).try_into().unwrap_or(usize::MAX)
-    }
 }
 
 impl<K, T: Ord + Copy> Class<K, T> {
@@ -152,13 +132,7 @@ impl<K, T: Ord + Copy> Class<K, T> {
         self.in_flight += 1;
         self.remove_unsent(waiter);
         self.placed.push_back(waiter);
-        self.places.push_back(SharedPlace {
-            call,
-            below: call,
-            first_waiter: waiter,
-            grants_before: self.grants,
-            window_before: self.throttle.place_window(),
-        });
+        self.places.push_back(SharedPlace { call, below: call, grants_before: self.grants });
     }
 
     /// Records a call for a single waiter, which leaves the class.
@@ -242,11 +216,11 @@ impl<K, T: Ord + Copy> Class<K, T> {
         let waiter = self.placed.remove(rank);
         if is_granted {
             self.grants = self.grants.wrapping_add(1);
-            let ceiling = match self.first_unsent() {
-                Some(unsent) => place.sustainable_window(*self.placed.get(rank).unwrap_or(&unsent)),
-                None => usize::MAX, // The window holds nobody back.
-            };
-            self.throttle.place_granted(ceiling);
+            // A grant to the last waiter that could have the place was barely in time: one more would have been wasted.
+            let next = self.placed.get(rank).copied().or(self.first_unsent());
+            if !self.has_unsent() || next.is_some_and(|next| next < place.below) {
+                self.throttle.place_granted();
+            }
         }
         waiter
     }

@@ -22,8 +22,8 @@
 //! its acquires join the local queue, and one call serves several of them (`class.rs`). One of two limits applies then:
 //!
 //! - **The place window** (`throttle.rs`), for waiters. The class owns that many places in the queue in Redis, and each
-//!   grant goes to its oldest waiter. The window grows by one for each grant, as far as the grant's spare time
-//!   allows. It is halved when the oldest waiter wastes a place.
+//!   grant goes to its oldest waiter. The window grows by one for each grant with time to spare, and is halved when
+//!   the oldest waiter wastes a place.
 //! - **The call budget** (`budget.rs`), for acquires that may be refused. A refusal answers all that were waiting when
 //!   its call was sent. The budget gets two calls for each accepted one, and one every [`MIN_REFILL_INTERVAL`]. That
 //!   interval backs off while the latency jumps by more than [`MAX_JITTER`].

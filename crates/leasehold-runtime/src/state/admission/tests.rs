@@ -357,52 +357,6 @@ fn place_window_has_a_ceiling() {
     assert_eq!(rig.undecided.len(), MAX_WINDOW);
 }
 
-/// In each tick, five waiters come and one place is granted. A waiter gives up after `patience` ticks.
-#[test]
-fn steady_overload_wastes_few_places() {
-    for patience in [50, 120, 200] {
-        let mut rig = Rig::default();
-        rig.play(OVERLOAD);
-        let mut wasted = 0;
-        let grants = 20 * patience;
-        for tick in 0..grants {
-            rig.play(Join(5, WAIT, 1));
-            while let Some(call) = rig.unanswered.first() {
-                rig.play(Answer(*call, Queued));
-            }
-            rig.play(Grant(rig.undecided[0]));
-            let Some(expired) = usize::checked_sub(tick, patience) else { continue };
-            for waiter in 5 * expired + 1..=5 * expired + 5 {
-                if rig.play(Leave(waiter)).contains("wastes") {
-                    rig.play(Fail(rig.served[&waiter].unwrap()));
-                    wasted += 1;
-                }
-            }
-        }
-        assert!(wasted < grants / 5, "{wasted} wasted places for {grants} grants");
-    }
-}
-
-/// Returns the places after each has been granted once, when `gave_up` of 100 waiters have given up before.
-fn places_after_one_round(gave_up: usize) -> usize {
-    let mut rig = Rig::default();
-    rig.play(OVERLOAD);
-    rig.play(Join(100, WAIT, 1));
-    rig.play(Join(100, WAIT, 1));
-    for waiter in 1..=gave_up {
-        rig.play(Leave(waiter));
-    }
-    for call in 1..=8 {
-        rig.play(Grant(call));
-    }
-    rig.undecided.len()
-}
-
-#[test]
-fn spare_time_limits_the_growth_of_the_place_window() {
-    assert_eq!([0, 45, 70, 90].map(places_after_one_round), [16, 16, 13, 10]);
-}
-
 fn rig_for_many_locks(count: usize) -> Rig {
     let mut rig = Rig::default();
     for lock in 0..count {

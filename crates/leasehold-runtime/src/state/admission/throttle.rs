@@ -77,14 +77,8 @@ impl Throttle {
         }
     }
 
-    pub(super) fn place_window(&self) -> usize {
-        self.place_window
-    }
-
-    pub(super) fn place_granted(&mut self, ceiling: usize) {
-        if self.place_window < ceiling.min(MAX_WINDOW) {
-            self.place_window += 1;
-        }
+    pub(super) fn place_granted(&mut self) {
+        self.place_window = (self.place_window + 1).min(MAX_WINDOW);
     }
 
     /// A place leaves the queue unused, and `granted` others were granted while it waited.
