@@ -1,15 +1,16 @@
 //! The spans and log lines that the feature `tracing` records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use leasehold_tests::scenarios::Kind;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::field::{Field, Visit};
 use tracing::{Dispatch, Instrument, Metadata, Subscriber, info_span, span};
 
-use crate::client::{SECOND, play};
+use crate::client::{SECOND, play, spawn};
 
 #[derive(Clone, Debug, Default)]
 struct Span {
@@ -128,5 +129,40 @@ fn timeout_and_loss_carry_the_listed_traces() {
         let lines = recorder.lines.lock().unwrap().clone();
         let lost = lines.iter().find(|line| line.fields["message"] == "lock lost").unwrap();
         assert_eq!(lost.fields["trace"], holder);
+    });
+}
+
+#[test]
+fn timeouts_carry_the_traces_of_shared_places() {
+    check_traces_under_overload(SECOND, 2 * SECOND);
+}
+
+#[test]
+fn dropped_waiters_carry_the_traces_of_shared_places() {
+    check_traces_under_overload(2 * SECOND, SECOND);
+}
+
+fn check_traces_under_overload(wait: Duration, drop_after: Duration) {
+    play(Kind::Mutex, async move |rig| {
+        let client = rig.client().await;
+        let lock = leasehold::Mutex::new(client.session(), "stock").unwrap();
+        let _held = lock.acquire().await.unwrap();
+        let recorder = Recorder::default();
+        let _second = Dispatch::new(recorder.clone());
+        let _installed = tracing::subscriber::set_default(recorder.clone());
+        let mut listed = BTreeSet::new();
+        for _ in 0..200 {
+            spawn(&client, timeout(drop_after, lock.acquire_within(wait)));
+            sleep(SECOND / 20).await;
+            let waiters = lock.queue().await.unwrap().waiters;
+            listed.extend(waiters.iter().map(|waiter| waiter.trace.to_string()));
+        }
+        sleep(2 * SECOND).await;
+
+        let spans = recorder.spans.lock().unwrap().clone();
+        let traces: BTreeSet<_> =
+            spans.into_iter().filter_map(|mut span| span.fields.remove("trace")).collect();
+        assert!(listed.len() > 20 && listed.is_subset(&traces), "{listed:?} {traces:?}");
+        assert!(traces.len() < 50, "an acquire without a call needs no id: {traces:?}");
     });
 }

@@ -29,7 +29,7 @@ pub(crate) struct Acquiring {
     /// When the acquire began. `None` if both features are off, which saves reading the clock.
     since: Option<Moment>,
     outcome: &'static str,
-    /// The trace (printable id) of the acquire's latest attempt; 0 until a call is sent.
+    /// The trace (printable id) of the acquire's latest attempt; 0 while the acquire has no plan.
     trace: AtomicU64,
 }
 

@@ -93,7 +93,7 @@ pub(super) enum Departure {
     AlreadySent,
     /// No other waiter can use its shared place, so it has to clean up this call.
     WithPlace(AcquireCall),
-    /// Redis has nothing that belongs to it. The caller drops it once the table is unlocked.
+    /// It had no place, or has passed its place on. Drop this entry after unlocking the table.
     Unsent(QueuedAcquire),
 }
 

@@ -72,14 +72,8 @@ pub(crate) async fn enter(
         Route::Queued(dispatcher) => {
             let shares = shares(&plan.spec, plan.is_plain(), wait);
             let call = AcquireCall::Lock(Arc::new(plan));
-            let asked = wait_in_queue(dispatcher, session, &call, shares, wait).await;
-            // The acquire may have been given a shared place, which has a plan of its own.
-            match (asked.as_deref(), call.plans()) {
-                (Ok([entered]), _) => acquiring.attempt(&entered.flight.plan),
-                (_, [own]) => acquiring.attempt(own),
-                _ => {}
-            }
-            return Ok(asked?.pop());
+            let waiting = wait_in_queue(dispatcher, session, &call, shares, wait, Some(acquiring));
+            return Ok(waiting.await?.pop());
         }
     };
     let plan = plan.force(&core.identity);
@@ -110,7 +104,7 @@ pub(crate) async fn enter_all(
         Route::Direct(_direct) => ask_all(session, &plans, wait).await,
         Route::Queued(dispatcher) => {
             let call = AcquireCall::MultiLock(plans);
-            wait_in_queue(dispatcher, session, &call, Shares::Nothing, wait).await
+            wait_in_queue(dispatcher, session, &call, Shares::Nothing, wait, None).await
         }
     }
 }

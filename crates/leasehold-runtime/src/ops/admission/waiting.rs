@@ -20,8 +20,9 @@ use crate::ops::ask_all::AskedAll;
 use crate::ops::health::{health, is_backlog};
 use crate::ops::retry::Caller;
 use crate::ops::wait::{Wait, leave_timeout};
-use crate::plan::{Calls, CoalescingKey, Spec};
+use crate::plan::{Calls, CoalescingKey, Plan, Spec};
 use crate::state::{Cleanup, Id, Shares};
+use crate::telemetry::Acquiring;
 use crate::tokio_quirks::vacate_lifo_slot;
 
 pub(super) async fn wait_in_queue(
@@ -30,19 +31,16 @@ pub(super) async fn wait_in_queue(
     call: &AcquireCall,
     shares: Shares<CoalescingKey>,
     wait: Wait,
+    acquiring: Option<&Acquiring>,
 ) -> AskedAll {
     let core = &*session.core;
     let spec = call.spec();
-    let mut pending = PendingAnswer::join(dispatcher, session, call, shares, wait);
+    let mut pending = PendingAnswer::join(dispatcher, session, call, shares, wait, acquiring);
     let failed = |source| AcquireError::Backend { name: spec.name().clone(), source };
-    let no_runtime = |_| failed(BackendError::new(BackendErrorKind::NoRuntime, ""));
+    let no_runtime = |_| Err(failed(BackendError::new(BackendErrorKind::NoRuntime, "")));
     let overslept = tokio::select! {
         biased;
-        asked = &mut pending.answer => {
-            pending.id = None;
-            pending.call = None;
-            return asked.map_err(no_runtime)?;
-        }
+        asked = &mut pending.answer => return pending.accept(asked.unwrap_or_else(no_runtime)),
         // An acquire with an owner may be a re-entry, which a drain allows. It is not rate-limited, so its call is sent
         // soon.
         () = core.acquisitions.closed.cancelled(), if call.is_plain() => {
@@ -66,8 +64,7 @@ pub(super) async fn wait_in_queue(
         true => pending.answer.try_recv().ok(),
         false => timeout(grace, &mut pending.answer).await.ok().and_then(Result::ok),
     };
-    let mut asked = late.ok_or_else(|| failed(cause))?;
-    pending.call = None;
+    let mut asked = pending.accept(late.ok_or_else(|| failed(cause))?);
     for entered in asked.iter_mut().flatten() {
         entered.overdue = now().since(ended);
     }
@@ -96,6 +93,8 @@ struct PendingAnswer<'a> {
     /// The call that may have to be undone on the server: the acquire's own, or that of a shared place that was
     /// assigned to the acquire when it left.
     call: Option<AcquireCall>,
+    /// `None` for a multi-lock, which has no single trace.
+    acquiring: Option<&'a Acquiring>,
 }
 
 impl<'a> PendingAnswer<'a> {
@@ -105,6 +104,7 @@ impl<'a> PendingAnswer<'a> {
         call: &AcquireCall,
         shares: Shares<CoalescingKey>,
         wait: Wait,
+        acquiring: Option<&'a Acquiring>,
     ) -> Self {
         let spec = call.spec();
         let (reply_to, answer) = oneshot::channel();
@@ -122,7 +122,26 @@ impl<'a> PendingAnswer<'a> {
             table.waiters.insert(id.number, waiter);
             (id, flushed)
         });
-        Self { session, dispatcher, answer, id: Some(id), call: Some(call.clone()) }
+        Self { session, dispatcher, answer, id: Some(id), call: Some(call.clone()), acquiring }
+    }
+
+    /// Takes the answer, which does its own cleanup from now on.
+    fn accept(mut self, asked: AskedAll) -> AskedAll {
+        self.id = None;
+        let call = self.call.take();
+        match (asked.as_deref(), call.as_ref().map(AcquireCall::plans)) {
+            // This may be a shared place, which has a plan of its own.
+            (Ok([entered]), _) => self.record_trace(&entered.flight.plan),
+            (_, Some([plan])) => self.record_trace(plan),
+            _ => {}
+        }
+        asked
+    }
+
+    fn record_trace(&self, plan: &Plan) {
+        if let Some(acquiring) = self.acquiring {
+            acquiring.attempt(plan);
+        }
     }
 
     /// Leaves the local queue. Returns whether the acquire has a call or a place, whose answer may still come.
@@ -155,6 +174,7 @@ impl Drop for PendingAnswer<'_> {
         self.leave();
         let mut was_sent = false;
         for plan in self.call.iter().flat_map(AcquireCall::plans) {
+            self.record_trace(plan);
             plan.end_wait();
             if self.session.core.acquisitions.end(plan.uuid()).is_some() {
                 self.session.end(plan, Calls::InFlight, Cleanup::Cancel);

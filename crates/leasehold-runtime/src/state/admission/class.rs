@@ -160,7 +160,7 @@ impl<K, T: Ord + Copy> Class<K, T> {
         self.placed.remove(rank);
         self.throttle.count_failures(1);
         let successor = self.first_unsent().unwrap_or(u64::MAX);
-        // `below` never decreases along the places, so this skips all that any of these waiters may have.
+        // `below` never decreases along the places, so the rest are open to every waiter up to `successor`.
         let restricted = self.places.iter().take_while(|place| place.below <= successor);
         let mut moved_up = restricted.zip(self.placed.iter().chain(once(&successor)));
         let Some(wasted) = moved_up.position(|(place, waiter)| *waiter >= place.below) else {
