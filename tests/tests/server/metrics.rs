@@ -297,8 +297,11 @@ async fn gauge_counts_throttled_acquires_until_they_end() {
     let mut waiters = JoinSet::new();
     let keeps_most = async {
         while throttled() < 20.0 {
-            waiters.spawn(mutex.acquire_within(200 * MS));
-            sleep(2 * MS).await;
+            // In batches, because a busy machine may read the gauge only a few times in each wait.
+            for _ in 0..30 {
+                waiters.spawn(mutex.acquire_within(200 * MS));
+            }
+            sleep(20 * MS).await;
         }
     };
     timeout(TIMEOUT, keeps_most).await.expect("the session throttles");
