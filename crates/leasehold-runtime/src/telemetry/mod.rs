@@ -54,7 +54,7 @@ impl Acquiring {
     /// Records the result of the acquire. `Ok(None)` means that the lock was busy.
     pub(crate) fn ended(mut self, acquired: Result<Option<(&Plan, FencingToken)>, &AcquireError>) {
         if let Ok(Some((plan, token))) = acquired {
-            // With request coalescing, the lock may have been granted to another caller's attempt, with another trace.
+            // The single call of a multi-lock reports no attempt.
             *self.trace.get_mut() = plan.acquisition.trace.0;
             self.span.granted(token);
         }
