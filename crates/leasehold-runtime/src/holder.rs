@@ -10,7 +10,9 @@ use leasehold_lua::inspect::{Listed, QueueReply, Waiting};
 use leasehold_lua::semaphore::Occupancy;
 use leasehold_lua::wire::Note;
 
+use crate::clock::{Moment, now};
 use crate::escaped::Escaped;
+use crate::options::whole_ms;
 
 /// One hold of a lock, or of permits of a semaphore.
 ///
@@ -55,6 +57,25 @@ pub(crate) struct Contention {
     pub(crate) first_position: u64,
     /// The limit and the usage of a semaphore; `None` for other locks.
     pub(crate) occupancy: Option<Occupancy>,
+    /// How many other acquires of the lock were waiting in the process, because of an overload.
+    pub(crate) held_back: usize,
+}
+
+/// A holder that Redis has named, and when the reply arrived.
+pub(crate) struct Sighting {
+    pub(crate) holder: Holder,
+    pub(crate) at: Moment,
+}
+
+impl Sighting {
+    /// The holder, with its times moved on to the present.
+    pub(crate) fn holder_now(&self) -> Holder {
+        let age = Duration::from_millis(whole_ms(now().since(self.at)));
+        let mut holder = self.holder.clone();
+        holder.held_for += age;
+        holder.remaining = holder.remaining.saturating_sub(age);
+        holder
+    }
 }
 
 /// The secret id with which an operator's call ends a hold or a wait. I19: `Debug` does not print it.

@@ -14,7 +14,8 @@ pub enum LimitError {
         /// The semaphore.
         name: Name,
         /// When the first lease of a permit ends, even if its process has died. Usually a request ends much sooner and
-        /// frees its permit, so set a short [`lease`](crate::LockOptions::lease).
+        /// frees its permit, so set a short [`lease`](crate::LockOptions::lease). After a timeout during a pause, it is
+        /// when the pause ends.
         retry_after: Duration,
     },
     /// The permit could not be acquired for another reason: Redis was unreachable, say, or the name was not valid.
@@ -29,8 +30,9 @@ impl From<AcquireError> for LimitError {
         {
             return Self::Overloaded { name, retry_after };
         }
-        if let AcquireError::TimedOut { name, remaining, waited, .. } = error {
-            return Self::Overloaded { name, retry_after: remaining.unwrap_or(waited) };
+        if let AcquireError::TimedOut { name, remaining, waited, holder, .. } = error {
+            let pause = holder.filter(|holder| holder.paused).map(|pause| pause.remaining);
+            return Self::Overloaded { name, retry_after: pause.or(remaining).unwrap_or(waited) };
         }
         Self::Failed(error)
     }

@@ -253,7 +253,7 @@ async fn acquire_next(budget: &mut Budget, member: &Member) -> Result<Option<Hol
     };
     match run_step(budget, pin!(member.0.hold(wait, None))).await {
         Err(error) if is_cut_short && is_unreachable(&error) => Ok(None),
-        Err(AcquireError::TimedOut { position: None, .. }) => Ok(None),
+        Err(AcquireError::TimedOut { position: None, holder: None, .. }) => Ok(None),
         acquired => acquired,
     }
 }

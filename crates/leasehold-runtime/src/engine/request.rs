@@ -208,9 +208,12 @@ impl<M: Mode> Request<M> {
         let plan = || self.lazy_plan(uuid);
         // Boxed, because it would make every caller's future large.
         let call = Box::pin(ops::acquire(&self.session.handle, plan, wait, entered, &acquiring));
-        let classify_error =
-            |error| ops::classify_error(&self.session.handle.core, &self.spec, wait, error);
-        let acquired = acquiring.run(call).await.map_err(classify_error);
+        let acquired = acquiring.run(call).await.map_err(|error| {
+            let core = &self.session.handle.core;
+            let mut error = ops::classify_error(core, &self.spec, wait, error);
+            ops::share_cause(core, &self.spec, wait, &mut error);
+            error
+        });
         let hold = acquired.as_ref().map(Option::as_ref);
         acquiring.ended(hold.map(|hold| hold.map(|it| (&*it.state.plan, it.state.token))));
         acquired

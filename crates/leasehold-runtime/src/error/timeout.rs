@@ -24,12 +24,12 @@ pub(super) fn details(
     let mut clauses = vec![option.map(|option| format!(" ({option})")).unwrap_or_default()];
     match holder {
         Some(pause) if pause.paused => {
-            let left = rounded(pause.remaining);
-            clauses.push(format!("an operator has paused it for another {left:?}"));
+            clauses.push(format!("an operator has paused it{}", for_another(pause.remaining)));
         }
         Some(holder) => {
             clauses.extend(describe_queue(holder.contention.first_position, ahead));
-            clauses.extend(describe_obstacle(holder, ahead));
+            clauses.extend(describe_overload(holder.contention.held_back));
+            clauses.extend(describe_obstacle(holder, position == Some(0)));
             clauses.push(format!("{} (trace {})", describe_holder(holder, is_own), holder.trace));
         }
         None => clauses.extend(describe_queue(ahead, ahead)),
@@ -50,17 +50,22 @@ fn describe_queue(at_first: u64, at_end: u64) -> Option<String> {
     (at_end > 0).then(|| waiters(at_end))
 }
 
-/// Describes why a semaphore or a read-write lock had no room for the caller.
-fn describe_obstacle(holder: &Holder, ahead: u64) -> Option<String> {
+/// Describes the waiters that Redis does not see.
+fn describe_overload(held_back: usize) -> Option<String> {
+    (held_back > 0).then(|| format!("overloaded, with {held_back} more waiting in this process"))
+}
+
+/// Describes why a semaphore or a read-write lock had no room for the caller. `is_first`: no waiter was ahead of it.
+fn describe_obstacle(holder: &Holder, is_first: bool) -> Option<String> {
     let Some(Occupancy { limit, used }) = holder.contention.occupancy else {
-        let is_behind_writer = !holder.exclusive && ahead > 0;
+        let is_behind_writer = !holder.exclusive && !is_first;
         return is_behind_writer
             .then(|| "the first waiter is a writer, and nobody overtakes it".into());
     };
-    let shortage = match (used < limit, ahead) {
+    let shortage = match (used < limit, is_first) {
         (false, _) => "",
-        (true, 0) => ", and this request needs more than the rest",
-        (true, _) => ", but the first waiter needs more than the rest, and nobody overtakes it",
+        (true, true) => ", and this request needs more than the rest",
+        (true, false) => ", but the first waiter needs more than the rest, and nobody overtakes it",
     };
     Some(format!("{used} of {limit} permits taken{shortage}"))
 }
@@ -70,9 +75,11 @@ fn describe_obstacle(holder: &Holder, ahead: u64) -> Option<String> {
 fn describe_holder(holder: &Holder, is_own: bool) -> String {
     let is_permit = holder.contention.occupancy.is_some();
     if holder.cooling {
-        let left = rounded(holder.remaining);
         let what = if is_permit { "a released permit" } else { "the released lock" };
-        return format!("rate limited: hold_at_least blocks {what} for another {left:?}");
+        return format!(
+            "rate limited: hold_at_least blocks {what}{}",
+            for_another(holder.remaining)
+        );
     }
     if is_permit {
         let session = if is_own { ", in this process" } else { "" };
@@ -81,6 +88,11 @@ fn describe_holder(holder: &Holder, is_own: bool) -> String {
     let mode = if holder.exclusive { "" } else { " for reading" };
     let session = if is_own { "this session itself, " } else { "" };
     format!("held{mode} by {session}{holder}")
+}
+
+/// Empty if the time has run out since Redis reported it.
+fn for_another(left: Duration) -> String {
+    if left.is_zero() { String::new() } else { format!(" for another {:?}", rounded(left)) }
 }
 
 /// Truncates a duration for display: to seconds from 10 s on, and to milliseconds from 1 ms on.

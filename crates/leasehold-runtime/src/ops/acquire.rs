@@ -154,7 +154,7 @@ fn timed_out(
     {
         position = Some(at);
         remaining = (left_ms > 0).then(|| Duration::from_millis(left_ms));
-        let contention = Contention { first_position, occupancy };
+        let contention = Contention { first_position, occupancy, held_back: 0 };
         found = holder.map(|listed| Holder { contention, ..Holder::new(listed, now_us) });
     }
     let session = flight.session.core.identity.trace;

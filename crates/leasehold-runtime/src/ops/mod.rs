@@ -24,7 +24,7 @@ mod usable;
 mod wait;
 
 pub(crate) use acquire::acquire;
-pub(crate) use admission::{Admission, enter, enter_all, is_overloaded};
+pub(crate) use admission::{Admission, enter, enter_all, is_overloaded, share_cause};
 pub(crate) use adopt::adopt;
 pub(crate) use ask::Entered;
 pub(crate) use exchange::{NotExchanged, exchange};

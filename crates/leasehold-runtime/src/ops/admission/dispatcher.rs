@@ -32,6 +32,7 @@ use super::call::{AcquireCall, copy_refusal};
 use super::report::{Throttled, report_throttling};
 use crate::clock::{Moment, now, sleep_until};
 use crate::handle::SessionHandle;
+use crate::holder::Sighting;
 use crate::mutex::Mutex;
 use crate::ops::ask::Entered;
 use crate::ops::ask_all::AskedAll;
@@ -158,6 +159,15 @@ impl Dispatcher {
     pub(super) fn has_unsent(&self, lock: &[u8]) -> bool {
         let _no_call_is_leaving = self.started.lock();
         self.table.lock().controller.has_unsent(lock)
+    }
+
+    /// See [`Controller::latest_sighting`].
+    pub(super) fn latest_sighting(
+        &self,
+        lock: &[u8],
+        new: Option<Arc<Sighting>>,
+    ) -> Option<(Arc<Sighting>, usize)> {
+        self.table.lock().controller.latest_sighting(lock, new)
     }
 
     /// Changes the table from a caller's task.

@@ -3,7 +3,7 @@
 //! On the fast path, an acquire sends its own call. If too many calls are in flight, the session is not open yet, or
 //! the lock is throttled already, the acquire joins a *local queue* in this process instead. Its caller waits in
 //! `waiting`, while the connection's `dispatcher` sends the `call` and passes the answer back. `report` informs
-//! operators, and `state/admission` has the algorithm.
+//! operators, `cause` completes the errors of timeouts, and `state/admission` has the algorithm.
 //!
 //! An [`Attempt`] reports refusals and timeouts to the controller. After several of them, equal acquires are coalesced:
 //! they share refusals, or *places* (entries in the lock's queue in Redis).
@@ -11,6 +11,7 @@
 //! The calls of one task for one lock keep their order: see [`flush_task`].
 
 mod call;
+mod cause;
 mod dispatcher;
 mod report;
 mod waiting;
@@ -21,6 +22,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::{runtime, task};
 
 use self::call::AcquireCall;
+pub(crate) use self::cause::share_cause;
 use self::dispatcher::Dispatcher;
 use self::report::Episode;
 use self::waiting::wait_in_queue;

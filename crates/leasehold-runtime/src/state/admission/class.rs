@@ -89,6 +89,10 @@ impl<K, T: Ord + Copy> Class<K, T> {
         !self.unsent.is_empty()
     }
 
+    pub(super) fn count_unsent(&self) -> usize {
+        self.unsent.len()
+    }
+
     pub(super) fn in_flight(&self) -> usize {
         self.in_flight
     }

@@ -65,6 +65,7 @@ pub(crate) use self::throttle::OBSERVATION_INTERVAL;
 use self::throttle::Timer;
 pub(crate) use self::window::{LatencySample, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, Permit};
 use self::window::{MAX_WINDOW, Window};
+use crate::holder::Sighting;
 
 type LockKey = Arc<[u8]>;
 
@@ -127,6 +128,18 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
     /// Whether an acquire of this lock is not on the connection yet.
     pub(crate) fn has_unsent(&self, lock: &[u8]) -> bool {
         self.queues.get(lock).is_some_and(LocalQueue::has_unsent)
+    }
+
+    /// Stores the `new` sighting of a holder, if any, in the lock's local queue. Returns the latest one, and how many
+    /// acquires that queue holds back. A lock without a local queue remembers nothing.
+    pub(crate) fn latest_sighting(
+        &mut self,
+        lock: &[u8],
+        new: Option<Arc<Sighting>>,
+    ) -> Option<(Arc<Sighting>, usize)> {
+        let queue = self.queues.get_mut(lock)?;
+        queue.sighting = new.or(queue.sighting.take());
+        Some((queue.sighting.clone()?, queue.classes.iter().map(Class::count_unsent).sum()))
     }
 
     /// Adds an acquire to its local queue. Run the returned steps first, so that it overtakes no acquire of its task.

@@ -2,8 +2,11 @@
 //!
 //! The queue is divided into classes. The acquires of a class are interchangeable, so they can share calls.
 
+use std::sync::Arc;
+
 use super::class::{Class, Shares};
 use super::window::MAX_WINDOW;
+use crate::holder::Sighting;
 
 /// If a queue has this many classes, further kinds of acquires share nothing. Each event scans all classes.
 pub(super) const MAX_CLASSES: usize = 16;
@@ -17,11 +20,19 @@ pub(super) struct LocalQueue<K, T> {
     pub(super) is_opening: bool,
     /// Depends on whether the lock was busy at the latest answer.
     pub(super) max_in_flight: usize,
+    /// The holder that Redis has most recently named to a waiter of this lock. Only error messages use it.
+    pub(super) sighting: Option<Arc<Sighting>>,
 }
 
 impl<K, T> Default for LocalQueue<K, T> {
     fn default() -> Self {
-        Self { classes: Vec::new(), ready_key: None, is_opening: false, max_in_flight: MAX_WINDOW }
+        Self {
+            classes: Vec::new(),
+            ready_key: None,
+            is_opening: false,
+            max_in_flight: MAX_WINDOW,
+            sighting: None,
+        }
     }
 }
 
