@@ -48,7 +48,7 @@ impl Failure {
     }
 
     /// The wait for the lock timed out.
-    fn busy(text: String) -> Self {
+    pub(crate) fn busy(text: String) -> Self {
         Self { is_routine: true, ..Self::new(BUSY, text) }
     }
 

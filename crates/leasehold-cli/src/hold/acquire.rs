@@ -79,7 +79,14 @@ impl Acquirer {
 
     /// Acquires the lock with its full lease, waiting up to `wait`, or forever.
     pub(super) async fn within(&self, wait: Option<Duration>) -> Result<Guard<Any>, Failure> {
-        self.extend_to_ttl(self.acquire(wait).await?).await
+        let acquired = self.acquire(wait).await;
+        // An attempt that doesn't queue learns nothing about the cause.
+        if let Err(AcquireError::TimedOut { waited: Duration::ZERO, .. }) = acquired
+            && let Ok(Some(pause)) = self.describe_pause(&Inspect::of(self.lock()?.request())).await
+        {
+            return Err(Failure::busy(format!("\"{}\" is busy: {pause}", self.name)));
+        }
+        self.extend_to_ttl(acquired?).await
     }
 
     /// Acquires the lock with its full lease, waiting forever and retrying after errors.
@@ -141,12 +148,17 @@ impl Acquirer {
 
     /// Warns if the semaphore is paused, or if a `leasehold` process that started this one holds the lock.
     async fn warn_of_long_wait(&self, lock: &Inspect, ahead: u64) -> Result<(), BackendError> {
-        if matches!(self.wanted, Wanted::Permits { .. })
-            && let (_, Some(left)) = lock.usage().await?
-        {
-            say(format!("\"{}\" is paused for another {}", self.name, short(millis(left))));
+        if let Some(pause) = self.describe_pause(lock).await? {
+            say(format!("\"{}\" is {pause}", self.name));
         }
         warn_of_deadlock(lock, &self.name, self.wanted.permits(), ahead).await
+    }
+
+    /// `None` unless the lock is a paused semaphore.
+    async fn describe_pause(&self, lock: &Inspect) -> Result<Option<String>, BackendError> {
+        let Wanted::Permits { .. } = self.wanted else { return Ok(None) };
+        let (_, left) = lock.usage().await?;
+        Ok(left.map(|left| format!("paused for another {}", short(millis(left)))))
     }
 
     /// Acquires the lock. Once queued, warns of a pause or a deadlock, and prints the position in the queue if standard

@@ -300,3 +300,13 @@ async fn waiting_command_reports_a_pause_at_once() {
     let mut waiter = Running::start(&mut leasehold(&server.url(), &outer));
     assert!(waiter.hear().await.unwrap().contains("is paused for another 2h"));
 }
+
+#[tokio::test]
+async fn command_that_does_not_wait_reports_a_pause() {
+    let server = Server::start();
+    assert_eq!(ended(&server, &["pause", "gpu", "150m"]).0, 0);
+    let attempt = |busy| ended(&server, &["semaphore", "gpu", "-N", "1", "-n", "-E", busy, "true"]);
+    let (code, _, said) = attempt("75");
+    assert!(code == 75 && said.contains("is busy: paused for another 2h"), "{code} {said}");
+    assert_eq!(attempt("0"), (0, String::new(), String::new()), "cron sends no mail");
+}
