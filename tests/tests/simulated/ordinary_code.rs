@@ -29,6 +29,20 @@ fn generic_code_takes_guards_and_borrowed_names() {
     });
 }
 
+/// The guide warns of these. The docs of `RwLock::write` test that its request cannot be awaited.
+#[test]
+fn habits_from_tokio_take_no_lock() {
+    play(Kind::Mutex, async |rig| {
+        let client = rig.client().await;
+        let lock = leasehold_rwlock::RwLock::new(client.session(), "catalog").unwrap();
+        let _request = lock.write();
+        let guard = lock.write().try_acquire().await.unwrap().expect("a request holds nothing");
+        assert!(matches!(lock.write().try_acquire().await, Ok(None)), "busy is no error");
+        finish(guard).await;
+        finish(lock.write().try_acquire().await.unwrap().expect("a release is awaited")).await;
+    });
+}
+
 #[test]
 fn only_temporary_errors_are_retryable() {
     play(Kind::Mutex, async |rig| {
