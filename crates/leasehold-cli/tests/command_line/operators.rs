@@ -179,7 +179,7 @@ async fn semaphore_is_paused_shown_and_resumed() {
     eventually(PATIENCE, "it waits", async || listed()["waiting"] == 1).await;
     assert_eq!(ended(&server, &["force-release", "gpu", "--all"]).0, 1);
     let (code, _, said) = ended(&server, &["limit", "gpu", "500000000"]);
-    assert!(code == 69 && said.contains("paused semaphore must be below"), "{code} {said}");
+    assert!(code == 78 && said.contains("paused semaphore must be below"), "{code} {said}");
     for command in ["ls", "inspect"] {
         let out = ended(&server, &[command, "gpu"]).1;
         assert!(out.contains("paused, 2h") && out.contains("left; 0 of 4 permits"), "{out}");
