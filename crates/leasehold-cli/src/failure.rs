@@ -30,6 +30,9 @@ const NOT_EXECUTABLE: u8 = 126;
 /// There is no such command.
 const NOT_FOUND: u8 = 127;
 
+/// The error that `lib/pause.lua` raises in every script that stores a limit.
+const LIMIT_DURING_PAUSE: &str = "the limit of a paused semaphore must be below 500000000";
+
 /// The reason why this program ends without the exit status of a command.
 #[derive(Debug)]
 pub(crate) struct Failure {
@@ -54,6 +57,14 @@ impl Failure {
 
     pub(crate) fn usage(text: impl Into<String>) -> Self {
         Self::new(USAGE, text)
+    }
+
+    /// Redis is unreachable, or has refused a call. If it has refused a limit, the user's number is at fault.
+    fn of_redis(text: String) -> Self {
+        if text.contains(LIMIT_DURING_PAUSE) {
+            return Self::new(CONFIG, LIMIT_DURING_PAUSE);
+        }
+        Self::new(UNAVAILABLE, text)
     }
 
     /// An argument looks like an address. The message does not quote it, because it may contain a password (I19).
@@ -182,7 +193,7 @@ fn remedy(error: &BackendError) -> Option<&'static str> {
 
 impl From<BackendError> for Failure {
     fn from(error: BackendError) -> Self {
-        Self::new(UNAVAILABLE, error.to_string())
+        Self::of_redis(error.to_string())
     }
 }
 
@@ -195,7 +206,7 @@ impl From<AcquireError> for Failure {
                 return Self::busy(format!("\"{name}\" is busy"));
             }
             AcquireError::TimedOut { .. } => return Self::busy(error.to_string()),
-            AcquireError::Backend { .. } => UNAVAILABLE,
+            AcquireError::Backend { .. } => return Self::of_redis(error.to_string()),
             AcquireError::NeverFits { .. } => CONFIG,
             AcquireError::Config(error) => return error.clone().into(),
             _ => BUSY,

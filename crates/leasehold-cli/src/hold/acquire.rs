@@ -147,8 +147,16 @@ impl Acquirer {
     }
 
     /// Warns if the semaphore is paused, or if a `leasehold` process that started this one holds the lock.
-    async fn warn_of_long_wait(&self, lock: &Inspect, ahead: u64) -> Result<(), BackendError> {
-        if let Some(pause) = self.describe_pause(lock).await? {
+    async fn warn_of_long_wait(
+        &self,
+        lock: &Inspect,
+        wait: Option<Duration>,
+        ahead: u64,
+    ) -> Result<(), BackendError> {
+        // A timeout names the pause by itself. An earlier warning would make cron send a mail even with `-E 0`.
+        if (wait.is_none() || stderr().is_terminal())
+            && let Some(pause) = self.describe_pause(lock).await?
+        {
             say(format!("\"{}\" is {pause}", self.name));
         }
         warn_of_deadlock(lock, &self.name, self.wanted.permits(), ahead).await
@@ -180,7 +188,7 @@ impl Acquirer {
                 _ = &mut warning => {} // The acquire itself reports Redis errors.
                 Some(ahead) = position.next() => {
                     if !is_queued {
-                        warning.set(self.warn_of_long_wait(&inspect, ahead).fuse());
+                        warning.set(self.warn_of_long_wait(&inspect, wait, ahead).fuse());
                     }
                     is_queued = true;
                     self.was_accepted.set(true);

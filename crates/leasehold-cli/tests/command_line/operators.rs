@@ -302,11 +302,28 @@ async fn waiting_command_reports_a_pause_at_once() {
 }
 
 #[tokio::test]
-async fn command_that_does_not_wait_reports_a_pause() {
+async fn command_that_gives_up_reports_a_pause() {
     let server = Server::start();
     assert_eq!(ended(&server, &["pause", "gpu", "150m"]).0, 0);
-    let attempt = |busy| ended(&server, &["semaphore", "gpu", "-N", "1", "-n", "-E", busy, "true"]);
-    let (code, _, said) = attempt("75");
-    assert!(code == 75 && said.contains("is busy: paused for another 2h"), "{code} {said}");
-    assert_eq!(attempt("0"), (0, String::new(), String::new()), "cron sends no mail");
+    for (wait, cause) in [("-n", "is busy: paused for another 2h"), ("-w1s", "has paused it")] {
+        let attempt = |busy| ended(&server, &["semaphore", "gpu", "-N1", wait, "-E", busy, "true"]);
+        let (code, _, said) = attempt("75");
+        assert!(code == 75 && said.contains(cause), "{code} {said}");
+        assert_eq!(attempt("0"), (0, String::new(), String::new()), "cron sends no mail");
+    }
+}
+
+#[tokio::test]
+async fn huge_limit_does_not_fit_a_pause() {
+    let server = Server::start();
+    assert_eq!(ended(&server, &["pause", "gpu", "150m"]).0, 0);
+    for arguments in [
+        &["limit", "gpu", "500000000"][..],
+        &["limit", "gpu", "500000000", "--reset"],
+        &["semaphore", "gpu", "-N", "500000000", "true"],
+    ] {
+        let (code, _, said) = ended(&server, arguments);
+        let message = "leasehold: the limit of a paused semaphore must be below 500000000\n";
+        assert_eq!((code, &*said), (78, message), "{arguments:?}");
+    }
 }
