@@ -71,8 +71,8 @@ pub enum AcquireError {
         position: Option<u64>,
         /// The holder of the lock, if the server answered in time. Of several, it is the oldest in a sample of 16, or
         /// the oldest cool-down if those are the majority. A read-write lock prefers one in this session. It can also
-        /// be a semaphore's [pause](Holder::paused). Under overload, it can be a holder that the server has named to
-        /// another waiter of this session during the wait.
+        /// be a semaphore's [pause](Holder::paused). Under overload, it can be a holder as the server has described it
+        /// to another waiter of this session, during the wait or just before.
         holder: Option<Box<Holder>>,
         /// How long the lock stays held unless it is renewed, if the server answered in time.
         remaining: Option<Duration>,

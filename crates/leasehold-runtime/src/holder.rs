@@ -10,9 +10,8 @@ use leasehold_lua::inspect::{Listed, QueueReply, Waiting};
 use leasehold_lua::semaphore::Occupancy;
 use leasehold_lua::wire::Note;
 
-use crate::clock::{Moment, now};
+use crate::clock::Moment;
 use crate::escaped::Escaped;
-use crate::options::whole_ms;
 
 /// One hold of a lock, or of permits of a semaphore.
 ///
@@ -68,13 +67,18 @@ pub(crate) struct Sighting {
 }
 
 impl Sighting {
-    /// The holder, with its times moved on to the present.
-    pub(crate) fn holder_now(&self) -> Holder {
-        let age = Duration::from_millis(whole_ms(now().since(self.at)));
+    /// The holder for the timeout of another waiter, which had `first_position` waiters ahead. `None` for a pause that
+    /// has ended since.
+    ///
+    /// Only the time of a pause is brought up to date. A holder may have released the lock long ago, and must not seem
+    /// to hang.
+    pub(crate) fn report(&self, first_position: u64) -> Option<Holder> {
         let mut holder = self.holder.clone();
-        holder.held_for += age;
-        holder.remaining = holder.remaining.saturating_sub(age);
-        holder
+        holder.contention.first_position = first_position;
+        if holder.paused {
+            holder.remaining = self.at.plus(holder.remaining).left();
+        }
+        (!holder.paused || !holder.remaining.is_zero()).then_some(holder)
     }
 }
 

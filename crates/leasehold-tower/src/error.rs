@@ -14,8 +14,8 @@ pub enum LimitError {
         /// The semaphore.
         name: Name,
         /// When the first lease of a permit ends, even if its process has died. Usually a request ends much sooner and
-        /// frees its permit, so set a short [`lease`](crate::LockOptions::lease). After a timeout during a pause, it is
-        /// when the pause ends.
+        /// frees its permit, so set a short [`lease`](crate::LockOptions::lease). After a timeout that names a pause, it is
+        /// when the pause ends. After any other timeout without a reply from Redis, it is the time waited.
         retry_after: Duration,
     },
     /// The permit could not be acquired for another reason: Redis was unreachable, say, or the name was not valid.

@@ -24,7 +24,8 @@ pub(super) fn details(
     let mut clauses = vec![option.map(|option| format!(" ({option})")).unwrap_or_default()];
     match holder {
         Some(pause) if pause.paused => {
-            clauses.push(format!("an operator has paused it{}", for_another(pause.remaining)));
+            let left = rounded(pause.remaining);
+            clauses.push(format!("an operator has paused it for another {left:?}"));
         }
         Some(holder) => {
             clauses.extend(describe_queue(holder.contention.first_position, ahead));
@@ -75,11 +76,9 @@ fn describe_obstacle(holder: &Holder, is_first: bool) -> Option<String> {
 fn describe_holder(holder: &Holder, is_own: bool) -> String {
     let is_permit = holder.contention.occupancy.is_some();
     if holder.cooling {
+        let left = rounded(holder.remaining);
         let what = if is_permit { "a released permit" } else { "the released lock" };
-        return format!(
-            "rate limited: hold_at_least blocks {what}{}",
-            for_another(holder.remaining)
-        );
+        return format!("rate limited: hold_at_least blocks {what} for another {left:?}");
     }
     if is_permit {
         let session = if is_own { ", in this process" } else { "" };
@@ -88,11 +87,6 @@ fn describe_holder(holder: &Holder, is_own: bool) -> String {
     let mode = if holder.exclusive { "" } else { " for reading" };
     let session = if is_own { "this session itself, " } else { "" };
     format!("held{mode} by {session}{holder}")
-}
-
-/// Empty if the time has run out since Redis reported it.
-fn for_another(left: Duration) -> String {
-    if left.is_zero() { String::new() } else { format!(" for another {:?}", rounded(left)) }
 }
 
 /// Truncates a duration for display: to seconds from 10 s on, and to milliseconds from 1 ms on.

@@ -1,14 +1,12 @@
 //! A timeout names its cause although most waiters of an overload never reach Redis.
 
-use std::time::Duration;
-
 use leasehold::{AcquireError, Holder, LockOptions, MultiLock, Mutex, Semaphore};
 use leasehold_tests::scenarios::{Client, Kind, simulated};
 use leasehold_tower::LimitError;
 use tokio::time::{Instant, sleep};
 
 use super::plain::Lock;
-use super::{POOLED, WAIT, offer};
+use super::{Mode, POOLED, WAIT, WORK, offer, serve};
 use crate::client::{HAND_OVER, HOUR, MINUTE, MS, SECOND, play, spawn};
 
 fn vendor(client: &Client, label: &str) -> Semaphore {
@@ -37,9 +35,8 @@ fn never_reached_redis(error: &AcquireError) -> bool {
     matches!(error, AcquireError::TimedOut { position: None, .. })
 }
 
-#[track_caller]
-fn assert_near(found: Duration, expected: Duration) {
-    assert!(found.abs_diff(expected) <= HAND_OVER, "{found:?}, not {expected:?}");
+fn blames_pause(error: &AcquireError) -> bool {
+    holder(error).is_some_and(|holder| holder.paused)
 }
 
 #[test]
@@ -55,13 +52,26 @@ fn every_timeout_names_the_hung_holder() {
         for (error, at) in &errors {
             let holder = holder(error).unwrap_or_else(|| panic!("{error}"));
             assert_eq!(holder.label, "export");
-            assert_near(holder.held_for, *at - granted);
+            assert!(holder.held_for.abs_diff(*at - granted) <= 2 * WAIT);
         }
         assert!(errors.iter().filter(|(error, _)| never_reached_redis(error)).count() > 500);
         let message = errors[500].0.to_string();
         println!("{message}");
         assert!(message.contains("more waiting in this process") && !message.contains("itself"));
         hold.release().await;
+    });
+}
+
+#[test]
+fn healthy_jobs_do_not_seem_to_hang() {
+    simulated(POOLED, async |rig| {
+        let client = rig.client().await;
+        let lock = Lock::of(&client);
+        let results = offer(&client, (1, SECOND), move |_| serve(lock.clone(), Mode::Waits)).await;
+        let errors = results.unwrap().into_iter().filter_map(Result::err);
+        let held_back = errors.filter(never_reached_redis);
+        let longest = held_back.filter_map(|error| Some(holder(&error)?.held_for)).max().unwrap();
+        assert!(longest <= WORK + HAND_OVER, "{longest:?}");
     });
 }
 
@@ -85,7 +95,7 @@ fn every_timeout_shows_the_end_of_a_pause() {
         for (error, at) in errors.0.into_iter().chain(errors.1) {
             assert!(error.to_string().contains("paused it for another 35"), "{error}");
             let LimitError::Overloaded { retry_after, .. } = error.into() else { panic!() };
-            assert_near(retry_after, end - at);
+            assert!(retry_after.abs_diff(end - at) <= HAND_OVER, "{retry_after:?}");
         }
         fetches.resume().await.unwrap();
     });
@@ -110,7 +120,7 @@ fn held_back_request_blames_the_heavy_one_ahead() {
 
 /// A patient waiter takes the session's only place, so Redis names no holder to the session after the pause.
 #[test]
-fn pause_is_not_blamed_after_its_end() {
+fn pause_is_not_blamed_for_later_waits() {
     play(Kind::AllPermits, async |rig| {
         let [ours, theirs] = [rig.client().await, rig.client().await];
         let exports = vendor(&theirs, "export");
@@ -127,11 +137,55 @@ fn pause_is_not_blamed_after_its_end() {
         };
         let (errors, (patient, resumed)) =
             tokio::join!(timeouts(&ours, move || fetches.acquire()), operator);
-        let blamed = errors.iter().filter(|(error, _)| holder(error).is_some_and(|it| it.paused));
+        let blamed = errors.iter().filter(|(error, _)| blames_pause(error));
         let last_blamed = blamed.map(|(_, at)| *at).max().unwrap();
         assert!(last_blamed <= resumed + WAIT + 30 * MS);
         permits.release().await.unwrap();
         patient.await.unwrap().unwrap().release().await.unwrap();
+    });
+}
+
+#[test]
+fn pause_is_not_blamed_after_a_grant() {
+    play(Kind::AllPermits, async |rig| {
+        let client = rig.client().await;
+        let fetches = vendor(&client, "fetch");
+        let operator = vendor(&rig.client().await, "operator");
+        operator.pause(HOUR).await.unwrap();
+        let load = offer(&client, (2, SECOND), move |_| {
+            let acquired = fetches.acquire();
+            async move {
+                let permit = acquired.await.map_err(|error| (error, Instant::now()))?;
+                let granted = Instant::now();
+                sleep(WAIT).await;
+                permit.release().await.unwrap();
+                Ok::<_, (AcquireError, Instant)>(granted)
+            }
+        });
+        sleep(SECOND / 2 + WAIT / 2).await;
+        operator.resume().await.unwrap();
+        let results = load.await.unwrap();
+        let first_grant = results.iter().flatten().min().unwrap();
+        let errors = results.iter().filter_map(|result| result.as_ref().err());
+        let (_, last_blamed) = errors.rev().find(|(error, _)| blames_pause(error)).unwrap();
+        assert!(last_blamed <= first_grant);
+    });
+}
+
+/// All permits are taken, so no grant shows the end of the pause.
+#[test]
+fn expired_pause_is_not_blamed() {
+    play(Kind::AllPermits, async |rig| {
+        let client = rig.client().await;
+        let fetches = vendor(&client, "fetch");
+        let permits = fetches.many(4).unwrap().acquire().await.unwrap();
+        fetches.pause(SECOND / 2 + WAIT / 2).await.unwrap();
+        let end = Instant::now() + SECOND / 2 + WAIT / 2;
+        let errors = timeouts(&client, move || fetches.acquire()).await;
+        let blamed = errors.iter().filter(|(error, _)| blames_pause(error));
+        let last_blamed = blamed.map(|(_, at)| *at).max().unwrap();
+        assert!(last_blamed <= end + HAND_OVER);
+        permits.release().await.unwrap();
     });
 }
 

@@ -4,6 +4,7 @@
 //! lock's local queue remembers the latest such holder, and the waiters that were waiting at that moment report it too.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::running_dispatcher;
 use crate::clock::now;
@@ -12,7 +13,10 @@ use crate::handle::Core;
 use crate::holder::Sighting;
 use crate::ops::wait::Wait;
 use crate::plan::Spec;
-use crate::state::MAX_QUEUEING_DELAY;
+
+/// A waiter ignores a holder that was seen more than this before its wait began. A session with one place in the queue
+/// sees one holder per wait, so without this margin a wait could fall between two sightings.
+const SIGHTING_MARGIN: Duration = Duration::from_millis(25);
 
 /// Remembers the holder that a timeout names, or adds one to a timeout that names none. Does nothing unless the lock
 /// has a local queue.
@@ -21,18 +25,14 @@ pub(crate) fn share_cause(core: &Core, spec: &Spec, wait: Wait, error: &mut Acqu
         return;
     };
     let Some(dispatcher) = running_dispatcher(core, spec) else { return };
-    let sighted =
+    let own =
         holder.as_deref().map(|holder| Arc::new(Sighting { holder: holder.clone(), at: now() }));
-    let Some((latest, held_back)) = dispatcher.latest_sighting(spec.key(), sighted) else { return };
-    // A session with one place in the queue gets one reply per wait. Without a margin, a wait could fit between two.
-    if wait.began.since(latest.at) > MAX_QUEUEING_DELAY {
-        return;
+    let Some((latest, held_back)) = dispatcher.latest_sighting(spec.key(), own) else { return };
+    if holder.is_none() && wait.began.since(latest.at) <= SIGHTING_MARGIN {
+        *holder = latest.report(position.unwrap_or(0)).map(Box::new);
     }
-    let holder = holder.get_or_insert_with(|| {
-        let mut holder = latest.holder_now();
-        holder.contention.first_position = position.unwrap_or(0);
-        Box::new(holder)
-    });
-    holder.contention.held_back = held_back;
-    *held_by_this_session = holder.session == core.identity.trace;
+    if let Some(holder) = holder {
+        holder.contention.held_back = held_back;
+        *held_by_this_session = holder.session == core.identity.trace;
+    }
 }

@@ -203,6 +203,9 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         if verdict != Verdict::Failed {
             self.window.adjust(sample);
         }
+        if verdict == Verdict::Granted {
+            queue.granted();
+        }
         queue.is_opening &= !is_session_open;
         queue.max_in_flight =
             if verdict == Verdict::Queued { self.window.share_of_busy_lock() } else { MAX_WINDOW };
@@ -214,7 +217,12 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
 
     /// A place was granted, or has failed. Returns its waiter, unless the place was wasted before.
     pub(crate) fn decided(&mut self, call: &Id, is_granted: bool) -> Option<u64> {
-        self.update(&call.lock, call.class, |class| class.decided(call.number, is_granted))?
+        let waiter =
+            self.update(&call.lock, call.class, |class| class.decided(call.number, is_granted))??;
+        if is_granted && let Some(queue) = self.queues.get_mut(&call.lock) {
+            queue.granted();
+        }
+        Some(waiter)
     }
 
     /// The time of a [`DispatchStep::Sleep`] is over.

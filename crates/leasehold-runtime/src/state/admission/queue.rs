@@ -45,6 +45,11 @@ impl<K: PartialEq, T: Ord + Copy> LocalQueue<K, T> {
         self.is_opening || self.classes.iter().any(Class::has_unsent)
     }
 
+    /// A grant shows that a pause is over.
+    pub(super) fn granted(&mut self) {
+        self.sighting.take_if(|sighting| sighting.holder.paused);
+    }
+
     /// Finds or adds a class, and returns its index.
     pub(super) fn class_for(&mut self, shares: Shares<K>) -> usize {
         let shares = if self.is_opening { Shares::Nothing } else { shares };
