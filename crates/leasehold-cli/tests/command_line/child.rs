@@ -62,8 +62,10 @@ const REPORTS_SIGNALS: &str = "trap 'echo hup' HUP; trap 'echo term; exit 3' TER
 #[tokio::test]
 async fn signals_reach_the_command() {
     let server = Server::start();
-    let command = ["lock", "a", "--", "sh", "-c", REPORTS_SIGNALS];
-    let mut running = Running::start(&mut leasehold(&server.url(), &command));
+    // If the tests run under `nohup`, the command would inherit an ignored SIGHUP.
+    let mut command = std::process::Command::new("env");
+    command.args(["--default-signal=HUP", crate::PROGRAM, "lock", "a", "--", "sh", "-c"]);
+    let mut running = Running::start(command.arg(REPORTS_SIGNALS).env("REDIS_URL", server.url()));
     assert_eq!(running.hear().await.unwrap(), "ready");
     running.signal(Signal::HUP);
     assert_eq!(running.hear().await.unwrap(), "hup");
