@@ -1,7 +1,6 @@
 //! The tables that callers and the worker of a session share. No I/O.
 
 mod acquisitions;
-mod admission;
 mod call_limits;
 mod health;
 mod hold_state;
@@ -12,10 +11,6 @@ mod topics;
 
 pub(crate) use acquisitions::{
     Acquisitions, Cleanup, FinishedWaiter, Grantee, Outcome, QueuePlace,
-};
-pub(crate) use admission::{
-    Controller, DispatchStep, Id, LatencySample, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY,
-    OBSERVATION_INTERVAL, Permit, Setback, Shares, Vacancy, Verdict,
 };
 pub(crate) use call_limits::{CallLimits, CallPermit};
 pub(crate) use health::{CircuitBreaker, CircuitBreakers, HEALTH_CHECK_TIMEOUT, ProbeResult};

@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
+use super::controller::Verdict;
 use crate::error::AcquireError;
 use crate::handle::{Core, SessionHandle};
 use crate::ops::ask::{Entered, ask};
 use crate::ops::ask_all::{AskedAll, ask_all};
 use crate::ops::wait::Wait;
 use crate::plan::{LazyPlan, Plan, Spec};
-use crate::state::Verdict;
 
 #[derive(Clone)]
 pub(super) enum AcquireCall {

@@ -3,7 +3,7 @@
 //! On the fast path, an acquire sends its own call. If too many calls are in flight, the session is not open yet, or
 //! the lock is throttled already, the acquire joins a *local queue* in this process instead. Its caller waits in
 //! `waiting`, while the connection's `dispatcher` sends the `call` and passes the answer back. `report` informs
-//! operators, `cause` completes the errors of timeouts, and `state/admission` has the algorithm.
+//! operators, `cause` completes the errors of timeouts, and `controller` has the algorithm.
 //!
 //! An [`Attempt`] reports refusals and timeouts to the controller. After several of them, equal acquires are coalesced:
 //! they share refusals, or *places* (entries in the lock's queue in Redis).
@@ -12,6 +12,7 @@
 
 mod call;
 mod cause;
+mod controller;
 mod dispatcher;
 mod report;
 mod waiting;
@@ -23,6 +24,7 @@ use tokio::{runtime, task};
 
 use self::call::AcquireCall;
 pub(crate) use self::cause::share_cause;
+use self::controller::{MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, Setback, Shares};
 use self::dispatcher::Dispatcher;
 use self::report::Episode;
 use self::waiting::wait_in_queue;
@@ -37,7 +39,6 @@ use crate::handle::{Core, SessionHandle};
 use crate::plan::{CoalescingKey, LazyPlan, Plan, Spec};
 use crate::pruning_map::PruningMap;
 use crate::simulation::has_admission_control;
-use crate::state::{MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, Setback, Shares};
 use crate::telemetry::Acquiring;
 
 /// A runtime's connection to a master. Until the session is open, the master is unknown.

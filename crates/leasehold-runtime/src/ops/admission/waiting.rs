@@ -11,6 +11,7 @@ use tokio::task;
 use tokio::time::timeout;
 
 use super::call::AcquireCall;
+use super::controller::{Id, Shares};
 use super::dispatcher::{Departure, Dispatcher, QueuedAcquire};
 use super::report::Throttled;
 use crate::clock::{now, sleep_until};
@@ -21,7 +22,7 @@ use crate::ops::health::{health, is_backlog};
 use crate::ops::retry::Caller;
 use crate::ops::wait::{Wait, leave_timeout};
 use crate::plan::{Calls, CoalescingKey, Plan, Spec};
-use crate::state::{Cleanup, Id, Shares};
+use crate::state::Cleanup;
 use crate::telemetry::Acquiring;
 use crate::tokio_quirks::vacate_lifo_slot;
 

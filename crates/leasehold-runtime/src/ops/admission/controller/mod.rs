@@ -37,7 +37,7 @@
 //!   has no part in that order.
 //! - A waiter that gives up before it has a call or a place narrows no limit, so throttling cannot sustain itself.
 //!
-//! This is a pure state machine: events go in and [steps](DispatchStep) come out, which `ops/admission` runs.
+//! This is a pure state machine: events go in and [steps](DispatchStep) come out, which the dispatcher runs.
 //!
 //! [`MAX_CLASSES`]: queue::MAX_CLASSES
 //! [`STALL_TIMEOUT`]: window::STALL_TIMEOUT
