@@ -47,11 +47,12 @@ impl<F> PermitLayer<F> {
 ///
 /// # Examples
 /// ```no_run
+/// # use std::time::Duration;
 /// # use http::Request;
 /// # use leasehold_tower::{PermitLayer, Semaphore};
 /// # fn layer(downloads: Semaphore) {
 /// let layer = PermitLayer::new(move |_: &Request<String>| downloads.many(1))
-///     .fail_open()
+///     .fail_open_after(Duration::from_secs(2))
 ///     .for_http()
 ///     .hold_until_body_ends();
 /// # }

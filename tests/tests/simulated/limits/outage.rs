@@ -5,7 +5,7 @@ use std::future::ready;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use leasehold_tests::scenarios::{Client, Kind, Rig};
 use leasehold_tower::{AcquireError, Event, LimitError, LockOptions, PermitLayer, Semaphore};
 use tokio::time::{Instant, sleep};
@@ -21,8 +21,21 @@ fn semaphore(client: &Client, options: LockOptions) -> Semaphore {
 /// Sends a request that takes no time, and returns how long it was delayed. Each request gets a new layer, so whatever
 /// is remembered belongs to the session.
 fn request(client: Client, options: LockOptions) -> BoxFuture<'static, Result<Duration, BoxError>> {
+    request_with(client, options, None)
+}
+
+/// The same, with `fail_open_after` if a `silence` is given.
+fn request_with(
+    client: Client,
+    options: LockOptions,
+    silence: Option<Duration>,
+) -> BoxFuture<'static, Result<Duration, BoxError>> {
     let (semaphore, start) = (semaphore(&client, options), Instant::now());
-    let layer = PermitLayer::new(move |(): &()| semaphore.many(1)).fail_open();
+    let layer = PermitLayer::new(move |(): &()| semaphore.many(1));
+    let layer = match silence {
+        Some(silence) => layer.fail_open_after(silence),
+        None => layer.fail_open(),
+    };
     let served = layer.layer(service_fn(|()| ready(Ok::<_, Infallible>(())))).oneshot(()).boxed();
     async move { client.run(served).await.map(|()| start.elapsed()) }.boxed()
 }
@@ -239,5 +252,71 @@ fn pause_lets_no_request_through() {
         operator.resume().await.unwrap();
         assert!(request(client.clone(), brief()).await.unwrap() <= HAND_OVER);
         assert_eq!(reports(&client), 0);
+    });
+}
+
+/// Sends a request every 20 ms for `span`, without waiting for answers. Returns when the first one was served.
+async fn first_served(
+    client: &Client,
+    silence: Option<Duration>,
+    span: Duration,
+) -> Option<Duration> {
+    let start = Instant::now();
+    let mut requests = Vec::new();
+    while start.elapsed() < span {
+        let request = request_with(client.clone(), brief().lease(SECOND), silence);
+        requests.push(spawn(client, request.map(move |it| it.ok().map(|_| start.elapsed()))));
+        sleep(20 * MS).await;
+    }
+    join_all(requests).await.into_iter().filter_map(Result::unwrap).min()
+}
+
+#[test]
+fn tolerated_stalls_keep_the_limit() {
+    play(Kind::AllPermits, async |rig| {
+        let client = rig.client().await;
+        let permit = semaphore(&rig.client().await, brief()).acquire().await.unwrap();
+        for stall in [300 * MS, 1900 * MS, 1900 * MS] {
+            rig.silence(&client, stall);
+            assert_eq!(first_served(&client, Some(2 * SECOND), stall + 500 * MS).await, None);
+        }
+        rig.silence(&client, 600 * MS);
+        assert!(first_served(&client, None, SECOND).await.is_some(), "as with plain fail_open");
+        permit.release().await.unwrap();
+        sleep(MINUTE).await;
+    });
+}
+
+/// The longest silence outlasts the opening of the circuit breaker.
+#[test]
+fn requests_pass_after_the_stated_silence() {
+    play(Kind::AllPermits, async |rig| {
+        for outage in OUTAGES {
+            for silence in [SECOND / 2, 2 * SECOND, 10 * SECOND] {
+                let client = rig.client().await;
+                outage.begin(rig, &client);
+                let expected = if matches!(outage, Outage::Silent) { silence } else { 200 * MS };
+                let first = first_served(&client, Some(silence), expected + SECOND).await.unwrap();
+                assert!((expected..expected + 100 * MS).contains(&first), "{outage:?}: {first:?}");
+                heal(rig);
+                sleep(3 * SECOND).await;
+                let permit = client.run(semaphore(&client, LockOptions::default()).acquire()).await;
+                assert_eq!(first_served(&client, Some(silence), 100 * MS).await, None);
+                client.run(permit.unwrap().release()).await.unwrap();
+            }
+        }
+    });
+}
+
+#[test]
+fn unlimited_wait_passes_after_the_stated_silence() {
+    play(Kind::AllPermits, async |rig| {
+        let client = rig.client().await;
+        Outage::Silent.begin(rig, &client);
+        let options = LockOptions::default().wait_forever();
+        let delay = request_with(client.clone(), options, Some(20 * SECOND)).await.unwrap();
+        assert!((20 * SECOND..=21 * SECOND).contains(&delay), "{delay:?}");
+        heal(rig);
+        sleep(2 * MINUTE).await;
     });
 }
