@@ -1,14 +1,19 @@
-//! Releases that know no pauses obey them. Their clients can't pause, so the test itself is the new process.
+//! A semaphore's pause, a format of aba374c. Earlier releases obey it too.
 
 use std::time::Duration;
 
 use leasehold::{Semaphore, Session};
 use leasehold_tests::{Server, acl, eventually};
 
-use crate::fleet::{Client, LEASE, PATIENCE};
+use crate::fleet::{Client, LEASE, PATIENCE, both_ways_since};
 use crate::releases::Release;
 
 const PAUSE: Duration = Duration::from_secs(600);
+
+/// Their clients can't pause, so the test itself is the new process.
+fn releases_without_pauses() -> [&'static Release; 3] {
+    ["9957db0", "d29e679", "cd3ea2e"].map(Release::get)
+}
 
 /// A server with the rights of the release, a process of it with a limit of 2, and an operator's semaphore.
 async fn start(release: &Release) -> (Server, Client, Semaphore) {
@@ -25,7 +30,7 @@ async fn start(release: &Release) -> (Server, Client, Semaphore) {
 
 #[tokio::test]
 async fn release_waits_until_the_semaphore_is_resumed() {
-    for release in Release::since("9957db0") {
+    for release in releases_without_pauses() {
         let (server, mut old, semaphore) = start(release).await;
         old.hold("acquire permit").await;
         semaphore.pause(PAUSE).await.unwrap();
@@ -45,7 +50,7 @@ async fn release_waits_until_the_semaphore_is_resumed() {
 
 #[tokio::test]
 async fn release_sets_the_limit_and_outlasts_a_pause() {
-    for release in Release::since("9957db0") {
+    for release in releases_without_pauses() {
         let (server, mut old, semaphore) = start(release).await;
         semaphore.pause(PAUSE).await.unwrap();
         assert_eq!(old.ask("try permit").await, "busy");
@@ -55,4 +60,24 @@ async fn release_sets_the_limit_and_outlasts_a_pause() {
         old.hold("try permit").await;
         assert_eq!(old.ask("usage").await, "1 of 2");
     }
+}
+
+#[tokio::test]
+async fn versions_share_a_pause_across_a_restart() {
+    both_ways_since("aba374c", async |fleet| {
+        fleet.a("permit").await.run("pause 30").await;
+        fleet.restart_from_snapshot().await;
+        let mut a = fleet.a("permit").await;
+        let mut b = fleet.b("permit").await;
+        assert_eq!(b.ask("pause-left").await, "30");
+        assert_eq!(b.ask("try permit").await, "busy");
+        b.run("pause 10").await;
+        assert_eq!(a.ask("pause-left").await, "10");
+        b.send("acquire permit");
+        a.sees_waiting("permit", &[&b]).await;
+        a.run("resume").await;
+        b.granted().await;
+        assert_eq!(b.ask("usage").await, "1 of 2");
+    })
+    .await;
 }

@@ -160,6 +160,17 @@ async fn operate(kinds: Arc<Kinds>, words: &[&str]) -> Result<String> {
         ["set-limit", limit] => {
             kinds.semaphore.set_limit(limit.parse()?).await.map(|()| "ok")?.into()
         }
+        #[cfg(feature = "since-aba374c")]
+        ["pause", minutes] => {
+            kinds.semaphore.pause(crate::MINUTE * minutes.parse()?).await.map(|_| "ok")?.into()
+        }
+        #[cfg(feature = "since-aba374c")]
+        ["resume"] => kinds.semaphore.resume().await.map(|_| "ok")?.into(),
+        #[cfg(feature = "since-aba374c")]
+        ["pause-left"] => {
+            let left = kinds.semaphore.usage().await?.resumes_in.unwrap_or_default();
+            left.as_secs().div_ceil(60).to_string()
+        }
         ["usage"] => {
             let usage = kinds.semaphore.usage().await?;
             format!("{} of {}", usage.used, usage.limit)

@@ -28,6 +28,11 @@
 //! | `reset-limit` | `ok` |
 //! | `last-run` | `TICK ATTEMPTS OUTCOME BEGAN ENDED` of the job, or `none` |
 //! | `catch-up` | `ok`; a later `job` also runs a tick of the last hour that nobody was there for |
+//!
+//! | Command since aba374c | Answer |
+//! |---|---|
+//! | `pause MINUTES`, `resume` | `ok` |
+//! | `pause-left` | the minutes until the semaphore's pause ends, rounded up |
 
 mod locks;
 #[cfg(feature = "since-d29e679")]
