@@ -133,7 +133,7 @@ impl LockOptions {
     /// [`hold_at_most`](Self::hold_at_most). Use it for work of known length.
     ///
     /// The lock stays taken for longer if you [`extend`](crate::Guard::extend) the hold, if a lock with other options
-    /// adopts it, or if you release it with a longer [`hold_at_least`](Self::hold_at_least).
+    /// adopts it, or if [`hold_at_least`](Self::hold_at_least) is longer.
     ///
     /// The lease counts from when the caller gets the guard: if more than a tenth has passed by then, it begins again.
     pub fn fixed(mut self, lease: Duration) -> Self {
@@ -170,6 +170,10 @@ impl LockOptions {
     ///
     /// This makes a short job run once although several machines start it at slightly different times. If the server's
     /// clock is set back meanwhile, or the release is slow to arrive, the lock opens that much later.
+    ///
+    /// The lock also stays closed if its holder crashes. If this time is longer than the lease, the session extends the
+    /// hold in Redis with a background renewal as soon as you have the guard. A crash or a
+    /// [`detach`](crate::Guard::detach) before that renewal still opens the lock after one lease.
     pub fn hold_at_least(mut self, least: Duration) -> Self {
         self.hold_at_least = least;
         self.with_fitting_defaults()

@@ -22,6 +22,7 @@ mod limits;
 mod lookups;
 mod lost_messages;
 mod maintenance;
+mod minimum_hold;
 mod order;
 mod ordinary_code;
 mod outages;

@@ -74,9 +74,11 @@ pub(crate) async fn exchange(
             // The new hold exists. Repeat the call, so that the script serves the remaining waiters.
             Ok(ExchangeReply::Done { again: true, .. }) => doubtful = true,
             Ok(ExchangeReply::Done { token, left_ms, .. }) => {
-                // The new hold ends when the old one would have, which may have been extended.
-                let deadline = core.deadline(answer.sent, left_ms, options.lease);
-                let Ok(hold) = new.into_hold(token, deadline.max(until)) else {
+                // The new hold ends when the old one would have, which may have been extended. A fixed lease ignores
+                // the reply, which includes `hold_at_least`.
+                let reported = core.deadline(answer.sent, left_ms, options.lease);
+                let deadline = if options.renewed { reported.max(until) } else { until };
+                let Ok(hold) = new.into_hold(token, deadline) else {
                     return lost(old, LostReason::Shutdown);
                 };
                 // `hold_at_most` counts from the first guard.

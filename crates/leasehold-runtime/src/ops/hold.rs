@@ -103,6 +103,11 @@ impl Hold {
                 self.state.limit_to(now.plus(plan.options().longest_hold()));
             }
             self.state.hand_out();
+            // Only a renewal makes `hold_at_least` survive a crash.
+            if plan.minimum_hold_left() > self.lease() {
+                self.state.set_owes_renewal(!plan.options().renewed);
+                self.session.core.schedule.bring_forward(&self.job(), now);
+            }
         }
         self
     }

@@ -211,11 +211,25 @@ impl Plan {
         if absence.is_zero() { 0 } else { whole_ms(absence) + terms.check_ms }
     }
 
+    /// What is left of `hold_at_least`. Zero until the caller has a guard (I9), and for an adopted hold, whose start only
+    /// the server knows.
+    pub(crate) fn minimum_hold_left(&self) -> Duration {
+        let at_least = self.options().hold_at_least;
+        match self.acquisition.start.get().filter(|_| !at_least.is_zero()) {
+            Some(HoldStart::Guard(at)) => at.plus(at_least).left(),
+            Some(HoldStart::Grant) | None => Duration::ZERO,
+        }
+    }
+
+    /// The call that renews the hold. Redis keeps it for the rest of `hold_at_least` if that is longer than the lease,
+    /// so that a crash does not open the lock early. The guard relies only on the lease.
     pub(crate) fn renew(&self, lease_ms: u64) -> Call {
+        let lease_ms = lease_ms.max(whole_ms(self.minimum_hold_left()));
         self.spec.verbs.renew(self.spec.keys(), &self.acquisition.id, lease_ms)
     }
 
     pub(crate) fn renew_in_moving_slot(&self, lease_ms: u64) -> Call {
+        let lease_ms = lease_ms.max(whole_ms(self.minimum_hold_left()));
         self.spec.verbs.renew_in_moving_slot(self.spec.keys(), &self.acquisition.id, lease_ms)
     }
 
@@ -241,8 +255,8 @@ impl Plan {
         match self.acquisition.start.get().filter(|_| !at_least.is_zero()) {
             None => self.cancel(calls, terms),
             Some(HoldStart::Grant) => self.end(calls, at_least, terms),
-            Some(HoldStart::Guard(at)) => {
-                let rest_ms = whole_ms(at.plus(at_least).left());
+            Some(HoldStart::Guard(_)) => {
+                let rest_ms = whole_ms(self.minimum_hold_left());
                 let id = &self.acquisition.id;
                 let late = calls == Calls::InFlight;
                 spec.verbs.release_and_close(spec.keys(), id, late, rest_ms, terms)

@@ -48,6 +48,8 @@ struct HoldFields {
     limit: Moment,
     /// The last lease was shortened so that it ends with `hold_at_most`.
     last_lease: bool,
+    /// The lease is fixed, but needs one renewal for a longer `hold_at_least`.
+    owes_renewal: bool,
     failed_renewals: u32,
     reported_long: bool,
     /// How many permits are held.
@@ -110,6 +112,7 @@ impl HoldState {
             is_admitted: false,
             limit: Moment::NEVER,
             last_lease: false,
+            owes_renewal: false,
             failed_renewals: 0,
             reported_long: false,
             weight,
@@ -222,7 +225,12 @@ impl HoldState {
         now.plus(self.plan.options().lease.min(self.deadline().since(now)) / 3)
     }
 
-    /// The lease that the next renewal asks for; `None` if the hold is not renewed.
+    pub(crate) fn set_owes_renewal(&self, owes_renewal: bool) {
+        self.inner.lock().owes_renewal = owes_renewal;
+    }
+
+    /// The lease that the next renewal asks for; `None` if the hold is not renewed. Zero if the renewal is only for
+    /// `hold_at_least`, and must not move the guard's deadline.
     pub(crate) fn renewal_lease(&self) -> Option<Duration> {
         self.inner.lock().renewal_lease(self.plan.options())
     }
@@ -477,6 +485,9 @@ impl HoldFields {
     fn renewal_lease(&self, options: &LockOptions) -> Option<Duration> {
         if let Custody::Expiring { renew_by, .. } = self.custody {
             return renew_by;
+        }
+        if self.owes_renewal {
+            return Some(Duration::ZERO);
         }
         // A fixed lease begins with the guard. Until then, a grant with `keep_turn` is renewed, so that it does not
         // depend on its future being polled.

@@ -220,6 +220,11 @@ fn failed(core: &Core, Renewal { state, run, .. }: &Renewal) {
 }
 
 fn succeeded(core: &Core, Renewal { state, run, lease }: &Renewal, sent: Moment) {
+    if lease.is_zero() {
+        // This was the only renewal of a fixed lease.
+        state.set_owes_renewal(false);
+        return run.next_at(state.deadline());
+    }
     let every = *lease / 3;
     let by = now().since(run.due);
     run.next_at(state.next_due(sent.plus(every)));
