@@ -34,7 +34,7 @@ use super::resend::{Suspicion, may_resend};
 use super::script::{self, Step};
 use crate::clock::{Moment, now, sleep_until};
 use crate::mutex::Mutex;
-use crate::tokio_quirks::{has_other_threads, with_unconstrained_first_poll};
+use crate::tokio_quirks::{catch_up, has_other_threads, with_unconstrained_first_poll};
 
 /// Limits the renewal calls in flight to one server, each for up to 128 held locks. Without a limit, a slow server
 /// would reply too late, all renewals would be resent, and the server would never catch up.
@@ -281,7 +281,9 @@ impl Node {
             .await
         {
             Ok(ended) => Some(ended),
-            Err(_) if !detects_stalls || time.end.passed() => None,
+            Err(_) if !detects_stalls || time.end.passed() => {
+                Box::pin(catch_up(time.end, step)).await
+            }
             Err(_) => Box::pin(self.overdue(handle, kind, time.end, step)).await,
         }
     }
@@ -321,7 +323,7 @@ impl Node {
         handle: &ConnectionHandle,
         kind: RequestKind<'_>,
         until: Moment,
-        step: impl Future<Output = Result<T, Failure>>,
+        mut step: impl Future<Output = Result<T, Failure>> + Unpin,
     ) -> Option<Result<T, Failure>> {
         let call = if let RequestKind::Call(call) = kind { Some(call) } else { None };
         let stalled = async {
@@ -335,8 +337,8 @@ impl Node {
         };
         tokio::select! {
             biased;
-            ended = step => Some(ended),
-            () = sleep_until(until) => None,
+            ended = &mut step => Some(ended),
+            () = sleep_until(until) => catch_up(until, step).await,
             () = stalled => Some(Err(Failure::stalled())),
         }
     }

@@ -12,12 +12,7 @@ use crate::clock::now;
 use crate::error::{AcquireError, BackendError};
 use crate::handle::Core;
 use crate::plan::Spec;
-
-/// Timers count whole milliseconds, so a timer that is this late is still on time.
-const MAX_TIMER_DELAY: Duration = Duration::from_millis(2);
-
-/// A call and its reply pass through several tasks. Each of them may have been as late as the caller is.
-const MAX_TASK_HOPS: u32 = 3;
+use crate::tokio_quirks::{MAX_TASK_HOPS, MAX_TIMER_DELAY};
 
 /// The error of an acquire whose time is up, and whose last step has failed with `error`. For an acquire that has sent
 /// no call, pass [`BackendError::timed_out`].
@@ -67,7 +62,8 @@ fn is_silent(core: &Core, spec: &Spec, wait: Wait) -> bool {
     let master = health(core, spec);
     let response = core.settings.timeouts.response;
     let half = wait.until.since(wait.began).min(response) / 2;
-    // A process that is short of CPU time may not have read the answers yet.
+    // A process that is short of CPU time may not have read the answers yet. Each task on their way may have been as
+    // late as the caller is.
     let late = if master.refuses() {
         Duration::ZERO
     } else {

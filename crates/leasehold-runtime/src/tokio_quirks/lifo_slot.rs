@@ -13,8 +13,13 @@ tokio::task_local! {
 /// Spawns a task that sends calls for other tasks. Its calls for a lock stay in order with those of every other task.
 pub(crate) fn spawn_for_others(task: impl Future<Output = ()> + Send + 'static) {
     #[expect(clippy::disallowed_methods, reason = "it has to use the connection of this runtime")]
-    drop(tokio::spawn(crate::simulation::here(FOR_OTHERS.scope((), task))));
+    drop(tokio::spawn(crate::simulation::here(for_others(task))));
     vacate_lifo_slot();
+}
+
+/// Keeps the calls of `future` for a lock in order with those of every task.
+pub(crate) fn for_others<F: Future>(future: F) -> impl Future<Output = F::Output> {
+    FOR_OTHERS.scope((), future)
 }
 
 /// Lets any thread run the task that was just woken.
@@ -28,7 +33,7 @@ pub(crate) fn vacate_lifo_slot() {
     }
 }
 
-/// The id of the running task. `None` outside a task, and in a task from [`spawn_for_others`].
+/// The id of the running task. `None` outside a task, and within [`for_others`].
 pub(crate) fn own_task() -> Option<task::Id> {
     task::try_id().filter(|_| FOR_OTHERS.try_with(|()| ()).is_err())
 }

@@ -20,6 +20,7 @@
 mod batch;
 mod queue;
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -40,7 +41,7 @@ use super::script;
 use crate::clock::now;
 use crate::mutex::Mutex;
 use crate::tokio_quirks::{
-    own_task, wake_after_ready_tasks, with_unconstrained_first_poll, yield_to_ready_tasks,
+    catch_up, own_task, wake_after_ready_tasks, with_unconstrained_first_poll, yield_to_ready_tasks,
 };
 
 /// I18: a script that runs this many calls takes less than a millisecond.
@@ -205,9 +206,14 @@ impl Batcher {
         let has_one_caller = calls.len() == 1;
         let batch = Batch::new(calls, self.may_mix_locks.load(Ordering::Relaxed));
         let sent = now();
-        let running = script::run_all(&mut connection, batch.commands());
-        let replies = tokio::time::timeout(self.response_timeout, running).await;
-        let replies = replies.unwrap_or_default();
+        let replies = {
+            let mut running = pin!(script::run_all(&mut connection, batch.commands()));
+            let deadline = sent.plus(self.response_timeout);
+            match tokio::time::timeout(self.response_timeout, &mut running).await {
+                Ok(replies) => replies,
+                Err(_) => Box::pin(catch_up(deadline, running)).await.unwrap_or_default(),
+            }
+        };
         // Callers record their own replies in `health`, but during a backlog all of them may have timed out.
         if let Some(reply) = replies.last() {
             let at = now();
