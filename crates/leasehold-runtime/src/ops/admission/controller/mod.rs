@@ -231,18 +231,18 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
     }
 
     pub(crate) fn has_step(&self) -> bool {
-        !self.timers.is_empty() || self.window.has_room() && !self.ready.is_empty()
+        !self.timers.is_empty() || self.window.room() > 0 && !self.ready.is_empty()
     }
 
-    /// Alternates between the queue that has waited longest, so that none starves, and the newest queue. If the load
-    /// exceeds the connection's capacity, only the newest queue still has waiters with time for an answer.
+    /// Serves the queues in order while the window has room for all of them. Otherwise it alternates between the queue
+    /// that has waited longest, so that none starves, and the newest queue, whose waiters still have time for an answer.
     pub(crate) fn next_step(&mut self) -> Option<DispatchStep> {
         if !self.timers.is_empty() || !self.has_step() {
             return self.timers.pop_front();
         }
         let (_, lock) =
             if self.is_newest_next { self.ready.pop_last() } else { self.ready.pop_first() }?;
-        self.is_newest_next = !self.is_newest_next;
+        self.is_newest_next = !self.is_newest_next && self.ready.len() >= self.window.room();
         let queue = self.queues.get_mut(&lock)?;
         queue.ready_key = None;
         let (waiter, class) = queue.next_waiter()?;

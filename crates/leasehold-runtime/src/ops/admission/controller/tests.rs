@@ -377,6 +377,16 @@ fn locks_get_the_connection_by_turns_the_oldest_and_the_newest() {
     );
 }
 
+#[test]
+fn locks_keep_their_order_while_all_fit() {
+    let mut rig = Rig::default();
+    for lock in 0..3_u8 {
+        let (waiter, _) = rig.controller.join(&[lock].into(), OWN, 1, true);
+        rig.waiters.push(waiter);
+    }
+    assert_eq!(rig.run_steps(), "w1 sends c1, w2 sends c2, w3 sends c3");
+}
+
 impl Rig {
     /// Answers two windows of calls, and returns how many are in flight then. `sample` gets that number too.
     fn in_flight_after(&mut self, sample: impl Fn(u32) -> LatencySample) -> usize {

@@ -65,8 +65,9 @@ impl Default for Window {
 }
 
 impl Window {
-    pub(super) fn has_room(&self) -> bool {
-        self.in_flight < self.size
+    /// How many more calls may be sent.
+    pub(super) fn room(&self) -> usize {
+        self.size.saturating_sub(self.in_flight)
     }
 
     pub(super) fn is_idle(&self) -> bool {
