@@ -5,6 +5,7 @@ mod dispatcher;
 mod fleet;
 mod multi_lock;
 mod onset;
+mod patience;
 mod per_request;
 mod plain;
 mod reports;

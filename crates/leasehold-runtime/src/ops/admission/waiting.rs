@@ -119,7 +119,13 @@ impl<'a> PendingAnswer<'a> {
         };
         let id = dispatcher.update_and_send(|table| {
             let is_open = session.core.topology.opening.is_open();
-            let (id, flushed) = table.controller.join(spec.key(), shares, task::try_id(), is_open);
+            let (id, flushed) = table.controller.join(
+                spec.key(),
+                shares,
+                task::try_id(),
+                wait.began..wait.until,
+                is_open,
+            );
             table.waiters.insert(id.number, waiter);
             (id, flushed)
         });

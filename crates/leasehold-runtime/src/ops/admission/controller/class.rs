@@ -12,11 +12,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::iter::once;
+use std::ops::Range;
 use std::time::Duration;
 
 use super::feedback::{Setback, Verdict};
+use super::patience::Patience;
 use super::throttle::{FAILURE_THRESHOLD, Throttle, Timer};
 use super::window::LatencySample;
+use crate::clock::Moment;
 
 /// What an acquire can share with others that have the same key.
 #[derive(Clone, Debug, PartialEq)]
@@ -50,6 +53,7 @@ pub(super) struct Class<K, T> {
     /// How many places were granted so far. It may wrap.
     grants: usize,
     throttle: Throttle,
+    patience: Patience,
 }
 
 /// An entry in the queue in Redis that belongs to the whole class until it is granted.
@@ -71,6 +75,7 @@ impl<K, T: Ord + Copy> Class<K, T> {
             in_flight: 0,
             grants: 0,
             throttle: Throttle::default(),
+            patience: Patience::default(),
         }
     }
 
@@ -115,7 +120,7 @@ impl<K, T: Ord + Copy> Class<K, T> {
     pub(super) fn next_waiter(&self) -> Option<u64> {
         // A wasted place counts until its call is answered, or a saturated server would get the next one at once.
         let places = self.places.len().max(self.in_flight);
-        self.first_unsent().filter(|_| self.throttle.has_room(places))
+        self.first_unsent().filter(|_| self.throttle.has_room(places, self.patience.count()))
     }
 
     pub(super) fn next_timer(&mut self) -> Option<(Timer, Duration)> {
@@ -124,9 +129,13 @@ impl<K, T: Ord + Copy> Class<K, T> {
 
     pub(super) fn timer_fired(&mut self, timer: Timer) {
         self.throttle.timer_fired(timer);
+        if timer == Timer::Observation {
+            self.patience.begin_interval();
+        }
     }
 
-    pub(super) fn join(&mut self, waiter: u64, task: T) {
+    pub(super) fn join(&mut self, waiter: u64, task: T, wait: Range<Moment>) {
+        self.patience.join(waiter, wait);
         self.unsent.insert(waiter, task);
         self.unsent_by_task.insert((task, waiter));
     }
@@ -143,6 +152,7 @@ impl<K, T: Ord + Copy> Class<K, T> {
     pub(super) fn send_own(&mut self, waiter: u64) {
         self.in_flight += 1;
         self.remove_unsent(waiter);
+        self.patience.remove(waiter);
         // Otherwise a later waiter could overtake this one by moving up into an earlier place.
         for place in &mut self.places {
             place.below = place.below.min(waiter);
@@ -153,7 +163,13 @@ impl<K, T: Ord + Copy> Class<K, T> {
     }
 
     /// A waiter gives up, and those behind it move up.
-    pub(super) fn leave(&mut self, waiter: u64, is_congested: bool) -> Option<Vacancy> {
+    pub(super) fn leave(
+        &mut self,
+        waiter: u64,
+        now: Moment,
+        is_congested: bool,
+    ) -> Option<Vacancy> {
+        self.patience.gave_up(waiter, now);
         if self.remove_unsent(waiter) {
             // On a congested connection, the oldest waiter gets a call just before it gives up. That call has to be of
             // use to the next waiter, so coalescing begins at once.
@@ -206,6 +222,7 @@ impl<K, T: Ord + Copy> Class<K, T> {
         if matches!(verdict, Verdict::Busy | Verdict::QueueFull { .. }) {
             while let Some(waiter) = self.first_unsent().filter(|waiter| *waiter < call) {
                 self.remove_unsent(waiter);
+                self.patience.remove(waiter);
                 refused.push(waiter);
             }
             self.throttle.count_failures(1 + refused.len());
@@ -217,7 +234,8 @@ impl<K, T: Ord + Copy> Class<K, T> {
     pub(super) fn decided(&mut self, call: u64, is_granted: bool) -> Option<u64> {
         let rank = self.places.binary_search_by_key(&call, |place| place.call).ok()?;
         let place = self.places.remove(rank)?;
-        let waiter = self.placed.remove(rank);
+        let waiter = self.placed.remove(rank)?;
+        self.patience.remove(waiter);
         if is_granted {
             self.grants = self.grants.wrapping_add(1);
             // A grant to the last waiter that could have the place was barely in time: one more would have been wasted.
@@ -226,7 +244,7 @@ impl<K, T: Ord + Copy> Class<K, T> {
                 self.throttle.place_granted();
             }
         }
-        waiter
+        Some(waiter)
     }
 
     fn count_failures(&mut self, count: usize) {

@@ -23,7 +23,7 @@
 //!
 //! - **The place window** (`throttle.rs`), for waiters. The class owns that many places in the queue in Redis, and each
 //!   grant goes to its oldest waiter. The window grows by one for each grant with time to spare, and is halved when
-//!   the oldest waiter wastes a place.
+//!   the oldest waiter wastes a place. Waiters that can outlast those that give up get extra places (`patience.rs`).
 //! - **The call budget** (`budget.rs`), for acquires that may be refused. A refusal answers all that were waiting when
 //!   its call was sent. The budget gets two calls for each accepted one, and one every [`MIN_REFILL_INTERVAL`]. That
 //!   interval backs off while the latency jumps by more than [`MAX_JITTER`].
@@ -49,11 +49,13 @@
 mod budget;
 mod class;
 mod feedback;
+mod patience;
 mod queue;
 mod throttle;
 mod window;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,6 +67,7 @@ pub(crate) use self::throttle::OBSERVATION_INTERVAL;
 use self::throttle::Timer;
 pub(crate) use self::window::{LatencySample, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, Permit};
 use self::window::{MAX_WINDOW, Window};
+use crate::clock::Moment;
 use crate::holder::Sighting;
 
 type LockKey = Arc<[u8]>;
@@ -148,6 +151,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         lock: &LockKey,
         shares: Shares<K>,
         task: T,
+        wait: Range<Moment>,
         is_session_open: bool,
     ) -> (Id, Vec<DispatchStep>) {
         let queue = self.queues.entry(lock.clone()).or_default();
@@ -157,7 +161,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         let may_overtake = queue.class_of_task(task).is_some_and(|earlier| earlier != class);
         let flushed = if may_overtake { self.flush_task(lock, task) } else { Vec::new() };
         let waiter = self.new_id(lock, class);
-        self.update(lock, class, |class| class.join(waiter.number, task));
+        self.update(lock, class, |class| class.join(waiter.number, task, wait));
         (waiter, flushed)
     }
 
@@ -175,9 +179,11 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
     }
 
     /// Removes a waiter that gives up. If it had a place, returns what becomes of the place.
-    pub(crate) fn leave(&mut self, waiter: &Id) -> Option<Vacancy> {
+    pub(crate) fn leave(&mut self, waiter: &Id, now: Moment) -> Option<Vacancy> {
         let is_congested = self.window.is_congested();
-        self.update(&waiter.lock, waiter.class, |class| class.leave(waiter.number, is_congested))?
+        self.update(&waiter.lock, waiter.class, |class| {
+            class.leave(waiter.number, now, is_congested)
+        })?
     }
 
     /// An acquire that is in no local queue has failed.

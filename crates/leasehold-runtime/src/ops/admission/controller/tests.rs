@@ -3,12 +3,14 @@
 //! In the expected effects, `w1` is the first waiter and `c1` the first call.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use proptest::prelude::*;
 
 use self::Input::{
-    Answer, Congest, Fail, Fire, GaveUp, Grant, Join, Leave, Refused, Release, SetOpen, TimedOut,
+    Answer, Congest, Fail, Fire, GaveUp, Grant, Join, Leave, Pass, Refused, Release, SetLimit,
+    SetOpen, TimedOut,
 };
 use super::Verdict::{Failed, Granted, Queued};
 use super::queue::MAX_CLASSES;
@@ -19,6 +21,7 @@ use super::{
     Controller, DispatchStep, Id, LatencySample, LockKey, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY,
     Permit, Setback, Shares, Vacancy, Verdict,
 };
+use crate::clock::Moment;
 
 const OWN: Shares<u8> = Shares::Nothing;
 const TRY: Shares<u8> = Shares::Refusals(0);
@@ -54,6 +57,10 @@ enum Input {
     /// All timers of a kind fire.
     Fire(Timer),
     SetOpen(bool),
+    /// Sets the time limit of later waiters, in milliseconds.
+    SetLimit(u64),
+    /// This many milliseconds pass.
+    Pass(u64),
 }
 
 #[derive(Default)]
@@ -61,6 +68,8 @@ struct Rig {
     controller: Controller<u8, u8>,
     lock: LockKey,
     is_opening: bool,
+    elapsed: Duration,
+    limit: Duration,
     waiters: Vec<Id>,
     calls: Vec<Id>,
     permits: Vec<Permit>,
@@ -84,8 +93,13 @@ impl Rig {
         match event {
             Join(count, shares, task) => {
                 for _ in 0..count {
-                    let (waiter, flushed) =
-                        self.controller.join(&lock, shares.clone(), task, !self.is_opening);
+                    let (waiter, flushed) = self.controller.join(
+                        &lock,
+                        shares.clone(),
+                        task,
+                        self.wait(),
+                        !self.is_opening,
+                    );
                     self.waiters.push(waiter);
                     for step in flushed {
                         self.take(step);
@@ -93,7 +107,7 @@ impl Rig {
                 }
             }
             Leave(waiter) => {
-                let vacancy = self.controller.leave(&self.waiters[waiter - 1]);
+                let vacancy = self.controller.leave(&self.waiters[waiter - 1], self.wait().start);
                 self.served.entry(waiter).or_default();
                 self.left.push(waiter);
                 if let Some(Vacancy::Wasted { call }) = vacancy {
@@ -138,8 +152,16 @@ impl Rig {
             }
             TimedOut(shares) => self.controller.failed(&lock, shares, Setback::TimedOut),
             SetOpen(is_open) => self.is_opening = !is_open,
+            SetLimit(limit) => self.limit = Duration::from_millis(limit),
+            Pass(time) => self.elapsed += Duration::from_millis(time),
         }
         self.run_steps()
+    }
+
+    /// A wait that begins now.
+    fn wait(&self) -> Range<Moment> {
+        let now = Moment::FIRST.plus(self.elapsed);
+        now..now.plus(self.limit)
     }
 
     fn answer(&mut self, call: usize, verdict: Verdict, sample: LatencySample) {
@@ -295,6 +317,22 @@ rules! {
         GaveUp(99, WAIT) => "sleep 250ms",
         Join(1, WAIT, 1) => "place c1", Join(9, WAIT, 1) => "",
         Leave(1) => "w1 wastes c1", Answer(1, Queued) => "place c2";
+    longer_limit_adds_a_place_at_once:
+        GaveUp(99, WAIT) => "sleep 250ms", SetLimit(200) => "",
+        Join(1, WAIT, 1) => "place c1", Join(2, WAIT, 1) => "", Leave(2) => "",
+        SetLimit(250) => "", Join(1, WAIT, 1) => "",
+        SetLimit(5000) => "", Join(2, WAIT, 1) => "place c2, place c3";
+    waiters_that_outlast_others_add_places:
+        GaveUp(99, WAIT) => "sleep 250ms",
+        Join(3, WAIT, 1) => "place c1", Pass(50) => "",
+        Join(1, WAIT, 1) => "", Pass(200) => "", Leave(4) => "",
+        Join(9, WAIT, 1) => "", Pass(200) => "", Leave(5) => "place c2, place c3, place c4";
+    long_wait_that_fails_counts_for_two_intervals:
+        GaveUp(99, WAIT) => "sleep 250ms", SetLimit(5000) => "",
+        Join(2, WAIT, 1) => "place c1", Leave(2) => "", Fire(Observation) => "sleep 250ms",
+        SetLimit(200) => "", Join(1, WAIT, 1) => "", Leave(3) => "",
+        SetLimit(5000) => "", Join(1, WAIT, 1) => "",
+        Fire(Observation) => "sleep 250ms", Join(1, WAIT, 1) => "place c2";
     cancelled_waiter_costs_only_one_place:
         OVERLOAD => "sleep 250ms",
         Join(2, WAIT, 1) => "place c1, place c2", Answer(2, Queued) => "", Leave(2) => "w2 wastes c2",
@@ -381,7 +419,7 @@ fn locks_get_the_connection_by_turns_the_oldest_and_the_newest() {
 fn locks_keep_their_order_while_all_fit() {
     let mut rig = Rig::default();
     for lock in 0..3_u8 {
-        let (waiter, _) = rig.controller.join(&[lock].into(), OWN, 1, true);
+        let (waiter, _) = rig.controller.join(&[lock].into(), OWN, 1, rig.wait(), true);
         rig.waiters.push(waiter);
     }
     assert_eq!(rig.run_steps(), "w1 sends c1, w2 sends c2, w3 sends c3");
@@ -495,6 +533,8 @@ fn any_event() -> impl Strategy<Value = Input> {
         1 => (1..=2 * FAILURE_THRESHOLD, shares()).prop_map(|(count, it)| Refused(count, it)),
         1 => shares().prop_map(TimedOut),
         1 => Just(Congest),
+        1 => (0..1000_u64).prop_map(SetLimit),
+        1 => (0..1000_u64).prop_map(Pass),
         1 => Just(Fire(Observation)),
         1 => Just(Fire(Refill)),
     ]
@@ -513,7 +553,7 @@ impl Rig {
             Fail(nth) => answered.nth(nth).copied().map(Fail),
             Congest => self.unanswered.first().map(|_| Congest),
             Join(..) | Release(_) | GaveUp(..) | Refused(..) | Fire(_) | SetOpen(_)
-            | TimedOut(_) => Some(event),
+            | SetLimit(_) | Pass(_) | TimedOut(_) => Some(event),
         };
         if let Some(event) = event {
             self.play(event);

@@ -63,9 +63,10 @@ impl Throttle {
         !self.timers.is_empty()
     }
 
-    /// Whether a class that owns this many places may send another call.
-    pub(super) fn has_room(&self, places: usize) -> bool {
-        !self.is_coalescing() || places < self.place_window && !self.budget.is_empty()
+    /// Whether a class that owns this many places may send another call. Each patient waiter adds a place.
+    pub(super) fn has_room(&self, places: usize, patient_waiters: usize) -> bool {
+        let window = (self.place_window + patient_waiters).min(MAX_WINDOW);
+        !self.is_coalescing() || places < window && !self.budget.is_empty()
     }
 
     pub(super) fn count_failures(&mut self, count: usize) {
