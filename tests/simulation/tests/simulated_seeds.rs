@@ -73,9 +73,25 @@ fn tries_of_a_full_semaphore_stay_fast() {
     assert_verdict("full-semaphore", "no harm");
 }
 
+#[test]
+fn short_waits_starve_no_long_ones() {
+    assert_verdict("short-waits", "no harm");
+    assert_verdict("dropped-waits", "no harm");
+}
+
+/// The replies to a batch have arrived, but its response timeout passes while the thread is blocked.
+#[test]
+fn blocked_thread_loses_no_replies() {
+    assert_headline(["--admission", "--seed", "553602616"], "no harm, and recovers");
+}
+
 #[track_caller]
 fn assert_verdict(workload: &str, expected: &str) {
-    let arguments = ["--admission", "--workload", workload];
+    assert_headline(["--admission", "--workload", workload], expected);
+}
+
+#[track_caller]
+fn assert_headline(arguments: [&str; 3], expected: &str) {
     let output = Command::new(env!("CARGO_BIN_EXE_simulate")).args(arguments).output();
     let output = output.expect("it starts");
     let text = String::from_utf8_lossy(&output.stderr) + String::from_utf8_lossy(&output.stdout);

@@ -23,6 +23,9 @@ use crate::shared::Shared;
 const BATCH_INTERVAL: Duration = Duration::from_secs(2);
 const FIRST_BATCH: Duration = Duration::from_millis(200);
 
+/// By this time, other callers may have overloaded the session.
+const FIRST_BURST: Duration = Duration::from_millis(1_200);
+
 /// A caller that cancels does so within this time, or within a quarter of its wait.
 const MAX_CANCEL_DELAY: Duration = Duration::from_millis(50);
 
@@ -82,7 +85,11 @@ impl Callers {
                     Duration::from_secs_f64(-(1.0 - random.f64()).ln()) / per_second
                 }
                 Arrivals::Batches { .. } if times.is_empty() => FIRST_BATCH,
-                Arrivals::Batches { .. } => BATCH_INTERVAL,
+                Arrivals::Bursts { .. } if times.is_empty() => FIRST_BURST,
+                Arrivals::Bursts { size } if !times.len().is_multiple_of(size as usize) => {
+                    Duration::ZERO
+                }
+                Arrivals::Batches { .. } | Arrivals::Bursts { .. } => BATCH_INTERVAL,
                 Arrivals::BlockingBatch { .. } => return vec![FIRST_BATCH],
                 Arrivals::Workers { count } => return vec![time; count as usize],
             };
@@ -95,7 +102,9 @@ impl Callers {
 
     async fn task(&self, client: &Client, mut random: Rng) {
         match self.group.arrivals {
-            Arrivals::Poisson { .. } => self.request(client, random.u64(..)).await,
+            Arrivals::Poisson { .. } | Arrivals::Bursts { .. } => {
+                self.request(client, random.u64(..)).await
+            }
             Arrivals::Batches { size } | Arrivals::BlockingBatch { size, .. } => {
                 let mut batch = join_all((0..size).map(|_| self.request(client, random.u64(..))));
                 poll_fn(|context| {
@@ -125,7 +134,7 @@ impl Callers {
             Patience::DropAfter(wait) => (None, Some(wait)),
             Patience::Try | Patience::Forever => (None, None),
         };
-        let limit = max_wait.or(drop_after);
+        let limit = max_wait.or(drop_after).filter(|_| !group.is_impatient);
         if random.u32(..100) < group.cancel_percent {
             let latest = limit.map_or(MAX_CANCEL_DELAY, |limit| MAX_CANCEL_DELAY.min(limit / 4));
             drop_after = Some(latest.mul_f64(random.f64()));

@@ -35,8 +35,12 @@ impl Workload {
         let sessions = pick(&mut random, &[1, 1, 1, 2, 2, 4, 16, MAX_SESSIONS]);
         let round_trip = round_trips[0].max(round_trips[1]) + ms(1);
         let mut generator = Generator { random, sessions, round_trip, groups: Vec::new() };
-        for _ in 0..generator.pick(&[1, 1, 1, 1, 1, 2, 2, 3]) {
-            generator.add_callers();
+        if seed.is_multiple_of(10) {
+            generator.add_mixed_waits();
+        } else {
+            for _ in 0..generator.pick(&[1, 1, 1, 1, 1, 2, 2, 3]) {
+                generator.add_callers();
+            }
         }
         let disturbance = generator.checks_recovery().then(|| generator.disturbance());
         if sessions < MAX_SESSIONS && generator.one_in(25) {
@@ -146,6 +150,39 @@ impl Generator {
         self.groups.extend([requests, workers].map(|group| Group { shared, hold, ..group }));
     }
 
+    /// Workers keep a queue occupied. Jobs wait long enough for it, and the requests of the same sessions give up.
+    fn add_mixed_waits(&mut self) {
+        let limit = self.pick(&[5, 10, 20]);
+        let exclusive = self.pick(&[Lock::Mutex, Lock::Write]);
+        let lock = if self.one_in(5) { exclusive } else { Lock::Semaphore { limit } };
+        let hold = ms(7) * permits(lock);
+        let turn = hold + self.round_trip;
+        let mut turns = self.pick(&[40, 60, 80]) / permits(lock);
+        while turns > 2 && turn * turns * 5 > MAX_WAIT {
+            turns -= 1;
+        }
+        let count = permits(lock) * turns;
+        let steady = self.load(lock, hold, &[0.1, 0.3]);
+        let arrivals = if self.one_in(3) { steady } else { Arrivals::Bursts { size: count } };
+        let mut jobs = self.callers(lock, arrivals, Some(turn * turns * 2));
+        jobs.sessions = if self.one_in(3) { jobs.sessions } else { 0..1 };
+        // Usually the workers have a session of their own, which is never throttled.
+        self.sessions += 1;
+        let mut workers = self.workers(lock, count);
+        if !self.one_in(3) {
+            workers.sessions = self.sessions - 1..self.sessions;
+        }
+        let short_wait = turn * turns / self.pick(&[2, 4, 8]);
+        let requests = Group {
+            arrivals: Arrivals::Poisson { per_second: self.pick(&[30, 30, 100, 300]) },
+            patience: self.patience(short_wait),
+            is_impatient: true,
+            ..jobs.clone()
+        };
+        let shared = Some(self.groups.len());
+        self.groups.extend([jobs, requests, workers].map(|group| Group { shared, hold, ..group }));
+    }
+
     fn add_readers_and_writers(&mut self) {
         let count = self.random.u32(1..=3);
         let writers = Group { hold: ms(self.pick(&[10, 50])), ..self.workers(Lock::Write, count) };
@@ -200,8 +237,7 @@ impl Generator {
     fn callers(&mut self, lock: Lock, arrivals: Arrivals, expected: Option<Duration>) -> Group {
         let patience = expected.map_or(Patience::Try, |expected| {
             let wait = self.wait(expected);
-            let other = self.pick(&[Patience::Deadline(wait), Patience::DropAfter(wait)]);
-            self.pick(&[Patience::MaxWait(wait), other])
+            self.patience(wait)
         });
         Group {
             sessions: self.some_sessions(),
@@ -210,6 +246,11 @@ impl Generator {
             cancel_percent: self.pick(&[0, 0, 0, 0, 5, 30]),
             ..Group::new(lock, arrivals, patience)
         }
+    }
+
+    fn patience(&mut self, wait: Duration) -> Patience {
+        let other = self.pick(&[Patience::Deadline(wait), Patience::DropAfter(wait)]);
+        self.pick(&[Patience::MaxWait(wait), other])
     }
 
     fn workers(&mut self, lock: Lock, count: u32) -> Group {
@@ -273,7 +314,7 @@ fn permits(lock: Lock) -> u32 {
 fn calls_per_second(group: &Group) -> u32 {
     let requests = match group.arrivals {
         Arrivals::Poisson { per_second } => per_second,
-        Arrivals::Batches { size } => size / 2,
+        Arrivals::Batches { size } | Arrivals::Bursts { size } => size / 2,
         Arrivals::BlockingBatch { .. } | Arrivals::Workers { .. } => 0,
     };
     requests * calls_per_request(group.lock)

@@ -1,5 +1,7 @@
 //! Ordinary programs that admission control can easily harm.
 
+use std::time::Duration;
+
 use super::workload::{Arrivals, Disturbance, Group, Lock, Patience, Workload, ms};
 
 const WAIT: Patience = Patience::MaxWait(ms(1_000));
@@ -14,6 +16,8 @@ impl Workload {
             "longer-round-trip" => longer_round_trip(),
             "blocking-batch" => blocking_batch(),
             "full-semaphore" => full_semaphore(),
+            "short-waits" => short_waits(Patience::MaxWait),
+            "dropped-waits" => short_waits(Patience::DropAfter),
             _ => return None,
         })
     }
@@ -57,6 +61,17 @@ fn full_semaphore() -> Workload {
     let arrivals = Arrivals::Poisson { per_second: 1_200 };
     let tries = Group::new(Lock::Semaphore { limit: 100 }, arrivals, Patience::Try);
     workload([10, 10], &[Group { shared: Some(0), hold: ms(100), ..tries }])
+}
+
+/// Workers keep the queue a second long. Another session has requests that give up, and bursts of patient jobs.
+fn short_waits(patience: fn(Duration) -> Patience) -> Workload {
+    let lock = Lock::Semaphore { limit: 10 };
+    let jobs = Group::new(lock, Arrivals::Bursts { size: 60 }, patience(ms(5_000)));
+    let requests = Group::new(lock, Arrivals::Poisson { per_second: 30 }, patience(ms(200)));
+    let workers = Group::new(lock, Arrivals::Workers { count: 100 }, Patience::Forever);
+    let groups =
+        [jobs, Group { is_impatient: true, ..requests }, Group { sessions: 1..2, ..workers }];
+    workload([0, 0], &groups.map(|group| Group { shared: Some(0), hold: ms(100), ..group }))
 }
 
 fn workload(round_trips: [u64; 2], groups: &[Group]) -> Workload {

@@ -20,7 +20,7 @@ pub(super) struct Record {
     pub(super) ended: Duration,
     /// The time until the answer, without the time in which the caller blocked its own runtime.
     pub(super) latency: Duration,
-    /// How long it was allowed to wait.
+    /// How long it was allowed to wait; `None` also in an impatient group.
     pub(super) limit: Option<Duration>,
     pub(super) outcome: Outcome,
 }

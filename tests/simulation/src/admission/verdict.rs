@@ -89,8 +89,8 @@ fn check(
         let seed = workload.seed.wrapping_add(number << 48);
         Round::run(&Workload { seed, ..workload.clone() }, admission)
     });
-    let mut suspects: Vec<_> =
-        (0..workload.groups.len()).map(|it| Comparison::new(workload, it)).collect();
+    let judged = (0..workload.groups.len()).filter(|it| !workload.groups[*it].is_impatient);
+    let mut suspects: Vec<_> = judged.map(|it| Comparison::new(workload, it)).collect();
     let mut rounds = 0;
     for Round { run, control, period } in std::iter::once(first).chain(further) {
         rounds += 1;

@@ -38,6 +38,8 @@ pub(super) struct Group {
     pub(super) has_labels: bool,
     /// The share of callers that drop their future early.
     pub(super) cancel_percent: u32,
+    /// The waits are meant to be too short for the queue. So the group is only a load for the others, and is not judged.
+    pub(super) is_impatient: bool,
 }
 
 /// What a request acquires.
@@ -71,6 +73,8 @@ pub(super) enum Arrivals {
     Poisson { per_second: u32 },
     /// One task polls `size` requests together, every two seconds.
     Batches { size: u32 },
+    /// The same with a task for each request, so that no release sends the acquires of the others.
+    Bursts { size: u32 },
     /// One batch, in which each grant is followed by work that blocks the runtime.
     BlockingBatch { size: u32, work: Duration },
     /// Each worker asks again as soon as it has released the lock.
@@ -120,6 +124,7 @@ impl Group {
             max_waiters: None,
             has_labels: false,
             cancel_percent: 0,
+            is_impatient: false,
         }
     }
 
