@@ -9,6 +9,7 @@ mod patience;
 mod per_request;
 mod plain;
 mod reports;
+mod stall;
 
 use std::sync::Arc;
 use std::time::Duration;

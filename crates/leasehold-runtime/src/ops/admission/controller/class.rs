@@ -118,7 +118,8 @@ impl<K, T: Ord + Copy> Class<K, T> {
 
     /// The waiter that gets the next call, if the throttle allows one.
     pub(super) fn next_waiter(&self) -> Option<u64> {
-        // A wasted place counts until its call is answered, or a saturated server would get the next one at once.
+        // Every call counts until it is answered, even for a wasted place. Otherwise a saturated server would get the
+        // next call at once.
         let places = self.places.len().max(self.in_flight);
         self.first_unsent().filter(|_| self.throttle.has_room(places, self.patience.count()))
     }
@@ -201,7 +202,8 @@ impl<K, T: Ord + Copy> Class<K, T> {
             (_, Setback::WastedPlace { by_oldest }) => self.throttle.place_wasted(by_oldest, 0),
             (Shares::Places(_), Setback::TimedOut) => self.throttle.close_place_window(),
             (Shares::Refusals(_), Setback::TimedOut) => {
-                self.throttle.budget.back_off(Duration::MAX)
+                self.throttle.close_place_window();
+                self.throttle.budget.back_off(Duration::MAX);
             }
         }
     }
@@ -219,6 +221,9 @@ impl<K, T: Ord + Copy> Class<K, T> {
             return refused;
         }
         self.throttle.budget.answered(verdict, sample);
+        if verdict != Verdict::Failed && !sample.is_abandoned {
+            self.throttle.widen_place_window();
+        }
         if matches!(verdict, Verdict::Busy | Verdict::QueueFull { .. }) {
             while let Some(waiter) = self.first_unsent().filter(|waiter| *waiter < call) {
                 self.remove_unsent(waiter);
@@ -241,7 +246,7 @@ impl<K, T: Ord + Copy> Class<K, T> {
             // A grant to the last waiter that could have the place was barely in time: one more would have been wasted.
             let next = self.placed.get(rank).copied().or(self.first_unsent());
             if !self.has_unsent() || next.is_some_and(|next| next < place.below) {
-                self.throttle.place_granted();
+                self.throttle.widen_place_window();
             }
         }
         Some(waiter)
@@ -257,7 +262,7 @@ impl<K, T: Ord + Copy> Class<K, T> {
         matches!(self.shares, Shares::Places(_))
     }
 
-    fn shares_refusals(&self) -> bool {
+    pub(super) fn shares_refusals(&self) -> bool {
         matches!(self.shares, Shares::Refusals(_))
     }
 

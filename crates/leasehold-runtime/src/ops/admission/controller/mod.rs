@@ -19,14 +19,15 @@
 //! only a part. While cancellations pile up, the window shrinks further, to half of its usual minimum.
 //!
 //! If [`FAILURE_THRESHOLD`] acquires of a class fail within an [`OBSERVATION_INTERVAL`], the class *coalesces*: all of
-//! its acquires join the local queue, and one call serves several of them (`class.rs`). One of two limits applies then:
+//! its acquires join the local queue, and one call serves several of them (`class.rs`). Two limits apply then:
 //!
 //! - **The place window** (`throttle.rs`), for waiters. The class owns that many places in the queue in Redis, and each
 //!   grant goes to its oldest waiter. The window grows by one for each grant with time to spare, and is halved when
 //!   the oldest waiter wastes a place. Waiters that can outlast those that give up get extra places (`patience.rs`).
 //! - **The call budget** (`budget.rs`), for acquires that may be refused. A refusal answers all that were waiting when
 //!   its call was sent. The budget gets two calls for each accepted one, and one every [`MIN_REFILL_INTERVAL`]. That
-//!   interval backs off while the latency jumps by more than [`MAX_JITTER`].
+//!   interval backs off while the latency jumps by more than [`MAX_JITTER`]. The place window bounds the unanswered
+//!   calls of such a class, and grows by one for each answer in time.
 //!
 //! Both restart from their minimum if a whole wait was not enough for an answer (`feedback.rs`).
 //!
@@ -195,6 +196,15 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
     /// A call has had no answer within its [`stall_timeout`](Permit::stall_timeout).
     pub(crate) fn stalled(&mut self) {
         self.window.stalled();
+    }
+
+    /// A call has had no answer in time. A shared place shows that by being wasted, so it does not count here.
+    pub(crate) fn timed_out(&mut self, call: &Id) {
+        self.update(&call.lock, call.class, |class| {
+            if class.shares_refusals() {
+                class.failed(Setback::TimedOut);
+            }
+        });
     }
 
     /// A call has got its first answer, or never will. Returns the waiters that share its refusal.
