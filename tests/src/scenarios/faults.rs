@@ -12,6 +12,11 @@ impl Rig {
     pub fn kill(&self, client: &Client) {
         client.process().freeze();
         self.cut(client);
+        self.forget(client);
+    }
+
+    /// Leaves a client out of the clean shutdown that ends the scenario. Its keys and subscriptions are still checked.
+    pub fn forget(&self, client: &Client) {
         let mut clients = self.clients.lock().expect("no panic inside");
         clients.retain(|other| !Arc::ptr_eq(&other.0, &client.0));
     }

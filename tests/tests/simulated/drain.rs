@@ -71,7 +71,7 @@ fn deadline_loses_guards_without_releasing_them() {
         assert_eq!(hold.lost().await, LostReason::Shutdown);
         assert_eq!(lock.client().reported(|event| matches!(event, Event::Lost { .. })), 1);
         hold.try_release().await.unwrap_err();
-        lock.client().session().shutdown(SECOND).await.unwrap();
+        rig.forget(lock.client());
 
         // The last renewal was after 10 s.
         let waited = next.await.unwrap().1 - start;
@@ -87,6 +87,7 @@ fn deadline_releases_no_member_of_a_multi_lock() {
         let guard = client.run(MultiLock::of(&a).and(&b).acquire()).await.unwrap();
         assert_eq!(client.session().drain(SECOND).await.unwrap_err().guards, 2);
         drop(guard);
+        rig.forget(&client);
         sleep(SECOND).await;
         assert!(a.is_locked().await.unwrap() && b.is_locked().await.unwrap());
         sleep(MINUTE).await;
@@ -213,6 +214,7 @@ fn unanswered_release_is_reported() {
         let error = lock.client().session().drain(SECOND).await.unwrap_err();
         assert_eq!((error.guards, error.unanswered), (0, 1));
         rig.start_again();
+        rig.forget(lock.client());
     });
 }
 
@@ -225,6 +227,7 @@ fn deadline_releases_no_member_in_another_session() {
         let b = Mutex::new(open.session(), "b").unwrap();
         let guard = MultiLock::of(&a).and(&b).acquire().await.unwrap();
         drained.session().drain(SECOND).await.unwrap_err();
+        rig.forget(&drained);
         sleep(SECOND).await;
         assert!(!guard.is_held() && b.is_locked().await.unwrap());
         sleep(MINUTE).await;
