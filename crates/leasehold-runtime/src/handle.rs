@@ -99,7 +99,7 @@ pub(crate) struct Core {
     terms: Terms,
     highest_token: AtomicU64,
     reported_limits: Mutex<HashSet<ReportedLimit>>,
-    /// What was left on the server when the worker died.
+    /// What was left on the server when the worker died or a drain ended.
     abandoned: OnceLock<Leftovers>,
 }
 
@@ -204,9 +204,14 @@ impl Core {
     /// Closes the session because its worker has died: nothing would be renewed, checked or cleaned up any more. The
     /// session's holds and waiters are left to expire on the server.
     pub(crate) fn abandon(&self) {
-        self.abandoned.get_or_init(|| self.leftovers());
+        self.record_leftovers(self.leftovers());
         self.acquisitions.abandon();
         drop(self.topics.close());
+    }
+
+    /// Makes every later drain or shutdown report these leftovers, because no worker is left to release them.
+    pub(crate) fn record_leftovers(&self, leftovers: Leftovers) {
+        self.abandoned.get_or_init(|| leftovers);
     }
 
     /// What would stay on the server if the session ended now.

@@ -9,7 +9,7 @@ use leasehold_mutex::Mutex;
 use leasehold_runtime::{AcquireError, DrainError, Event, LockOptions, LostReason, Owner};
 use leasehold_rwlock::RwLock;
 use leasehold_tests::scenarios::waiting::{queue_has, waiter};
-use leasehold_tests::scenarios::{Client, Kind, simulated};
+use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
@@ -21,6 +21,14 @@ async fn drain(client: &Client, within: Duration) -> JoinHandle<Result<(), Drain
     let drain = spawn(client, async move { session.drain(within).await });
     sleep(HAND_OVER).await;
     drain
+}
+
+/// Checks that later calls repeat the error of a drain that has given up.
+async fn assert_stays_failed(rig: &Rig, client: &Client, error: &DrainError) {
+    let shutdown = client.session().shutdown(SECOND).await.unwrap_err();
+    assert_eq!(shutdown.unanswered, error.guards + error.unanswered);
+    assert_eq!(client.session().drain(SECOND).await.as_ref(), Err(error));
+    rig.forget(client);
 }
 
 fn is_closed<T>(result: &Result<T, AcquireError>) -> bool {
@@ -71,7 +79,7 @@ fn deadline_loses_guards_without_releasing_them() {
         assert_eq!(hold.lost().await, LostReason::Shutdown);
         assert_eq!(lock.client().reported(|event| matches!(event, Event::Lost { .. })), 1);
         hold.try_release().await.unwrap_err();
-        rig.forget(lock.client());
+        assert_stays_failed(rig, lock.client(), &error).await;
 
         // The last renewal was after 10 s.
         let waited = next.await.unwrap().1 - start;
@@ -85,9 +93,10 @@ fn deadline_releases_no_member_of_a_multi_lock() {
         let client = rig.client().await;
         let [a, b] = ["a", "b"].map(|name| Mutex::new(client.session(), name).unwrap());
         let guard = client.run(MultiLock::of(&a).and(&b).acquire()).await.unwrap();
-        assert_eq!(client.session().drain(SECOND).await.unwrap_err().guards, 2);
+        let error = client.session().drain(SECOND).await.unwrap_err();
+        assert_eq!(error.guards, 2);
         drop(guard);
-        rig.forget(&client);
+        assert_stays_failed(rig, &client, &error).await;
         sleep(SECOND).await;
         assert!(a.is_locked().await.unwrap() && b.is_locked().await.unwrap());
         sleep(MINUTE).await;
@@ -214,7 +223,7 @@ fn unanswered_release_is_reported() {
         let error = lock.client().session().drain(SECOND).await.unwrap_err();
         assert_eq!((error.guards, error.unanswered), (0, 1));
         rig.start_again();
-        rig.forget(lock.client());
+        assert_stays_failed(rig, lock.client(), &error).await;
     });
 }
 
@@ -226,8 +235,8 @@ fn deadline_releases_no_member_in_another_session() {
         let a = Mutex::new(drained.session(), "a").unwrap();
         let b = Mutex::new(open.session(), "b").unwrap();
         let guard = MultiLock::of(&a).and(&b).acquire().await.unwrap();
-        drained.session().drain(SECOND).await.unwrap_err();
-        rig.forget(&drained);
+        let error = drained.session().drain(SECOND).await.unwrap_err();
+        assert_stays_failed(rig, &drained, &error).await;
         sleep(SECOND).await;
         assert!(!guard.is_held() && b.is_locked().await.unwrap());
         sleep(MINUTE).await;

@@ -168,7 +168,8 @@ impl Session {
     ///
     /// # Errors
     /// [`ShutdownError`] if some releases got no reply in time, or such work has not stopped. Those
-    /// locks are free when their leases end.
+    /// locks are free when their leases end. After a [`drain`](Self::drain) has given up, a shutdown releases nothing, and
+    /// its error counts what the drain has left.
     ///
     /// # Cancel safety
     /// Dropping the future does not stop the shutdown.
@@ -190,12 +191,18 @@ impl Session {
     ///
     /// The session renews each guard until it is released or dropped. So **move the guard into the blocking closure**, and
     /// keep polling the tasks that own one. Roles and jobs have no guard to move: tasks that they have spawned are not
-    /// protected. [`run`](Self::run) waits for a drain that is under way, but a call of `shutdown` releases everything.
+    /// protected. [`run`](Self::run) waits for a drain that is under way, but a call of `shutdown` during the drain
+    /// releases everything.
+    ///
+    /// **End the process after the drain.** Returning from `#[tokio::main]` is not enough: tokio waits for blocking work,
+    /// which then runs on without its lock. Call [`std::process::exit`], or stop the runtime with
+    /// [`shutdown_background`](tokio::runtime::Runtime::shutdown_background) before `main` returns. The guide's page
+    /// "Cancellation and shutdown" has a whole program.
     ///
     /// # Errors
     /// [`DrainError`] with the number of guards that are left after `within`. They report
     /// [`Shutdown`](crate::LostReason::Shutdown), and their locks are **not released**, but expire with their leases. Exit
-    /// before then.
+    /// before then. A later `drain` or `shutdown` releases nothing either, and reports the same leftovers.
     ///
     /// # Cancel safety
     /// Dropping the future does not stop the drain.

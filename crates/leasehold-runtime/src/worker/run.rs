@@ -102,7 +102,10 @@ async fn work(core: Arc<Core>, tasks: &mut mpsc::UnboundedReceiver<Task>, start:
     worker.background.spawn(health::serve(worker.core.clone()));
     match worker.serve(tasks).await {
         Exit::HandlesDropped => worker.finish(tasks).await,
-        Exit::Drained => worker.abandon(tasks, 0),
+        Exit::Drained => {
+            let leftovers = worker.abandon(tasks, 0);
+            worker.core.record_leftovers(leftovers);
+        }
         Exit::Shutdown { within } => worker.shut_down(tasks, within).await,
     }
     // The inbox closes last, because grants may still be on their way.
@@ -220,8 +223,13 @@ impl Worker {
     /// Gives up on the remaining acquisitions, and reports them to the callers that wait for the session's end. Work
     /// that has not stopped keeps its lock until the lease ends. A drain also reports the guards that a shutdown has
     /// interrupted.
-    fn abandon(&mut self, tasks: &mut mpsc::UnboundedReceiver<Task>, interrupted_guards: usize) {
+    fn abandon(
+        &mut self,
+        tasks: &mut mpsc::UnboundedReceiver<Task>,
+        interrupted_guards: usize,
+    ) -> Leftovers {
         let Leftovers { guards, unanswered } = self.core.leftovers();
+        let unanswered = unanswered + self.given_up;
         self.core.acquisitions.abandon();
         while let Ok(task) = tasks.try_recv() {
             if let Task::Stop(stop) = task {
@@ -231,8 +239,9 @@ impl Worker {
         for Stop { kind, done, .. } in self.stops.drain(..) {
             let guards =
                 if kind == StopKind::Drain { guards.max(interrupted_guards) } else { guards };
-            done.send(Leftovers { guards, unanswered: unanswered + self.given_up }).ok();
+            done.send(Leftovers { guards, unanswered }).ok();
         }
+        Leftovers { guards, unanswered }
     }
 
     /// Finishes the running tasks, and those that arrive meanwhile. Also waits for releases that users have begun: if
