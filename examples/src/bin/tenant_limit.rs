@@ -9,7 +9,8 @@
 //! ```
 //!
 //! Run it with `REDIS_URL=redis://127.0.0.1/ cargo run`, and stop it with Ctrl-C or SIGTERM. A second process needs another
-//! address: `cargo run -- 127.0.0.1:8082`.
+//! address: `cargo run -- 127.0.0.1:8082`. After a signal, the requests in flight get 20 seconds to finish, or as many as a
+//! second argument says.
 //!
 //! ```sh
 //! curl -Zsi -H 'X-Tenant: a' 'http://127.0.0.1:8081/?[1-20]' # some are refused with 503
@@ -28,6 +29,7 @@ use futures_util::{StreamExt, stream};
 use leasehold::{LockOptions, PermitLayer, Semaphore, Session};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::oneshot;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -35,15 +37,28 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 async fn main() -> Result<(), Error> {
     let url = std::env::var("REDIS_URL").map_err(|_| "REDIS_URL is not set")?;
     let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:8081".to_owned());
+    // The session's shutdown can take 5 s more. Together they stay below the 30 s that Kubernetes allows after SIGTERM.
+    let grace = std::env::args().nth(2).map_or(Ok(20), |seconds| seconds.parse());
+    let grace = Duration::from_secs(grace.map_err(|_| "usage: tenant_limit [ADDRESS [SECONDS]]")?);
     let mut terminated = signal(SignalKind::terminate())?;
     let mut interrupted = signal(SignalKind::interrupt())?;
+    let (stop, stopped) = oneshot::channel::<()>();
+    let deadline = async move {
+        tokio::select! {
+            _ = terminated.recv() => {}
+            _ = interrupted.recv() => {}
+        }
+        drop(stop); // the server accepts no more requests
+        tokio::time::sleep(grace).await;
+    };
     Session::run(&url, async |session| {
         let listener = TcpListener::bind(&address).await?;
         println!("listening on {}", listener.local_addr()?);
+        let server = axum::serve(listener, service(&session))
+            .with_graceful_shutdown(async { stopped.await.unwrap_or_default() });
         tokio::select! {
-            served = axum::serve(listener, service(&session)) => served?,
-            _ = terminated.recv() => {}
-            _ = interrupted.recv() => {}
+            served = server => served?,
+            () = deadline => eprintln!("cutting the requests that are still running"),
         }
         Ok(())
     })

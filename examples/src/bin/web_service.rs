@@ -29,7 +29,7 @@ use leasehold::{AcquireError, LockOptions, Mutex, Session};
 use serde::Deserialize;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -46,6 +46,8 @@ struct Config {
     /// The session keeps one of these connections, however many requests wait for locks.
     pool_size: usize,
     order_lock: LockOptions,
+    /// How long payments may take to finish after a signal. Default: 20.
+    grace_seconds: Option<u64>,
 }
 
 #[derive(Clone)]
@@ -60,17 +62,20 @@ struct App {
 #[tokio::main]
 async fn main() -> Result<(), Error> {
     let url = std::env::var("REDIS_URL").map_err(|_| "REDIS_URL is not set")?;
-    let Config { listen, pool_size, order_lock } = read_config()?;
+    let Config { listen, pool_size, order_lock, grace_seconds } = read_config()?;
     let pool = deadpool_redis::Config::from_url(&url).builder()?;
     let pool = pool.max_size(pool_size).runtime(Runtime::Tokio1).build()?;
 
     let mut terminated = signal(SignalKind::terminate())?;
     let mut interrupted = signal(SignalKind::interrupt())?;
-    let stop = async move {
+    let (stop, stopped) = oneshot::channel::<()>();
+    let deadline = async move {
         tokio::select! {
             _ = terminated.recv() => {}
             _ = interrupted.recv() => {}
         }
+        drop(stop); // the server accepts no more requests
+        tokio::time::sleep(Duration::from_secs(grace_seconds.unwrap_or(20))).await;
     };
 
     let builder = Session::builder(&url)?.prefix("example:").commands(pool.clone());
@@ -81,10 +86,17 @@ async fn main() -> Result<(), Error> {
             let router = Router::new().route("/orders/{id}/pay", post(pay)).with_state(app);
             let listener = TcpListener::bind(listen).await?;
             println!("listening on {}", listener.local_addr()?);
-            axum::serve(listener, router).with_graceful_shutdown(stop).await?;
-            // Payments whose clients have left finish too. Then `run` shuts the session down.
-            unused.recv().await;
-            Ok(())
+            let serving = async {
+                let stopped = async { stopped.await.unwrap_or_default() };
+                axum::serve(listener, router).with_graceful_shutdown(stopped).await?;
+                // Payments whose clients have left finish too. Then `run` shuts the session down.
+                unused.recv().await;
+                Ok(())
+            };
+            tokio::select! {
+                served = serving => served,
+                () = deadline => Err("some requests did not finish in time".into()),
+            }
         })
         .await
 }

@@ -89,6 +89,12 @@ pub(crate) fn send(address: &str, request: &str, tenant: &str) -> TcpStream {
     stream
 }
 
+/// Waits until a server that has got a signal accepts no more connections.
+pub(crate) async fn until_closed(address: &str) {
+    eventually(TIMEOUT, "the listener is closed", async || TcpStream::connect(address).is_err())
+        .await;
+}
+
 /// The head of the response, in lower case.
 pub(crate) fn head(stream: &TcpStream) -> String {
     let lines = BufReader::new(stream).lines().map(Result::unwrap);

@@ -98,3 +98,20 @@ async fn web_service_finishes_a_payment_whose_client_has_left() {
     ahead.release().await.unwrap();
     assert_eq!(after(&service.stop(Signal::TERM).await, "order "), ["42 is charged"]);
 }
+
+#[tokio::test]
+async fn web_service_exits_after_its_grace_period() {
+    let server = Server::start();
+    let (service, _file) = web_service(&server, r#"{ "max_wait": "10m" }, "grace_seconds": 0"#);
+    let session =
+        Session::builder(server.url()).unwrap().prefix("example:").connect().await.unwrap();
+    let mutex = Mutex::new(&session, "order:42").unwrap();
+    let _ahead = mutex.acquire().await.unwrap();
+    let _request = send(&service.line("listening on ").await, "POST /orders/42/pay", "a");
+    let waits = async || mutex.queue().await.unwrap().length == 1;
+    eventually(TIMEOUT, "the payment waits", waits).await;
+    service.signal(Signal::TERM);
+    let (success, printed) = service.exit().await;
+    assert!(!success && printed.contains("did not finish in time"), "{printed}");
+    assert!(!waits().await);
+}

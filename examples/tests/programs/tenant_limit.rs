@@ -1,12 +1,14 @@
 //! Two processes of the web service under the load of `ab`, from Debian's package apache2-utils.
 
+use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use leasehold_tests::scene::TIMEOUT;
+use leasehold::Semaphore;
+use leasehold_tests::scene::{TIMEOUT, session};
 use leasehold_tests::{Server, eventually};
 use rustix::process::Signal;
 
-use crate::program::{Program, head, send};
+use crate::program::{Program, head, send, until_closed};
 
 const TENANT_LIMIT: &str = env!("CARGO_BIN_EXE_tenant_limit");
 
@@ -97,4 +99,28 @@ async fn streams_count_until_their_clients_leave() {
 
     redis.kill();
     streams.extend([(); 5].map(|()| expect("a", "/ticks", &["200 ok"])));
+}
+
+#[tokio::test]
+async fn request_in_flight_goes_on_after_sigterm() {
+    let redis = Server::start();
+    let Service(program, address) = Service::start(&redis).await;
+    let mut lines = BufReader::new(send(&address, "GET /ticks", "a")).lines().map(Result::unwrap);
+    assert_eq!(lines.next().unwrap(), "HTTP/1.1 200 OK");
+    program.signal(Signal::TERM);
+    until_closed(&address).await;
+    assert!(lines.any(|line| line == "1"), "the stream was cut before its first tick");
+    drop(lines);
+    assert!(!program.finish().await.contains("cutting"));
+}
+
+#[tokio::test]
+async fn long_stream_ends_with_the_grace_period() {
+    let redis = Server::start();
+    let limit = Semaphore::new(&session(&redis.url()).await, "tenant:a", 4).unwrap();
+    let program = Program::start(TENANT_LIMIT, &redis, &["127.0.0.1:0", "0"]);
+    let stream = send(&program.line("listening on ").await, "GET /ticks", "a");
+    assert!(head(&stream).contains("200 ok"));
+    assert!(program.stop(Signal::TERM).await.contains("cutting"));
+    assert_eq!(limit.usage().await.unwrap().used, 0);
 }
