@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "an error in a helper also fails the test")]
 
+mod cache_fill;
 mod durable_queue;
 mod fencing_recipe;
 mod headers;
