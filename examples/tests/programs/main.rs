@@ -5,6 +5,7 @@
 mod cache_fill;
 mod durable_queue;
 mod fencing_recipe;
+mod guide;
 mod headers;
 mod metrics;
 mod program;

@@ -1,0 +1,39 @@
+use std::time::Duration;
+
+use leasehold::{LockOptions, Mutex, Session};
+use tokio::signal::unix::{SignalKind, signal};
+
+type Error = Box<dyn std::error::Error>;
+
+// `#[tokio::main]` would wait for blocking work, even after that work has lost its lock.
+pub(crate) fn start() -> Result<(), Error> {
+    let runtime = tokio::runtime::Runtime::new()?;
+    let result = runtime.block_on(run());
+    runtime.shutdown_background();
+    result
+}
+
+async fn run() -> Result<(), Error> {
+    let mut terminated = signal(SignalKind::terminate())?;
+    let session = Session::connect(crate::url()).await?;
+    let result = tokio::select! {
+        done = work(&session) => done,
+        _ = terminated.recv() => Ok(()),
+        _ = tokio::signal::ctrl_c() => Ok(()),
+    };
+    let drained = session.drain(Duration::from_secs(crate::drain_seconds())).await;
+    result?;
+    Ok(drained?)
+}
+
+async fn work(session: &Session) -> Result<(), Error> {
+    let mutex = Mutex::with_options(session, "export", LockOptions::default().wait_forever())?;
+    loop {
+        let guard = mutex.acquire().await?;
+        let export = tokio::task::spawn_blocking(move || {
+            crate::work(); // stands for your work
+            drop(guard);
+        });
+        export.await?;
+    }
+}

@@ -1,0 +1,46 @@
+//! `guide PAGE FILE SECONDS` runs the last program on a page of the guide. Its work goes on for as long as `FILE` exists, and
+//! its drain gives up after `SECONDS`.
+//!
+//! `programs/guide.rs` checks that each module is the text of its page, apart from the stand-ins that it lists.
+
+mod cancel_safety;
+mod errors;
+mod leader;
+mod limits;
+
+use std::path::Path;
+use std::time::Duration;
+
+fn main() -> Result<(), Box<dyn std::error::Error>> {
+    match argument(1).as_str() {
+        "cancel_safety" => cancel_safety::start(),
+        "errors" => errors::start(),
+        "leader" => leader::start(),
+        "limits" => limits::start(),
+        page => Err(format!("the page {page} has no program").into()),
+    }
+}
+
+fn argument(index: usize) -> String {
+    std::env::args().nth(index).expect("usage: guide PAGE FILE SECONDS")
+}
+
+fn url() -> &'static str {
+    std::env::var("REDIS_URL").expect("REDIS_URL").leak()
+}
+
+fn drain_seconds() -> u64 {
+    argument(3).parse().expect("a number of seconds")
+}
+
+fn work() {
+    println!("the work begins");
+    while Path::new(&argument(2)).exists() {
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    println!("the work ends");
+}
+
+async fn respond() {
+    tokio::task::spawn_blocking(work).await.expect("the work does not panic");
+}

@@ -1,0 +1,111 @@
+//! The services of the guide, as whole processes that get SIGTERM.
+
+use leasehold::{Mutex, Semaphore};
+use leasehold_tests::scene::{TIMEOUT, inboxes, keys_left, queued, session};
+use leasehold_tests::{Server, eventually};
+use rustix::process::Signal;
+use tempfile::NamedTempFile;
+
+use crate::program::{Program, head, send, until_closed};
+
+/// The only differences between a page and the program that runs.
+const STAND_INS: [(&str, &str); 8] = [
+    ("async fn main", "pub(crate) async fn start"),
+    ("fn main", "pub(crate) fn start"),
+    ("\"redis://127.0.0.1/\"", "crate::url()"),
+    ("127.0.0.1:8081", "127.0.0.1:0"),
+    ("from_secs(25)", "from_secs(crate::drain_seconds())"),
+    ("from_millis(200)", "from_secs(10)"), // a busy machine must not cause a refusal
+    ("std::thread::sleep(Duration::from_secs(10))", "crate::work()"),
+    ("async || \"done\\n\"", "crate::respond"),
+];
+
+#[test]
+fn guide_shows_the_tested_programs() {
+    let read = |path| std::fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR")));
+    let without_spaces = |code: &str| code.split_whitespace().collect::<String>();
+    for name in ["cancel_safety", "errors", "leader"] {
+        let page = read(format!("../crates/leasehold/src/guide/{name}.md")).unwrap();
+        let block = page.rsplit("```").find(|block| block.contains("fn main")).unwrap();
+        let mut code = block.strip_prefix("rust,no_run").unwrap().to_owned();
+        for (published, stand_in) in STAND_INS {
+            code = code.replace(published, stand_in);
+        }
+        let tested = read(format!("tests/guide/{name}.rs")).unwrap();
+        assert_eq!(without_spaces(&code), without_spaces(&tested), "{name}");
+    }
+}
+
+/// Starts the program of a page. Its work goes on until the file is dropped.
+fn start(page: &str, server: &Server, drain_seconds: &str) -> (Program, NamedTempFile) {
+    let work = NamedTempFile::new().unwrap();
+    let arguments = [page, work.path().to_str().unwrap(), drain_seconds];
+    (Program::start(env!("CARGO_BIN_EXE_guide"), server, &arguments), work)
+}
+
+async fn export_lock(server: &Server) -> Mutex {
+    Mutex::new(&session(&server.url()).await, "export").unwrap()
+}
+
+#[tokio::test]
+async fn drain_ends_waits_and_finishes_blocking_work() {
+    let server = Server::start();
+    let (holder, work) = start("cancel_safety", &server, "25");
+    holder.line("the work begins").await;
+    holder.signal(Signal::TERM);
+    let (waiter, _work) = start("cancel_safety", &server, "25");
+    queued(&server, "export", 1).await;
+    assert_eq!(waiter.stop(Signal::TERM).await, "");
+    drop(work);
+    assert!(holder.finish().await.ends_with("the work ends\n"));
+    assert_eq!(keys_left(&server).await, [""; 0]);
+}
+
+#[tokio::test]
+async fn failed_drain_exits_before_the_lock_is_free() {
+    let server = Server::start();
+    let (holder, _work) = start("cancel_safety", &server, "0");
+    holder.line("the work begins").await;
+    holder.signal(Signal::TERM);
+    let (success, printed) = holder.exit().await;
+    assert!(!success && printed.contains("guards in use: 1"), "{printed}");
+    assert!(export_lock(&server).await.is_locked().await.unwrap());
+}
+
+#[tokio::test]
+async fn failed_drain_exits_during_an_outage() {
+    let server = Server::start();
+    let (holder, _work) = start("cancel_safety", &server, "0");
+    holder.line("the work begins").await;
+    server.freeze();
+    holder.signal(Signal::TERM);
+    let (success, printed) = holder.exit().await;
+    assert!(!success && printed.contains("guards in use: 1"), "{printed}");
+}
+
+#[tokio::test]
+async fn job_and_lazy_session_handle_sigterm() {
+    for page in ["leader", "errors"] {
+        let server = Server::start();
+        let (program, _work) = start(page, &server, "0");
+        eventually(TIMEOUT, "the session is open", async || inboxes(&server).await == 1).await;
+        program.stop(Signal::TERM).await;
+    }
+}
+
+#[tokio::test]
+async fn web_service_answers_its_request_after_sigterm() {
+    let server = Server::start();
+    let limit = Semaphore::new(&session(&server.url()).await, "tenant:a", 4).unwrap();
+    let (service, work) = start("limits", &server, "0");
+    let address = service.line("listening on ").await;
+    let request = send(&address, "GET /", "a");
+    service.line("the work begins").await;
+    service.signal(Signal::TERM);
+    until_closed(&address).await;
+    assert_eq!(limit.usage().await.unwrap().used, 1);
+    drop(work);
+    assert!(head(&request).contains("200 ok"));
+    service.finish().await;
+    assert_eq!(limit.usage().await.unwrap().used, 0);
+}
