@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use leasehold_semaphore::{LockOptions, Semaphore, Session};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -25,6 +26,8 @@ const CALLS: u32 = 12;
 #[tokio::main]
 async fn main() -> Result<(), Error> {
     let url = std::env::var("REDIS_URL").map_err(|_| "REDIS_URL is not set")?;
+    let mut terminated = signal(SignalKind::terminate())?;
+    let mut interrupted = signal(SignalKind::interrupt())?;
     Session::run(&url, async |session| {
         let options =
             LockOptions::default().max_wait(Duration::from_secs(60)).lease(Duration::from_secs(10)); // the permits of a killed process are free after this time
@@ -36,19 +39,29 @@ async fn main() -> Result<(), Error> {
         for number in 1..=CALLS {
             calls.spawn(call_with_permit(permits.clone(), number));
         }
-        while let Some(answer) = calls.join_next().await {
-            println!("{}", answer??);
+        let all_done = async {
+            while let Some(done) = calls.join_next().await {
+                done??;
+            }
+            Ok(())
+        };
+        tokio::select! {
+            done = all_done => return done,
+            _ = terminated.recv() => {}
+            _ = interrupted.recv() => {}
         }
-        Ok(())
+        // The running calls finish, and the waiting ones give up their places.
+        session.drain(Duration::from_secs(25)).await?;
+        Err("stopped by a signal".into())
     })
     .await
 }
 
-async fn call_with_permit(permits: Semaphore, number: u32) -> Result<String, Error> {
+async fn call_with_permit(permits: Semaphore, number: u32) -> Result<(), Error> {
     let permit = permits.acquire().await?; // waiters are served in order
     let answer = permit.while_held(call_api(number)).await?; // cancels the call if the permit is lost
-    permit.release().await?;
-    Ok(answer)
+    println!("{answer}");
+    Ok(permit.release().await?)
 }
 
 /// Stands for your HTTP client.

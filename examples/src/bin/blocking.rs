@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use leasehold::{Mutex, Session};
 use tokio::runtime::Runtime;
+use tokio::signal::unix::{SignalKind, signal};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -24,6 +25,7 @@ fn main() -> Result<(), Error> {
     let runtime = &Runtime::new()?;
     let session = runtime.block_on(Session::connect(&url))?;
     let mutex = &Mutex::new(&session, "archive")?;
+    drain_on_signal(runtime, session.clone())?;
 
     let exported = thread::scope(|scope| {
         let threads = ["orders", "invoices", "customers"]
@@ -37,6 +39,24 @@ fn main() -> Result<(), Error> {
     let shutdown = runtime.block_on(session.shutdown(Duration::from_secs(5)));
     exported?;
     Ok(shutdown?)
+}
+
+/// After Ctrl-C or SIGTERM, the running export finishes, and the waiting ones fail.
+fn drain_on_signal(runtime: &Runtime, session: Session) -> Result<(), Error> {
+    let _context = runtime.enter();
+    let mut terminated = signal(SignalKind::terminate())?;
+    let mut interrupted = signal(SignalKind::interrupt())?;
+    runtime.spawn(async move {
+        tokio::select! {
+            _ = terminated.recv() => {}
+            _ = interrupted.recv() => {}
+        }
+        if let Err(error) = session.drain(Duration::from_secs(25)).await {
+            eprintln!("{error}");
+            std::process::exit(1); // the lock is no longer renewed, so its work must not go on
+        }
+    });
+    Ok(())
 }
 
 fn export(runtime: &Runtime, mutex: &Mutex, table: &str) -> Result<(), Error> {

@@ -16,6 +16,7 @@ use std::time::Duration;
 use leasehold::redis::aio::MultiplexedConnection;
 use leasehold::redis::{AsyncCommands, AsyncConnectionConfig, Client};
 use leasehold::{RwLock, Session};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -29,6 +30,8 @@ const STEP: Duration = Duration::from_millis(10);
 async fn main() -> Result<(), Error> {
     let url = std::env::var("REDIS_URL").map_err(|_| "REDIS_URL is not set")?;
     let mut store = connect(&url).await?;
+    let mut terminated = signal(SignalKind::terminate())?;
+    let mut interrupted = signal(SignalKind::interrupt())?;
     Session::run(&url, async |session| {
         let lock = RwLock::new(&session, "config")?;
         let mut readers = JoinSet::new();
@@ -36,13 +39,19 @@ async fn main() -> Result<(), Error> {
             readers.spawn(keep_reading(reader, lock.clone(), store.clone()));
         }
         for _ in 0..3 {
-            sleep(5 * STEP).await;
+            // A signal takes effect between two versions, so that it never leaves half of one behind.
+            tokio::select! {
+                () = sleep(5 * STEP) => {}
+                _ = terminated.recv() => return Ok(()),
+                _ = interrupted.recv() => return Ok(()),
+            }
             replace(&lock, &mut store).await?;
         }
-        while let Some(done) = readers.join_next().await {
-            done??;
+        tokio::select! {
+            results = readers.join_all() => results.into_iter().collect(),
+            _ = terminated.recv() => Ok(()),
+            _ = interrupted.recv() => Ok(()),
         }
-        Ok(())
     })
     .await
 }

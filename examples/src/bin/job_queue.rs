@@ -10,12 +10,13 @@
 //! tokio = { version = "1", features = ["full"] }
 //! ```
 //!
-//! Run it with `REDIS_URL=redis://127.0.0.1/ cargo run`, also in several terminals at once. If you kill a process, its
-//! running jobs block their accounts for up to 30 s.
+//! Run it with `REDIS_URL=redis://127.0.0.1/ cargo run`, also in several terminals at once. After Ctrl-C or SIGTERM,
+//! the running jobs finish. After `kill -9`, they block their accounts for up to 30 s.
 
 use std::time::Duration;
 
 use leasehold::{FairLock, FencingToken, LockOptions, Session};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -39,17 +40,29 @@ const JOBS: [Job; 6] = [
 #[tokio::main]
 async fn main() -> Result<(), Error> {
     let url = std::env::var("REDIS_URL").map_err(|_| "REDIS_URL is not set")?;
+    let mut terminated = signal(SignalKind::terminate())?;
+    let mut interrupted = signal(SignalKind::interrupt())?;
     Session::run(&url, async |session| {
         let mut tasks = JoinSet::new();
-        for job in JOBS {
-            submit(&session, &mut tasks, job).await?;
-        }
-        while let Some(done) = tasks.join_next().await {
-            if let Err(error) = done? {
-                eprintln!("a job has failed: {error}"); // the others go on
+        let all_done = async {
+            for job in JOBS {
+                submit(&session, &mut tasks, job).await?;
             }
+            while let Some(done) = tasks.join_next().await {
+                if let Err(error) = done? {
+                    eprintln!("a job has failed: {error}"); // the others go on
+                }
+            }
+            Ok(())
+        };
+        tokio::select! {
+            done = all_done => return done,
+            _ = terminated.recv() => {}
+            _ = interrupted.recv() => {}
         }
-        Ok(())
+        // The running jobs finish, and the waiting ones give up their places.
+        session.drain(Duration::from_secs(25)).await?;
+        Err("stopped by a signal".into())
     })
     .await
 }
@@ -84,6 +97,7 @@ async fn submit(
 
 /// Stands for your work. Pass the token to your database with each write.
 async fn run(job: &Job, token: FencingToken) {
+    println!("{}: {} begins", job.account, job.action);
     tokio::time::sleep(Duration::from_millis(job.millis)).await;
     println!("{}: {} is done, under token {token}", job.account, job.action);
 }

@@ -11,5 +11,6 @@ mod metrics;
 mod program;
 mod services;
 mod short_runs;
+mod signals;
 mod switch_over;
 mod tenant_limit;
