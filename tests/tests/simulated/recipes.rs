@@ -1,5 +1,6 @@
 //! The recipes that the guide and the API documentation show as functions. The suite `programs` runs whole programs.
 
+mod back_off;
 mod table;
 
 use std::cell::Cell;

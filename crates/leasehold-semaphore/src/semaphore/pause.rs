@@ -16,7 +16,8 @@ impl Semaphore {
     /// Stops granting permits in all processes for `duration`, or until [`resume`](Self::resume). One round trip.
     ///
     /// Holders keep their permits, and waiters keep their order and their timeouts. Pausing again replaces the end of the
-    /// pause. A pause sets no limit, so you can pause a semaphore before its first use. It is lost if Redis loses its data.
+    /// pause, **even with an earlier one**. A pause sets no limit, so you can pause a semaphore before its first use. It is
+    /// lost if Redis loses its data.
     ///
     /// [`usage`](Self::usage) and timeouts report the pause, while [`holders`](Self::holders) and
     /// [`force_release`](Self::force_release) leave it out. Releases without this method obey it too. But they show it as
@@ -33,14 +34,23 @@ impl Semaphore {
     /// If the future is dropped, the semaphore may or may not be paused.
     ///
     /// # Examples
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # async fn back_off(vendor: leasehold_semaphore::Semaphore) -> Result<(), leasehold_semaphore::PauseError> {
-    /// // The vendor has answered with "Retry-After: 120".
-    /// vendor.pause(Duration::from_secs(120)).await?;
-    /// # Ok(())
-    /// # }
+    /// A vendor has answered with `Retry-After`. Check for a longer pause first, or you would cut an operator's pause short:
+    ///
     /// ```
+    /// use std::time::Duration;
+    ///
+    /// use leasehold_semaphore::{PauseError, Semaphore};
+    ///
+    /// async fn back_off(vendor: &Semaphore, retry_after: Duration) -> Result<(), PauseError> {
+    ///     if vendor.usage().await?.resumes_in.unwrap_or_default() < retry_after {
+    ///         vendor.pause(retry_after).await?;
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// A pause that begins between these two calls is still replaced. If that must never happen to an operator's pause,
+    /// let each call hold permits of two semaphores: one that your program pauses, and one that operators pause.
     pub async fn pause(&self, duration: Duration) -> Result<(), PauseError> {
         let Ok(pause_ms @ 1..=MAX_PAUSE_MS) = u64::try_from(duration.as_millis()) else {
             return Err(ConfigError::new("pause", "1 ms to 7 days", format!("{duration:?}")).into());
