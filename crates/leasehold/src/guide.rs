@@ -14,10 +14,10 @@
 //! * [Cancellation and shutdown](cancel_safety): dropped futures, SIGTERM
 //! * [Runtimes and platforms](runtimes): synchronous code, Windows, Lambda, fork
 //! * [Owners](owners): reentrant locks, moving a lock
-//! * [Leaders and periodic jobs](leader): roles, jobs, cron
+//! * [Leaders and periodic jobs](leader): roles, migrations, jobs, cron
 //! * [Ordered job queues](job_queues): which example to copy
 //! * [Limits in a web service](limits): tower, changing a limit
-//! * [Combining limits](recipes): tenants, GPUs, priorities
+//! * [Combining limits](recipes): tenants, limits from a table, GPUs, priorities
 //! * [Unit tests without Redis](testing): an in-process server
 //! * [Coming from another library](migration): `SET NX`, rslock, Redisson, redlock
 //!
