@@ -116,6 +116,7 @@ fn used_up_rate_limit_is_no_deadlock() {
 
         let mutex = Mutex::with_options(client.session(), "refresh", options).unwrap();
         mutex.acquire().await.unwrap().release().await.unwrap();
+        sleep(SECOND / 2).await;
         assert_says(mutex.acquire().await, &["released", "hold_at_least", "another 54s"]);
         sleep(MINUTE).await;
     });
