@@ -196,7 +196,7 @@ fn session_keeps_a_few_places_until_the_overload_ends() {
         let patient: Vec<_> =
             (0..20).map(|_| spawn(lock.client(), acquire(lock.clone()))).collect();
         sleep(2 * WAIT).await;
-        assert!((1..=2).contains(&lock.waiters().await), "one place, and one that leaves");
+        assert!((21..=22).contains(&lock.waiters().await), "and one for each patient waiter");
         load.await.unwrap();
         sleep(SECOND).await;
         assert_eq!(lock.waiters().await, 20);
