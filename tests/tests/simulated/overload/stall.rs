@@ -1,21 +1,22 @@
 //! Redis stalls while requests with `max_waiters` keep arriving.
 
 use leasehold_runtime::LockOptions;
+use leasehold_semaphore::Semaphore;
 use leasehold_tests::scenarios::{Kind, simulated};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::plain::Lock;
 use super::{Mode, offer, serve};
-use crate::client::{MS, SECOND};
+use crate::client::{MINUTE, MS, SECOND};
 
-/// Of 300 requests during the stall, only those before the first overdue reply send a call and its cancellation.
+/// Of 300 requests during the stall, only those before the first timeout send a call and its cancellation.
 #[test]
 fn stall_leaves_few_calls_and_service_returns() {
     simulated(&[Kind::OnePermit], async |rig| {
         for (mode, most_calls) in [(Mode::FindsFullQueue, 70), (Mode::IsDropped, 230)] {
             let client = rig.client().await;
             let server = rig.simulation().1;
-            let options = LockOptions::default().max_waiters(3).lease(SECOND);
+            let options = LockOptions::default().max_waiters(3);
             let lock = Lock::named(&client, "hot", options);
             let other = Lock::of(&client).acquire().await;
             let load = offer(&client, (1, 6 * SECOND), move |number| {
@@ -39,5 +40,27 @@ fn stall_leaves_few_calls_and_service_returns() {
             assert!(served >= 70, "{mode:?}: {served} of at most 100");
             client.is_idle().await;
         }
+    });
+}
+
+/// Every other caller hangs up before its reply, so the acquires coalesce.
+#[test]
+fn steady_latency_is_no_stall() {
+    simulated(&[Kind::OnePermit], async |rig| {
+        let client = rig.client().await;
+        let options = LockOptions::default().max_waiters(3);
+        let limit = Semaphore::with_options(client.session(), "roomy", 9999, options).unwrap();
+        client.run(async { limit.acquire().await.unwrap().release().await.unwrap() }).await;
+        rig.simulation().0.set_round_trip(600 * MS);
+        let load = offer(&client, (1, 6 * SECOND), move |number| {
+            let patience = if number % 40 == 0 { 100 * MS } else { 5 * SECOND };
+            let acquire = limit.acquire();
+            async move {
+                number % 20 == 0 && timeout(patience, acquire).await.is_ok_and(|it| it.is_ok())
+            }
+        });
+        assert_eq!(load.await.unwrap().into_iter().filter(|is_served| *is_served).count(), 150);
+        rig.simulation().0.set_round_trip(MS);
+        sleep(2 * MINUTE).await;
     });
 }

@@ -2,19 +2,15 @@
 //! call, and reports the reply to the controller as a [`Verdict`].
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::controller::{MAX_QUEUEING_DELAY, Verdict};
-use crate::clock::{Moment, now};
+use crate::clock::Moment;
 use crate::error::AcquireError;
 use crate::handle::{Core, SessionHandle};
 use crate::ops::ask::{Entered, ask};
 use crate::ops::ask_all::{AskedAll, ask_all};
 use crate::ops::wait::Wait;
 use crate::plan::{LazyPlan, Plan, Spec};
-
-/// A reply that takes longer than this is overdue, however distant the server is and however long its caller waits.
-const MAX_LATENCY: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
 pub(super) enum AcquireCall {
@@ -75,12 +71,6 @@ impl AcquireCall {
 pub(super) fn copy_refusal(asked: &AskedAll) -> AskedAll {
     let Err(AcquireError::Saturated { name, retry_after }) = asked else { return Ok(Vec::new()) };
     Err(AcquireError::Saturated { name: name.clone(), retry_after: *retry_after })
-}
-
-/// When the reply to a call that is sent now is overdue; `None` for a try.
-pub(super) fn overdue_at(wait: Wait) -> Option<Moment> {
-    let until = if has_time_at_redis(wait, now()) { wait.until } else { Moment::NEVER };
-    wait.queues.then(|| until.min(now().plus(MAX_LATENCY)))
 }
 
 /// A timeout says nothing about Redis if the wait was very short, or was mostly spent in the process.

@@ -121,7 +121,8 @@ impl<K, T: Ord + Copy> Class<K, T> {
         // Every call counts until it is answered, even for a wasted place. Otherwise a saturated server would get the
         // next call at once.
         let places = self.places.len().max(self.in_flight);
-        self.first_unsent().filter(|_| self.throttle.has_room(places, self.patience.count()))
+        let patient_waiters = if self.shares_places() { self.patience.count() } else { 0 };
+        self.first_unsent().filter(|_| self.throttle.has_room(places, patient_waiters))
     }
 
     pub(super) fn next_timer(&mut self) -> Option<(Timer, Duration)> {

@@ -291,6 +291,7 @@ rules! {
         MANY_REFUSALS => "sleep 250ms", TimedOut(TRY) => "",
         Join(9, TRY, 1) => "w1 sends c1, sleep 250ms",
         Fire(Refill) => "",
+        Pass(99) => "", Join(1, TRY, 1) => "", Leave(10) => "",
         Answer(1, Granted) => "sleep 62.5ms, w2 sends c2, w3 sends c3";
     grant_that_was_barely_in_time_adds_no_place:
         GaveUp(99, WAIT) => "sleep 250ms",
