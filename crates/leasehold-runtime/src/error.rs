@@ -363,7 +363,7 @@ pub enum AdoptError {
 /// A shutdown that ran out of time, or that came after a [drain](crate::Session::drain) had given up.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{unanswered} releases got no reply before the shutdown ended; those locks end with their leases"
+    "the shutdown left {unanswered} locks in use, or without a reply to their release; they end with their leases"
 )]
 pub struct ShutdownError {
     /// How many releases got no reply, or were never sent because their locks were still in use.
