@@ -94,7 +94,7 @@ impl Network {
     }
 
     /// From now on, every round trip takes this much longer than on a fast network.
-    pub(crate) fn set_round_trip(&self, round_trip: Duration) {
+    pub fn set_round_trip(&self, round_trip: Duration) {
         self.delays.lock().latency = round_trip / 2;
     }
 

@@ -3,8 +3,7 @@
 
 use std::sync::Arc;
 
-use super::controller::{MAX_QUEUEING_DELAY, Verdict};
-use crate::clock::Moment;
+use super::controller::Verdict;
 use crate::error::AcquireError;
 use crate::handle::{Core, SessionHandle};
 use crate::ops::ask::{Entered, ask};
@@ -71,9 +70,4 @@ impl AcquireCall {
 pub(super) fn copy_refusal(asked: &AskedAll) -> AskedAll {
     let Err(AcquireError::Saturated { name, retry_after }) = asked else { return Ok(Vec::new()) };
     Err(AcquireError::Saturated { name: name.clone(), retry_after: *retry_after })
-}
-
-/// A timeout says nothing about Redis if the wait was very short, or was mostly spent in the process.
-pub(super) fn has_time_at_redis(wait: Wait, sent: Moment) -> bool {
-    wait.until.since(sent) > (wait.until.since(wait.began) / 2).max(MAX_QUEUEING_DELAY)
 }

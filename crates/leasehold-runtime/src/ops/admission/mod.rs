@@ -22,9 +22,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::{runtime, task};
 
-use self::call::{AcquireCall, has_time_at_redis};
+use self::call::AcquireCall;
 pub(crate) use self::cause::share_cause;
-use self::controller::{MAX_DIRECT_CALLS, Setback, Shares};
+use self::controller::{MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, Setback, Shares};
 use self::dispatcher::Dispatcher;
 use self::report::Episode;
 use self::waiting::wait_in_queue;
@@ -211,10 +211,12 @@ impl<'a> Attempt<'a> {
     /// was counted already, and whose `shares` is `Nothing`.
     fn setback(&self, shares: &Shares<CoalescingKey>) -> Option<Setback> {
         let Wait { began, until, queues, .. } = self.wait;
-        // A timeout that is noticed late shows only that the thread was blocked.
-        let has_timed_out = until.passed()
-            && now().since(until) < until.since(began) / 2
-            && has_time_at_redis(self.wait, self.queued_at.unwrap_or(began));
+        // A timeout says nothing about Redis if the wait was very short, was mostly spent in the process, or is noticed
+        // late because the thread was blocked.
+        let half = until.since(began) / 2;
+        let at_redis = until.since(self.queued_at.unwrap_or(began));
+        let has_timed_out =
+            until.passed() && at_redis > half.max(MAX_QUEUEING_DELAY) && now().since(until) < half;
         // A lone caller that tries in a loop waits for each reply, so it cannot overload Redis.
         let is_lone_try = !queues && self.core.admission.direct_calls.load(Ordering::Relaxed) == 1;
         match (shares, self.queued_at) {

@@ -32,8 +32,10 @@ impl CallBudget {
         budget
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.calls == 0
+    /// After a backoff, the capacity also bounds the unanswered calls. Otherwise the refills of a fleet alone could keep
+    /// a server saturated.
+    pub(super) fn allows_call(&self, in_flight: usize) -> bool {
+        self.calls > 0 && (!self.has_backed_off() || in_flight < self.capacity() as usize)
     }
 
     pub(super) fn has_backed_off(&self) -> bool {
@@ -81,7 +83,8 @@ impl CallBudget {
             Verdict::Busy | Verdict::Failed if has_jumped => {
                 self.back_off(doubled.min(latency * 2))
             }
-            Verdict::QueueFull { .. } | Verdict::Busy | Verdict::Failed => self.recover(),
+            Verdict::QueueFull { .. } | Verdict::Busy => self.recover(),
+            Verdict::Failed => {}
         }
     }
 

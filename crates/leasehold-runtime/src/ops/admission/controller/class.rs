@@ -118,11 +118,9 @@ impl<K, T: Ord + Copy> Class<K, T> {
 
     /// The waiter that gets the next call, if the throttle allows one.
     pub(super) fn next_waiter(&self) -> Option<u64> {
-        // Every call counts until it is answered, even for a wasted place. Otherwise a saturated server would get the
-        // next call at once.
+        // A wasted place counts until its call is answered, or a saturated server would get the next one at once.
         let places = self.places.len().max(self.in_flight);
-        let patient_waiters = if self.shares_places() { self.patience.count() } else { 0 };
-        self.first_unsent().filter(|_| self.throttle.has_room(places, patient_waiters))
+        self.first_unsent().filter(|_| self.throttle.has_room(places, self.patience.count()))
     }
 
     pub(super) fn next_timer(&mut self) -> Option<(Timer, Duration)> {
@@ -203,7 +201,8 @@ impl<K, T: Ord + Copy> Class<K, T> {
             (_, Setback::WastedPlace { by_oldest }) => self.throttle.place_wasted(by_oldest, 0),
             (Shares::Places(_), Setback::TimedOut) => self.throttle.close_place_window(),
             (Shares::Refusals(_), Setback::TimedOut) => {
-                self.throttle.close_place_window();
+                // Until a fleet had counted further failures, each request would add to the server's backlog.
+                self.throttle.count_failures(FAILURE_THRESHOLD);
                 self.throttle.budget.back_off(Duration::MAX);
             }
         }
@@ -222,9 +221,6 @@ impl<K, T: Ord + Copy> Class<K, T> {
             return refused;
         }
         self.throttle.budget.answered(verdict, sample);
-        if verdict != Verdict::Failed && !sample.is_abandoned {
-            self.throttle.widen_place_window();
-        }
         if matches!(verdict, Verdict::Busy | Verdict::QueueFull { .. }) {
             while let Some(waiter) = self.first_unsent().filter(|waiter| *waiter < call) {
                 self.remove_unsent(waiter);
@@ -247,7 +243,7 @@ impl<K, T: Ord + Copy> Class<K, T> {
             // A grant to the last waiter that could have the place was barely in time: one more would have been wasted.
             let next = self.placed.get(rank).copied().or(self.first_unsent());
             if !self.has_unsent() || next.is_some_and(|next| next < place.below) {
-                self.throttle.widen_place_window();
+                self.throttle.place_granted();
             }
         }
         Some(waiter)

@@ -19,15 +19,14 @@
 //! only a part. While cancellations pile up, the window shrinks further, to half of its usual minimum.
 //!
 //! If [`FAILURE_THRESHOLD`] acquires of a class fail within an [`OBSERVATION_INTERVAL`], the class *coalesces*: all of
-//! its acquires join the local queue, and one call serves several of them (`class.rs`). Two limits apply then:
+//! its acquires join the local queue, and one call serves several of them (`class.rs`). One of two limits applies then:
 //!
 //! - **The place window** (`throttle.rs`), for waiters. The class owns that many places in the queue in Redis, and each
 //!   grant goes to its oldest waiter. The window grows by one for each grant with time to spare, and is halved when
 //!   the oldest waiter wastes a place. Waiters that can outlast those that give up get extra places (`patience.rs`).
 //! - **The call budget** (`budget.rs`), for acquires that may be refused. A refusal answers all that were waiting when
 //!   its call was sent. The budget gets two calls for each accepted one, and one every [`MIN_REFILL_INTERVAL`]. That
-//!   interval backs off while the latency jumps by more than [`MAX_JITTER`]. The place window bounds the unanswered
-//!   calls of such a class, and grows by one for each answer in time.
+//!   interval backs off while the latency jumps by more than [`MAX_JITTER`]. A backoff also bounds the calls in flight.
 //!
 //! Both restart from their minimum if a whole wait was not enough for an answer (`feedback.rs`).
 //!

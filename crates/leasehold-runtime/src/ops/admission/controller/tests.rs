@@ -288,11 +288,11 @@ rules! {
         OVERLOAD => "sleep 250ms", TimedOut(WAIT) => "",
         Join(9, WAIT, 2) => "place c2";
     unanswered_calls_are_bounded_after_a_timeout:
-        MANY_REFUSALS => "sleep 250ms", TimedOut(TRY) => "",
+        TimedOut(TRY) => "sleep 250ms",
         Join(9, TRY, 1) => "w1 sends c1, sleep 250ms",
         Fire(Refill) => "",
         Pass(99) => "", Join(1, TRY, 1) => "", Leave(10) => "",
-        Answer(1, Granted) => "sleep 62.5ms, w2 sends c2, w3 sends c3";
+        Answer(1, Granted) => "sleep 62.5ms … w4 sends c4";
     grant_that_was_barely_in_time_adds_no_place:
         GaveUp(99, WAIT) => "sleep 250ms",
         Join(1, WAIT, 1) => "place c1", Join(9, WAIT, 1) => "",

@@ -1,8 +1,8 @@
 //! Decides when a class of interchangeable acquires coalesces (shares its calls), and limits the class meanwhile.
 //!
 //! Repeated failures start the coalescing, and a quiet interval ends it. The *place window* limits the class's entries
-//! in the lock's queue in Redis, and its unanswered calls, with additive increase and multiplicative decrease. The call
-//! budget limits the rate of calls that Redis may refuse.
+//! in the lock's queue in Redis, with additive increase and multiplicative decrease. The call budget limits the rate of
+//! calls that Redis may refuse.
 
 use std::time::Duration;
 
@@ -66,7 +66,7 @@ impl Throttle {
     /// Whether a class that owns this many places may send another call. Each patient waiter adds a place.
     pub(super) fn has_room(&self, places: usize, patient_waiters: usize) -> bool {
         let window = (self.place_window + patient_waiters).min(MAX_WINDOW);
-        !self.is_coalescing() || places < window && !self.budget.is_empty()
+        !self.is_coalescing() || places < window && self.budget.allows_call(places)
     }
 
     pub(super) fn count_failures(&mut self, count: usize) {
@@ -78,7 +78,7 @@ impl Throttle {
         }
     }
 
-    pub(super) fn widen_place_window(&mut self) {
+    pub(super) fn place_granted(&mut self) {
         self.place_window = (self.place_window + 1).min(MAX_WINDOW);
     }
 
