@@ -155,6 +155,9 @@ impl<M: Mode> Guard<M> {
     ///
     /// Any process that has the owner can continue the hold with `mutex.adopt(&owner)`. If
     /// that may take longer than [`remaining`](Self::remaining), [extend](Self::extend) the lock first.
+    ///
+    /// A longer [`hold_at_least`](crate::LockOptions::hold_at_least) applies only if the hold was renewed before. Any
+    /// call of `extend` makes sure of that.
     #[must_use = "the lock stays held until its lease ends, unless somebody adopts it with this owner"]
     pub fn detach(self) -> Owner {
         self.hold.detach()

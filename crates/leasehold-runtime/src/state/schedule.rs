@@ -132,7 +132,8 @@ impl Schedule {
 
     /// Adds the job that renews a hold, and that notices its end.
     pub(crate) fn add_renewal(&self, state: &HoldState, due: Moment) {
-        let lease = state.renewal_lease().unwrap_or(state.plan.options().lease);
+        let lease = state.renewal_lease().filter(|lease| !lease.is_zero());
+        let lease = lease.unwrap_or(state.plan.options().lease);
         let min_delay = Duration::from_millis(50).min(lease / 16);
         let max_delay = Duration::from_secs(1).min(lease / 6);
         let job = Job::Renew(state.plan.uuid());

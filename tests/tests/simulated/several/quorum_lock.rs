@@ -383,3 +383,19 @@ fn first_try_outlasts_closed_idle_connections() {
         assert_eq!(guard.nodes_held(), 3);
     });
 }
+
+#[test]
+fn late_server_does_not_restart_hold_at_least() {
+    with_servers(3, async |servers| {
+        let client = servers.client("one").await;
+        let options = LockOptions::default().lease(6 * SECOND).hold_at_least(60 * SECOND);
+        let guard = client.quorum_lock(plain().each(options)).acquire().await.unwrap();
+        sleep(30 * SECOND).await;
+        servers.all[0].remove(&key());
+        sleep(29 * SECOND).await;
+        assert_eq!(guard.release().await.unwrap().released(), 3);
+        assert_eq!(servers.keys().len(), 3);
+        sleep(2 * SECOND).await;
+        assert_eq!(servers.keys().len(), 0);
+    });
+}

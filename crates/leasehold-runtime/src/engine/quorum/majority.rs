@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use tokio_util::sync::CancellationToken;
 
 use super::nodes::{Nodes, majority_until};
-use crate::clock::{Backoff, Moment};
+use crate::clock::{Backoff, Moment, now};
 use crate::error::LostReason;
 use crate::handle::{SessionHandle, Task};
 use crate::mutex::Mutex;
@@ -27,6 +27,8 @@ pub(super) struct Majority {
     /// The largest token of the first holds.
     pub(super) token: FencingToken,
     members: Mutex<Members>,
+    /// When the caller got the lock. `hold_at_least` counts from here, also for a hold that is added later.
+    since: Moment,
     /// The end of `hold_at_most`, which counts from when the caller got the lock.
     limit: Moment,
     end: Arc<MajorityEnd>,
@@ -65,6 +67,7 @@ impl Majority {
         let held = || states.iter().flatten();
         let this = Arc::new(Self {
             token: held().map(|state| state.token).max().unwrap_or_else(|| FencingToken::new(0)),
+            since: now(),
             limit: held().map(|state| state.limit()).min().unwrap_or(Moment::NEVER),
             members: Mutex::new(Members { holds, states: states.clone(), over: false }),
             end: Arc::default(),
@@ -167,6 +170,7 @@ impl Majority {
         if members.over {
             return;
         }
+        state.plan.handed_out(self.since);
         members.states[at] = Some(state.clone());
         let before = members.holds[at].replace(hold.hand_out());
         drop(members);
