@@ -11,7 +11,9 @@ use leasehold_tests::rig::{PttlSampler, connections, dropped_after};
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, hash_of, keys_left, session, session_with_timeout};
 use leasehold_tests::{FaultProxy, Pick, Server, eventually};
+use leasehold_tower::{PermitLayer, Semaphore};
 use tokio::runtime::{Builder, Runtime};
+use tower::{BoxError, Layer, ServiceExt, service_fn};
 
 use crate::{MS, SECOND};
 
@@ -364,4 +366,19 @@ fn passing_mutex_excludes_tasks_of_many_threads() {
     for task in tasks.collect::<Vec<_>>() {
         runtimes[0].block_on(task).expect("no panic inside");
     }
+}
+
+/// The layer sends this release over the connection of the caller's runtime, which then stops running.
+#[test]
+fn permit_is_released_beside_an_idle_runtime() {
+    let server = Server::start();
+    let idle = current_thread();
+    let session = idle.block_on(Session::connect(server.url())).unwrap();
+    let options = LockOptions::default().max_waiters(0).lease(600 * SECOND);
+    let semaphore = Semaphore::with_options(&session, "a", 1, options).unwrap();
+    let layer = PermitLayer::new(|(): &()| semaphore.many(1));
+    let service = layer.layer(service_fn(async |()| Ok::<_, BoxError>(())));
+    idle.block_on(service.oneshot(())).unwrap();
+    let is_free = async || semaphore.usage().await.unwrap().used == 0;
+    current_thread().block_on(eventually(TIMEOUT, "the worker releases it", is_free));
 }

@@ -4,9 +4,14 @@ use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use bytes::Buf;
+use http::header::CONTENT_LENGTH;
+use http::response::Parts;
 use http_body::{Body, Frame, SizeHint};
 use leasehold_semaphore::Permit;
 use pin_project_lite::pin_project;
+
+use crate::layer::{PendingRelease, release};
 
 pin_project! {
     /// The body of a response of an [`HttpPermitService`](crate::HttpPermitService): that of the inner service, with
@@ -16,21 +21,43 @@ pin_project! {
     pub struct PermitBody<B> {
         #[pin]
         inner: Option<B>,
-        // What is left to send of a refusal, which has no inner body.
-        text: Option<String>,
         permit: Option<Permit>,
+        // How much of the announced length is still to come from `inner`.
+        bytes_left: Option<u64>,
+        // The body yields nothing until this has resolved.
+        release: Option<PendingRelease>,
+        // The text of a refusal, or a copy of the frame that waits for the release. `B::Data` need not be `Send`.
+        buffered: Option<Frame<Vec<u8>>>,
     }
 }
 
 impl<B: Body> PermitBody<B> {
-    pub(super) fn served(inner: B, permit: Option<Permit>) -> Self {
+    pub(super) fn served(
+        head: &Parts,
+        inner: B,
+        permit: Option<Permit>,
+        holds_permit: bool,
+    ) -> Self {
         // Nobody has to poll an empty body.
-        let permit = permit.filter(|_| !inner.is_end_stream());
-        Self { inner: Some(inner), text: None, permit }
+        if !holds_permit || inner.is_end_stream() {
+            return Self { inner: Some(inner), release: release(permit), ..Self::empty() };
+        }
+        let announced = || head.headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok();
+        let bytes_left = inner.size_hint().exact().or_else(announced);
+        Self { inner: Some(inner), permit, bytes_left, ..Self::empty() }
     }
 
     pub(super) fn refused(text: String) -> Self {
-        Self { inner: None, text: Some(text), permit: None }
+        Self { buffered: Some(Frame::data(text.into_bytes())), ..Self::empty() }
+    }
+
+    pub(super) fn empty() -> Self {
+        Self { inner: None, permit: None, bytes_left: None, release: None, buffered: None }
+    }
+
+    /// Without a body, a response ends with its head. So the head has to await the release.
+    pub(super) fn take_release_if_empty(&mut self) -> Option<PendingRelease> {
+        self.release.take_if(|_| self.inner.as_ref().is_none_or(Body::is_end_stream))
     }
 }
 
@@ -39,31 +66,56 @@ impl<B: Body<Data: From<Vec<u8>>>> Body for PermitBody<B> {
     type Error = B::Error;
 
     fn poll_frame(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<B::Data>, B::Error>>> {
-        let this = self.project();
-        let Some(mut inner) = this.inner.as_pin_mut() else {
-            let text = this.text.take();
-            return Poll::Ready(text.map(|text| Ok(Frame::data(text.into_bytes().into()))));
-        };
-        let frame = ready!(inner.as_mut().poll_frame(context));
-        // A server need not poll again after an error, the trailers or the last data.
-        let goes_on = matches!(&frame, Some(Ok(frame)) if !frame.is_trailers());
-        if !goes_on || inner.is_end_stream() {
-            *this.permit = None;
+        let mut this = self.as_mut().project();
+        if let Some(release) = this.release {
+            ready!(release.as_mut().poll(context));
+            *this.release = None;
         }
-        Poll::Ready(frame)
+        if let Some(frame) = this.buffered.take() {
+            return Poll::Ready(Some(Ok(frame.map_data(Into::into))));
+        }
+        let Some(mut inner) = this.inner.as_mut().as_pin_mut() else { return Poll::Ready(None) };
+        let frame = ready!(inner.as_mut().poll_frame(context));
+        let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
+        if let Some((left, data)) = this.bytes_left.as_mut().zip(data) {
+            *left = left.saturating_sub(data.remaining() as u64);
+        }
+        // A server need not poll again after an error, the trailers or the last data.
+        if data.is_none() || inner.is_end_stream() || *this.bytes_left == Some(0) {
+            *this.release = release(this.permit.take());
+        }
+        match frame {
+            Some(Ok(last)) if this.release.is_some() => {
+                *this.buffered = Some(last.map_data(to_vec))
+            }
+            None if this.release.is_some() => this.inner.set(None),
+            frame => return Poll::Ready(frame),
+        }
+        self.poll_frame(context)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.inner.as_ref().map_or(self.text.is_none(), Body::is_end_stream)
+        self.release.is_none()
+            && self.buffered.is_none()
+            && self.inner.as_ref().is_none_or(Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        let of_text = || SizeHint::with_exact(self.text.as_ref().map_or(0, String::len) as u64);
-        self.inner.as_ref().map_or_else(of_text, Body::size_hint)
+        let buffered = self.buffered.as_ref().and_then(Frame::data_ref).map_or(0, Vec::len) as u64;
+        let mut hint = self.inner.as_ref().map_or(SizeHint::with_exact(0), Body::size_hint);
+        if let Some(upper) = hint.upper() {
+            hint.set_upper(upper.saturating_add(buffered));
+        }
+        hint.set_lower(hint.lower().saturating_add(buffered));
+        hint
     }
+}
+
+fn to_vec(mut data: impl Buf) -> Vec<u8> {
+    data.copy_to_bytes(data.remaining()).into()
 }
 
 impl<B> fmt::Debug for PermitBody<B> {

@@ -45,6 +45,15 @@ impl<F> PermitLayer<F> {
 /// error is in the response's extensions, as an `Arc<`[`LimitError`](crate::LimitError)`>`, so an outer layer can log
 /// it or answer differently.
 ///
+/// # Limits that let nobody wait
+/// With a `max_wait` of zero or `max_waiters(0)`, a response ends only when its permit is released, so that any replica can
+/// serve the client's next request. That adds a round trip, but at most 50 ms. A release that fails changes no response.
+///
+/// The head goes out before the body has waited, so **set `TCP_NODELAY` on your server's connections**. Otherwise TCP may
+/// delay the body by about 40 ms. In axum, that is `listener.tap_io(|stream| drop(stream.set_nodelay(true)))`.
+///
+/// Nothing waits after an error, or if the server drops the body unread, as it does for `HEAD`.
+///
 /// # Examples
 /// ```no_run
 /// # use std::time::Duration;
@@ -112,14 +121,21 @@ where
     fn call(&mut self, request: R) -> Self::Future {
         let (call, holds_for_body) = (self.service.begin(request), self.holds_for_body);
         Box::pin(async move {
-            match call.serve().await {
+            // A body need not be `Send`, so only a response without one can await the release here.
+            let (head, release) = match call.serve().await {
                 Ok((response, permit)) => {
-                    let permit = permit.filter(|_| holds_for_body);
-                    Ok(response.map(|body| PermitBody::served(body, permit)))
+                    let (head, body) = response.into_parts();
+                    let mut body = PermitBody::served(&head, body, permit, holds_for_body);
+                    match body.take_release_if_empty() {
+                        Some(release) => (head, release),
+                        None => return Ok(Response::from_parts(head, body)),
+                    }
                 }
-                Err(Failure::Limit(error)) => Ok(refusal::response(error)),
-                Err(Failure::Inner(error)) => Err(error),
-            }
+                Err(Failure::Limit(error)) => return Ok(refusal::response(error)),
+                Err(Failure::Inner(error)) => return Err(error),
+            };
+            release.await;
+            Ok(Response::from_parts(head, PermitBody::empty()))
         })
     }
 }

@@ -1,5 +1,7 @@
 //! `for_http`: refusals as responses, and permits that last as long as a body.
 
+mod sequential;
+
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;

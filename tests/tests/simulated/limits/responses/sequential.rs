@@ -1,0 +1,135 @@
+//! A limit of 1 lets nobody wait, and a client sends each request when the last response has ended.
+
+use std::future::ready;
+use std::rc::Rc;
+use std::time::Duration;
+
+use http::header::CONTENT_LENGTH;
+use http::{HeaderMap, Response};
+use http_body::{Body, Frame};
+use leasehold_tests::scenarios::{Kind, Rig};
+use leasehold_tower::{Event, LockOptions, PermitLayer, Semaphore};
+use tokio::time::{Instant, sleep, timeout};
+use tower::{Layer, ServiceExt, service_fn};
+
+use super::{Gateway, next, stream};
+use crate::client::{MINUTE, MS, SECOND, assert_after, background_connection, play};
+
+fn no_waits() -> [LockOptions; 2] {
+    [LockOptions::default().max_wait(Duration::ZERO), LockOptions::default().max_waiters(0)]
+}
+
+/// Two replicas. The first is farther from Redis, so an acquire of the second would overtake its release.
+async fn replicas(rig: &Rig, options: LockOptions) -> [Gateway; 2] {
+    let far = Gateway { options, ..Gateway::new(rig.client().await) };
+    let near = Gateway { client: rig.client().await, ..far.clone() };
+    assert_eq!([far.status().await, near.status().await], [200; 2]);
+    for connection in rig.connections(&far.client) {
+        rig.simulation().1.delay(connection, 15 * MS);
+    }
+    [far, near]
+}
+
+#[test]
+fn next_request_is_served_by_any_replica() {
+    play(Kind::AllPermits, async |rig| {
+        for options in no_waits() {
+            let [far, near] = replicas(rig, options).await;
+            for holds_for_body in [false, true] {
+                let far = Gateway { holds_for_body, ..far.clone() };
+                assert!(far.get(String::new()).await.body().is_end_stream());
+                assert_eq!(near.status().await, 200, "after an empty body");
+                let mut body = far.get("four".to_owned()).await.into_body();
+                assert!(timeout(MS, far.client.run(next(&mut body))).await.is_err());
+                assert_eq!((body.size_hint().exact(), body.is_end_stream()), (Some(4), false));
+                assert_eq!(next(&mut body).await.unwrap().unwrap().into_data().unwrap(), "four");
+                assert!(body.is_end_stream());
+                assert_eq!(near.status().await, 200, "after a sized body");
+            }
+        }
+    });
+}
+
+#[test]
+fn only_the_last_frame_awaits_the_release() {
+    play(Kind::AllPermits, async |rig| {
+        let [options, _] = no_waits();
+        let [far, near] = replicas(rig, options.clone()).await;
+        let limit = Semaphore::with_options(far.client.session(), far.name, 1, options).unwrap();
+        let layer = PermitLayer::new(move |_: &Response<_>| limit.many(1)).for_http();
+        let echo = layer.hold_until_body_ends().layer(service_fn(|it| ready(Ok::<_, ()>(it))));
+        for end in ["end", "trailers", "length"] {
+            let (sender, body) = stream();
+            let mut response = Response::new(body);
+            sender.send(Ok(Frame::data("first".into()))).unwrap();
+            if end == "trailers" {
+                sender.send(Ok(Frame::trailers(HeaderMap::new()))).unwrap();
+            } else if end == "length" {
+                response.headers_mut().insert(CONTENT_LENGTH, 9.into());
+                sender.send(Ok(Frame::data("last".into()))).unwrap();
+            }
+            drop(sender);
+            let mut body =
+                far.client.run(echo.clone().oneshot(response)).await.unwrap().into_body();
+            timeout(MS, next(&mut body)).await.unwrap().unwrap().unwrap();
+            assert_eq!(near.status().await, 503, "before the {end}");
+            let last = far.client.run(next(&mut body)).await.map(|it| it.unwrap().is_trailers());
+            assert_eq!(last, (end != "end").then_some(end == "trailers"));
+            assert_eq!(near.status().await, 200, "after the {end}");
+        }
+    });
+}
+
+/// The response is not `Send`, which the layer has always allowed.
+#[test]
+fn plain_layer_releases_before_its_next_acquire() {
+    play(Kind::AllPermits, async |rig| {
+        for options in no_waits() {
+            let client = rig.client().await;
+            rig.simulation().1.delay(background_connection(rig, &client), 15 * MS);
+            let limit = Semaphore::with_options(client.session(), "a", 1, options).unwrap();
+            let inner =
+                service_fn(async |fails| if fails { Err("inner") } else { Ok(Rc::new(())) });
+            let service = PermitLayer::new(move |_: &bool| limit.many(1)).layer(inner);
+            for fails in [false, false, true].repeat(10) {
+                let error = client.run(service.clone().oneshot(fails)).await.err();
+                assert_eq!(error.map(|it| it.to_string()).as_deref(), fails.then_some("inner"));
+            }
+            client.is_idle().await;
+        }
+    });
+}
+
+#[test]
+fn silent_server_delays_a_response_only_briefly() {
+    play(Kind::AllPermits, async |rig| {
+        let [tries, _] = no_waits();
+        for (options, delay) in [(tries, 50 * MS), (LockOptions::default(), Duration::ZERO)] {
+            let gateway = Gateway { options, ..Gateway::new(rig.client().await) };
+            let mut body = gateway.get("four".to_owned()).await.into_body();
+            rig.silence(&gateway.client, SECOND);
+            let start = Instant::now();
+            let frame = gateway.client.run(next(&mut body)).await.unwrap().unwrap();
+            assert_after(start, Instant::now(), delay);
+            assert_eq!(frame.into_data().unwrap(), "four");
+            drop(body);
+            sleep(SECOND + 10 * MS).await;
+            assert_eq!(gateway.status().await, 200);
+            assert_eq!(gateway.client.reported(|it| matches!(it, Event::ReleaseUnknown { .. })), 0);
+        }
+    });
+}
+
+#[test]
+fn lost_permit_changes_no_response() {
+    play(Kind::AllPermits, async |rig| {
+        let [options, _] = no_waits();
+        let gateway = Gateway { options, ..Gateway::new(rig.client().await) };
+        let mut body = gateway.get("four".to_owned()).await.into_body();
+        rig.simulation().1.clear();
+        let frame = gateway.client.run(next(&mut body)).await.unwrap().unwrap();
+        assert_eq!(frame.into_data().unwrap(), "four");
+        sleep(MINUTE).await;
+        assert_eq!(gateway.client.reported(|it| matches!(it, Event::Lost { .. })), 1);
+    });
+}
