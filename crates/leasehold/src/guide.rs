@@ -63,6 +63,7 @@ macro_rules! pages {
         /// [operations]: operations
         /// [owners]: owners
         /// [quarantine]: quarantine
+        /// [recipes]: recipes
         /// [runtimes]: runtimes
         /// [tls]: tls
         /// [topologies]: topologies

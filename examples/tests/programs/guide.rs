@@ -24,7 +24,7 @@ const STAND_INS: [(&str, &str); 8] = [
 fn guide_shows_the_tested_programs() {
     let read = |path| std::fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR")));
     let without_spaces = |code: &str| code.split_whitespace().collect::<String>();
-    for name in ["cancel_safety", "errors", "leader"] {
+    for name in ["cancel_safety", "errors", "leader", "limits"] {
         let page = read(format!("../crates/leasehold/src/guide/{name}.md")).unwrap();
         let block = page.rsplit("```").find(|block| block.contains("fn main")).unwrap();
         let mut code = block.strip_prefix("rust,no_run").unwrap().to_owned();
