@@ -373,7 +373,7 @@ fn passing_mutex_excludes_tasks_of_many_threads() {
 fn permit_is_released_beside_an_idle_runtime() {
     let server = Server::start();
     let idle = current_thread();
-    let session = idle.block_on(Session::connect(server.url())).unwrap();
+    let session = idle.block_on(Session::connect(&server.url())).unwrap();
     let options = LockOptions::default().max_waiters(0).lease(600 * SECOND);
     let semaphore = Semaphore::with_options(&session, "a", 1, options).unwrap();
     let layer = PermitLayer::new(|(): &()| semaphore.many(1));
