@@ -32,7 +32,7 @@ async fn run_limited<T>(
 ) -> Result<T, Error> {
     let own = tenant.acquire().await?;
     let shared = own.while_held(global.acquire()).await??;
-    Ok(own.while_held(shared.while_held(work)).await??)
+    Ok(own.while_held(shared.while_held(Box::pin(work))).await??)
 }
 
 async fn claim(all: &Semaphore, gpus: &[Mutex]) -> Result<Gpu, Error> {
