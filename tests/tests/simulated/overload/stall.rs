@@ -64,3 +64,30 @@ fn steady_latency_is_no_stall() {
         sleep(2 * MINUTE).await;
     });
 }
+
+/// After the stall, each call is for the oldest waiter, which gives up before the reply.
+#[test]
+fn backoff_ends_although_its_waiters_give_up() {
+    simulated(&[Kind::OnePermit], async |rig| {
+        for round_trip in [10 * MS, 40 * MS] {
+            for (max_wait, patience) in [(200 * MS, MINUTE), (MINUTE, 200 * MS)] {
+                let client = rig.client().await;
+                let options = LockOptions::default().max_waiters(50).max_wait(max_wait);
+                let limit = Semaphore::with_options(client.session(), "a", 999, options).unwrap();
+                rig.simulation().0.set_round_trip(round_trip);
+                let load = offer(&client, (1, 5 * SECOND), move |number| {
+                    let acquire = limit.acquire();
+                    async move {
+                        number % 5 == 0
+                            && timeout(patience, acquire).await.is_ok_and(|it| it.is_ok())
+                    }
+                });
+                sleep(SECOND).await;
+                rig.silence(&client, SECOND);
+                let served = load.await.unwrap()[4000..].iter().filter(|it| **it).count();
+                assert_eq!(served, 200, "in the last second, with {round_trip:?} and {max_wait:?}");
+                sleep(2 * MINUTE).await;
+            }
+        }
+    });
+}

@@ -60,8 +60,7 @@ impl CallBudget {
     pub(super) fn answered(&mut self, verdict: Verdict, sample: LatencySample) {
         let latency = sample.latency;
         let last = if sample.was_blocked { None } else { self.last_latency.replace(latency) };
-        // A call whose caller has given up earns no further calls.
-        let verdict = if sample.is_abandoned { Verdict::Failed } else { verdict };
+        let verdict = if sample.is_late { Verdict::Failed } else { verdict };
         let has_jumped = last.is_some_and(|last| last.abs_diff(latency) > MAX_JITTER);
         let doubled = self.refill_interval * 2;
         match verdict {
