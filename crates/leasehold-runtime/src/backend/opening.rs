@@ -4,18 +4,19 @@
 //! fail fast with its error until another attempt succeeds.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::failure::Failure;
-use crate::clock::Moment;
+use crate::clock::{Moment, now};
 use crate::error::BackendError;
 use crate::mutex::Mutex;
 
 /// The outcome of the attempts to open a session. A session that is open stays open.
-#[derive(Default)]
 pub(crate) struct Opening {
+    began: Moment,
     is_open: AtomicBool,
     /// Why the latest attempt has failed.
     error: Mutex<Option<BackendError>>,
@@ -23,6 +24,15 @@ pub(crate) struct Opening {
 }
 
 impl Opening {
+    pub(super) fn new() -> Self {
+        Self {
+            began: now(),
+            is_open: false.into(),
+            error: Mutex::default(),
+            attempt_ended: Notify::new(),
+        }
+    }
+
     pub(crate) fn is_open(&self) -> bool {
         self.is_open.load(Ordering::Acquire)
     }
@@ -30,6 +40,12 @@ impl Opening {
     /// Why the latest attempt has failed, if the session is not open.
     pub(crate) fn error(&self) -> Option<BackendError> {
         if self.is_open() { None } else { self.error.lock().clone() }
+    }
+
+    /// How long the session has tried to open. `None` if it is open, or has failed for another cause than a timeout.
+    pub(crate) fn silence(&self) -> Option<Duration> {
+        let is_silent = !self.is_open() && self.error().is_none_or(|error| error.is_timeout());
+        is_silent.then(|| now().since(self.began))
     }
 
     /// Whether calls may be sent. This waits only for the first attempt, and not beyond `until`.

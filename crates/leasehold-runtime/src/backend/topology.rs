@@ -138,7 +138,7 @@ impl Topology {
         };
         Self {
             abilities: Abilities::default(),
-            opening: Opening::default(),
+            opening: Opening::new(),
             grace: Grace::new(Duration::ZERO),
             trouble: Notify::new(),
             roster: Arc::default(),

@@ -320,3 +320,17 @@ fn unlimited_wait_passes_after_the_stated_silence() {
         sleep(2 * MINUTE).await;
     });
 }
+
+#[test]
+fn stated_silence_applies_before_a_lazy_session_is_open() {
+    play(Kind::AllPermits, async |rig| {
+        for (outage, expected) in [(Outage::Silent, 10 * SECOND), (Outage::Stopped, 200 * MS)] {
+            let client = rig.lazy_client(|builder| builder).await;
+            outage.begin(rig, &client);
+            let first = first_served(&client, Some(10 * SECOND), expected + SECOND).await.unwrap();
+            assert!(first.abs_diff(expected) < 100 * MS, "{outage:?}: {first:?}");
+            heal(rig);
+            sleep(MINUTE).await;
+        }
+    });
+}
