@@ -33,7 +33,12 @@ pub(crate) fn vacate_lifo_slot() {
     }
 }
 
+/// Whether this runs within [`for_others`].
+pub(crate) fn is_for_others() -> bool {
+    FOR_OTHERS.try_with(|()| ()).is_ok()
+}
+
 /// The id of the running task. `None` outside a task, and within [`for_others`].
 pub(crate) fn own_task() -> Option<task::Id> {
-    task::try_id().filter(|_| FOR_OTHERS.try_with(|()| ()).is_err())
+    task::try_id().filter(|_| !is_for_others())
 }

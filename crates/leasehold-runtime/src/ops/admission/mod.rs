@@ -40,6 +40,7 @@ use crate::plan::{CoalescingKey, LazyPlan, Plan, Spec};
 use crate::pruning_map::PruningMap;
 use crate::simulation::has_admission_control;
 use crate::telemetry::Acquiring;
+use crate::tokio_quirks::is_for_others;
 
 /// A runtime's connection to a master. Until the session is open, the master is unknown.
 type ConnectionKey = (runtime::Id, Option<Address>);
@@ -119,7 +120,7 @@ pub(crate) fn is_overloaded(core: &Core, spec: &Spec) -> bool {
 
 /// Sends the calling task's locally queued acquires of this lock, so that its next call cannot overtake them.
 pub(super) fn flush_task(core: &Core, spec: &Spec) {
-    if let Some(dispatcher) = running_dispatcher(core, spec) {
+    if let Some(dispatcher) = running_dispatcher(core, spec).filter(|_| !is_for_others()) {
         let task = task::try_id();
         dispatcher.update_and_send(|table| ((), table.controller.flush_task(spec.key(), task)));
     }
