@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Buf;
+use http::StatusCode;
 use http::header::CONTENT_LENGTH;
 use http::response::Parts;
 use http_body::{Body, Frame, SizeHint};
@@ -38,12 +39,12 @@ impl<B: Body> PermitBody<B> {
         permit: Option<Permit>,
         holds_permit: bool,
     ) -> Self {
-        // Nobody has to poll an empty body.
-        if !holds_permit || inner.is_end_stream() {
-            return Self { inner: Some(inner), release: release(permit), ..Self::empty() };
-        }
         let announced = || head.headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok();
         let bytes_left = inner.size_hint().exact().or_else(announced);
+        // Nobody has to poll a body without data.
+        if !holds_permit || ends_with_head(head, &inner) || bytes_left == Some(0) {
+            return Self { inner: Some(inner), release: release(permit), ..Self::empty() };
+        }
         Self { inner: Some(inner), permit, bytes_left, ..Self::empty() }
     }
 
@@ -56,9 +57,14 @@ impl<B: Body> PermitBody<B> {
     }
 
     /// Without a body, a response ends with its head. So the head has to await the release.
-    pub(super) fn take_release_if_empty(&mut self) -> Option<PendingRelease> {
-        self.release.take_if(|_| self.inner.as_ref().is_none_or(Body::is_end_stream))
+    pub(super) fn take_release_if_empty(&mut self, head: &Parts) -> Option<PendingRelease> {
+        self.release.take_if(|_| self.inner.as_ref().is_none_or(|body| ends_with_head(head, body)))
     }
+}
+
+/// A length of zero is not enough, because trailers may follow.
+fn ends_with_head(head: &Parts, body: &impl Body) -> bool {
+    body.is_end_stream() || matches!(head.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED)
 }
 
 impl<B: Body<Data: From<Vec<u8>>>> Body for PermitBody<B> {

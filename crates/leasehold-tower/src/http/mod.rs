@@ -52,7 +52,8 @@ impl<F> PermitLayer<F> {
 /// The head goes out before the body has waited, so **set `TCP_NODELAY` on your server's connections**. Otherwise TCP may
 /// delay the body by about 40 ms. In axum, that is `listener.tap_io(|stream| drop(stream.set_nodelay(true)))`.
 ///
-/// Nothing waits after an error, or if the server drops the body unread, as it does for `HEAD`.
+/// Nothing waits after an error, or if the server drops the body unread, as it does for `HEAD` or a stream with
+/// `Content-Length: 0`.
 ///
 /// # Examples
 /// ```no_run
@@ -126,7 +127,7 @@ where
                 Ok((response, permit)) => {
                     let (head, body) = response.into_parts();
                     let mut body = PermitBody::served(&head, body, permit, holds_for_body);
-                    match body.take_release_if_empty() {
+                    match body.take_release_if_empty(&head) {
                         Some(release) => (head, release),
                         None => return Ok(Response::from_parts(head, body)),
                     }

@@ -80,6 +80,27 @@ fn only_the_last_frame_awaits_the_release() {
     });
 }
 
+/// A server need not read the streams of these responses.
+#[test]
+fn response_without_content_holds_no_permit() {
+    play(Kind::AllPermits, async |rig| {
+        let [options, _] = no_waits();
+        let [far, near] = replicas(rig, options.clone()).await;
+        let limit = Semaphore::with_options(far.client.session(), far.name, 1, options).unwrap();
+        let layer = PermitLayer::new(move |_: &Response<_>| limit.many(1)).for_http();
+        let echo = layer.hold_until_body_ends().layer(service_fn(|it| ready(Ok::<_, ()>(it))));
+        for (head, next_replica) in [
+            (Response::builder().status(204), &near),
+            (Response::builder().status(304), &near),
+            (Response::builder().header(CONTENT_LENGTH, 0), &far),
+        ] {
+            let response = head.body(stream().1).unwrap();
+            let unread = far.client.run(echo.clone().oneshot(response)).await.unwrap();
+            assert_eq!(next_replica.status().await, 200, "after a {}", unread.status());
+        }
+    });
+}
+
 /// The response is not `Send`, which the layer has always allowed.
 #[test]
 fn plain_layer_releases_before_its_next_acquire() {
