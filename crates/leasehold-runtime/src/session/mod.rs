@@ -196,7 +196,7 @@ impl Session {
     ///
     /// **End the process after the drain.** Returning from `#[tokio::main]` is not enough: tokio waits for blocking work,
     /// which then runs on without its lock. Call [`std::process::exit`], or stop the runtime with
-    /// [`shutdown_background`](tokio::runtime::Runtime::shutdown_background) before `main` returns. The guide's page
+    /// `Runtime::shutdown_background` before `main` returns. The guide's page
     /// "Cancellation and shutdown" has a whole program.
     ///
     /// # Errors
