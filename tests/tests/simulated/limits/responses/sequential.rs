@@ -8,11 +8,11 @@ use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, Response};
 use http_body::{Body, Frame};
 use leasehold_tests::scenarios::{Kind, Rig};
-use leasehold_tower::{Event, LockOptions, PermitLayer, Semaphore};
+use leasehold_tower::{Event, LockOptions, PermitBody, PermitLayer, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 use tower::{Layer, ServiceExt, service_fn};
 
-use super::{Gateway, next, stream};
+use super::{Gateway, Stream, next, stream};
 use crate::client::{MINUTE, MS, SECOND, assert_after, background_connection, play};
 
 fn no_waits() -> [LockOptions; 2] {
@@ -28,6 +28,15 @@ async fn replicas(rig: &Rig, options: LockOptions) -> [Gateway; 2] {
         rig.simulation().1.delay(connection, 15 * MS);
     }
     [far, near]
+}
+
+/// Sends a request, which the inner service answers with this whole response.
+async fn echo(gateway: &Gateway, response: Response<Stream>) -> Response<PermitBody<Stream>> {
+    let Gateway { client, name, options, .. } = gateway.clone();
+    let limit = Semaphore::with_options(client.session(), name, 1, options).unwrap();
+    let layer = PermitLayer::new(move |_: &Response<_>| limit.many(1)).for_http();
+    let service = layer.hold_until_body_ends().layer(service_fn(|it| ready(Ok::<_, ()>(it))));
+    client.run(service.oneshot(response)).await.unwrap()
 }
 
 #[test]
@@ -54,10 +63,7 @@ fn next_request_is_served_by_any_replica() {
 fn only_the_last_frame_awaits_the_release() {
     play(Kind::AllPermits, async |rig| {
         let [options, _] = no_waits();
-        let [far, near] = replicas(rig, options.clone()).await;
-        let limit = Semaphore::with_options(far.client.session(), far.name, 1, options).unwrap();
-        let layer = PermitLayer::new(move |_: &Response<_>| limit.many(1)).for_http();
-        let echo = layer.hold_until_body_ends().layer(service_fn(|it| ready(Ok::<_, ()>(it))));
+        let [far, near] = replicas(rig, options).await;
         for end in ["end", "trailers", "length"] {
             let (sender, body) = stream();
             let mut response = Response::new(body);
@@ -69,8 +75,7 @@ fn only_the_last_frame_awaits_the_release() {
                 sender.send(Ok(Frame::data("last".into()))).unwrap();
             }
             drop(sender);
-            let mut body =
-                far.client.run(echo.clone().oneshot(response)).await.unwrap().into_body();
+            let mut body = echo(&far, response).await.into_body();
             timeout(MS, next(&mut body)).await.unwrap().unwrap().unwrap();
             assert_eq!(near.status().await, 503, "before the {end}");
             let last = far.client.run(next(&mut body)).await.map(|it| it.unwrap().is_trailers());
@@ -85,17 +90,14 @@ fn only_the_last_frame_awaits_the_release() {
 fn response_without_content_holds_no_permit() {
     play(Kind::AllPermits, async |rig| {
         let [options, _] = no_waits();
-        let [far, near] = replicas(rig, options.clone()).await;
-        let limit = Semaphore::with_options(far.client.session(), far.name, 1, options).unwrap();
-        let layer = PermitLayer::new(move |_: &Response<_>| limit.many(1)).for_http();
-        let echo = layer.hold_until_body_ends().layer(service_fn(|it| ready(Ok::<_, ()>(it))));
+        let [far, near] = replicas(rig, options).await;
         for (head, next_replica) in [
             (Response::builder().status(204), &near),
             (Response::builder().status(304), &near),
             (Response::builder().header(CONTENT_LENGTH, 0), &far),
         ] {
             let response = head.body(stream().1).unwrap();
-            let unread = far.client.run(echo.clone().oneshot(response)).await.unwrap();
+            let unread = echo(&far, response).await;
             assert_eq!(next_replica.status().await, 200, "after a {}", unread.status());
         }
     });
