@@ -4,6 +4,7 @@ use std::future::ready;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, Response};
 use http_body::{Body, Frame};
@@ -154,5 +155,27 @@ fn lost_permit_changes_no_response() {
         assert_eq!(frame.into_data().unwrap(), "four");
         sleep(MINUTE).await;
         assert_eq!(gateway.client.reported(|it| matches!(it, Event::Lost { .. })), 1);
+    });
+}
+
+/// All requests share one task, as with `buffer_unordered`, and give up during a stall.
+#[test]
+fn release_sends_no_queued_acquires() {
+    play(Kind::AllPermits, async |rig| {
+        let [_, options] = no_waits();
+        let gateway = Gateway { options, ..Gateway::new(rig.client().await) };
+        let mut body = gateway.get("four".to_owned()).await.into_body();
+        let before = rig.simulation().1.calls();
+        rig.silence(&gateway.client, SECOND);
+        let requests = timeout(200 * MS, join_all((0..3000).map(|_| gateway.status())));
+        let last_frame = async {
+            sleep(10 * MS).await;
+            gateway.client.run(next(&mut body)).await.unwrap().unwrap()
+        };
+        assert!(tokio::join!(requests, last_frame).0.is_err());
+        sleep(2 * MINUTE).await;
+        let calls = rig.simulation().1.calls() - before;
+        assert!(calls < 3000, "{calls} calls");
+        assert_eq!(gateway.status().await, 200);
     });
 }
