@@ -30,6 +30,9 @@ pub(crate) struct Timeouts {
 
 /// The user's settings, changed as the session needs them: RESP3, because pushes need it; no Nagle delay; and
 /// keepalive, which notices a dead server.
+///
+/// A linger time of zero makes the kernel drop the unsent data of a closed connection. Otherwise it would retransmit
+/// that for minutes, and an acquire could take its lock long after it has failed (I9).
 pub(super) fn tuned(server: ConnectionInfo) -> ConnectionInfo {
     let keepalive = TcpKeepalive::new()
         .with_time(Duration::from_secs(10))
@@ -37,7 +40,7 @@ pub(super) fn tuned(server: ConnectionInfo) -> ConnectionInfo {
         .with_retries(3);
     let redis = server.redis_settings().clone().set_protocol(ProtocolVersion::RESP3);
     let tcp = TcpSettings::default().set_nodelay(true).set_keepalive(keepalive);
-    server.set_redis_settings(redis).set_tcp_settings(tcp)
+    server.set_redis_settings(redis).set_tcp_settings(tcp.set_linger_time(Duration::ZERO))
 }
 
 /// Opens a connection. `config` may carry a receiver of pushes.
