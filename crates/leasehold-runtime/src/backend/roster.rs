@@ -7,6 +7,7 @@
 //!   map. If the accepted map has no ids, every server is admitted.
 //! - A map that lists only one *seed* (an address that the user has configured) comes from a proxy or a lone node,
 //!   whose id may change. Such a map admits any server at that address, and any server that lists only itself.
+//!   Replicas on the same host don't count, because a proxy may announce its port for reads as one.
 //! - A master keeps its known address until that address fails or redirects a call, whatever later maps say.
 
 use std::collections::{HashMap, HashSet};
@@ -92,8 +93,13 @@ impl Roster {
     }
 }
 
+/// Whether `server` is the only master, and all replicas are on its host.
 fn names_only(map: &[ClusterNode], server: &Address) -> bool {
-    map.iter().all(|node| node.address == *server)
+    let host = server.host_and_port().map(|(host, _)| host);
+    map.iter().all(|node| match node.slots {
+        Some(_) => node.address == *server,
+        None => node.address.host_and_port().map(|(host, _)| host) == host,
+    })
 }
 
 fn ids(map: &[ClusterNode]) -> impl Iterator<Item = &NodeId> {
@@ -141,6 +147,23 @@ mod tests {
             roster.accept(&[master(Some("1"), "a")], &seeds);
             assert!(!roster.admits(&[master(Some("8"), "b"), master(Some("9"), "c")], &seeds[1]));
             assert!(roster.admits(&[master(Some("8"), "a")], &seeds[0]));
+        });
+    }
+
+    #[test]
+    fn proxy_may_list_a_replica_on_its_own_host() {
+        loom::model(|| {
+            let seeds = [Address::new("a", 7)];
+            let is_exempt = |host, slots| {
+                let roster = Roster::default();
+                let address = Address::new(host, 8);
+                let second = ClusterNode { address, slots, ..master(Some("2"), host) };
+                roster.accept(&[master(Some("1"), "a"), second], &seeds);
+                roster.admits(&[master(Some("8"), "a")], &seeds[0])
+            };
+            assert!(is_exempt("a", None));
+            assert!(!is_exempt("b", None), "a replica on another host");
+            assert!(!is_exempt("a", Some(0..=1)), "a second master");
         });
     }
 
