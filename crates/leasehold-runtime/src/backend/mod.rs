@@ -53,5 +53,6 @@ pub(crate) use grace::Grace;
 pub(crate) use health::{MAX_HEALTHY_LATENCY, ServerHealth};
 pub(crate) use router::{Router, key_of, twice};
 pub(crate) use script::Step;
+pub(crate) use slots::{CLUSTER_SLOTS, has_unnamed_node};
 pub(crate) use subscription::{Subscription, SubscriptionEvent};
 pub(crate) use topology::Topology;

@@ -8,7 +8,7 @@ use leasehold_lua::Reply;
 use super::address::Address;
 
 /// The command that asks a node for its slot map.
-pub(super) const CLUSTER_SLOTS: [&[u8]; 2] = [b"CLUSTER", b"SLOTS"];
+pub(crate) const CLUSTER_SLOTS: [&[u8]; 2] = [b"CLUSTER", b"SLOTS"];
 
 const MAX_SLOT: u16 = 16_383;
 
@@ -134,6 +134,12 @@ pub(super) fn read_map(reply: &Reply, source: &Address) -> Option<Vec<ClusterNod
         map.extend(replicas.iter().filter_map(|replica| read(items(replica), None)));
     }
     Some(map)
+}
+
+/// Whether a reply to `CLUSTER SLOTS` lists a node as `?`: it should announce a host name, and has none.
+pub(crate) fn has_unnamed_node(reply: &Reply) -> bool {
+    let mut nodes = items(reply).iter().flat_map(|range| items(range).iter().skip(2));
+    nodes.any(|node| matches!(items(node), [Reply::Bytes(host), ..] if host == b"?"))
 }
 
 /// The items of a list. Other replies have none.

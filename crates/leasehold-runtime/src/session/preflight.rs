@@ -57,6 +57,7 @@ async fn check(examined: Examined<'_>) -> Result<Vec<(Subject, Assessment)>, Bac
     found.push((Subject::Clock, settings::clock(examined).await?));
     found.push((Subject::Messages, trials::hand_over(examined).await?));
     found.push((Subject::Renewals, trials::renewals(examined).await?));
+    found.extend(settings::endpoints(examined).await.map(|it| (Subject::Renewals, it)));
     found.push((Subject::Memory, memory::tokens(examined, &info).await?));
     found.extend(quarantine::assess(examined.core).await?.map(|it| (Subject::Quarantine, it)));
     found.extend(Box::pin(same_data::assess(examined)).await.map(|it| (Subject::Role, it)));

@@ -22,7 +22,7 @@ pub enum Subject {
     Clock,
     /// Whether a released lock is handed over, and whether messages reach the session.
     Messages,
-    /// Whether several locks can be renewed together.
+    /// Whether several locks can be renewed together, and whether renewals can follow a moving slot.
     Renewals,
     /// The memory that the fencing tokens of unused locks take.
     Memory,

@@ -1,4 +1,4 @@
-//! The preflight's checks of a server's configuration and clock, based on `INFO`, `WAIT` and `TIME`.
+//! The preflight's checks of a server's configuration and clock, based on `INFO`, `WAIT`, `TIME` and the slot map.
 //!
 //! Hosted servers omit many fields of `INFO`. A check whose field is missing reports "unknown".
 
@@ -10,6 +10,7 @@ use leasehold_lua::Reply;
 use super::examined::{Examined, refusal};
 use super::findings::Severity::{Good, Note, Problem, Warning};
 use super::findings::{Assessment, Subject, unknown};
+use crate::backend::{CLUSTER_SLOTS, has_unnamed_node};
 use crate::clock::wall;
 use crate::error::{BackendError, BackendErrorKind};
 
@@ -122,6 +123,18 @@ pub(super) async fn wait(examined: Examined<'_>) -> Result<Option<Assessment>, B
     let works = if error.kind() == Unsupported { "does not work" } else { "may not work" };
     let is_missing = matches!(error.kind(), Unsupported | Server);
     Ok(is_missing.then(|| (Note, format!("wait_replicas {works}, because WAIT fails: {error}"))))
+}
+
+/// Reports a cluster that redirects calls to the host `?`, which no client can follow.
+pub(super) async fn endpoints(examined: Examined<'_>) -> Option<Assessment> {
+    if !examined.core.topology.is_cluster() {
+        return None;
+    }
+    let map = examined.command(&CLUSTER_SLOTS).await.ok()?;
+    let cause = "a node has no host name, so holds can be lost while their slot moves there";
+    let remedy =
+        "set cluster-announce-hostname on every node, or cluster-preferred-endpoint-type ip";
+    has_unnamed_node(&map).then(|| (Warning, format!("{cause}; {remedy}")))
 }
 
 /// Compares the server's clock with the local wall clock at the midpoint of the round trip.
