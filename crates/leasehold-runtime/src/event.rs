@@ -73,8 +73,10 @@ pub enum Event {
         /// How many requests the session has let through since the last such event, for all semaphores together.
         requests: u64,
     },
-    /// The server has no Pub/Sub, or the messages of its scripts do not arrive. Waiters poll instead, and keep their
-    /// order. Reported once for each such server, usually while the session is opened. The session tests the server
+    /// The server has no Pub/Sub, is too full to accept a new session's subscription, or does not deliver the messages of
+    /// its scripts. Waiters poll instead, and keep their order.
+    ///
+    /// Reported once for each such server, usually while the session is opened. The session tests the server
     /// again from time to time, and reports [`InboxUp`](Self::InboxUp) if messages arrive after all.
     ///
     /// A hand-over then takes up to 40 ms, or longer if the session waits for many locks and reaches its limit of

@@ -213,6 +213,11 @@ impl Failure {
         self.missing_feature == Some(MissingFeature::Messages)
     }
 
+    /// The server has reached its `maxmemory`.
+    pub(crate) fn is_out_of_memory(&self) -> bool {
+        self.error.kind() == Kind::OutOfMemory
+    }
+
     /// The server has forgotten the script.
     pub(super) fn is_unknown_script(&self) -> bool {
         self.error.code() == "NOSCRIPT"

@@ -7,6 +7,9 @@
 //!
 //! A server that delivers no messages is *mute*. There the session has no subscription, its waiters poll, and it
 //! repeats the test with backoff.
+//!
+//! A full server may refuse subscriptions. A new session counts it as mute, because it cannot rule out a proxy that hides
+//! shards (I1). To an open session the inbox is merely down: with a quarantine, a mute server would cost it its holds.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -94,10 +97,12 @@ pub(super) async fn open(grants: &Grants, server: &Address) -> Result<Inbox, Fai
     }
     match opened {
         // If there was no subscription, the server has not been probed yet.
-        Err(failure) if failure.is_mute() => match probe(core, server, inbox, "").await {
-            Err(unfit) if !unfit.is_mute() => Err(unfit),
-            Ok(_) | Err(_) => Ok(fall_back_to_polling(core, server, failure)),
-        },
+        Err(failure) if failure.is_mute() || failure.is_out_of_memory() => {
+            match probe(core, server, inbox, "").await {
+                Err(unfit) if !unfit.is_mute() => Err(unfit),
+                Ok(_) | Err(_) => Ok(fall_back_to_polling(core, server, failure)),
+            }
+        }
         opened => opened,
     }
 }
@@ -152,8 +157,14 @@ async fn while_mute(grants: &Grants, server: &Address) {
     let mut backoff = Backoff::new(MIN_TEST_INTERVAL, MAX_MUTE_TEST_INTERVAL);
     loop {
         tokio::time::sleep(backoff.next_delay()).await;
-        if listen(grants, server, &channel).await.is_ok() {
-            return;
+        match listen(grants, server, &channel).await {
+            Ok(_) => return,
+            // The server may have room again at any moment.
+            Err(failure) if failure.is_out_of_memory() => backoff.reset(),
+            Err(failure) if failure.is_mute() => {
+                grants.core.topology.abilities.set_mute(server, Some(failure.error));
+            }
+            Err(_) => {}
         }
     }
 }

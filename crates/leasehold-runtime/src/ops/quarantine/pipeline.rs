@@ -11,7 +11,7 @@ use leasehold_lua::{Call, Reply, Words};
 
 use crate::backend::{Failure, Step, twice};
 use crate::clock::{now, sleep_until};
-use crate::error::BackendErrorKind::{NoPermission, Unsupported};
+use crate::error::BackendErrorKind::{NoPermission, OutOfMemory, Unsupported};
 use crate::event::Event;
 use crate::handle::Core;
 use crate::options::{Quarantine, whole_ms};
@@ -43,13 +43,7 @@ pub(crate) async fn send_pipeline(
     let key = quarantine::key(&core.settings.prefix);
     let count = renewals.len();
     let read = gate.begin_read(quarantine::read(&key, servers, whole_ms(lease)));
-    if core.topology.is_mute_at(&key) && gate.was_fit() {
-        // Fail transiently: the messages may only have been lost, and the session soon tests Pub/Sub again.
-        return Err(Failure::no_master("no messages arrive, so a proxy may hide several servers"));
-    }
-    if !core.topology.mixes_keys() {
-        return Err(refusal(&Unfit::Cluster, &key));
-    }
+    check_single_server(core, gate, &key)?;
     if let Some(other_lease) = gate.other_lease() {
         Box::pin(defer_to_others(gate, &key, other_lease, within)).await?;
     }
@@ -80,6 +74,24 @@ pub(crate) async fn send_pipeline(
         _ => None,
     };
     Ok(Replies { renewals, replicas, marker, past })
+}
+
+/// Fails if the address may hide several servers. The failure is transient if the session's next test of Pub/Sub may
+/// succeed: the server was too full for it, or messages were only lost.
+fn check_single_server(core: &Core, gate: &Gate, key: &[u8]) -> Result<(), Failure> {
+    let topology = &core.topology;
+    match topology.abilities.why_mute(&topology.master_of(key)) {
+        Some(why) if why.kind() == OutOfMemory => {
+            let mut failure = Failure::new(why);
+            failure.transient = true;
+            Err(failure)
+        }
+        Some(_) if gate.was_fit() => {
+            Err(Failure::no_master("no messages arrive, so a proxy may hide several servers"))
+        }
+        _ if topology.mixes_keys() => Ok(()),
+        _ => Err(refusal(&Unfit::Cluster, key)),
+    }
 }
 
 /// Keeps a session that was refused for its numbers from writing the first marker after a loss of data, which would lock
