@@ -9,6 +9,8 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::io;
+use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -36,6 +38,12 @@ pub trait Process: Send + Sync {
     /// # Errors
     /// If nobody listens there.
     fn connect(&self, host: &str, port: u16) -> std::io::Result<Box<dyn Stream>>;
+
+    /// Looks up a host name. Returns how long that takes, and the answer. Without addresses,
+    /// [`connect`](Self::connect) gets the name itself.
+    fn resolve(&self, _host: &str) -> (Duration, io::Result<Vec<SocketAddr>>) {
+        (Duration::ZERO, Ok(Vec::new()))
+    }
 
     /// Whether the process is frozen, so that its tasks must not be polled. If so, `waker` is woken when it resumes.
     fn is_frozen(&self, waker: &Waker) -> bool;
@@ -139,11 +147,30 @@ fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     drop(tokio::spawn(here(task)));
 }
 
+/// Looks up a name in the simulated network, and passes the answer to `finish`. Outside a simulated process, calls
+/// `real_lookup` instead.
+pub(crate) fn resolve<F: FnOnce(io::Result<Vec<SocketAddr>>) + Send + 'static>(
+    host: &str,
+    finish: F,
+    real_lookup: impl FnOnce(&str, F) -> io::Result<()>,
+) -> io::Result<()> {
+    let Some(process) = current() else { return real_lookup(host, finish) };
+    match process.resolve(host) {
+        (Duration::ZERO, answer) => finish(answer),
+        (delay, answer) => spawn(async move {
+            tokio::time::sleep(delay).await;
+            finish(answer);
+        }),
+    }
+    Ok(())
+}
+
 /// Connects over the simulated network. Outside a simulated process, or without plain TCP, awaits `real_connect`
 /// instead.
 pub(crate) async fn connect(
     client: &Client,
     config: &AsyncConnectionConfig,
+    addresses: &[SocketAddr],
     within: Duration,
     real_connect: impl Future<Output = RedisResult<MultiplexedConnection>>,
 ) -> RedisResult<MultiplexedConnection> {
@@ -151,7 +178,8 @@ pub(crate) async fn connect(
     let (Some(process), ConnectionAddr::Tcp(host, port)) = (current(), info.addr()) else {
         return real_connect.await;
     };
-    let stream = process.connect(host, *port)?;
+    let ip = addresses.first().map(|address| address.ip().to_string());
+    let stream = process.connect(ip.as_ref().unwrap_or(host), *port)?;
     let opening =
         MultiplexedConnection::new_with_config(info.redis_settings(), stream, config.clone());
     let opened = tokio::time::timeout(within, opening).await;

@@ -1,5 +1,7 @@
 //! Takes the place of `simulation.rs` without the feature `simulation`: no simulation ever runs.
 
+use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use redis::{AsyncConnectionConfig, Client};
@@ -23,9 +25,18 @@ pub(crate) fn here<F: Future>(future: F) -> F {
     future
 }
 
+pub(crate) fn resolve<F>(
+    host: &str,
+    finish: F,
+    real_lookup: impl FnOnce(&str, F) -> io::Result<()>,
+) -> io::Result<()> {
+    real_lookup(host, finish)
+}
+
 pub(crate) fn connect<F: Future>(
     _client: &Client,
     _config: &AsyncConnectionConfig,
+    _addresses: &[SocketAddr],
     _within: Duration,
     real_connect: F,
 ) -> F {

@@ -1,16 +1,20 @@
 //! Opens connections for calls and subscriptions, and turns a failure to connect into an error that names its cause.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures_util::future::select_ok;
 use redis::aio::{MultiplexedConnection, PubSub};
 use redis::io::tcp::{TcpSettings, socket2::TcpKeepalive};
 use redis::{
     AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, ErrorKind, ProtocolVersion,
     RedisError, RedisResult,
 };
+use tokio_util::sync::CancellationToken;
 
 use super::endpoint::Endpoint;
 use super::failure::Failure;
+use super::resolver::{Resolved, lookup_timed_out};
 use super::{diagnosis, tls};
 use crate::clock::now;
 use crate::error::{BackendError, BackendErrorKind};
@@ -43,17 +47,24 @@ pub(super) fn tuned(server: ConnectionInfo) -> ConnectionInfo {
     server.set_redis_settings(redis).set_tcp_settings(tcp.set_linger_time(Duration::ZERO))
 }
 
+/// A new connection.
+pub(super) struct Connected<C> {
+    pub(super) connection: C,
+    /// See [`Resolved::revoked`].
+    pub(super) revoked: CancellationToken,
+}
+
 /// Opens a connection. `config` may carry a receiver of pushes.
 pub(super) async fn connect(
     server: &Endpoint,
     within: Duration,
     config: AsyncConnectionConfig,
-) -> Result<MultiplexedConnection, Failure> {
+) -> Result<Connected<MultiplexedConnection>, Failure> {
     #[cfg(feature = "token-based-authentication")]
     if let Some(credentials) = &server.credentials {
-        return Box::pin(open_with(credentials, &server.info, within, config)).await;
+        return Box::pin(open_with(credentials, server, within, config)).await;
     }
-    open(&server.info, within, config).await
+    open(server, within, config).await
 }
 
 /// Opens a connection that logs in again whenever the credentials change. If the server refuses the current
@@ -62,10 +73,10 @@ pub(super) async fn connect(
 #[cfg(feature = "token-based-authentication")]
 async fn open_with(
     credentials: &super::credentials::Credentials,
-    server: &ConnectionInfo,
+    server: &Endpoint,
     within: Duration,
     config: AsyncConnectionConfig,
-) -> Result<MultiplexedConnection, Failure> {
+) -> Result<Connected<MultiplexedConnection>, Failure> {
     let end = now().plus(within);
     let config = config.set_credentials_provider(credentials.clone());
     loop {
@@ -82,34 +93,71 @@ async fn open_with(
 }
 
 async fn open(
-    server: &ConnectionInfo,
+    server: &Endpoint,
     within: Duration,
     config: AsyncConnectionConfig,
-) -> Result<MultiplexedConnection, Failure> {
-    let client = Client::open(server.clone()).map_err(Failure::connecting)?;
+) -> Result<Connected<MultiplexedConnection>, Failure> {
+    let client = Client::open(server.info.clone()).map_err(Failure::connecting)?;
+    let (resolved, within) = resolve(server, within).await?;
     // Each call has a time limit of its own, so the client library needs none for replies.
     let config = config.set_connection_timeout(Some(within)).set_response_timeout(None);
-    let config = config.set_pipeline_buffer_size(MAX_REQUESTS);
+    let config = config.set_pipeline_buffer_size(MAX_REQUESTS).set_dns_resolver(resolved.clone());
     let connecting = client.get_multiplexed_async_connection_with_config(&config);
-    let connecting = crate::simulation::connect(&client, &config, within, connecting);
-    Box::pin(explained(server, within, connecting)).await
+    let connecting =
+        crate::simulation::connect(&client, &config, &resolved.addresses, within, connecting);
+    Box::pin(explained(&server.info, &resolved, within, connecting)).await
 }
 
 /// Opens a dedicated Pub/Sub connection, as RESP2 requires. It cannot log in again, so the server may close it when its
 /// credentials expire. The next connection then uses the new credentials.
-pub(super) async fn connect_pubsub(server: &Endpoint, within: Duration) -> Result<PubSub, Failure> {
-    let client = Client::open(server.with_current_credentials()).map_err(Failure::connecting)?;
-    let connecting = tokio::time::timeout(within, client.get_async_pubsub());
-    let connecting = async { connecting.await.map_err(std::io::Error::from)? };
-    Box::pin(explained(&server.info, within, connecting)).await
+pub(super) async fn connect_pubsub(
+    server: &Endpoint,
+    within: Duration,
+) -> Result<Connected<PubSub>, Failure> {
+    let (resolved, within) = resolve(server, within).await?;
+    let info = server.with_current_credentials();
+    // redis-rs takes no resolver for such a connection. With TLS it needs the name, and so looks it up a second time.
+    let targets = if is_encrypted(&info) || resolved.addresses.is_empty() {
+        vec![info]
+    } else {
+        resolved.addresses.iter().map(|it| info.clone().set_addr(numeric(it))).collect()
+    };
+    let open = |target| Box::pin(async { Client::open(target)?.get_async_pubsub().await });
+    let connecting = tokio::time::timeout(within, select_ok(targets.into_iter().map(open)));
+    let connecting = async { Ok(connecting.await.map_err(std::io::Error::from)??.0) };
+    Box::pin(explained(&server.info, &resolved, within, connecting)).await
+}
+
+fn numeric(address: &SocketAddr) -> ConnectionAddr {
+    let host = match address {
+        SocketAddr::V6(it) if it.scope_id() != 0 => format!("{}%{}", it.ip(), it.scope_id()),
+        SocketAddr::V4(_) | SocketAddr::V6(_) => address.ip().to_string(),
+    };
+    ConnectionAddr::Tcp(host, address.port())
+}
+
+/// Returns the addresses of a server, and what is left of `within`.
+async fn resolve(server: &Endpoint, within: Duration) -> Result<(Resolved, Duration), Failure> {
+    let end = now().plus(within);
+    let resolved = server.resolver.resolve(server.info.addr(), within).await;
+    Ok((resolved.map_err(|error| unreachable(&server.info, error, None))?, end.left()))
+}
+
+/// The failure for a caller that stops waiting for a connection to this server.
+pub(super) fn not_connected_in_time(server: &Endpoint) -> Failure {
+    if server.resolver.is_pending(server.info.addr()) {
+        return unreachable(&server.info, lookup_timed_out(), None);
+    }
+    Failure::connecting_timed_out()
 }
 
 /// Awaits `connecting`, which must time out after `within`. If the error hides its cause, runs a [`diagnosis`].
 async fn explained<C>(
     server: &ConnectionInfo,
+    resolved: &Resolved,
     within: Duration,
     connecting: impl Future<Output = RedisResult<C>>,
-) -> Result<C, Failure> {
+) -> Result<Connected<C>, Failure> {
     let end = now().plus(within);
     let mut cause = None;
     // A plaintext port mistakes a TLS handshake for an incomplete command, and never replies. Start the diagnosis
@@ -117,7 +165,7 @@ async fn explained<C>(
     let early_diagnosis = async {
         if is_encrypted(server) {
             tokio::time::sleep(within / 2).await;
-            cause = diagnosis::cause(server.addr(), end.left()).await;
+            cause = diagnosis::cause(server.addr(), &resolved.addresses, end.left()).await;
         }
         std::future::pending().await
     };
@@ -127,12 +175,16 @@ async fn explained<C>(
         never = early_diagnosis => never,
     };
     let error = match connected {
-        Ok(connection) => return Ok(connection),
+        Ok(_) if resolved.revoked.is_cancelled() => {
+            std::io::Error::other("its address is outdated").into()
+        }
+        Ok(connection) => return Ok(Connected { connection, revoked: resolved.revoked.clone() }),
         Err(error) => without_password(error),
     };
     if is_closed_by_server(&error) || error.kind() == ErrorKind::Parse {
-        cause = diagnosis::cause(server.addr(), end.left()).await;
+        cause = diagnosis::cause(server.addr(), &resolved.addresses, end.left()).await;
     }
+    let cause = cause.or_else(|| error.is_timeout().then(|| "the connection timed out".into()));
     Err(unreachable(server, error, cause))
 }
 

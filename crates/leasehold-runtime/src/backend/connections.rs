@@ -19,10 +19,11 @@ use rustc_hash::FxHashMap;
 use tokio::runtime;
 use tokio::sync::watch;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use super::batching::{Batcher, SendPath};
 use super::commands::{Commands, Connection, Pool, check_out};
-use super::connect::{Timeouts, connect};
+use super::connect::{Connected, Timeouts, connect, not_connected_in_time};
 use super::endpoint::Endpoint;
 use super::failure::Failure;
 use super::health::ServerHealth;
@@ -134,8 +135,8 @@ impl Connections {
             return user_supplied.clone();
         }
         let runtime = runtime::Handle::current().id();
+        table.remove_ended();
         let ConnectionTable { opened, blocked, .. } = &mut *table;
-        opened.retain(|_, handle| handle.shared.attempt.has_changed().is_ok());
         // A pool's connection serves all runtimes, but only once it is open: the runtime that is opening it may never
         // run again.
         if self.pool.is_some()
@@ -206,29 +207,37 @@ impl Connections {
     }
 
     /// Connects, and keeps the channel open for as long as the table has the connection. The end of the runtime ends
-    /// this task too, and so closes the channel.
+    /// this task too, and so closes the channel. So does the resolver, if it revokes the connection's address.
     async fn connect(
         self: Arc<Self>,
         outcome: watch::Sender<Option<Result<OpenConnection, Failure>>>,
     ) {
         let opened = self.open().await;
         self.health.connecting_ended(opened.as_ref().err());
+        let connections = Arc::downgrade(&self);
         drop(self);
-        let is_open = opened.is_ok();
-        outcome.send_replace(Some(opened));
-        if is_open {
-            outcome.closed().await;
+        let revoked = opened.as_ref().ok().map(|opened| opened.revoked.clone());
+        outcome.send_replace(Some(opened.map(|opened| opened.connection)));
+        let Some(revoked) = revoked else { return };
+        tokio::select! {
+            biased;
+            () = outcome.closed() => return,
+            () = revoked.cancelled() => drop(outcome),
+        }
+        if let Some(connections) = connections.upgrade() {
+            connections.table.lock().remove_ended();
         }
     }
 
-    async fn open(&self) -> Result<OpenConnection, Failure> {
+    async fn open(&self) -> Result<Connected<OpenConnection>, Failure> {
         let start = now();
         let within = self.timeouts.connect;
-        let connection = match &self.pool {
-            Some(pool) => check_out(pool, within).await?,
-            None => Connection::Multiplexed(
-                connect(&self.server, within, AsyncConnectionConfig::new()).await?,
-            ),
+        let (connection, revoked) = match &self.pool {
+            Some(pool) => (check_out(pool, within).await?, CancellationToken::new()),
+            None => {
+                let opened = connect(&self.server, within, AsyncConnectionConfig::new()).await?;
+                (Connection::Multiplexed(opened.connection), opened.revoked)
+            }
         };
         let connecting_took = now().since(start);
         if let Some(identity) = &self.server.identity {
@@ -237,7 +246,18 @@ impl Connections {
             checked.map_err(|_| Failure::connecting_timed_out())??;
             self.health.set_foreign(false);
         }
-        Ok(OpenConnection::new(connection, connecting_took))
+        Ok(Connected { connection: OpenConnection::new(connection, connecting_took), revoked })
+    }
+
+    /// The failure for a caller that stops waiting for its connection.
+    pub(super) fn not_open_in_time(&self) -> Failure {
+        not_connected_in_time(&self.server)
+    }
+}
+
+impl ConnectionTable {
+    fn remove_ended(&mut self) {
+        self.opened.retain(|_, handle| handle.shared.attempt.has_changed().is_ok());
     }
 }
 

@@ -5,6 +5,7 @@
 //! server over up to two raw connections, which carry no credentials (I19).
 
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use redis::ConnectionAddr;
@@ -22,22 +23,29 @@ const TLS_CLIENT_HELLO: [&[u8]; 3] =
     [b"\x16\x03\x01\x00\x2d\x01\x00\x00\x29\x03\x03", &[0; 32], b"\x00\x00\x02\xc0\x2f\x01\x00"];
 
 /// Returns the cause, if the server shows one in time. An error of the server begins with its code.
-pub(super) async fn cause(server: &ConnectionAddr, within: Duration) -> Option<String> {
+pub(super) async fn cause(
+    server: &ConnectionAddr,
+    addresses: &[SocketAddr],
+    within: Duration,
+) -> Option<String> {
     if crate::simulation::is_running() {
         return None;
     }
-    tokio::time::timeout(within.min(DIAGNOSIS_TIMEOUT), examine(server)).await.ok()?.ok()?
+    tokio::time::timeout(within.min(DIAGNOSIS_TIMEOUT), examine(server, addresses))
+        .await
+        .ok()?
+        .ok()?
 }
 
-async fn examine(server: &ConnectionAddr) -> io::Result<Option<String>> {
-    let mut stream = open(server).await?;
+async fn examine(server: &ConnectionAddr, addresses: &[SocketAddr]) -> io::Result<Option<String>> {
+    let mut stream = open(server, addresses).await?;
     let reply = ask(&mut stream, PING).await;
     let speaks_redis = matches!(reply[..], [b'+' | b'-', ..]);
     let cause = match (speaks_redis, matches!(server, ConnectionAddr::TcpTls { .. })) {
         (true, true) => "that port does not speak TLS: use redis://",
         (false, true) => return Ok(None),
         (false, false) => {
-            let reply = ask(&mut open(server).await?, &TLS_CLIENT_HELLO.concat()).await;
+            let reply = ask(&mut open(server, addresses).await?, &TLS_CLIENT_HELLO.concat()).await;
             // A TLS alert or handshake record.
             let speaks_tls = matches!(reply[..], [0x15 | 0x16, 3, ..]);
             return Ok(speaks_tls.then(|| "that port wants TLS: use rediss://".into()));
@@ -58,10 +66,10 @@ async fn examine(server: &ConnectionAddr) -> io::Result<Option<String>> {
 trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for S {}
 
-async fn open(server: &ConnectionAddr) -> io::Result<Box<dyn Transport>> {
+async fn open(server: &ConnectionAddr, addresses: &[SocketAddr]) -> io::Result<Box<dyn Transport>> {
     Ok(match server {
-        ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
-            Box::new(TcpStream::connect((&**host, *port)).await?)
+        ConnectionAddr::Tcp(..) | ConnectionAddr::TcpTls { .. } => {
+            Box::new(TcpStream::connect(addresses).await?)
         }
         #[cfg(unix)]
         ConnectionAddr::Unix(path) => Box::new(tokio::net::UnixStream::connect(path).await?),

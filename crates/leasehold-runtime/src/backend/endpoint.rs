@@ -1,11 +1,14 @@
 //! How a session reaches a server: at which address, and with which credentials.
 
+use std::sync::Arc;
+
 use redis::ConnectionInfo;
 
 use super::address::Address;
 #[cfg(feature = "token-based-authentication")]
 use super::credentials::Credentials;
 use super::identity::IdentityCheck;
+use super::resolver::Resolver;
 use crate::shield::shielded;
 
 /// Returns the host and port at which a server with the announced host and port is reached.
@@ -15,6 +18,7 @@ type Mapping = dyn Fn(&str, u16) -> (String, u16) + Send + Sync;
 pub(super) struct Endpoint {
     pub(super) info: ConnectionInfo,
     pub(super) identity: Option<IdentityCheck>,
+    pub(super) resolver: Arc<Resolver>,
     /// Rotating credentials, which override the user and password in `info`.
     #[cfg(feature = "token-based-authentication")]
     pub(super) credentials: Option<Credentials>,
@@ -37,6 +41,7 @@ impl Endpoint {
 #[derive(Default)]
 pub(crate) struct Access {
     pub(crate) mapping: Option<Box<Mapping>>,
+    resolver: Arc<Resolver>,
     #[cfg(feature = "token-based-authentication")]
     pub(crate) of_masters: Option<Credentials>,
     #[cfg(feature = "token-based-authentication")]
@@ -57,6 +62,7 @@ impl Access {
         Endpoint {
             info,
             identity: None,
+            resolver: self.resolver.clone(),
             #[cfg(feature = "token-based-authentication")]
             credentials: self.of_masters.clone(),
         }
@@ -66,6 +72,7 @@ impl Access {
         Endpoint {
             info,
             identity: None,
+            resolver: self.resolver.clone(),
             #[cfg(feature = "token-based-authentication")]
             credentials: self.of_sentinels.clone(),
         }

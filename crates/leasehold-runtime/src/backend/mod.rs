@@ -14,7 +14,8 @@
 //! - `node` sends calls to one server, over one of its `connections` per tokio runtime. `batching` orders and combines
 //!   concurrent acquires and releases, `script` encodes calls, and `resend` lists the calls that may be resent early.
 //! - `connect` opens a connection to an `endpoint`, which has an `address` and may have rotating `credentials`.
-//!   `identity` checks that the expected server has answered. `commands` wraps the user's own connection or pool.
+//!   `resolver` looks up its host name, and `identity` checks that the expected server has answered.
+//! - `commands` wraps the user's own connection or pool.
 //! - `failure` classifies errors. `tls` and `diagnosis` find the causes that redis-rs does not report.
 
 mod abilities;
@@ -34,6 +35,7 @@ mod identity;
 mod node;
 mod opening;
 mod resend;
+mod resolver;
 mod roster;
 mod router;
 mod script;

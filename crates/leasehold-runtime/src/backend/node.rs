@@ -235,7 +235,7 @@ impl Node {
                 let connecting = Box::pin(handle.open());
                 let connecting =
                     Box::pin(self.within(handle, kind, now()..time.end, connecting)).await;
-                let open = connecting.unwrap_or_else(|| Err(Failure::connecting_timed_out()));
+                let open = connecting.unwrap_or_else(|| Err(self.connections.not_open_in_time()));
                 if let Err(failure) = &open {
                     ended(now(), Some(failure));
                 }

@@ -1,25 +1,23 @@
 //! Subscribes to a session's *inbox*: the Pub/Sub channel on which scripts notify its waiters, as when they get a lock.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 
 use futures_util::StreamExt;
 use leasehold_lua::wire::Push;
-use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, FromRedisValue, PushInfo, PushKind, RedisResult};
 use tokio::time::timeout;
 
-use super::connect::{Timeouts, connect, connect_pubsub};
+use super::connect::{Connected, Timeouts, connect, connect_pubsub};
 use super::endpoint::Endpoint;
 use super::failure::Failure;
 use crate::simulation::JoinSet;
 
 /// An open subscription. Dropping it closes its connection.
-#[expect(dead_code, reason = "held, not read")]
-pub(crate) enum Subscription {
-    Resp3(MultiplexedConnection),
-    /// The task that owns the connection, and passes its messages on.
-    Resp2(JoinSet<()>),
+pub(crate) struct Subscription {
+    /// Owns the connection.
+    _task: JoinSet<()>,
 }
 
 /// Gets the events of a subscription.
@@ -47,16 +45,22 @@ impl Subscription {
             return Self::open_resp2(server, channel, timeouts, receive).await;
         }
         let expected: Arc<[u8]> = channel.into();
+        let deliver = receive.clone();
         let on_push = move |push: PushInfo| {
             if let Some(event) = read(push, &expected) {
-                receive(event);
+                deliver(event);
             }
             Ok::<_, Infallible>(())
         };
         let config = AsyncConnectionConfig::new().set_push_sender(on_push);
-        let mut connection = connect(server, timeouts.connect, config).await?;
+        let Connected { mut connection, revoked } =
+            connect(server, timeouts.connect, config).await?;
         accepted(connection.subscribe(channel), timeouts).await?;
-        Ok(Self::Resp3(connection))
+        Ok(Self::spawn(async move {
+            revoked.cancelled().await;
+            drop(connection);
+            receive(SubscriptionEvent::Closed);
+        }))
     }
 
     /// In RESP2 a message looks like a reply, so the client library has another kind of connection for it.
@@ -66,19 +70,24 @@ impl Subscription {
         timeouts: Timeouts,
         receive: Receive,
     ) -> Result<Self, Failure> {
-        let mut connection = connect_pubsub(server, timeouts.connect).await?;
+        let Connected { mut connection, revoked } =
+            connect_pubsub(server, timeouts.connect).await?;
         accepted(connection.subscribe(channel), timeouts).await?;
-        let mut task = JoinSet::new();
-        task.spawn(async move {
-            let mut messages = connection.into_on_message();
+        Ok(Self::spawn(async move {
+            let mut messages = pin!(connection.into_on_message().take_until(revoked.cancelled()));
             while let Some(message) = messages.next().await {
                 if let Ok(push) = Push::decode(message.get_payload_bytes()) {
                     receive(SubscriptionEvent::Message(push));
                 }
             }
             receive(SubscriptionEvent::Closed);
-        });
-        Ok(Self::Resp2(task))
+        }))
+    }
+
+    fn spawn(keeping: impl Future<Output = ()> + Send + 'static) -> Self {
+        let mut task = JoinSet::new();
+        task.spawn(keeping);
+        Self { _task: task }
     }
 }
 
