@@ -23,7 +23,8 @@ pub(crate) struct Abilities(Mutex<Learned>);
 
 #[derive(Default)]
 struct Learned {
-    enforces_slots: bool,
+    /// A master enforces slots, or lacks RESP3.
+    looks_like_proxy: bool,
     resp2: HashSet<Address>,
     /// The mute servers, each with the error that revealed it.
     mute: HashMap<Address, BackendError>,
@@ -50,12 +51,14 @@ impl Abilities {
     }
 
     /// Learns from the failure of a call or a connection.
-    pub(super) fn learn_from(&self, failure: &Failure, server: &Address) {
+    pub(super) fn learn_from(&self, failure: &Failure, server: &Address, is_sentinel: bool) {
         if failure.missing_feature == Some(MissingFeature::Resp3) {
-            self.0.lock().resp2.insert(server.clone());
+            let mut learned = self.0.lock();
+            learned.resp2.insert(server.clone());
+            learned.looks_like_proxy |= !is_sentinel;
         }
         if failure.error.kind() == BackendErrorKind::CrossSlot {
-            self.0.lock().enforces_slots = true;
+            self.0.lock().looks_like_proxy = true;
         }
     }
 
@@ -65,7 +68,7 @@ impl Abilities {
     /// lock would then exist at two servers. Such a proxy gives itself away only by lacking RESP3 or Pub/Sub.
     pub(super) fn may_hide_shards(&self) -> bool {
         let learned = self.0.lock();
-        learned.enforces_slots || !learned.resp2.is_empty() || !learned.mute.is_empty()
+        learned.looks_like_proxy || !learned.mute.is_empty()
     }
 
     /// Changes the settings of a connection to those that the server understands.

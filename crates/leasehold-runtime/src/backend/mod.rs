@@ -5,7 +5,8 @@
 //!   messages that scripts publish.
 //! - `topology` tracks the masters: a single server, the master that sentinels name, or the nodes of a cluster
 //!   (`slots`). It also holds the rest of what the session knows about its servers:
-//!   - `sources`: which servers to ask for the masters,
+//!   - `sources`: which nodes to ask for the masters,
+//!   - `sentinels`: which sentinels vote on the master,
 //!   - `roster`: which nodes belong to the cluster,
 //!   - `abilities`: which features a server lacks,
 //!   - `health`: whether a server replies,
@@ -39,6 +40,7 @@ mod resolver;
 mod roster;
 mod router;
 mod script;
+mod sentinels;
 mod slots;
 mod sources;
 mod subscription;

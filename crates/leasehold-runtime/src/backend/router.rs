@@ -9,6 +9,7 @@
 //! migrating slots. The Sentinel client cannot use the certificates of a client that the user has built.
 
 mod lookup;
+mod vote;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use tokio::time::timeout;
 
 use super::address::Address;
 use super::commands::Commands;
-use super::connect::Timeouts;
+use super::connect::{Timeouts, not_connected_in_time};
 use super::failure::{Failure, MissingFeature, Redirect};
 use super::node::Node;
 use super::script::Step;
@@ -33,13 +34,16 @@ use crate::mutex::Mutex;
 /// A call that is redirected more often than this is going in circles.
 const MAX_REDIRECTS: usize = 4;
 
-/// The servers of a session, with connections of its own to each.
+/// The servers of a session, with connections of its own to each. Clones share them.
+#[derive(Clone)]
 pub(crate) struct Router {
     topology: Arc<Topology>,
     timeouts: Timeouts,
-    /// Each server's node, and whether that node may combine the calls of different locks in one script.
-    nodes: Mutex<FxHashMap<Address, (Arc<Node>, bool)>>,
+    nodes: Arc<Mutex<Nodes>>,
 }
+
+/// Each server's node, and whether that node may combine the calls of different locks in one script.
+type Nodes = FxHashMap<Address, (Arc<Node>, bool)>;
 
 impl Router {
     /// `commands` replaces the session's own connection to a single server.
@@ -48,7 +52,7 @@ impl Router {
         commands: Option<Commands>,
         timeouts: Timeouts,
     ) -> Self {
-        let router = Self { topology: topology.clone(), timeouts, nodes: Mutex::default() };
+        let router = Self { topology: topology.clone(), timeouts, nodes: Arc::default() };
         let server = topology.master_of(b"");
         if let (Some(commands), Some(info)) = (commands, topology.connection_info(&server)) {
             let node = Node::new(info, topology.health(&server), Some(commands), timeouts, false);
@@ -94,15 +98,8 @@ impl Router {
         // A master that may be outdated still gets the call, while the session's background thread looks up the
         // masters. Otherwise unresponsive sentinels would use up the time of calls to a healthy master.
         if server.is_unknown() {
-            let lookup = Box::pin(timeout(end.left(), self.look_up_masters(false))).await;
-            let lookup = lookup.map_err(|_| Failure::connecting_timed_out())?;
-            server = self.topology.master_of(key);
+            server = Box::pin(self.topology.await_master_of(key, end)).await?;
             at = now();
-            if server.is_unknown() {
-                // Whatever became of the lookup's own commands, this call was not sent.
-                lookup.map_err(|failure| Failure { may_have_run: false, ..failure })?;
-                self.topology.doubt();
-            }
         }
         let mut redirects = 0;
         loop {
@@ -190,6 +187,15 @@ impl Router {
         twice(|| self.at(server, |node| async move { node.command(words).await })).await
     }
 
+    /// Sends a [`command`](Self::command) of a lookup, which has only a connect timeout for connecting and the reply.
+    async fn query(&self, server: &Address, words: &[&[u8]]) -> Result<Reply, Failure> {
+        let reply = timeout(self.timeouts.connect, self.command(server, words)).await;
+        reply.unwrap_or_else(|_| {
+            let endpoint = self.topology.connection_info(server).ok_or_else(unknown_master)?;
+            Err(not_connected_in_time(&endpoint))
+        })
+    }
+
     /// Publishes a message, and returns how many subscribers have received it from this server. Takes one round trip.
     pub(crate) async fn publish(
         &self,
@@ -274,6 +280,11 @@ impl Router {
         self.nodes.lock().clear();
     }
 
+    /// Forgets all connections, except those to sentinels.
+    pub(crate) fn disconnect_masters(&self) {
+        self.nodes.lock().retain(|server, _| self.topology.is_sentinel(server));
+    }
+
     /// Runs `send` on the server's node, and retries once with RESP2 if the server refuses RESP3.
     async fn at<T, F: Future<Output = Result<T, Failure>>>(
         &self,
@@ -295,7 +306,7 @@ impl Router {
     /// Records which feature a failure shows the server to lack. Returns `true` if the server has refused RESP3: then
     /// the call was not sent, and the next attempt uses RESP2.
     fn falls_back_to_resp2(&self, failure: &Failure, server: &Address) -> bool {
-        self.topology.abilities.learn_from(failure, server);
+        self.topology.abilities.learn_from(failure, server, self.topology.is_sentinel(server));
         let lacks_resp3 = failure.missing_feature == Some(MissingFeature::Resp3);
         if lacks_resp3 {
             self.disconnect(server);
@@ -311,9 +322,9 @@ impl Router {
             return Ok(node.clone());
         }
         let info = self.topology.connection_info(server).ok_or_else(unknown_master)?;
-        // Close the connections to servers that are no longer masters.
+        // Close the connections to servers that are no longer masters or sentinels.
         let masters = self.topology.masters();
-        nodes.retain(|server, _| masters.contains(server));
+        nodes.retain(|server, _| masters.contains(server) || self.topology.is_sentinel(server));
         let health = self.topology.health(server);
         let node = Arc::new(Node::new(info, health, None, self.timeouts, may_mix));
         nodes.insert(server.clone(), (node.clone(), may_mix));

@@ -89,6 +89,7 @@ pub(super) struct ClusterNode {
 }
 
 impl ClusterNode {
+    #[cfg(test)]
     pub(super) fn sole_master(address: Address) -> Self {
         Self { id: None, address, slots: Some(0..=MAX_SLOT) }
     }

@@ -1,14 +1,10 @@
-//! The servers that a session asks for the masters, and in which order.
+//! The nodes of a cluster that a session asks for the masters, and in which order.
 //!
-//! Lookups rotate through the server that answered last, the masters of a cluster, and the *seeds*: the addresses that
+//! Lookups rotate through the server that answered last, the masters, and the *seeds*: the addresses that
 //! the user has configured. All of these servers may be replaced over time, so the session also discovers *fallbacks*:
-//! replicas in a cluster, and other sentinels. Fallbacks come last, because this client may be unable to reach them. A
-//! seed is never dropped.
-
-use leasehold_lua::Reply;
+//! the replicas. They come last, because this client may be unable to reach them. A seed is never dropped.
 
 use super::address::Address;
-use super::slots::{field, items, read_address};
 
 /// Each fallback that is silent prolongs a failing lookup by a connect timeout.
 const MAX_FALLBACKS: usize = 8;
@@ -27,10 +23,6 @@ impl Sources {
 
     pub(super) fn seeds(&self) -> &[Address] {
         &self.seeds
-    }
-
-    pub(super) fn first(&self) -> &Address {
-        &self.rotation[0]
     }
 
     /// The servers of the rotation, and the remaining fallbacks.
@@ -67,8 +59,7 @@ impl Sources {
     pub(super) fn set_fallbacks(&mut self, servers: impl IntoIterator<Item = Address>) {
         self.fallbacks.clear();
         for server in servers {
-            let address = server.as_sentinel().map_or_else(|| server.clone(), |(_, it)| it);
-            let is_new = !self.seeds.contains(&address) && !self.fallbacks.contains(&server);
+            let is_new = !self.seeds.contains(&server) && !self.fallbacks.contains(&server);
             if is_new && self.fallbacks.len() < MAX_FALLBACKS {
                 self.fallbacks.push(server);
             }
@@ -82,20 +73,6 @@ impl Sources {
     }
 }
 
-/// Reads the reply of `source` to `SENTINEL SENTINELS`, without the sentinels that are down.
-pub(super) fn read_sentinels(reply: &Reply, source: &Address) -> Vec<Address> {
-    let read = |sentinel: &Reply| {
-        let text = |name| {
-            let Reply::Bytes(value) = field(sentinel, name)? else { return None };
-            std::str::from_utf8(value).ok()
-        };
-        let parts = [field(sentinel, "ip")?.clone(), field(sentinel, "port")?.clone()];
-        let address = read_address(&parts, source)?.of_sentinel(text("runid")?);
-        (!text("flags")?.contains("s_down")).then_some(address)
-    };
-    items(reply).iter().filter_map(read).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -104,11 +81,11 @@ mod tests {
     fn fallbacks_are_bounded_and_displace_no_seed() {
         let seed = Address::new("host", 0);
         let mut sources = Sources::new(vec![seed.clone()]);
-        sources.set_fallbacks((0..100).map(|port| Address::new("host", port).of_sentinel("id")));
+        sources.set_fallbacks((0..100).map(|port| Address::new("host", port)));
         sources.rotate();
         let [rotation, fallbacks] = sources.in_order();
         assert_eq!(rotation, [seed]);
         assert_eq!(fallbacks.len(), MAX_FALLBACKS);
-        assert_eq!(fallbacks[0].as_sentinel(), Some(("id", Address::new("host", 1))));
+        assert_eq!(fallbacks[0], Address::new("host", 1));
     }
 }

@@ -27,6 +27,7 @@ use super::health::ServerHealth;
 use super::identity::IdentityCheck;
 use super::opening::Opening;
 use super::roster::Roster;
+use super::sentinels::Sentinels;
 use super::slots::{Slots, slot_of};
 use super::sources::Sources;
 use super::tls;
@@ -47,6 +48,7 @@ pub(crate) struct Topology {
     pub(crate) grace: Grace,
     /// Notified when a call or a lookup has failed in a way that a rebuilt cluster would explain.
     pub(crate) trouble: Notify,
+    pub(super) sentinels: Mutex<Sentinels>,
     roster: Arc<Roster>,
     health: PruningMap<Address, ServerHealth>,
     kind: Kind,
@@ -58,6 +60,7 @@ pub(crate) struct Topology {
     state: Mutex<TopologyState>,
     /// Notified when there may be other masters.
     changes: Notify,
+    looked_up: Notify,
 }
 
 /// A class of keys that may appear together in one script call.
@@ -79,13 +82,10 @@ enum Kind {
 struct TopologyState {
     slots: Slots,
     sources: Sources,
-    /// The sentinel that was last asked for its peers, and when.
-    discovered: Option<(Address, Moment)>,
     /// When a failure last suggested that the masters have changed. Cleared by a successful lookup that began later.
     doubted: Option<Moment>,
-    looked_up: Option<Moment>,
-    /// When a lookup has last failed, and why.
-    not_found: Option<(Moment, Failure)>,
+    /// Why the latest lookup has failed.
+    not_found: Option<Failure>,
     changed: Moment,
 }
 
@@ -130,17 +130,17 @@ impl Topology {
         let state = TopologyState {
             slots: Slots::default(),
             sources: Sources::new(named.iter().map(Address::of).collect()),
-            discovered: None,
             doubted: None,
-            looked_up: None,
             not_found: None,
             changed: now(),
         };
+        let sentinels = named.iter().filter(|_| matches!(kind, Kind::Sentinels(_)));
         Self {
             abilities: Abilities::default(),
             opening: Opening::new(),
             grace: Grace::new(Duration::ZERO),
             trouble: Notify::new(),
+            sentinels: Mutex::new(Sentinels::new(sentinels.map(Address::of))),
             roster: Arc::default(),
             health: PruningMap::default(),
             kind,
@@ -149,6 +149,7 @@ impl Topology {
             access: Access::default(),
             state: Mutex::new(state),
             changes: Notify::new(),
+            looked_up: Notify::new(),
         }
     }
 
@@ -271,6 +272,10 @@ impl Topology {
     /// Whether sentinels name the master.
     pub(crate) fn uses_sentinels(&self) -> bool {
         matches!(self.kind, Kind::Sentinels(_))
+    }
+
+    pub(super) fn is_sentinel(&self, server: &Address) -> bool {
+        self.sentinels.lock().contains(server)
     }
 
     pub(crate) fn masters(&self) -> Vec<Address> {

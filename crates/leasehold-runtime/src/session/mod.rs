@@ -141,13 +141,13 @@ impl Session {
     /// Options for a session with the master that these sentinels watch. `master` is its name, or an address with the
     /// name as its host: `redis://user:password@mymaster/0`. In an address, write an `@` in the name as `%40`.
     ///
-    /// The session asks the sentinels once a second whether the master has changed. As in a
-    /// [cluster](Self::cluster_builder), a failover can forget a grant. With TLS, the master's certificate has to be
-    /// valid for the host that the sentinels announce.
+    /// The session asks all sentinels once a second, and follows the master that more than half of them name. Without such
+    /// a majority, it keeps a master that works. As in a [cluster](Self::cluster_builder), a failover can forget a grant.
+    /// With TLS, the master's certificate has to be valid for the host that the sentinels announce.
     ///
-    /// If none of these sentinels answers, the session asks up to eight others that it has learned from them, with the
-    /// user, password and TLS settings of the first address. That needs `+sentinel|sentinels` and `+sentinel|myid`, which
-    /// are optional.
+    /// **Give at least three addresses**, or a sentinel that is cut off from the others can lead a new session to a former
+    /// master. The session also learns up to eight more sentinels, and connects to them with the user, password and TLS
+    /// settings of the first address. That needs `+sentinel|sentinels` and `+sentinel|myid`, which are optional.
     ///
     /// # Errors
     /// [`ConnectError::Url`] if there is no address, or one of them cannot be parsed or is a Unix socket.

@@ -13,10 +13,17 @@ use super::grants::Grants;
 use super::inbox::{self, Inbox};
 use super::{JoinSet, replacement};
 use crate::backend::Address;
+use crate::clock::{Backoff, now, sleep_until};
 use crate::error::ConnectError;
 
 /// The masters are looked up at most this often, however many signs of a change there are.
 const MIN_LOOKUP_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Lookups that find nothing new back off to this interval, which still follows a failover within a second.
+const MAX_LOOKUP_INTERVAL: Duration = Duration::from_millis(800);
+
+/// The backoff starts over if no lookup was needed for this long.
+const QUIET_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Each master, and its inbox unless it is down.
 pub(super) type Opened = Vec<(Address, Option<Inbox>)>;
@@ -65,15 +72,21 @@ impl Inboxes {
         if core.topology.is_cluster() {
             self.running.spawn(replacement::serve(core.clone()));
         }
-        core.background.discover_sentinels().await;
+        let mut backoff = Backoff::new(MIN_LOOKUP_INTERVAL, MAX_LOOKUP_INTERVAL);
+        let mut last_lookup = now();
         loop {
-            core.topology.masters_changed().await;
+            core.topology.lookup_due(last_lookup).await;
+            let began = now();
             // If the lookup fails, nothing changes. Failing inboxes trigger another lookup.
             if let Ok(servers) = core.background.masters().await {
                 self.follow(servers);
-                core.background.discover_sentinels().await;
             }
-            tokio::time::sleep(MIN_LOOKUP_INTERVAL).await;
+            let was_quiet = began.since(last_lookup) >= QUIET_INTERVAL;
+            if was_quiet || !core.topology.is_unchanged_since(last_lookup) {
+                backoff.reset();
+            }
+            last_lookup = began;
+            sleep_until(began.plus(backoff.next_delay())).await;
         }
     }
 

@@ -14,6 +14,9 @@ use crate::event::Event;
 use crate::handle::Core;
 use crate::ops::check_fitness;
 
+/// Sentinels are busiest while their master is down. So a session that cannot open keeps its connections to them this long.
+const SENTINEL_RECONNECT_INTERVAL: Duration = Duration::from_secs(5);
+
 /// How a session is opened.
 pub(crate) enum Start {
     /// The caller waits for the outcome of one attempt.
@@ -46,19 +49,28 @@ pub(super) async fn run(grants: Grants, start: Start) {
 async fn keep_trying(grants: &Grants, has_commands: bool) -> Opened {
     let core = &grants.core;
     let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+    let mut connected = now();
     loop {
         let next = now().plus(backoff.next_delay());
         match attempt(grants, has_commands).await {
             Ok(opened) => return opened,
             Err(error) => report(core, &error),
         }
-        // Start from scratch, because an operator may fix the problem by pointing the address at another server.
-        core.topology.forget();
-        core.background.disconnect_all();
-        if let Some(gate) = &core.gate {
-            gate.router.disconnect_all();
+        start_over(core);
+        if connected.plus(SENTINEL_RECONNECT_INTERVAL).passed() {
+            core.background.disconnect_all();
+            connected = now();
         }
         sleep_until(next).await;
+    }
+}
+
+/// Forgets the servers, because an operator may fix the problem by pointing the address at another one.
+fn start_over(core: &Core) {
+    core.topology.forget();
+    core.background.disconnect_masters();
+    if let Some(gate) = &core.gate {
+        gate.router.disconnect_all();
     }
 }
 

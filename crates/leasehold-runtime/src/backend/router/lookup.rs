@@ -1,39 +1,30 @@
-//! The I/O of topology discovery: asks sentinels or cluster nodes for the current masters, and for other sentinels.
+//! The I/O of topology discovery: asks cluster nodes for the current masters. With sentinels, `vote` does that.
 //!
-//! `topology` decides when and whom to ask, and stores the results. A lookup tries the usual servers first, and then
-//! the *fallbacks*: replicas and sentinels that the session has discovered.
-
-use std::time::Duration;
+//! `topology` decides whom to ask, and stores the results. A lookup tries the usual nodes first, and then the
+//! *fallbacks*: replicas that the session has discovered.
 
 use leasehold_lua::Reply;
-use tokio::time::{sleep, timeout};
 
 use super::{Router, unknown_master};
 use crate::backend::address::Address;
 use crate::backend::endpoint::Endpoint;
 use crate::backend::failure::Failure;
 use crate::backend::node::Node;
-use crate::backend::slots::{CLUSTER_SLOTS, ClusterNode};
+use crate::backend::slots::{CLUSTER_SLOTS, ClusterNode, read_map};
 use crate::clock::now;
-
-/// How often a call that knows no master polls for the result of another call's lookup.
-const LOOKUP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Router {
     /// Looks up all masters. Grants are published there, so each needs a subscription.
     pub(crate) async fn masters(&self) -> Result<Vec<Address>, Failure> {
-        self.look_up_masters(true).await?;
-        Ok(self.topology.masters())
-    }
-
-    /// Asks a sentinel for its peers, if that is due. Ignores failures, because the Redis user may lack the permission.
-    pub(crate) async fn discover_sentinels(&self) {
-        if let Some((source, command)) = self.topology.begin_discovery()
-            && let Ok(Ok(reply)) =
-                timeout(self.timeouts.connect, self.command(&source, &command)).await
-        {
-            self.topology.learn_sentinels(&reply, source);
-        }
+        let outcome = if self.topology.uses_sentinels() {
+            Box::pin(self.look_up_master()).await
+        } else if self.topology.is_cluster() {
+            self.look_up_slots().await
+        } else {
+            Ok(())
+        };
+        self.topology.lookup_ended(outcome.as_ref().err());
+        outcome.map(|()| self.topology.masters())
     }
 
     /// Switches the session to another cluster if a configured address now leads there, and `is_gone` confirms that the
@@ -57,31 +48,16 @@ impl Router {
         let endpoint = Endpoint { identity: None, ..self.topology.connection_info(server)? };
         let node = Node::new(endpoint, self.topology.health(server), None, self.timeouts, false);
         let reply = node.command(&CLUSTER_SLOTS).await.ok()?;
-        self.topology.read_masters(&reply, server).ok()
+        read_masters(&reply, server).ok()
     }
 
-    /// Asks one server after another for the masters, if they are unknown or may be outdated, or if `refresh` is set.
-    pub(super) async fn look_up_masters(&self, refresh: bool) -> Result<(), Failure> {
-        let began = now();
-        while !self.topology.needs_lookup(refresh) {
-            if let Some(outcome) = self.topology.looked_up_since(began) {
-                return outcome;
-            }
-            // If every waiting call asked, they would flood the sentinels with connections, and none would get a reply.
-            sleep(LOOKUP_POLL_INTERVAL).await;
-        }
+    /// Asks one node after another for the slot map.
+    async fn look_up_slots(&self) -> Result<(), Failure> {
         let mut last = unknown_master();
         let [usual, fallbacks] = self.topology.sources();
-        let mut is_named = false;
         for source in usual.iter().chain(&fallbacks) {
-            // A sentinel has named a master that is down. Unreachable fallbacks would only delay the next lookup.
-            if is_named && !usual.contains(source) {
-                break;
-            }
             let asked = now();
-            let answer =
-                timeout(self.timeouts.connect, self.ask_for_masters(source, &mut is_named)).await;
-            match answer.unwrap_or_else(|_| Err(Failure::connecting_timed_out())) {
+            match self.checked_map(source).await {
                 Ok(map) => {
                     self.topology.learn(map, asked, source.clone());
                     return Ok(());
@@ -92,36 +68,18 @@ impl Router {
                 Err(_) => {}
             }
         }
-        self.topology.lookup_failed(&last);
         Err(last)
     }
 
-    /// Sets `is_named` once a sentinel has named a master, even if that master then fails its check.
-    async fn ask_for_masters(
-        &self,
-        source: &Address,
-        is_named: &mut bool,
-    ) -> Result<Vec<ClusterNode>, Failure> {
-        let reply = self.command(source, &self.topology.lookup_command()).await?;
-        let map = self.topology.read_masters(&reply, source)?;
-        if self.topology.uses_sentinels() {
-            *is_named = true;
-            self.check_role(&map[0].address).await?;
-        } else {
-            self.topology.check_map(&map, source)?;
-        }
+    async fn checked_map(&self, source: &Address) -> Result<Vec<ClusterNode>, Failure> {
+        let map = read_masters(&self.query(source, &CLUSTER_SLOTS).await?, source)?;
+        self.topology.check_map(&map, source)?;
         Ok(map)
     }
+}
 
-    /// For a moment after a failover, sentinels still name the old master.
-    async fn check_role(&self, named: &Address) -> Result<(), Failure> {
-        match self.command(named, &[b"ROLE"]).await {
-            Ok(Reply::List(role)) if role.first() != Some(&Reply::Bytes(b"master".to_vec())) => {
-                Err(Failure::no_master("the server that the sentinels name is not a master"))
-            }
-            Err(failure) if failure.transient => Err(failure),
-            // If `ROLE` is not permitted, the first write will reveal a replica.
-            Ok(_) | Err(_) => Ok(()),
-        }
-    }
+/// Reads a slot map, which must have at least one master.
+fn read_masters(reply: &Reply, source: &Address) -> Result<Vec<ClusterNode>, Failure> {
+    let map = read_map(reply, source).filter(|map| map.iter().any(|it| it.slots.is_some()));
+    map.ok_or_else(|| Failure::no_master("no node knows the masters"))
 }

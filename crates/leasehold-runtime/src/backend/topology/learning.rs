@@ -1,25 +1,21 @@
 //! Keeps the [`Topology`] up to date: schedules lookups of the masters, and applies their results and redirects.
 //!
-//! A *lookup* asks a sentinel or a cluster node for the masters; `router::lookup` does the I/O. Lookups run
+//! A *lookup* asks the sentinels or a cluster node for the masters; `router::lookup` does the I/O. Lookups run
 //! periodically, and when the masters are *in doubt*: after a failure that a failover or slot migration would explain.
 //! Only a lookup that began after the failure clears the doubt. A `MOVED` updates its slot at once, and a `READONLY`
 //! clears the slot map.
 
 use std::time::Duration;
 
-use leasehold_lua::Reply;
+use tokio::time::timeout;
 
 use super::{Kind, Topology, TopologyState};
 use crate::backend::address::Address;
 use crate::backend::failure::{Failure, Redirect};
 use crate::backend::identity::foreign;
-use crate::backend::slots::{CLUSTER_SLOTS, ClusterNode, Slots, items, read_address, read_map};
-use crate::backend::sources::read_sentinels;
+use crate::backend::slots::{ClusterNode, Slots};
 use crate::clock::{Moment, now};
 use crate::error::BackendErrorKind;
-
-/// The shortest interval between two lookups of the masters, however many calls fail.
-const MIN_LOOKUP_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The interval of periodic lookups. They find changes that no call reveals, such as a master getting its first slots.
 const CLUSTER_LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
@@ -32,13 +28,12 @@ const SENTINEL_LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 /// this often at first.
 const LONE_NODE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often the same sentinel is asked for its peers.
-const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
-
 impl Topology {
-    /// Resolves when there may be other masters, and from time to time in any case.
-    pub(crate) async fn masters_changed(&self) {
-        drop(tokio::time::timeout(self.lookup_interval(), self.changes.notified()).await);
+    /// Resolves when there may be other masters, or when a periodic lookup is due after the one at `last_lookup`.
+    pub(crate) async fn lookup_due(&self, last_lookup: Moment) {
+        drop(
+            timeout(last_lookup.plus(self.lookup_interval()).left(), self.changes.notified()).await,
+        );
     }
 
     fn lookup_interval(&self) -> Duration {
@@ -56,15 +51,14 @@ impl Topology {
     pub(crate) fn forget(&self) {
         self.abilities.forget();
         self.roster.accept(&[], &[]);
-        let mut state = self.state.lock();
-        state.sources.forget();
-        state.looked_up = None; // The next attempt has to fill the roster again.
+        self.sentinels.lock().forget();
+        self.state.lock().sources.forget();
     }
 
     /// Reports a failure that a change of masters would explain, so that the session's background thread looks them up.
     pub(crate) fn doubt(&self) {
         let mut state = self.state.lock();
-        if state.doubted.is_none() && !self.uses_sentinels() {
+        if state.doubted.is_none() {
             // The first node may be cut off from the others and know nothing new, so next time another one is asked
             // first.
             state.sources.rotate();
@@ -75,39 +69,36 @@ impl Topology {
         self.trouble.notify_one();
     }
 
-    /// Whether the caller must look up the masters now, because they are unknown or in doubt, or for a `refresh`. If
-    /// so, records the start of the lookup, and returns `false` for the next [`MIN_LOOKUP_INTERVAL`].
-    pub(in crate::backend) fn needs_lookup(&self, refresh: bool) -> bool {
-        if self.is_one_server() {
-            return false;
-        }
-        let mut state = self.state.lock();
-        let is_recent = state.looked_up.is_some_and(|at| !at.plus(MIN_LOOKUP_INTERVAL).passed());
-        let is_wanted = refresh || state.doubted.is_some() || state.slots == Slots::default();
-        let needs_lookup = is_wanted && !is_recent;
-        if needs_lookup {
-            state.looked_up = Some(now());
-        }
-        needs_lookup
-    }
-
-    /// Keeps the failure of a lookup for the calls that wait for it.
-    pub(in crate::backend) fn lookup_failed(&self, failure: &Failure) {
-        self.state.lock().not_found = Some((now(), failure.clone()));
-    }
-
-    /// The outcome of other calls' lookups: `Ok` if the masters are known, or else any failure after `since`.
-    pub(in crate::backend) fn looked_up_since(&self, since: Moment) -> Option<Result<(), Failure>> {
-        let TopologyState { slots, not_found, .. } = &*self.state.lock();
-        let failure = not_found.as_ref().filter(|(at, _)| *at > since);
-        if *slots == Slots::default() {
-            failure.map(|(_, it)| Err(it.clone()))
-        } else {
-            Some(Ok(()))
+    /// Requests a lookup for a key whose master is unknown, and waits for it. If every call asked for itself, they would
+    /// flood the sentinels. The address is still empty if no master has the key's slot.
+    pub(in crate::backend) async fn await_master_of(
+        &self,
+        key: &[u8],
+        until: Moment,
+    ) -> Result<Address, Failure> {
+        let looked_up = self.looked_up.notified();
+        self.doubt();
+        let waited = timeout(until.left(), looked_up).await;
+        let master = self.master_of(key);
+        match self.lookup_failure().or(waited.err().map(|_| Failure::connecting_timed_out())) {
+            // Whatever became of the lookup's own commands, the call was not sent.
+            Some(failure) if master.is_unknown() => Err(Failure { may_have_run: false, ..failure }),
+            Some(_) | None => Ok(master),
         }
     }
 
-    /// The servers to ask for the masters, one after the other until one answers: the usual ones, and fallbacks.
+    /// Passes the outcome of a lookup to the calls that wait for it.
+    pub(in crate::backend) fn lookup_ended(&self, failure: Option<&Failure>) {
+        self.state.lock().not_found = failure.cloned();
+        self.looked_up.notify_waiters();
+    }
+
+    /// Why the latest lookup has failed.
+    pub(crate) fn lookup_failure(&self) -> Option<Failure> {
+        self.state.lock().not_found.clone()
+    }
+
+    /// The nodes to ask for the masters, one after the other until one answers: the usual ones, and fallbacks.
     pub(in crate::backend) fn sources(&self) -> [Vec<Address>; 2] {
         let mut state = self.state.lock();
         let sources = state.sources.in_order();
@@ -116,30 +107,10 @@ impl Topology {
         sources
     }
 
-    /// The command that asks a server for the masters.
-    pub(in crate::backend) fn lookup_command(&self) -> Vec<&[u8]> {
-        match &self.kind {
-            Kind::Sentinels(name) => {
-                vec![b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", name.as_bytes()]
-            }
-            Kind::Server | Kind::Cluster => CLUSTER_SLOTS.to_vec(),
-        }
-    }
-
-    /// Reads the reply to the [`lookup_command`](Self::lookup_command). The map has at least one master.
-    pub(in crate::backend) fn read_masters(
-        &self,
-        reply: &Reply,
-        source: &Address,
-    ) -> Result<Vec<ClusterNode>, Failure> {
-        if self.uses_sentinels() {
-            let map =
-                read_address(items(reply), source).map(|it| vec![ClusterNode::sole_master(it)]);
-            return map
-                .ok_or_else(|| Failure::no_master("no sentinel knows a master of this name"));
-        }
-        let map = read_map(reply, source).filter(|map| map.iter().any(|it| it.slots.is_some()));
-        map.ok_or_else(|| Failure::no_master("no node knows the masters"))
+    /// The command that asks a sentinel about the session's master.
+    pub(in crate::backend) fn sentinel_command(&self, subcommand: &'static [u8]) -> [&[u8]; 3] {
+        let name = if let Kind::Sentinels(name) = &self.kind { name.as_bytes() } else { b"" };
+        [b"SENTINEL", subcommand, name]
     }
 
     /// Fails if the map of `source` is that of another cluster. The ids may have changed since its connection was checked.
@@ -170,13 +141,21 @@ impl Topology {
         self.roster.correct(&mut map, &source, |address| self.health(address).works());
         self.roster.accept(&map, state.sources.seeds());
         let slots = Slots::of(&map);
-        if self.is_cluster() {
-            let replicas = map.into_iter().filter(|node| node.slots.is_none());
-            state.sources.set_fallbacks(replicas.map(|replica| replica.address));
-            state.sources.answered(source, &slots.masters());
-        } else {
-            state.sources.answered(source, &[]);
+        let replicas = map.into_iter().filter(|node| node.slots.is_none());
+        state.sources.set_fallbacks(replicas.map(|replica| replica.address));
+        state.sources.answered(source, &slots.masters());
+        self.set_slots(&mut state, slots);
+    }
+
+    /// Applies the result of a vote that began at `asked`, unless the master has changed since.
+    pub(in crate::backend) fn learn_master(&self, master: Address, asked: Moment) {
+        let mut state = self.state.lock();
+        if state.changed <= asked || state.slots == Slots::default() {
+            self.set_slots(&mut state, Slots::all_at(master));
         }
+    }
+
+    fn set_slots(&self, state: &mut TopologyState, slots: Slots) {
         if state.slots != slots {
             let former = std::mem::replace(&mut state.slots, slots);
             if self.opening.is_open() {
@@ -188,30 +167,8 @@ impl Topology {
     }
 
     /// The addresses that the user has named.
-    pub(in crate::backend) fn seeds(&self) -> Vec<Address> {
+    pub(crate) fn seeds(&self) -> Vec<Address> {
         self.state.lock().sources.seeds().to_vec()
-    }
-
-    /// The sentinel to ask for its peers now, if any, and the command. A different sentinel than last time is asked at
-    /// once, because sentinels are replaced one by one.
-    pub(in crate::backend) fn begin_discovery(&self) -> Option<(Address, [&[u8]; 3])> {
-        let Kind::Sentinels(name) = &self.kind else { return None };
-        let mut state = self.state.lock();
-        let source = state.sources.first().clone();
-        if let Some((asked, at)) = &state.discovered
-            && *asked == source
-            && !at.plus(DISCOVERY_INTERVAL).passed()
-        {
-            return None;
-        }
-        state.discovered = Some((source.clone(), now()));
-        Some((source, [b"SENTINEL", b"SENTINELS", name.as_bytes()]))
-    }
-
-    /// Applies the reply to `SENTINEL SENTINELS`, in which `source` does not list itself.
-    pub(in crate::backend) fn learn_sentinels(&self, reply: &Reply, source: Address) {
-        let others = read_sentinels(reply, &source);
-        self.state.lock().sources.set_fallbacks([source].into_iter().chain(others));
     }
 
     /// Updates the topology after a failed call. Returns the redirect to follow, if the failure is a `MOVED` or an
@@ -249,6 +206,7 @@ impl Topology {
         if failure.error.kind() == BackendErrorKind::ReadOnly {
             // The server has become a replica. Until there is a new master, no call is sent.
             state.slots = Slots::default();
+            state.changed = now();
         }
         drop(state);
         if failure.transient {

@@ -1,0 +1,183 @@
+//! Asks all sentinels together for the master. `sentinels` says whose votes count.
+//!
+//! The session follows the master that a majority names. Without a majority, it keeps its master if that works, so a
+//! late reply never sends it back to a former one. Otherwise it takes the first working master that any sentinel names.
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::{join, join_all};
+use futures_util::stream::FuturesUnordered;
+use leasehold_lua::Reply;
+use tokio::task::JoinHandle;
+
+use super::{Router, unknown_master};
+use crate::backend::address::Address;
+use crate::backend::failure::Failure;
+use crate::backend::sentinels::{Vote, Voter, read_peers};
+use crate::backend::slots::{items, read_address};
+use crate::clock::{Moment, now, sleep_until};
+
+/// After the first vote, the others have this long to make a majority.
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Router {
+    pub(super) async fn look_up_master(&self) -> Result<(), Failure> {
+        let asked = now();
+        let [usual, fallbacks] = self.topology.sentinels.lock().in_order();
+        let votes = match self.collect_votes(&usual).await {
+            Ok(votes) => votes,
+            Err(failure) => self.collect_votes(&fallbacks).await.map_err(|_| failure)?,
+        };
+        let master = self.choose_master(&votes).await?;
+        if let Some(vote) = votes.into_iter().find(|vote| vote.master == master)
+            && self.topology.sentinels.lock().begin_discovery()
+        {
+            drop(spawn(self.clone().discover_peers(vote.sentinel)));
+        }
+        self.topology.learn_master(master, asked);
+        Ok(())
+    }
+
+    /// Returns at least one vote, in the order of `sentinels`.
+    async fn collect_votes(&self, sentinels: &[Address]) -> Result<Vec<Vote>, Failure> {
+        // Each request runs to its end, even if the vote is decided. Otherwise the connection to the slowest sentinel
+        // would look dead, and be replaced again and again.
+        let mut requests = FuturesUnordered::new();
+        for sentinel in sentinels {
+            let request = spawn(self.clone().ask_sentinel(sentinel.clone()));
+            requests.push(async move { (sentinel, request.await) });
+        }
+        let mut pending = sentinels.to_vec();
+        let mut votes: Vec<Vote> = Vec::new();
+        let mut last = unknown_master();
+        let mut deadline = Moment::NEVER;
+        while votes.is_empty() || !self.is_decided(&sentinels[0], &votes, &pending).await {
+            let next = tokio::select! {
+                biased;
+                next = requests.next() => next,
+                () = sleep_until(deadline) => None,
+            };
+            let Some((sentinel, result)) = next else { break };
+            pending.retain(|other| other != sentinel);
+            match result {
+                Ok(Ok(vote)) => {
+                    votes.push(vote);
+                    deadline = deadline.min(now().plus(MAJORITY_TIMEOUT));
+                }
+                // Report the error of an address that the user knows, and a permanent one if possible.
+                Ok(Err(failure)) if last.transient && sentinel.as_sentinel().is_none() => {
+                    last = failure
+                }
+                Ok(Err(_)) | Err(_) => {}
+            }
+        }
+        votes.sort_by_key(|vote| sentinels.iter().position(|it| *it == vote.sentinel));
+        if votes.is_empty() { Err(last) } else { Ok(votes) }
+    }
+
+    /// Whether it is pointless to wait for the `pending` sentinels.
+    async fn is_decided(&self, first: &Address, votes: &[Vote], pending: &[Address]) -> bool {
+        let can_outvote = {
+            let sentinels = self.topology.sentinels.lock();
+            if sentinels.majority(votes).is_some()
+                || pending.iter().all(|it| sentinels.is_failing(it))
+            {
+                return true;
+            }
+            pending.len() >= sentinels.quorum()
+        };
+        // Without a master to keep, the first sentinel wins a tie.
+        match votes {
+            [vote]
+                if vote.sentinel == *first && !can_outvote && self.current_master().is_none() =>
+            {
+                self.check_role(&vote.master).await.is_ok()
+            }
+            _ => false,
+        }
+    }
+
+    async fn choose_master(&self, votes: &[Vote]) -> Result<Address, Failure> {
+        let current = self.current_master();
+        let majority = self.topology.sentinels.lock().majority(votes);
+        let mut candidates: Vec<&Address> = majority.or(current.as_ref()).into_iter().collect();
+        for vote in votes {
+            if majority.is_none() && !candidates.contains(&&vote.master) {
+                candidates.push(&vote.master);
+            }
+        }
+        // Without an alternative, the check of a silent master would only delay the lookup that finds its successor.
+        if let Some(current) = current.as_ref().filter(|current| candidates == [*current]) {
+            return Ok(current.clone());
+        }
+        let mut last = unknown_master();
+        for candidate in candidates {
+            match self.check_role(candidate).await {
+                Ok(()) => return Ok(candidate.clone()),
+                Err(failure) => last = failure,
+            }
+        }
+        Err(last)
+    }
+
+    fn current_master(&self) -> Option<Address> {
+        self.topology.masters().pop().filter(|_| self.topology.opening.is_open())
+    }
+
+    /// For a moment after a failover, sentinels still name the old master.
+    async fn check_role(&self, named: &Address) -> Result<(), Failure> {
+        match self.query(named, &[b"ROLE"]).await {
+            Ok(Reply::List(role)) if role.first() != Some(&Reply::Bytes(b"master".to_vec())) => {
+                Err(Failure::no_master("the server that the sentinels name is not a master"))
+            }
+            Err(failure) if failure.transient => Err(failure),
+            // If `ROLE` is not permitted, the first write will reveal a replica.
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Gets the vote of a sentinel, and records whether it has answered. Takes one round trip.
+    async fn ask_sentinel(self, sentinel: Address) -> Result<Vote, Failure> {
+        let command = self.topology.sentinel_command(b"GET-MASTER-ADDR-BY-NAME");
+        let (voter, reply) = join(self.identify(&sentinel), self.query(&sentinel, &command)).await;
+        let vote = reply.and_then(|reply| {
+            let master = read_address(items(&reply), &sentinel)
+                .ok_or_else(|| Failure::no_master("no sentinel knows a master of this name"))?;
+            Ok(Vote { sentinel: sentinel.clone(), voter: voter?, master })
+        });
+        let voter = vote.as_ref().ok().map(|vote| vote.voter.clone());
+        self.topology.sentinels.lock().record(&sentinel, voter);
+        vote
+    }
+
+    async fn identify(&self, sentinel: &Address) -> Result<Voter, Failure> {
+        let known = self.topology.sentinels.lock().voter_at(sentinel);
+        if let Some(voter) = known {
+            return Ok(voter);
+        }
+        match self.query(sentinel, &[b"SENTINEL", b"MYID"]).await {
+            Ok(Reply::Bytes(id)) => Ok(Voter::Id(id)),
+            Err(failure) if failure.transient => Err(failure),
+            Ok(_) | Err(_) => Ok(Voter::Anonymous(sentinel.clone())),
+        }
+    }
+
+    /// Asks a sentinel for its peers, and tries the new ones. Ignores failures, because the Redis user may lack the
+    /// permission.
+    async fn discover_peers(self, source: Address) {
+        let command = self.topology.sentinel_command(b"SENTINELS");
+        let Ok(reply) = self.query(&source, &command).await else { return };
+        self.topology.sentinels.lock().learn(read_peers(&reply, &source));
+        let unreached = self.topology.sentinels.lock().unreached();
+        join_all(unreached.into_iter().map(|peer| self.clone().ask_sentinel(peer))).await;
+    }
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "these tasks time out, and may end with their runtime"
+)]
+fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    tokio::spawn(crate::simulation::here(task))
+}
