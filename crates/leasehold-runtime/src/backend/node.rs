@@ -73,7 +73,8 @@ impl Node {
 
     /// Connects, if there is no connection yet.
     pub(super) async fn connect(&self) -> Result<(), Failure> {
-        self.connections.handle().open().await.map(drop)
+        let handle = self.connections.handle();
+        handle.open().await.map(drop).inspect_err(|_| self.connections.close(&handle))
     }
 
     /// Sends a call once. Takes one round trip, or two if the server has forgotten the script.

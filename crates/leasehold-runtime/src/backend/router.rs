@@ -61,9 +61,13 @@ impl Router {
         router
     }
 
-    /// Connects to a server, if there is no connection yet.
+    /// Connects to a server, if there is no connection yet. Tries again after a timeout, which one lost packet can cause.
     pub(crate) async fn connect(&self, server: &Address) -> Result<(), Failure> {
-        self.at(server, |node| async move { node.connect().await }).await
+        let connect = || self.at(server, |node| async move { node.connect().await });
+        match connect().await {
+            Err(failure) if failure.timed_out => connect().await,
+            outcome => outcome,
+        }
     }
 
     /// Sends a call once, to the master of its first key. Takes one round trip, or two if the server has forgotten the

@@ -83,7 +83,10 @@ impl SessionBuilder {
         self
     }
 
-    /// How long connecting may take. Default: 1 s.
+    /// How long one attempt to connect may take, including the lookup of the host name. Default: 1 s.
+    ///
+    /// [`connect`](Self::connect) repeats an attempt that times out, so it reports a silent server after twice this time.
+    /// A refused connection fails at once.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.settings.timeouts.connect = timeout;
         self

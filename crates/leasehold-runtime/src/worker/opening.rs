@@ -1,4 +1,4 @@
-//! Opens the session: one attempt for `connect`, and as many as it takes for `connect_lazy`.
+//! Opens the session: up to two attempts for `connect`, and as many as it takes for `connect_lazy`.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const SENTINEL_RECONNECT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How a session is opened.
 pub(crate) enum Start {
-    /// The caller waits for the outcome of one attempt.
+    /// The caller waits for the outcome.
     Eager(oneshot::Sender<Result<(), ConnectError>>),
     /// The session is in use already. `has_commands`: the user has given it a connection or a pool.
     Lazy { has_commands: bool },
@@ -30,7 +30,7 @@ pub(super) async fn run(grants: Grants, start: Start) {
     let core = grants.core.clone();
     let (opened, ready) = match start {
         Start::Lazy { has_commands } => (keep_trying(&grants, has_commands).await, None),
-        Start::Eager(ready) => match attempt(&grants, false).await {
+        Start::Eager(ready) => match open_eagerly(&grants).await {
             Ok(opened) => (opened, Some(ready)),
             Err(error) => return drop(ready.send(Err(error))),
         },
@@ -44,6 +44,18 @@ pub(super) async fn run(grants: Grants, start: Start) {
         core.came_back.notify_waiters();
     }
     inboxes.keep().await;
+}
+
+/// Repeats an attempt that has timed out. TCP resends a lost SYN only after a second, the default connect timeout.
+async fn open_eagerly(grants: &Grants) -> Result<Opened, ConnectError> {
+    match attempt(grants, false).await {
+        Err(ConnectError::Connect(error)) if error.is_timeout() => {
+            start_over(&grants.core);
+            grants.core.background.disconnect_all();
+            attempt(grants, false).await
+        }
+        outcome => outcome,
+    }
 }
 
 async fn keep_trying(grants: &Grants, has_commands: bool) -> Opened {
