@@ -3,7 +3,7 @@
 //! `Core` has the settings, connections and tables. `SessionHandle` adds the channel on which callers send the worker a
 //! `Task`. The worker keeps only the `Core`, so it stops when the last handle is dropped.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -22,9 +22,10 @@ use crate::mutex::Mutex;
 use crate::ops::Admission;
 use crate::options::{LockOptions, Quarantine, whole_ms};
 use crate::plan::{Calls, Identity, Plan, Spec};
+use crate::pruning_map::PruningMap;
 use crate::state::{
-    Acquisitions, CallLimits, CallPermit, CircuitBreaker, CircuitBreakers, Cleanup, Gate,
-    Registration, Replication, Schedule, Topics,
+    Acquisitions, CallLimits, CallPermit, CircuitBreaker, CircuitBreakers, Cleanup, Expectation,
+    Gate, InboxTable, Registration, Replication, Schedule, Topics,
 };
 
 /// A session that has reported this many differing limits forgets them.
@@ -80,7 +81,8 @@ pub(crate) struct Core {
     pub(crate) breakers: CircuitBreakers,
     /// The one exception to the layers: it contains acquires in flight, which themselves refer to the session.
     pub(crate) admission: Admission,
-    inboxes: Mutex<InboxStatus>,
+    inboxes: Mutex<InboxTable>,
+    expectations: PruningMap<Address, Expectation>,
     /// Requests a test of the inboxes (the Pub/Sub subscriptions): messages seem to be missing on a live connection.
     pub(crate) inbox_doubted: Notify,
     pub(crate) events: Events,
@@ -147,6 +149,7 @@ impl Core {
             breakers: CircuitBreakers::default(),
             admission: Admission::default(),
             inboxes: Mutex::default(),
+            expectations: PruningMap::default(),
             inbox_doubted: Notify::new(),
             events,
             came_back: Notify::new(),
@@ -264,33 +267,34 @@ impl Core {
     /// Whether messages arrive from the server of this key.
     pub(crate) fn has_inbox_for(&self, key: &[u8]) -> bool {
         let server = self.topology.master_of(key);
-        self.inboxes.lock().servers.get(&server) == Some(&true) && !self.topology.is_mute_at(key)
+        self.inboxes.lock().is_up(&server) && !self.topology.is_mute_at(key)
     }
 
     /// The masters from which messages arrive.
     pub(crate) fn heard_masters(&self) -> Vec<Address> {
         let mut masters = self.topology.masters();
         let inboxes = self.inboxes.lock();
-        masters.retain(|master| inboxes.servers.get(master) == Some(&true));
+        masters.retain(|master| inboxes.is_up(master));
         masters
     }
 
     /// Notes whether messages arrive from a server; `None` if it is no longer a master.
     pub(crate) fn inbox_is_up(&self, server: &Address, is_up: Option<bool>) {
-        let mut inboxes = self.inboxes.lock();
-        match is_up {
-            Some(is_up) => inboxes.servers.insert(server.clone(), is_up),
-            None => inboxes.servers.remove(server),
-        };
-        let are_up = inboxes.servers.values().all(|is_up| *is_up);
-        if !are_up && inboxes.are_up.is_none() {
-            return; // The session is being opened.
+        let change = self.inboxes.lock().set(server, is_up);
+        if let Some(event) = change {
+            self.events.emit(&event);
         }
-        let before = inboxes.are_up.replace(are_up);
-        drop(inboxes);
-        if before.is_some_and(|before| before != are_up) {
-            self.events.emit(if are_up { &Event::InboxUp } else { &Event::InboxDown });
+    }
+
+    /// Records that a waiter for this key has queued, and now depends on a message.
+    pub(crate) fn expect_message(&self, key: &[u8]) {
+        if let Some(expectation) = self.expectations.get(&self.topology.master_of(key)) {
+            expectation.begin();
         }
+    }
+
+    pub(crate) fn expectation_at(&self, server: &Address) -> Arc<Expectation> {
+        self.expectations.get_or_insert_with(server, Arc::default)
     }
 
     /// Records the server's time from a reply for this key.
@@ -346,14 +350,6 @@ impl Core {
     pub(crate) fn has_quarantine(&self) -> bool {
         self.settings.quarantine.is_some()
     }
-}
-
-/// Whether messages arrive.
-#[derive(Default)]
-struct InboxStatus {
-    servers: HashMap<Address, bool>,
-    /// Whether messages arrive from all servers; `None` until they have for the first time.
-    are_up: Option<bool>,
 }
 
 /// A task for the worker.

@@ -111,6 +111,7 @@ pub(super) async fn ask(session: &SessionHandle, plan: &Arc<Plan>, wait: Wait) -
             if let Some(position_sender) = &plan.acquisition.position_sender {
                 position_sender.publish(position);
             }
+            core.expect_message(plan.spec.key());
             let check_at = now().plus(first_check(core, plan, check_ms));
             let place = QueuePlace::new(ticket, now_us, plan.absent_ms(core.terms()));
             if !core.acquisitions.queued(plan.uuid(), place, check_at) {

@@ -4,6 +4,7 @@ mod acquisitions;
 mod call_limits;
 mod health;
 mod hold_state;
+mod inboxes;
 mod quarantine;
 mod replication;
 mod schedule;
@@ -15,6 +16,7 @@ pub(crate) use acquisitions::{
 pub(crate) use call_limits::{CallLimits, CallPermit};
 pub(crate) use health::{CircuitBreaker, CircuitBreakers, HEALTH_CHECK_TIMEOUT, ProbeResult};
 pub(crate) use hold_state::{Evidence, HoldState};
+pub(crate) use inboxes::{Expectation, InboxTable};
 pub(crate) use quarantine::{ConfirmationRequest, Gate, Unconfirmed};
 pub(crate) use replication::{Acknowledged, ReplicaWaiters, Replication, ReplicationRequest};
 pub(crate) use schedule::{Job, Run, Schedule};

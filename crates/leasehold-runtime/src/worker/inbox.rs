@@ -3,7 +3,8 @@
 //!
 //! A subscription can stop delivering without being closed. So the session publishes a nonce (a *proof*) to itself:
 //! after subscribing, as a heartbeat, and when messages seem to be missing. If the nonce does not arrive, the session
-//! reconnects. It checks every waiter whenever messages may have been lost (I11).
+//! reconnects. It checks every waiter whenever messages may have been lost (I11). The heartbeat comes early if a waiter
+//! has queued, and no message has followed within a check interval.
 //!
 //! A server that delivers no messages is *mute*. There the session has no subscription, its waiters poll, and it
 //! repeats the test with backoff.
@@ -17,6 +18,7 @@ use std::time::Duration;
 use futures_util::future::join;
 use leasehold_lua::wire::Push;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 use super::grants::Grants;
 use super::probe::probe;
@@ -32,6 +34,9 @@ const MIN_TEST_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Proxies close a quiet connection, HAProxy often after 30 seconds. So the inbox is tested this often in any case.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
+
+/// A test waits half of a check interval before it publishes a second time, but at least this long.
+const MIN_PUBLISH_TIMEOUT: Duration = Duration::from_millis(125);
 
 /// The longest interval between two tests of a mute server.
 const MAX_MUTE_TEST_INTERVAL: Duration = Duration::from_secs(60);
@@ -175,17 +180,20 @@ async fn until_lost(core: &Core, server: &Address, signals: &mut Signals) {
     let mut next_test = now();
     let mut pushed_before = None;
     let mut next_heartbeat = now().plus(HEARTBEAT_INTERVAL);
+    let expectation = core.expectation_at(server);
     loop {
         let doubted = async {
             sleep_until(next_test).await;
             core.inbox_doubted.notified().await;
         };
+        let overdue = expectation.overdue(core.settings.check_every);
         tokio::select! {
             signal = signals.recv() => match signal {
                 Some(Signal::Proof(_)) => continue,
                 Some(Signal::Down) | None => return,
             },
-            () = sleep_until(next_heartbeat) => {
+            _ = timeout(next_heartbeat.left(), overdue) => {
+                expectation.end();
                 match test(core, server, &core.identity.inbox, signals, false).await {
                     Err(failure) if failure.is_mute() => return,
                     // If the message could not be sent, that says nothing about the subscription.
@@ -212,12 +220,16 @@ async fn listen(grants: &Grants, server: &Address, channel: &[u8]) -> Result<Inb
     let core = &grants.core;
     let (signal, mut signals) = mpsc::unbounded_channel();
     let receiver = grants.clone();
-    let deliver = move |event| match event {
-        SubscriptionEvent::Message(Push::Proof { nonce }) => {
-            drop(signal.send(Signal::Proof(nonce)))
+    let expectation = core.expectation_at(server);
+    let deliver = move |event| {
+        expectation.end();
+        match event {
+            SubscriptionEvent::Message(Push::Proof { nonce }) => {
+                drop(signal.send(Signal::Proof(nonce)))
+            }
+            SubscriptionEvent::Message(push) => receiver.receive(push),
+            SubscriptionEvent::Closed => drop(signal.send(Signal::Down)),
         }
-        SubscriptionEvent::Message(push) => receiver.receive(push),
-        SubscriptionEvent::Closed => drop(signal.send(Signal::Down)),
     };
     let subscription = core.background.subscribe(server, channel, deliver).await?;
     test(core, server, channel, &mut signals, true).await?;
@@ -235,9 +247,16 @@ async fn test(
 ) -> Result<(), Failure> {
     let nonce = format!("{:016x}", random());
     let proof = Push::proof(&nonce);
-    let probing =
-        async { if with_scripts { probe(core, server, channel, &proof).await } else { Ok(0) } };
-    let (receivers, probed) = join(core.background.publish(server, channel, &proof), probing).await;
+    let publish = || core.background.publish(server, channel, &proof);
+    let (receivers, probed) = if with_scripts {
+        join(publish(), probe(core, server, channel, &proof)).await
+    } else {
+        // The connection for calls may have died with the subscription. Giving up on it early gets a new one.
+        match timeout(MIN_PUBLISH_TIMEOUT.max(core.settings.check_every / 2), publish()).await {
+            Ok(receivers) => (receivers, Ok(0)),
+            Err(_) => (publish().await, Ok(0)),
+        }
+    };
     if receivers? == 0 {
         // Nobody listens where grants are published, even if the message arrives by way of a replica.
         core.background.disconnect(server);
@@ -256,6 +275,6 @@ async fn test(
         }
         Ok(())
     };
-    let arrived = tokio::time::timeout(core.settings.timeouts.response, arriving).await;
+    let arrived = timeout(core.settings.timeouts.response, arriving).await;
     arrived.unwrap_or_else(|_| Err(Failure::mute("a message to the session did not arrive")))
 }
