@@ -9,6 +9,7 @@ use std::time::Duration;
 use leasehold_lua::reply::Why;
 
 use crate::config_error::ConfigError;
+use crate::escaped::Escaped;
 use crate::holder::Holder;
 use crate::name::Name;
 pub use backend::{BackendError, BackendErrorKind};
@@ -383,7 +384,31 @@ pub struct DrainError {
     pub unanswered: usize,
 }
 
+/// Why a session is not [healthy](crate::Session::health).
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct HealthError {
+    /// What is wrong. If several masters are affected, this is about the first one.
+    pub cause: BackendError,
+    /// The affected masters, each as `host:port` or as the path of a socket. In a cluster, the other masters may still
+    /// work. A session that has not connected or finds no master lists its configured addresses, and a closed one none.
+    pub servers: Vec<String>,
+}
+
+impl fmt::Display for HealthError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.cause)?;
+        if !self.servers.is_empty() {
+            write!(f, " (servers: {})", Escaped(&self.servers.join(", ")))?;
+        }
+        Ok(())
+    }
+}
+
+impl std::error::Error for HealthError {}
+
 debug_as_display!(
+    HealthError,
     ConnectError,
     AcquireError,
     Lost,

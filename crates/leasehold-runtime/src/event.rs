@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::{BackendErrorKind, LostReason, rounded};
+use crate::escaped::Escaped;
 use crate::holder::Trace;
 use crate::name::Name;
 use crate::shield::shielded;
@@ -140,6 +141,21 @@ pub enum Event {
         /// That address, as `host:port`.
         seed: String,
     },
+    /// A session that had connected has lost a master, so [`health`](crate::Session::health) fails. Not reported again
+    /// before [`OutageEnded`](Self::OutageEnded), even if more masters fail.
+    OutageStarted {
+        /// The kind of the cause.
+        kind: BackendErrorKind,
+        /// The cause, for people to read.
+        reason: String,
+        /// The [affected servers](crate::HealthError::servers).
+        servers: Vec<String>,
+    },
+    /// All masters answer again, or have been replaced. Not reported after a shutdown.
+    OutageEnded {
+        /// The time since [`OutageStarted`](Self::OutageStarted).
+        lasted: Duration,
+    },
 }
 
 impl Event {
@@ -159,6 +175,8 @@ impl Event {
             | Self::InboxUp
             | Self::NotConnected { .. }
             | Self::Connected
+            | Self::OutageStarted { .. }
+            | Self::OutageEnded { .. }
             | Self::ThrottlingEnded
             | Self::ClusterReplaced { .. }
             | Self::Polling { .. }
@@ -189,6 +207,10 @@ impl fmt::Display for Event {
             Self::NotConnected { reason, .. } => write!(f, "not connected to redis yet: {reason}"),
             Self::Connected => f.write_str("connected to redis"),
             Self::ClusterReplaced { seed } => write!(f, "moved to a new cluster at {seed}"),
+            Self::OutageStarted { reason, servers, .. } => {
+                write!(f, "outage of {}: {reason}", Escaped(&servers.join(", ")))
+            }
+            Self::OutageEnded { lasted } => write!(f, "outage ended after {:?}", rounded(*lasted)),
             Self::InboxDown => f.write_str("receiving no messages"),
             Self::InboxUp => f.write_str("receiving messages again"),
             Self::Polling { reason } => write!(f, "redis sends no messages, polling: {reason}"),
@@ -249,6 +271,10 @@ fn log(event: &Event, trace: Option<Trace>) {
         Event::NotConnected { reason, .. } => tracing::warn!(reason, "not connected to redis yet"),
         Event::Connected => tracing::info!("connected to redis"),
         Event::ClusterReplaced { seed } => tracing::warn!(seed, "moved to a new cluster"),
+        Event::OutageStarted { reason, servers, .. } => {
+            tracing::error!(?servers, reason, "outage started")
+        }
+        Event::OutageEnded { lasted } => tracing::warn!(?lasted, "outage ended"),
         Event::InboxDown => tracing::warn!("receiving no messages"),
         Event::InboxUp => tracing::warn!("receiving messages again"),
         Event::Polling { reason } => tracing::warn!(reason, "redis sends no messages, polling"),

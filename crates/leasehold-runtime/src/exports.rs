@@ -5,7 +5,7 @@ pub use crate::config_error::ConfigError;
 pub use crate::engine::{Place, Request};
 pub use crate::error::{
     AcquireError, AdoptError, BackendError, BackendErrorKind, ConnectError, DrainError,
-    ExtendError, Lost, LostReason, ReleaseError, ShutdownError,
+    ExtendError, HealthError, Lost, LostReason, ReleaseError, ShutdownError,
 };
 pub use crate::event::Event;
 pub use crate::guard::{Any, Exclusive, Guard, LostFuture, Mode};

@@ -3,6 +3,8 @@
 //! `Core` has the settings, connections and tables. `SessionHandle` adds the channel on which callers send the worker a
 //! `Task`. The worker keeps only the `Core`, so it stops when the last handle is dropped.
 
+mod health;
+
 use std::collections::HashSet;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +17,6 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::backend::{Address, Commands, Failure, Grace, Router, Timeouts, Topology};
 use crate::clock::{Drift, Moment, Sample, ServerClock, now};
-use crate::error::{BackendError, BackendErrorKind};
 use crate::event::{Event, Events};
 use crate::fork::Opener;
 use crate::mutex::Mutex;
@@ -24,8 +25,8 @@ use crate::options::{LockOptions, Quarantine, whole_ms};
 use crate::plan::{Calls, Identity, Plan, Spec};
 use crate::pruning_map::PruningMap;
 use crate::state::{
-    Acquisitions, CallLimits, CallPermit, CircuitBreaker, CircuitBreakers, Cleanup, Expectation,
-    Gate, InboxTable, Registration, Replication, Schedule, Topics,
+    Acquisitions, CallLimits, CallPermit, CircuitBreakers, Cleanup, Expectation, Gate, InboxTable,
+    Registration, Replication, Schedule, Topics,
 };
 
 /// A session that has reported this many differing limits forgets them.
@@ -86,6 +87,8 @@ pub(crate) struct Core {
     /// Requests a test of the inboxes (the Pub/Sub subscriptions): messages seem to be missing on a live connection.
     pub(crate) inbox_doubted: Notify,
     pub(crate) events: Events,
+    /// Notified when an outage may have begun.
+    pub(crate) health_changed: Notify,
     /// Wakes callers from their retry backoff, because the server is back.
     pub(crate) came_back: Notify,
     pub(crate) counters: Counters,
@@ -152,6 +155,7 @@ impl Core {
             expectations: PruningMap::default(),
             inbox_doubted: Notify::new(),
             events,
+            health_changed: Notify::new(),
             came_back: Notify::new(),
             counters: Counters::default(),
             calls: CallLimits::default(),
@@ -280,7 +284,16 @@ impl Core {
 
     /// Notes whether messages arrive from a server; `None` if it is no longer a master.
     pub(crate) fn inbox_is_up(&self, server: &Address, is_up: Option<bool>) {
-        let change = self.inboxes.lock().set(server, is_up);
+        self.inboxes.lock().set(server, is_up);
+        self.report_inboxes();
+    }
+
+    /// Emits an event if messages have stopped, or arrive again. A mute server has sent none to begin with.
+    pub(crate) fn report_inboxes(&self) {
+        let hangs = |server: &Address| {
+            self.breaker_of(server).is_down() && self.topology.abilities.why_mute(server).is_none()
+        };
+        let change = self.inboxes.lock().change(hangs);
         if let Some(event) = change {
             self.events.emit(&event);
         }
@@ -317,34 +330,6 @@ impl Core {
     pub(crate) fn resynchronize(&self) {
         self.clocks.lock().clear();
         self.schedule.make_all_due();
-    }
-
-    pub(crate) fn breaker_of(&self, server: &Address) -> Arc<CircuitBreaker> {
-        self.breakers.for_server(server, || self.topology.health(server))
-    }
-
-    /// Requests a health check of the server if `error` is typical of an outage.
-    pub(crate) fn suspect(&self, server: &Address, error: &BackendError) {
-        if error.is_outage() {
-            self.breakers.suspect(&self.breaker_of(server));
-        }
-    }
-
-    /// The cause of the outage, if the circuit breaker of this key's master is open. A backlog never opens the breaker.
-    pub(crate) fn known_outage(&self, key: &[u8]) -> Option<BackendError> {
-        let breaker = self
-            .breakers
-            .may_any_be_open()
-            .then(|| self.breaker_of(&self.topology.master_of(key)))?;
-        let cause = || self.topology.opening.error().or_else(|| breaker.health.last_failure());
-        breaker.is_down().then(|| cause().unwrap_or_else(BackendError::timed_out))
-    }
-
-    /// Requests a test of the inboxes if the server has become a replica, because grants are then published elsewhere.
-    pub(crate) fn note_failure(&self, failure: &Failure) {
-        if failure.error.kind() == BackendErrorKind::ReadOnly {
-            self.inbox_doubted.notify_waiters();
-        }
     }
 
     pub(crate) fn has_quarantine(&self) -> bool {

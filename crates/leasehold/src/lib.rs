@@ -12,10 +12,10 @@ pub use leasehold_runtime::exports::*;
 #[doc(inline)]
 pub use leasehold_runtime::{
     AcquireError, AdoptError, Any, BackendError, BackendErrorKind, Commands, ConfigError,
-    ConnectError, DrainError, Event, Exclusive, ExtendError, FencingToken, Finding, Guard, Holder,
-    LockOptions, Lost, LostFuture, LostReason, Mode, Name, Owner, Place, Position, Preflight,
-    Queue, ReleaseError, Request, Server, Session, SessionBuilder, Severity, ShutdownError,
-    Statistics, Subject, Trace, Waiter,
+    ConnectError, DrainError, Event, Exclusive, ExtendError, FencingToken, Finding, Guard,
+    HealthError, Holder, LockOptions, Lost, LostFuture, LostReason, Mode, Name, Owner, Place,
+    Position, Preflight, Queue, ReleaseError, Request, Server, Session, SessionBuilder, Severity,
+    ShutdownError, Statistics, Subject, Trace, Waiter,
 };
 
 #[cfg(feature = "fair-lock")]

@@ -23,8 +23,10 @@ const TRANSIENT_PHRASES: [&str; 6] = [
     "access a slot not served",
     "during rehashing of the slot",
     "on a stale replica",
-    "max number of clients",
+    TOO_MANY_CLIENTS,
 ];
+
+const TOO_MANY_CLIENTS: &str = "max number of clients";
 
 /// The errors of a server that accepts connections, but is not in service.
 const OUT_OF_SERVICE: [&str; 3] = ["LOADING", "CLUSTERDOWN", "MASTERDOWN"];
@@ -297,6 +299,13 @@ impl BackendError {
     /// Whether an outage would cause this error. Overload causes some of these errors too.
     pub(crate) fn is_outage(&self) -> bool {
         self.kind() == Kind::Unreachable || OUT_OF_SERVICE.contains(&self.code())
+    }
+
+    /// Whether the server is up, but refuses all calls of the session, whatever their keys.
+    pub(crate) fn is_lockout(&self) -> bool {
+        matches!(self.kind(), Kind::Auth | Kind::Tls)
+            || self.code() == "BUSY"
+            || self.detail().contains(TOO_MANY_CLIENTS)
     }
 
     /// Whether the error is a mere timeout, which overload can cause.

@@ -70,6 +70,11 @@ impl ServerHealth {
         self.answered.get()
     }
 
+    /// When the server last ran a script successfully.
+    pub(crate) fn last_success(&self) -> Moment {
+        self.served.get()
+    }
+
     /// Whether the server has run a script since `moment`, and belongs to the session's cluster.
     pub(crate) fn has_served_since(&self, moment: Moment) -> bool {
         self.served.get() > moment && !self.is_foreign.load(Ordering::Relaxed)

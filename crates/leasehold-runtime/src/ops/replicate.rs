@@ -102,7 +102,7 @@ async fn serve(core: Arc<Core>, waiters: Arc<ReplicaWaiters>) {
             Renewed::Failed(failure) => Err(failure),
         };
         if let Err(failure) = &answer {
-            core.note_failure(failure);
+            core.note_failure(state.plan.spec.key(), failure);
         }
         // If nobody receives it, the acquire was dropped, and the hold is released.
         drop(request.reply.send(answer));

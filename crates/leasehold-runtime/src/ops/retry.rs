@@ -104,7 +104,7 @@ pub(super) async fn send_while(
         if let Some(reply) = failure.pending.take() {
             slow_attempt = SlowAttempt(Some((sent, reply.0())));
         }
-        core.note_failure(&failure);
+        core.note_failure(key_of(call), &failure);
         if is_try {
             core.suspect(&core.topology.master_of(key_of(call)), &failure.error);
         }

@@ -387,7 +387,7 @@ impl SessionBuilder {
         let topology = self.providers.subscribe(self.topology)?;
         #[cfg(not(feature = "token-based-authentication"))]
         let topology = self.topology;
-        crate::telemetry::describe();
+        crate::telemetry::session_started();
         let id = new_id();
         let (host, pid) = host_and_pid();
         let identity = Identity {

@@ -18,7 +18,7 @@ pub use preflight::{Finding, Preflight, Severity, Subject};
 pub use server::Server;
 
 use crate::backend::Topology;
-use crate::error::{BackendError, ConnectError, DrainError, ShutdownError};
+use crate::error::{BackendError, ConnectError, DrainError, HealthError, ShutdownError};
 use crate::handle::{Leftovers, SessionHandle, StopKind};
 
 /// A connection to Redis that all locks of a process share. Open one when the process starts. If it has to start even
@@ -225,6 +225,24 @@ impl Session {
     /// Dropping the future ends the checks. Locks that they have acquired are free within five seconds.
     pub async fn preflight(&self) -> Result<Preflight, BackendError> {
         preflight::run(&self.handle.core).await
+    }
+
+    /// Whether Redis is reachable, as far as the session knows. This sends nothing, so a readiness probe can call it as
+    /// often as it likes.
+    ///
+    /// With the default timeouts, a busy session knows of an outage within about 7 seconds, and an idle one within 25.
+    /// It notices the server's return within about a second. A server that is slow, full or read-only counts as reachable;
+    /// [`preflight`](Self::preflight) checks more. [`Event::OutageStarted`](crate::Event::OutageStarted) and
+    /// [`Event::OutageEnded`](crate::Event::OutageEnded) report the changes.
+    ///
+    /// # Errors
+    /// [`HealthError`], with the cause and the affected servers, if
+    /// * a master does not answer or is out of service, or no master can be found,
+    /// * a master turns the session away, as after a change of the password, which takes up to 25 seconds to show,
+    /// * a session from [`connect_lazy`](SessionBuilder::connect_lazy) has not connected yet, or
+    /// * a drain or a shutdown has begun. The cause then has the kind [`Closed`](crate::BackendErrorKind::Closed).
+    pub fn health(&self) -> Result<(), HealthError> {
+        self.handle.core.health()
     }
 
     /// Counts of what the session has done, and of what it is doing.

@@ -1,7 +1,7 @@
 //! One circuit breaker per server, so that tries and fail-open callers need not wait during an outage.
 //!
 //! A timeout alone does not prove an outage: the server may have a backlog, or this process may lack CPU time. So
-//! callers never open a breaker themselves. Fail-open callers register here while they wait, and a failed try or
+//! callers never open a breaker themselves. Fail-open callers register here while they wait, and a failed call or
 //! subscription marks the server as suspected. The worker then starts a health check (`worker/health.rs`) that probes
 //! the server and records what it finds.
 //!
@@ -19,6 +19,7 @@ use tokio::sync::Notify;
 
 use crate::backend::{Address, ServerHealth};
 use crate::clock::{Moment, now};
+use crate::error::BackendError;
 use crate::event::REPORT_INTERVAL;
 use crate::mutex::Mutex;
 use crate::plan::Spec;
@@ -157,6 +158,8 @@ struct BreakerState {
     /// The idle timeout that the health check uses. `None` if no health check is running or requested.
     idle_timeout: Option<Duration>,
     probe_result: Option<ProbeResult>,
+    /// When the server has last turned a probe away, and why.
+    lockout: Option<(Moment, BackendError)>,
 }
 
 /// What unanswered probes have shown so far. The server's next answer invalidates it.
@@ -210,6 +213,16 @@ impl CircuitBreaker {
 
     pub(crate) fn is_down(&self) -> bool {
         self.probe_result().is_some_and(|result| result.is_down)
+    }
+
+    /// Why the server turns the session away, unless it has run a script since.
+    pub(crate) fn lockout(&self) -> Option<BackendError> {
+        let (at, cause) = self.state.lock().lockout.clone()?;
+        (self.health.last_success() < at).then_some(cause)
+    }
+
+    pub(crate) fn set_lockout(&self, cause: Option<BackendError>) {
+        self.state.lock().lockout = cause.map(|cause| (now(), cause));
     }
 
     /// Records the probe's result, and wakes the callers if the breaker opens. Pass `None` when probing ends.

@@ -22,17 +22,17 @@ impl InboxTable {
         self.servers.get(server) == Some(&true)
     }
 
-    /// Records whether messages arrive from a server; `None` if it is no longer a master. Returns the event to report.
-    pub(crate) fn set(&mut self, server: &Address, is_up: Option<bool>) -> Option<Event> {
+    /// Records whether messages arrive from a server; `None` if it is no longer a master.
+    pub(crate) fn set(&mut self, server: &Address, is_up: Option<bool>) {
         match is_up {
             Some(is_up) => self.servers.insert(server.clone(), is_up),
             None => self.servers.remove(server),
         };
-        self.change()
     }
 
-    fn change(&mut self) -> Option<Event> {
-        let are_up = self.servers.values().all(|is_up| *is_up);
+    /// The event to report, if any. An open inbox counts as down while its server `hangs`.
+    pub(crate) fn change(&mut self, hangs: impl Fn(&Address) -> bool) -> Option<Event> {
+        let are_up = self.servers.iter().all(|(server, is_up)| *is_up && !hangs(server));
         if !are_up && self.are_up.is_none() {
             return None; // The session is being opened.
         }

@@ -27,6 +27,7 @@ const RENEWAL_FAILURES: &str = "leasehold_renewal_failures_total";
 const MISSED_TURNS: &str = "leasehold_missed_turns_total";
 const BYPASSED: &str = "leasehold_bypassed_total";
 const QUARANTINED: &str = "leasehold_quarantined_total";
+const OUTAGES: &str = "leasehold_sessions_in_outage";
 
 /// Gives the installed recorder the help text of every metric.
 pub(crate) fn describe() {
@@ -44,6 +45,7 @@ pub(crate) fn describe() {
     let lag = "How long after its due time a renewal was answered.";
     describe_histogram!(RENEWAL_LAG, Unit::Seconds, lag);
     describe_counter!(RENEWAL_FAILURES, "Renewals that got no answer or were refused.");
+    describe_gauge!(OUTAGES, "Sessions that cannot reach a master of Redis.");
     describe_counter!(MISSED_TURNS, "Turns that waiters of a fair lock have missed.");
     describe_counter!(QUARANTINED, "Grants that were given back because Redis was in quarantine.");
     describe_counter!(
@@ -52,7 +54,7 @@ pub(crate) fn describe() {
     );
 }
 
-/// The labels that every metric has.
+/// The labels that every metric of a lock has.
 fn labels_of(spec: &Spec) -> LabelSet {
     labels!("class" => spec.options.class, "primitive" => spec.verbs.primitive(spec.share()))
 }
@@ -99,6 +101,28 @@ impl Drop for ThrottledMetrics {
     fn drop(&mut self) {
         self.0.decrement(1);
     }
+}
+
+/// Counts a session while it is in an outage.
+pub(super) struct OutageMetrics(Gauge);
+
+impl OutageMetrics {
+    pub(super) fn new() -> Self {
+        let gauge = gauge!(OUTAGES);
+        gauge.increment(1);
+        Self(gauge)
+    }
+}
+
+impl Drop for OutageMetrics {
+    fn drop(&mut self) {
+        self.0.decrement(1);
+    }
+}
+
+/// Registers the gauge of outages, so that a healthy process shows zero.
+pub(super) fn session_started() {
+    gauge!(OUTAGES).increment(0);
 }
 
 /// Counts a lock as held until this value is dropped, and then records for how long.

@@ -25,6 +25,16 @@ impl ThrottledMetrics {
     }
 }
 
+pub(super) struct OutageMetrics;
+
+impl OutageMetrics {
+    pub(super) fn new() -> Self {
+        Self
+    }
+}
+
+pub(super) fn session_started() {}
+
 pub(super) struct HoldMetrics;
 
 impl HoldMetrics {

@@ -19,7 +19,6 @@ use crate::holder::Trace;
 use crate::plan::{Plan, Spec};
 use crate::shield::shielded;
 use crate::token::FencingToken;
-pub(crate) use metrics::describe;
 use spans::Span;
 
 /// The metrics and the span of one acquire. `Drop` records the outcome, which is "dropped" unless `ended` was called.
@@ -108,6 +107,27 @@ impl Drop for ThrottledGauge {
     fn drop(&mut self) {
         shielded(|| self.0 = None);
     }
+}
+
+/// Counts a session as being in an outage until this value is dropped.
+pub(crate) struct OutageGauge(Option<metrics::OutageMetrics>);
+
+impl OutageGauge {
+    pub(crate) fn new() -> Self {
+        Self(shielded(metrics::OutageMetrics::new))
+    }
+}
+
+impl Drop for OutageGauge {
+    fn drop(&mut self) {
+        shielded(|| self.0 = None);
+    }
+}
+
+/// Describes all metrics, and registers those of a session.
+pub(crate) fn session_started() {
+    metrics::describe();
+    shielded(metrics::session_started);
 }
 
 /// The metrics and the span of a lock whose caller has got the guard. Dropping this value ends both.

@@ -159,7 +159,7 @@ async fn check_chunk(
     let reply = match answer.and_then(|reply| read(&reply, asked.len())) {
         Ok(reply) => reply,
         Err(failure) => {
-            core.note_failure(&failure);
+            core.note_failure(spec.key(), &failure);
             // A permanent failure ends the waits. A transient failure leads to another check.
             for (plan, _) in asked.iter().filter(|_| !failure.transient) {
                 let name = plan.name().clone();

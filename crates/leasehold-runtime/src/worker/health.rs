@@ -155,6 +155,9 @@ impl HealthCheck<'_> {
             let is_down =
                 listened >= HEALTH_CHECK_TIMEOUT && has_failed_twice.load(Ordering::Relaxed);
             breaker.set_probe_result(Some(ProbeResult { last_answer, listened, is_down }));
+            if is_down {
+                self.core.health_changed.notify_one();
+            }
             let began = now();
             let step = (listened / 4).clamp(MIN_LISTEN_INTERVAL, MAX_LISTEN_INTERVAL);
             tokio::time::sleep(step).await;

@@ -6,12 +6,13 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::FutureExt;
+use futures_util::future::{join, join_all};
 use tokio::task::AbortHandle;
 
 use super::grants::Grants;
 use super::inbox::{self, Inbox};
-use super::{JoinSet, replacement};
+use super::{JoinSet, outages, replacement};
 use crate::backend::Address;
 use crate::clock::{Backoff, now, sleep_until};
 use crate::error::ConnectError;
@@ -78,8 +79,9 @@ impl Inboxes {
             core.topology.lookup_due(last_lookup).await;
             let began = now();
             // If the lookup fails, nothing changes. Failing inboxes trigger another lookup.
-            if let Ok(servers) = core.background.masters().await {
-                self.follow(servers);
+            match core.background.masters().await {
+                Ok(servers) => self.follow(servers),
+                Err(_) => core.health_changed.notify_one(),
             }
             let was_quiet = began.since(last_lookup) >= QUIET_INTERVAL;
             if was_quiet || !core.topology.is_unchanged_since(last_lookup) {
@@ -93,7 +95,8 @@ impl Inboxes {
     fn add(&mut self, server: Address, opened: Option<Inbox>) {
         self.grants.core.inbox_is_up(&server, Some(opened.is_some()));
         let keeping = inbox::keep(self.grants.clone(), server.clone(), opened);
-        self.tasks.insert(server, self.running.spawn(keeping));
+        let watching = outages::watch(self.grants.core.clone(), server.clone());
+        self.tasks.insert(server, self.running.spawn(join(keeping, watching).map(drop)));
     }
 
     /// Closes the inboxes at former masters, and opens those at new ones.

@@ -35,7 +35,7 @@ pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
             core.topics.poll_answered(&due, look, &outcomes, next)
         }
         Err(failure) => {
-            core.note_failure(&failure);
+            core.note_failure(&key, &failure);
             core.topics.poll_failed(&due, &failure)
         }
     };

@@ -9,6 +9,7 @@ mod inbox;
 mod inboxes;
 mod looks;
 mod opening;
+mod outages;
 mod polling;
 mod probe;
 mod quarantine;

@@ -136,6 +136,7 @@ fn report(core: &Core, error: &ConnectError) {
         gate.saw_outage();
     }
     opening.ended(Err(cause));
+    core.health_changed.notify_one();
     if !is_known {
         core.events.emit(&Event::NotConnected { kind, reason });
     }

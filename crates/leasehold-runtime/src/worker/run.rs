@@ -17,7 +17,9 @@ use tokio::sync::mpsc;
 
 use super::cleanup::End;
 use super::opening::Start;
-use super::{JoinSet, checks, cleanup, grants, health, looks, opening, quarantine, watchdog};
+use super::{
+    JoinSet, checks, cleanup, grants, health, looks, opening, outages, quarantine, watchdog,
+};
 use crate::clock::{Moment, now, sleep_until};
 use crate::handle::{Core, Leftovers, Stop, StopKind, Task};
 use crate::plan::{Calls, Plan};
@@ -100,6 +102,7 @@ async fn work(core: Arc<Core>, tasks: &mut mpsc::UnboundedReceiver<Task>, start:
         drain_until: None,
     };
     worker.background.spawn(health::serve(worker.core.clone()));
+    worker.background.spawn(outages::report(worker.core.clone()));
     match worker.serve(tasks).await {
         Exit::HandlesDropped => worker.finish(tasks).await,
         Exit::Drained => {

@@ -20,7 +20,7 @@ use futures_util::future::join_all;
 use leasehold_lua::Call;
 use uuid::Uuid;
 
-use crate::backend::Failure;
+use crate::backend::{Failure, key_of};
 use crate::clock::{Moment, now, sleep_towards};
 use crate::event::Event;
 use crate::handle::Core;
@@ -178,7 +178,7 @@ async fn send(
         () = first_expiry(batch) => Err(Failure::timed_out()),
     };
     if let Err(failure) = &reply {
-        core.note_failure(failure);
+        core.note_failure(key_of(&call), failure);
     }
     let reply = reply?;
     let (_, answers) = Renewed::all(&reply, batch.len());

@@ -187,7 +187,7 @@ pub(crate) fn left_at(quarantine: Quarantine, marker: Marker, at_us: u64) -> Dur
 }
 
 fn explained(core: &Core, mut failure: Failure) -> Failure {
-    core.note_failure(&failure);
+    core.note_failure(b"", &failure);
     let kind = failure.error.kind();
     let detail = failure.error.detail();
     if matches!(kind, NoPermission | Unsupported) {

@@ -62,6 +62,11 @@ impl AcquisitionTable {
 }
 
 impl Acquisitions {
+    /// Whether neither a drain nor a shutdown has begun.
+    pub(crate) fn is_open(&self) -> bool {
+        self.table.lock().status == Status::Open
+    }
+
     /// `false` during a drain, in which holders may still count a latch down.
     pub(crate) fn is_shut_down(&self) -> bool {
         matches!(self.table.lock().status, Status::Closed | Status::Drained)
