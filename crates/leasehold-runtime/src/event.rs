@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::error::{BackendErrorKind, LostReason, rounded};
+use crate::error::{BackendError, BackendErrorKind, LostReason, rounded};
 use crate::escaped::Escaped;
 use crate::holder::Trace;
 use crate::name::Name;
@@ -14,6 +14,9 @@ use crate::shield::shielded;
 pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Something that operators may want to know. It contains neither passwords nor ids of acquisitions.
+///
+/// With the feature `tracing`, events are also logged. A session logs each of `RenewalFailed`, `Late` and `LimitDiffers` at
+/// most once in 10 seconds, with a `count` and a `cause`. The [callback](crate::SessionBuilder::on_event) gets all of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
@@ -243,30 +246,55 @@ impl Events {
     }
 
     /// Like `emit`, but also logs the trace (printable id) of the acquisition that the event concerns.
-    #[cfg_attr(not(feature = "tracing"), expect(unused_variables, reason = "there is no log"))]
     pub(crate) fn emit_for(&self, trace: impl Into<Option<Trace>>, event: &Event) {
-        #[cfg(feature = "tracing")]
-        shielded(|| log(event, trace.into()));
+        log(event, &LogFields { trace: trace.into(), ..LogFields::default() });
+        self.notify(event);
+    }
+
+    /// Only calls the user's callback.
+    pub(crate) fn notify(&self, event: &Event) {
         if let Some(callback) = &self.0 {
             shielded(|| callback(event));
         }
     }
 }
 
+/// What a line of the log adds to its event.
+#[derive(Default)]
+#[cfg_attr(not(feature = "tracing"), expect(dead_code, reason = "there is no log"))]
+pub(crate) struct LogFields {
+    pub(crate) trace: Option<Trace>,
+    /// Why a renewal has failed.
+    pub(crate) cause: Option<BackendError>,
+    /// How many events a rate-limited line stands for.
+    pub(crate) count: u64,
+}
+
+#[cfg_attr(not(feature = "tracing"), expect(unused_variables, reason = "there is no log"))]
+pub(crate) fn log(event: &Event, fields: &LogFields) {
+    #[cfg(feature = "tracing")]
+    shielded(|| write_line(event, fields));
+}
+
 #[cfg(feature = "tracing")]
-fn log(event: &Event, trace: Option<Trace>) {
+fn write_line(event: &Event, LogFields { trace, cause, count }: &LogFields) {
     let trace = trace.map(tracing::field::display);
     let lock = event.name().map(tracing::field::display);
     match event {
         Event::RenewalFailed { failures, .. } => {
-            tracing::warn!(lock, trace, failures, "renewal failed")
+            let cause = cause.as_ref().map(tracing::field::display);
+            tracing::warn!(lock, trace, failures, count, cause, "renewal failed");
         }
-        Event::Late { by, .. } => tracing::warn!(lock, trace, ?by, "renewal was late"),
+        Event::Late { by, .. } => {
+            let cause = "the process got no CPU time, or redis was slow";
+            tracing::warn!(lock, trace, ?by, count, cause, "renewal was late");
+        }
         Event::HeldLong { held_for, .. } => tracing::warn!(lock, trace, ?held_for, "held for long"),
         Event::Lost { reason, .. } => tracing::error!(lock, trace, %reason, "lock lost"),
         Event::ReleaseUnknown { .. } => tracing::warn!(lock, trace, "release not confirmed"),
         Event::LimitDiffers { ours, server, .. } => {
-            tracing::warn!(lock, ours, server, "semaphore has another limit");
+            let cause = "another process or an operator has set it";
+            tracing::warn!(lock, ours, server, count, cause, "semaphore has another limit");
         }
         Event::NotConnected { reason, .. } => tracing::warn!(reason, "not connected to redis yet"),
         Event::Connected => tracing::info!("connected to redis"),

@@ -17,8 +17,10 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::backend::{Address, Commands, Failure, Grace, Router, Timeouts, Topology};
 use crate::clock::{Drift, Moment, Sample, ServerClock, now};
-use crate::event::{Event, Events};
+use crate::error::BackendError;
+use crate::event::{Event, Events, LogFields};
 use crate::fork::Opener;
+use crate::holder::Trace;
 use crate::mutex::Mutex;
 use crate::ops::Admission;
 use crate::options::{LockOptions, Quarantine, whole_ms};
@@ -28,6 +30,7 @@ use crate::state::{
     Acquisitions, CallLimits, CallPermit, CircuitBreakers, Cleanup, Expectation, Gate, InboxTable,
     Registration, Replication, Schedule, Topics,
 };
+use crate::telemetry::Warnings;
 
 /// A session that has reported this many differing limits forgets them.
 const MAX_REPORTED_LIMITS: usize = 4096;
@@ -87,6 +90,7 @@ pub(crate) struct Core {
     /// Requests a test of the inboxes (the Pub/Sub subscriptions): messages seem to be missing on a live connection.
     pub(crate) inbox_doubted: Notify,
     pub(crate) events: Events,
+    pub(crate) warnings: Warnings,
     /// Notified when an outage may have begun.
     pub(crate) health_changed: Notify,
     /// Wakes callers from their retry backoff, because the server is back.
@@ -155,6 +159,7 @@ impl Core {
             expectations: PruningMap::default(),
             inbox_doubted: Notify::new(),
             events,
+            warnings: Warnings::default(),
             health_changed: Notify::new(),
             came_back: Notify::new(),
             counters: Counters::default(),
@@ -249,7 +254,16 @@ impl Core {
                 return;
             }
         }
-        self.events.emit(&Event::LimitDiffers { name: spec.name().clone(), ours, server });
+        let event = Event::LimitDiffers { name: spec.name().clone(), ours, server };
+        self.warn(event, None, None);
+    }
+
+    /// Emits an event whose lines in the log are rate-limited.
+    pub(crate) fn warn(&self, event: Event, trace: Option<Trace>, cause: Option<BackendError>) {
+        self.events.notify(&event);
+        if cfg!(feature = "tracing") {
+            self.warnings.add(event, LogFields { trace, cause, count: 1 });
+        }
     }
 
     /// Records a fencing token. I5: the next token that this session causes is larger than all it has seen.

@@ -9,6 +9,7 @@
 mod metrics;
 #[cfg_attr(not(feature = "tracing"), path = "spans_off.rs")]
 mod spans;
+mod warnings;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -20,6 +21,7 @@ use crate::plan::{Plan, Spec};
 use crate::shield::shielded;
 use crate::token::FencingToken;
 use spans::Span;
+pub(crate) use warnings::Warnings;
 
 /// The metrics and the span of one acquire. `Drop` records the outcome, which is "dropped" unless `ended` was called.
 pub(crate) struct Acquiring {

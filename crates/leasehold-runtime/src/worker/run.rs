@@ -103,6 +103,8 @@ async fn work(core: Arc<Core>, tasks: &mut mpsc::UnboundedReceiver<Task>, start:
     };
     worker.background.spawn(health::serve(worker.core.clone()));
     worker.background.spawn(outages::report(worker.core.clone()));
+    let core = worker.core.clone();
+    worker.background.spawn(async move { core.warnings.keep_flushing().await });
     match worker.serve(tasks).await {
         Exit::HandlesDropped => worker.finish(tasks).await,
         Exit::Drained => {

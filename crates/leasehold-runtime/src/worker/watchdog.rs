@@ -22,6 +22,7 @@ use uuid::Uuid;
 
 use crate::backend::{Failure, key_of};
 use crate::clock::{Moment, now, sleep_towards};
+use crate::error::BackendError;
 use crate::event::Event;
 use crate::handle::Core;
 use crate::ops::Renewed;
@@ -112,9 +113,9 @@ pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
                 renewal.run.next_at(now());
             }
         }
-        Err(_) => {
+        Err(failure) => {
             for renewal in &batch {
-                failed(&core, renewal);
+                failed(&core, renewal, failure.error.clone());
             }
         }
     }
@@ -128,8 +129,8 @@ async fn renew_in_moving_slot(core: &Core, renewal: &Renewal) {
     if sent.as_ref().is_err_and(Failure::is_slot_moving) {
         sent = send(core, alone, Plan::renew_without_notes).await;
     }
-    if sent.is_err() {
-        failed(core, renewal);
+    if let Err(failure) = sent {
+        failed(core, renewal, failure.error);
     }
 }
 
@@ -147,7 +148,7 @@ async fn renew_at_gate(core: &Core, gate: &Gate, renewal: &Renewal) {
         Err(Unconfirmed::Gone) if state.known_loss().is_some() => core.schedule.remove(&run.job),
         // The hold was released or is being replaced by another hold, which has removed its job.
         Err(Unconfirmed::Gone) => {}
-        Err(_) => failed(core, renewal),
+        Err(unconfirmed) => failed(core, renewal, unconfirmed.into_error()),
     }
 }
 
@@ -186,7 +187,7 @@ async fn send(
         match answer.apply(core, &renewal.state, sent, Duration::from_millis(lease_ms)) {
             Renewed::Held { .. } => succeeded(core, renewal, sent),
             Renewed::Lost(_) => core.schedule.remove(&renewal.run.job),
-            Renewed::Failed(_) => failed(core, renewal),
+            Renewed::Failed(failure) => failed(core, renewal, failure.error),
         }
     }
     Ok(())
@@ -207,15 +208,13 @@ fn call_timeout(batch: &[Renewal], sent: Moment) -> Duration {
     (left.unwrap_or_default() / 2).max(Duration::from_millis(1))
 }
 
-fn failed(core: &Core, Renewal { state, run, .. }: &Renewal) {
+fn failed(core: &Core, Renewal { state, run, .. }: &Renewal, cause: BackendError) {
     telemetry::renewal_failed(&state.plan.spec);
     let failures = state.renewal_failed();
     run.next_soon(state.deadline());
     if state.is_held() {
-        core.events.emit_for(
-            state.plan.acquisition.trace,
-            &Event::RenewalFailed { name: state.plan.name().clone(), failures },
-        );
+        let event = Event::RenewalFailed { name: state.plan.name().clone(), failures };
+        core.warn(event, Some(state.plan.acquisition.trace), Some(cause));
     }
 }
 
@@ -231,7 +230,7 @@ fn succeeded(core: &Core, Renewal { state, run, lease }: &Renewal, sent: Moment)
     let name = || state.plan.name().clone();
     telemetry::renewed(&state.plan.spec, by);
     if by > every {
-        core.events.emit_for(state.plan.acquisition.trace, &Event::Late { name: name(), by });
+        core.warn(Event::Late { name: name(), by }, Some(state.plan.acquisition.trace), None);
     }
     if core.settings.held_long_after.is_some_and(|age| state.reports_long(age)) {
         let held_for = now().since(state.since);
