@@ -2,7 +2,7 @@
 //! it.
 
 /// All situations that `leasehold-runtime`, the checker or a server reports.
-pub(crate) const RARE: [&str; 14] = [
+pub(crate) const RARE: [&str; 15] = [
     "a push arrived for nobody",
     "a cancel met a grant",
     "a grant ran out before its waiter heard of it",
@@ -14,6 +14,7 @@ pub(crate) const RARE: [&str; 14] = [
     "a tick was repeated",
     "a completed tick was not recorded in time",
     "a former primary had a hold",
+    "a sentinel named a second primary",
     "a wait ended in a quarantine",
     "a run had a group of five",
     "WAIT counted a replica twice",

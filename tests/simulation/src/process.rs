@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
@@ -130,6 +131,10 @@ impl simulation::Process for Inner {
         Ok(Box::new(self.network.connect(&self.name, host)?))
     }
 
+    fn resolve(&self, host: &str) -> (Duration, io::Result<Vec<SocketAddr>>) {
+        self.network.resolve(host)
+    }
+
     fn is_frozen(&self, waker: &Waker) -> bool {
         let mut freezer = self.freezer.lock();
         if freezer.frozen_since.is_some() {
@@ -142,6 +147,10 @@ impl simulation::Process for Inner {
 impl simulation::Process for Runtime {
     fn connect(&self, host: &str, port: u16) -> io::Result<Box<dyn simulation::Stream>> {
         self.0.connect(host, port)
+    }
+
+    fn resolve(&self, host: &str) -> (Duration, io::Result<Vec<SocketAddr>>) {
+        self.0.resolve(host)
     }
 
     fn is_frozen(&self, waker: &Waker) -> bool {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use leasehold_runtime::simulation::mark;
 use tokio::time::{Instant, sleep};
 
 use super::Faults;
@@ -32,13 +33,27 @@ impl Faults {
         let Some(replica) = self.random.choice(replicas) else { return };
         for sentinel in self.draw_others(span) {
             log!(self.world, "FAULT: {} names {} for {span:?}", sentinel.host(), replica.host());
-            sentinel.set_role(Role::Sentinel { primary: replica.host() });
+            sentinel.set_role(Role::Sentinel { primary: replica.host(), is_cut_off: false });
             let world = self.world.clone();
             drop(tokio::spawn(async move {
                 sleep(span).await;
                 world.replicated().expect("it has sentinels").inform(&sentinel);
             }));
         }
+    }
+
+    /// The first sentinel names a former primary that still accepts writes. The other two outvote it, so this excuses nothing.
+    pub(super) fn cut_off_sentinel(&mut self, span: Duration) {
+        let world = self.world.clone();
+        let sentinel = world.other_servers().swap_remove(0);
+        log!(world, "FAULT: {} is cut off with a former primary for {span:?}", sentinel.host());
+        mark("a sentinel named a second primary");
+        world.network.add_server("former-primary", 0);
+        sentinel.cut_off_with("former-primary");
+        drop(tokio::spawn(async move {
+            sleep(span).await;
+            world.replicated().expect("it has sentinels").inform(&sentinel);
+        }));
     }
 
     /// Some sentinels are at other addresses for a while.

@@ -136,8 +136,13 @@ impl Faults {
         if self.world.quarantine.is_some() && self.random.bool() {
             kinds.push(("replicas leave dead links", Faults::relink));
         }
+        let has_sentinels = self.world.replicated().is_some_and(|it| !it.sentinels.is_empty());
         match self.random.u32(0..6) {
             0 | 1 => {
+                // This fault replaces the others, because a majority needs both of the remaining sentinels.
+                if has_sentinels && self.random.u32(0..3) == 0 {
+                    kinds = vec![("sentinels disagree", Faults::cut_off_sentinel)];
+                }
                 if self.random.bool() {
                     kinds.push(("closed subscriptions", Faults::close_subscriptions));
                 }

@@ -1,6 +1,7 @@
 //! The network: connections between processes and servers.
 
 mod connection;
+mod names;
 mod pipe;
 
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use pipe::Pipe;
 #[derive(Debug, Clone)]
 pub struct Network {
     servers: Shared<BTreeMap<String, Server>>,
+    names: Shared<BTreeMap<String, names::Record>>,
     delays: Shared<Delays>,
     /// Processes that are far away from all servers, and the time that each of their packets takes.
     distances: Shared<BTreeMap<String, Duration>>,
@@ -53,6 +55,7 @@ impl Network {
             Delays { random, latency: Duration::ZERO, slow_per_mille: 0, slowest: Duration::ZERO };
         Self {
             servers: Shared::default(),
+            names: Shared::default(),
             delays: Shared::new(delays),
             distances: Shared::default(),
         }

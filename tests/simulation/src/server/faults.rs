@@ -98,8 +98,8 @@ impl Server {
         state.redis.forbid(command);
     }
 
-    /// The server is at its `maxmemory` until this time.
-    pub(crate) fn fill_until(&self, end: Instant) {
+    /// The server is at its `maxmemory` until this time. Like Redis 8.8, it then refuses subscriptions too.
+    pub fn fill_until(&self, end: Instant) {
         let mut state = self.0.lock();
         state.full_until = state.full_until.max(end);
     }

@@ -78,6 +78,7 @@ struct State {
     random: fastrand::Rng,
     losses_per_mille: u32,
     commands: u64,
+    accepted: u64,
     longest_command: usize,
     recording: Option<Vec<u8>>,
     observer: Option<Observer<Changed>>,
@@ -127,6 +128,7 @@ impl Server {
             random: fastrand::Rng::with_seed(seed),
             losses_per_mille: 0,
             commands: 0,
+            accepted: 0,
             longest_command: 0,
             recording: None,
             observer: None,
@@ -167,6 +169,7 @@ impl Server {
         if let Some(until) = state.silent.get(&link.process) {
             link.silence_until(*until);
         }
+        state.accepted += 1;
         let id = state.redis.connect();
         state.links.insert(id, link);
         drop(state);
@@ -266,6 +269,12 @@ impl Server {
         self.0.lock().commands
     }
 
+    /// The number of connections that the server has accepted.
+    #[must_use]
+    pub fn accepted(&self) -> u64 {
+        self.0.lock().accepted
+    }
+
     /// The number of arguments of the longest command so far.
     pub(crate) fn longest_command(&self) -> usize {
         self.0.lock().longest_command
@@ -313,10 +322,16 @@ impl State {
         }
         let time = self.clock.lock().tick();
         self.redis.set_time(time);
-        self.redis.set_full(Instant::now() < self.full_until);
+        let is_full = Instant::now() < self.full_until;
+        self.redis.set_full(is_full);
         let membership = &mut self.membership;
         self.redis.set_links(membership.dead_links.list(membership.relays.keys()));
         let has_run = self.redis.run_next_or(id, |words, data| {
+            if is_full && matches!(words, [b"SUBSCRIBE", ..]) {
+                return Some(
+                    b"-OOM command not allowed when used memory > 'maxmemory'.\r\n".into(),
+                );
+            }
             membership.answer(id, words, data).map(String::into_bytes)
         });
         if !has_run {

@@ -117,6 +117,11 @@ impl Server {
         self.0.lock().membership.sentinels.insert(host, address.to_owned());
     }
 
+    /// This sentinel names a host as the primary, and reports all its peers as down.
+    pub fn cut_off_with(&self, primary: &str) {
+        self.set_role(Role::Sentinel { primary: primary.to_owned(), is_cut_off: true });
+    }
+
     /// Moves a key to another server in one step, as `MIGRATE` does.
     pub(crate) fn migrate(&self, key: &Bytes, target: &Self) {
         if let Some(item) = self.snapshot().get(key) {
@@ -126,7 +131,7 @@ impl Server {
     }
 
     /// Stops the server's process for a while. Its machine still accepts connections and bytes.
-    pub(crate) fn freeze(&self, span: Duration) {
+    pub fn freeze(&self, span: Duration) {
         let mut state = self.0.lock();
         state.frozen_until = state.frozen_until.max(Instant::now() + span);
     }

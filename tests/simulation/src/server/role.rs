@@ -22,7 +22,7 @@ pub(crate) enum Role {
     /// A node of a cluster.
     Shard(Slots),
     /// A sentinel, and the host that it believes to be the primary.
-    Sentinel { primary: String },
+    Sentinel { primary: String, is_cut_off: bool },
 }
 
 /// A server's place among others.
@@ -98,11 +98,13 @@ impl Membership {
                 "-ERR WAIT cannot be used with replica instances.\r\n".to_owned()
             }
             (Role::Replica { .. }, [b"ROLE"]) => "*1\r\n$5\r\nslave\r\n".to_owned(),
-            (Role::Sentinel { primary }, [b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", _]) => {
+            (Role::Sentinel { primary, .. }, [b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", _]) => {
                 format!("*2\r\n${}\r\n{primary}\r\n$4\r\n{PORT}\r\n", primary.len())
             }
             (Role::Sentinel { .. }, [b"SENTINEL", b"MYID"]) => bulk(&self.host),
-            (Role::Sentinel { .. }, [b"SENTINEL", b"SENTINELS", _]) => self.describe_sentinels(),
+            (Role::Sentinel { is_cut_off, .. }, [b"SENTINEL", b"SENTINELS", _]) => {
+                self.describe_sentinels(if *is_cut_off { "s_down,sentinel" } else { "sentinel" })
+            }
             (Role::Shard(slots), [b"WAIT", ..]) => {
                 format!(":{}\r\n", u8::from(slots.replicas.contains_key(&self.host)))
             }
@@ -120,11 +122,11 @@ impl Membership {
         Some(reply)
     }
 
-    fn describe_sentinels(&self) -> String {
+    fn describe_sentinels(&self, flags: &str) -> String {
         let port = PORT.to_string();
         let mut reply = format!("*{}\r\n", self.sentinels.len());
         for (host, address) in &self.sentinels {
-            let fields = ["ip", address, "port", &port, "runid", host, "flags", "sentinel"];
+            let fields = ["ip", address, "port", &port, "runid", host, "flags", flags];
             reply += &format!("%4\r\n{}", fields.map(bulk).concat());
         }
         reply

@@ -136,7 +136,11 @@ impl Replicated {
 
     /// Promotes the replica that has received the most. The others stay with the former primary until they are
     /// [gathered](Self::gather), and that goes on until it is [demoted](Self::demote).
-    pub(crate) fn promote(&self) {
+    ///
+    /// # Panics
+    ///
+    /// If there is no replica.
+    pub fn promote(&self) {
         let (now, mut state) = (Instant::now(), self.state.lock());
         let mut replicas = std::mem::take(&mut state.replicas);
         replicas.sort_by_key(|(_, start, end)| if *end > now { *start } else { now });
@@ -149,14 +153,14 @@ impl Replicated {
     }
 
     /// One more replica follows the new primary.
-    pub(crate) fn gather(&self) {
+    pub fn gather(&self) {
         let Some(straggler) = self.state.lock().stragglers.pop() else { return };
         self.deposed().inspect(|deposed| deposed.lose_replica(&straggler));
         self.add_replica(&straggler);
     }
 
     /// Makes the former primary a replica. Sentinels also close its connections; a managed service leaves them open.
-    pub(crate) fn demote(&self) {
+    pub fn demote(&self) {
         while !self.state.lock().stragglers.is_empty() {
             self.gather();
         }
@@ -182,8 +186,8 @@ impl Replicated {
     }
 
     /// A sentinel learns which server is the primary.
-    pub(crate) fn inform(&self, sentinel: &Server) {
-        sentinel.set_role(Role::Sentinel { primary: self.primary().host() });
+    pub fn inform(&self, sentinel: &Server) {
+        sentinel.set_role(Role::Sentinel { primary: self.primary().host(), is_cut_off: false });
     }
 
     /// From now on, new connections to the address lead to the present primary.
