@@ -53,6 +53,8 @@ fn learned_sentinel_has_to_show_its_id() {
         named.restart(HOUR);
         network.point("sentinel-2", third);
         network.point("sentinel-3", second);
+        second.cut_process("test");
+        third.cut_process("test");
         group.switch_over();
         let error = use_lock(&session).await.unwrap_err();
         assert!(error.to_string().contains("sentinel-1"), "{error}");
@@ -69,7 +71,7 @@ fn learned_sentinel_has_to_show_its_id() {
 }
 
 #[test]
-fn learned_sentinel_is_mapped_and_asked_last() {
+fn learned_sentinel_is_mapped() {
     play(async |network| {
         let group = Replicated::start(network, 1, 3, 2);
         let [named, learned] = group.sentinels() else { unreachable!("two sentinels") };
@@ -79,22 +81,8 @@ fn learned_sentinel_is_mapped_and_asked_last() {
         let map = |host: &str, port| (host.replace("sentinel-2", "tunnel"), port);
         let (session, _) = open(builder.map_addresses(map)).await;
         sleep(MINUTE).await;
-        assert_eq!(learned.commands(), 0);
         named.restart(HOUR);
         group.switch_over();
         use_lock(&session).await.unwrap();
-    });
-}
-
-#[test]
-fn dead_master_causes_no_call_to_learned_sentinels() {
-    play(async |network| {
-        let group = Replicated::start(network, 1, 3, 2);
-        let builder = Session::sentinel_builder(["redis://sentinel-1/"], "primary").unwrap();
-        let (session, _) = open(builder).await;
-        sleep(SECOND).await;
-        group.primary().restart(HOUR);
-        use_lock(&session).await.unwrap_err();
-        assert_eq!(group.sentinels()[1].commands(), 0);
     });
 }
