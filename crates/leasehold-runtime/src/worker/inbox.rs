@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::grants::Grants;
-use super::probe::probe;
+use super::probe::{probe, publish_by_script};
 use crate::backend::{Address, Failure, Subscription, SubscriptionEvent};
 use crate::clock::{Backoff, now, sleep_until};
 use crate::error::{BackendErrorKind, ConnectError};
@@ -194,7 +194,11 @@ async fn until_lost(core: &Core, server: &Address, signals: &mut Signals) {
             },
             _ = timeout(next_heartbeat.left(), overdue) => {
                 expectation.end();
-                match test(core, server, &core.identity.inbox, signals, false).await {
+                let tested = match next_heartbeat.passed() {
+                    true => heartbeat(core, server, signals).await,
+                    false => test(core, server, &core.identity.inbox, signals, false).await,
+                };
+                match tested {
                     Err(failure) if failure.is_mute() => return,
                     // If the message could not be sent, that says nothing about the subscription.
                     Err(failure) => core.suspect(server, &failure.error),
@@ -236,6 +240,16 @@ async fn listen(grants: &Grants, server: &Address, channel: &[u8]) -> Result<Inb
     Ok(Inbox::Open(subscription, signals))
 }
 
+/// Like [`test()`], but a script publishes the nonce if it can. So one command also shows that the server is in service.
+async fn heartbeat(core: &Core, server: &Address, signals: &mut Signals) -> Result<(), Failure> {
+    let inbox = &core.identity.inbox;
+    let nonce = new_nonce();
+    if publish_by_script(core, server, inbox, &Push::proof(&nonce)).await {
+        return arrival(core, signals, &nonce, 1).await;
+    }
+    test(core, server, inbox, signals, false).await
+}
+
 /// Publishes a nonce where grants are published, and waits for it to arrive. If `with_scripts`, probe scripts publish
 /// it too, because a server may treat their messages differently.
 async fn test(
@@ -245,7 +259,7 @@ async fn test(
     signals: &mut Signals,
     with_scripts: bool,
 ) -> Result<(), Failure> {
-    let nonce = format!("{:016x}", random());
+    let nonce = new_nonce();
     let proof = Push::proof(&nonce);
     let publish = || core.background.publish(server, channel, &proof);
     let (receivers, probed) = if with_scripts {
@@ -262,7 +276,20 @@ async fn test(
         core.background.disconnect(server);
         return Err(Failure::mute("PUBLISH does not see the subscription"));
     }
-    let mut missing = 1 + probed?;
+    arrival(core, signals, &nonce, 1 + probed?).await
+}
+
+fn new_nonce() -> String {
+    format!("{:016x}", random())
+}
+
+/// Waits until the `missing` copies of a nonce have arrived.
+async fn arrival(
+    core: &Core,
+    signals: &mut Signals,
+    nonce: &str,
+    mut missing: usize,
+) -> Result<(), Failure> {
     let arriving = async {
         while missing > 0 {
             match signals.recv().await {

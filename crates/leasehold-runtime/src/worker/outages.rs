@@ -15,8 +15,8 @@ use crate::event::Event;
 use crate::handle::Core;
 use crate::telemetry::OutageGauge;
 
-/// A master that has run no script for this long is probed.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+/// A master that has run no script for this long is probed. While all is well, the inbox's heartbeat runs one sooner.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(16);
 
 const LOCKOUT_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -48,11 +48,27 @@ pub(super) async fn probe(
 ///
 /// The key varies, so that one bad shard behind a proxy does not look like an outage of all shards.
 pub(super) fn empty_probe(core: &Core, server: &Address) -> Option<Call> {
+    single_probe(core, server, b"", "")
+}
+
+/// Has one script publish a message. Returns whether it has.
+pub(super) async fn publish_by_script(
+    core: &Core,
+    server: &Address,
+    channel: &[u8],
+    message: &str,
+) -> bool {
+    let Some(call) = single_probe(core, server, channel, message) else { return false };
+    let reply = core.background.call_at(server, &call).await;
+    reply.is_ok_and(|reply| Probed::decode(&reply).is_some_and(|it| it.unsent.is_empty()))
+}
+
+fn single_probe(core: &Core, server: &Address, channel: &[u8], message: &str) -> Option<Call> {
     let first = u32::from(random().to_le_bytes()[0]);
     let mut candidates = core.topology.spread(server, 1, |number| keys_of(core, first + number));
     candidates.push(keys_of(core, first));
     let keys = candidates.iter().find(|keys| core.topology.master_of(&keys.holds) == *server)?;
-    Some(trial::probe(keys, b"", ""))
+    Some(trial::probe(keys, channel, message))
 }
 
 fn calls(core: &Core, server: &Address, channel: &[u8], message: &str) -> Vec<Call> {
