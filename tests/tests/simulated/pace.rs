@@ -71,7 +71,7 @@ fn connecting_to_a_silent_server_ends_on_time() {
         let builder = Session::builder("redis://server/").unwrap().connect_timeout(500 * MS);
         let start = Instant::now();
         let failed = Process::new("late", network).run(builder.connect()).await;
-        assert_after(start, Instant::now(), 500 * MS);
+        assert_after(start, Instant::now(), 2 * 500 * MS);
         let Err(ConnectError::Connect(cause)) = failed else { panic!("{failed:?}") };
         assert_eq!(cause.kind(), BackendErrorKind::Unreachable);
     });
