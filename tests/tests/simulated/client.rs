@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use leasehold_simulation::{ConnectionId, Loss, Process};
+use leasehold_simulation::{ConnectionId, Loss, Process, Server};
 use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -31,6 +31,12 @@ pub(crate) fn play(kind: Kind, scenario: impl AsyncFn(&Rig) + Copy + Send + Sync
 pub(crate) fn assert_after(start: Instant, at: Instant, expected: Duration) {
     let took = at - start;
     assert!(took + MS >= expected && took <= expected + HAND_OVER, "{took:?}, not {expected:?}");
+}
+
+/// Ends a server's recording, and counts how often a word was sent as a command or an argument.
+pub(crate) fn count_recorded(server: &Server, word: &str) -> u64 {
+    let recording = server.take_recording();
+    String::from_utf8_lossy(&recording).split("\r\n").filter(|it| *it == word).count() as u64
 }
 
 /// Spawns a task in a client's process.

@@ -9,6 +9,7 @@ use leasehold_mutex::{
 };
 use leasehold_simulation::{Network, Process, Server, simulate};
 use leasehold_tests::acl;
+use leasehold_tests::scene::hash_of;
 use leasehold_tests::verbs::{Everything, LONGEST_LEASE, Refusals};
 use tokio::time::{Instant, sleep};
 
@@ -114,7 +115,9 @@ fn temporary_error_is_reported_after_the_wait() {
         for error in TEMPORARY {
             let start = Instant::now();
             let acquiring = scene.lock.acquire_within(3 * SECOND);
-            let (acquired, commands) = scene.refused(error, acquiring).await;
+            scene.server.start_recording();
+            let (acquired, _) = scene.refused(error, acquiring).await;
+            let commands = crate::client::count_recorded(&scene.server, &hash_of("acquire"));
             assert_eq!(kind_of(&acquired.unwrap_err()), BackendErrorKind::Server, "{error}");
             assert!((3000 * MS..3010 * MS).contains(&start.elapsed()), "{:?}", start.elapsed());
             assert!((4..=10).contains(&commands), "{commands} calls in 3 s");

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::offer;
 use super::plain::{Hold, Lock};
-use crate::client::{MS, SECOND};
+use crate::client::{MS, SECOND, count_recorded};
 
 /// Too few give up on each lock to count as an overload, and a full backlog takes longer than leaving may. The waiters of
 /// the first second keep this server busy for a while, so only the time after that counts.
@@ -135,8 +135,10 @@ fn waiter_leaves_with_one_call_if_the_server_is_behind() {
         let (waited, before) = tokio::join!(lock.acquire_within(400 * MS), slow_calls);
         assert!(matches!(waited, Err(AcquireError::TimedOut { .. })));
         assert!(start.elapsed() < 450 * MS);
+        server.start_recording();
         sleep(SECOND).await;
-        assert_eq!(server.calls() - before, 1);
+        let inbox_tests = count_recorded(server, "PUBLISH");
+        assert_eq!((server.calls() - before - inbox_tests, inbox_tests), (1, 1));
         server.set_cost(Duration::ZERO);
         lock.client().is_idle().await;
     });
