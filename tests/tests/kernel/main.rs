@@ -1,0 +1,12 @@
+//! Faults that only a real kernel shows: lost packets, retransmissions, and the system's resolver.
+//!
+//! Each test runs in network and mount namespaces of its own, which have only a loopback interface. The suite needs
+//! Linux, `unshare`, iproute2 and nftables, but not root.
+
+#![expect(clippy::unwrap_used, reason = "an error in a helper also fails the test")]
+
+mod host;
+mod names;
+mod packets;
+
+const SECOND: std::time::Duration = std::time::Duration::from_secs(1);
