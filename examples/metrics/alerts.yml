@@ -29,6 +29,19 @@ groups:
             The lock was taken away after `hold_at_most`. Find out whether the job hangs. If it is only slow, raise
             `Options::hold_at_most` for it.
 
+      # A failover takes less than a minute, and needs no operator.
+      - alert: LeaseholdRedisUnreachable
+        expr: >
+          sum by (job) (leasehold_sessions_in_outage) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} sessions of {{ $labels.job }} cannot reach Redis"
+          description: >
+            A master does not answer, or turns the service away. Its locks can be neither acquired nor renewed. Look for
+            "outage started" or "not connected to redis yet" in the service's log, which name the cause.
+
       - alert: LeaseholdRenewalsFail
         expr: >
           sum by (job, class) (increase(leasehold_renewal_failures_total[2m])) > 3

@@ -17,6 +17,8 @@ tests:
         values: "0x9 1x10"
       - series: leasehold_throttled{job="shop", class="tenants", primitive="semaphore"}
         values: "600x19"
+      - series: leasehold_sessions_in_outage{job="shop"}
+        values: "0x9 1x10"
       - series: leasehold_renewal_failures_total{job="shop", class="checkout", primitive="mutex"}
         values: "0+5x19"
       - series: leasehold_renewal_lag_seconds_bucket{job="shop", class="checkout", primitive="mutex", le="5"}
@@ -46,6 +48,8 @@ tests:
           - labels: '{alertname="LeaseholdLockLost", class="checkout"}'
             value: 1
           - labels: '{alertname="LeaseholdHoldLimitReached", class="export"}'
+            value: 1
+          - labels: '{alertname="LeaseholdRedisUnreachable"}'
             value: 1
           - labels: '{alertname="LeaseholdRenewalsFail", class="checkout"}'
             value: 1
@@ -79,6 +83,9 @@ tests:
         values: "1x19"
       - series: leasehold_throttled{job="shop", class="tenants", primitive="semaphore"}
         values: "0x19"
+      # A failover.
+      - series: leasehold_sessions_in_outage{job="shop"}
+        values: "0x14 1 0x4"
       # One renewal was lost and repeated.
       - series: leasehold_renewal_failures_total{job="shop", class="checkout", primitive="mutex"}
         values: "0x9 1x10"

@@ -33,6 +33,7 @@
 //! # Operate
 //!
 //! * [The command line](command_line): any program under a lock
+//! * [Health and readiness](health): outages, probes, slow name servers
 //! * [Metrics](metrics): Prometheus, alerts
 //! * [Troubleshooting](troubleshooting): lost locks, timeouts, no grants
 //! * [Hot keys](hot_keys): contention, hash tags
@@ -51,6 +52,7 @@ macro_rules! pages {
         /// [command_line]: command_line
         /// [concepts]: concepts
         /// [errors]: errors
+        /// [health]: health
         /// [hosted]: hosted
         /// [hot_keys]: hot_keys
         /// [job_queues]: job_queues
@@ -120,6 +122,8 @@ pages! {
     command_line
     #[cfg(not(doctest))] // like `limits`
     metrics
+    #[cfg(not(doctest))] // like `limits`
+    health
     troubleshooting
     hot_keys
     // Its plots: rustdoc copies no files, so these definitions contain them.

@@ -9,6 +9,7 @@ mod guide;
 mod headers;
 mod metrics;
 mod program;
+mod readiness;
 mod services;
 mod short_runs;
 mod signals;
