@@ -35,6 +35,26 @@ async fn full_server_refuses_newcomers_only() {
     eventually(TIMEOUT, "refused waiters have left their queues", nothing).await;
 }
 
+/// Redis 8.8 refuses `SUBSCRIBE` when it is full.
+#[tokio::test]
+async fn full_server_can_be_operated_and_keeps_the_holds_of_a_quarantine() {
+    let server = Server::start();
+    let holder = quick_session(&server.url()).quarantine(1, 3 * SECOND).connect().await.unwrap();
+    let lock = |session: &_| leasehold::Mutex::new(session, "stuck").unwrap();
+    let guard = lock(&holder).acquire_within(TIMEOUT).await.unwrap();
+    run_command(&server, &["CONFIG", "SET", "maxmemory", "1"]).await;
+    run_command(&server, &["CLIENT", "KILL", "TYPE", "pubsub"]).await;
+    tokio::time::sleep(4 * SECOND).await;
+    assert!(guard.is_held());
+
+    let operator = session(&server.url()).await;
+    assert!(operator.preflight().await.unwrap().to_string().contains("out of memory"));
+    assert_eq!(lock(&operator).force_release(|_| true).await.unwrap().len(), 1);
+    run_command(&server, &["CONFIG", "SET", "maxmemory", "0"]).await;
+    let have_subscribed = async || leasehold_tests::scene::inboxes(&server).await == 2;
+    eventually(TIMEOUT, "both sessions subscribe", have_subscribed).await;
+}
+
 /// These calls travel together, the releases first. Redis itself refuses nothing after a script's first write.
 #[tokio::test]
 async fn full_server_refuses_acquires_behind_releases() {

@@ -23,6 +23,7 @@ mod lookups;
 mod lost_messages;
 mod maintenance;
 mod minimum_hold;
+mod network;
 mod order;
 mod ordinary_code;
 mod outages;

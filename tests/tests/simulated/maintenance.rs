@@ -13,7 +13,7 @@ const LOCK: &str = "lock";
 const SLOT: u16 = 8_718;
 
 /// Runs a scenario with several seeds, because the order of lookups depends on timing.
-fn play(scenario: impl AsyncFn(&Network) + Copy + Send + Sync + 'static) {
+pub(crate) fn play(scenario: impl AsyncFn(&Network) + Copy + Send + Sync + 'static) {
     for seed in 1..=3 {
         simulate(seed, move || async move {
             let network = Network::new(seed);
@@ -22,16 +22,16 @@ fn play(scenario: impl AsyncFn(&Network) + Copy + Send + Sync + 'static) {
     }
 }
 
-async fn open(builder: SessionBuilder) -> (Session, EventLog) {
+pub(crate) async fn open(builder: SessionBuilder) -> (Session, EventLog) {
     let events = EventLog::default();
     (events.record(builder).connect().await.unwrap(), events)
 }
 
-fn lock(session: &Session) -> Mutex {
+pub(crate) fn lock(session: &Session) -> Mutex {
     Mutex::new(session, LOCK).unwrap()
 }
 
-async fn use_lock(session: &Session) -> Result<(), AcquireError> {
+pub(crate) async fn use_lock(session: &Session) -> Result<(), AcquireError> {
     lock(session).acquire().await?.release().await.unwrap();
     Ok(())
 }

@@ -5,12 +5,14 @@ use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use leasehold::{Event, Semaphore, Session};
 use leasehold_tests::scenarios::Kind;
 use tokio::time::{sleep, timeout};
 use tracing::field::{Field, Visit};
 use tracing::{Dispatch, Instrument, Metadata, Subscriber, info_span, span};
 
 use crate::client::{SECOND, play, spawn};
+use crate::maintenance::open;
 
 #[derive(Clone, Debug, Default)]
 struct Span {
@@ -164,5 +166,41 @@ fn check_traces_under_overload(wait: Duration, drop_after: Duration) {
             spans.into_iter().filter_map(|mut span| span.fields.remove("trace")).collect();
         assert!(listed.len() > 20 && listed.is_subset(&traces), "{listed:?} {traces:?}");
         assert!(traces.len() < 50, "an acquire without a call needs no id: {traces:?}");
+    });
+}
+
+#[test]
+fn floods_of_warnings_are_counted_and_losses_are_not() {
+    crate::maintenance::play(async |network| {
+        let recorder = Recorder::default();
+        let _second = Dispatch::new(recorder.clone());
+        let _installed = tracing::subscriber::set_default(recorder.clone());
+        let server = network.add_server("server", 1);
+        let (session, events) = open(Session::builder("redis://server/").unwrap()).await;
+        let mut permits = Vec::new();
+        for limit in 200..400 {
+            permits.push(Semaphore::new(&session, "a", limit).unwrap().acquire().await.unwrap());
+        }
+        crate::client::block_for(25 * SECOND);
+        sleep(SECOND).await;
+        server.restart(3600 * SECOND);
+        sleep(60 * SECOND).await;
+
+        let lines = |message| {
+            let all = recorder.lines.lock().unwrap().clone().into_iter();
+            all.map(|line| line.fields).filter(|it| it["message"] == message).collect::<Vec<_>>()
+        };
+        let failures = events.count(|event| matches!(event, Event::RenewalFailed { .. }));
+        for (message, expected, cause) in [
+            ("semaphore has another limit", (2, 199), "another process"),
+            ("renewal was late", (2, 200), "CPU"),
+            ("renewal failed", (4, failures), "redis is unreachable"),
+        ] {
+            let lines = lines(message);
+            let count: usize = lines.iter().map(|it| it["count"].parse::<usize>().unwrap()).sum();
+            assert_eq!((lines.len(), count), expected, "{message}");
+            assert!(lines.iter().all(|line| line["cause"].contains(cause)), "{lines:?}");
+        }
+        assert_eq!(lines("lock lost").len(), 200);
     });
 }

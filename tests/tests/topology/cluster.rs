@@ -264,3 +264,19 @@ async fn only_locks_of_a_dead_master_are_bypassed() {
         assert_eq!(guard.is_some(), is_acquired, "master {master}");
     }
 }
+
+#[tokio::test]
+async fn preflight_warns_of_a_node_without_a_host_name() {
+    let cluster = Cluster::start(1, 0).await;
+    let session = session(&cluster).await;
+    let node = &cluster.nodes()[0];
+    let warnings = async || {
+        let report = session.preflight().await.expect("a report");
+        report.about(Subject::Renewals).filter(|it| it.severity == Severity::Warning).count()
+    };
+    assert_eq!(warnings().await, 0);
+    run_command(node, &["CONFIG", "SET", "cluster-preferred-endpoint-type", "hostname"]).await;
+    assert_eq!(warnings().await, 1);
+    run_command(node, &["CONFIG", "SET", "cluster-announce-hostname", "localhost"]).await;
+    assert_eq!(warnings().await, 0);
+}

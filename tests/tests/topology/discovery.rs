@@ -66,3 +66,32 @@ async fn missing_right_to_discover_is_no_error() {
     lock.acquire().await.unwrap().release().await.unwrap();
     assert_eq!(events.all(), []);
 }
+
+#[tokio::test]
+async fn permissions_of_the_guide_are_enough() {
+    let guide = include_str!("../../../crates/leasehold/src/guide/operations.md");
+    let rule = guide.split_once("ACL SETUSER watcher on >password").unwrap().1.split("```").next();
+    let all = Sentinels::start().await;
+    let master = &all.servers()[0];
+    for sentinel in all.sentinels() {
+        acl::user_with(sentinel, "watcher", rule.unwrap()).await;
+    }
+    acl::user(master, "app", "").await;
+    acl::change(master, "app", "+role").await;
+    let named = acl::url(&all.sentinels()[0], "watcher");
+    let builder =
+        Session::sentinel_builder([named], format!("redis://app:pass@{}/", all.service()));
+    let session = builder.unwrap().connect_timeout(TIMEOUT).connect().await.unwrap();
+    mutex(&session, "lock", LockOptions::default())
+        .acquire()
+        .await
+        .unwrap()
+        .release()
+        .await
+        .unwrap();
+    for sentinel in all.sentinels() {
+        eventually(TIMEOUT, "it votes", async || is_source(sentinel).await).await;
+        assert_eq!(acl::refused(sentinel, "watcher").await, [""; 0]);
+    }
+    assert_eq!(acl::refused(master, "app").await, [""; 0]);
+}

@@ -1,0 +1,56 @@
+//! A server at its `maxmemory` refuses subscriptions.
+
+use leasehold_mutex::{Event, Mutex};
+use leasehold_simulation::{Cluster, Replicated};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{builder, has_inbox, lock, open, play, use_lock, within};
+use crate::client::{HOUR, MINUTE, MS, SECOND};
+
+#[test]
+fn new_session_frees_a_lock_and_polls_until_there_is_room() {
+    play(async |network| {
+        let server = network.add_server("server", 1);
+        let (holder, _) = open(builder()).await;
+        let guard = lock(&holder).acquire().await.unwrap();
+        let end = Instant::now() + 3 * MINUTE;
+        server.fill_until(end);
+        let (operator, events) = open(builder()).await;
+        lock(&operator).force_release(|_| true).await.unwrap();
+        within(SECOND, || !guard.is_held()).await;
+        operator.preflight().await.unwrap();
+
+        sleep_until(end + 1100 * MS).await;
+        let events = events.all();
+        let [Event::Polling { reason }, Event::InboxUp] = &events[..] else { panic!("{events:?}") };
+        assert!(reason.starts_with("OOM"), "{reason}");
+    });
+}
+
+#[test]
+fn full_shard_leaves_the_others_usable() {
+    play(async |network| {
+        let cluster = Cluster::start(network, "node", 3, 1);
+        cluster.nodes()[0].fill_until(Instant::now() + HOUR);
+        let (session, _) = open(cluster.session()).await;
+        use_lock(&session).await.unwrap();
+        assert!(has_inbox(&cluster.nodes()[1]));
+    });
+}
+
+#[test]
+fn holds_of_a_quarantine_survive() {
+    play(async |network| {
+        let group = Replicated::start(network, 1, 3, 3);
+        let builder = || group.session(0).quarantine(3, 3 * SECOND);
+        let (old, _) = open(builder()).await;
+        let guard = Mutex::new(&old, "held").unwrap().acquire().await.unwrap();
+        group.primary().fill_until(Instant::now() + MINUTE);
+        group.primary().cut_process("test");
+        let (new, _) = open(builder()).await;
+        assert!(!has_inbox(&group.primary()));
+        sleep(MINUTE).await;
+        guard.release().await.unwrap();
+        use_lock(&new).await.unwrap();
+    });
+}
