@@ -69,14 +69,36 @@ fn minority_moves_a_session_only_if_its_primary_fails() {
 }
 
 #[test]
+fn stall_of_the_new_primary_sends_no_session_back() {
+    for (silent_sentinels, stall) in [(1, 4 * SECOND), (2, 1900 * MS)] {
+        play(async move |network| {
+            let group = Replicated::start(network, 1, 3, 3);
+            let former = split(&group);
+            let (session, _) = open(group.session(0)).await;
+            group.sentinels()[1..=silent_sentinels].iter().for_each(|it| it.freeze(HOUR));
+            for _ in 0..5 {
+                sleep(5 * SECOND).await;
+                group.primary().freeze(stall);
+                use_lock(&session).await.unwrap();
+            }
+            assert_eq!(former.accepted(), 0);
+            group.primary().freeze(HOUR);
+            within(25 * SECOND, || has_inbox(&former)).await;
+        });
+    }
+}
+
+#[test]
 fn majority_counts_even_if_its_primary_is_down() {
     play(async |network| {
         let group = Replicated::start(network, 1, 3, 3);
-        let former = split(&group);
         let (session, _) = open(group.session(0)).await;
+        let former = split(&group);
         group.primary().restart(HOUR);
+        within(NEXT_LOOKUP, || !has_inbox(&former)).await;
         use_lock(&session).await.unwrap_err();
-        assert_eq!(former.accepted(), 0);
+        session.health().unwrap_err();
+        group.session(0).connect().await.unwrap_err();
     });
 }
 

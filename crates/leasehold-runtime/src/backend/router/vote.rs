@@ -21,6 +21,9 @@ use crate::clock::{Moment, now, sleep_until};
 /// After the first vote, the others have this long to make a majority.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A master that has left calls unanswered for this long does not work, even if some sentinels still name it.
+const MAX_MASTER_SILENCE: Duration = Duration::from_secs(5);
+
 impl Router {
     pub(super) async fn look_up_master(&self) -> Result<(), Failure> {
         let asked = now();
@@ -92,33 +95,50 @@ impl Router {
             [vote]
                 if vote.sentinel == *first && !can_outvote && self.current_master().is_none() =>
             {
-                self.check_role(&vote.master).await.is_ok()
+                matches!(self.is_master(&vote.master).await, Ok(true))
             }
             _ => false,
         }
     }
 
     async fn choose_master(&self, votes: &[Vote]) -> Result<Address, Failure> {
-        let current = self.current_master();
         let majority = self.topology.sentinels.lock().majority(votes);
-        let mut candidates: Vec<&Address> = majority.or(current.as_ref()).into_iter().collect();
-        for vote in votes {
-            if majority.is_none() && !candidates.contains(&&vote.master) {
-                candidates.push(&vote.master);
+        let mut named: Vec<_> = votes.iter().map(|vote| &vote.master).collect();
+        named.retain(|master| majority.is_none_or(|majority| majority == *master));
+        named.dedup();
+        if let Some(current) = self.current_master() {
+            let is_named = named.contains(&&current);
+            named.retain(|master| **master != current);
+            if named.is_empty()
+                || (majority.is_none() && self.still_works(&current, is_named).await)
+            {
+                return Ok(current);
+            }
+            // I1: an outvoted master must not stay in use, even if this client cannot reach its successor.
+            if let Some(successor) = majority {
+                let is_replica = matches!(self.is_master(successor).await, Ok(false));
+                return Ok(if is_replica { current } else { successor.clone() });
             }
         }
-        // Without an alternative, the check of a silent master would only delay the lookup that finds its successor.
-        if let Some(current) = current.as_ref().filter(|current| candidates == [*current]) {
-            return Ok(current.clone());
-        }
-        let mut last = unknown_master();
-        for candidate in candidates {
-            match self.check_role(candidate).await {
-                Ok(()) => return Ok(candidate.clone()),
+        let mut last = Failure::no_master("the server that the sentinels name is not a master");
+        for master in named {
+            match self.is_master(master).await {
+                Ok(true) => return Ok(master.clone()),
+                Ok(false) => {}
                 Err(failure) => last = failure,
             }
         }
         Err(last)
+    }
+
+    /// Whether to keep a master without a majority. One late reply is no reason to leave it.
+    async fn still_works(&self, master: &Address, is_named: bool) -> bool {
+        match self.is_master(master).await {
+            Ok(is_master) => is_master,
+            Err(failure) if !failure.timed_out => failure.is_refusal,
+            Err(_) if self.topology.health(master).silence() >= MAX_MASTER_SILENCE => false,
+            Err(_) => is_named || matches!(self.is_master(master).await, Ok(true)),
+        }
     }
 
     fn current_master(&self) -> Option<Address> {
@@ -126,14 +146,12 @@ impl Router {
     }
 
     /// For a moment after a failover, sentinels still name the old master.
-    async fn check_role(&self, named: &Address) -> Result<(), Failure> {
+    async fn is_master(&self, named: &Address) -> Result<bool, Failure> {
         match self.query(named, &[b"ROLE"]).await {
-            Ok(Reply::List(role)) if role.first() != Some(&Reply::Bytes(b"master".to_vec())) => {
-                Err(Failure::no_master("the server that the sentinels name is not a master"))
-            }
+            Ok(Reply::List(role)) => Ok(role.first() == Some(&Reply::Bytes(b"master".to_vec()))),
             Err(failure) if failure.transient => Err(failure),
             // If `ROLE` is not permitted, the first write will reveal a replica.
-            Ok(_) | Err(_) => Ok(()),
+            Ok(_) | Err(_) => Ok(true),
         }
     }
 
