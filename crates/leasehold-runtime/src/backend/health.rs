@@ -43,6 +43,8 @@ pub(crate) struct ServerHealth {
     is_near: AtomicBool,
     /// The latest transient error other than a timeout, and when it occurred.
     failure: Mutex<Option<(Moment, BackendError)>>,
+    /// When the server last turned a call away with a [lockout](BackendError::is_lockout), and its error.
+    rejection: Mutex<Option<(Moment, BackendError)>>,
     /// The error of the latest attempt to connect, if transient and not a timeout, and the runtime that made the
     /// attempt.
     connect_failure: Mutex<Option<(runtime::Id, BackendError)>>,
@@ -61,6 +63,7 @@ impl ServerHealth {
             is_near: false.into(),
             refuses: is_unknown.into(),
             failure: Mutex::default(),
+            rejection: Mutex::default(),
             connect_failure: Mutex::default(),
         }
     }
@@ -124,6 +127,12 @@ impl ServerHealth {
         })
     }
 
+    /// Why the server has turned the session away, unless it has given another answer since.
+    pub(crate) fn rejection(&self) -> Option<BackendError> {
+        let (at, error) = self.rejection.lock().clone()?;
+        (at >= self.answered.get()).then_some(error)
+    }
+
     /// Records the outcome of the calling runtime's attempt to connect.
     pub(super) fn connecting_ended(&self, failure: Option<&Failure>) {
         let failure = failure.filter(|it| it.transient && !it.timed_out);
@@ -148,6 +157,9 @@ impl ServerHealth {
     pub(super) fn ended(&self, asked: Moment, at: Moment, failure: Option<&Failure>) {
         if let Some(failure) = failure.filter(|it| it.transient && !it.timed_out) {
             *self.failure.lock() = Some((at, failure.error.clone()));
+        }
+        if let Some(failure) = failure.filter(|it| it.error.is_lockout()) {
+            *self.rejection.lock() = Some((at, failure.error.clone()));
         }
         if failure.is_none() {
             self.served.set(at);

@@ -158,8 +158,8 @@ struct BreakerState {
     /// The idle timeout that the health check uses. `None` if no health check is running or requested.
     idle_timeout: Option<Duration>,
     probe_result: Option<ProbeResult>,
-    /// When the server has last turned a probe away, and why.
-    lockout: Option<(Moment, BackendError)>,
+    /// When the breaker has last opened, or the probe of an idle server has failed.
+    probe_failed: Option<Moment>,
 }
 
 /// What unanswered probes have shown so far. The server's next answer invalidates it.
@@ -215,14 +215,14 @@ impl CircuitBreaker {
         self.probe_result().is_some_and(|result| result.is_down)
     }
 
-    /// Why the server turns the session away, unless it has run a script since.
+    /// Why the server turns the session away. That needs a failed probe, because other connections may still work.
     pub(crate) fn lockout(&self) -> Option<BackendError> {
-        let (at, cause) = self.state.lock().lockout.clone()?;
-        (self.health.last_success() < at).then_some(cause)
+        let failed = self.state.lock().probe_failed?;
+        self.health.rejection().filter(|_| self.health.last_success() < failed)
     }
 
-    pub(crate) fn set_lockout(&self, cause: Option<BackendError>) {
-        self.state.lock().lockout = cause.map(|cause| (now(), cause));
+    pub(crate) fn record_failed_probe(&self) {
+        self.state.lock().probe_failed = Some(now());
     }
 
     /// Records the probe's result, and wakes the callers if the breaker opens. Pass `None` when probing ends.
@@ -230,6 +230,7 @@ impl CircuitBreaker {
         let before = std::mem::replace(&mut self.state.lock().probe_result, probe_result);
         let [was_down, is_down] = [before, probe_result].map(|it| it.is_some_and(|it| it.is_down));
         if is_down && !was_down {
+            self.record_failed_probe();
             self.down.fetch_add(1, Ordering::Relaxed);
             self.went_down.notify_waiters();
         } else if was_down && !is_down {

@@ -81,7 +81,11 @@ impl Inboxes {
             // If the lookup fails, nothing changes. Failing inboxes trigger another lookup.
             match core.background.masters().await {
                 Ok(servers) => self.follow(servers),
-                Err(_) => core.health_changed.notify_one(),
+                Err(failure) if core.topology.masters().is_empty() => {
+                    core.suspect(&Address::default(), &failure.error);
+                    core.health_changed.notify_one();
+                }
+                Err(_) => {}
             }
             let was_quiet = began.since(last_lookup) >= QUIET_INTERVAL;
             if was_quiet || !core.topology.is_unchanged_since(last_lookup) {

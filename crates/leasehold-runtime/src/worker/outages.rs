@@ -7,10 +7,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::{sleep, timeout};
+
 use super::probe::empty_probe;
 use crate::backend::{Address, twice};
-use crate::clock::{now, sleep_until};
-use crate::error::{BackendError, HealthError};
+use crate::clock::now;
+use crate::error::HealthError;
 use crate::event::Event;
 use crate::handle::Core;
 use crate::telemetry::OutageGauge;
@@ -28,21 +30,24 @@ pub(super) async fn watch(core: Arc<Core>, server: Address) {
     let breaker = core.breaker_of(&server);
     let mut probed = now();
     loop {
-        let interval =
-            if breaker.lockout().is_some() { LOCKOUT_PROBE_INTERVAL } else { IDLE_TIMEOUT };
+        let has_failed = breaker.is_down() || breaker.lockout().is_some();
+        let interval = if has_failed { LOCKOUT_PROBE_INTERVAL } else { IDLE_TIMEOUT };
         let due = breaker.health.last_success().max(probed).plus(interval);
         if !due.passed() {
-            sleep_until(due).await;
+            drop(timeout(due.left(), breaker.went_down.notified()).await);
             continue;
         }
         probed = now();
-        let Some(call) = empty_probe(&core, &server) else { continue };
+        // While the server is down, its health check probes it.
+        let Some(call) = empty_probe(&core, &server).filter(|_| !breaker.is_down()) else {
+            continue;
+        };
         let reply = twice(|| core.background.call(&call, core.settings.timeouts.response)).await;
-        match reply.err().map(|failure| failure.error) {
-            Some(error) if error.is_outage() => core.suspect(&server, &error),
-            error => breaker.set_lockout(error.filter(BackendError::is_lockout)),
+        if let Err(failure) = reply {
+            breaker.record_failed_probe();
+            core.suspect(&server, &failure.error);
+            core.health_changed.notify_one();
         }
-        core.health_changed.notify_one();
     }
 }
 
@@ -63,7 +68,7 @@ pub(super) async fn report(core: Arc<Core>) {
         }
         while core.outage().is_some() {
             core.report_inboxes();
-            tokio::time::sleep(RECOVERY_POLL_INTERVAL).await;
+            sleep(RECOVERY_POLL_INTERVAL).await;
         }
         core.report_inboxes();
         if is_open {

@@ -64,6 +64,21 @@ fn idle_session_knows_of_an_outage_and_its_end() {
 }
 
 #[test]
+fn outage_lasts_if_the_server_returns_and_refuses_all_calls() {
+    play(async |network| {
+        let server = network.add_server("server", 1);
+        let (session, events) = open(builder()).await;
+        server.restart(3 * SECOND);
+        server.answer_scripts(Some("-BUSY wait"));
+        sleep(6 * SECOND).await;
+        assert!(session.health().unwrap_err().to_string().contains("BUSY"));
+        assert_eq!(outages(&events), (1, 0));
+        server.answer_scripts(None);
+        within(1200 * MS, || outages(&events) == (1, 1)).await;
+    });
+}
+
+#[test]
 fn busy_session_soon_reports_a_hung_server() {
     play(async |network| {
         let server = network.add_server("server", 1);
@@ -125,7 +140,8 @@ fn dead_sentinels_are_an_outage_only_without_a_master() {
         sleep(MINUTE).await;
         session.health().unwrap();
         group.switch_over();
-        use_lock(&session).await.unwrap_err();
+        lock(&session).acquire_within(15 * MS).await.unwrap_err();
+        sleep(5 * SECOND).await;
         assert_eq!(session.health().unwrap_err().servers[0], "sentinel-1:6379");
         group.sentinels().iter().for_each(Server::heal);
         within(SECOND, || session.health().is_ok()).await;
