@@ -8,7 +8,7 @@
 //! - I1: by now, those may lead to a former master, or to somebody else's server. Unless the lookup confirms all of them,
 //!   it *revokes* them, which closes these connections.
 //!
-//! This is no cache: a new connection starts a lookup unless one is running.
+//! This is no cache: a new connection starts a lookup, unless one is running or has just revoked addresses.
 
 use std::collections::HashMap;
 use std::future::ready;
@@ -28,6 +28,10 @@ use crate::mutex::Mutex;
 /// A lookup is slow after this long, or after a quarter of the connect timeout if that is shorter.
 const SLOW_LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 
+/// The connections that replace revoked ones have this long to use the same answer. If each needed another slow lookup,
+/// a name with rotating addresses would close them again and again.
+const RECONNECT_TIMEOUT: Duration = Duration::from_millis(250);
+
 /// A session that has resolved this many names forgets their addresses.
 const MAX_NAMES: usize = 1024;
 
@@ -38,9 +42,16 @@ pub(super) struct Resolver(Mutex<HashMap<String, Lookup>>);
 #[derive(Clone)]
 struct Lookup {
     began: Moment,
-    answer: watch::Receiver<Option<RedisResult<Vec<SocketAddr>>>>,
+    answer: watch::Receiver<Option<Answer>>,
     /// The previous answer, unless that lookup has failed.
     previous: Option<Resolved>,
+}
+
+#[derive(Clone)]
+struct Answer {
+    addresses: RedisResult<Vec<SocketAddr>>,
+    /// Connections that begin later need another lookup.
+    expires: Moment,
 }
 
 /// The addresses for one connection. A Unix socket has none.
@@ -76,12 +87,12 @@ impl Resolver {
         lookup.is_some_and(|lookup| lookup.is_running() && lookup.previous.is_none())
     }
 
-    /// Returns the running lookup of a name, and starts one if necessary.
+    /// Returns the current lookup of a name, and starts one if necessary.
     fn join_lookup(&self, host: &str) -> io::Result<Lookup> {
         let mut lookups = self.0.lock();
         let previous = match lookups.get(host) {
-            Some(lookup) if lookup.is_running() => return Ok(lookup.clone()),
-            Some(lookup) => lookup.answer.borrow().clone().and_then(Result::ok),
+            Some(lookup) if !lookup.has_expired() => return Ok(lookup.clone()),
+            Some(lookup) => lookup.answer.borrow().clone().and_then(|it| it.addresses.ok()),
             None => None,
         };
         if lookups.len() >= MAX_NAMES {
@@ -101,7 +112,10 @@ impl Lookup {
             let current = answer.as_deref().unwrap_or_default();
             let outdated =
                 previous.filter(|it| it.addresses.iter().any(|it| !current.contains(it)));
-            sender.send_replace(Some(answer.map_err(|error| lookup_failed(&error))));
+            let has_moved = outdated.is_some() && answer.is_ok();
+            let expires = if has_moved { now().plus(RECONNECT_TIMEOUT) } else { Moment::FIRST };
+            let addresses = answer.map_err(|error| lookup_failed(&error));
+            sender.send_replace(Some(Answer { addresses, expires }));
             if let Some(outdated) = outdated {
                 outdated.revoked.cancel();
             }
@@ -114,13 +128,17 @@ impl Lookup {
         self.answer.borrow().is_none()
     }
 
+    fn has_expired(&self) -> bool {
+        self.answer.borrow().as_ref().is_some_and(|answer| answer.expires.passed())
+    }
+
     async fn wait(mut self, within: Duration) -> RedisResult<Resolved> {
         let slow_at = self.began.plus(SLOW_LOOKUP_TIMEOUT.min(within / 4));
         let limit = if self.previous.is_some() { slow_at.left() } else { within };
         drop(timeout(limit, self.answer.wait_for(Option::is_some)).await);
         let answer = self.answer.borrow().clone();
         match answer {
-            Some(answer) => answer.map(Resolved::new),
+            Some(answer) => answer.addresses.map(Resolved::new),
             None => self.previous.ok_or_else(lookup_timed_out),
         }
     }

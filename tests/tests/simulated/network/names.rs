@@ -62,6 +62,7 @@ fn late_answer_closes_connections_to_another_address() {
         within(SECOND, || old.connections().len() == 3).await;
         within(SLOW, || old.connections().is_empty()).await;
         within(SECOND, || has_inbox(&new) && !guard.is_held()).await;
+        assert_eq!(network.lookups("server"), 1, "the next answer might close them again");
     });
 }
 
