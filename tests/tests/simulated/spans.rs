@@ -184,7 +184,8 @@ fn floods_of_warnings_are_counted_and_losses_are_not() {
         crate::client::block_for(25 * SECOND);
         sleep(SECOND).await;
         server.restart(3600 * SECOND);
-        sleep(60 * SECOND).await;
+        sleep(30 * SECOND).await;
+        drop(session.shutdown(Duration::ZERO).await);
 
         let lines = |message| {
             let all = recorder.lines.lock().unwrap().clone().into_iter();

@@ -48,13 +48,18 @@ impl Warnings {
         }
     }
 
+    /// Logs what is held back, because the session ends.
+    pub(crate) fn flush_all(&self) {
+        self.flush(Moment::NEVER);
+    }
+
     /// Logs the summaries that are due by `at`. Returns when the next one is due.
     fn flush(&self, at: Moment) -> Option<Moment> {
         let mut kinds = self.kinds.lock();
         let mut lines = Vec::new();
         for summary in kinds.values_mut().filter(|it| it.latest.is_some() && it.due <= at) {
             lines.extend(summary.latest.take());
-            summary.due = at.plus(REPORT_INTERVAL);
+            summary.due = now().plus(REPORT_INTERVAL);
         }
         let next = kinds.values().filter(|it| it.latest.is_some()).map(|it| it.due).min();
         drop(kinds);

@@ -106,7 +106,10 @@ async fn work(core: Arc<Core>, tasks: &mut mpsc::UnboundedReceiver<Task>, start:
     let core = worker.core.clone();
     worker.background.spawn(async move { core.warnings.keep_flushing().await });
     match worker.serve(tasks).await {
-        Exit::HandlesDropped => worker.finish(tasks).await,
+        Exit::HandlesDropped => {
+            worker.finish(tasks).await;
+            worker.core.warnings.flush_all();
+        }
         Exit::Drained => {
             let leftovers = worker.abandon(tasks, 0);
             worker.core.record_leftovers(leftovers);
@@ -236,6 +239,7 @@ impl Worker {
         let Leftovers { guards, unanswered } = self.core.leftovers();
         let unanswered = unanswered + self.given_up;
         self.core.acquisitions.abandon();
+        self.core.warnings.flush_all();
         while let Ok(task) = tasks.try_recv() {
             if let Task::Stop(stop) = task {
                 self.stops.push(stop);
