@@ -29,9 +29,6 @@ const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
 /// The delay after a failed probe, and the shortest interval between routine probes while admission control throttles.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Every session probes a server that is down. Unless its callers fail open, it does so only this often.
-const OUTAGE_PROBE_INTERVAL: Duration = Duration::from_millis(750);
-
 /// The resolution of timers, and so the shortest step in which silence is measured.
 const MIN_LISTEN_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -99,9 +96,7 @@ impl HealthCheck<'_> {
             let mut has_failed = false;
             while self.probe_fails().await {
                 has_failed_twice.store(std::mem::replace(&mut has_failed, true), Ordering::Relaxed);
-                let is_urgent = !self.breaker.is_down() || self.breaker.lock().is_some();
-                let interval = if is_urgent { PROBE_INTERVAL } else { OUTAGE_PROBE_INTERVAL };
-                sleep_until(now().plus(jittered(interval))).await;
+                sleep_until(now().plus(jittered(PROBE_INTERVAL))).await;
             }
         };
         tokio::select! {
