@@ -12,6 +12,7 @@
 //! A full server may refuse subscriptions. A new session counts it as mute, because it cannot rule out a proxy that hides
 //! shards (I1). To an open session the inbox is merely down: with a quarantine, a mute server would cost it its holds.
 
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -177,21 +178,24 @@ async fn while_mute(grants: &Grants, server: &Address) {
 /// Resolves when the connection has ended, or fails a test. It may lead to a server that no longer publishes grants, or
 /// may have stopped delivering without being closed.
 async fn until_lost(core: &Core, server: &Address, signals: &mut Signals) {
-    let mut next_test = now();
     let mut pushed_before = None;
     let mut next_heartbeat = now().plus(HEARTBEAT_INTERVAL);
     let expectation = core.expectation_at(server);
+    let doubt_after = async |earliest| {
+        sleep_until(earliest).await;
+        core.inbox_doubted.notified().await;
+    };
+    // This future outlives a heartbeat, which often coincides with the check that finds a message missing.
+    let mut doubted = pin!(doubt_after(now()));
     loop {
-        let doubted = async {
-            sleep_until(next_test).await;
-            core.inbox_doubted.notified().await;
-        };
         let overdue = expectation.overdue(core.settings.check_every);
         tokio::select! {
+            biased;
             signal = signals.recv() => match signal {
                 Some(Signal::Proof(_)) => continue,
                 Some(Signal::Down) | None => return,
             },
+            () = &mut doubted => {}
             _ = timeout(next_heartbeat.left(), overdue) => {
                 expectation.end();
                 let tested = match next_heartbeat.passed() {
@@ -207,7 +211,6 @@ async fn until_lost(core: &Core, server: &Address, signals: &mut Signals) {
                 next_heartbeat = now().plus(HEARTBEAT_INTERVAL);
                 continue;
             }
-            () = doubted => {}
         }
         // Also test messages from scripts, but only if no grant has arrived since the last test.
         let pushed = core.counters.pushed_grants.load(Ordering::Relaxed);
@@ -215,7 +218,7 @@ async fn until_lost(core: &Core, server: &Address, signals: &mut Signals) {
         if test(core, server, &core.identity.inbox, signals, with_scripts).await.is_err() {
             return;
         }
-        next_test = now().plus(MIN_TEST_INTERVAL);
+        doubted.set(doubt_after(now().plus(MIN_TEST_INTERVAL)));
     }
 }
 
