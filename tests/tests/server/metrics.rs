@@ -259,7 +259,7 @@ async fn losses_are_counted_by_reason_and_without_names() {
     let rendered = rendered();
     assert!(!rendered.contains(PRIVATE), "{rendered}");
     let help = rendered.lines().filter(|line| line.starts_with("# HELP leasehold_"));
-    assert_eq!(help.count(), 12, "every metric has a help text: {rendered}");
+    assert_eq!(help.count(), 13, "every metric has a help text: {rendered}");
 }
 
 #[tokio::test]
