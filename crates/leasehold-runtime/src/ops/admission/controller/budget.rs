@@ -5,6 +5,7 @@
 //! does latency alone, because a distant server is slow too. But the latency of a distant server is steady, and that of
 //! a saturated one jumps.
 
+use std::mem::replace;
 use std::time::Duration;
 
 use super::feedback::Verdict;
@@ -16,18 +17,19 @@ pub(super) const MIN_REFILL_INTERVAL: Duration = Duration::from_millis(1);
 /// If the latencies of two replies in a row differ by more than this, calls queue at the server.
 pub(super) const MAX_JITTER: Duration = Duration::from_millis(5);
 
+#[derive(Default)]
 pub(super) struct CallBudget {
-    calls: u32,
+    calls: isize,
     /// The budget saves the refills of this much time for a burst.
     burst: Duration,
     refill_interval: Duration,
     last_latency: Option<Duration>,
+    last_round_was_wasted: bool,
 }
 
 impl CallBudget {
     pub(super) fn new(burst: Duration) -> Self {
-        let mut budget =
-            Self { calls: 0, burst, refill_interval: MIN_REFILL_INTERVAL, last_latency: None };
+        let mut budget = Self { burst, refill_interval: MIN_REFILL_INTERVAL, ..Self::default() };
         budget.add(budget.capacity());
         budget
     }
@@ -35,7 +37,7 @@ impl CallBudget {
     /// After a backoff, the capacity also bounds the unanswered calls. Otherwise the refills of a fleet alone could keep
     /// a server saturated.
     pub(super) fn allows_call(&self, in_flight: usize) -> bool {
-        self.calls > 0 && (!self.has_backed_off() || in_flight < self.capacity() as usize)
+        self.calls > 0 && (!self.has_backed_off() || in_flight < self.capacity().cast_unsigned())
     }
 
     pub(super) fn has_backed_off(&self) -> bool {
@@ -47,20 +49,23 @@ impl CallBudget {
         (self.calls < self.capacity()).then_some(self.refill_interval)
     }
 
-    pub(super) fn add(&mut self, calls: u32) {
+    pub(super) fn add(&mut self, calls: isize) {
         self.calls = (self.calls + calls).min(self.capacity());
     }
 
     /// Saturates, because a call is sent even with an empty budget if the order of its task's calls requires that.
     pub(super) fn spend(&mut self) {
-        self.calls = self.calls.saturating_sub(1);
+        self.calls -= isize::from(self.calls > 0);
     }
 
     /// An accepted call pays for itself, and usually for one more, so the budget follows what the lock can serve.
-    pub(super) fn answered(&mut self, verdict: Verdict, sample: LatencySample) {
+    /// `ends_round`: no other call is in flight.
+    pub(super) fn answered(&mut self, verdict: Verdict, sample: LatencySample, ends_round: bool) {
         let latency = sample.latency;
         let last = if sample.was_blocked { None } else { self.last_latency.replace(latency) };
-        let verdict = if sample.is_late { Verdict::Failed } else { verdict };
+        let is_late = |factor| sample.futile_wait.is_some_and(|wait| latency * factor > wait);
+        let is_busy = matches!(verdict, Verdict::Queued | Verdict::QueueFull { .. });
+        let verdict = if is_late(1) { Verdict::Failed } else { verdict };
         let has_jumped = last.is_some_and(|last| last.abs_diff(latency) > MAX_JITTER);
         let doubled = self.refill_interval * 2;
         match verdict {
@@ -85,6 +90,11 @@ impl CallBudget {
             Verdict::QueueFull { .. } | Verdict::Busy => self.recover(),
             Verdict::Failed => {}
         }
+        // One wasted round may be a stall. After two, the budget goes into debt for their cancellations and probes.
+        let is_wasted = is_busy && is_late(4) && has_jumped && self.has_backed_off();
+        if ends_round && replace(&mut self.last_round_was_wasted, is_wasted) && is_wasted {
+            self.calls = -2;
+        }
     }
 
     pub(super) fn back_off(&mut self, interval: Duration) {
@@ -97,9 +107,9 @@ impl CallBudget {
         self.refill_interval = (self.refill_interval * 7 / 8).max(MIN_REFILL_INTERVAL);
     }
 
-    fn capacity(&self) -> u32 {
+    fn capacity(&self) -> isize {
         let refills = self.burst.as_micros() / self.refill_interval.as_micros();
-        refills.try_into().unwrap_or(u32::MAX)
+        refills.try_into().unwrap_or(isize::MAX)
     }
 }
 
@@ -113,7 +123,7 @@ mod tests {
     fn interval_after(budget: &mut CallBudget, verdict: Verdict, latencies: [u64; 2]) -> u128 {
         for latency in latencies.repeat(25) {
             let latency = Duration::from_millis(latency);
-            budget.answered(verdict, LatencySample { latency, ..LatencySample::default() });
+            budget.answered(verdict, LatencySample { latency, ..LatencySample::default() }, true);
         }
         budget.refill_interval.as_millis()
     }
@@ -130,12 +140,36 @@ mod tests {
         assert_eq!(interval_after(&mut budget, FULL, [100, 104]), 1);
     }
 
+    /// The refills that a budget needs after a timeout, and after these answers to callers that have given up.
+    fn refills_after(verdict: Verdict, latencies: [u64; 3], ends_round: bool) -> usize {
+        let mut budget = budget();
+        budget.back_off(Duration::MAX);
+        let futile_wait = Some(Duration::from_millis(190));
+        for latency in latencies.map(Duration::from_millis) {
+            let sample = LatencySample { latency, futile_wait, ..LatencySample::default() };
+            budget.answered(verdict, sample, ends_round);
+        }
+        std::iter::from_fn(|| (!budget.allows_call(0)).then(|| budget.add(1))).take(9).count()
+    }
+
+    #[test]
+    fn only_repeated_waste_at_a_saturated_server_causes_debt() {
+        let saturated = [300, 100, 200];
+        assert_eq!(refills_after(FULL, saturated, true), 3);
+        assert_eq!(refills_after(Verdict::Queued, saturated, true), 3);
+        assert_eq!(refills_after(Verdict::Granted, saturated, true), 0, "a free lock");
+        assert_eq!(refills_after(FULL, saturated, false), 0, "the calls of one stall");
+        assert_eq!(refills_after(FULL, [1, 1, 300], true), 0, "one round");
+        assert_eq!(refills_after(FULL, [100, 101, 100], true), 0, "a distant server");
+        assert_eq!(refills_after(FULL, [10, 30, 10], true), 0, "a noisy network");
+    }
+
     #[test]
     fn blocked_thread_causes_no_backoff() {
         let mut budget = budget();
         for latency in [100, 200].map(Duration::from_millis) {
             let sample = LatencySample { latency, was_blocked: true, ..LatencySample::default() };
-            budget.answered(FULL, sample);
+            budget.answered(FULL, sample, true);
         }
         assert!(!budget.has_backed_off());
     }

@@ -220,7 +220,7 @@ impl<K, T: Ord + Copy> Class<K, T> {
         if !self.shares_refusals() {
             return refused;
         }
-        self.throttle.budget.answered(verdict, sample);
+        self.throttle.budget.answered(verdict, sample, self.in_flight == 0);
         if matches!(verdict, Verdict::Busy | Verdict::QueueFull { .. }) {
             while let Some(waiter) = self.first_unsent().filter(|waiter| *waiter < call) {
                 self.remove_unsent(waiter);

@@ -52,9 +52,9 @@ pub(crate) struct LatencySample {
     pub(crate) latency: Duration,
     /// A caller has blocked the thread meanwhile, so the reply may have arrived much earlier.
     pub(crate) was_blocked: bool,
-    /// The caller has given up, and has waited longer for Redis than in the local queue. Without the second condition,
-    /// throttling would sustain itself: each call is for the oldest waiter, whose time is almost up.
-    pub(crate) is_late: bool,
+    /// If the caller has given up, the time that it has spent in the local queue. Only a latency that is long beside it
+    /// counts. Otherwise throttling would sustain itself: each call is for the oldest waiter, whose time is almost up.
+    pub(crate) futile_wait: Option<Duration>,
     /// Cancellations have a backlog: dropped callers join the queues in Redis faster than they leave them.
     pub(crate) cancels_wait: bool,
 }
