@@ -32,7 +32,7 @@ pub(super) struct Sentinels {
 
 struct Sentinel {
     address: Address,
-    /// Who has last answered at this address.
+    /// The identity in the latest reply from this address, if there is one.
     voter: Option<Voter>,
     /// The latest request has failed.
     is_failing: bool,
@@ -73,7 +73,7 @@ impl Sentinels {
         self.get(address).is_none_or(|sentinel| sentinel.is_failing)
     }
 
-    /// Who answers at an address. `None` if the sentinel has to be asked, because a seed may be a load balancer.
+    /// The identity of the sentinel at an address. `None` if it has to be asked for its id, because a seed may be a load balancer.
     pub(super) fn voter_at(&self, address: &Address) -> Option<Voter> {
         let anonymous = || self.get(address).filter(|it| it.is_anonymous() && !it.is_failing);
         announced_id(address).or_else(|| anonymous()?.voter.clone())
@@ -90,7 +90,7 @@ impl Sentinels {
         self.addresses(|it| !it.is_seed() && it.voter.is_none() && self.adds_a_vote(it))
     }
 
-    /// Records who has answered a request, or that nobody has.
+    /// Records the outcome of a request: the sentinel's identity, or `None` if the request has failed.
     pub(super) fn record(&mut self, address: &Address, voter: Option<Voter>) {
         let Some(sentinel) = self.known.iter_mut().find(|it| it.address == *address) else {
             return;
