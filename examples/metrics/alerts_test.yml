@@ -85,7 +85,7 @@ tests:
         values: "0x19"
       # A failover.
       - series: leasehold_sessions_in_outage{job="shop"}
-        values: "0x14 1 0x4"
+        values: "0x9 1 0x8"
       # One renewal was lost and repeated.
       - series: leasehold_renewal_failures_total{job="shop", class="checkout", primitive="mutex"}
         values: "0x9 1x10"
@@ -106,6 +106,9 @@ tests:
     promql_expr_test:
       - expr: ALERTS
         eval_time: 15m
+        exp_samples: []
+      - expr: count_over_time(ALERTS{alertstate="firing"}[20m])
+        eval_time: 19m
         exp_samples: []
   - name: an overload that ends, and bursts
     interval: 1m
