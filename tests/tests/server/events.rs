@@ -76,6 +76,8 @@ fn log_of(event: &Event) -> (Level, &'static str) {
         Event::NotConnected { .. } => (Level::WARN, "not connected"),
         Event::Connected => (Level::INFO, "connected to redis"),
         Event::ClusterReplaced { .. } => (Level::WARN, "new cluster"),
+        Event::OutageStarted { .. } => (Level::ERROR, "outage started"),
+        Event::OutageEnded { .. } => (Level::WARN, "outage ended"),
         Event::InboxDown => (Level::WARN, "receiving no messages"),
         Event::InboxUp => (Level::WARN, "receiving messages again"),
         Event::Polling { .. } => (Level::WARN, "polling"),
