@@ -27,7 +27,7 @@ fn guide_shows_the_tested_code() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn probe_follows_an_outage_a_refused_login_and_a_shutdown() {
+async fn probe_follows_an_outage_a_refused_login_and_a_drain() {
     let server = Server::start();
     acl::user(&server, "app", "").await;
     let session = Session::builder(acl::url(&server, "app")).unwrap().connect_lazy().unwrap();
@@ -49,6 +49,11 @@ async fn probe_follows_an_outage_a_refused_login_and_a_shutdown() {
     server.restart();
     acl::user(&server, "app", "").await;
     until("200 ok").await;
-    session.shutdown(TIMEOUT).await.unwrap();
-    until("503 service").await;
+    // On SIGTERM, a service drains its session. It has to leave the load balancer while its work still runs.
+    let guard = leasehold::Mutex::new(&session, "work").unwrap().acquire().await.unwrap();
+    let finish = async {
+        until("503 service").await;
+        guard.release().await.unwrap();
+    };
+    tokio::join!(session.drain(3 * TIMEOUT), finish).0.unwrap();
 }
