@@ -91,3 +91,26 @@ fn backoff_ends_although_its_waiters_give_up() {
         }
     });
 }
+
+/// The latency jumps and the limit is often full, as at a saturated server. But the requests fit, so they must be served.
+#[test]
+fn contended_limit_recovers_on_a_distant_noisy_network() {
+    simulated(&[Kind::OnePermit], async |rig| {
+        let client = rig.client().await;
+        let (network, _) = rig.simulation();
+        let options = LockOptions::default().max_waiters(50).max_wait(300 * MS);
+        let limit = Semaphore::with_options(client.session(), "a", 4, options).unwrap();
+        network.set_round_trip(50 * MS);
+        network.slow_down(500, 20 * MS);
+        // Bursts of six requests, so that two of them have to queue.
+        let load = offer(&client, (1, 8 * SECOND), move |number| {
+            let acquire = limit.acquire();
+            async move { number % 250 < 6 && acquire.await.is_ok() }
+        });
+        sleep(SECOND).await;
+        rig.silence(&client, 2 * SECOND);
+        let served = load.await.unwrap()[5000..].iter().filter(|it| **it).count();
+        assert_eq!(served, 72, "in the last three seconds");
+        sleep(2 * MINUTE).await;
+    });
+}
