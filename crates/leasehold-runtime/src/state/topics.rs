@@ -57,7 +57,7 @@ struct TopicEntry {
     waiters: Vec<TopicWaiter>,
     /// How many polls have been sent.
     polls: u64,
-    /// The latest message. It may have overtaken the reply to the poll that registered this session.
+    /// The latest message since a poll was answered. It may have overtaken the reply to the poll that is in flight.
     pushed: Option<News>,
     /// The error of the last poll, if it failed.
     failure: Option<BackendError>,
@@ -286,7 +286,7 @@ impl TopicEntry {
             waiter.round = Some(news.round);
             waiter.was_polled = true;
         }
-        if let Some(pushed) = self.pushed {
+        if let Some(pushed) = self.pushed.take() {
             over.extend(self.end_round(pushed));
         }
         over
