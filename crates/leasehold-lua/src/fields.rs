@@ -101,6 +101,10 @@ impl<'a> Fields<'a> {
         }
     }
 
+    pub(crate) fn text(&mut self) -> Result<String, DecodeError> {
+        Ok(String::from_utf8_lossy(self.bytes()?).into_owned())
+    }
+
     pub(crate) fn unknown_code(&self) -> DecodeError {
         DecodeError::new(self.what, "unknown code")
     }

@@ -26,7 +26,7 @@ pub struct ObjectName<'a> {
 
 impl ObjectName<'_> {
     /// The first key, with which the others begin.
-    fn key(&self) -> Vec<u8> {
+    pub(crate) fn key(&self) -> Vec<u8> {
         let mut base = self.prefix.to_vec();
         base.extend_from_slice(format!("{LAYOUT}:{}:{{", self.kind).as_bytes());
         match self.group {

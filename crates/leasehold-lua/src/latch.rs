@@ -9,7 +9,7 @@ static ARM: Script = script!("latch/arm");
 static COUNT_DOWN: Script = script!("latch/count_down");
 static LOOK: Script = script!("latch/look");
 static WAIT: Script = script!("latch/wait");
-static LEAVE: Script = script!("latch/leave");
+pub(crate) static LEAVE: Script = script!("latch/leave");
 static RESET: Script = script!("latch/reset");
 
 /// All scripts of the latch.

@@ -14,6 +14,8 @@ pub mod multi;
 pub mod mutex;
 #[doc(hidden)]
 pub mod quarantine;
+#[doc(hidden)]
+pub mod queue;
 pub mod reply;
 pub mod rwlock;
 pub mod script;
@@ -46,6 +48,7 @@ pub fn scripts() -> Vec<&'static Script> {
         &job::scripts(),
         &list::scripts(),
         &quarantine::scripts(),
+        &queue::scripts(),
         &multi::scripts(),
         &together::scripts(),
     ]

@@ -33,6 +33,7 @@ pub static VERBS: Verbs = Verbs {
     keys: Keys::exclusive,
     renewal_keys: holds_and_gone,
     seeks_lowest_limit: false,
+    ignores_maxmemory: false,
     trial: Some(TrialPlan { whose: "", shares: [Share::Exclusive; 2], limit: None }),
 };
 

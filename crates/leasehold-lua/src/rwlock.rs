@@ -34,6 +34,7 @@ pub static VERBS: Verbs = Verbs {
     keys: Keys::all,
     renewal_keys: |keys| Words::from([&*keys.holds, &keys.gone, &keys.notes]),
     seeks_lowest_limit: false,
+    ignores_maxmemory: false,
     trial: Some(TrialPlan {
         whose: "a read-write lock's ",
         shares: [Share::Read, Share::Exclusive],

@@ -24,6 +24,7 @@ const PIECES: &[(&str, &str)] = files! { "../lua/lib/":
     "group" "hand_over" "hand_over_permits" "ids" "inspect" "job" "join" "latch" "limit" "marks"
     "mutex" "notify_latch" "page" "pause" "queue" "release" "remind" "renew" "rwlock" "sample"
     "semaphore" "settle" "shares" "sole_hold" "terms" "token" "waiters"
+    "backlog" "claims" "first_job" "queue_keys" "seen"
 };
 
 /// The scripts that `together` and `operator/list` include.

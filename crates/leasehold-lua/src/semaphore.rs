@@ -45,6 +45,7 @@ pub static VERBS: Verbs = Verbs {
     keys: Keys::permits,
     renewal_keys: part_keys,
     seeks_lowest_limit: false,
+    ignores_maxmemory: false,
     trial: Some(TrialPlan {
         whose: "a semaphore's ",
         shares: [Share::Weight(1); 2],

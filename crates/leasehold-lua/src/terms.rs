@@ -43,7 +43,12 @@ pub struct Acquisition<'a> {
 
 impl Acquisition<'_> {
     /// The arguments of its acquire.
-    pub(crate) fn acquire_args(self, terms: impl Word, mode: Mode, limit: Option<Limit>) -> Words {
+    pub(crate) fn acquire_args(
+        self,
+        terms: impl Word,
+        mode: impl Word,
+        limit: Option<Limit>,
+    ) -> Words {
         let shared = alone(terms).with(self.lease_ms).with(mode).with_all(limit);
         shared.with(self.id).with(self.owner).with(self.note)
     }

@@ -23,6 +23,8 @@ pub struct Verbs {
     pub(crate) keys: fn(&Keys) -> Words,
     pub(crate) renewal_keys: fn(&Keys) -> Words,
     pub(crate) seeks_lowest_limit: bool,
+    /// Whether a server at its `maxmemory` accepts acquires without `max_waiters`.
+    pub(crate) ignores_maxmemory: bool,
     /// How the preflight tries its scripts. `None` if they are those of another kind.
     pub(crate) trial: Option<TrialPlan>,
 }
@@ -63,7 +65,13 @@ impl Verbs {
         terms: Terms,
     ) -> Call {
         let limit = limit.map(|number| self.limit(number));
-        let args = acquisition.acquire_args(terms, mode, limit);
+        let args = match (mode, self.ignores_maxmemory) {
+            (Mode::Try, true) => acquisition.acquire_args(terms, "try!", limit),
+            (Mode::Wait { max_waiters: None }, true) => {
+                acquisition.acquire_args(terms, "wait!", limit)
+            }
+            _ => acquisition.acquire_args(terms, mode, limit),
+        };
         Call { script: self.acquire, keys: (self.keys)(keys), args }
     }
 

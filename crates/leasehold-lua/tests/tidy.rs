@@ -3,9 +3,26 @@
 use leasehold_lua::scripts;
 
 /// The names of keys, the same in every script and every shared piece.
-const KEYS: [&str; 11] = [
-    "holds", "queue", "timeouts", "token", "gone", "notes", "latch", "ids", "waiters", "record",
+const KEYS: [&str; 19] = [
+    "holds",
+    "queue",
+    "timeouts",
+    "token",
+    "gone",
+    "notes",
+    "latch",
+    "ids",
+    "waiters",
+    "record",
     "marker",
+    "entries_key",
+    "jobs_key",
+    "due_key",
+    "oldest_key",
+    "failed_key",
+    "seen_key",
+    "idle_key",
+    "pause_key",
 ];
 
 /// The lines of a script and its pieces, without comments.

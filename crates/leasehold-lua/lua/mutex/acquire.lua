@@ -5,7 +5,7 @@ KEYS[1…]  keys   a column for each of: holds, queue, gone, token, timeouts
 ARGV[1]   terms  text: settings of the session, see lib/terms
 ARGV[2]   sizes  text: how many calls each lock has, see lib/group
 ARGV[3]   lease  number: length of the lease, ms
-ARGV[4]   mode   text: wait, try, or the length of the longest queue to join
+ARGV[4]   mode   text: wait, try, or the length of the longest queue to join. A full server accepts wait! and try!
 ARGV[5…]  words  a column for each of: id, owner, note
 
 For each call, it
@@ -24,6 +24,12 @@ local terms, sizes, lease, mode = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 --#include clock
 --#include token
 --#include failure
+
+-- The worker of a job queue needs its lock to free memory. After this write, which changes nothing, Redis refuses no other.
+if mode == 'try!' or mode == 'wait!' then
+  redis.call('ZREM', keys[#sizes + 1], '')
+  mode = string.sub(mode, 1, -2)
+end
 
 local lease_ms, locks, calls, replies = lease + 0, #sizes, (#words - 4) / 3, {}
 local floor, fence_ms = string.match(terms, '^(%d+) (%d+)')

@@ -17,8 +17,8 @@ pub(super) enum Suspicion {
 
 use Suspicion::{BlockedThread, Stale};
 
-/// The scripts that a waiter depends on, and when each is resent. A duplicate's reply is as good as the original's.
-const RESENT: [(&str, &[Suspicion]); 8] = [
+/// The scripts that a waiter or a job depends on, and when each is resent. A duplicate's reply is as good as the original's.
+const RESENT: [(&str, &[Suspicion]); 13] = [
     ("mutex/acquire", &[Stale, BlockedThread]),
     ("rwlock/acquire", &[Stale, BlockedThread]),
     ("semaphore/acquire", &[Stale, BlockedThread]),
@@ -27,6 +27,11 @@ const RESENT: [(&str, &[Suspicion]); 8] = [
     ("rwlock/check", &[Stale]),
     ("semaphore/check", &[Stale]),
     ("latch/wait", &[Stale]),
+    ("queue/push", &[Stale, BlockedThread]),
+    ("queue/claim", &[Stale, BlockedThread]),
+    ("queue/finish", &[Stale, BlockedThread]),
+    ("queue/pick", &[Stale, BlockedThread]),
+    ("queue/look", &[Stale]),
 ];
 
 /// Whether a call of `script` should fail early, so that its caller resends it.
@@ -44,6 +49,7 @@ mod tests {
         fair/cancel job/look job/write operator/glance operator/list quarantine/marker together
         latch/arm latch/count_down latch/leave latch/look latch/reset
         mutex/adopt mutex/force_release mutex/inspect mutex/queue mutex/release mutex/renew
+        queue/clear queue/list queue/pause queue/resolve queue/status
         rwlock/adopt rwlock/exchange rwlock/force_release rwlock/inspect rwlock/release rwlock/renew
         semaphore/adopt semaphore/force_release semaphore/inspect semaphore/pause semaphore/release
         semaphore/renew semaphore/reset_limit semaphore/set_limit trial/commands trial/probe";

@@ -1,0 +1,57 @@
+--[[
+Claims the first job of a key for the holder of its lock (I26). Its first keys are those of lib/queue_keys.
+
+KEYS[9]  holds        hash: the hold of the key's lock
+ARGV[1]  key          text: the job key
+ARGV[2]  fence        text: the caller's fencing token
+ARGV[3]  number       text: the job that `pick` has found first
+ARGV[4]  dead_bytes   number: limit of the dead letters
+ARGV[5]  lease_ms     number: lease of the lock
+ARGV[6]  has_permit   number: 1 if the caller may run a suspect
+
+returns {CLAIMED, number, attempts, id, payload}
+returns {NO_JOB}
+returns {SUSPECT}                    the caller needs its session's permit for suspects
+returns {BLOCKED, id}, {DEAD, id}    the job has crashed too often
+returns {SKIPPED, lost}              the first jobs were cleared or lost, and the key is due again
+]]
+local holds = KEYS[9]
+local key, fence, number, dead_bytes, lease_ms, has_permit = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5], ARGV[6]
+
+--#include claims
+
+local SUSPECT_CRASHES, MOST_CRASHES = 2, 5
+local CRASHED = 'its worker has crashed five times'
+local SUSPECT_RECHECK_US = 1000000
+
+allow_writes()
+local entry, totals = read_entry(key)
+if has_claim(entry, fence) then return claimed(entry, read_job(key, entry[HEAD])) end
+local job, is_first = read_job(key, number), entry and entry[HEAD] == number
+-- The duplicate of a call that has counted the last crash still has to report it.
+if job and job[DEAD_ERROR] == CRASHED then return { DEAD, job[ID] } end
+if job and is_first and entry[STATE] == 'blocked' and entry[ERROR] == CRASHED then return { BLOCKED, job[ID] } end
+
+if not is_first or entry[CLAIM] == fence or not is_holder(holds, fence) then return { NO_JOB } end
+local has_crashed = entry[STATE] == 'claimed'
+if not (has_crashed or entry[STATE] == 'ready') or entry[RETRY_AT] + 0 > now_us or is_paused() then return { NO_JOB } end
+
+if has_crashed then add(entry, CRASHES, 1) end
+local is_gone = not job or is_cleared(entry)
+if is_gone or entry[CRASHES] + 0 >= MOST_CRASHES then
+  --#include first_job
+  if is_gone then return { SKIPPED, skip_jobs(key, entry, totals) } end
+  local is_dead = fail_for_good(key, entry, totals, job, CRASHED, dead_bytes + 0)
+  return { is_dead and DEAD or BLOCKED, job[ID] }
+end
+
+if entry[CRASHES] + 0 >= SUSPECT_CRASHES and has_permit ~= '1' then
+  entry[STATE] = 'ready'
+  write_entry(key, entry, totals)
+  redis.call('ZADD', due_key, text(now_us + SUSPECT_RECHECK_US), key)
+  return { SUSPECT }
+end
+entry[STATE], entry[CLAIM] = 'claimed', fence
+redis.call('HSET', entries_key, key, cmsgpack.pack(entry))
+redis.call('ZADD', due_key, text(now_us + lease_ms * 1000), key)
+return claimed(entry, job)

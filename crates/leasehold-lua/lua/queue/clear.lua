@@ -1,0 +1,23 @@
+--[[
+Deletes the jobs that a key had when the caller read it. Its keys are those of lib/queue_keys.
+
+ARGV[1]  key    text: the job key
+ARGV[2]  first  number: the first of these jobs
+ARGV[3]  count  number: how many there were
+
+returns {again}   1 if some are left, which no worker will run (I18)
+]]
+local key, first, count = ARGV[1], tonumber(ARGV[2]), tonumber(ARGV[3])
+
+--#include first_job
+
+local KNOWN_STATES = { ready = true, claimed = true, blocked = true }
+
+allow_writes()
+local entry, totals = read_entry(key)
+if not entry or not KNOWN_STATES[entry[STATE]] then return { 0 } end
+local head, after_last = entry[HEAD] + 0, math.min(first + count, entry[TAIL] + 0)
+if head < first or head >= after_last then return { 0 } end
+entry[CLEARED] = text(math.max(after_last, entry[CLEARED] + 0))
+skip_jobs(key, entry, totals)
+return { is_cleared(entry) and 1 or 0 }

@@ -1,0 +1,50 @@
+--[[
+Returns a page of jobs. Its keys are those of lib/queue_keys.
+
+ARGV[1]  which   text: `first`, the first job of each key; `failed`; or `key`, the first job of the key `member`
+ARGV[2]  score   number: the cursor of the previous page, or 0
+ARGV[3]  member  text: the rest of that cursor
+
+returns {now_us, score, member, job…}   the cursor of the next page, whose member is empty after the last one
+A job is {score, key, number, jobs of its key, state, attempts, crashes, error, retry_at, pushed, id, payload}.
+]]
+local which, score, member = ARGV[1], ARGV[2], ARGV[3]
+
+--#include backlog
+--#include page
+
+local PAGE_JOBS, PAGE_BYTES = 100, 1000000
+
+-- Without a `number`, it describes the key's first job. Also returns the size.
+local function describe(listed, key, number)
+  local entry = read_entry(key)
+  number = number or entry and entry[HEAD]
+  if not number then return nil, 0 end
+  local job = read_job(key, number) or { now_text, '', '', '', '', '', '' }
+  local count = entry and text(entry[TAIL] - entry[HEAD]) or 0
+  local state, attempts, crashes, error_text = 'dead', job[DEAD_ATTEMPTS], job[DEAD_CRASHES], job[DEAD_ERROR]
+  local retry_at = 0
+  if entry and entry[HEAD] == number then
+    state, attempts, crashes, error_text = entry[STATE], entry[ATTEMPTS], entry[CRASHES], entry[ERROR]
+    retry_at = entry[RETRY_AT]
+  end
+  attempts, crashes = tonumber(attempts) or 0, tonumber(crashes) or 0
+  return { listed, key, number, count, state, attempts, crashes, error_text, retry_at, job[PUSHED], job[ID], job[PAYLOAD] },
+    size_of(key, job)
+end
+
+if which == 'key' then return { now_text, 0, '', (describe(0, member)) } end
+
+local reply, bytes = { now_text, 0, '' }, 0
+local page = page_after(which == 'failed' and failed_key or oldest_key, score, member, PAGE_JOBS)
+for at = 1, #page, 2 do
+  local listed, key, number = text(page[at + 1] + 0), page[at], nil
+  if which == 'failed' then number, key = string.match(page[at], '^(%d+)|(.*)$') end
+  local job, size = describe(listed, key, number)
+  reply[#reply + 1], bytes = job, bytes + size
+  if bytes >= PAGE_BYTES or at + 1 == 2 * PAGE_JOBS then
+    reply[2], reply[3] = listed, page[at]
+    break
+  end
+end
+return reply

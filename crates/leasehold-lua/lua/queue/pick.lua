@@ -1,0 +1,43 @@
+--[[
+Returns the keys that have been due the longest, and postpones them. It removes no key that has jobs, so a worker may die
+at any time (I27). Its keys are those of lib/queue_keys.
+
+ARGV[1]  most      number: how many keys to return, at least 1
+ARGV[2]  lease_ms  number: lease of the worker's locks
+
+returns {lost, key, number, is_claimed, …}   `lost` counts the keys whose entries are missing
+]]
+local most, lease_ms = tonumber(ARGV[1]), tonumber(ARGV[2])
+
+--#include backlog
+--#include seen
+
+local PICK_TIMEOUT_US = 1000000
+
+allow_writes()
+trim_seen()
+local reply = { 0 }
+if is_paused() then return reply end
+local picked = redis.call('ZRANGE', due_key, '-inf', now_text, 'BYSCORE', 'LIMIT', '0', most + 1)
+if not picked[1] then return reply end
+if picked[most + 1] then
+  picked[most + 1] = nil
+  wake_worker()
+end
+
+local soon, later, scores = text(now_us + PICK_TIMEOUT_US), text(now_us + math.floor(lease_ms * 1000 / 3)), {}
+for at, found in ipairs(redis.call('HMGET', entries_key, unpack(picked))) do
+  local key = picked[at]
+  if found then
+    local entry = cmsgpack.unpack(found)
+    local is_claimed = entry[STATE] == 'claimed'
+    scores[#scores + 1], scores[#scores + 2] = is_claimed and later or soon, key
+    reply[#reply + 1], reply[#reply + 2], reply[#reply + 3] = key, entry[HEAD], is_claimed and 1 or 0
+  else
+    redis.call('ZREM', oldest_key, key)
+    redis.call('ZREM', due_key, key)
+    reply[1] = reply[1] + 1
+  end
+end
+if scores[1] then redis.call('ZADD', due_key, unpack(scores)) end
+return reply

@@ -1,0 +1,51 @@
+--[[
+Retries or deletes a job that has failed and is not running. Its keys are those of lib/queue_keys.
+
+ARGV[1]  call    text: id of this call and its copies
+ARGV[2]  action  text: retry or delete
+ARGV[3]  key     text: the job key
+ARGV[4]  number  text: the job's number
+ARGV[5]  id      text: the job's id, because a failover can give its number to another job
+
+returns {1}   it is done
+returns {0}   there is no such job
+]]
+local call, action, key, number, id = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
+
+--#include first_job
+
+local function resolve_first(entry, totals, job)
+  if entry[ERROR] == '' or (entry[STATE] ~= 'ready' and entry[STATE] ~= 'blocked') then
+    -- This changes nothing, unless Redis has lost `:due`.
+    return action == 'retry' and redis.call('ZADD', due_key, 'NX', now_text, key) or 0
+  end
+  if action == 'retry' then reset_attempts(key, entry) else discard_first(key, entry, totals, job) end
+  move_on(key, entry, totals)
+  return 1
+end
+
+local function resolve_dead_letter(entry, totals, job)
+  local field = field_of(key, number)
+  if not redis.call('ZSCORE', failed_key, field) or (action == 'retry' and not job) then return 0 end
+  add(totals, DEAD_JOBS, -1)
+  if job then add(totals, DEAD_BYTES, -size_of(key, job) - #job[DEAD_ERROR]) end
+  if action == 'retry' then
+    job[PUSHED], job[ID_UNTIL], job[DEAD_ATTEMPTS], job[DEAD_CRASHES], job[DEAD_ERROR] = now_text, '', '', '', ''
+    append(key, entry, totals, job)
+  else
+    write_totals(totals)
+  end
+  redis.call('ZREM', failed_key, field)
+  redis.call('HDEL', jobs_key, field)
+  return 1
+end
+
+allow_writes()
+local answer = earlier_answer(call)
+if answer then return { answer } end
+trim_seen()
+local entry, totals = read_entry(key)
+local job = read_job(key, number)
+if job and job[ID] ~= id then return remember_answer(call, 0) end
+local resolve = entry and entry[HEAD] == number and resolve_first or resolve_dead_letter
+return remember_answer(call, resolve(entry, totals, job))
