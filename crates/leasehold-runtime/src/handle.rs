@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use leasehold_lua::{Terms, semaphore};
 use rustc_hash::FxHashMap;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 
 use crate::backend::{Address, Commands, Failure, Grace, Router, Timeouts, Topology};
 use crate::clock::{Drift, Moment, Sample, ServerClock, now};
@@ -95,6 +96,10 @@ pub(crate) struct Core {
     pub(crate) health_changed: Notify,
     /// Wakes callers from their retry backoff, because the server is back.
     pub(crate) came_back: Notify,
+    /// Cancelled when a shutdown begins, or when the deadline of a drain is near.
+    pub(crate) interrupted: CancellationToken,
+    /// The one permit for a queued job that may crash this process.
+    pub(crate) suspects: Arc<Semaphore>,
     pub(crate) counters: Counters,
     /// Limits the worker's calls, apart from renewals.
     calls: CallLimits,
@@ -162,6 +167,8 @@ impl Core {
             warnings: Warnings::default(),
             health_changed: Notify::new(),
             came_back: Notify::new(),
+            interrupted: CancellationToken::new(),
+            suspects: Arc::new(Semaphore::new(1)),
             counters: Counters::default(),
             calls: CallLimits::default(),
             cancels: CallLimits::default(),
@@ -445,8 +452,13 @@ impl SessionHandle {
         if let Ok(result) = ended.await {
             return result;
         }
-        // The worker had stopped already, or has died. Closing its queue is the last thing that it does.
-        self.worker.tasks.closed().await;
+        // The worker had stopped already, or has died.
+        self.stopped().await;
         self.core.abandoned.get().copied().unwrap_or_default()
+    }
+
+    /// Waits until the worker has ended. Closing its queue is the last thing that it does.
+    pub(crate) async fn stopped(&self) {
+        self.worker.tasks.closed().await;
     }
 }

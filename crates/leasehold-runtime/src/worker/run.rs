@@ -6,7 +6,7 @@
 //!
 //! - The last handle is dropped: the worker finishes the remaining cleanups.
 //! - A drain ends all waits, and keeps renewing until the guards are gone or time is up. It releases no guard's lock.
-//! - A shutdown also releases the locks of guards, except those of leader roles and periodic jobs.
+//! - A shutdown also releases the locks of guards, except those of leader roles and of periodic or queued jobs.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -24,6 +24,9 @@ use crate::clock::{Moment, now, sleep_until};
 use crate::handle::{Core, Leftovers, Stop, StopKind, Task};
 use crate::plan::{Calls, Plan};
 use crate::state::{Cleanup, Job, Run};
+
+/// A drain interrupts queued jobs at most this long before its deadline, so that they can be put back in time.
+const MAX_INTERRUPT_MARGIN: Duration = Duration::from_secs(1);
 
 /// Starts the worker, which opens the session.
 pub(crate) fn start(
@@ -206,6 +209,12 @@ impl Worker {
     fn begin_drain(&mut self, within: Duration) {
         self.drain_until = Some(now().plus(within).min(self.drain_until.unwrap_or(Moment::NEVER)));
         self.end_on_server(self.core.acquisitions.drain());
+        let interrupt_at = now().plus(within - (within / 10).min(MAX_INTERRUPT_MARGIN));
+        let interrupted = self.core.interrupted.clone();
+        self.background.spawn(async move {
+            sleep_until(interrupt_at).await;
+            interrupted.cancel();
+        });
     }
 
     /// I20: ends all waits and holds, in at most `within`. A hold that is not released by then ends with its lease.
@@ -214,6 +223,7 @@ impl Worker {
         self.background.shutdown().await;
         let interrupted_guards = self.core.acquisitions.count_guards();
         self.end_on_server(self.core.acquisitions.close());
+        self.core.interrupted.cancel();
         drop(tokio::time::timeout(within, self.finish(tasks)).await);
         self.abandon(tasks, interrupted_guards);
     }

@@ -84,7 +84,8 @@ impl Info {
             "noeviction" => (Good, "acquires fail while renewals and releases work"),
             _ => (
                 Warning,
-                "redis may evict a held lock, and without a quarantine somebody else can acquire it",
+                "redis may evict a held lock, and without a quarantine somebody else can acquire it; a job queue \
+                 can forget ids, and with an allkeys policy lose its jobs",
             ),
         };
         Some((severity, format!("{policy}: at maxmemory, {text}")))

@@ -1,0 +1,36 @@
+//! What the workers of `leasehold-queue` need from their session.
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
+use crate::session::Session;
+
+/// Runs a task on the caller's runtime. In a simulation, the task belongs to the caller's process.
+pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a user's handler must not run on the session's thread"
+    )]
+    drop(tokio::spawn(crate::simulation::here(task)));
+}
+
+/// Whether a drain or a shutdown has begun.
+pub fn is_closed(session: &Session) -> bool {
+    !session.handle.core.acquisitions.is_open()
+}
+
+/// Resolves when running jobs have to stop: a shutdown has begun, or the deadline of a drain is near.
+pub async fn interrupted(session: &Session) {
+    session.handle.core.interrupted.cancelled().await;
+}
+
+/// Resolves when a drain or a shutdown has ended, or has given up.
+pub async fn stopped(session: &Session) {
+    session.handle.stopped().await;
+}
+
+/// The session's one permit for a job that may crash its process. All its queues share it.
+pub fn suspects(session: &Session) -> Arc<Semaphore> {
+    session.handle.core.suspects.clone()
+}
