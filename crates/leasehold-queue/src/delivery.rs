@@ -1,0 +1,187 @@
+//! What a handler gets, and how it fails.
+
+use std::error::Error;
+use std::fmt;
+use std::iter::successors;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use leasehold_fair_lock::FairLockGuard;
+use leasehold_lua::queue::Claimed;
+use leasehold_runtime::{FencingToken, Owner};
+use tokio::sync::OwnedSemaphorePermit;
+
+/// A shorter delay would let a job spin, since it uses no attempt.
+const MIN_DELAY: Duration = Duration::from_millis(10);
+const MAX_DELAY: Duration = Duration::from_secs(24 * 3600);
+const MAX_ERROR_CHARS: usize = 500;
+const MAX_ERROR_SOURCES: usize = 8;
+
+type BoxError = Box<dyn Error + Send + Sync>;
+
+/// One run of a job.
+///
+/// **The key's lock and the worker's slot stay taken until this value is dropped**, even after the handler has returned or
+/// has reached its time limit. So move it into work that can't be cancelled:
+///
+/// ```no_run
+/// # fn render(_: &[u8]) -> std::io::Result<()> { Ok(()) }
+/// # async fn run(queue: leasehold_queue::JobQueue) -> Result<(), Box<dyn std::error::Error>> {
+/// queue.work(4, async |job| Ok(tokio::task::spawn_blocking(move || render(job.payload())).await??)).await?;
+/// # Ok(()) }
+/// ```
+///
+/// If such work outlasts a drain or a shutdown, that call fails. The job is put back, and its lock is no longer renewed.
+/// End the process before the lease does, or the job runs twice at once.
+pub struct Delivery {
+    pub(crate) job: Claimed,
+    pub(crate) hold: Arc<KeyHold>,
+}
+
+/// What a turn occupies. The turn shares it with the delivery of its current job.
+pub(crate) struct KeyHold {
+    pub(crate) key: String,
+    pub(crate) guard: FairLockGuard,
+    /// The worker has dropped a handler's future.
+    pub(crate) is_stopped: AtomicBool,
+    /// The worker's slot, and for a suspect the session's permit.
+    pub(crate) permits: (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>),
+}
+
+impl Delivery {
+    /// The key that the job was pushed to.
+    pub fn key(&self) -> &str {
+        &self.hold.key
+    }
+
+    /// The bytes that were pushed.
+    pub fn payload(&self) -> &[u8] {
+        &self.job.payload
+    }
+
+    /// The id that was given to [`push_once`](crate::JobQueue::push_once), or else a random one. It is the same in every
+    /// run, also after an operator's retry.
+    ///
+    /// Your own ids count only within their key, so make an idempotency key from both.
+    pub fn id(&self) -> &str {
+        &self.job.id
+    }
+
+    /// The number of this attempt, from 1. Crashes and lost locks use no attempt, so even the first may repeat a run.
+    pub fn attempt(&self) -> u32 {
+        self.job.attempts.saturating_add(1)
+    }
+
+    /// The token of the key's lock. Store it with your data, and let the database reject smaller ones: see
+    /// [`FencingToken`]. **Accept an equal one**, because the jobs of one turn share their token.
+    pub fn fencing_token(&self) -> FencingToken {
+        self.hold.guard.fencing_token()
+    }
+
+    /// The owner of the key's lock. Pass it to a function that acquires the same lock again.
+    pub fn owner(&self) -> &Owner {
+        self.hold.guard.owner()
+    }
+
+    /// Whether this run should stop: it has lost its lock, has reached its time limit, or its session is about to end.
+    /// Blocking work has to check this, because the worker can only drop the handler's future. No round trip.
+    pub fn is_cancelled(&self) -> bool {
+        self.hold.is_stopped.load(Ordering::Relaxed) || !self.hold.guard.is_held()
+    }
+}
+
+/// Leaves out the payload, which may contain secrets.
+impl fmt::Debug for Delivery {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Delivery")
+            .field("key", &self.key())
+            .field("id", &self.id())
+            .field("attempt", &self.attempt())
+            .finish_non_exhaustive()
+    }
+}
+
+/// The error of a handler. `?` makes one from any error or string: the job then uses an attempt, and is retried.
+///
+/// The text of the error and its sources is logged and stored in Redis, up to 500 characters. Keep secrets out of it.
+// It must not implement `Error`, or its `From` would overlap with `From<T> for T`.
+#[derive(Debug)]
+pub struct Failure {
+    /// Never empty.
+    pub(crate) text: String,
+    pub(crate) retry: Retry,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Retry {
+    WithBackoff,
+    After(Duration),
+    Never,
+}
+
+impl Failure {
+    /// Gives up at once: the job blocks its key, or becomes a [dead letter](crate::QueueOptions::dead_letters).
+    pub fn permanent(error: impl Into<BoxError>) -> Self {
+        Self { retry: Retry::Never, ..Self::from(error) }
+    }
+
+    /// Runs the job again after `delay`, which is clamped to between 10 ms and a day. This uses no attempt, so it can go
+    /// on forever.
+    pub fn retry_after(delay: Duration, error: impl Into<BoxError>) -> Self {
+        Self { retry: Retry::After(delay.clamp(MIN_DELAY, MAX_DELAY)), ..Self::from(error) }
+    }
+}
+
+impl<E: Into<BoxError>> From<E> for Failure {
+    fn from(error: E) -> Self {
+        Self { text: describe(&*error.into()), retry: Retry::WithBackoff }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+/// The error, followed by the sources that it does not quote itself.
+fn describe(error: &dyn Error) -> String {
+    let mut text = error.to_string();
+    for source in successors(error.source(), |&it| it.source()).take(MAX_ERROR_SOURCES) {
+        let cause = source.to_string();
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    if text.is_empty() {
+        "no reason given".into()
+    } else {
+        text.chars().take(MAX_ERROR_CHARS).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, thiserror::Error)]
+    #[error("{0}")]
+    struct Outer(&'static str, #[source] BoxError);
+
+    #[test]
+    fn text_names_each_cause_once() {
+        for outer in ["sending failed", "sending failed: refused"] {
+            assert_eq!(
+                Failure::from(Outer(outer, "refused".into())).text,
+                "sending failed: refused"
+            );
+        }
+    }
+
+    #[test]
+    fn text_is_neither_empty_nor_long() {
+        assert_eq!(Failure::from("").text, "no reason given");
+        assert_eq!(Failure::from("ü".repeat(10_000)).text, "ü".repeat(500));
+    }
+}

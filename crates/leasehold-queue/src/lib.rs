@@ -1,0 +1,22 @@
+#![doc = include_str!("../README.md")]
+
+mod backoff;
+mod delivery;
+mod error;
+mod listing;
+#[cfg_attr(not(feature = "metrics"), path = "metrics_off.rs")]
+mod metrics;
+mod operators;
+mod options;
+mod push;
+mod queue;
+mod topic;
+mod worker;
+
+pub use delivery::{Delivery, Failure};
+pub use error::{PauseError, PushError, WorkError};
+pub use leasehold_runtime::exports::*;
+pub use listing::{Cursor, JobState, Page, Status, StoredJob};
+pub use options::QueueOptions;
+pub use push::Pushed;
+pub use queue::JobQueue;

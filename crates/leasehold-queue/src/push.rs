@@ -1,0 +1,122 @@
+//! Pushing jobs.
+
+use leasehold_lua::queue::PushReply;
+use leasehold_runtime::engine::AskError;
+use leasehold_runtime::{BackendError, ConfigError, Owner};
+
+use crate::error::PushError;
+use crate::options::millis;
+use crate::queue::{JobQueue, Shared, check_key};
+
+const MAX_ID_BYTES: usize = 128;
+const MAX_PAYLOAD_BYTES: u64 = 1024 * 1024;
+
+/// As in `lib/backlog.lua`.
+const JOB_OVERHEAD_BYTES: usize = 128;
+
+/// What [`JobQueue::push_once`] has done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Pushed {
+    /// The job is in the queue.
+    Added,
+    /// The job was skipped, because an earlier push has added one with this key and id.
+    Known,
+}
+
+/// Pushing.
+impl JobQueue {
+    /// Adds a job to the end of `key`. One round trip.
+    ///
+    /// Jobs keep their order if each push has succeeded before the next one begins. The session resends the call after a
+    /// broken connection, which adds no second job. Pushing still works during a drain.
+    ///
+    /// # Errors
+    /// After [`Unknown`](PushError::Unknown), the job may have been added, or may still be. Use
+    /// [`push_once`](Self::push_once) if you want to repeat such a push. After any other [`PushError`], nothing has changed.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the outcome is unknown.
+    pub async fn push(&self, key: &str, payload: impl AsRef<[u8]>) -> Result<(), PushError> {
+        self.push_and_count(key, None, payload.as_ref()).await.map(drop)
+    }
+
+    /// Adds a job to the end of `key`, unless that key has got one with this `id` in the
+    /// [last hour](crate::QueueOptions::remember_ids). One round trip.
+    ///
+    /// An id stays known after its job has succeeded. It is forgotten if the job is deleted or cleared, or becomes a dead
+    /// letter, so you can push that job again.
+    ///
+    /// # Errors
+    /// After [`Unknown`](PushError::Unknown), repeat the push until it succeeds, and only then push the key's next job. After
+    /// any other [`PushError`], nothing has changed.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the outcome is unknown.
+    pub async fn push_once(
+        &self,
+        key: &str,
+        id: &str,
+        payload: impl AsRef<[u8]>,
+    ) -> Result<Pushed, PushError> {
+        self.push_and_count(key, Some(id), payload.as_ref()).await
+    }
+
+    async fn push_and_count(
+        &self,
+        key: &str,
+        id: Option<&str>,
+        payload: &[u8],
+    ) -> Result<Pushed, PushError> {
+        let pushed = self.send_push(key, id, payload).await;
+        self.shared.metrics.pushed(&pushed);
+        pushed
+    }
+
+    async fn send_push(
+        &self,
+        key: &str,
+        id: Option<&str>,
+        payload: &[u8],
+    ) -> Result<Pushed, PushError> {
+        let Shared { name, options, calls, due_keys, .. } = &*self.shared;
+        let call_id = Owner::new(); // Serves as a random id.
+        self.check_job(key, id.unwrap_or(call_id.as_str()), payload.len() as u64)?;
+        let id = id.map(|id| (id, millis(options.remember_ids)));
+        let call = calls.push(call_id.as_str(), key, id, options.max_backlog, payload);
+        let unknown =
+            |source: Option<BackendError>| PushError::Unknown { queue: name.clone(), source };
+        let answer = Box::pin(due_keys.ask(&call)).await.map_err(|error| match error {
+            AskError::Closed => PushError::Closed { queue: name.clone() },
+            AskError::Failed { error, doubtful: true } => unknown(Some(error)),
+            AskError::Failed { error, doubtful: false } => {
+                PushError::Backend { queue: name.clone(), source: error }
+            }
+        })?;
+        match PushReply::decode(&answer.reply).map_err(|error| unknown(Some(error.into())))? {
+            PushReply::Added => Ok(Pushed::Added),
+            PushReply::Known => Ok(Pushed::Known),
+            // The unanswered copy may arrive when there is room again.
+            _ if answer.doubtful => Err(unknown(None)),
+            PushReply::KeyFull => Err(PushError::KeyFull { queue: name.clone(), key: key.into() }),
+            PushReply::BacklogFull => Err(PushError::Full { queue: name.clone() }),
+            PushReply::TooManyIds => Err(PushError::TooManyIds { queue: name.clone() }),
+        }
+    }
+
+    fn check_job(&self, key: &str, id: &str, bytes: u64) -> Result<(), PushError> {
+        check_key(key)?;
+        if !(1..=MAX_ID_BYTES).contains(&id.len()) {
+            return Err(
+                ConfigError::new("id", "1 to 128 bytes", format!("{} bytes", id.len())).into()
+            );
+        }
+        let overhead = (key.len() + id.len() + JOB_OVERHEAD_BYTES) as u64;
+        let limit =
+            (self.shared.options.max_backlog / 10).saturating_sub(overhead).min(MAX_PAYLOAD_BYTES);
+        if bytes > limit {
+            return Err(PushError::TooLarge { queue: self.shared.name.clone(), bytes, limit });
+        }
+        Ok(())
+    }
+}

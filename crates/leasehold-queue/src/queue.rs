@@ -1,0 +1,193 @@
+//! The queue's handle. `push.rs`, `worker.rs` and `operators.rs` add its methods for each kind of user.
+
+use std::fmt;
+use std::io::Write;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_fair_lock::FairLock;
+use leasehold_lua::queue::{Calls, LOCK};
+use leasehold_lua::{Call, Reply};
+use leasehold_runtime::engine::{self, Spec, TopicLine};
+use leasehold_runtime::{BackendError, ConfigError, LONGEST_NAME, Name, Session};
+
+use crate::error::WorkError;
+use crate::metrics::Metrics;
+use crate::options::{QueueOptions, millis};
+use crate::topic::DueKeys;
+
+type Report = dyn Fn(&WorkError) + Send + Sync;
+
+/// A durable job queue. The jobs of one key run one at a time and in order; different keys run side by side.
+///
+/// Any number of processes can [`push`](Self::push) and [`work`](Self::work). Cloning is cheap.
+///
+/// # Guarantees
+/// While Redis keeps its data,
+/// * every job runs at least once, unless an operator deletes it,
+/// * no job starts before the earlier jobs of its key have succeeded, were deleted, or have become
+///   [dead letters](QueueOptions::dead_letters), and
+/// * a job runs under its key's [fair lock](Self::lock).
+///
+/// # Not guaranteed
+/// A job can run again after a crash or a lost lock. A handler whose process was frozen can still write while the next
+/// job runs, so let your database check the [fencing token](crate::Delivery::fencing_token).
+///
+/// A failover can lose acknowledged pushes, and run finished jobs again after later ones. An eviction can lose all jobs.
+///
+/// # Examples
+/// ```no_run
+/// # async fn deliver(_: &str, _: &[u8]) -> std::io::Result<()> { Ok(()) }
+/// # async fn run(session: leasehold_queue::Session) -> Result<(), Box<dyn std::error::Error>> {
+/// use leasehold_queue::JobQueue;
+///
+/// let queue = JobQueue::new(&session, "webhooks")?;
+/// queue.push("acme", "invoice 17 was paid").await?;
+/// queue.work(16, async |job| Ok(deliver(job.key(), job.payload()).await?)).await?;
+/// # Ok(()) }
+/// ```
+#[derive(Clone)]
+pub struct JobQueue {
+    pub(crate) shared: Arc<Shared>,
+    on_error: Option<Arc<Report>>,
+}
+
+pub(crate) struct Shared {
+    pub(crate) session: Session,
+    pub(crate) name: Name,
+    pub(crate) options: QueueOptions,
+    /// The lease of the workers' locks, which a quarantine may have shortened.
+    pub(crate) lease_ms: u64,
+    pub(crate) calls: Calls,
+    pub(crate) due_keys: TopicLine,
+    pub(crate) metrics: Metrics,
+}
+
+impl JobQueue {
+    /// The queue with this name, with default options. No round trip.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if the name is empty or longer than 512 bytes.
+    pub fn new(session: &Session, name: &str) -> Result<Self, ConfigError> {
+        Self::with_options(session, name, QueueOptions::default())
+    }
+
+    /// The queue with this name and these options. No round trip.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if the name or an option is not valid.
+    pub fn with_options(
+        session: &Session,
+        name: &str,
+        mut options: QueueOptions,
+    ) -> Result<Self, ConfigError> {
+        options.validate()?;
+        options.lock = session.fit(options.lock);
+        // This validates the name and the lease.
+        Spec::new(&LOCK, session.prefix(), name.into(), options.lock.clone())?;
+        let calls = Calls::new(session.prefix(), name.as_bytes());
+        let shared = Shared {
+            session: session.clone(),
+            name: name.into(),
+            lease_ms: millis(options.lock.fit_lease_to(Duration::ZERO)),
+            options,
+            due_keys: TopicLine::new(session, Arc::new(DueKeys(calls.clone()))),
+            calls,
+            metrics: Metrics::new(name),
+        };
+        Ok(Self { shared: Arc::new(shared), on_error: None })
+    }
+
+    /// Calls `report` with every error after which [`work`](Self::work) goes on. It must not block.
+    ///
+    /// The feature `tracing` logs these errors too. If neither a callback nor a log takes them, last failures and lost jobs
+    /// are written to standard error.
+    #[must_use]
+    pub fn on_error(self, report: impl Fn(&WorkError) + Send + Sync + 'static) -> Self {
+        Self { on_error: Some(Arc::new(report)), ..self }
+    }
+
+    /// The lock under which the jobs of `key` run. Acquire it to act between two jobs. No round trip.
+    ///
+    /// It has the default options, so an acquire waits up to 5 seconds for the running job. For other options, make a
+    /// [`FairLock`] with the name `Name::in_group(queue, key)`.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if the key is empty or longer than 512 bytes.
+    pub fn lock(&self, key: &str) -> Result<FairLock, ConfigError> {
+        check_key(key)?;
+        FairLock::new(&self.shared.session, self.lock_name(key))
+    }
+
+    pub(crate) fn lock_name(&self, key: &str) -> Name {
+        Name::in_group(self.shared.name.as_bytes(), key)
+    }
+
+    /// Sends a call, even during a shutdown.
+    pub(crate) async fn ask(
+        &self,
+        call: impl FnOnce(&Calls) -> Call,
+    ) -> Result<Reply, BackendError> {
+        Box::pin(engine::ask(&self.shared.session, |_| call(&self.shared.calls))).await
+    }
+
+    pub(crate) fn report(&self, error: &WorkError) {
+        let is_logged = shielded(|| log(error));
+        match &self.on_error {
+            Some(report) => shielded(|| report(error)),
+            None if error.needs_operator() && !is_logged => {
+                drop(writeln!(std::io::stderr(), "leasehold: {error}"))
+            }
+            None => {}
+        }
+    }
+
+    pub(crate) fn report_backend(&self, source: BackendError) {
+        self.report(&WorkError::Backend { queue: self.shared.name.clone(), source });
+    }
+
+    pub(crate) fn report_missing(&self, count: u64) {
+        if count > 0 {
+            self.report(&WorkError::Missing { queue: self.shared.name.clone(), count });
+        }
+    }
+}
+
+impl fmt::Debug for JobQueue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Shared { name, options, .. } = &*self.shared;
+        f.debug_struct("JobQueue")
+            .field("name", name)
+            .field("options", options)
+            .finish_non_exhaustive()
+    }
+}
+
+pub(crate) fn check_key(key: &str) -> Result<(), ConfigError> {
+    match key.len() {
+        1..=LONGEST_NAME => Ok(()),
+        length => Err(ConfigError::new("key", "1 to 512 bytes", format!("{length} bytes"))),
+    }
+}
+
+/// Runs the user's callback, log or metrics recorder. A panic there must not look like the crash of a job.
+pub(crate) fn shielded<T: Default>(call: impl FnOnce() -> T) -> T {
+    catch_unwind(AssertUnwindSafe(call)).unwrap_or_default()
+}
+
+/// Returns whether the log takes errors.
+#[cfg(feature = "tracing")]
+fn log(error: &WorkError) -> bool {
+    if error.needs_operator() {
+        tracing::error!(%error, "a job queue needs an operator");
+    } else {
+        tracing::warn!(%error, "a job queue goes on after an error");
+    }
+    tracing::enabled!(tracing::Level::ERROR)
+}
+
+#[cfg(not(feature = "tracing"))]
+fn log(_: &WorkError) -> bool {
+    false
+}

@@ -1,0 +1,181 @@
+//! The worker's loop: it picks a due key for each free slot, and spawns a turn for it.
+//!
+//! `turn.rs` locks a key and claims its jobs, `run.rs` runs one of them, and `slots.rs` bounds what a worker does at a time.
+
+mod run;
+mod slots;
+mod turn;
+
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use leasehold_lua::queue::PickReply;
+use leasehold_runtime::engine::{self, WaitError, jobs};
+use leasehold_runtime::{BackendError, ConfigError, Session};
+use tokio::time::{Instant, sleep, timeout};
+
+use self::slots::Slots;
+use crate::backoff::Backoff;
+use crate::delivery::{Delivery, Failure};
+use crate::listing::Status;
+use crate::queue::JobQueue;
+
+/// I18: one pick returns at most this many keys.
+const MAX_KEYS_PER_PICK: usize = 128;
+
+/// An idle worker picks this often anyway, so that it reports an outage.
+const MAX_IDLE_TIME: Duration = Duration::from_secs(60);
+
+const GAUGE_INTERVAL: Duration = Duration::from_secs(15);
+
+/// The handler without its type, so that the worker is compiled only once.
+type Handler = dyn Fn(Delivery) -> BoxFuture<'static, Result<(), Failure>> + Send + Sync;
+
+/// Working.
+impl JobQueue {
+    /// Runs jobs, up to `slots` at a time, until the session is drained or shut down. Then it returns when the running
+    /// jobs have ended, or the session has given up on them.
+    ///
+    /// Each run gets a clone of `handler`, and runs in a task on the current runtime. It is cancelled after
+    /// [10 minutes](crate::QueueOptions::time_limit), or if it loses its lock. A job that fails or panics is retried in
+    /// place, and **its last failure blocks its key**; see [`Failure`]. Errors of jobs and of Redis are
+    /// [reported](Self::on_error), and never end the work.
+    ///
+    /// # Stopping
+    /// A [drain](Session::drain) starts no more jobs. Running jobs can finish and push, but can acquire no other lock.
+    /// They are cancelled shortly before the deadline: by a tenth of the drain's time, and at most a second. A
+    /// [shutdown](Session::shutdown) cancels them at once. A job that is cancelled like this, or fails during a drain, uses
+    /// no attempt, and another worker can start it immediately. For blocking work, see [`Delivery`].
+    ///
+    /// If the process ends without either, that counts as a crash of its running jobs.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if `slots` is not 1 to 1,000,000.
+    ///
+    /// # Cancel safety
+    /// Dropping the future starts no more jobs. **Running jobs go on**, so you can drain the session after a `select!`.
+    pub async fn work<F>(
+        &self,
+        slots: usize,
+        handler: impl FnOnce(Delivery) -> F + Clone + Send + 'static,
+    ) -> Result<(), ConfigError>
+    where
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        let handler = Mutex::new(handler); // It need not be `Sync`.
+        let handler = Box::new(move |job| {
+            let clone = handler.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            clone(job).boxed()
+        });
+        Box::pin(serve(self.clone(), Slots::new(slots)?, handler)).await;
+        Ok(())
+    }
+}
+
+/// What the turns of one call of `work` share.
+struct Worker {
+    queue: JobQueue,
+    slots: Slots,
+    handler: Box<Handler>,
+}
+
+/// Cleans up even if the future of `work` is dropped.
+struct OnDrop<F: Fn()>(F);
+
+impl<F: Fn()> Drop for OnDrop<F> {
+    fn drop(&mut self) {
+        self.0();
+    }
+}
+
+async fn serve(queue: JobQueue, slots: Slots, handler: Box<Handler>) {
+    let worker = Arc::new(Worker { queue, slots, handler });
+    let _closing = OnDrop(|| worker.slots.close());
+    tokio::select! {
+        biased;
+        () = worker.session_closed() => {}
+        never = worker.keep_picking() => match never {},
+        never = worker.keep_gauges_current(), if cfg!(feature = "metrics") => match never {},
+    }
+    tokio::select! {
+        biased;
+        () = worker.slots.all_free() => {}
+        () = jobs::stopped(worker.session()) => {}
+    }
+}
+
+impl Worker {
+    async fn keep_picking(self: &Arc<Self>) -> Infallible {
+        let mut failures = 0;
+        loop {
+            match self.pick_and_wait().await {
+                Ok(()) => failures = 0,
+                Err(error) => self.back_off(error, &mut failures).await,
+            }
+        }
+    }
+
+    /// Starts turns in the free slots. If it finds too few keys, it waits until another one is due.
+    async fn pick_and_wait(self: &Arc<Self>) -> Result<(), BackendError> {
+        let shared = &self.queue.shared;
+        let free = self.slots.take_free(MAX_KEYS_PER_PICK).await;
+        let reply = self.queue.ask(|calls| calls.pick(free.len() as u64, shared.lease_ms)).await?;
+        let PickReply { lost, keys } = PickReply::decode(&reply)?;
+        self.queue.report_missing(lost);
+        let is_idle = keys.len() < free.len();
+        for (due, slot) in keys.into_iter().zip(free) {
+            jobs::spawn(turn::take(self.clone(), due, slot));
+        }
+        if is_idle
+            && let Err(WaitError::Backend(error)) = shared.due_keys.wait(Some(MAX_IDLE_TIME)).await
+        {
+            return Err(error);
+        }
+        Ok(())
+    }
+
+    async fn keep_gauges_current(&self) -> Infallible {
+        let metrics = &self.queue.shared.metrics;
+        // Stale values would keep alerts firing.
+        let _reset = OnDrop(|| metrics.status(&Status::default()));
+        loop {
+            match self.queue.status().await {
+                Ok(status) => metrics.status(&status),
+                Err(error) => self.queue.report_backend(error),
+            }
+            sleep(GAUGE_INTERVAL).await;
+        }
+    }
+
+    /// Reports and counts the failure of a call, and sleeps. The server's return cuts the sleep short.
+    async fn back_off(&self, error: BackendError, failures: &mut u32) {
+        self.queue.report_backend(error);
+        timeout(Backoff::OF_CALLS.delay(*failures), engine::reconnected(self.session())).await.ok();
+        *failures = failures.saturating_add(1);
+    }
+
+    fn session(&self) -> &Session {
+        &self.queue.shared.session
+    }
+
+    /// Resolves when a drain or a shutdown begins.
+    async fn session_closed(&self) {
+        while engine::pause(self.session(), Duration::MAX).await.is_ok() {}
+    }
+
+    fn is_session_closed(&self) -> bool {
+        jobs::is_closed(self.session())
+    }
+
+    fn may_start_jobs(&self) -> bool {
+        !self.slots.is_closed() && !self.is_session_closed()
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "it times runs and turns, on which no lease depends")]
+fn now() -> Instant {
+    Instant::now()
+}

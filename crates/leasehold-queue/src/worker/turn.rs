@@ -1,0 +1,212 @@
+//! One turn of a key: acquires its lock, claims and finishes jobs for a short while, and releases the lock.
+//!
+//! A turn may give up at any point, because its key stays due (I27). `PROTOCOL.md` in `leasehold-lua` lists the steps.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use leasehold_fair_lock::{FairLockGuard, Held};
+use leasehold_lua::Call;
+use leasehold_lua::queue::{Calls, Claimant, Claimed, Due, LOCK, Outcome, TurnReply};
+use leasehold_runtime::engine::{self, Spec, jobs};
+use leasehold_runtime::{AcquireError, Request};
+use tokio::time::timeout;
+
+use super::run::{Ended, run};
+use super::slots::Slot;
+use super::{Worker, now};
+use crate::delivery::{Delivery, KeyHold};
+use crate::error::WorkError;
+
+/// A turn ends with the job that passes this time.
+const TURN_LENGTH: Duration = Duration::from_millis(50);
+
+const MAX_LOCK_WAIT: Duration = Duration::from_secs(60);
+
+/// A suspect waits this long for its session's permit. Then it releases its lock, so that another session can run it.
+const MAX_SUSPECT_WAIT: Duration = Duration::from_secs(1);
+
+/// A slot rests this long after a failed acquire, or a large backlog would keep it spinning.
+const ACQUIRE_BACKOFF: Duration = Duration::from_secs(1);
+
+/// How long a claim or a finish is repeated. Afterwards, its job counts as crashed.
+const MAX_CALL_TIME: Duration = Duration::from_secs(600);
+
+/// The error that `queue/claim.lua` stores.
+const CRASHED: &str = "its worker has crashed five times";
+
+/// Takes the turn of a key that was picked.
+pub(super) async fn take(worker: Arc<Worker>, due: Due, slot: Slot) {
+    // After an outage, this worker may still be recording its own run. A new claim would take that for a crash.
+    if due.is_claimed && worker.slots.claimed.contains(&due.key) {
+        return;
+    }
+    let queue = &worker.queue;
+    let options = queue.shared.options.lock.clone();
+    match Spec::new(&LOCK, worker.session().prefix(), queue.lock_name(&due.key), options) {
+        Ok(lock) => {
+            Turn { worker: &worker, due, lock: Arc::new(lock) }.take(slot).await.unwrap_or_default()
+        }
+        Err(error) => report_acquire(&worker, &due.key, error.into()),
+    }
+}
+
+struct Turn<'a> {
+    worker: &'a Worker,
+    due: Due,
+    lock: Arc<Spec>,
+}
+
+impl Turn<'_> {
+    /// Returns `None` if the turn ends early. Dropping the guard then releases the lock.
+    async fn take(&self, slot: Slot) -> Option<()> {
+        // The job has to be put back before a shutdown releases its lock.
+        let (guard, slot) =
+            self.acquire(slot).await.filter(|(guard, _)| engine::outlast_shutdown(guard))?;
+        let claimed = self.worker.slots.claimed.insert(&self.due.key, usize::MAX);
+        let (hold, mut reply) = self.claim(guard, slot).await?;
+        let hold = Arc::new(hold);
+        let began = now();
+        while let TurnReply::Claimed(job) = reply {
+            reply = self.run_and_finish(&hold, job, || began.elapsed() < TURN_LENGTH).await?;
+        }
+        drop(claimed);
+        // If blocking work still has its delivery, dropping that releases the lock.
+        let KeyHold { guard, permits, .. } = Arc::into_inner(hold)?;
+        drop(guard.release().await); // If this fails, the session goes on trying.
+        drop(permits);
+        Some(())
+    }
+
+    async fn acquire(&self, slot: Slot) -> Option<(FairLockGuard, Slot)> {
+        let request = Request::<Held>::new(self.worker.session(), self.lock.clone());
+        let report = |error| report_acquire(self.worker, &self.due.key, error);
+        match request.try_acquire().await {
+            Ok(Some(guard)) => Some((guard, slot)),
+            Ok(None) if self.due.is_claimed => None, // The job is still running.
+            // The previous worker is about to release the lock, or other code holds it.
+            Ok(None) => {
+                let wait =
+                    async { request.acquire_within(MAX_LOCK_WAIT).await.map_err(report).ok() };
+                self.worker.slots.park(&self.due.key, slot, wait).await
+            }
+            Err(error) => {
+                report(error);
+                engine::pause(self.worker.session(), ACQUIRE_BACKOFF).await.ok();
+                None
+            }
+        }
+    }
+
+    async fn claim(&self, guard: FairLockGuard, slot: Slot) -> Option<(KeyHold, TurnReply)> {
+        let Worker { queue, slots, .. } = self.worker;
+        let claimant = self.claimant(&guard);
+        let claim = |has_permit| {
+            self.ask(move |calls| {
+                calls.claim(claimant, self.due.number, queue.shared.lease_ms, has_permit)
+            })
+        };
+        let mut permits = (slot, None);
+        let mut reply = claim(false).await?;
+        if reply == TurnReply::Suspect {
+            let suspects = jobs::suspects(self.worker.session());
+            let wait =
+                async { timeout(MAX_SUSPECT_WAIT, suspects.acquire_owned()).await.ok()?.ok() };
+            let (permit, slot) = slots.park(&self.due.key, permits.0, wait).await?;
+            permits = (slot, Some(permit));
+            reply = claim(true).await?;
+        }
+        match &reply {
+            TurnReply::Fatal { is_dead, id } => self.report_last_failure(*is_dead, id, CRASHED),
+            TurnReply::Skipped(lost) => queue.report_missing(*lost),
+            TurnReply::NoJob | TurnReply::Claimed(_) | TurnReply::Suspect => {}
+        }
+        Some((
+            KeyHold { key: self.due.key.clone(), guard, is_stopped: false.into(), permits },
+            reply,
+        ))
+    }
+
+    /// Returns the reply to the finish, which may have claimed the next job.
+    async fn run_and_finish(
+        &self,
+        hold: &Arc<KeyHold>,
+        job: Claimed,
+        has_time: impl Fn() -> bool,
+    ) -> Option<TurnReply> {
+        let number = job.number;
+        let id = job.id.clone();
+        let ended = match self.may_start_job(hold) {
+            true => run(self.worker, Delivery { job, hold: hold.clone() }).await,
+            false => Ended::Stopped,
+        };
+        let has_suspect_permit = hold.permits.1.is_some();
+        let outcome = ended.outcome(has_time() && !has_suspect_permit && self.may_start_job(hold));
+        let claimant = self.claimant(&hold.guard);
+        let reply = self.ask(|calls| calls.finish(claimant, number, &id, outcome)).await?;
+        if let (TurnReply::Fatal { is_dead, .. }, Outcome::Fatal(error)) = (&reply, outcome) {
+            self.report_last_failure(*is_dead, &id, error);
+        }
+        Some(reply)
+    }
+
+    fn may_start_job(&self, hold: &Arc<KeyHold>) -> bool {
+        let is_last_job_dropped = Arc::strong_count(hold) == 1;
+        is_last_job_dropped
+            && !hold.is_stopped.load(Ordering::Relaxed)
+            && self.worker.may_start_jobs()
+    }
+
+    fn claimant(&self, guard: &FairLockGuard) -> Claimant<'_> {
+        Claimant {
+            key: &self.due.key,
+            lock: self.lock.keys(),
+            token: guard.fencing_token().get(),
+            dead_bytes: self.worker.queue.shared.options.dead_bytes(),
+        }
+    }
+
+    /// Repeats a claim or a finish until it is answered, even if the lock is lost meanwhile.
+    async fn ask(&self, call: impl Fn(&Calls) -> Call) -> Option<TurnReply> {
+        let began = now();
+        let mut failures = 0;
+        while began.elapsed() < MAX_CALL_TIME {
+            let error = match self
+                .worker
+                .queue
+                .ask(&call)
+                .await
+                .and_then(|reply| Ok(TurnReply::decode(&reply)?))
+            {
+                Ok(reply) => return Some(reply),
+                Err(error) => error,
+            };
+            tokio::select! {
+                biased;
+                () = self.worker.back_off(error, &mut failures) => {}
+                () = jobs::stopped(self.worker.session()) => break,
+            }
+        }
+        None
+    }
+
+    fn report_last_failure(&self, is_dead: bool, id: &str, error: &str) {
+        let queue = self.worker.queue.shared.name.clone();
+        let [key, id, error] = [&self.due.key, id, error].map(str::to_owned);
+        self.worker.queue.report(&match is_dead {
+            true => WorkError::Dead { queue, key, id, error },
+            false => WorkError::Blocked { queue, key, id, error },
+        });
+    }
+}
+
+fn report_acquire(Worker { queue, .. }: &Worker, key: &str, source: AcquireError) {
+    if !matches!(source, AcquireError::Closed { .. }) {
+        queue.report(&WorkError::Acquire {
+            queue: queue.shared.name.clone(),
+            key: key.into(),
+            source,
+        });
+    }
+}
