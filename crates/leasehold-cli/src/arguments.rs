@@ -6,6 +6,7 @@ use clap_complete::Shell;
 use crate::connect::Connection;
 use crate::doctor::Doctor;
 use crate::hold::{Common, LockArgs, Semaphore};
+use crate::job_queue::QueueVerb;
 use crate::jobs::Job;
 use crate::latch::Latch;
 use crate::limit::Limit;
@@ -69,6 +70,9 @@ pub(crate) enum Verb {
     Resume(Resume),
     /// Show the last and the next run of periodic jobs
     Job(Job),
+    /// Show and repair durable job queues
+    #[command(subcommand)]
+    JobQueue(QueueVerb),
     /// Check whether the server is fit for locks
     Doctor(Doctor),
     /// Watch all locks live

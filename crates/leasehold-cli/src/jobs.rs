@@ -65,7 +65,7 @@ pub(crate) async fn run(connection: &Connection, it: Job) -> Result<u8, Failure>
     let session = connection.open().await?;
     let names = match &given {
         Some(name) => vec![name.clone()],
-        None => find_all(&session).await?,
+        None => find_all(&session, job::KIND).await?,
     };
     let mut jobs = Vec::new();
     for name in &names {
@@ -84,11 +84,12 @@ pub(crate) async fn run(connection: &Connection, it: Job) -> Result<u8, Failure>
     Ok(if missing.is_some() { NOTHING_DONE } else { 0 })
 }
 
-async fn find_all(session: &Session) -> Result<Vec<Name>, BackendError> {
+/// The names of all objects of this kind, sorted.
+pub(crate) async fn find_all(session: &Session, kind: &str) -> Result<Vec<Name>, BackendError> {
     let mut scan = Scan::begin(session).await?;
     let mut names = Vec::<Name>::new();
     while let Some(found) = scan.step().await? {
-        names.extend(found.into_iter().filter(|it| it.kind == job::KIND).map(|it| it.name));
+        names.extend(found.into_iter().filter(|it| it.kind == kind).map(|it| it.name));
     }
     names.sort_by(|one, other| {
         (one.group(), one.as_bytes()).cmp(&(other.group(), other.as_bytes()))

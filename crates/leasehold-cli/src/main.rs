@@ -3,7 +3,7 @@
 //! The contract of the commands that it runs is in the guide's `command_line.md` and in this crate's README. From the
 //! top:
 //! - `arguments` has all subcommands. `hold` and `latch` run commands; `ls`, `top`, `show`, `release`, `limit`, `pause`,
-//!   `jobs` and `doctor` are for operators.
+//!   `jobs`, `job_queue` and `doctor` are for operators.
 //! - `supervisor` runs a command for as long as a lock is held, with the help of `signals`.
 //! - `inventory` reads holders and waiters from Redis, and `report` prints them as JSON or, with `columns`, as tables.
 //! - `connect` opens the session, `failure` has the exit codes, and `messages` writes to standard error.
@@ -15,6 +15,7 @@ mod doctor;
 mod failure;
 mod hold;
 mod inventory;
+mod job_queue;
 mod jobs;
 mod kind;
 mod latch;
@@ -88,6 +89,7 @@ async fn run(Arguments { connection, verb }: Arguments) -> Result<u8, Failure> {
         Verb::Pause(it) => pause::pause(&connection, it).await,
         Verb::Resume(it) => pause::resume(&connection, it).await,
         Verb::Job(job) => jobs::run(&connection, job).await,
+        Verb::JobQueue(verb) => job_queue::run(&connection, verb).await,
         Verb::Doctor(doctor) => doctor::run(&connection, doctor).await,
         Verb::Top(top) => Box::pin(top::run(&connection, top)).await,
         Verb::Completions { shell } => {

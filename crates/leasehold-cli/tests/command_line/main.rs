@@ -7,6 +7,7 @@ mod connection;
 mod crowds;
 mod flock;
 mod held;
+mod job_queue;
 mod lease;
 mod listing;
 mod nesting;

@@ -1,0 +1,150 @@
+//! Queues and jobs, as JSON and as tables.
+
+use leasehold::queue::{JobState, Status, StoredJob};
+use serde::Serialize;
+use unicode_truncate::UnicodeTruncateStr;
+
+use crate::report::table;
+use crate::times::{millis, short};
+
+/// JSON has the whole payload.
+const MAX_PAYLOAD_WIDTH: usize = 40;
+
+#[derive(Serialize)]
+pub(super) struct Changed {
+    pub(super) changed: u64,
+}
+
+#[derive(Serialize)]
+pub(super) struct Queues {
+    pub(super) queues: Vec<QueueRow>,
+}
+
+#[derive(Serialize)]
+pub(super) struct QueueRow {
+    name: String,
+    jobs: u64,
+    bytes: u64,
+    keys: u64,
+    blocked_keys: u64,
+    dead_letters: u64,
+    oldest_age_ms: Option<u64>,
+    resumes_in_ms: Option<u64>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Jobs {
+    pub(super) jobs: Vec<JobRow>,
+    pub(super) more: bool,
+}
+
+#[derive(Serialize)]
+pub(super) struct JobRow {
+    key: String,
+    key_jobs: u64,
+    id: String,
+    age_ms: u64,
+    state: &'static str,
+    retry_in_ms: Option<u64>,
+    attempts: u32,
+    crashes: u32,
+    error: Option<String>,
+    /// Escaped, because it need not be text.
+    payload: String,
+}
+
+impl QueueRow {
+    pub(super) fn of(name: &str, status: &Status) -> Self {
+        let Status { jobs, bytes, keys, blocked_keys, dead_letters, .. } = *status;
+        let oldest_age_ms = status.oldest_age.map(millis);
+        let resumes_in_ms = status.resumes_in.map(millis);
+        Self {
+            name: name.into(),
+            jobs,
+            bytes,
+            keys,
+            blocked_keys,
+            dead_letters,
+            oldest_age_ms,
+            resumes_in_ms,
+        }
+    }
+}
+
+impl Queues {
+    pub(super) fn table(&self) -> String {
+        let row = |it: &QueueRow| {
+            let [jobs, bytes, keys, blocked, dead] =
+                [it.jobs, it.bytes, it.keys, it.blocked_keys, it.dead_letters]
+                    .map(|number| number.to_string());
+            let [oldest, paused] =
+                [it.oldest_age_ms, it.resumes_in_ms].map(|ms| ms.map(short).unwrap_or_default());
+            [escaped(&it.name), jobs, bytes, keys, blocked, dead, oldest, paused]
+        };
+        let header = ["QUEUE", "JOBS", "BYTES", "KEYS", "BLOCKED", "DEAD", "OLDEST", "PAUSED FOR"];
+        table(header, self.queues.iter().map(row))
+    }
+}
+
+impl JobRow {
+    pub(super) fn of(job: StoredJob) -> Self {
+        let (state, retry_in_ms) = match job.state {
+            JobState::Ready => ("ready", None),
+            JobState::Running => ("running", None),
+            JobState::Delayed(delay) => ("delayed", Some(millis(delay))),
+            JobState::Blocked => ("blocked", None),
+            JobState::Dead => ("dead", None),
+            JobState::Unknown | _ => ("unknown", None),
+        };
+        let StoredJob { key, key_jobs, id, attempts, crashes, error, .. } = job;
+        let payload = escaped(job.payload);
+        Self {
+            key,
+            key_jobs,
+            id,
+            age_ms: millis(job.age),
+            state,
+            retry_in_ms,
+            attempts,
+            crashes,
+            error,
+            payload,
+        }
+    }
+}
+
+impl Jobs {
+    pub(super) fn table(&self) -> String {
+        let row = |it: &JobRow| {
+            let (start, _) = it.payload.unicode_truncate(MAX_PAYLOAD_WIDTH);
+            [
+                escaped(&it.key),
+                it.key_jobs.to_string(),
+                escaped(&it.id),
+                short(it.age_ms),
+                it.retry_in_ms.map_or(it.state.into(), |ms| format!("retry in {}", short(ms))),
+                it.attempts.to_string(),
+                if start == it.payload { start.into() } else { format!("{start}…") },
+                escaped(it.error.as_deref().unwrap_or_default()),
+            ]
+        };
+        table(
+            ["KEY", "JOBS", "ID", "AGE", "STATE", "ATTEMPTS", "PAYLOAD", "ERROR"],
+            self.jobs.iter().map(row),
+        )
+    }
+}
+
+/// Escapes backslashes, unprintable characters and bytes that are not UTF-8, as a Rust literal would. Quotes stay.
+pub(super) fn escaped(bytes: impl AsRef<[u8]>) -> String {
+    const QUOTES: [char; 2] = ['"', '\''];
+    let mut text = String::new();
+    for chunk in bytes.as_ref().utf8_chunks() {
+        for piece in chunk.valid().split_inclusive(QUOTES) {
+            let (start, quote) = piece.split_at(piece.trim_end_matches(QUOTES).len());
+            text.extend(start.escape_debug().chain(quote.chars()));
+        }
+        text += &chunk.invalid().escape_ascii().to_string();
+    }
+    text
+}
