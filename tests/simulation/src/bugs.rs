@@ -3,7 +3,9 @@
 
 use leasehold_lua::scripts;
 
-use crate::primitive::Primitive::{self, FairLock, Latch, MultiLock, Mutex, RwLock, Semaphore};
+use crate::primitive::Primitive::{
+    self, FairLock, JobQueue, Latch, MultiLock, Mutex, RwLock, Semaphore,
+};
 use crate::run::{SEEDS_PER_GROUP_OF_FIVE, SEEDS_PER_QUARANTINE};
 use crate::topology::Topology;
 
@@ -233,6 +235,21 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
         "since <= now_us and now_us < since + 9000000 then",
     ),
     marker_bug(Topology::Single, "marker-is-born-old", "'since', now_text", "'since', '1'"),
+    bug(JobQueue, "resent-push-adds-a-second-job", "if answer then return { answer } end", ""),
+    bug(
+        JobQueue,
+        "repeated-finish-removes-the-next-job",
+        "not is_first or (job and job[ID] ~= id)",
+        "false",
+    ),
+    bug(
+        JobQueue,
+        "claim-strands-its-key",
+        "'ZADD', due_key, text(now_us + lease_ms * 1000), key",
+        "'ZREM', due_key, key",
+    ),
+    bug(JobQueue, "crash-uses-an-attempt", "add(entry, CRASHES, 1)", "add(entry, ATTEMPTS, 1)"),
+    bug(JobQueue, "empty-queue-keeps-its-totals", "totals[ALL_JOBS] == '0' and", "false and"),
 ];
 
 impl ScriptBug {

@@ -117,7 +117,7 @@ impl LockState {
         let reader = Reader { base: primitive.key(name), data, now_ms: time.as_millis() };
         let mut state = match primitive {
             Primitive::RwLock | Primitive::Semaphore => reader.shares(),
-            Primitive::Latch => return Self::default(),
+            Primitive::Latch | Primitive::JobQueue => return Self::default(),
             Primitive::Mutex
             | Primitive::FairLock
             | Primitive::MultiLock

@@ -13,10 +13,12 @@ pub enum Primitive {
     QuorumLock,
     Role,
     Job,
+    JobQueue,
 }
 
 impl Primitive {
-    pub(crate) const ALL: [Self; 9] = [
+    /// The job queue has seeds of its own.
+    const DRAWN: [Self; 9] = [
         Self::Mutex,
         Self::FairLock,
         Self::RwLock,
@@ -31,11 +33,14 @@ impl Primitive {
     /// Finds a primitive by the name of its variant.
     #[must_use]
     pub fn find(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|primitive| format!("{primitive:?}") == name)
+        Self::DRAWN
+            .into_iter()
+            .chain([Self::JobQueue])
+            .find(|primitive| format!("{primitive:?}") == name)
     }
 
     pub(crate) fn draw(random: &mut fastrand::Rng) -> Self {
-        random.choice(Self::ALL).expect("the list is not empty")
+        random.choice(Self::DRAWN).expect("the list is not empty")
     }
 
     /// Returns the main Redis key of an object with this name. All its other keys begin with the main key.
@@ -46,6 +51,7 @@ impl Primitive {
             Self::RwLock => "rwlock",
             Self::Semaphore => "semaphore",
             Self::Latch => "latch",
+            Self::JobQueue => "queue",
             Self::QuorumLock => "quorum",
         };
         format!("lh1:{kind}:{{{name}}}")

@@ -40,6 +40,9 @@ pub const SEEDS_PER_QUARANTINE: u64 = 5;
 /// A third of those have a primary with four replicas.
 pub(crate) const SEEDS_PER_GROUP_OF_FIVE: u64 = 3 * SEEDS_PER_QUARANTINE;
 
+/// Multiples of this use the job queue, unless they are overloaded or have the servers of a quorum lock.
+pub const SEEDS_PER_JOB_QUEUE: u64 = 11;
+
 /// The result of a run.
 #[derive(Debug)]
 pub struct Report {
@@ -96,6 +99,10 @@ fn run_one(
                 break drawn;
             }
         };
+        let uses_queue = seed.is_multiple_of(SEEDS_PER_JOB_QUEUE)
+            && !wants_overload
+            && drawn.1 != Topology::Quorum;
+        let drawn = if uses_queue { (Primitive::JobQueue, drawn.1) } else { drawn };
         let (primitive, topology) = given.unwrap_or(drawn);
         let overload = (wants_overload && Overload::PRIMITIVES.contains(&primitive))
             .then(|| Overload::draw(primitive, &mut seeds));
@@ -213,6 +220,9 @@ async fn run_clients(world: &World, count: usize, mut seeds: fastrand::Rng) {
         world.checker.all_shut_down(&world.lock_state());
     }
     join(world, distant).await;
+    if world.primitive == Primitive::JobQueue {
+        Client::empty_queue(world.clone(), seeds.u64(..)).await;
+    }
 }
 
 /// Waits until these clients have ended.

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_runtime::{SessionBuilder, simulation};
-use leasehold_testing::ConnectionId;
+use leasehold_testing::{ConnectionId, Snapshot};
 use tokio::time::Instant;
 
 use crate::checker::{Checker, Stored};
-use crate::lock_state::{LOCKS, LockState, Names};
+use crate::lock_state::{LOCK, LOCKS, LockState, Names};
 use crate::log::{Log, log};
 use crate::network::Network;
 use crate::overload::Overload;
@@ -186,8 +186,15 @@ impl World {
             Stored::new(self.primitive, self.lock_state(), &data)
         };
         let before = stored();
+        let queue_before = self.queue_data();
+        let time_before = self.server.time();
         self.checker.upset_begins();
         change();
+        self.checker.queue_upset(
+            self.queue_data() != queue_before,
+            time_before,
+            self.server.time(),
+        );
         let after = stored();
         self.read(|data, _| self.checker.upset_ends(&before, after, data));
     }
@@ -217,6 +224,21 @@ impl World {
         let time = deposed.time();
         let lock = View::read(&[deposed], time, |data| self.read_lock(data, time));
         self.checker.deposed_changed(&lock);
+    }
+
+    /// The keys of the job queue and of its locks.
+    fn queue_data(&self) -> Snapshot {
+        let servers = if self.primitive == Primitive::JobQueue {
+            self.deciding_servers()
+        } else {
+            Vec::new()
+        };
+        let tag = format!("{{{LOCK}}}");
+        servers
+            .iter()
+            .flat_map(Server::snapshot)
+            .filter(|(key, _)| String::from_utf8_lossy(&key.0).contains(&tag))
+            .collect()
     }
 
     fn read_lock(&self, data: &View<'_>, time: Duration) -> LockState {

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime};
 
 use leasehold_simulation::{
-    Admission, SEEDS_PER_OVERLOAD, SEEDS_PER_QUARANTINE, Search, Summary, Verdict, Workload,
-    report_if_asked, run,
+    Admission, SEEDS_PER_JOB_QUEUE, SEEDS_PER_OVERLOAD, SEEDS_PER_QUARANTINE, Search, Summary,
+    Verdict, Workload, report_if_asked, run,
 };
 
 /// The number of log lines to print after a search that found a problem.
@@ -22,7 +22,7 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     obey(&arguments).unwrap_or_else(|| {
-        eprintln!("usage: simulate [(--seconds N | --seeds FIRST-LAST) [--quarantine | --overload] | --seed S]");
+        eprintln!("usage: simulate [(--seconds N | --seeds FIRST-LAST) [--quarantine | --overload | --queue] | --seed S]");
         eprintln!("       simulate --admission [--seconds N | --seeds FIRST-LAST | --seed S | --workload NAME] [--controls]");
         ExitCode::from(64)
     })
@@ -34,6 +34,7 @@ fn obey(arguments: &[&str]) -> Option<ExitCode> {
         ["--admission", rest @ ..] | [rest @ .., "--admission"] => return check_admission(rest),
         [rest @ .., "--quarantine"] => (rest, SEEDS_PER_QUARANTINE),
         [rest @ .., "--overload"] => (rest, SEEDS_PER_OVERLOAD),
+        [rest @ .., "--queue"] => (rest, SEEDS_PER_JOB_QUEUE),
         all => (all, 1),
     };
     Some(match *arguments {

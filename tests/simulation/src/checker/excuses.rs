@@ -214,6 +214,10 @@ impl Excuses {
         self.lost_data.is_some_and(|time| since <= time) || self.had_two_primaries(since)
     }
 
+    pub(super) fn ever_had_two_primaries(&self) -> bool {
+        self.two_primaries_until.is_some()
+    }
+
     pub(super) fn suspended_since(&self, since: Instant) -> Duration {
         self.suspends.iter().filter(|(time, _)| *time >= since).map(|(_, span)| *span).sum()
     }

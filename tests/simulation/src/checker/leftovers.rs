@@ -6,7 +6,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Checker, State};
-use crate::lock_state::{Entry, LockState};
+use crate::lock_state::{Entry, LOCK, LockState};
+use crate::primitive::Primitive;
 use crate::promises::Promise;
 use crate::server::View;
 
@@ -101,9 +102,18 @@ impl Checker {
         }
     }
 
-    /// Checks after each command that every key expires, so that a process may die at any time.
+    /// Checks after each command that every key expires, so that a process may die at any time. Only queued jobs and
+    /// their indexes last.
     pub(super) fn keys_expire(&self, data: &View<'_>) {
         let problem = |key: &[u8]| format!("{} never expires", key.escape_ascii());
-        self.case(Promise::KeysExpire).fails_with(data.lasting_keys().next().map(problem));
+        let has_jobs = |key: &[u8]| {
+            let queue = Primitive::JobQueue.key(LOCK);
+            matches!(
+                key.strip_prefix(queue.as_bytes()),
+                Some(b"" | b":jobs" | b":due" | b":oldest" | b":failed")
+            )
+        };
+        self.case(Promise::KeysExpire)
+            .fails_with(data.lasting_keys().find(|key| !has_jobs(key)).map(problem));
     }
 }

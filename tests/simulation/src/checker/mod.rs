@@ -14,6 +14,7 @@ mod healthy;
 mod holds;
 mod idle;
 mod job;
+mod job_queue;
 mod latch;
 mod leftovers;
 mod limit;
@@ -83,6 +84,7 @@ struct State {
     detached: BTreeSet<String>,
     latch: Latch,
     ticks: Ticks,
+    queued: job_queue::Queued,
     quarantine: quarantine::Quarantine,
     sharing: sharing::Sharing,
     backlog: backlog::Backlog,

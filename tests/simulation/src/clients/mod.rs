@@ -7,6 +7,7 @@ mod drain;
 mod equal;
 mod exclusive;
 mod hold;
+mod job_queue;
 mod kept_turn;
 mod latch;
 mod leader;
@@ -103,6 +104,9 @@ impl Client {
     }
 
     async fn use_lock(&mut self, owns_session: bool) {
+        if self.world.primitive == Primitive::JobQueue {
+            return Box::pin(self.work_and_push(owns_session)).await;
+        }
         let drains = owns_session
             && matches!(
                 self.world.primitive,
@@ -164,6 +168,7 @@ impl Client {
             Primitive::QuorumLock => self.use_quorum_lock().await,
             Primitive::Role => self.use_role().await,
             Primitive::Job => self.use_job().await,
+            Primitive::JobQueue => self.use_queue().await,
         }
     }
 
