@@ -8,6 +8,7 @@ use crate::locks::{BARE, MUTEX, PASSING, PERMIT, RSLOCK};
 use crate::overload::load::{Limiter, Subject};
 use crate::overload::{DEADLINES, FLEETS, LABELS, Row, SERVED, TENANTS_RATE};
 use crate::plan::{BUSY, BYTES_LEFT, FREE, HAND_OVER, LEASES, LEFT, PRIMITIVES};
+use crate::queue;
 use crate::table::{Table, readable};
 
 const DISTANT: &str = ", 1 ms away";
@@ -92,6 +93,27 @@ pub fn command(table: &Table) -> Result<String> {
     let (ls, top) = (cell(command::LS_SERVER)?, cell(command::TOP_SERVER)?);
     Ok(format!(
         "With 100,000 held locks, `leasehold ls` takes {ls} ms of CPU time in Redis, and `leasehold top` {top} % of a core.\n"
+    ))
+}
+
+pub fn queue(table: &Table) -> Result<String> {
+    let mut text = String::from(
+        "| | leasehold | GroupMQ | leasehold, 1 ms away | GroupMQ, 1 ms away |\n|---|--:|--:|--:|--:|\n",
+    );
+    for row in [queue::MANY_KEYS, queue::ONE_KEY, queue::PUSHES, queue::DELAY, queue::BYTES] {
+        text += &format!("| {row} |");
+        for section in [queue::NEAR, queue::FAR] {
+            let [ours, theirs] =
+                [queue::OURS, queue::GROUPMQ].map(|column| figure(table, section, row, column));
+            text += &format!(" {} | {} |", ours?, theirs.unwrap_or_default());
+        }
+        text.push('\n');
+    }
+    let [small, large] = [queue::SMALL, queue::LARGE]
+        .map(|column| figure(table, queue::BACKLOG, queue::MOVE, column));
+    Ok(format!(
+        "{text}\nMoving a queue's slot to another node blocks Redis for {} ms with 100,000 jobs, and for {} ms with a million.\n",
+        small?, large?
     ))
 }
 

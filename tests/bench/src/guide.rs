@@ -16,12 +16,13 @@ const GUIDE: &str = "crates/leasehold/src/guide/measurements.md";
 type Excerpt = fn(&Table) -> Result<String>;
 
 /// Each part, a page that has a place for it, and the text for that place.
-const EXCERPTS: [(&str, &str, Excerpt); 5] = [
+const EXCERPTS: [(&str, &str, Excerpt); 6] = [
     (PEERS, "README.md", excerpts::headlines),
     (PEERS, GUIDE, excerpts::locks),
     (OVERLOAD, GUIDE, excerpts::overload),
     (COMMAND, GUIDE, excerpts::command),
     (QUARANTINE, GUIDE, excerpts::quarantine),
+    (QUEUE, GUIDE, excerpts::queue),
 ];
 
 /// Writes the last complete results of each part. A part that has none keeps its tables.

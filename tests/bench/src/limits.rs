@@ -94,7 +94,8 @@ const REDIS_UNDER_OVERLOAD: [(Row, f64); 2] =
 
 /// Limits on single figures: the section, a word for it, the row, the column and the largest value. The instructions
 /// are those of x86-64, with Redis 7.0.
-const LARGEST: [(&str, &str, &str, &str, f64); 8] = [
+const LARGEST: [(&str, &str, &str, &str, f64); 9] = [
+    (queue::NEAR, "the job queue", queue::IDLE, queue::OURS, 1.2),
     (command::SECTION, "the command", command::LS_FIRST, TREE, 1000.0),
     (command::SECTION, "the command", command::TOP_FIRST, TREE, 1000.0),
     (command::SECTION, "the command", command::TOP_SERVER, TREE, 5.0),
@@ -118,6 +119,17 @@ pub mod quarantine {
 
 /// The bound for the speed with a quarantine / that of etcd.
 const BESIDE_ETCD: Bound = AtLeast(3.0);
+
+/// The bounds for the job queue / GroupMQ, on loopback.
+const BESIDE_GROUPMQ: [(&str, Bound); 7] = [
+    (queue::MANY_KEYS, AtLeast(2.0)),
+    (queue::ONE_KEY, AtLeast(2.0)),
+    (queue::ONE_EACH, AtLeast(1.5)),
+    (queue::PUSHES, AtLeast(1.5)),
+    (queue::DELAY, AtMost(1.25)),
+    (queue::CPU, AtMost(0.6)),
+    (queue::BYTES, AtMost(0.4)),
+];
 
 /// The bounds for a backlog of jobs / one a tenth its size.
 const WITH_A_LARGER_BACKLOG: [(&str, Bound); 2] =
@@ -192,13 +204,16 @@ fn in_the_median(table: &Table) -> Vec<Verdict> {
     let pair = [quarantine::QUARANTINE, quarantine::ETCD];
     let etcd = [quarantine::FREE, quarantine::BUSY]
         .map(|row| verdict(quarantine::SECTION, row, pair, BESIDE_ETCD));
+    let groupmq = BESIDE_GROUPMQ
+        .map(|(row, bound)| verdict(queue::NEAR, row, [queue::OURS, queue::GROUPMQ], bound));
     let backlog = WITH_A_LARGER_BACKLOG
-        .map(|(row, bound)| verdict(queue::SECTION, row, [queue::LARGE, queue::SMALL], bound));
+        .map(|(row, bound)| verdict(queue::BACKLOG, row, [queue::LARGE, queue::SMALL], bound));
     speeds
         .into_iter()
         .chain(shares)
         .chain([lead, ls])
         .chain(etcd)
+        .chain(groupmq)
         .chain(backlog)
         .flatten()
         .collect()

@@ -4,7 +4,7 @@
 //! It has eight parts: `plan.rs` lists what is timed beside other crates, `compare.rs` what is timed beside the last
 //! release, and `count.rs` whose instructions are counted. `last_release.rs` does both for uncontended mutexes.
 //! `overload.rs` offers more requests than a limit can serve, `command.rs` measures the command, `quarantine.rs`
-//! that option, and `queue.rs` the example of a durable queue. `limits.rs` says how fast leasehold has to be.
+//! that option, and `queue.rs` the job queue. `limits.rs` says how fast leasehold has to be.
 //!
 //! This process starts the servers, and another copy of itself for each load. To compare one more crate, implement
 //! `Lock` for it in `locks/others.rs`, and add its name in `locks.rs`.

@@ -27,7 +27,8 @@ pub fn command() -> Command {
     command
 }
 
-fn run(program: &str, arguments: &[&str]) -> Result<()> {
+/// Runs an installer, and returns the last line of its error.
+pub fn run(program: &str, arguments: &[&str]) -> Result<()> {
     let output = Command::new(program).args(arguments).output();
     let output = output.map_err(|error| format!("{program} does not start: {error}"))?;
     if output.status.success() {

@@ -1,95 +1,162 @@
-//! Whether the example `durable_queue` slows down or grows with its backlog.
+//! Measures the job queue: beside GroupMQ, with a large backlog, and while its keys move to another server.
 
-use std::io::{BufWriter, Write};
-use std::process::{Child, Command, Stdio};
+mod process;
+
 use std::time::{Duration, Instant};
 
-use redis::AsyncTypedCommands;
+use redis::{AsyncConnectionConfig, AsyncTypedCommands, Client, cmd};
+use tokio::time::sleep;
 
+use self::process::{Process, install_groupmq};
 use crate::Result;
 use crate::command::peak_memory;
-use crate::server::{Meter, Server, busy_machine, connect};
-use crate::table::Table;
+use crate::server::{Meter, Server, busy_machine};
+use crate::table::{Table, quantile};
 
-pub const SECTION: &str = "One worker drains a backlog";
+pub const NEAR: &str = "The job queue on loopback";
+pub const FAR: &str = "The job queue, 1 ms away";
+pub const OURS: &str = "leasehold";
+pub const GROUPMQ: &str = "GroupMQ";
+pub const MANY_KEYS: &str = "jobs per second, 20,000 in 2,000 keys";
+pub const ONE_KEY: &str = "jobs per second, all in one key";
+pub const ONE_EACH: &str = "jobs per second, one in each key";
+pub const PUSHES: &str = "pushes per second";
+pub const DELAY: &str = "median time from push to start, in ms";
+pub const CPU: &str = "CPU time of Redis for each job, in µs";
+pub const BYTES: &str = "bytes for a queued job";
+pub const IDLE: &str = "scripts per second of an idle worker";
+
+pub const BACKLOG: &str = "One worker drains a backlog";
+pub const SMALL: &str = "100,000 jobs";
+pub const LARGE: &str = "1,000,000 jobs";
 pub const RATE: &str = "jobs per second";
 pub const MEMORY: &str = "peak memory of the worker, in MB";
-pub const SMALL: &str = "10,000 jobs";
-pub const LARGE: &str = "100,000 jobs";
+pub const MOVE: &str = "moving its keys blocks Redis, in ms";
 
-const JOBS_PER_ACCOUNT: usize = 10;
-const ROUNDS: usize = 5;
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(300);
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const ROUNDS: usize = 3;
+const DISTANCE: Duration = Duration::from_millis(1);
+
+/// One interval of a session's heartbeat.
+const IDLE_TIME: Duration = Duration::from_secs(15);
 
 pub async fn measure() -> Result<Table> {
-    let mut table = Table::new(format!("{}. Medians of {ROUNDS} rounds.", busy_machine()?));
-    let mut backlogs = [(SMALL, 1_000), (LARGE, 10_000)];
-    for round in 1..=ROUNDS {
-        for (column, accounts) in backlogs {
-            eprintln!("round {round} of {ROUNDS}: the queue, {column}");
-            let server = Server::start(&[]).await;
-            submit(&server, accounts)?;
-            let mut meter = Meter::connect(&[server.url()], &[]).await;
-            let (time, megabytes) = drain(&server).await?;
-            let micros = meter.end_phase().await.cpu.as_secs_f64() * 1e6;
-            check_balances(&server, accounts).await?;
-
-            let jobs = (accounts * JOBS_PER_ACCOUNT) as f64;
-            table.add([SECTION, RATE, column], jobs / time.as_secs_f64());
-            table.add([SECTION, MEMORY, column], megabytes);
-            table.add([SECTION, "CPU time of Redis for each job, in µs", column], micros / jobs);
-        }
-        backlogs.reverse();
+    let method = format!("Medians of {ROUNDS} rounds; the backlog has one.");
+    let mut table = Table::new(format!("{}. {method}", busy_machine()?));
+    let mut libraries = vec![OURS];
+    match install_groupmq() {
+        Ok(()) => libraries.push(GROUPMQ),
+        Err(error) => eprintln!("GroupMQ is skipped: {error}"),
     }
-    table.add_median_ratio(SECTION, LARGE, SMALL);
+    for section in [NEAR, FAR] {
+        for round in 1..=ROUNDS {
+            for &library in &libraries {
+                eprintln!("round {round} of {ROUNDS}: {section}, {library}");
+                let server = Server::start(&[]).await;
+                let url = if section == FAR { server.behind(DISTANCE) } else { server.url() };
+                let mut load = Load { table: &mut table, section, library, server, url };
+                load.measure_rates().await?;
+                load.measure_waiting(round == 1).await?;
+            }
+            libraries.reverse();
+        }
+        libraries.sort_by_key(|library| *library != OURS);
+        table.add_median_ratio(section, OURS, GROUPMQ);
+    }
+    for distance in [None, Some(DISTANCE)] {
+        for (column, jobs) in [(SMALL, 100_000), (LARGE, 1_000_000)] {
+            eprintln!("a backlog of {column}");
+            measure_backlog(&mut table, column, jobs, distance).await?;
+        }
+    }
+    table.add_median_ratio(BACKLOG, LARGE, SMALL);
     Ok(table)
 }
 
-/// `scripts/bench` builds the example beside this program.
-fn start(server: &Server, arguments: &[&str]) -> Result<Child> {
-    let mut command = Command::new(std::env::current_exe()?.with_file_name("durable_queue"));
-    command.args(arguments).env("REDIS_URL", server.url());
-    Ok(command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn()?)
+/// One round of one library.
+struct Load<'a> {
+    table: &'a mut Table,
+    section: &'static str,
+    library: &'static str,
+    server: Server,
+    url: String,
 }
 
-/// Each job adds 1 to its account.
-fn submit(server: &Server, accounts: usize) -> Result<()> {
-    let mut submitter = start(server, &["submit"])?;
-    let mut input = BufWriter::new(submitter.stdin.as_mut().ok_or("no input")?);
-    for job in 0..accounts * JOBS_PER_ACCOUNT {
-        writeln!(input, "{} {job} 1 0", job % accounts)?;
-    }
-    input.flush()?;
-    drop(input);
-    if submitter.wait()?.success() { Ok(()) } else { Err("submitting the jobs failed".into()) }
-}
-
-/// Returns how long a new worker takes, and its peak memory.
-async fn drain(server: &Server) -> Result<(Duration, f64)> {
-    let mut connection = connect(&server.url()).await;
-    let began = Instant::now();
-    let mut worker = start(server, &["work", "64"])?;
-    let emptied = async {
-        while connection.exists("example:queue:due").await? {
-            tokio::time::sleep(POLL_INTERVAL).await;
+impl Load<'_> {
+    async fn measure_rates(&mut self) -> Result<()> {
+        // One key needs a round trip for each job, so distance makes it slow.
+        let in_one_key = if self.section == FAR { 2_000 } else { 10_000 };
+        for (row, jobs, keys) in
+            [(ONE_KEY, in_one_key, 1), (ONE_EACH, 10_000, 10_000), (MANY_KEYS, 20_000, 2_000)]
+        {
+            let mut meter = Meter::connect(&[self.server.url()], &[]).await;
+            let pushed = Process::push(self.library, &self.url, jobs, keys, 0).await?;
+            let pushing = meter.end_phase().await;
+            let worked = Process::work(self.library, &self.url, jobs).await?.report().await?;
+            self.add(row, worked.rate(jobs));
+            if row == MANY_KEYS {
+                self.add(PUSHES, pushed.rate(jobs));
+                self.add(
+                    CPU,
+                    (pushing.cpu + meter.end_phase().await.cpu).as_secs_f64() * 1e6 / jobs as f64,
+                );
+                self.add(BYTES, pushing.memory / jobs as f64);
+            }
+            self.server.clear().await;
         }
-        Result::Ok((began.elapsed(), peak_memory(&worker).unwrap_or(f64::NAN)))
-    };
-    let figures = tokio::time::timeout(DRAIN_TIMEOUT, emptied).await;
-    worker.kill()?;
-    worker.wait()?;
-    figures.map_err(|_| "the backlog was not drained in time")?
+        Ok(())
+    }
+
+    /// The count of an idle worker's scripts hardly varies, so one round is enough for it.
+    async fn measure_waiting(&mut self, counts_scripts: bool) -> Result<()> {
+        const JOBS: usize = 200;
+        let mut worker = Process::work(self.library, &self.url, JOBS).await?;
+        Process::push(self.library, &self.url, JOBS, JOBS, 20).await?;
+        self.add(DELAY, quantile(&worker.report().await?.delays, 0.5) / 1000.0);
+        if counts_scripts {
+            sleep(Duration::from_millis(500)).await;
+            let mut meter = Meter::connect(&[self.server.url()], &["eval", "evalsha"]).await;
+            sleep(IDLE_TIME).await;
+            self.add(IDLE, meter.end_phase().await.commands / IDLE_TIME.as_secs_f64());
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, row: &str, value: f64) {
+        self.table.add([self.section, row, self.library], value);
+    }
 }
 
-async fn check_balances(server: &Server, accounts: usize) -> Result<()> {
-    let mut reads = redis::pipe();
-    for account in 0..accounts {
-        reads.lindex(format!("example:queue:balances:{account}"), -1);
-    }
-    let balances: Vec<usize> = reads.query_async(&mut connect(&server.url()).await).await?;
-    if balances != vec![JOBS_PER_ACCOUNT; accounts] {
-        return Err("a job was lost, or committed twice".into());
-    }
+async fn measure_backlog(
+    table: &mut Table,
+    column: &str,
+    jobs: usize,
+    distance: Option<Duration>,
+) -> Result<()> {
+    let source = Server::start(&[]).await;
+    let server = Server::start(&[]).await;
+    Process::push(OURS, &source.url(), jobs, jobs / 10, 0).await?;
+    table.add([BACKLOG, MOVE, column], move_keys(&source, &server).await?.as_secs_f64() * 1000.0);
+    drop(source);
+    let (url, suffix) =
+        distance.map_or((server.url(), ""), |it| (server.behind(it), ", 1 ms away"));
+    let mut worker = Process::work(OURS, &url, jobs).await?;
+    table.add([BACKLOG, &format!("{RATE}{suffix}"), column], worker.report().await?.rate(jobs));
+    table.add(
+        [BACKLOG, &format!("{MEMORY}{suffix}"), column],
+        peak_memory(&worker.child).unwrap_or(f64::NAN),
+    );
     Ok(())
+}
+
+/// Moves all keys with one `MIGRATE`, as `redis-cli` does for a slot with up to ten keys. The source is blocked meanwhile.
+async fn move_keys(source: &Server, target: &Server) -> Result<Duration> {
+    let patient = AsyncConnectionConfig::new().set_response_timeout(None);
+    let mut connection =
+        Client::open(source.url())?.get_multiplexed_async_connection_with_config(&patient).await?;
+    let mut migrate = cmd("MIGRATE");
+    migrate.arg("127.0.0.1").arg(target.url().rsplit(':').next()).arg(&["", "0", "60000", "KEYS"]);
+    migrate.arg(connection.keys("*").await?);
+    let began = Instant::now();
+    migrate.exec_async(&mut connection).await?;
+    Ok(began.elapsed())
 }
