@@ -26,6 +26,7 @@ pub mod acl;
 mod clock_shim;
 pub mod fake;
 pub mod history;
+pub mod job_queue;
 pub mod lock;
 pub mod order;
 mod poll;

@@ -219,3 +219,10 @@ async fn run_lets_a_drain_finish_blocking_work() {
     assert!(matches!(ended.await.unwrap_err().downcast_ref(), Some(AcquireError::Closed { .. })));
     assert_eq!(was_held.try_recv(), Ok(true));
 }
+
+#[tokio::test]
+async fn job_queue_needs_no_redis() {
+    let server = TestServer::start();
+    leasehold_tests::job_queue::fill_and_empty(&Session::connect(server.url()).await.unwrap())
+        .await;
+}

@@ -55,6 +55,13 @@ pub(crate) async fn every_primitive_works(rig: &Rig) {
     rig.lose_data().await; // the armed latch, and the limits
 }
 
+pub(crate) async fn job_queue_works(rig: &Rig) {
+    let client = rig.client().await;
+    leasehold_tests::job_queue::fill_and_empty(client.session()).await;
+    client.session().drain(10 * SECOND).await.unwrap();
+    rig.lose_data().await; // the ids
+}
+
 /// A quorum lock has to find out that it has the same server three times, whatever the server lacks.
 pub(crate) async fn quorum_lock_recognises_its_server(rig: &Rig) {
     let clients = [rig.client().await, rig.client().await, rig.client().await];

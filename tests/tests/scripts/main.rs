@@ -4,13 +4,14 @@
 //! same sequences run on a real server, to show that the one in memory behaves like Redis (`agreement`). `groups`
 //! compares groups and short paths with the general path. `halfway` refuses their commands one by one. `records` has
 //! the scripts of jobs and of listings. `mistakes` breaks the scripts on purpose, to show that the tests notice it.
-//! `lua54` runs the sequences under another version of Lua.
+//! `lua54` runs the sequences under another version of Lua. `job_queue` has its own model and mistakes.
 
 mod agreement;
 mod client;
 mod commands;
 mod groups;
 mod halfway;
+mod job_queue;
 mod lua54;
 mod marker;
 mod mistakes;

@@ -153,6 +153,6 @@ fn ask(server: &mut impl Redis, call: &Call) -> Result<Reply, String> {
     reply(&seen.reply)
 }
 
-fn same<T: PartialEq + std::fmt::Debug>(found: &T, expected: &T) -> Outcome {
+pub(crate) fn same<T: PartialEq + std::fmt::Debug>(found: &T, expected: &T) -> Outcome {
     if found == expected { Ok(()) } else { Err(format!("{found:?}, not {expected:?}")) }
 }

@@ -222,6 +222,7 @@ async fn scripts_touch_only_the_keys_they_declare() {
     leasehold::Semaphore::new(&session, "reset", 1).unwrap().reset_limit().await.unwrap();
     release_together(&server).await;
     run_a_job_and_list_it(&session).await;
+    leasehold_tests::job_queue::fill_and_empty(&session).await;
     leasehold::Mutex::new(&gated, "gated").unwrap().try_acquire().await.unwrap_err();
     let mut declared: Vec<String> = Vec::new();
     for line in monitor.commands(&server).await {

@@ -13,6 +13,7 @@ mod environment;
 mod events;
 mod forks;
 mod input;
+mod job_queue;
 mod jobs;
 mod metrics;
 mod preflight;

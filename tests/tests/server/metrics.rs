@@ -258,7 +258,9 @@ async fn losses_are_counted_by_reason_and_without_names() {
     }
     let rendered = rendered();
     assert!(!rendered.contains(PRIVATE), "{rendered}");
-    let help = rendered.lines().filter(|line| line.starts_with("# HELP leasehold_"));
+    let help = rendered
+        .lines()
+        .filter(|line| line.starts_with("# HELP leasehold_") && !line.contains("_queue_"));
     assert_eq!(help.count(), 13, "every metric has a help text: {rendered}");
 }
 
@@ -323,4 +325,41 @@ async fn missed_turn_is_counted() {
     place.acquire().await.unwrap_err();
     assert_eq!(sum("leasehold_missed_turns_total", &[("class", "missed")]), 1.0);
     assert_eq!(acquires("missed", "missed_turn"), 1.0);
+}
+
+#[tokio::test]
+async fn job_queue_counts_pushes_runs_and_its_backlog() {
+    let server = Server::start();
+    let queue = leasehold::JobQueue::new(&recorded_session(&server).await, "counted")
+        .unwrap()
+        .on_error(|_| {});
+    for id in ["1", "2", "2", "3", ""] {
+        queue.push_once(PRIVATE, id, "").await.ok();
+    }
+    let handler = async |job: leasehold::queue::Delivery| match job.id() {
+        "1" => Ok(()),
+        _ => Err(leasehold::queue::Failure::permanent(PRIVATE)),
+    };
+    tokio::select! {
+        _ = queue.work(1, handler) => {}
+        _ = eventually(TIMEOUT, "it blocks", async || queue.status().await.unwrap().blocked_keys == 1) => {}
+    }
+    let count = |metric, outcome| {
+        sum(
+            &format!("leasehold_queue_{metric}_total"),
+            &[("queue", "counted"), ("outcome", outcome)],
+        )
+    };
+    assert_eq!(["added", "known", "refused"].map(|it| count("pushes", it)), [3.0, 1.0, 1.0]);
+    assert_eq!(["succeeded", "failed"].map(|it| count("runs", it)), [1.0, 1.0]);
+    let value = |metric| sum(&format!("leasehold_queue_{metric}"), &[("queue", "counted")]);
+    assert_eq!(value("jobs"), 0.0, "a worker that has stopped");
+    tokio::spawn(async move { queue.work(1, handler).await });
+    eventually(TIMEOUT, "the gauges are set", async || value("jobs") > 0.0).await;
+    assert_eq!(
+        ["jobs", "bytes", "blocked_keys", "run_seconds_count"].map(value),
+        [2.0, 268.0, 1.0, 2.0]
+    );
+    assert!(value("oldest_age_seconds") > 0.0 && !rendered().contains(PRIVATE));
+    assert_eq!(rendered().matches("# HELP leasehold_queue_").count(), 8);
 }

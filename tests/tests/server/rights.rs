@@ -45,7 +45,9 @@ fn documented_rights_are_those_that_scripts_use() {
     let mut needed = used(&[&mutex::scripts(), &fair::scripts(), &latch::scripts()]);
     needed.extend(["eval", "evalsha", "publish", "subscribe"].map(str::to_owned));
     assert_eq!(basic, needed);
-    let of_jobs = leasehold_lua::scripts().into_iter().filter(|it| it.name().starts_with("job/"));
+    let of_jobs = leasehold_lua::scripts()
+        .into_iter()
+        .filter(|it| ["job/", "queue/"].iter().any(|kind| it.name().starts_with(kind)));
     assert!(used(&[&of_jobs.collect::<Vec<_>>()]).is_subset(&basic));
     let all = used(&[&rwlock::scripts(), &semaphore::scripts(), &multi::scripts()]);
     assert_eq!(special, all.difference(&needed).cloned().collect());
@@ -58,6 +60,7 @@ async fn documented_rights_are_enough() {
     let session = session_of(&server, "app").await;
     let refusals = Everything::acquire(&session).await.use_all().await;
     assert_eq!(refusals, Refusals::new());
+    leasehold_tests::job_queue::fill_and_empty(&session).await;
     assert!(session.statistics().pushed_grants > 0, "the user can receive messages");
     session.shutdown(TIMEOUT).await.unwrap();
     assert_eq!(acl::refused(&server, "app").await, [""; 0]);

@@ -12,6 +12,7 @@ mod early_ends;
 mod end_of_wait;
 mod exclusion;
 mod ids;
+mod job_queue;
 mod jobs;
 mod kept_turns;
 mod latch;

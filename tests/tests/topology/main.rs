@@ -20,6 +20,7 @@ mod crowd;
 mod discovery;
 mod failover;
 mod hand_over;
+mod job_queue;
 mod lazy;
 mod load;
 mod primitives;

@@ -28,6 +28,7 @@ async fn main() -> Result<()> {
     let session = sessions.first().ok_or("usage: metrics_listing URL URL URL")?;
     hold_each_primitive(session, &sessions).await?;
     throttle(session).await?;
+    run_a_job(session).await?;
 
     let options = LockOptions::default().lease(3000 * MS);
     let _renewed = Mutex::with_options(session, "renewed", options)?.acquire().await?;
@@ -61,6 +62,21 @@ async fn hold_each_primitive(session: &Session, quorum: &[Session]) -> Result<()
     let options = leasehold::QuorumOptions::default().node_timeout(2000 * MS);
     QuorumLock::with_options(quorum, "a", options)?.acquire().await?.release().await?;
     Ok(())
+}
+
+async fn run_a_job(session: &Session) -> Result<()> {
+    let queue = leasehold::JobQueue::new(session, "a")?;
+    for _ in 0..2 {
+        queue.push_once("a", "1", "").await?;
+    }
+    let emptied = async {
+        while queue.status().await?.jobs > 0 {}
+        Ok(())
+    };
+    tokio::select! {
+        ended = queue.work(1, async |_| Ok(())) => Ok(ended?),
+        emptied = emptied => emptied,
+    }
 }
 
 /// Starts more acquires of one lock than a session sends to Redis at a time.
@@ -114,7 +130,7 @@ fn lines(rendered: &str) -> BTreeSet<String> {
                 labels.split(',').filter_map(|it| it.split_once('=')).collect();
             let keys: Vec<_> = labels.iter().map(|(key, _)| *key).collect();
             lines.insert(format!("{name} has the labels {}", keys.join(", ")));
-            let ours = labels.iter().filter(|(key, _)| *key != "le");
+            let ours = labels.iter().filter(|(key, _)| !["le", "queue"].contains(key));
             lines.extend(ours.map(|(key, value)| format!("the label {key} can be {value}")));
         }
     }

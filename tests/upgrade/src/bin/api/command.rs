@@ -35,6 +35,15 @@ const EXITS: &[&str] = &[
     "leasehold limit a",
     "leasehold job",
     "leasehold job a",
+    "leasehold job-queue status",
+    "leasehold job-queue keys a",
+    "leasehold job-queue failed a",
+    "leasehold job-queue retry a --all",
+    "leasehold job-queue retry a b",
+    "leasehold job-queue delete a b c",
+    "leasehold job-queue clear a b",
+    "leasehold job-queue resume a",
+    "leasehold job-queue pause a 1",
     "leasehold lock a",
     "leasehold lock a -- true",
     "leasehold lock -w 2 a true",
@@ -75,7 +84,7 @@ const RUNNERS: [&str; 6] = [
 ];
 
 /// Subcommands that print JSON.
-const REPORTS: [&str; 8] = [
+const REPORTS: [&str; 9] = [
     "ls",
     "inspect c",
     "queue c",
@@ -83,6 +92,7 @@ const REPORTS: [&str; 8] = [
     "cancel c --all",
     "limit c",
     "job",
+    "job-queue status c",
     "doctor",
 ];
 

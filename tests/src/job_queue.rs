@@ -1,0 +1,49 @@
+//! Uses every script of the job queue, for tests of the environment in which a session runs.
+
+use leasehold_queue::{Delivery, Failure, JobQueue, QueueOptions, Session};
+use tokio::sync::mpsc::unbounded_channel;
+
+use crate::eventually;
+use crate::scene::TIMEOUT;
+
+const KEY: &str = "{a:b}=%\n";
+
+/// Returns a queue with the jobs that [`empty`] expects.
+pub async fn fill(session: &Session) -> JobQueue {
+    let queue = JobQueue::with_options(session, "all {of}", QueueOptions::default().dead_letters())
+        .expect("valid");
+    for (key, payload) in [(KEY, 0), (KEY, 255), (KEY, 1), ("cleared", 2)] {
+        queue.push_once(key, &payload.to_string(), [payload]).await.expect("a push");
+    }
+    queue.on_error(|_| {})
+}
+
+/// Empties that queue, as a worker and as an operator.
+pub async fn empty(queue: &JobQueue) {
+    queue.pause(TIMEOUT).await.expect("a pause");
+    assert_eq!(queue.clear("cleared").await.expect("a reply"), 1);
+    queue.resume().await.expect("a reply");
+    let (begun, mut runs) = unbounded_channel();
+    let handler = async move |job: Delivery| {
+        begun.send(job.payload()[0])?;
+        if job.payload() == [255] { Err(Failure::permanent("no")) } else { Ok(()) }
+    };
+    let is_idle = async || queue.status().await.expect("a status").jobs == 0;
+    let operate = async {
+        eventually(TIMEOUT, "the jobs run", is_idle).await;
+        assert_eq!(queue.retry_all().await.expect("a reply"), 1);
+        eventually(TIMEOUT, "the dead letter runs", is_idle).await;
+    };
+    tokio::select! {
+        _ = queue.work(2, handler) => {}
+        () = operate => {}
+    }
+    assert_eq!(Vec::from_iter(std::iter::from_fn(|| runs.try_recv().ok())), [0, 255, 1, 255]);
+    let letter = queue.failed_jobs(None).await.expect("a page").jobs.remove(0);
+    assert!(letter.key == KEY && queue.delete(&letter).await.expect("a reply"));
+}
+
+/// Both of these.
+pub async fn fill_and_empty(session: &Session) {
+    empty(&fill(session).await).await;
+}
