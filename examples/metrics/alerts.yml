@@ -144,3 +144,37 @@ groups:
             One caller in twenty waits longer than this. At 5 s callers with the default `max_wait` begin to give up.
             Compare `leasehold_hold_seconds` and the rate of acquires with last week's to see whether the work became
             slower or the load grew.
+
+      - alert: LeaseholdQueueKeyBlocked
+        expr: >
+          max by (job, queue) (leasehold_queue_blocked_keys) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} keys of the queue {{ $labels.queue }} are blocked"
+          description: >
+            A job has failed for the last time, and no later job of its key runs. `leasehold job-queue failed` shows the
+            error. Fix the cause and retry the job, or delete it.
+
+      - alert: LeaseholdQueueDeadLetters
+        expr: >
+          max by (job, queue) (leasehold_queue_dead_letters) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The queue {{ $labels.queue }} has {{ $value }} dead letters"
+          description: >
+            `leasehold job-queue failed` shows their errors. Retry or delete them. Once they fill their space, further
+            failures block their keys.
+
+      # A job uses up its default attempts in less than half an hour.
+      - alert: LeaseholdQueueBacklogOld
+        expr: >
+          max by (job, queue) (leasehold_queue_oldest_age_seconds) > 1800
+        labels:
+          severity: warning
+        annotations:
+          summary: "A job has been in the queue {{ $labels.queue }} for {{ $value | humanizeDuration }}"
+          description: >
+            The workers are too few or too slow, the queue is paused, or a job keeps failing. `leasehold job-queue keys`
+            shows the oldest jobs and what they wait for.

@@ -1,5 +1,5 @@
-# Run by `promtool test rules examples/metrics/alerts_test.yml`. Each rule fires in the first test and stays quiet in the
-# second, whose service is healthy.
+# Run by `promtool test rules examples/metrics/alerts_test.yml`. Each rule fires for a service in trouble, and stays
+# quiet for a healthy one.
 rule_files:
   - alerts.yml
 evaluation_interval: 1m
@@ -131,4 +131,30 @@ tests:
         exp_samples: []
       - expr: count_over_time(ALERTS{alertstate="firing", class!="lasting"}[30m])
         eval_time: 30m
+        exp_samples: []
+  - name: a queue in trouble beside a healthy one, and its repair
+    interval: 1m
+    input_series:
+      - series: leasehold_queue_blocked_keys{job="shop", queue="stuck"}
+        values: "0x4 2x9 0x5"
+      - series: leasehold_queue_dead_letters{job="shop", queue="stuck"}
+        values: "0x4 1x9 0x5"
+      - series: leasehold_queue_oldest_age_seconds{job="shop", queue="stuck"}
+        values: "1500+60x14 0x5"
+      - series: leasehold_queue_blocked_keys{job="shop", queue="retrying"}
+        values: "0x20"
+      - series: leasehold_queue_oldest_age_seconds{job="shop", queue="retrying"}
+        values: "0+60x20"
+    promql_expr_test:
+      - expr: count by (alertname, queue) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - labels: '{alertname="LeaseholdQueueKeyBlocked", queue="stuck"}'
+            value: 1
+          - labels: '{alertname="LeaseholdQueueDeadLetters", queue="stuck"}'
+            value: 1
+          - labels: '{alertname="LeaseholdQueueBacklogOld", queue="stuck"}'
+            value: 1
+      - expr: ALERTS
+        eval_time: 20m
         exp_samples: []

@@ -10,3 +10,8 @@ pub mod metrics {}
 #[cfg(doctest)]
 #[doc = include_str!("../../crates/leasehold/src/guide/limits.md")]
 pub mod limits {}
+
+/// The webhook sender of the guide.
+#[cfg(doctest)]
+#[doc = include_str!("../../crates/leasehold/src/guide/job_queues.md")]
+pub mod job_queues {}

@@ -15,7 +15,7 @@
 //! * [Runtimes and platforms](runtimes): synchronous code, Windows, Lambda, fork
 //! * [Owners](owners): reentrant locks, moving a lock
 //! * [Leaders and periodic jobs](leader): roles, migrations, jobs, cron
-//! * [Ordered job queues](job_queues): which example to copy
+//! * [Ordered job queues](job_queues): a webhook sender, failures, operating a queue
 //! * [Limits in a web service](limits): tower, changing a limit
 //! * [Combining limits](recipes): tenants, limits from a table, GPUs, priorities
 //! * [Unit tests without Redis](testing): an in-process server
@@ -103,6 +103,7 @@ pages! {
     runtimes
     owners
     leader
+    #[cfg(not(doctest))] // like `limits`
     job_queues
     // Its example needs a web server, so `examples` tests it.
     #[cfg(not(doctest))]

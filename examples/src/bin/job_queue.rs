@@ -2,7 +2,7 @@
 //! any process. Different accounts run side by side.
 //!
 //! Redis keeps the places, not the jobs, and a place ends with its process. So the order does not survive a deployment or a
-//! crash, even if you submit the jobs again. For that, copy `durable_queue.rs`.
+//! crash, even if you submit the jobs again. For that, use `JobQueue`, as `durable_queue.rs` does.
 //!
 //! ```toml
 //! [dependencies]

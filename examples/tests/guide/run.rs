@@ -1,10 +1,11 @@
 //! `guide PAGE FILE SECONDS` runs the last program on a page of the guide. Its work goes on for as long as `FILE` exists, and
-//! its drain gives up after `SECONDS`.
+//! its drain gives up after `SECONDS`. The webhook sender takes its receiver's URL in place of `FILE`.
 //!
 //! `programs/guide.rs` checks that each module is the text of its page, apart from the stand-ins that it lists.
 
 mod cancel_safety;
 mod errors;
+mod job_queues;
 mod leader;
 mod limits;
 
@@ -15,6 +16,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     match argument(1).as_str() {
         "cancel_safety" => cancel_safety::start(),
         "errors" => errors::start(),
+        "job_queues" => job_queues::start(),
         "leader" => leader::start(),
         "limits" => limits::start(),
         page => Err(format!("the page {page} has no program").into()),

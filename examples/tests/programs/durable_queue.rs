@@ -1,68 +1,76 @@
-//! The example `durable_queue`, with real processes.
+//! The example `durable_queue` and the guide's webhook sender, as real processes.
 
-mod failures;
-mod fence;
-mod order;
+use std::sync::{Arc, Mutex};
 
-use leasehold::FairLock;
-use leasehold::redis::AsyncTypedCommands;
-use leasehold::redis::aio::MultiplexedConnection;
-use leasehold_tests::scene::{TIMEOUT, session};
+use axum::http::{HeaderMap, StatusCode};
+use axum::{Router, routing::post};
+use leasehold_tests::scene::TIMEOUT;
 use leasehold_tests::{Server, eventually};
+use rustix::process::Signal;
 
-use crate::program::Program;
+use crate::program::{Program, after};
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_durable_queue");
-
-fn key(name: &str) -> String {
-    format!("example:queue:{name}")
+fn start(server: &Server, line: &str) -> Program {
+    Program::start(env!("CARGO_BIN_EXE_durable_queue"), server, &Vec::from_iter(line.split(' ')))
 }
 
-struct Queue {
-    server: Server,
-    redis: MultiplexedConnection,
+#[tokio::test]
+async fn signal_lets_the_running_job_finish() {
+    for signal in [Signal::TERM, Signal::INT] {
+        let server = Server::start();
+        for (job, answer) in [("1 2000", "Added\n"), ("2 0", "Added\n"), ("1 0", "Known\n")] {
+            assert_eq!(start(&server, &format!("submit acme {job}")).finish().await, answer);
+        }
+        let old = start(&server, "work 4");
+        old.line("started acme 1").await;
+        assert_eq!(after(&old.stop(signal).await, "finished "), ["acme 1"]);
+        let new = start(&server, "work 4");
+        new.line("finished acme 2").await;
+        assert_eq!(after(&new.stop(signal).await, "started ").len(), 1);
+    }
 }
 
-impl Queue {
-    async fn with_jobs(jobs: &str) -> Self {
-        let queue = Self::on(Server::start()).await;
-        queue.submit(jobs).finish().await;
-        queue
+#[tokio::test]
+async fn worker_outlives_an_outage_and_an_unreadable_job() {
+    let server = Server::start();
+    server.kill();
+    let worker = start(&server, "work 4");
+    worker.line("a worker of the queue \"bookings\" tries again: redis is unreachable").await;
+    server.restart();
+    for job in ["acme 1 soon", "acme 2 0", "other 1 0"] {
+        start(&server, &format!("submit {job}")).finish().await;
     }
+    worker.line("the key \"acme\" in \"bookings\" is blocked").await;
+    worker.line("finished other 1").await;
+    assert_eq!(after(&worker.stop(Signal::TERM).await, "finished "), ["other 1"]);
+}
 
-    async fn on(server: Server) -> Self {
-        Self { redis: server.connection().await, server }
-    }
-
-    fn submit(&self, jobs: &str) -> Program {
-        Program::with_input(PROGRAM, &self.server.url(), &["submit"], jobs)
-    }
-
-    fn worker(&self, slots: usize) -> Program {
-        Program::start(PROGRAM, &self.server, &["work", &slots.to_string()])
-    }
-
-    async fn list(&self, name: &str) -> Vec<String> {
-        self.redis.clone().lrange(key(name), 0, -1).await.unwrap()
-    }
-
-    /// Each as `JOB: ERROR`.
-    async fn dead_letters(&self) -> Vec<String> {
-        let describe = |json: &String| {
-            let letter: serde_json::Value = serde_json::from_str(json).unwrap();
-            ["job", "error"].map(|field| letter[field].as_str().unwrap()).join(": ")
-        };
-        self.list("dead").await.iter().map(describe).collect()
-    }
-
-    async fn drained(&self) {
-        let is_empty = async || !self.redis.clone().exists(key("due")).await.unwrap();
-        eventually(6 * TIMEOUT, "the queue is empty", is_empty).await;
-    }
-
-    /// Saves a test the wait for the lease of a killed worker.
-    async fn end_lease(&self, account: &str) {
-        let lock = FairLock::new(&session(&self.server.url()).await, key(account)).unwrap();
-        lock.force_release(|_| true).await.unwrap();
-    }
+#[tokio::test]
+async fn webhook_sender_retries_in_order() {
+    let server = Server::start();
+    let requests = Arc::new(Mutex::new(Vec::new()));
+    let received = requests.clone();
+    let receive = async move |headers: HeaderMap, body: String| {
+        let mut received = received.lock().unwrap();
+        received.push((headers["idempotency-key"].clone(), body));
+        if received.len() == 1 { StatusCode::BAD_GATEWAY } else { StatusCode::OK }
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let receiver = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, Router::new().route("/acme", post(receive))).into_future());
+    let sender =
+        Program::start(env!("CARGO_BIN_EXE_guide"), &server, &["job_queues", &receiver, "25"]);
+    eventually(TIMEOUT, "three requests", async || requests.lock().unwrap().len() == 3).await;
+    assert!(sender.stop(Signal::TERM).await.contains("502 Bad Gateway"));
+    assert!(
+        !server.keys().await.contains(&b"lh1:queue:{webhooks}".to_vec()),
+        "the drain has recorded the last job"
+    );
+    let [first, retry, next] = requests.lock().unwrap().clone().try_into().unwrap();
+    assert!(
+        first == retry
+            && first.1.contains("created")
+            && next.1.contains("paid")
+            && next.0 != first.0
+    );
 }

@@ -9,10 +9,12 @@ use tempfile::NamedTempFile;
 use crate::program::{Program, head, send, until_closed};
 
 /// The only differences between a page and the program that runs.
-const STAND_INS: [(&str, &str); 8] = [
+const STAND_INS: [(&str, &str); 10] = [
     ("async fn main", "pub(crate) async fn start"),
     ("fn main", "pub(crate) fn start"),
     ("\"redis://127.0.0.1/\"", "crate::url()"),
+    ("\"http://127.0.0.1:8080\"", "crate::argument(2)"),
+    ("Client::builder()", "Client::builder().no_proxy()"),
     ("127.0.0.1:8081", "127.0.0.1:0"),
     ("from_secs(25)", "from_secs(crate::drain_seconds())"),
     ("from_millis(200)", "from_secs(10)"), // a busy machine must not cause a refusal
@@ -24,7 +26,7 @@ const STAND_INS: [(&str, &str); 8] = [
 fn guide_shows_the_tested_programs() {
     let read = |path| std::fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR")));
     let without_spaces = |code: &str| code.split_whitespace().collect::<String>();
-    for name in ["cancel_safety", "errors", "leader", "limits"] {
+    for name in ["cancel_safety", "errors", "job_queues", "leader", "limits"] {
         let page = read(format!("../crates/leasehold/src/guide/{name}.md")).unwrap();
         let block = page.rsplit("```").find(|block| block.contains("fn main")).unwrap();
         let mut code = block.strip_prefix("rust,no_run").unwrap().to_owned();

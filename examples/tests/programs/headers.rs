@@ -8,7 +8,7 @@ const PACKAGE: &str = include_str!("../../Cargo.toml");
 const WORKSPACE: &str = include_str!("../../../Cargo.toml");
 
 /// Each feature of `leasehold`, the names that need it, and the features that it includes.
-const FEATURES: [(&str, &[&str], &[&str]); 14] = [
+const FEATURES: [(&str, &[&str], &[&str]); 15] = [
     ("connection-manager", &["ConnectionManager"], &[]),
     ("cron", &["cron", "crontab", "quartz"], &["leader"]),
     ("deadpool", &["deadpool_redis"], &[]),
@@ -19,6 +19,7 @@ const FEATURES: [(&str, &[&str], &[&str]); 14] = [
     ("metrics", &["PrometheusBuilder"], &[]),
     ("multi-lock", &["MultiLock", "QuorumLock"], &[]),
     ("mutex", &["Mutex", "PassingMutex"], &[]),
+    ("queue", &["JobQueue"], &[]),
     ("rwlock", &["RwLock"], &[]),
     ("semaphore", &["Semaphore"], &[]),
     ("serde", &["Deserialize", "Serialize"], &[]),

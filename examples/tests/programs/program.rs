@@ -1,8 +1,8 @@
 //! Starts an example, reads what it prints, and stops it.
 
-use std::io::{BufRead, BufReader, Seek, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 
 use leasehold_tests::scene::TIMEOUT;
 use leasehold_tests::{Server, eventually};
@@ -17,17 +17,15 @@ pub(crate) struct Program {
 
 impl Program {
     pub(crate) fn start(path: &str, server: &Server, arguments: &[&str]) -> Self {
-        Self::with_input(path, &server.url(), arguments, "")
-    }
-
-    pub(crate) fn with_input(path: &str, url: &str, arguments: &[&str], input: &str) -> Self {
-        let mut stdin = tempfile::tempfile().unwrap();
-        stdin.write_all(input.as_bytes()).unwrap();
-        stdin.rewind().unwrap();
         let output = NamedTempFile::new().unwrap();
         let file = || output.as_file().try_clone().unwrap();
         let mut command = Command::new(path);
-        command.args(arguments).env("REDIS_URL", url).stdin(stdin).stdout(file()).stderr(file());
+        command
+            .args(arguments)
+            .env("REDIS_URL", server.url())
+            .stdin(Stdio::null())
+            .stdout(file())
+            .stderr(file());
         Self { child: command.spawn().unwrap(), output }
     }
 

@@ -1,0 +1,37 @@
+use std::time::Duration;
+
+use leasehold::queue::{Delivery, Failure};
+use leasehold::{JobQueue, Session};
+use tokio::signal::unix::{SignalKind, signal};
+
+#[tokio::main]
+pub(crate) async fn start() -> Result<(), Box<dyn std::error::Error>> {
+    let mut terminated = signal(SignalKind::terminate())?;
+    let session = Session::connect(crate::url()).await?;
+    let queue = JobQueue::new(&session, "webhooks")?.on_error(|error| eprintln!("{error}"));
+
+    // Any process can push. A web service would do it in its handlers.
+    queue.push("acme", r#"{"invoice": 17, "event": "created"}"#).await?;
+    queue.push("acme", r#"{"invoice": 17, "event": "paid"}"#).await?;
+
+    let client = reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(10)).build()?;
+    tokio::select! {
+        ended = queue.work(16, async move |job| deliver(&client, &job).await) => ended?,
+        _ = terminated.recv() => {}
+        _ = tokio::signal::ctrl_c() => {}
+    }
+    Ok(session.drain(Duration::from_secs(crate::drain_seconds())).await?) // Running jobs finish.
+}
+
+async fn deliver(client: &reqwest::Client, job: &Delivery) -> Result<(), Failure> {
+    let receiver = crate::argument(2); // Look up the address of the customer `job.key()`.
+    let request = client.post(format!("{receiver}/{}", job.key())).body(job.payload().to_vec());
+    let sent = request.header("idempotency-key", job.id()).send().await;
+    // Errors are logged and stored, and a URL may contain a secret.
+    match sent.map_err(reqwest::Error::without_url)?.status() {
+        status if status.is_success() => Ok(()),
+        status if status == 410 => Err(Failure::permanent("the receiver is gone")),
+        status if status == 429 => Err(Failure::retry_after(Duration::from_secs(30), "throttled")),
+        status => Err(format!("the receiver answered {status}").into()),
+    }
+}
