@@ -46,8 +46,9 @@ fn touched(line: &str) -> Vec<&str> {
         let words = call.split([',', ')']).map(str::trim);
         let count = match call.split('\'').nth(1) {
             Some("TIME" | "INFO" | "PUBLISH" | "PUBSUB") => 0,
-            Some("EXISTS" | "DEL") if !call.contains("', unpack(") => {
-                call.split(')').next().unwrap_or_default().matches(',').count()
+            Some("EXISTS" | "DEL") => {
+                // The further arguments of `unpack` are no keys.
+                call.split(['(', ')']).next().unwrap_or_default().matches(',').count()
             }
             Some(_) | None => 1,
         };

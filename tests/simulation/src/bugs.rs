@@ -47,7 +47,7 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
     bug(
         Mutex,
         "acquire-ignores-the-holder",
-        "unpack(keys, 1, (unstored",
+        "keys[1], unpack(keys, 1, (unstored",
         "unpack(keys, locks + 1, (unstored",
     ),
     bug(
@@ -55,6 +55,19 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
         "two-fit-into-a-mutex",
         "return lock.hold.exists and 0 or 1",
         "return lock.hold.live > 1 and 0 or 1",
+    ),
+    bug(Mutex, "free-mutex-ignores-its-tombstone", "existing == in_use or not", "true or not"),
+    bug(
+        RwLock,
+        "free-rwlock-ignores-its-tombstone",
+        " and not redis.call('ZSCORE', gone, id) then",
+        " then",
+    ),
+    bug(
+        Semaphore,
+        "free-permit-ignores-its-tombstone",
+        " == 1 or redis.call('ZSCORE', gone, id)) then",
+        " == 1) then",
     ),
     bug(Mutex, "cancel-marks-never-expire", "redis.call('PEXPIRE', lock.gone, 60000)", ""),
     bug(Mutex, "release-ends-any-hold", "redis.call('HEXISTS', holds, id) == 1", "true"),
@@ -125,8 +138,8 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
     bug(
         FairLock,
         "expired-lock-goes-to-a-newcomer",
-        "(unstored and 4 or 3) * locks)) == 0",
-        "locks)) + redis.call('EXISTS', unpack(keys, 2 * locks + 1, 3 * locks)) == 0",
+        "(unstored and 4 or 3) * locks))",
+        "locks)) + redis.call('EXISTS', unpack(keys, 2 * locks + 1, 3 * locks))",
     ),
     bug(
         FairLock,
@@ -199,8 +212,8 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
     bug(
         Mutex,
         "group-ignores-a-full-server",
-        "local are_free = ",
-        "if calls > 1 then redis.pcall('ZREM', keys[locks + 1], '') end\nlocal are_free = ",
+        "local existing = ",
+        "if calls > 1 then redis.pcall('ZREM', keys[locks + 1], '') end\nlocal existing = ",
     ),
     ScriptBug {
         topology: Topology::Cluster,

@@ -91,6 +91,22 @@ async fn free_lock_costs_two_calls() {
     }
 }
 
+#[tokio::test]
+async fn tombstone_of_another_call_costs_two_commands() {
+    let server = server().await;
+    let session = session(&server).await;
+    for &kind in Kind::ALL {
+        let lock = kind.lock(&session, format!("{kind:?}"), LockOptions::default());
+        let mut mark = redis::cmd("ZADD");
+        mark.arg(&*lock.keys().gone).arg(1_u64 << 50).arg("another call");
+        mark.exec_async(&mut server.connection().await).await.unwrap();
+        let monitor = Monitor::of(&server);
+        use_repeatedly(lock).await;
+        let work = Work::recorded(&monitor, &server).await;
+        assert!(work.commands <= ROUNDS * (budget(kind).0 + 2), "{kind:?}: {work:?}");
+    }
+}
+
 /// Calls that are made at the same time travel together, and that adds no commands.
 #[tokio::test]
 async fn free_locks_of_many_tasks_share_calls() {

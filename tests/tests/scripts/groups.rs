@@ -18,7 +18,7 @@ use crate::story::{START_US, is_reminder, message, same, terms_above};
 /// Each short path, and what switches it off. The lone release of a shared hold for which nobody waits stays, because it
 /// leaves the expired holds of others to the next call. The model covers it.
 const WITHOUT_SHORT_PATHS: &[(&str, &str)] = &[
-    ("if are_free or locks > 1 or unstored then", "if false then"),
+    ("if in_use == 0 or locks > 1 then", "if false then"),
     ("\nif mode ~= 'try' ", "\nif false "),
     ("local function take_quickly(", "local function take_quickly() end\nlocal function unused("),
     ("if not (limit and used) then return 0 end", "if true then return 0 end"),

@@ -35,19 +35,25 @@ local lease_ms, locks, calls, replies = lease + 0, #sizes, (#words - 4) / 3, {}
 local floor, fence_ms = string.match(terms, '^(%d+) (%d+)')
 floor = floor + 0
 
--- The usual case: the lock is free, nobody waits, and nothing was cancelled. One command asks that for all locks. This
--- takes the first call of each. lib/group explains where its keys and arguments are.
+-- The usual case: the lock is free, nobody waits, and this call was not cancelled. If no lock has tombstones, one command
+-- asks that for all of them. This takes the first call of each. lib/group explains where its keys and arguments are.
 local unstored = fence_ms == '0' and floor < unstored_us and text(unstored_us)
-local are_free = redis.call('EXISTS', unpack(keys, 1, (unstored and 4 or 3) * locks)) == 0
-if are_free or locks > 1 or unstored then
+-- The first key is counted twice, so that a lone call for a held lock needs no second command.
+local existing = redis.call('EXISTS', keys[1], unpack(keys, 1, (unstored and 4 or 3) * locks))
+local in_use = existing -- the same without tombstones and tokens
+if existing == 1 or (existing > 1 and (locks > 1 or unstored)) then
+  in_use = redis.call('EXISTS', keys[1], unpack(keys, 1, 2 * locks))
+end
+if in_use == 0 or locks > 1 then
   local ends = text(now_ms + lease_ms)
   local times, call, usual, taken = ends .. '|' .. since_text .. '|', 1, unstored or now_text, 0
   local usual_reply = TAKEN_TEXT .. usual .. ' ' .. lease .. ' ' .. now_text
   for at = 1, locks do
     local holds, token, id = keys[at], keys[3 * locks + at], words[4 + call]
-    if are_free or redis.call('EXISTS', holds, keys[locks + at], keys[2 * locks + at]) == 0 then
+    local is_free = in_use == 0 or redis.call('EXISTS', holds, keys[locks + at]) == 0
+    if is_free and (existing == in_use or not redis.pcall('ZSCORE', keys[2 * locks + at], id)) then
       local is_minted, minted = true, unstored
-      if not unstored or string.find(id, '|p|', 1, true) or not (are_free or redis.call('EXISTS', token) == 0) then
+      if not unstored or string.find(id, '|p|', 1, true) or (existing > in_use and redis.call('EXISTS', token) == 1) then
         is_minted, minted = pcall(mint, token, id, floor, fence_ms)
       end
       if is_minted then

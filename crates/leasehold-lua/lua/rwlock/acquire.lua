@@ -44,6 +44,9 @@ local function take_quickly(id, owner, note, holds, queue, gone, token, _, notes
   local reads = string.find(id, '^[^|]*|%d+|r|')
   -- EXISTS counts a key as often as it is named. So 0 to 2 means that nobody waits and nothing was cancelled.
   local there = redis.call('EXISTS', holds, notes, queue, queue, queue, gone, gone, gone)
+  if there >= 3 and redis.call('EXISTS', queue) == 0 and not redis.call('ZSCORE', gone, id) then
+    there = there - 3 -- the tombstones are those of other calls
+  end
   if there ~= 0 and not (reads and there == 2 and beside_readers(holds, notes, id, owner)) then return nil end
   local minted = reads and (redis.call('GET', token) or '0') or mint(token, id, floor + 0, fence_ms)
   if not tonumber(minted) then return nil end

@@ -35,12 +35,12 @@ local function with_limit(reply, in_force)
   return reply
 end
 
--- The usual case: it fits, nobody waits, nothing was cancelled, nothing has expired, and the owner holds nothing else.
+-- The usual case: it fits, nobody waits, it was not cancelled, nothing has expired, and the owner holds nothing else.
 -- In any other case this changes nothing.
 local are_calm = redis.call('EXISTS', unpack(keys, #sizes + 1, 3 * #sizes)) == 0
 local ends, granted = text(now_ms + lease_ms), TAKEN_TEXT .. '0 ' .. lease .. ' ' .. now_text
 local function take_quickly(id, owner, note, holds, queue, gone, _, notes)
-  if not (are_calm or (#sizes > 1 and redis.call('EXISTS', queue, gone) == 0)) then return nil end
+  if not are_calm and (redis.call('EXISTS', queue) == 1 or redis.call('ZSCORE', gone, id)) then return nil end
   local found = redis.call('ZMSCORE', holds, '#u', '#l')
   local used, in_force, field = (found[1] or 0) + 0, (found[2] or 0) + 0, '=' .. owner
   local weight = string.match(id, '^[^|]*|%d+|(%d+)|')

@@ -383,13 +383,14 @@ pub(crate) const IN_SCRIPTS: &[(&str, &str)] = mistakes! {
     "reply[#reply + 1] = lock:prepare(part.limit, id)" => "reply[#reply + 1] = part.limit";
     "elseif part.enters_again then" => "elseif false then";
     // mutex/acquire.lua
-    "(unstored and 4 or 3) * locks)) == 0" => "locks)) == 0";
-    "holds, keys[locks + at], keys[2 * locks + at])" => "holds, keys[2 * locks + at])";
-    "holds, keys[locks + at], keys[2 * locks + at])" => "holds, keys[locks + at])";
+    "(unstored and 4 or 3) * locks))" => "locks))";
+    "unpack(keys, 1, 2 * locks))" => "unpack(keys, 1, locks))";
+    "'EXISTS', holds, keys[locks + at])" => "'EXISTS', holds)";
+    "existing == in_use or not" => "true or not";
     "(unstored and 4 or 3) * locks))" => "(unstored and 4 or 2) * locks))";
     " or string.find(id, '|p|', 1, true)" => "";
     " and floor < unstored_us" => "";
-    "(are_free or redis.call('EXISTS', token) == 0)" => "true";
+    "(existing > in_use and redis.call('EXISTS', token) == 1)" => "false";
     "unstored and 4 or 3" => "3";
     "if minted == usual then" => "if is_minted then";
     "calls == locks and 1 or string.byte(sizes, at) - 48" => "1";
@@ -431,6 +432,8 @@ pub(crate) const IN_SCRIPTS: &[(&str, &str)] = mistakes! {
         => "elseif redis.call('ZADD', holds, ends, id) == 7 then";
     "if there == 0 or redis.call('PTTL', holds) < lease_ms then" => "if there == 0 then";
     "if there == 0 or redis.call('PTTL', notes) < lease_ms then" => "if there == 0 then";
+    " and not redis.call('ZSCORE', gone, id) then" => " then";
+    "there >= 3 and redis.call('EXISTS', queue) == 0" => "there >= 3";
     // rwlock/adopt.lua
     "lock:read_hold()\nif not lock:holds_id(id) then\n  if not is_new(lock, id) then return { CANCELLED, now_text } end"
         => "if not lock:holds_id(id) then\n  if not is_new(lock, id) then return { CANCELLED, now_text } end";
@@ -466,6 +469,7 @@ pub(crate) const IN_SCRIPTS: &[(&str, &str)] = mistakes! {
     // semaphore/acquire.lua
     "if known[1] or known[2] or redis.call('ZCOUNT'" => "if known[2] or redis.call('ZCOUNT'";
     "if known[1] or known[2] or redis.call('ZCOUNT'" => "if known[1] or redis.call('ZCOUNT'";
+    " == 1 or redis.call('ZSCORE', gone, id)) then" => " == 1) then";
     "if sum > in_force then" => "if sum > in_force + 1 then";
     "unpack(keys, #sizes + 1, 3 * #sizes)" => "unpack(keys, 2 * #sizes + 1, 3 * #sizes)";
     "#sizes + 1, 3 * #sizes)" => "#sizes + 1, 2 * #sizes)";
