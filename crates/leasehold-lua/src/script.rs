@@ -23,7 +23,7 @@ const PIECES: &[(&str, &str)] = files! { "../lua/lib/":
     "acquire" "adopt" "check" "clock" "codes" "each_call" "each_short_path" "failure" "force"
     "group" "hand_over" "hand_over_permits" "ids" "inspect" "job" "join" "latch" "limit" "marks"
     "mutex" "notify_latch" "page" "pause" "queue" "release" "remind" "renew" "rwlock" "sample"
-    "semaphore" "settle" "shares" "sole_hold" "terms" "token" "waiters"
+    "semaphore" "settle" "shares" "sole_hold" "take_permits" "terms" "token" "waiters"
     "backlog" "claims" "first_job" "queue_keys" "seen"
 };
 

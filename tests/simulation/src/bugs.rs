@@ -69,6 +69,7 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
         " == 1 or redis.call('ZSCORE', gone, id)) then",
         " == 1) then",
     ),
+    bug(Semaphore, "group-exceeds-the-limit", "if sum > limit or has_field", "if has_field"),
     bug(Mutex, "cancel-marks-never-expire", "redis.call('PEXPIRE', lock.gone, 60000)", ""),
     bug(Mutex, "release-ends-any-hold", "redis.call('HEXISTS', holds, id) == 1", "true"),
     bug(

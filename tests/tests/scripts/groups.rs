@@ -21,6 +21,7 @@ const WITHOUT_SHORT_PATHS: &[(&str, &str)] = &[
     ("if in_use == 0 or locks > 1 then", "if false then"),
     ("\nif mode ~= 'try' ", "\nif false "),
     ("local function take_quickly(", "local function take_quickly() end\nlocal function unused("),
+    ("if group.calls > group.locks then", "if false then"),
     ("if not (limit and used) then return 0 end", "if true then return 0 end"),
     (
         "replies = #sizes, #words - 4, {}\nlocal is_plain = ",

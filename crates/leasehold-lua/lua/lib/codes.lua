@@ -13,3 +13,5 @@ local WAS_GRANTED, WAS_FORCED, WAS_ADOPTED, WAS_REFUSED, WAS_REMOVED = '1', '2',
 local MOST_ENTRIES = 64
 -- In a zset of holds, smaller scores are no deadlines. And a semaphore's keys last at least IDLE_MS after a grant.
 local LEAST_DEADLINE, IDLE_MS = '1000000000', 60000
+-- Fewer calls for one semaphore are faster one by one than with shared commands.
+local LEAST_SHARING_CALLS = 3

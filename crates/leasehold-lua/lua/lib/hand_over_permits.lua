@@ -1,4 +1,4 @@
--- A short path: permits are released, and the first waiters get them. It leaves the same data as lib/release, but each
+-- A short path: permits are released, and any first waiters get them. It leaves the same data as lib/release, but each
 -- of its commands, except PUBLISH, serves all releases or all grants.
 --#include codes
 --#include clock
@@ -13,7 +13,7 @@ local MOST_HANDED_OVER = 64
 -- Returns nil if anything is unusual, and changes nothing.
 local function plan_grants(lock, used, limit)
   local first = redis.call('ZRANGE', lock.queue, '0', text(math.max(0, math.min(limit - used, MOST_HANDED_OVER))))
-  local found = redis.call('HMGET', lock.timeouts, unpack(first))
+  local found = first[1] and redis.call('HMGET', lock.timeouts, unpack(first))
   local granted, fields, entries, members, messages = {}, {}, {}, {}, {}
   local shortest_ms, longest_ms, last_lease, ends, news = math.huge, 0, nil, nil, nil
   for i, id in ipairs(first) do

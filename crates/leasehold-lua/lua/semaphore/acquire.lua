@@ -35,6 +35,18 @@ local function with_limit(reply, in_force)
   return reply
 end
 
+-- Adds members whose notes are written. I17: both keys last as long as these holds and at least a minute, with some slack
+-- so that this seldom runs. That comes first, so that a user who may not set an expiry gets no permit.
+local function add_holds(holds, notes, ...)
+  local least_ms, left_ms = lease_ms > IDLE_MS and lease_ms or IDLE_MS, redis.call('PTTL', holds)
+  if left_ms < least_ms then
+    left_ms = least_ms + 15000
+    redis.call('PEXPIREAT', holds, text(now_ms + left_ms))
+  end
+  redis.call('PEXPIREAT', notes, text(now_ms + left_ms))
+  redis.call('ZADD', holds, ...)
+end
+
 -- The usual case: it fits, nobody waits, it was not cancelled, nothing has expired, and the owner holds nothing else.
 -- In any other case this changes nothing.
 local are_calm = redis.call('EXISTS', unpack(keys, #sizes + 1, 3 * #sizes)) == 0
@@ -53,15 +65,7 @@ local function take_quickly(id, owner, note, holds, queue, gone, _, notes)
     if redis.call('HEXISTS', notes, field) == 1 then return nil end
   end
   redis.call('HSET', notes, id, since_text .. '|0|' .. owner .. '|' .. note, field, cmsgpack.pack({ id }))
-  -- I17: both keys last as long as the hold and at least a minute, with some slack so that this seldom runs. It comes
-  -- before the hold, so that a user who may not set an expiry gets no permit.
-  local least_ms, left_ms = lease_ms > IDLE_MS and lease_ms or IDLE_MS, redis.call('PTTL', holds)
-  if left_ms < least_ms then
-    left_ms = least_ms + 15000
-    redis.call('PEXPIREAT', holds, text(now_ms + left_ms))
-  end
-  redis.call('PEXPIREAT', notes, text(now_ms + left_ms))
-  redis.call('ZADD', holds, ends, id, used == 0 and weight or text(sum), '#u')
+  add_holds(holds, notes, ends, id, used == 0 and weight or text(sum), '#u')
   return with_limit(granted, in_force)
 end
 
@@ -82,7 +86,15 @@ if follows then
   end)
 end
 
-quick = not is_simple and each_short_path(group, take_quickly)
+if group.calls > group.locks then
+  --#include take_permits
+  quick = each_lock(group, function(at, first, last)
+    if last - first + 1 < LEAST_SHARING_CALLS then return end
+    local count, in_force = take_permits(group, at, first, last, ends, add_holds)
+    for call = first, first + count - 1 do group.replies[call] = with_limit(granted, in_force) end
+  end)
+end
+quick = quick or not is_simple and each_short_path(group, take_quickly)
 if quick then return quick end
 
 --#include ids

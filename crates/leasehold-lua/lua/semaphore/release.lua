@@ -49,6 +49,7 @@ if quick then return quick end
 
 local group = read_group(keys, words, sizes, 4, 1)
 quick = is_plain and not is_alone and each_lock(group, function(at, first, last)
+  if last - first + 1 >= LEAST_SHARING_CALLS then return end -- the next path shares its commands
   local holds, queue, _, _, notes = keys_of(group, at)
   if not are_calm and redis.call('EXISTS', queue) == 1 then return end
   for call = first, last do
@@ -63,7 +64,7 @@ if quick then return quick end
 
 terms = read_terms(terms)
 
--- The next most usual case: the first waiters listen.
+-- The next most usual case: the first waiters listen, if there are any.
 quick = is_plain and each_lock(group, function(at, first, last)
   local holds, queue, _, timeouts, notes = keys_of(group, at)
   local lock = { terms = terms, holds = holds, queue = queue, timeouts = timeouts, notes = notes }

@@ -485,6 +485,14 @@ pub(crate) const IN_SCRIPTS: &[(&str, &str)] = mistakes! {
     "if left_ms <= 0 or in_force ~= limit then" => "if in_force ~= limit then";
     "not (known[1] or known[2]) and " => "";
     " and tonumber(share_of(id)) <= in_force" => "";
+    // lib/take_permits.lua, which only that script includes
+    "if sum > limit or has_field" => "if sum > limit + 1 or has_field";
+    " or has_field[field] then" => " then";
+    "if redis.call('EXISTS', queue) == 1 then return 0 end" => "";
+    "since_text) ~= 0 then return 0 end" => "since_text) < 0 then return 0 end";
+    "has_any(redis.call('ZMSCORE', holds, unpack(plan.known_as)))" => "false";
+    "has_any(redis.call('ZMSCORE', gone, unpack(plan.ids)))" => "false";
+    "has_any(redis.call('HMGET', notes, unpack(plan.fields)))" => "false";
     // semaphore/adopt.lua
     "    remove(lock, part)\n" => "";
     "moved[#moved + 1], moved[#moved + 2] = '0', '=' .. entry" => "";
