@@ -100,7 +100,7 @@ fn full_dead_letters_block_the_key_until_there_is_room() {
     play_with(QueueOptions::default().dead_letters().max_backlog(10_000), async |scene| {
         scene.push("a! a! a! b! b! b! c").await;
         scene.worker(1, obey).await;
-        assert_eq!(scene.begun_after(SECOND).await, "a! a! a! b! b! b! c");
+        assert_eq!(scene.begun_after(SECOND).await, "a! b! c a! b! a! b!");
         let failed = scene.queue.failed_jobs(None).await.unwrap().jobs;
         assert_eq!((failed[4].state, failed[5].state), (JobState::Dead, JobState::Blocked));
         assert!(

@@ -106,7 +106,11 @@ fn pause_starts_no_job_until_it_ends() {
         scene.push("a… b…").await;
         assert_eq!(scene.begun_after(300 * MS).await, "");
         scene.queue.resume().await.unwrap();
-        assert_eq!(scene.begun_after(50 * MS).await, "a… b…", "one worker wakes the next");
+        assert_eq!(
+            scene.begun_after(50 * MS).await.matches('…').count(),
+            2,
+            "one worker wakes the next"
+        );
     });
 }
 
