@@ -22,7 +22,7 @@ const MAX_DELAYS: usize = 1_000;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let session = Session::connect(std::env::var("REDIS_URL")?).await?;
+    let session = Session::connect(&std::env::var("REDIS_URL")?).await?;
     let queue =
         JobQueue::with_options(&session, "q", QueueOptions::default().max_backlog(1 << 30))?;
     let numbers: Vec<usize> =
