@@ -11,7 +11,7 @@ use crate::queue::{JobQueue, Shared, check_key};
 const MAX_ID_BYTES: usize = 128;
 const MAX_PAYLOAD_BYTES: u64 = 1024 * 1024;
 
-/// As in `lib/backlog.lua`.
+/// As in `lib/queue_keys.lua`.
 const JOB_OVERHEAD_BYTES: usize = 128;
 
 /// What [`JobQueue::push_once`] has done.

@@ -6,7 +6,7 @@ use leasehold_lua::queue::{Calls, numbers};
 use leasehold_lua::{Call, DecodeError, Reply, Terms};
 use leasehold_runtime::engine::{Listener, Look, News, ONGOING, Topic};
 
-/// The message of `wake_worker` in `lib/queue_keys.lua`.
+/// The message of `wake_worker` in `lib/schedule.lua`.
 const DUE: News = News { round: 1, state: 1 };
 
 #[derive(Debug)]

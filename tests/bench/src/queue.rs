@@ -33,24 +33,28 @@ pub const RATE: &str = "jobs per second";
 pub const MEMORY: &str = "peak memory of the worker, in MB";
 pub const MOVE: &str = "moving its keys blocks Redis, in ms";
 
-const ROUNDS: usize = 3;
+/// The limits apply on loopback, where rounds differ by up to half.
+const ROUNDS: [(&str, usize); 2] = [(NEAR, 7), (FAR, 3)];
 const DISTANCE: Duration = Duration::from_millis(1);
 
 /// One interval of a session's heartbeat.
 const IDLE_TIME: Duration = Duration::from_secs(15);
 
 pub async fn measure() -> Result<Table> {
-    let method = format!("Medians of {ROUNDS} rounds; the backlog has one.");
+    let [(_, near), (_, far)] = ROUNDS;
+    let method = format!(
+        "Medians of {near} rounds on loopback, and of {far} at a distance. The backlog has one."
+    );
     let mut table = Table::new(format!("{}. {method}", busy_machine()?));
     let mut libraries = vec![OURS];
     match install_groupmq() {
         Ok(()) => libraries.push(GROUPMQ),
         Err(error) => eprintln!("GroupMQ is skipped: {error}"),
     }
-    for section in [NEAR, FAR] {
-        for round in 1..=ROUNDS {
+    for (section, rounds) in ROUNDS {
+        for round in 1..=rounds {
             for &library in &libraries {
-                eprintln!("round {round} of {ROUNDS}: {section}, {library}");
+                eprintln!("round {round} of {rounds}: {section}, {library}");
                 let server = Server::start(&[]).await;
                 let url = if section == FAR { server.behind(DISTANCE) } else { server.url() };
                 let mut load = Load { table: &mut table, section, library, server, url };

@@ -253,7 +253,7 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
     bug(
         JobQueue,
         "repeated-finish-removes-the-next-job",
-        "not is_first or (job and job[ID] ~= id)",
+        "not is_first or (job and job.id ~= id)",
         "false",
     ),
     bug(
@@ -262,8 +262,8 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
         "'ZADD', due_key, text(now_us + lease_ms * 1000), key",
         "'ZREM', due_key, key",
     ),
-    bug(JobQueue, "crash-uses-an-attempt", "add(entry, CRASHES, 1)", "add(entry, ATTEMPTS, 1)"),
-    bug(JobQueue, "empty-queue-keeps-its-totals", "totals[ALL_JOBS] == '0' and", "false and"),
+    bug(JobQueue, "crash-uses-an-attempt", "add(entry, 'crashes', 1)", "add(entry, 'attempts', 1)"),
+    bug(JobQueue, "empty-queue-keeps-its-totals", "totals.jobs == '0' and", "false and"),
 ];
 
 impl ScriptBug {

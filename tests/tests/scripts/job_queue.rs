@@ -19,39 +19,47 @@ const KEYS: [&str; 3] = ["a", "1|a", "ü"];
 /// With these, a clear takes several calls.
 const SMALL_BOUNDS: (&str, &str) = ("MOST_SKIPPED_BYTES = 128,", "MOST_SKIPPED_BYTES = 1,");
 
+const WITHOUT_SHORT_PATHS: (&str, &str) = ("local quick = ", "local quick = false and ");
+
 /// Each is a text of the scripts, and a wrong replacement.
-const MISTAKES: [(&str, &str); 21] = [
+const MISTAKES: &[(&str, &str)] = &[
     ("if answer then return { answer } end", ""),
     ("score + 0 > now_us", "true"),
     ("> most_bytes / 10 then", "> most_bytes then"),
-    (
-        "if totals[ALL_BYTES] + size > most_bytes then",
-        "if totals[ALL_BYTES] + size > most_bytes / 10 then",
-    ),
-    (" and not (entry and is_cleared(entry))", ""),
-    ("math.max(now_us, totals[NEXT_NUMBER] + 0)", "now_us"),
+    ("if all_bytes > most_bytes then", "if all_bytes > most_bytes / 10 then"),
+    ("not (entry and is_cleared(entry))", "true"),
+    ("next_number + 0 > now_us and next_number or", ""),
     ("is_claimed and later or soon", "soon"),
     (" or not is_holder(holds, fence)", ""),
-    (" or entry[CLAIM] == fence", ""),
-    (" or entry[RETRY_AT] + 0 > now_us", ""),
+    (" or entry.claim == fence", ""),
+    (" or entry.retry_at + 0 > now_us", ""),
     (" or is_paused() then", " then"),
     ("MOST_CRASHES = 2, 5", "MOST_CRASHES = 3, 5"),
     ("MOST_CRASHES = 2, 5", "MOST_CRASHES = 2, 6"),
-    ("== 'claimed' and entry[CLAIM] == fence", "== 'claimed'"),
-    ("not is_first or (job and job[ID] ~= id)", "not is_first"),
-    ("'EXISTS', pause_key, queue", "'EXISTS', pause_key"),
+    ("== 'claimed' and entry.claim == fence", "== 'claimed'"),
+    ("not is_first or (job and job.id ~= id)", "not is_first"),
+    ("pause_key, queue) == 0", "pause_key) == 0"),
     ("== 0 and is_holder(holds, fence)", "== 0"),
     ("    redis.call('ZREM', seen_key, member)\n", ""),
-    ("+ 0 == job[ID_UNTIL] + 0 then", "then"),
-    ("math.min(first + count, entry[TAIL] + 0)", "entry[TAIL] + 0"),
+    ("+ 0 == job.id_until + 0 then", "then"),
+    ("math.min(first + count, entry.tail + 0)", "entry.tail + 0"),
     ("if earlier_answer(call) then return { 1 } end", ""),
+    // The short paths.
+    (" or last_claim == fence", ""),
+    ("redis.call('HGET', holds, 'token') ~= fence or ", ""),
+    (" or redis.call('EXISTS', pause_key) == 1", ""),
+    ("head ~= number or rest ~=", "head ~= number or false and rest ~="),
+    (" or jobs == '1'", ""),
+    ("outcome ~= 'next' or ", ""),
+    ("pause_key, queue) > 0", "pause_key) > 0"),
+    (" or redis.call('HGET', holds, 'token') ~= fence", ""),
 ];
 
 #[test]
 fn queue_keeps_the_rules() {
     let mut server = InMemory::start(&[]);
     crate::play(200, |_, steps, _| play(&mut server, steps));
-    let mut server = InMemory::start(&[SMALL_BOUNDS]);
+    let mut server = InMemory::start(&[SMALL_BOUNDS, WITHOUT_SHORT_PATHS]);
     crate::play(200, |_, steps, _| play_with(&mut server, 1, steps));
 }
 
@@ -63,7 +71,7 @@ fn mistakes_in_the_queue_are_noticed() {
             play_with(&mut server, 1, &Vec::from_iter(run * 200..(run + 1) * 200)).is_ok()
         })
     };
-    let tried = MISTAKES.into_iter().step_by(if leasehold_tests::is_quick() { 10 } else { 1 });
+    let tried = MISTAKES.iter().copied().step_by(if leasehold_tests::is_quick() { 10 } else { 1 });
     assert_eq!(Vec::from_iter(tried.filter(is_missed)), []);
 }
 
@@ -132,7 +140,7 @@ impl Story<'_> {
                     Delayed("later", 500),
                     Failed("no", 1500),
                     Fatal("never"),
-                    Fatal("!"),
+                    Fatal("\0\n 1"),
                 ];
                 Step::Finish {
                     token: self.model.claim_of(key),
@@ -182,7 +190,7 @@ impl Story<'_> {
         let by = |token, dead_bytes| Claimant { key, lock, token, dead_bytes };
         let compared = match step {
             Step::Push { call, id, bytes } => {
-                let payload = vec![0xff; bytes];
+                let payload = Vec::from_iter(b"\0\n 1\xff".iter().copied().cycle().take(bytes));
                 let reply = ask(
                     *server,
                     &calls.push(&call, key, id.map(|id| (id, ID_MS)), MAX_BYTES, &payload),
@@ -287,29 +295,19 @@ fn full_memory_of_ids_refuses_pushes_until_one_expires() {
     assert_eq!(server.ask(cmd("ZCARD").arg("lh1:queue:{q}:seen")).unwrap().reply, Value::Int(3));
 }
 
-/// A MessagePack array of short strings.
-fn packed(elements: &[&str]) -> Vec<u8> {
-    let header = |tag: u8, length: usize| tag + u8::try_from(length).expect("it is short");
-    let strings =
-        elements.iter().flat_map(|it| std::iter::once(header(0xa0, it.len())).chain(it.bytes()));
-    std::iter::once(header(0x90, elements.len())).chain(strings).collect()
-}
-
 /// This pins the stored format, as `PROTOCOL.md` describes it.
 #[test]
-fn later_elements_survive_and_later_states_are_left_alone() {
-    for (state, after) in [("ready", ["7", "claimed"]), ("later", ["", "later"])] {
+fn later_words_survive_and_later_states_are_left_alone() {
+    for (state, after) in [("ready", ["claimed", "7"]), ("later", ["later", "0"])] {
         let mut server = InMemory::start(&[]);
         server.set_time(START_US);
-        let entry = |[token, state]: [&str; 2]| {
-            packed(&["5", "6", "132", "0", token, state, "3", "0", "no", "0", "new"])
-        };
+        let entry = |[state, token]: [&str; 2]| format!("{state} 5 6 132 0 {token} 3 0 0 new\nno");
         let (calls, lock) = (Calls::new(b"", b"q"), &lock_of("a"));
         for (key, field, value) in [
-            ("lh1:queue:{q}", "a", entry(["", state])),
-            ("lh1:queue:{q}", "", packed(&["1", "132", "0", "0", "6", "new"])),
-            ("lh1:queue:{q}:jobs", "5|a", packed(&["1", "id", "p", "", "", "", "", "new"])),
-            ("lh1:fair:{q}=a", "token", b"7".to_vec()),
+            ("lh1:queue:{q}", "a", &*entry([state, "0"])),
+            ("lh1:queue:{q}", "", "1 132 0 0 6 new"),
+            ("lh1:queue:{q}:jobs", "5|a", "1 0 0 0 2 0 new\nidp"),
+            ("lh1:fair:{q}=a", "token", "7"),
         ] {
             server.ask(cmd("HSET").arg(key).arg(field).arg(value)).unwrap();
         }
@@ -328,7 +326,7 @@ fn later_elements_survive_and_later_states_are_left_alone() {
         assert_eq!(numbers(&ask(&mut server, &calls.status()).unwrap()), Ok([1, 132]));
         assert_eq!(
             server.ask(cmd("HGET").arg("lh1:queue:{q}").arg("a")).unwrap().reply,
-            Value::BulkString(entry(after))
+            Value::BulkString(entry(after).into())
         );
     }
 }

@@ -1,61 +1,62 @@
--- The entries, jobs and totals of a job queue. Each is a list of strings that is changed in place, so elements that a later
--- version has added survive.
+-- Reads and writes the entries, jobs and totals of a job queue. PROTOCOL.md has their format. Numbers stay text unless they
+-- change, and `more` keeps the words that a later version has added.
 --#include clock
---#include queue_keys
-
--- An entry. Its jobs have the numbers from HEAD to TAIL - 1, and the last four elements describe the first job.
-local HEAD, TAIL, BYTES, CLEARED, CLAIM, STATE, ATTEMPTS, CRASHES, ERROR, RETRY_AT = 1, 2, 3, 4, 5, 6, 7, 8, 9, 10
--- A job. The last three elements are empty unless it is a dead letter.
-local PUSHED, ID, PAYLOAD, ID_UNTIL, DEAD_ATTEMPTS, DEAD_CRASHES, DEAD_ERROR = 1, 2, 3, 4, 5, 6, 7
--- The totals.
-local ALL_JOBS, ALL_BYTES, DEAD_JOBS, DEAD_BYTES, NEXT_NUMBER = 1, 2, 3, 4, 5
-
-local JOB_OVERHEAD_BYTES = 128
+--#include schedule
 
 local function field_of(key, number) return number .. '|' .. key end
-local function size_of(key, job) return #key + #job[ID] + #job[PAYLOAD] + JOB_OVERHEAD_BYTES end
-
--- Whether an operator has cleared the first job, which is only waiting to be removed.
-local function is_cleared(entry) return entry[HEAD] + 0 < entry[CLEARED] + 0 end
 
 -- The sum could be negative only after Redis has lost a key.
-local function add(list, element, amount) list[element] = text(math.max(list[element] + amount, 0)) end
-
--- Returns the entry, or false if the key has no jobs, and the totals.
-local function read_entry(key)
-  local found = redis.call('HMGET', entries_key, key, '')
-  return found[1] and cmsgpack.unpack(found[1]), found[2] and cmsgpack.unpack(found[2]) or { '0', '0', '0', '0', '0' }
+local function add(values, name, amount)
+  local sum = values[name] + amount
+  values[name] = sum > 0 and string.format('%d', sum) or '0'
 end
 
-local function read_job(key, number)
-  local found = redis.call('HGET', jobs_key, field_of(key, number))
-  return found and cmsgpack.unpack(found)
+-- Returns the entry, or false if the key has no jobs, and the totals. An entry's jobs have the numbers from `head` to
+-- `tail` - 1. Its `attempts`, `crashes`, `retry_at` and `error` are those of the first job.
+local function read_entry(key)
+  local found = redis.call('HMGET', entries_key, key, '')
+  local jobs, bytes, dead_jobs, dead_bytes, next_number, more =
+    string.match(found[2] or '0 0 0 0 0', '^(%d+) (%d+) (%d+) (%d+) (%d+)(.*)')
+  local totals = {
+    jobs = jobs, bytes = bytes, dead_jobs = dead_jobs, dead_bytes = dead_bytes, next_number = next_number, more = more,
+  }
+  if not found[1] then return false, totals end
+  local state, head, tail, own_bytes, cleared, claim, attempts, crashes, retry_at, own_more, error_text =
+    string.match(found[1], '^(%S+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+)([^\n]*)\n(.*)')
+  return {
+    state = state, head = head, tail = tail, bytes = own_bytes, cleared = cleared, claim = claim, attempts = attempts,
+    crashes = crashes, retry_at = retry_at, more = own_more, error = error_text,
+  }, totals
+end
+
+local function totals_text(totals)
+  return totals.jobs .. ' ' .. totals.bytes .. ' ' .. totals.dead_jobs .. ' ' .. totals.dead_bytes .. ' '
+    .. totals.next_number .. totals.more
 end
 
 local function write_entry(key, entry, totals)
-  redis.call('HSET', entries_key, key, cmsgpack.pack(entry), '', cmsgpack.pack(totals))
+  local value = entry.state .. ' ' .. entry.head .. ' ' .. entry.tail .. ' ' .. entry.bytes .. ' ' .. entry.cleared .. ' '
+    .. entry.claim .. ' ' .. entry.attempts .. ' ' .. entry.crashes .. ' ' .. entry.retry_at .. entry.more .. '\n'
+    .. entry.error
+  redis.call('HSET', entries_key, key, value, '', totals_text(totals))
 end
 
--- Wakes a worker even if `at` is in the future, so that it knows when to look again.
-local function schedule(key, at)
-  redis.call('ZADD', due_key, at, key)
-  wake_worker()
+-- Returns false if there is no such job. Only a dead letter has `attempts`, `crashes` and an `error` of its own.
+local function read_job(key, number)
+  local value = redis.call('HGET', jobs_key, field_of(key, number))
+  if not value then return false end
+  local pushed, id_until, attempts, crashes, id_length, error_length, more, id_at =
+    string.match(value, '^(%d+) (%d+) (%d+) (%d+) (%d+) (%d+)([^\n]*)\n()')
+  local error_at = id_at + id_length
+  local payload_at = error_at + error_length
+  return {
+    pushed = pushed, id_until = id_until, attempts = attempts, crashes = crashes, more = more,
+    id = string.sub(value, id_at, error_at - 1), error = string.sub(value, error_at, payload_at - 1),
+    payload = string.sub(value, payload_at),
+  }
 end
 
--- Makes a job the last one of its key. The entry is written last, so a script that fails halfway has added no job.
-local function append(key, entry, totals, job)
-  local number = entry and entry[TAIL] or text(math.max(now_us, totals[NEXT_NUMBER] + 0))
-  redis.call('HSET', jobs_key, field_of(key, number), cmsgpack.pack(job))
-  if not entry then
-    entry = { number, number, '0', '0', '', 'ready', '0', '0', '', '0' }
-    schedule(key, now_text) -- I27
-    redis.call('ZADD', oldest_key, now_text, key)
-  end
-  local size = size_of(key, job)
-  add(entry, TAIL, 1)
-  add(entry, BYTES, size)
-  add(totals, ALL_JOBS, 1)
-  add(totals, ALL_BYTES, size)
-  if number + 0 >= totals[NEXT_NUMBER] + 0 then totals[NEXT_NUMBER] = entry[TAIL] end
-  write_entry(key, entry, totals)
-end
+local function size_of(key, job) return #key + #job.id + #job.payload + JOB_OVERHEAD_BYTES end
+
+-- Whether an operator has cleared the first job, which is only waiting to be removed.
+local function is_cleared(entry) return entry.cleared ~= '0' and entry.head + 0 < entry.cleared + 0 end

@@ -1,6 +1,6 @@
 -- What a job queue remembers for a while: the answers to calls (I6), and the ids of jobs. A member counts until its score.
 --#include clock
---#include queue_keys
+--#include schedule
 
 -- No copy of a call takes longer than this to arrive.
 local CALL_MEMORY_MS = 60000

@@ -18,6 +18,28 @@ returns {SKIPPED, lost}              the first jobs were cleared or lost, and th
 local holds = KEYS[9]
 local key, fence, number, dead_bytes, lease_ms, has_permit = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5], ARGV[6]
 
+--#include clock
+--#include queue_keys
+
+-- The usual case: the job has never run. In any other case this changes nothing. It reads the words as lib/backlog does.
+local function claim_quickly()
+  local head, middle, last_claim =
+    string.match(redis.call('HGET', entries_key, key) or '', '^ready (%d+)( %d+ %d+ 0 )(%d+) 0 0 0\n$')
+  if head ~= number or last_claim == fence then return nil end
+  if redis.call('HGET', holds, 'token') ~= fence or redis.call('EXISTS', pause_key) == 1 then return nil end
+  local value = redis.call('HGET', jobs_key, head .. '|' .. key)
+  local id_length, id_at = string.match(value or '', '^%d+ %d+ 0 0 (%d+) 0\n()')
+  if not id_at then return nil end
+  redis.call('ZREM', due_key, '') -- as in `allow_writes`
+  redis.call('HSET', entries_key, key, 'claimed ' .. head .. middle .. fence .. ' 0 0 0\n')
+  redis.call('ZADD', due_key, text(now_us + lease_ms * 1000), key)
+  local payload_at = id_at + id_length
+  return { CLAIMED, head, 0, string.sub(value, id_at, payload_at - 1), string.sub(value, payload_at) }
+end
+
+local quick = claim_quickly()
+if quick then return quick end
+
 --#include claims
 
 local SUSPECT_CRASHES, MOST_CRASHES = 2, 5
@@ -26,32 +48,32 @@ local SUSPECT_RECHECK_US = 1000000
 
 allow_writes()
 local entry, totals = read_entry(key)
-if has_claim(entry, fence) then return claimed(entry, read_job(key, entry[HEAD])) end
-local job, is_first = read_job(key, number), entry and entry[HEAD] == number
+if has_claim(entry, fence) then return claimed(entry, read_job(key, entry.head)) end
+local job, is_first = read_job(key, number), entry and entry.head == number
 -- The duplicate of a call that has counted the last crash still has to report it.
-if job and job[DEAD_ERROR] == CRASHED then return { DEAD, job[ID] } end
-if job and is_first and entry[STATE] == 'blocked' and entry[ERROR] == CRASHED then return { BLOCKED, job[ID] } end
+if job and job.error == CRASHED then return { DEAD, job.id } end
+if job and is_first and entry.state == 'blocked' and entry.error == CRASHED then return { BLOCKED, job.id } end
 
-if not is_first or entry[CLAIM] == fence or not is_holder(holds, fence) then return { NO_JOB } end
-local has_crashed = entry[STATE] == 'claimed'
-if not (has_crashed or entry[STATE] == 'ready') or entry[RETRY_AT] + 0 > now_us or is_paused() then return { NO_JOB } end
+if not is_first or entry.claim == fence or not is_holder(holds, fence) then return { NO_JOB } end
+local has_crashed = entry.state == 'claimed'
+if not (has_crashed or entry.state == 'ready') or entry.retry_at + 0 > now_us or is_paused() then return { NO_JOB } end
 
-if has_crashed then add(entry, CRASHES, 1) end
+if has_crashed then add(entry, 'crashes', 1) end
 local is_gone = not job or is_cleared(entry)
-if is_gone or entry[CRASHES] + 0 >= MOST_CRASHES then
-  --#include first_job
+if is_gone or entry.crashes + 0 >= MOST_CRASHES then
+  --#include failed_job
   if is_gone then return { SKIPPED, skip_jobs(key, entry, totals) } end
   local is_dead = fail_for_good(key, entry, totals, job, CRASHED, dead_bytes + 0)
-  return { is_dead and DEAD or BLOCKED, job[ID] }
+  return { is_dead and DEAD or BLOCKED, job.id }
 end
 
-if entry[CRASHES] + 0 >= SUSPECT_CRASHES and has_permit ~= '1' then
-  entry[STATE] = 'ready'
+if entry.crashes + 0 >= SUSPECT_CRASHES and has_permit ~= '1' then
+  entry.state = 'ready'
   write_entry(key, entry, totals)
   redis.call('ZADD', due_key, text(now_us + SUSPECT_RECHECK_US), key)
   return { SUSPECT }
 end
-entry[STATE], entry[CLAIM] = 'claimed', fence
-redis.call('HSET', entries_key, key, cmsgpack.pack(entry))
+entry.state, entry.claim = 'claimed', fence
+write_entry(key, entry, totals)
 redis.call('ZADD', due_key, text(now_us + lease_ms * 1000), key)
 return claimed(entry, job)

@@ -9,15 +9,15 @@ returns {again}   1 if some are left, which no worker will run (I18)
 ]]
 local key, first, count = ARGV[1], tonumber(ARGV[2]), tonumber(ARGV[3])
 
---#include first_job
+--#include failed_job
 
 local KNOWN_STATES = { ready = true, claimed = true, blocked = true }
 
 allow_writes()
 local entry, totals = read_entry(key)
-if not entry or not KNOWN_STATES[entry[STATE]] then return { 0 } end
-local head, after_last = entry[HEAD] + 0, math.min(first + count, entry[TAIL] + 0)
+if not entry or not KNOWN_STATES[entry.state] then return { 0 } end
+local head, after_last = entry.head + 0, math.min(first + count, entry.tail + 0)
 if head < first or head >= after_last then return { 0 } end
-entry[CLEARED] = text(math.max(after_last, entry[CLEARED] + 0))
+entry.cleared = text(math.max(after_last, entry.cleared + 0))
 skip_jobs(key, entry, totals)
 return { is_cleared(entry) and 1 or 0 }

@@ -18,18 +18,17 @@ local PAGE_JOBS, PAGE_BYTES = 100, 1000000
 -- Without a `number`, it describes the key's first job. Also returns the size.
 local function describe(listed, key, number)
   local entry = read_entry(key)
-  number = number or entry and entry[HEAD]
+  number = number or entry and entry.head
   if not number then return nil, 0 end
-  local job = read_job(key, number) or { now_text, '', '', '', '', '', '' }
-  local count = entry and text(entry[TAIL] - entry[HEAD]) or 0
-  local state, attempts, crashes, error_text = 'dead', job[DEAD_ATTEMPTS], job[DEAD_CRASHES], job[DEAD_ERROR]
+  local job = read_job(key, number) or { pushed = now_text, attempts = 0, crashes = 0, id = '', error = '', payload = '' }
+  local count = entry and text(entry.tail - entry.head) or 0
+  local state, attempts, crashes, error_text = 'dead', job.attempts, job.crashes, job.error
   local retry_at = 0
-  if entry and entry[HEAD] == number then
-    state, attempts, crashes, error_text = entry[STATE], entry[ATTEMPTS], entry[CRASHES], entry[ERROR]
-    retry_at = entry[RETRY_AT]
+  if entry and entry.head == number then
+    state, attempts, crashes, error_text = entry.state, entry.attempts, entry.crashes, entry.error
+    retry_at = entry.retry_at
   end
-  attempts, crashes = tonumber(attempts) or 0, tonumber(crashes) or 0
-  return { listed, key, number, count, state, attempts, crashes, error_text, retry_at, job[PUSHED], job[ID], job[PAYLOAD] },
+  return { listed, key, number, count, state, attempts, crashes, error_text, retry_at, job.pushed, job.id, job.payload },
     size_of(key, job)
 end
 

@@ -9,7 +9,6 @@ returns {lost, key, number, is_claimed, …}   `lost` counts the keys whose entr
 ]]
 local most, lease_ms = tonumber(ARGV[1]), tonumber(ARGV[2])
 
---#include backlog
 --#include seen
 
 local PICK_TIMEOUT_US = 1000000
@@ -29,10 +28,10 @@ local soon, later, scores = text(now_us + PICK_TIMEOUT_US), text(now_us + math.f
 for at, found in ipairs(redis.call('HMGET', entries_key, unpack(picked))) do
   local key = picked[at]
   if found then
-    local entry = cmsgpack.unpack(found)
-    local is_claimed = entry[STATE] == 'claimed'
+    local state, head = string.match(found, '^(%S+) (%d+)')
+    local is_claimed = state == 'claimed'
     scores[#scores + 1], scores[#scores + 2] = is_claimed and later or soon, key
-    reply[#reply + 1], reply[#reply + 2], reply[#reply + 3] = key, entry[HEAD], is_claimed and 1 or 0
+    reply[#reply + 1], reply[#reply + 2], reply[#reply + 3] = key, head, is_claimed and 1 or 0
   else
     redis.call('ZREM', oldest_key, key)
     redis.call('ZREM', due_key, key)

@@ -12,20 +12,23 @@ returns {ADDED} or {KNOWN}, or one of the refusals {KEY_FULL}, {BACKLOG_FULL} an
 ]]
 local key, call, id, id_ms, most_bytes, payload = ARGV[1], ARGV[2], ARGV[3], ARGV[4], tonumber(ARGV[5]), ARGV[6]
 
---#include backlog
+--#include append
 --#include seen
 
-local KNOWN, ADDED, KEY_FULL, BACKLOG_FULL, TOO_MANY_IDS = 0, 1, 2, 3, 4
+local KNOWN, ADDED, TOO_MANY_IDS = 0, 1, 4
 local MOST_SEEN = 2000000
 local PUSHES_PER_TRIM = 64
 
 local answer = earlier_answer(call)
 if answer then return { answer } end
 
-local entry, totals = read_entry(key)
--- During a clear, the id may be that of a job that will never run.
-local checks_id = id ~= '' and not (entry and is_cleared(entry))
-answer = checks_id and still_counts(redis.call('ZSCORE', seen_key, id_member(key, id))) and KNOWN or ADDED
+answer = ADDED
+if id ~= '' and still_counts(redis.call('ZSCORE', seen_key, id_member(key, id))) then
+  --#include backlog
+  -- During a clear, the id may be that of a job that will never run.
+  local entry = read_entry(key)
+  if not (entry and is_cleared(entry)) then answer = KNOWN end
+end
 
 local seen_count = redis.call('ZCARD', seen_key)
 local is_crowded = seen_count >= MOST_SEEN and seen_count * JOB_OVERHEAD_BYTES >= most_bytes
@@ -34,12 +37,9 @@ if is_crowded and still_counts(redis.call('ZRANGE', seen_key, '0', '0', 'WITHSCO
 end
 
 if answer == ADDED then
-  local job = { now_text, call, payload, '', '', '', '' }
-  if id ~= '' then job[ID], job[ID_UNTIL] = id, text(now_us + id_ms * 1000) end
-  local size = size_of(key, job)
-  if (entry and entry[BYTES] or 0) + size > most_bytes / 10 then return { KEY_FULL } end
-  if totals[ALL_BYTES] + size > most_bytes then return { BACKLOG_FULL } end
-  append(key, entry, totals, job)
+  local id_until = id == '' and '0' or text(now_us + id_ms * 1000)
+  local refusal = append(key, id == '' and call or id, id_until, '', payload, most_bytes)
+  if refusal then return { refusal } end
   if id ~= '' then remember(id_member(key, id), id_ms + 0) end
 end
 local reply = remember_answer(call, answer)

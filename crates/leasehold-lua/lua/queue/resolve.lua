@@ -12,10 +12,11 @@ returns {0}   there is no such job
 ]]
 local call, action, key, number, id = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
 
---#include first_job
+--#include append
+--#include failed_job
 
 local function resolve_first(entry, totals, job)
-  if entry[ERROR] == '' or (entry[STATE] ~= 'ready' and entry[STATE] ~= 'blocked') then
+  if entry.error == '' or (entry.state ~= 'ready' and entry.state ~= 'blocked') then
     -- This changes nothing, unless Redis has lost `:due`.
     return action == 'retry' and redis.call('ZADD', due_key, 'NX', now_text, key) or 0
   end
@@ -24,17 +25,14 @@ local function resolve_first(entry, totals, job)
   return 1
 end
 
-local function resolve_dead_letter(entry, totals, job)
+local function resolve_dead_letter(job)
   local field = field_of(key, number)
   if not redis.call('ZSCORE', failed_key, field) or (action == 'retry' and not job) then return 0 end
-  add(totals, DEAD_JOBS, -1)
-  if job then add(totals, DEAD_BYTES, -size_of(key, job) - #job[DEAD_ERROR]) end
-  if action == 'retry' then
-    job[PUSHED], job[ID_UNTIL], job[DEAD_ATTEMPTS], job[DEAD_CRASHES], job[DEAD_ERROR] = now_text, '', '', '', ''
-    append(key, entry, totals, job)
-  else
-    write_totals(totals)
-  end
+  if action == 'retry' then append(key, job.id, '0', job.more, job.payload, math.huge) end
+  local _, totals = read_entry(key)
+  add(totals, 'dead_jobs', -1)
+  if job then add(totals, 'dead_bytes', -size_of(key, job) - #job.error) end
+  write_totals(totals)
   redis.call('ZREM', failed_key, field)
   redis.call('HDEL', jobs_key, field)
   return 1
@@ -46,6 +44,6 @@ if answer then return { answer } end
 trim_seen()
 local entry, totals = read_entry(key)
 local job = read_job(key, number)
-if job and job[ID] ~= id then return remember_answer(call, 0) end
-local resolve = entry and entry[HEAD] == number and resolve_first or resolve_dead_letter
-return remember_answer(call, resolve(entry, totals, job))
+if job and job.id ~= id then return remember_answer(call, 0) end
+local is_first = entry and entry.head == number
+return remember_answer(call, is_first and resolve_first(entry, totals, job) or resolve_dead_letter(job))
