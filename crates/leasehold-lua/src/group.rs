@@ -1,4 +1,4 @@
-//! Acquires and releases that travel together: one run of a script serves all calls that have the same options.
+//! Acquires, releases and pushes that travel together: one run of a script serves all calls that have the same options.
 //!
 //! `lib/group.lua` describes the order of keys and arguments.
 
@@ -6,6 +6,7 @@ use std::ptr;
 
 use crate::call::{Call, Words};
 use crate::kinds::kinds;
+use crate::queue;
 
 /// The places of the arguments that every such script begins with. The options follow.
 const TERMS: usize = 0;
@@ -35,6 +36,9 @@ pub fn takes(call: &Call) -> bool {
 
 /// How many of a call's last arguments are its own.
 fn own_words(call: &Call) -> Option<usize> {
+    if queue::is_small_push(call) {
+        return Some(4);
+    }
     kinds().find_map(|verbs| {
         let (acquires, releases) =
             (ptr::eq(verbs.acquire, call.script), ptr::eq(verbs.release, call.script));

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::call::{Call, Words};
 use crate::keys::{Keys, ObjectName};
 use crate::script::{Script, script};
+use crate::terms::alone;
 use crate::verbs::Verbs;
 use crate::{fair, latch};
 pub use replies::{Claimed, Due, ListReply, Listed, PickReply, PushReply, TurnReply, numbers};
@@ -24,6 +25,15 @@ static PAUSE: Script = script!("queue/pause");
 
 pub(crate) fn scripts() -> [&'static Script; 10] {
     [&PUSH, &PICK, &CLAIM, &FINISH, &LOOK, &STATUS, &LIST, &RESOLVE, &CLEAR, &PAUSE]
+}
+
+/// I18: a larger payload travels alone.
+const MAX_GROUPED_PAYLOAD_BYTES: usize = 16 * 1024;
+
+/// Whether this is a push that can join a [group](crate::group).
+pub(crate) fn is_small_push(call: &Call) -> bool {
+    std::ptr::eq(call.script, &PUSH)
+        && call.args.get(call.args.len() - 1).len() <= MAX_GROUPED_PAYLOAD_BYTES
 }
 
 /// The kind in the keys of a queue.
@@ -95,7 +105,9 @@ impl Calls {
         payload: &[u8],
     ) -> Call {
         let (id, id_ms) = id.unwrap_or_default();
-        self.call(&PUSH, Words::from([key, call, id]).with(id_ms).with(most_bytes).with(payload))
+        // In place of terms, the queue's key keeps the calls of different queues out of one group.
+        let shared = alone(&*[b"@", &*self.first_key].concat()).with(id_ms).with(most_bytes);
+        self.call(&PUSH, shared.with_all([key, call, id]).with(payload))
     }
 
     /// Finds up to `most` keys that are due. [`PickReply`] reads the reply.

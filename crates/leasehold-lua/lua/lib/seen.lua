@@ -11,8 +11,11 @@ local MOST_TRIMMED = 256
 local function id_member(key, id) return 'i' .. #key .. '|' .. key .. id end
 local function still_counts(score) return score and score + 0 > now_us end
 
+local longest_ms = 0
 local function remember(member, ms)
   redis.call('ZADD', seen_key, text(now_us + ms * 1000), member)
+  if ms <= longest_ms then return end
+  longest_ms = ms
   if redis.call('PTTL', seen_key) < ms + TRIM_TIME_MS then redis.call('PEXPIRE', seen_key, text(ms + 2 * TRIM_TIME_MS)) end
 end
 

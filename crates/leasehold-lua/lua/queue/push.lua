@@ -1,48 +1,57 @@
 --[[
-Adds a job to the end of its key. Its keys are those of lib/queue_keys.
+Adds jobs to the ends of their keys. It takes a group of calls for one queue, and a lone call is a group of one. Its keys
+are those of lib/queue_keys. Its first two arguments only serve the client's grouping.
 
-ARGV[1]  key         text: the job key
-ARGV[2]  call        text: id of this call and its copies
-ARGV[3]  id          text: the user's id of the job, or empty
-ARGV[4]  id_ms       number: how long that id is remembered
-ARGV[5]  most_bytes  number: limit of the backlog
-ARGV[6]  payload     bytes
+ARGV[3]   id_ms       number: how long a user's id is remembered
+ARGV[4]   most_bytes  number: limit of the backlog
+ARGV[5…]  words       a column for each of: job key, id of the call and its copies, the user's id or nothing, payload
 
+For each call, it
 returns {ADDED} or {KNOWN}, or one of the refusals {KEY_FULL}, {BACKLOG_FULL} and {TOO_MANY_IDS}, which change nothing
 ]]
-local key, call, id, id_ms, most_bytes, payload = ARGV[1], ARGV[2], ARGV[3], ARGV[4], tonumber(ARGV[5]), ARGV[6]
+local id_ms, most_bytes, words = tonumber(ARGV[3]), tonumber(ARGV[4]), ARGV
 
 --#include append
 --#include seen
 
 local KNOWN, ADDED, TOO_MANY_IDS = 0, 1, 4
 local MOST_SEEN = 2000000
-local PUSHES_PER_TRIM = 64
+local MEMBERS_PER_TRIM = 64
 
-local answer = earlier_answer(call)
-if answer then return { answer } end
+local seen_count, has_written = redis.call('ZCARD', seen_key), false
+local excess = seen_count - math.max(MOST_SEEN, math.floor(most_bytes / JOB_OVERHEAD_BYTES))
+local is_crowded = excess >= 0
+-- Expired members don't count.
+local can_remember = not (is_crowded and still_counts(redis.call('ZRANGE', seen_key, excess, excess, 'WITHSCORES')[2]))
 
-answer = ADDED
-if id ~= '' and still_counts(redis.call('ZSCORE', seen_key, id_member(key, id))) then
+local function is_known(key, id)
+  if id == '' or not still_counts(redis.call('ZSCORE', seen_key, id_member(key, id))) then return false end
   --#include backlog
   -- During a clear, the id may be that of a job that will never run.
   local entry = read_entry(key)
-  if not (entry and is_cleared(entry)) then answer = KNOWN end
+  return not (entry and is_cleared(entry))
 end
 
-local seen_count = redis.call('ZCARD', seen_key)
-local is_crowded = seen_count >= MOST_SEEN and seen_count * JOB_OVERHEAD_BYTES >= most_bytes
-if is_crowded and still_counts(redis.call('ZRANGE', seen_key, '0', '0', 'WITHSCORES')[2]) then
-  return { answer == KNOWN and KNOWN or TOO_MANY_IDS }
+local function push(key, call, id, payload)
+  local answer = earlier_answer(call)
+  if answer then return { answer } end
+  answer = is_known(key, id) and KNOWN or ADDED
+  if not can_remember then return { answer == KNOWN and KNOWN or TOO_MANY_IDS } end
+  if answer == ADDED then
+    local id_until = id == '' and '0' or text(now_us + id_ms * 1000)
+    local refusal = append(key, id == '' and call or id, id_until, '', payload, most_bytes)
+    if refusal then return { refusal } end
+    if id ~= '' then remember(id_member(key, id), id_ms) end
+  end
+  has_written = true
+  return remember_answer(call, answer)
 end
 
-if answer == ADDED then
-  local id_until = id == '' and '0' or text(now_us + id_ms * 1000)
-  local refusal = append(key, id == '' and call or id, id_until, '', payload, most_bytes)
-  if refusal then return { refusal } end
-  if id ~= '' then remember(id_member(key, id), id_ms + 0) end
+local calls, replies = math.floor((#words - 4) / 4), {}
+for call = 1, calls do
+  local at = 4 + call
+  replies[call] = push(words[at], words[at + calls], words[at + 2 * calls], words[at + 3 * calls])
 end
-local reply = remember_answer(call, answer)
--- Trimming comes last, because a full server would accept any write after it. A push adds up to two members.
-if is_crowded or seen_count % PUSHES_PER_TRIM < 2 then trim_seen() end
-return reply
+-- Trimming comes last, because a full server would accept any write after it. A call adds up to two members.
+if has_written and (is_crowded or seen_count % MEMBERS_PER_TRIM + 2 * calls >= MEMBERS_PER_TRIM) then trim_seen() end
+return calls == 1 and replies[1] or replies

@@ -77,6 +77,15 @@ impl Client {
                 self.world.checker.key_locked(key, &self.name, Arc::downgrade(&guard));
                 self.pause(1_000).await;
             }
+            // These pushes travel together.
+            7 => {
+                let name = self.next_label();
+                let push = |mut task: Self| async move {
+                    let queue = task.queue();
+                    task.push(&queue, key).await;
+                };
+                self.start_tasks(&name, 6, push).await;
+            }
             _ => self.push(&queue, key).await,
         }
     }

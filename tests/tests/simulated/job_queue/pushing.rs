@@ -132,3 +132,24 @@ fn full_server_refuses_pushes_while_workers_empty_it() {
         scene.assert_empty();
     });
 }
+
+#[test]
+fn concurrent_pushes_share_calls_and_keep_their_answers() {
+    play(async |scene| {
+        let session = connect().await;
+        let queues = ["q", "other"].map(|name| JobQueue::new(&session, name).unwrap());
+        queues[1].push("a", "loads the script").await.unwrap();
+        let before = scene.server.commands();
+        let push = async |number: usize| {
+            let id = (number / 4).to_string();
+            queues[number % 2].push_once("a", &id, &id).await.unwrap()
+        };
+        scene.server.lose_reply("test", Loss::Break);
+        let answers = join_all((0..24).map(push)).await;
+        assert_eq!(answers, [Pushed::Added, Pushed::Added, Pushed::Known, Pushed::Known].repeat(6));
+        assert!(scene.server.commands() - before < 12);
+        assert_eq!(queues[1].status().await.unwrap().jobs, 7);
+        scene.worker(1, obey).await;
+        assert_eq!(scene.begun_after(SECOND).await, "0 1 2 3 4 5");
+    });
+}
