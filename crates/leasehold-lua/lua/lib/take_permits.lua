@@ -6,18 +6,18 @@
 
 -- Works out the holds of the first calls, as long as they fit beside `used` permits and have different owners.
 local function plan_holds(group, first, last, used, limit, ends)
-  local ids, known_as, fields, entries, members, has_field = {}, {}, {}, {}, {}, {}
+  local takers, known_as, fields, entries, members, has_field = {}, {}, {}, {}, {}, {}
   for i = 1, last - first + 1 do
     local id, owner, note = words_of(group, first + i - 1)
     local sum, field = used + string.match(id, '^[^|]*|%d+|(%d+)|'), '=' .. owner
     if sum > limit or has_field[field] then break end
-    used, ids[i], fields[i], has_field[field] = sum, id, field, true
+    used, takers[i], fields[i], has_field[field] = sum, id, field, true
     known_as[2 * i - 1], known_as[2 * i] = id, '-' .. id -- a hold, or its cool-down
     members[2 * i - 1], members[2 * i] = ends, id
     entries[4 * i - 3], entries[4 * i - 2] = id, since_text .. '|0|' .. owner .. '|' .. note
     entries[4 * i - 1], entries[4 * i] = field, cmsgpack.pack({ id })
   end
-  return { ids = ids, known_as = known_as, fields = fields, entries = entries, members = members, used = used }
+  return { takers = takers, known_as = known_as, fields = fields, entries = entries, members = members, used = used }
 end
 
 local function has_any(values)
@@ -35,11 +35,11 @@ local function take_permits(group, at, first, last, ends, add_holds)
   local found = redis.call('ZMSCORE', holds, '#u', '#l')
   local limit = (found[2] or 0) + 0
   local plan = plan_holds(group, first, last, (found[1] or 0) + 0, limit, ends)
-  if not plan.ids[1] then return 0 end
+  if not plan.takers[1] then return 0 end
   if has_any(redis.call('ZMSCORE', holds, unpack(plan.known_as))) then return 0 end -- I6
-  if has_any(redis.call('ZMSCORE', gone, unpack(plan.ids))) then return 0 end -- I9
+  if has_any(redis.call('ZMSCORE', gone, unpack(plan.takers))) then return 0 end -- I9
   if has_any(redis.call('HMGET', notes, unpack(plan.fields))) then return 0 end
   redis.call('HSET', notes, unpack(plan.entries))
   add_holds(holds, notes, text(plan.used), '#u', unpack(plan.members))
-  return #plan.ids, limit
+  return #plan.takers, limit
 end

@@ -491,7 +491,7 @@ pub(crate) const IN_SCRIPTS: &[(&str, &str)] = mistakes! {
     "if redis.call('EXISTS', queue) == 1 then return 0 end" => "";
     "since_text) ~= 0 then return 0 end" => "since_text) < 0 then return 0 end";
     "has_any(redis.call('ZMSCORE', holds, unpack(plan.known_as)))" => "false";
-    "has_any(redis.call('ZMSCORE', gone, unpack(plan.ids)))" => "false";
+    "has_any(redis.call('ZMSCORE', gone, unpack(plan.takers)))" => "false";
     "has_any(redis.call('HMGET', notes, unpack(plan.fields)))" => "false";
     // semaphore/adopt.lua
     "    remove(lock, part)\n" => "";
