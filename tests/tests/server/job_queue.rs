@@ -1,6 +1,6 @@
 //! A job queue on a real server that refuses its calls.
 
-use leasehold_queue::{BackendErrorKind, JobQueue, PushError, WorkError};
+use leasehold_queue::{BackendErrorKind, JobQueue, PushError, Pushed, WorkError};
 use leasehold_tests::scene::{TIMEOUT, run_command, session};
 use leasehold_tests::{Server, acl, eventually, job_queue};
 use tokio::io::copy_bidirectional;
@@ -72,6 +72,7 @@ async fn full_server_is_emptied_by_workers_and_operators() {
         matches!(&refused, PushError::Backend { source, .. } if source.kind() == BackendErrorKind::OutOfMemory),
         "{refused}"
     );
+    assert_eq!(queue.push_once("cleared", "2", "").await.unwrap(), Pushed::Known);
     queue.lock("a").unwrap().acquire().await.unwrap_err();
     job_queue::empty(&queue).await;
 }

@@ -35,16 +35,18 @@ end
 local function push(key, call, id, payload)
   local answer = earlier_answer(call)
   if answer then return { answer } end
-  answer = is_known(key, id) and KNOWN or ADDED
-  if not can_remember then return { answer == KNOWN and KNOWN or TOO_MANY_IDS } end
-  if answer == ADDED then
-    local id_until = id == '' and '0' or text(now_us + id_ms * 1000)
-    local refusal = append(key, id == '' and call or id, id_until, '', payload, most_bytes)
-    if refusal then return { refusal } end
-    if id ~= '' then remember(id_member(key, id), id_ms) end
+  if is_known(key, id) then
+    -- A caller that repeats a push has to learn this even if there is no room to remember the answer.
+    if can_remember and pcall(remember_answer, call, KNOWN) then has_written = true end
+    return { KNOWN }
   end
+  if not can_remember then return { TOO_MANY_IDS } end
+  local id_until = id == '' and '0' or text(now_us + id_ms * 1000)
+  local refusal = append(key, id == '' and call or id, id_until, '', payload, most_bytes)
+  if refusal then return { refusal } end
+  if id ~= '' then remember(id_member(key, id), id_ms) end
   has_written = true
-  return remember_answer(call, answer)
+  return remember_answer(call, ADDED)
 end
 
 local calls, replies = math.floor((#words - 4) / 4), {}
