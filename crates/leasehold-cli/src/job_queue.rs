@@ -4,7 +4,7 @@ mod rows;
 
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use leasehold::queue::{PauseError, StoredJob};
 use leasehold::{BackendError, JobQueue};
 use leasehold_lua::queue::KIND;
@@ -17,6 +17,8 @@ use crate::messages::say;
 use crate::release::NOTHING_DONE;
 use crate::report::Output;
 use crate::times;
+
+const NO_FAILED_JOB: &str = "no failed job matches, or it is running again";
 
 #[derive(Subcommand)]
 pub(crate) enum QueueVerb {
@@ -32,16 +34,16 @@ pub(crate) enum QueueVerb {
     /// List the jobs that block their keys, are dead letters, or are being retried
     Failed(Listing),
     /// Run failed jobs now, with all their attempts. A dead letter goes to the end of its key
+    #[command(group = ArgGroup::new("which").args(["key", "all"]).required(true))]
     Retry {
         #[command(flatten)]
         target: Target,
         /// The key of the job
-        #[arg(required_unless_present = "all")]
         key: Option<String>,
-        /// The id of the job, as `failed` shows it [default: the key's first job]
+        /// The id of the job, as `failed` shows it [default: all failed jobs of the key]
         id: Option<String>,
         /// Retry all failed jobs of the queue
-        #[arg(long, conflicts_with = "key")]
+        #[arg(long)]
         all: bool,
     },
     /// Delete a failed job, so that the next job of its key can run
@@ -115,29 +117,32 @@ pub(crate) async fn run(connection: &Connection, verb: QueueVerb) -> Result<u8, 
         }
         QueueVerb::Keys(listing) => list(&open(&listing.target)?, List::First, &listing).await,
         QueueVerb::Failed(listing) => list(&open(&listing.target)?, List::Failed, &listing).await,
-        QueueVerb::Retry { target, key: None, .. } => {
-            target.changed("retried", open(&target)?.retry_all().await?)
-        }
-        QueueVerb::Retry { target, key: Some(key), id, .. } => {
+        QueueVerb::Retry { target, key, id, .. } => {
             let queue = open(&target)?;
-            let Some(job) = find(&queue, &key, id.as_deref()).await? else {
-                return target.changed("retried", 0);
+            let retried = match key {
+                Some(key) => retry(&queue, &key, id.as_deref()).await?,
+                None => queue.retry_all().await?,
             };
-            target.changed("retried", queue.retry(&job).await?.into())
+            target.changed("retried", retried, NO_FAILED_JOB)
         }
         QueueVerb::Delete { target, key, id } => {
             let queue = open(&target)?;
-            let Some(job) = find(&queue, &key, Some(&id)).await? else {
-                return target.changed("deleted", 0);
+            // If a dead letter was pushed again, the newer job is the one that holds up the key.
+            let is_deleted = match find_failed(&queue, &key, Some(&id)).await?.last() {
+                Some(job) => queue.delete(job).await?,
+                None => false,
             };
-            target.changed("deleted", queue.delete(&job).await?.into())
+            target.changed("deleted", is_deleted.into(), NO_FAILED_JOB)
         }
         QueueVerb::Clear { target, key } => {
-            target.changed("deleted", open(&target)?.clear(&key).await?)
+            target.changed("deleted", open(&target)?.clear(&key).await?, "the key has no jobs")
         }
         QueueVerb::Pause { target, duration } => {
             let queue = open(&target)?;
             queue.pause(duration).await.map_err(pause_failure)?;
+            if queue.status().await?.jobs == 0 {
+                say(format!("{:?} is paused, but has no jobs; check its name", target.queue));
+            }
             target.print_status(&queue).await
         }
         QueueVerb::Resume(target) => resume(&open(&target)?, &target).await,
@@ -179,21 +184,32 @@ async fn list(
     )
 }
 
-/// Finds the key's first job, or else the oldest dead letter with this id. The id may be escaped, as in a table.
-async fn find(
+/// Returns how many jobs were retried.
+async fn retry(queue: &JobQueue, key: &str, id: Option<&str>) -> Result<u64, BackendError> {
+    let mut jobs = find_failed(queue, key, id).await?;
+    if jobs.is_empty() && id.is_none() {
+        jobs.extend(queue.first_job(key).await?); // An eviction may have stranded it.
+    }
+    let mut retried = 0;
+    for job in &jobs {
+        retried += u64::from(queue.retry(job).await?);
+    }
+    Ok(retried)
+}
+
+/// The failed jobs with this key and id, oldest first. If none has them exactly, they may be escaped, as in a table.
+async fn find_failed(
     queue: &JobQueue,
     key: &str,
     id: Option<&str>,
-) -> Result<Option<StoredJob>, BackendError> {
-    let first = queue.first_job(key).await?;
-    let Some(id) = id else { return Ok(first) };
-    let matches = |job: &StoredJob| {
-        job.key == key && (job.id == id || escaped(&job.id) == id) && job.error.is_some()
-    };
-    match first.filter(matches) {
-        Some(first) => Ok(Some(first)),
-        None => Ok(read(queue, List::Failed, 1, matches).await?.into_iter().next()),
+) -> Result<Vec<StoredJob>, BackendError> {
+    let matches = |its_key: &str, its_id: &str| its_key == key && id.is_none_or(|id| its_id == id);
+    let exact = read(queue, List::Failed, usize::MAX, |job| matches(&job.key, &job.id)).await?;
+    if !exact.is_empty() {
+        return Ok(exact);
     }
+    read(queue, List::Failed, usize::MAX, |job| matches(&escaped(&job.key), &escaped(&job.id)))
+        .await
 }
 
 /// Reads pages until they have had `enough` jobs that match, or the list has ended.
@@ -224,11 +240,9 @@ impl Target {
         self.output.print(Queues { queues }, Queues::table)
     }
 
-    fn changed(&self, verb: &str, changed: u64) -> Result<u8, Failure> {
+    fn changed(&self, verb: &str, changed: u64, why_none: &str) -> Result<u8, Failure> {
         if changed == 0 {
-            say(
-                "no job matches; a job can be retried or deleted only if it has failed and is not running",
-            );
+            say(why_none);
         }
         let noun = if changed == 1 { "job" } else { "jobs" };
         self.output.print(Changed { changed }, |_| format!("{verb} {changed} {noun}"))?;

@@ -59,6 +59,7 @@ async fn output_is_escaped_and_has_the_documented_fields() {
             "{table}"
         );
     }
+    assert_eq!(run(&server, r"retry q Zürich\u{1b}[2J").0, 0);
     assert_eq!(document(&server, &["ls"])["locks"], json!([]));
 }
 
@@ -109,4 +110,5 @@ async fn long_lists_are_read_in_pages() {
     }
     assert_eq!(read(&server, "retry q 119 2")["changed"], 1);
     assert_eq!(read(&server, "keys q 119")["jobs"][0]["id"], "2");
+    assert_eq!(read(&server, "retry q 118")["changed"], 2);
 }
