@@ -54,7 +54,7 @@ pub struct StoredJob {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JobState {
-    /// It waits for a worker.
+    /// It waits for a worker, or for its key's lock, which blocking work of an earlier run may still hold.
     Ready,
     /// A worker has begun it. That worker may have crashed since.
     Running,

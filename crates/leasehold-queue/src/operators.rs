@@ -55,7 +55,7 @@ impl JobQueue {
     }
 
     /// Lets a failed job run now, with all its attempts. That unblocks its key, or ends its backoff. A dead letter becomes
-    /// the last job of its key, even if the queue is full. One round trip.
+    /// the last job of its key, even if the queue is full, and its id stays forgotten. One round trip.
     ///
     /// Returns `false` if the job is gone, is running, or has not failed since its last retry.
     ///

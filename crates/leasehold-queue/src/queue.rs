@@ -103,6 +103,8 @@ impl JobQueue {
     ///
     /// The feature `tracing` logs these errors too. If neither a callback nor a log takes them, last failures and lost jobs
     /// are written to standard error.
+    ///
+    /// An idle worker reports an outage only after a minute. [`Session::health`] knows sooner.
     #[must_use]
     pub fn on_error(self, report: impl Fn(&WorkError) + Send + Sync + 'static) -> Self {
         Self { on_error: Some(Arc::new(report)), ..self }
