@@ -265,10 +265,11 @@ fn tick_is_not_repeated_when_the_clock_goes_back() {
 fn tick_is_not_repeated_before_a_distant_next_one() {
     play(async |rig| {
         let (_, server) = rig.simulation();
+        server.set_time(1_893_456_000 * SECOND); // 1 January 2030
         server.set_clock_rate(-100);
         let log = Log::new(Schedule::cron("0 2 1,16 * *").unwrap(), SECOND);
         let _processes = log.start(rig, 3).await;
-        sleep(33 * 24 * HOUR).await;
+        sleep((15 * 24 + 3) * HOUR).await;
         let (runs, done) = (log.runs(), log.done());
         assert!(runs.len() >= 2 && done.windows(2).all(|pair| pair[0] < pair[1]), "{runs:?}");
     });
