@@ -151,8 +151,8 @@ impl Drift {
 
     /// The local deadline of a `lease` that began at server time `granted_us`, according to a Pub/Sub message.
     ///
-    /// `sample` converts server time to local time, and may be newer than the grant. The result is at most `lease`
-    /// after the message was `received`, in case the server's clock was set forward.
+    /// `sample` converts server time to local time, and may be newer than the grant. If it dates the grant after
+    /// the message was `received`, the server's clock was set forward, and none of the lease is known to be left.
     pub(crate) fn deadline_of_push(
         self,
         sample: Sample,
@@ -163,7 +163,8 @@ impl Drift {
         let end = Duration::from_micros(granted_us) + lease;
         let read = Duration::from_micros(sample.server_us);
         let by_sample = sample.sent.plus(end.saturating_sub(read)).minus(read.saturating_sub(end));
-        by_sample.minus(self.allowance(end.abs_diff(read))).min(received.plus(lease))
+        let deadline = by_sample.minus(self.allowance(end.abs_diff(read)));
+        if deadline > received.plus(lease) { received } else { deadline }
     }
 }
 
@@ -244,5 +245,23 @@ impl Backoff {
 
     pub(crate) fn reset(&mut self) {
         self.next = self.first;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_grant_that_seems_newer_than_its_message_has_no_lease_left() {
+        let ms = Duration::from_millis;
+        let drift = Drift { rate_ppm: 0, margin: Duration::ZERO };
+        let sample = Sample { sent: now(), server_us: 0 };
+        let received = sample.sent.plus(ms(100));
+        let left = |at_us| drift.deadline_of_push(sample, at_us, ms(300), received).since(received);
+
+        assert_eq!(left(60_000), ms(260));
+        assert_eq!(left(100_000), ms(300));
+        assert_eq!(left(101_000), Duration::ZERO);
     }
 }
