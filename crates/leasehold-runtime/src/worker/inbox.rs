@@ -161,16 +161,15 @@ pub(super) fn report_if_mute(core: &Core, server: &Address) {
 async fn while_mute(grants: &Grants, server: &Address) {
     let channel = [&grants.core.identity.inbox, &b":test"[..]].concat();
     let mut backoff = Backoff::new(MIN_TEST_INTERVAL, MAX_MUTE_TEST_INTERVAL);
+    let mut mute_tests = 0;
     loop {
         tokio::time::sleep(backoff.next_delay()).await;
-        match listen(grants, server, &channel).await {
-            Ok(_) => return,
-            // The server may have room again at any moment.
-            Err(failure) if failure.is_out_of_memory() => backoff.reset(),
-            Err(failure) if failure.is_mute() => {
-                grants.core.topology.abilities.set_mute(server, Some(failure.error));
-            }
-            Err(_) => {}
+        let Err(failure) = listen(grants, server, &channel).await else { return };
+        mute_tests = if failure.is_mute() { mute_tests + 1 } else { 0 };
+        if failure.is_out_of_memory() {
+            backoff.reset(); // The server may have room again at any moment.
+        } else if mute_tests >= MAX_FAILED_TESTS {
+            grants.core.topology.abilities.set_mute(server, Some(failure.error));
         }
     }
 }
