@@ -26,6 +26,8 @@ impl Checker {
         let excuses = &self.state.lock().excuses;
         self.case(Promise::KeptGrant)
             .excused_if(excuses.calls_hit(label, since) || excuses.forgotten.contains(label))
+            // A session that drains hands out no new guard.
+            .excused_if(excuses.drained.iter().any(|it| label.starts_with(it)))
             .fails_if(
                 matches!(error, Some(AcquireError::TimedOut { .. })),
                 format_args!("{label} times out although it was granted the lock"),
