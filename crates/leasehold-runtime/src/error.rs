@@ -12,6 +12,7 @@ use crate::config_error::ConfigError;
 use crate::escaped::Escaped;
 use crate::holder::Holder;
 use crate::name::Name;
+pub(crate) use backend::Cause;
 pub use backend::{BackendError, BackendErrorKind};
 use timeout::details;
 pub(crate) use timeout::rounded;

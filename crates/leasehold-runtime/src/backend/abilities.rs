@@ -13,8 +13,8 @@ use std::collections::{HashMap, HashSet};
 use redis::{ConnectionInfo, ProtocolVersion};
 
 use super::address::Address;
-use super::failure::{Failure, MissingFeature};
-use crate::error::{BackendError, BackendErrorKind};
+use super::failure::Failure;
+use crate::error::{BackendError, BackendErrorKind, Cause};
 use crate::mutex::Mutex;
 
 /// A server counts as able to do everything until it has shown otherwise.
@@ -52,7 +52,7 @@ impl Abilities {
 
     /// Learns from the failure of a call or a connection.
     pub(super) fn learn_from(&self, failure: &Failure, server: &Address, is_sentinel: bool) {
-        if failure.missing_feature == Some(MissingFeature::Resp3) {
+        if failure.cause == Cause::NoResp3 {
             let mut learned = self.0.lock();
             learned.resp2.insert(server.clone());
             learned.looks_like_proxy |= !is_sentinel;

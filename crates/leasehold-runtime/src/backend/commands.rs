@@ -114,9 +114,10 @@ pub(super) async fn check_out(pool: &Pool, within: Duration) -> Result<Connectio
         }
         Ok(Err(PoolError::Backend(error))) => Err(Failure::connecting(error)),
         Ok(Err(PoolError::Timeout(_))) | Err(_) => {
-            Err(Failure::pool("all of its connections are in use", true))
+            Err(Failure::pool("all of its connections are in use")
+                .because(crate::error::Cause::Exhausted))
         }
-        Ok(Err(error)) => Err(Failure::pool(&error.to_string(), false)),
+        Ok(Err(error)) => Err(Failure::pool(&error.to_string())),
     }
 }
 

@@ -215,8 +215,8 @@ fn without_password(error: RedisError) -> RedisError {
 /// cause.
 fn unreachable(server: &ConnectionInfo, error: RedisError, found: Option<String>) -> Failure {
     if let Some(cause) = tls::unusable_setting(&error) {
-        let error = BackendError::new(BackendErrorKind::Tls, &cause).with_source(error);
-        return Failure { error, transient: false, ..Failure::no_master(&cause) };
+        let error = BackendError::new(BackendErrorKind::Tls, cause).with_source(error);
+        return Failure::new(error);
     }
     let failure = Failure::connecting(error.clone());
     let login = server.redis_settings();
@@ -231,8 +231,10 @@ fn unreachable(server: &ConnectionInfo, error: RedisError, found: Option<String>
     let reason = match found {
         // Only the server's own refusal is final. Anything else may have been a coincidence.
         Some(refusal) if refusal.starts_with("DENIED") => {
-            let error = BackendError::new(BackendErrorKind::Auth, refusal);
-            return Failure { error, transient: false, ..failure };
+            return Failure {
+                error: BackendError::new(BackendErrorKind::Auth, refusal),
+                ..failure
+            };
         }
         Some(cause) => cause,
         None if is_closed_by_server(&error) => {
@@ -248,6 +250,5 @@ fn unreachable(server: &ConnectionInfo, error: RedisError, found: Option<String>
         None => error.to_string(),
     };
     let text = format!("{}: {reason}", server.addr());
-    let error = BackendError::new(BackendErrorKind::Unreachable, text).with_source(error);
-    Failure { error, ..failure }
+    Failure { error: failure.error.reworded(text).with_source(error), ..failure }
 }

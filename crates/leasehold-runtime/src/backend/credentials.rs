@@ -93,7 +93,7 @@ impl Credentials {
     pub(super) fn explain(&self, refusal: BackendError) -> BackendError {
         let Some(trouble) = self.latest.borrow().trouble.clone() else { return refusal };
         let text = format!("{} (the credentials provider {trouble})", refusal.detail());
-        BackendError::new(refusal.kind(), text).with_source(refusal)
+        refusal.reworded(text).with_source(refusal)
     }
 }
 

@@ -10,7 +10,7 @@ use leasehold_lua::Reply;
 use redis::{ErrorKind, RedisError};
 
 use super::tls;
-use crate::error::{BackendError, BackendErrorKind as Kind};
+use crate::error::{BackendError, BackendErrorKind as Kind, Cause};
 
 /// The codes of transient errors, as when the server loads its data, fails over, migrates slots, or runs a long script.
 const TRANSIENT: &str =
@@ -34,13 +34,6 @@ const OUT_OF_SERVICE: [&str; 3] = ["LOADING", "CLUSTERDOWN", "MASTERDOWN"];
 /// A script hits these errors at its first write or not at all, so it has changed nothing.
 const BEFORE_ANY_WRITE: [&str; 4] = ["READONLY", "OOM", "NOREPLICAS", "MISCONF"];
 
-/// Identifies the error of [`Failure::crowded`]. The condition ends when the master notices that a replica's connection
-/// is dead, or when a replica is detached.
-const CROWDED: &str = "which is more than were declared";
-
-const NO_CONNECTION: &str = "no connection in time";
-const STALLED: &str = "a blocked thread holds up the connection";
-
 /// The remedy if a single address redirects calls.
 const USE_CLUSTER: &str =
     "the address is a node of a cluster: use Session::cluster_builder, or --cluster in the command";
@@ -52,18 +45,10 @@ pub(crate) struct Failure {
     pub(crate) error: BackendError,
     /// The script may have run, or may still run. If `false`, it certainly has not.
     pub(crate) may_have_run: bool,
-    /// The error is a reply from the server. The script has not run, unless it hit the error halfway.
-    pub(crate) is_refusal: bool,
-    /// A retry may succeed.
-    pub(crate) transient: bool,
-    /// No reply came in time.
-    pub(crate) timed_out: bool,
-    /// The call was cut short, because its connection had been idle and seems dead.
-    pub(super) is_stale: bool,
-    /// If `is_stale`, the call's reply, which still arrives if the connection is only slow.
+    /// The cause of this call's failure. It differs from that of `error` if an earlier error has kept the call from being sent.
+    pub(crate) cause: Cause,
+    /// After [`Cause::Stale`], the call's reply, which still arrives if the connection is only slow.
     pub(crate) pending: Option<PendingReply>,
-    /// The optional feature that this failure shows the server to lack.
-    pub(super) missing_feature: Option<MissingFeature>,
 }
 
 /// Returns the reply to a call in flight. Dropping the last clone abandons the call.
@@ -71,13 +56,6 @@ pub(crate) struct Failure {
 pub(crate) struct PendingReply(pub(crate) Arc<dyn Fn() -> ReplyFuture + Send + Sync>);
 
 pub(crate) type ReplyFuture = BoxFuture<'static, Result<Reply, Failure>>;
-
-/// A server feature that a session can work without.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum MissingFeature {
-    Resp3,
-    Messages,
-}
 
 /// The answer of a cluster node that does not have the key. It has not run the call.
 #[derive(Debug, PartialEq, Eq)]
@@ -91,37 +69,27 @@ pub(super) enum Redirect<A> {
 impl Failure {
     /// A failure of a call that has not run.
     pub(crate) fn new(error: BackendError) -> Self {
-        let transient = error.is_transient();
-        Self {
-            may_have_run: false,
-            is_refusal: false,
-            transient,
-            timed_out: false,
-            is_stale: false,
-            pending: None,
-            missing_feature: None,
-            error,
-        }
+        Self { error, may_have_run: false, cause: Cause::Other, pending: None }
+    }
+
+    pub(crate) fn because(mut self, cause: Cause) -> Self {
+        self.error.cause = cause;
+        Self { cause, ..self }
     }
 
     /// The call was sent, and no reply came in time.
     pub(crate) fn timed_out() -> Self {
-        Self { may_have_run: true, timed_out: true, ..Self::new(BackendError::timed_out()) }
+        Self { may_have_run: true, ..Self::new(BackendError::timed_out()) }.because(Cause::Timeout)
     }
 
-    /// The call was sent over a connection that had been idle, and no reply came soon.
-    pub(super) fn stale() -> Self {
-        Self { is_stale: true, ..Self::timed_out() }
-    }
-
-    /// The call may be stuck behind a blocked thread, and needs another connection.
     pub(super) fn stalled() -> Self {
-        Self { may_have_run: true, ..Self::no_master(STALLED) }
+        let failure = Self::no_master("a blocked thread holds up the connection");
+        Self { may_have_run: true, ..failure }.because(Cause::Stalled)
     }
 
     /// The reply has an unknown layout.
     pub(crate) fn unreadable(error: impl Into<BackendError>) -> Self {
-        Self { may_have_run: true, transient: false, ..Self::new(error.into()) }
+        Self { may_have_run: true, ..Self::new(error.into()) }
     }
 
     /// Locks cannot work on this server.
@@ -129,43 +97,38 @@ impl Failure {
         Self::new(BackendError::new(Kind::Unsupported, why))
     }
 
-    /// The master has more replicas than were declared for the quarantine option, which needs a majority of all
-    /// servers. An immediate retry would not help.
     pub(crate) fn crowded(servers: u64) -> Self {
-        let remedy = "declare all of them, or detach a replica";
-        let why =
-            format!("no quarantine is possible: there are {servers} servers, {CROWDED}; {remedy}");
-        Self { transient: false, ..Self::unsupported(&why) }
+        let why = format!(
+            "no quarantine is possible: there are {servers} servers, which is more than were declared; \
+             declare all of them, or detach a replica"
+        );
+        Self::unsupported(&why).because(Cause::Crowded)
     }
 
     /// A script that handles several items has caught this error for one of them.
     pub(crate) fn caught_by_script(text: &str) -> Self {
-        Self { is_refusal: true, ..Self::new(BackendError::new(kind_of(text), text)) }
+        Self::new(BackendError::new(kind_of(text), text)).because(Cause::Refusal)
     }
 
-    /// The server's Pub/Sub messages do not reach the session.
     pub(crate) fn mute(why: &str) -> Self {
-        Self { missing_feature: Some(MissingFeature::Messages), ..Self::unsupported(why) }
+        Self::unsupported(why).because(Cause::Mute)
     }
 
     /// Reclassifies a failure of `SUBSCRIBE` or `PUBLISH`: a permanent refusal means that the server has no Pub/Sub. A
     /// missing permission stays an error, because the user can grant it.
     pub(super) fn of_pubsub(self) -> Self {
-        let is_mute =
-            !self.transient && matches!(self.error.kind(), Kind::Unsupported | Kind::Server);
-        Self {
-            may_have_run: false,
-            missing_feature: self.missing_feature.or(is_mute.then_some(MissingFeature::Messages)),
-            ..self
-        }
+        let is_mute = self.cause != Cause::NoResp3
+            && !self.is_transient()
+            && matches!(self.error.kind(), Kind::Unsupported | Kind::Server);
+        let failure = Self { may_have_run: false, ..self };
+        if is_mute { failure.because(Cause::Mute) } else { failure }
     }
 
     /// Adds the remedy to a redirect that a session with a single server cannot follow. Only `ASK` is transient.
     pub(super) fn not_followed(self) -> Self {
         let text = format!("{} ({USE_CLUSTER})", self.error.detail());
-        let transient = self.error.detail().starts_with("ASK");
-        let error = BackendError::new(self.error.kind(), text).with_source(self.error);
-        Self { error, transient, ..self }
+        let cause = if self.error.code() == "ASK" { self.cause } else { Cause::Misdirected };
+        Self { error: self.error.reworded(text).with_source(self.error), ..self }.because(cause)
     }
 
     /// No connection was made, so the call was not sent.
@@ -175,17 +138,14 @@ impl Failure {
         }
         if refuses_resp3(&error) {
             // The server's text may repeat the arguments of `HELLO`, which contain the password.
-            return Self {
-                missing_feature: Some(MissingFeature::Resp3),
-                ..Self::unsupported("RESP3")
-            };
+            return Self::unsupported("RESP3").because(Cause::NoResp3);
         }
         Self { may_have_run: false, ..Self::from(error) }
     }
 
     /// Connecting has timed out, so the call was not sent.
     pub(crate) fn connecting_timed_out() -> Self {
-        Self { timed_out: true, ..Self::no_master(NO_CONNECTION) }
+        Self::no_master("no connection in time").because(Cause::Timeout)
     }
 
     /// No server is known that could run the call.
@@ -193,16 +153,30 @@ impl Failure {
         Self::new(BackendError::new(Kind::Unreachable, why))
     }
 
-    /// The user's pool gave no connection. `transient`: it may give one later.
+    /// The user's pool gave no connection.
     #[cfg(feature = "deadpool")]
-    pub(super) fn pool(why: &str, transient: bool) -> Self {
-        Self { transient, ..Self::new(BackendError::new(Kind::Pool, why)) }
+    pub(super) fn pool(why: &str) -> Self {
+        Self::new(BackendError::new(Kind::Pool, why))
+    }
+
+    /// Whether an immediate retry may succeed.
+    pub(crate) fn is_transient(&self) -> bool {
+        let lasts = matches!(self.cause, Cause::Crowded | Cause::Misdirected);
+        self.cause == Cause::Exhausted || (self.error.is_transient() && !lasts)
+    }
+
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self.cause, Cause::Refusal | Cause::Misdirected)
+    }
+
+    pub(crate) fn has_timed_out(&self) -> bool {
+        matches!(self.cause, Cause::Timeout | Cause::Stale)
     }
 
     /// Whether the connection is useless: it is broken, or leads to a server that has become a replica.
     pub(crate) fn needs_new_connection(&self) -> bool {
         let kind = self.error.kind();
-        kind == Kind::ReadOnly || (kind == Kind::Unreachable && !self.timed_out) || self.is_stale
+        kind == Kind::ReadOnly || (kind == Kind::Unreachable && self.cause != Cause::Timeout)
     }
 
     /// Whether the slot is migrating, and neither node has all keys of the call.
@@ -210,9 +184,8 @@ impl Failure {
         self.error.code() == "TRYAGAIN"
     }
 
-    /// The server works, but sends the session no messages.
     pub(crate) fn is_mute(&self) -> bool {
-        self.missing_feature == Some(MissingFeature::Messages)
+        self.cause == Cause::Mute
     }
 
     /// The server has reached its `maxmemory`.
@@ -262,10 +235,11 @@ impl From<RedisError> for Failure {
         } else {
             !error.is_connection_refusal()
         };
-        let timed_out = error.is_timeout();
+        let unanswered = if error.is_timeout() { Cause::Timeout } else { Cause::Other };
+        let cause = if is_refusal { Cause::Refusal } else { unanswered };
         let plain = BackendError::new(kind, text);
         let error = if repeats_arguments { plain } else { plain.with_source(error) };
-        Self { may_have_run, is_refusal, timed_out, ..Self::new(error) }
+        Self { may_have_run, ..Self::new(error) }.because(cause)
     }
 }
 
@@ -291,9 +265,8 @@ impl BackendError {
             || self.is_crowded()
     }
 
-    /// Whether it comes from [`Failure::crowded`].
     pub(crate) fn is_crowded(&self) -> bool {
-        self.kind() == Kind::Unsupported && self.detail().contains(CROWDED)
+        self.cause == Cause::Crowded
     }
 
     /// Whether an outage would cause this error. Overload causes some of these errors too.
@@ -310,9 +283,7 @@ impl BackendError {
 
     /// Whether the error is a mere timeout, which overload can cause.
     pub(crate) fn is_timeout(&self) -> bool {
-        let source = std::error::Error::source(self).and_then(|it| it.downcast_ref());
-        [Self::timed_out().detail(), NO_CONNECTION, STALLED].contains(&self.detail())
-            || source.is_some_and(RedisError::is_timeout)
+        matches!(self.cause, Cause::Timeout | Cause::Stale | Cause::Stalled)
     }
 
     /// The first word of a server's error.
@@ -424,8 +395,11 @@ mod tests {
             ("WRONGPASS invalid username-password pair", false),
             ("ERR max number of clients reached", false),
         ] {
-            let missing_feature = Failure::connecting(error(text)).missing_feature;
-            assert_eq!(missing_feature == Some(MissingFeature::Resp3), expected, "{text}");
+            assert_eq!(
+                Failure::connecting(error(text)).cause == Cause::NoResp3,
+                expected,
+                "{text}"
+            );
         }
     }
 
@@ -456,8 +430,8 @@ mod tests {
             ("MISCONF Errors writing to the AOF file: No space left on device", false),
         ] {
             for failure in in_script(text) {
-                assert!(failure.is_refusal && !failure.may_have_run, "{}", failure.error);
-                assert_eq!(failure.transient, transient, "{}", failure.error);
+                assert!(failure.is_refusal() && !failure.may_have_run, "{}", failure.error);
+                assert_eq!(failure.is_transient(), transient, "{}", failure.error);
             }
         }
     }
@@ -472,7 +446,10 @@ mod tests {
             "ERR Can not execute the command on a stale replica",
         ] {
             for failure in in_script(text) {
-                assert!(failure.is_refusal && failure.may_have_run && failure.transient, "{text}");
+                assert!(
+                    failure.is_refusal() && failure.may_have_run && failure.is_transient(),
+                    "{text}"
+                );
             }
         }
     }
@@ -487,7 +464,7 @@ mod tests {
             ("REDIRECT 10.0.0.2:6379", Kind::ReadOnly, true),
         ] {
             let failure = failure(text);
-            assert_eq!((failure.error.kind(), failure.transient), (kind, transient), "{text}");
+            assert_eq!((failure.error.kind(), failure.is_transient()), (kind, transient), "{text}");
         }
     }
 }

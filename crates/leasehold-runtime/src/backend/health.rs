@@ -135,7 +135,7 @@ impl ServerHealth {
 
     /// Records the outcome of the calling runtime's attempt to connect.
     pub(super) fn connecting_ended(&self, failure: Option<&Failure>) {
-        let failure = failure.filter(|it| it.transient && !it.timed_out);
+        let failure = failure.filter(|it| it.is_transient() && !it.has_timed_out());
         *self.connect_failure.lock() =
             failure.map(|it| (runtime::Handle::current().id(), it.error.clone()));
     }
@@ -155,7 +155,7 @@ impl ServerHealth {
 
     /// Records that a call sent at `asked` has ended at `at`, with a reply or with `failure`.
     pub(super) fn ended(&self, asked: Moment, at: Moment, failure: Option<&Failure>) {
-        if let Some(failure) = failure.filter(|it| it.transient && !it.timed_out) {
+        if let Some(failure) = failure.filter(|it| it.is_transient() && !it.has_timed_out()) {
             *self.failure.lock() = Some((at, failure.error.clone()));
         }
         if let Some(failure) = failure.filter(|it| it.error.is_lockout()) {
@@ -165,9 +165,9 @@ impl ServerHealth {
             self.served.set(at);
         }
         match failure {
-            Some(failure) if failure.error.is_outage() || !failure.is_refusal => {
+            Some(failure) if failure.error.is_outage() || !failure.is_refusal() => {
                 self.asked(asked); // The answer to another call may have cleared it.
-                if failure.error.is_outage() && !failure.timed_out && !failure.may_have_run {
+                if failure.error.is_outage() && !failure.has_timed_out() && !failure.may_have_run {
                     self.refuses.store(true, Ordering::Relaxed);
                 }
             }

@@ -58,7 +58,7 @@ pub(super) fn foreign(server: &Address) -> Failure {
 async fn ask(connection: &mut Connection, words: &[&[u8]]) -> Result<Reply, Failure> {
     use BackendErrorKind::{Server, Unsupported};
     match script::send(connection, script::plain(words), false).await {
-        Err(it) if !it.transient && matches!(it.error.kind(), Server | Unsupported) => {
+        Err(it) if !it.is_transient() && matches!(it.error.kind(), Server | Unsupported) => {
             Ok(Reply::Nil)
         }
         // The calls that wait for this connection have not been sent.

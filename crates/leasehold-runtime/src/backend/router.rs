@@ -23,12 +23,13 @@ use tokio::time::timeout;
 use super::address::Address;
 use super::commands::Commands;
 use super::connect::{Timeouts, not_connected_in_time};
-use super::failure::{Failure, MissingFeature, Redirect};
+use super::failure::{Failure, Redirect};
 use super::node::Node;
 use super::script::Step;
 use super::subscription::{Receive, Subscription, SubscriptionEvent};
 use super::topology::Topology;
 use crate::clock::{Moment, now};
+use crate::error::Cause;
 use crate::mutex::Mutex;
 
 /// A call that is redirected more often than this is going in circles.
@@ -65,7 +66,7 @@ impl Router {
     pub(crate) async fn connect(&self, server: &Address) -> Result<(), Failure> {
         let connect = || self.at(server, |node| async move { node.connect().await });
         match connect().await {
-            Err(failure) if failure.timed_out => connect().await,
+            Err(failure) if failure.has_timed_out() => connect().await,
             outcome => outcome,
         }
     }
@@ -311,7 +312,7 @@ impl Router {
     /// the call was not sent, and the next attempt uses RESP2.
     fn falls_back_to_resp2(&self, failure: &Failure, server: &Address) -> bool {
         self.topology.abilities.learn_from(failure, server, self.topology.is_sentinel(server));
-        let lacks_resp3 = failure.missing_feature == Some(MissingFeature::Resp3);
+        let lacks_resp3 = failure.cause == Cause::NoResp3;
         if lacks_resp3 {
             self.disconnect(server);
         }

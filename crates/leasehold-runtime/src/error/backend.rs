@@ -67,19 +67,49 @@ impl fmt::Display for BackendErrorKind {
     }
 }
 
+/// Why a call has failed, where the runtime has to know more than the [`BackendErrorKind`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// The server has replied with an error. The script has not run, unless it hit the error halfway.
+    Refusal,
+    /// A refusal with a `MOVED` that the session cannot follow.
+    Misdirected,
+    /// No connection or no reply came in time.
+    Timeout,
+    /// The call was cut short, because its connection had been idle and seems dead.
+    Stale,
+    /// The call may be stuck behind a blocked thread, and needs another connection.
+    Stalled,
+    /// The user's pool or the server's memory has no room now, but may have soon.
+    Exhausted,
+    /// The master has more replicas than were declared for the quarantine. That ends when it notices that a replica's
+    /// connection is dead, or when a replica is detached.
+    Crowded,
+    /// The server speaks only RESP2.
+    NoResp3,
+    /// The server works, but sends the session no messages.
+    Mute,
+    Other,
+}
+
 /// Redis could not be reached, or refused the call.
 ///
 /// The error contains neither a password nor the id of an acquisition.
 #[derive(Clone)]
 pub struct BackendError {
     kind: BackendErrorKind,
+    pub(crate) cause: Cause,
     detail: Cow<'static, str>,
     source: Option<Arc<dyn Error + Send + Sync>>,
 }
 
 impl BackendError {
     pub(crate) fn new(kind: BackendErrorKind, detail: impl Into<String>) -> Self {
-        Self { kind, detail: Cow::Owned(detail.into()), source: None }
+        Self { kind, cause: Cause::Other, detail: Cow::Owned(detail.into()), source: None }
+    }
+
+    pub(crate) fn reworded(&self, detail: String) -> Self {
+        Self { cause: self.cause, ..Self::new(self.kind, detail) }
     }
 
     pub(crate) fn with_source(mut self, source: impl Error + Send + Sync + 'static) -> Self {
@@ -89,7 +119,7 @@ impl BackendError {
 
     pub(crate) fn timed_out() -> Self {
         let detail = Cow::Borrowed("no reply in time");
-        Self { kind: BackendErrorKind::Unreachable, detail, source: None }
+        Self { kind: BackendErrorKind::Unreachable, cause: Cause::Timeout, detail, source: None }
     }
 
     /// For authors of primitives: a reply that their script never gives.

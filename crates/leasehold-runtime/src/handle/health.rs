@@ -61,7 +61,7 @@ impl Core {
         if masters.is_empty() {
             // Sentinels name the old master for a moment in every failover, so a transient failure has to last.
             let failure = self.topology.lookup_failure()?;
-            let is_lasting = !failure.transient || self.known_outage(b"").is_some();
+            let is_lasting = !failure.is_transient() || self.known_outage(b"").is_some();
             return is_lasting.then(|| self.at_seeds(failure.error));
         }
         let mut outage = None;

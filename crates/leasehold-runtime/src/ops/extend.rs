@@ -33,7 +33,7 @@ pub(crate) async fn extend(
             (Some(reason), _) => Err(state.loss(reason).into()),
             (None, Ok(())) => Ok(()),
             (None, Err(why)) => {
-                let is_refused = matches!(&why, Unconfirmed::Failed(it) if !it.transient);
+                let is_refused = matches!(&why, Unconfirmed::Failed(it) if !it.is_transient());
                 Err(not_extended(state, why.into_error(), !is_refused))
             }
         };

@@ -68,7 +68,7 @@ async fn await_replicas(hold: &Hold, wanted: Replicas) -> Result<(), AcquireErro
             Err(failure) => failure,
         };
         let resume = now().plus(backoff.next_delay());
-        if !failure.transient || resume >= until {
+        if !failure.is_transient() || resume >= until {
             return Err(AcquireError::Backend { name, source: failure.error });
         }
         sleep_until(resume).await;

@@ -111,19 +111,19 @@ pub(super) async fn send_while(
         let needs_new_connection = failure.needs_new_connection();
         if failure.may_have_run {
             doubtful = true;
-            unanswered |= !failure.is_refusal;
+            unanswered |= !failure.is_refusal();
             on_doubt();
-            if failure.timed_out && caller == Caller::Trying {
+            if failure.has_timed_out() && caller == Caller::Trying {
                 caller = Caller::User;
                 until = until.plus(core.settings.timeouts.response);
             }
         }
         // A timeout at the end of the wait does not show what is wrong with the server. Report the previous error.
         let error = match earlier.take() {
-            Some(earlier) if failure.timed_out && until.passed() => earlier,
-            Some(_) | None => failure.error,
+            Some(earlier) if failure.has_timed_out() && until.passed() => earlier,
+            Some(_) | None => failure.error.clone(),
         };
-        if !failure.transient || until.passed() || !is_wanted() {
+        if !failure.is_transient() || until.passed() || !is_wanted() {
             return Err(NoAnswer { error, doubtful, unanswered });
         }
         if needs_new_connection && !std::mem::replace(&mut skipped_backoff, true) {

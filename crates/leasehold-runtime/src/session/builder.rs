@@ -463,7 +463,7 @@ async fn connect_to_masters(core: &Core) -> Result<(), Failure> {
     let results = join_all(masters.iter().map(|master| core.commands.connect(master))).await;
     let is_any_up = results.iter().any(Result::is_ok);
     let mut failures = results.into_iter().filter_map(Result::err);
-    failures.find(|failure| !(is_any_up && failure.transient)).map_or(Ok(()), Err)
+    failures.find(|failure| !(is_any_up && failure.is_transient())).map_or(Ok(()), Err)
 }
 
 fn no_worker(why: &dyn fmt::Display) -> ConnectError {

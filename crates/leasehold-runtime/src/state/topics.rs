@@ -190,7 +190,7 @@ impl Topics {
         let entry = table.entry_of(&due.registration)?;
         entry.failure = Some(failure.error.clone());
         let over = entry.take(
-            |waiter| !failure.transient && waiter.since < due.number,
+            |waiter| !failure.is_transient() && waiter.since < due.number,
             |_| Err(WaitError::Backend(failure.error.clone())),
         );
         let unused = self.finish_poll(&mut table, due, None);

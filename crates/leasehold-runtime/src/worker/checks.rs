@@ -161,7 +161,7 @@ async fn check_chunk(
         Err(failure) => {
             core.note_failure(spec.key(), &failure);
             // A permanent failure ends the waits. A transient failure leads to another check.
-            for (plan, _) in asked.iter().filter(|_| !failure.transient) {
+            for (plan, _) in asked.iter().filter(|_| !failure.is_transient()) {
                 let name = plan.name().clone();
                 let source = failure.error.clone();
                 grants.refuse(plan, true, AcquireError::Backend { name, source });

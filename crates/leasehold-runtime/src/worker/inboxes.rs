@@ -39,10 +39,10 @@ pub(super) async fn open(grants: &Grants) -> Result<Opened, ConnectError> {
     let mut opened = Vec::new();
     let mut results: Vec<_> = servers.into_iter().zip(results).collect();
     // Sort transient failures last, because a permanent failure is the more useful error.
-    results.sort_by_key(|(_, result)| result.as_ref().is_err_and(|failure| failure.transient));
+    results.sort_by_key(|(_, result)| result.as_ref().is_err_and(|failure| failure.is_transient()));
     for (server, result) in results {
         match result {
-            Err(failure) if !(is_any_up && failure.transient) => {
+            Err(failure) if !(is_any_up && failure.is_transient()) => {
                 return Err(inbox::refusal(failure));
             }
             result => opened.push((server, result.ok())),

@@ -49,7 +49,7 @@ fn is_same_lock(one: &Call, other: &Call) -> bool {
 /// Whether the server may have refused a group because of one of its keys, or because of their combination.
 fn may_concern_keys(failure: &Failure) -> bool {
     let is_full = failure.error.kind() == BackendErrorKind::OutOfMemory;
-    !(failure.may_have_run || failure.transient || is_full)
+    !(failure.may_have_run || failure.is_transient() || is_full)
 }
 
 /// Sorts calls into groups. Each member is tagged with its index in `calls`.

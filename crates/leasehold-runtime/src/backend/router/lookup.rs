@@ -64,7 +64,7 @@ impl Router {
                 }
                 // Prefer reporting a permanent error to a transient one. Ignore the errors of fallbacks, which may
                 // never have been meant for this client.
-                Err(failure) if last.transient && usual.contains(source) => last = failure,
+                Err(failure) if last.is_transient() && usual.contains(source) => last = failure,
                 Err(_) => {}
             }
         }

@@ -69,7 +69,7 @@ impl Router {
                     deadline = deadline.min(now().plus(MAJORITY_TIMEOUT));
                 }
                 // Report the error of an address that the user knows, and a permanent one if possible.
-                Ok(Err(failure)) if last.transient && sentinel.as_sentinel().is_none() => {
+                Ok(Err(failure)) if last.is_transient() && sentinel.as_sentinel().is_none() => {
                     last = failure
                 }
                 Ok(Err(_)) | Err(_) => {}
@@ -135,7 +135,7 @@ impl Router {
     async fn still_works(&self, master: &Address, is_named: bool) -> bool {
         match self.is_master(master).await {
             Ok(is_master) => is_master,
-            Err(failure) if !failure.timed_out => failure.is_refusal,
+            Err(failure) if !failure.has_timed_out() => failure.is_refusal(),
             Err(_) if self.topology.health(master).silence() >= MAX_MASTER_SILENCE => false,
             Err(_) => is_named || matches!(self.is_master(master).await, Ok(true)),
         }
@@ -149,7 +149,7 @@ impl Router {
     async fn is_master(&self, named: &Address) -> Result<bool, Failure> {
         match self.query(named, &[b"ROLE"]).await {
             Ok(Reply::List(role)) => Ok(role.first() == Some(&Reply::Bytes(b"master".to_vec()))),
-            Err(failure) if failure.transient => Err(failure),
+            Err(failure) if failure.is_transient() => Err(failure),
             // If `ROLE` is not permitted, the first write will reveal a replica.
             Ok(_) | Err(_) => Ok(true),
         }
@@ -176,7 +176,7 @@ impl Router {
         }
         match self.query(sentinel, &[b"SENTINEL", b"MYID"]).await {
             Ok(Reply::Bytes(id)) => Ok(Voter::Id(id)),
-            Err(failure) if failure.transient => Err(failure),
+            Err(failure) if failure.is_transient() => Err(failure),
             Ok(_) | Err(_) => Ok(Voter::Anonymous(sentinel.clone())),
         }
     }

@@ -209,7 +209,7 @@ impl Topology {
             state.changed = now();
         }
         drop(state);
-        if failure.transient {
+        if failure.is_transient() {
             self.doubt();
         }
         redirect

@@ -143,7 +143,7 @@ pub(crate) async fn await_majority(
     // A dead replica connection briefly counts as one replica too many. A new grant can be released, but an existing
     // guard has to retry until the master stops counting that connection.
     let is_retryable =
-        |failure: &Failure| failure.transient || !is_new && failure.error.is_crowded();
+        |failure: &Failure| failure.is_transient() || !is_new && failure.error.is_crowded();
     let asking = async {
         loop {
             match gate.ask(state, lease, is_new, until).await {
@@ -161,13 +161,15 @@ pub(crate) async fn await_majority(
     };
     match answer {
         // The grant expired during the retries, so report the failure that caused them.
-        Some(Err(Unconfirmed::Gone)) if is_new && !last.timed_out && state.deadline().passed() => {
+        Some(Err(Unconfirmed::Gone))
+            if is_new && !last.has_timed_out() && state.deadline().passed() =>
+        {
             Err(Unconfirmed::Failed(last))
         }
         Some(answer) => answer,
         // The worker may be waiting for replicas that are known to be missing.
         None => {
-            let known_refusal = gate.known_refusal().filter(|_| is_new && last.timed_out);
+            let known_refusal = gate.known_refusal().filter(|_| is_new && last.has_timed_out());
             Err(known_refusal.unwrap_or(Unconfirmed::Failed(last)))
         }
     }

@@ -12,6 +12,7 @@ use leasehold_lua::{Call, Reply, Words};
 use crate::backend::{Failure, Step, twice};
 use crate::clock::{now, sleep_until};
 use crate::error::BackendErrorKind::{NoPermission, OutOfMemory, Unsupported};
+use crate::error::Cause;
 use crate::event::Event;
 use crate::handle::Core;
 use crate::options::{Quarantine, whole_ms};
@@ -81,11 +82,7 @@ pub(crate) async fn send_pipeline(
 fn check_single_server(core: &Core, gate: &Gate, key: &[u8]) -> Result<(), Failure> {
     let topology = &core.topology;
     match topology.abilities.why_mute(&topology.master_of(key)) {
-        Some(why) if why.kind() == OutOfMemory => {
-            let mut failure = Failure::new(why);
-            failure.transient = true;
-            Err(failure)
-        }
+        Some(why) if why.kind() == OutOfMemory => Err(Failure::new(why).because(Cause::Exhausted)),
         Some(_) if gate.was_fit() => {
             Err(Failure::no_master("no messages arrive, so a proxy may hide several servers"))
         }
@@ -174,7 +171,7 @@ pub(crate) async fn check_fitness(core: &Core) -> Result<(), Failure> {
             Err(failure) if failure.error.is_crowded() && !until.passed() => {
                 sleep_until(now().plus(DEAD_LINK_TIMEOUT / 10)).await;
             }
-            Err(failure) if !failure.transient => return Err(failure),
+            Err(failure) if !failure.is_transient() => return Err(failure),
             Ok(_) | Err(_) => return Ok(()),
         }
     }
@@ -188,12 +185,11 @@ pub(crate) fn left_at(quarantine: Quarantine, marker: Marker, at_us: u64) -> Dur
 
 fn explained(core: &Core, mut failure: Failure) -> Failure {
     core.note_failure(b"", &failure);
-    let kind = failure.error.kind();
     let detail = failure.error.detail();
-    if matches!(kind, NoPermission | Unsupported) {
+    if matches!(failure.error.kind(), NoPermission | Unsupported) {
         let text =
             format!("{detail} (a quarantine needs INFO in scripts, and with several servers WAIT)");
-        failure.error = crate::BackendError::new(kind, text);
+        failure.error = failure.error.reworded(text);
     }
     failure
 }
