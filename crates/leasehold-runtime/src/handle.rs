@@ -65,6 +65,16 @@ impl Settings {
     pub(crate) fn first_lease(&self, options: &LockOptions) -> Duration {
         options.lease.min(self.grant_lease)
     }
+
+    /// What a grant must have left to be used without a renewal: a third of its lease. `granted` is the lease that the
+    /// releasing session chose, if that is known. It may be far shorter than ours.
+    pub(crate) fn min_grant_left(
+        &self,
+        options: &LockOptions,
+        granted: Option<Duration>,
+    ) -> Duration {
+        self.first_lease(options).max(granted.unwrap_or_default()) / 3
+    }
 }
 
 /// Everything that belongs to a session, except its worker. It must not keep the worker running.

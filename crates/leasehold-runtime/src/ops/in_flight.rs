@@ -185,7 +185,7 @@ impl InFlight {
     fn keep(&mut self, token: u64, deadline: Moment) -> Option<Arc<HoldState>> {
         let core = &self.session.core;
         core.saw_token(token);
-        if deadline.left() < core.settings.first_lease(self.plan.options()) / 3 {
+        if deadline.left() < core.settings.min_grant_left(self.plan.options(), None) {
             return None;
         }
         let state = HoldState::new(self.plan.clone(), token, deadline, core.events.clone());

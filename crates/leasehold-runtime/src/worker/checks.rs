@@ -250,7 +250,7 @@ fn apply_answer(grants: &Grants, plan: &Arc<Plan>, sent: Moment, answer: &CheckA
                 core.inbox_doubted.notify_waiters();
             }
             let deadline = core.deadline(sent, left_ms, plan.options().lease);
-            let shortest = core.settings.first_lease(plan.options()) / 3;
+            let shortest = core.settings.min_grant_left(plan.options(), None);
             return if deadline.passed() {
                 grants.missed(plan);
             } else if Duration::from_millis(left_ms) < shortest {

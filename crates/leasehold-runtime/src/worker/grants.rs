@@ -101,8 +101,7 @@ impl Grants {
         let fresh = |sample: &Sample| received.since(sample.sent) <= MAX_CLOCK_SAMPLE_AGE;
         let sample = core.clock_sample(plan.spec.key(), at_us).filter(fresh);
         let drift = core.settings.drift;
-        // The releasing session chose `lease`, and its grant lease may be far shorter than ours.
-        let min_remaining = lease.max(core.settings.first_lease(plan.options())) / 3;
+        let min_remaining = core.settings.min_grant_left(plan.options(), Some(lease));
         match sample.map(|sample| drift.deadline_of_push(sample, at_us, lease, received)) {
             Some(deadline) if deadline.since(received) >= min_remaining => {
                 self.grant(&plan, token, deadline);
