@@ -29,7 +29,7 @@ use super::failure::Failure;
 use super::health::ServerHealth;
 use crate::clock::{Moment, now};
 use crate::mutex::Mutex;
-use crate::tokio_quirks::{ThreadProgress, busy_threads};
+use crate::tokio_quirks::{ThreadProgress, busy_threads, sleep_in_steps};
 
 /// A connection that has not replied to a call for this long is presumed dead, because the client library does not
 /// notice when replies stop coming. A wrong guess costs one new connection, and the old one still delivers its replies.
@@ -326,11 +326,7 @@ impl OpenConnection {
 
     /// Resolves if a connection that was idle still has not replied after a fraction of the call's remaining `time`.
     pub(super) async fn until_stale(&self, time: Duration) {
-        // Sleep in steps, because a task that is rarely polled needs several polls to send a call and read its reply.
-        const STEPS: u32 = 10;
-        for _ in 0..STEPS {
-            tokio::time::sleep(self.silence_timeout.max(time / CALL_TIMEOUT_DIVISOR) / STEPS).await;
-        }
+        sleep_in_steps(self.silence_timeout.max(time / CALL_TIMEOUT_DIVISOR)).await;
         if !self.silence.lock().was_idle {
             std::future::pending().await
         }

@@ -12,7 +12,7 @@ use crate::clock::now;
 use crate::error::{AcquireError, BackendError};
 use crate::handle::Core;
 use crate::plan::Spec;
-use crate::tokio_quirks::{MAX_TASK_HOPS, MAX_TIMER_DELAY};
+use crate::tokio_quirks::reply_lag;
 
 /// The error of an acquire whose time is up, and whose last step has failed with `error`. For an acquire that has sent
 /// no call, pass [`BackendError::timed_out`].
@@ -62,14 +62,8 @@ fn is_silent(core: &Core, spec: &Spec, wait: Wait) -> bool {
     let master = health(core, spec);
     let response = core.settings.timeouts.response;
     let half = wait.until.since(wait.began).min(response) / 2;
-    // A process that is short of CPU time may not have read the answers yet. Each task on their way may have been as
-    // late as the caller is.
-    let late = if master.refuses() {
-        Duration::ZERO
-    } else {
-        now().since(wait.until.plus(MAX_TIMER_DELAY))
-    };
-    master.silence() >= (half + late * MAX_TASK_HOPS).min(response)
+    let lag = if master.refuses() { Duration::ZERO } else { reply_lag(wait.until) };
+    master.silence() >= (half + lag).min(response)
 }
 
 /// The health of a lock's master.

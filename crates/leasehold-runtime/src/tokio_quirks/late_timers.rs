@@ -9,15 +9,34 @@ use super::deferred_wake::yield_to_ready_tasks;
 use crate::clock::{Moment, now};
 
 /// Timers count whole milliseconds, so a timer that is this late is still on time.
-pub(crate) const MAX_TIMER_DELAY: Duration = Duration::from_millis(2);
+const MAX_TIMER_DELAY: Duration = Duration::from_millis(2);
 
 /// A call and its reply pass through this many tasks.
-pub(crate) const MAX_TASK_HOPS: u32 = 3;
+const MAX_TASK_HOPS: u32 = 3;
+
+/// Whether the thread was blocked during a sleep that `began` then: the sleep has overrun by more than its own length.
+pub(crate) fn was_blocked(began: Moment, planned: Duration) -> bool {
+    now().since(began) > planned * 2
+}
+
+/// How long a reply may have waited in this process, if a timer for `deadline` fires only now. Each task on the reply's
+/// way may have been as late as the timer.
+pub(crate) fn reply_lag(deadline: Moment) -> Duration {
+    now().since(deadline.plus(MAX_TIMER_DELAY)) * MAX_TASK_HOPS
+}
+
+/// Sleeps in steps, because a task that is rarely polled needs several polls to send a call and read its reply.
+pub(crate) async fn sleep_in_steps(time: Duration) {
+    const STEPS: u32 = 10;
+    for _ in 0..STEPS {
+        tokio::time::sleep(time / STEPS).await;
+    }
+}
 
 /// Call this when `reply` has timed out at `deadline`. If that was noticed late, it lets the other tasks deliver a reply
 /// that has arrived already. It never waits for the server.
 pub(crate) async fn catch_up<F: Future>(deadline: Moment, reply: F) -> Option<F::Output> {
-    if now().since(deadline) <= MAX_TIMER_DELAY {
+    if reply_lag(deadline).is_zero() {
         return None;
     }
     let hops = async {

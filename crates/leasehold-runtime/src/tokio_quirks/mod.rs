@@ -7,7 +7,7 @@
 //! | A task that has used up its cooperative budget gets `Pending` from ready resources | A task's later call overtakes an earlier one | `coop_budget` exempts a future, or only its first poll |
 //! | Each task that is woken may unpark another thread | A batch of replies causes many context switches | `deferred_wake` wakes all callers from one deferred waker |
 //! | No other thread can steal a task that has yielded | A blocked thread stalls the task that sends batches | `deferred_wake` yields with a timeout |
-//! | After a thread was blocked, timers fire before replies have passed through their tasks | An answered call times out | `late_timers` yields before it gives up |
+//! | After a thread was blocked, timers fire before replies have passed through their tasks | An answered call times out | `late_timers` tells a blocked thread from a slow server, and yields before it gives up |
 
 mod blocked_threads;
 mod coop_budget;
@@ -18,7 +18,7 @@ mod lifo_slot;
 pub(crate) use blocked_threads::{ThreadProgress, busy_threads, has_other_threads};
 pub(crate) use coop_budget::{unconstrained, with_unconstrained_first_poll};
 pub(crate) use deferred_wake::{wake_after_ready_tasks, yield_to_ready_tasks};
-pub(crate) use late_timers::{MAX_TASK_HOPS, MAX_TIMER_DELAY, catch_up};
+pub(crate) use late_timers::{catch_up, reply_lag, sleep_in_steps, was_blocked};
 pub(crate) use lifo_slot::{
     for_others, is_for_others, own_task, spawn_for_others, vacate_lifo_slot,
 };

@@ -22,6 +22,7 @@ use crate::backend::{Router, Timeouts};
 use crate::clock::{Moment, jittered, now, sleep_until};
 use crate::handle::Core;
 use crate::state::{CircuitBreaker, HEALTH_CHECK_TIMEOUT, ProbeResult};
+use crate::tokio_quirks::was_blocked;
 
 /// While a server is down and a probe hangs, a new connection is tried this often.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
@@ -161,9 +162,9 @@ impl HealthCheck<'_> {
             let began = now();
             let step = (listened / 4).clamp(MIN_LISTEN_INTERVAL, MAX_LISTEN_INTERVAL);
             tokio::time::sleep(step).await;
-            let slept = now().since(began);
             let planned = step + MIN_LISTEN_INTERVAL;
-            listened += if slept > planned * 2 { MIN_LISTEN_INTERVAL } else { slept.min(planned) };
+            let slept = now().since(began).min(planned);
+            listened += if was_blocked(began, planned) { MIN_LISTEN_INTERVAL } else { slept };
         }
     }
 }
