@@ -10,6 +10,7 @@ mod operators;
 mod options;
 mod push;
 mod queue;
+mod shield;
 mod topic;
 mod worker;
 

@@ -13,7 +13,7 @@ use leasehold_lua::queue::Outcome;
 use crate::error::PushError;
 use crate::listing::Status;
 use crate::push::Pushed;
-use crate::queue::shielded;
+use crate::shield::shielded;
 
 const PUSHES: &str = "leasehold_queue_pushes_total";
 const RUNS: &str = "leasehold_queue_runs_total";

@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::io::Write;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +14,7 @@ use leasehold_runtime::{BackendError, ConfigError, LONGEST_NAME, Name, Session};
 use crate::error::WorkError;
 use crate::metrics::Metrics;
 use crate::options::{QueueOptions, millis};
+use crate::shield::shielded;
 use crate::topic::DueKeys;
 
 type Report = dyn Fn(&WorkError) + Send + Sync;
@@ -171,11 +171,6 @@ pub(crate) fn check_key(key: &str) -> Result<(), ConfigError> {
         1..=LONGEST_NAME => Ok(()),
         length => Err(ConfigError::new("key", "1 to 512 bytes", format!("{length} bytes"))),
     }
-}
-
-/// Runs the user's callback, log or metrics recorder. A panic there must not look like the crash of a job.
-pub(crate) fn shielded<T: Default>(call: impl FnOnce() -> T) -> T {
-    catch_unwind(AssertUnwindSafe(call)).unwrap_or_default()
 }
 
 /// Returns whether the log takes errors.

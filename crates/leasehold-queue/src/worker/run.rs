@@ -10,7 +10,7 @@ use leasehold_lua::queue::Outcome;
 use leasehold_runtime::engine::jobs;
 use tokio::time::sleep;
 
-use super::{Worker, now};
+use super::shared::{Worker, now};
 use crate::delivery::{Delivery, Failure, KeyHold, Retry};
 use crate::error::WorkError;
 use crate::options::{QueueOptions, millis};
