@@ -98,12 +98,15 @@ impl std::fmt::Debug for Connection {
 #[cfg(feature = "deadpool")]
 pub(super) async fn check_out(pool: &Pool, within: Duration) -> Result<Connection, Failure> {
     use deadpool_redis::PoolError;
+
+    use crate::error::{BackendError, BackendErrorKind, Cause};
     let lent = tokio::time::timeout(within, pool.connections.get()).await;
     let status = pool.connections.status();
     let is_exhausted = status.size >= status.max_size && status.available == 0;
     if is_exhausted && !pool.connections.is_closed() {
         pool.events.emit(&crate::event::Event::PoolExhausted { size: status.max_size });
     }
+    let failure = |why: &str| Failure::new(BackendError::new(BackendErrorKind::Pool, why));
     match lent {
         Ok(Ok(lent)) if is_exhausted => {
             Ok(Connection::Multiplexed(deadpool_redis::Connection::take(lent)))
@@ -114,10 +117,9 @@ pub(super) async fn check_out(pool: &Pool, within: Duration) -> Result<Connectio
         }
         Ok(Err(PoolError::Backend(error))) => Err(Failure::connecting(error)),
         Ok(Err(PoolError::Timeout(_))) | Err(_) => {
-            Err(Failure::pool("all of its connections are in use")
-                .because(crate::error::Cause::Exhausted))
+            Err(failure("all of its connections are in use").because(Cause::Exhausted))
         }
-        Ok(Err(error)) => Err(Failure::pool(&error.to_string())),
+        Ok(Err(error)) => Err(failure(&error.to_string())),
     }
 }
 

@@ -97,14 +97,6 @@ impl Failure {
         Self::new(BackendError::new(Kind::Unsupported, why))
     }
 
-    pub(crate) fn crowded(servers: u64) -> Self {
-        let why = format!(
-            "no quarantine is possible: there are {servers} servers, which is more than were declared; \
-             declare all of them, or detach a replica"
-        );
-        Self::unsupported(&why).because(Cause::Crowded)
-    }
-
     /// A script that handles several items has caught this error for one of them.
     pub(crate) fn caught_by_script(text: &str) -> Self {
         Self::new(BackendError::new(kind_of(text), text)).because(Cause::Refusal)
@@ -151,12 +143,6 @@ impl Failure {
     /// No server is known that could run the call.
     pub(crate) fn no_master(why: &str) -> Self {
         Self::new(BackendError::new(Kind::Unreachable, why))
-    }
-
-    /// The user's pool gave no connection.
-    #[cfg(feature = "deadpool")]
-    pub(super) fn pool(why: &str) -> Self {
-        Self::new(BackendError::new(Kind::Pool, why))
     }
 
     /// Whether an immediate retry may succeed.

@@ -198,12 +198,13 @@ fn refusal(unfit: &Unfit, key: &[u8]) -> Failure {
     let why = match unfit {
         Unfit::Hidden(field) => format!("INFO does not show {field}, so a loss could go unnoticed; use another server"),
         Unfit::Cluster => "this address leads to a cluster, or to a proxy that may hide several servers; keep the locks on a single master of their own, or use a quorum lock".into(),
-        Unfit::Crowded(replicas) => return Failure::crowded(replicas + 1),
+        Unfit::Crowded(replicas) => format!("there are {} servers, which is more than were declared; declare all of them, or detach a replica", replicas + 1),
         Unfit::OtherNumbers(servers, lease_ms) => format!(
             "other processes have declared {servers} servers and a lease of {:?}; use these numbers, or stop those processes and delete the key {}",
             Duration::from_millis(*lease_ms),
             String::from_utf8_lossy(key)
         ),
     };
-    Failure::unsupported(&format!("no quarantine is possible: {why}"))
+    let cause = if matches!(unfit, Unfit::Crowded(_)) { Cause::Crowded } else { Cause::Other };
+    Failure::unsupported(&format!("no quarantine is possible: {why}")).because(cause)
 }
