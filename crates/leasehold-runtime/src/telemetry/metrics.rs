@@ -86,35 +86,25 @@ impl WaitMetrics {
     }
 }
 
-/// Counts an acquire as held back by admission control until this value is dropped.
-pub(super) struct ThrottledMetrics(Gauge);
+/// Adds one to a gauge until this value is dropped.
+pub(super) struct Counted(Gauge);
 
-impl ThrottledMetrics {
-    pub(super) fn new(spec: &Spec) -> Self {
-        let gauge = gauge!(THROTTLED, &labels_of(spec));
+impl Counted {
+    fn new(gauge: Gauge) -> Self {
         gauge.increment(1);
         Self(gauge)
     }
-}
 
-impl Drop for ThrottledMetrics {
-    fn drop(&mut self) {
-        self.0.decrement(1);
+    pub(super) fn throttled(spec: &Spec) -> Self {
+        Self::new(gauge!(THROTTLED, &labels_of(spec)))
+    }
+
+    pub(super) fn in_outage() -> Self {
+        Self::new(gauge!(OUTAGES))
     }
 }
 
-/// Counts a session while it is in an outage.
-pub(super) struct OutageMetrics(Gauge);
-
-impl OutageMetrics {
-    pub(super) fn new() -> Self {
-        let gauge = gauge!(OUTAGES);
-        gauge.increment(1);
-        Self(gauge)
-    }
-}
-
-impl Drop for OutageMetrics {
+impl Drop for Counted {
     fn drop(&mut self) {
         self.0.decrement(1);
     }

@@ -17,18 +17,14 @@ impl WaitMetrics {
     pub(super) fn ended(&self, _: &str, _: Duration) {}
 }
 
-pub(super) struct ThrottledMetrics;
+pub(super) struct Counted;
 
-impl ThrottledMetrics {
-    pub(super) fn new(_: &Spec) -> Self {
+impl Counted {
+    pub(super) fn throttled(_: &Spec) -> Self {
         Self
     }
-}
 
-pub(super) struct OutageMetrics;
-
-impl OutageMetrics {
-    pub(super) fn new() -> Self {
+    pub(super) fn in_outage() -> Self {
         Self
     }
 }

@@ -96,31 +96,21 @@ fn outcome<T>(acquired: Result<Option<T>, &AcquireError>) -> &'static str {
     }
 }
 
-/// Counts an acquire as held back by admission control until this value is dropped.
-pub(crate) struct ThrottledGauge(Option<metrics::ThrottledMetrics>);
+/// Adds one to a gauge until this value is dropped.
+pub(crate) struct GaugeGuard(Option<metrics::Counted>);
 
-impl ThrottledGauge {
-    pub(crate) fn new(spec: &Spec) -> Self {
-        Self(shielded(|| metrics::ThrottledMetrics::new(spec)))
+impl GaugeGuard {
+    /// An acquire that admission control holds back.
+    pub(crate) fn throttled(spec: &Spec) -> Self {
+        Self(shielded(|| metrics::Counted::throttled(spec)))
+    }
+
+    pub(crate) fn in_outage() -> Self {
+        Self(shielded(metrics::Counted::in_outage))
     }
 }
 
-impl Drop for ThrottledGauge {
-    fn drop(&mut self) {
-        shielded(|| self.0 = None);
-    }
-}
-
-/// Counts a session as being in an outage until this value is dropped.
-pub(crate) struct OutageGauge(Option<metrics::OutageMetrics>);
-
-impl OutageGauge {
-    pub(crate) fn new() -> Self {
-        Self(shielded(metrics::OutageMetrics::new))
-    }
-}
-
-impl Drop for OutageGauge {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         shielded(|| self.0 = None);
     }

@@ -15,7 +15,7 @@ use crate::clock::now;
 use crate::error::HealthError;
 use crate::event::Event;
 use crate::handle::Core;
-use crate::telemetry::OutageGauge;
+use crate::telemetry::GaugeGuard;
 
 /// A master that has run no script for this long is probed. While all is well, the inbox's heartbeat runs one sooner.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(16);
@@ -58,7 +58,7 @@ pub(super) async fn report(core: Arc<Core>) {
             core.health_changed.notified().await;
             continue;
         };
-        let _gauge = OutageGauge::new();
+        let _gauge = GaugeGuard::in_outage();
         let began = now();
         // A session that has never connected has `NotConnected` and `Connected` instead.
         let is_open = core.topology.opening.is_open();

@@ -8,7 +8,7 @@ use crate::event::{Event, REPORT_INTERVAL};
 use crate::handle::{SessionHandle, Task};
 use crate::mutex::Mutex;
 use crate::plan::Spec;
-use crate::telemetry::ThrottledGauge;
+use crate::telemetry::GaugeGuard;
 
 /// When the current episode of throttling ends, unless another acquire is throttled. `None` between episodes.
 #[derive(Default)]
@@ -31,7 +31,7 @@ impl Episode {
 pub(super) struct Throttled {
     /// [`Moment::NEVER`] if the acquire waits for the session to open, which is no overload.
     since: Moment,
-    _gauge: ThrottledGauge,
+    _gauge: GaugeGuard,
 }
 
 impl Throttled {
@@ -39,7 +39,7 @@ impl Throttled {
         let is_open = session.core.topology.opening.is_open();
         Self {
             since: if is_open { now() } else { Moment::NEVER },
-            _gauge: ThrottledGauge::new(spec),
+            _gauge: GaugeGuard::throttled(spec),
         }
     }
 
