@@ -70,13 +70,17 @@ pub struct Hold {
 /// Calls the same method on every kind of lock.
 macro_rules! each {
     ($lock:ident, $view:ident => $guard:expr) => {{
-        let owner = $lock.owner.clone().unwrap_or_default();
-        match &$lock.object {
-            Object::Mutex(lock) => each!(@ $view = lock.by(&owner), $guard),
-            Object::FairLock(lock) => each!(@ $view = lock.by(&owner), $guard),
-            Object::Write(lock) => each!(@ $view = lock.write().by(&owner), $guard),
-            Object::Read(lock) => each!(@ $view = lock.read().by(&owner), $guard),
-            Object::Permits(lock, permits) => each!(@ $view = lock.many(*permits).expect("legal"), $guard),
+        // Without an owner, an acquire takes the ordinary path, on which its plan is deferred and may be shared.
+        match (&$lock.object, &$lock.owner) {
+            (Object::Mutex(lock), None) => each!(@ $view = lock, $guard),
+            (Object::FairLock(lock), None) => each!(@ $view = lock, $guard),
+            (Object::Write(lock), None) => each!(@ $view = lock.write(), $guard),
+            (Object::Read(lock), None) => each!(@ $view = lock.read(), $guard),
+            (Object::Mutex(lock), Some(owner)) => each!(@ $view = lock.by(owner), $guard),
+            (Object::FairLock(lock), Some(owner)) => each!(@ $view = lock.by(owner), $guard),
+            (Object::Write(lock), Some(owner)) => each!(@ $view = lock.write().by(owner), $guard),
+            (Object::Read(lock), Some(owner)) => each!(@ $view = lock.read().by(owner), $guard),
+            (Object::Permits(lock, permits), _) => each!(@ $view = lock.many(*permits).expect("legal"), $guard),
         }
     }};
     (@ $view:ident = $object:expr, $guard:expr) => {{
