@@ -12,11 +12,16 @@ jobs:
   ci:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
+    env:
+      RUSTUP_TOOLCHAIN: 1.95.0 # Pinned, because each version of clippy has new lints.
+      LEASEHOLD_REQUIRE_SERVERS: 1
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # The upgrade tests build earlier releases.
           persist-credentials: false
+      - name: Install Rust
+        run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       - name: Install the servers and tools
         run: |
           sudo apt-get update
