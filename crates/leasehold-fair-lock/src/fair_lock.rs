@@ -23,8 +23,12 @@ pub type FairLockGuard = Guard<Held>;
 /// A mutex on Redis that serves its waiters in order of arrival. By default, [`acquire`](Self::acquire) gives
 /// up after 5 seconds, and a lock that is held for 10 minutes is lost. Both can be changed with [`LockOptions`].
 ///
-/// Waiters can watch their [position](Self::with_position), and operators can [cancel](Self::cancel) a wait. It costs
-/// no more than a mutex. A fair lock and a mutex with the same name are independent.
+/// Waiters can watch their [position](Self::with_position), and operators can [cancel](Self::cancel) a wait. A fair
+/// lock and a mutex with the same name don't exclude each other.
+///
+/// **Set [`max_waiters`](LockOptions::max_waiters) if the lock can be overloaded.** Unlike a mutex, a fair lock needs a
+/// place in Redis for every waiter. Without a bound, waiters can keep Redis too busy to serve them. See the guide's
+/// page *Overload and hot keys*.
 ///
 /// The session renews the lock until you release or drop its [guard](FairLockGuard). Unlike a local lock, it can be
 /// lost while you hold it, and every operation can fail. Clones are cheap.
@@ -55,7 +59,7 @@ pub type FairLockGuard = Guard<Held>;
 /// use leasehold_fair_lock::{FairLock, LockOptions, Session};
 ///
 /// async fn post_booking(session: &Session) -> Result<(), Box<dyn std::error::Error>> {
-///     let options = LockOptions::default().label("booking 17").wait_forever();
+///     let options = LockOptions::default().label("booking 17").wait_forever().max_waiters(100);
 ///     let lock = FairLock::with_options(session, "account:42", options)?;
 ///
 ///     let (request, mut position) = lock.with_position();
@@ -177,7 +181,7 @@ impl FairLock {
     /// # use std::time::Duration;
     /// # use leasehold_fair_lock::{ConfigError, FairLock, LockOptions, Session};
     /// # fn jobs(session: &Session) -> Result<FairLock, ConfigError> {
-    /// let options = LockOptions::default().wait_forever();
+    /// let options = LockOptions::default().wait_forever().max_waiters(100);
     /// FairLock::with_options(session, "jobs", options)?.keep_turn(Duration::from_secs(60))
     /// # }
     /// ```

@@ -146,6 +146,9 @@ impl Mutex {
     ///
     /// While the owner holds the lock, it acquires it again at once, up to 64 times. Each guard has its own lease, and
     /// the lock is free when all of them are released.
+    ///
+    /// A waiter with an owner needs its own place in Redis, so set [`max_waiters`](LockOptions::max_waiters) if the
+    /// lock can be overloaded.
     /// ```no_run
     /// # async fn run(mutex: leasehold_mutex::Mutex) -> Result<(), Box<dyn std::error::Error>> {
     /// let outer = mutex.acquire().await?;

@@ -192,10 +192,19 @@ impl LockOptions {
         self
     }
 
-    /// How many callers may wait in the lock's queue in Redis. Default: no limit.
+    /// How many callers of all processes may wait in the lock's queue in Redis. Default: no limit.
     ///
     /// Further callers get [`AcquireError::Saturated`](crate::AcquireError::Saturated) at once, so load is shed instead
     /// of piling up. While Redis itself is saturated, that answer can take up to 250 ms longer.
+    ///
+    /// # When to set it
+    /// * **Set it if each waiter needs its own place in Redis.** That applies to a fair lock, to `by`, `with_position`
+    ///   and `enqueue`, and to a different [`label`](Self::label) for each request. Without a bound, an overload of
+    ///   such waiters can keep Redis too busy to serve them.
+    /// * For other waiters it is optional, because an overloaded session keeps most of them in the process. **Leave it
+    ///   out if dozens of processes or more share the lock**: their refusals can saturate Redis.
+    ///
+    /// The guide's page *Overload and hot keys* compares the cases.
     pub fn max_waiters(mut self, most: u32) -> Self {
         self.max_waiters = Some(most);
         self

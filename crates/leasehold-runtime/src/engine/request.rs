@@ -41,12 +41,18 @@ impl<M: Mode> Request<M> {
     }
 
     /// The same request on behalf of this owner. While the owner holds the lock, it can acquire it again at once.
+    ///
+    /// Each such waiter needs its own place in Redis, so set [`max_waiters`](crate::LockOptions::max_waiters) if the
+    /// lock can be overloaded.
     #[must_use]
     pub fn by(&self, owner: &Owner) -> Self {
         Self { owner: Some(owner.clone()), ..self.clone() }
     }
 
     /// The same request, and the position of its waits in the queue.
+    ///
+    /// Each such waiter needs its own place in Redis, so set [`max_waiters`](crate::LockOptions::max_waiters) if the
+    /// lock can be overloaded.
     #[must_use]
     pub fn with_position(&self) -> (Self, Position) {
         let (position, shown) = watch::channel(None);
