@@ -47,7 +47,7 @@ pub type FairLockGuard = Guard<Held>;
 ///
 /// # Not guaranteed
 /// **A place ends with its process.** After a deployment or a crash, a job that is submitted again runs behind later ones.
-/// To keep the order of jobs through that, store them in Redis: the guide's page on job queues shows how.
+/// To keep the order of jobs through that, store them in Redis: the guide's page *Run ordered jobs* shows how.
 ///
 /// Two holders can work at the same time, and the order can break, after a failover that lost the lock, after Redis has
 /// evicted its key, or after the server's clock was changed. Two holders are also possible when a process was paused

@@ -22,10 +22,10 @@ use crate::schedule::Schedule;
 /// A run that hangs loses the job's lock after this time.
 const RUN_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// A job that is due again and again, and that one process of all does each time.
+/// A periodic job that runs in only one process each time it is due.
 ///
-/// Each time that the [`Schedule`] names is a tick. Start the same job in every process. At each tick, one of them runs
-/// it, and the others find it done, however short the run was.
+/// A *tick* is a time at which the [`Schedule`] is due. Start the same job in every process. At each tick, one of them
+/// runs it, and the others find it done, however short the run was.
 ///
 /// # Guarantees
 /// * At most one run of each tick is completed. Ticks follow the clock of the Redis server, so the clocks of the
@@ -38,7 +38,10 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 ///   shutdown, and after a crash when the lease has ended (30 seconds, unless you set [`LockOptions::lease`]). The same
 ///   happens if the lock is lost: then the run is dropped at its next await point. To run a tick at most once, return at
 ///   once if it [is a repeat](Tick::is_repeat).
-/// * A tick is begun at most ten times. [`on_error`](Self::on_error) reports each repeat, and each tick that is given up.
+/// * A tick is begun at most ten times. [`on_error`](Self::on_error) reports each repeat, and each tick that is given
+///   up.
+/// * If the server's clock was ahead and is corrected, the job goes on. A tick that ran early doesn't run again while
+///   Redis remembers it.
 ///
 /// # Not guaranteed
 /// A process that was frozen for longer than its lease may go on while another one repeats the tick. If that could

@@ -1,6 +1,13 @@
-//! The guide: how to choose, use and operate the locks. A newcomer needs only the first part.
+//! The guide: how to choose, use and operate the locks. Each of the first four pages begins with a complete program.
 //!
-//! # Start
+//! # Start with your task
+//!
+//! * [Protect one record](leases): a mutex, and how to choose its options
+//! * [Limit concurrent requests](limits): one limit for all processes of a web service
+//! * [Run ordered jobs](job_queues): a webhook sender on a durable queue
+//! * [Run something once](leader): periodic jobs, leaders, migrations
+//!
+//! # Understand
 //!
 //! * [When to lock](when_to_lock): transactions, scripts, other lock services
 //! * [Concepts and defaults](concepts): every option, with its flag
@@ -9,15 +16,12 @@
 //!
 //! # Build
 //!
-//! * [Choosing options](leases): recipes by workload
 //! * [Errors](errors): which to retry; starting while Redis is down
 //! * [Cancellation and shutdown](cancel_safety): dropped futures, SIGTERM
-//! * [Runtimes and platforms](runtimes): synchronous code, Windows, Lambda, fork
-//! * [Owners](owners): reentrant locks, moving a lock
-//! * [Leaders and periodic jobs](leader): roles, migrations, jobs, cron
-//! * [Ordered job queues](job_queues): a webhook sender, failures, operating a queue
-//! * [Limits in a web service](limits): tower, changing a limit
+//! * [Overload and hot keys](hot_keys): `max_waiters`, `fail_open`, contention
 //! * [Combining limits](recipes): tenants, limits from a table, GPUs, priorities
+//! * [Owners](owners): reentrant locks, moving a lock
+//! * [Runtimes and platforms](runtimes): synchronous code, Windows, Lambda, fork
 //! * [Unit tests without Redis](testing): an in-process server
 //! * [Coming from another library](migration): `SET NX`, rslock, Redisson, redlock
 //!
@@ -36,7 +40,6 @@
 //! * [Health and readiness](health): outages, probes, slow name servers
 //! * [Metrics](metrics): Prometheus, alerts
 //! * [Troubleshooting](troubleshooting): lost locks, timeouts, no grants
-//! * [Hot keys](hot_keys): contention, hash tags
 //! * [Measurements](measurements): speed, tested servers
 
 /// Makes a module of each page.
@@ -64,12 +67,14 @@ macro_rules! pages {
         /// [metrics]: metrics
         /// [operations]: operations
         /// [owners]: owners
+        /// [primitives]: primitives
         /// [quarantine]: quarantine
         /// [recipes]: recipes
         /// [runtimes]: runtimes
         /// [tls]: tls
         /// [topologies]: topologies
         /// [troubleshooting]: troubleshooting
+        /// [when_to_lock]: when_to_lock
         #[cfg_attr(
             any(
                 not(doctest),
@@ -92,23 +97,25 @@ macro_rules! pages {
 }
 
 pages! {
+    leases
+    // Its example needs a web server, so `examples` tests it.
+    #[cfg(not(doctest))]
+    limits
+    #[cfg(not(doctest))] // like `limits`
+    job_queues
+    leader
+
     when_to_lock
     concepts
     primitives
     loss_and_fencing
 
-    leases
     errors
     cancel_safety
-    runtimes
-    owners
-    leader
-    #[cfg(not(doctest))] // like `limits`
-    job_queues
-    // Its example needs a web server, so `examples` tests it.
-    #[cfg(not(doctest))]
-    limits
+    hot_keys
     recipes
+    owners
+    runtimes
     testing
     migration
 
@@ -126,7 +133,6 @@ pages! {
     #[cfg(not(doctest))] // like `limits`
     health
     troubleshooting
-    hot_keys
     // Its plots: rustdoc copies no files, so these definitions contain them.
     #[doc = include_str!("guide/plots/embedded.md")]
     measurements

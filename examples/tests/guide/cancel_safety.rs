@@ -21,7 +21,7 @@ async fn run() -> Result<(), Error> {
         _ = terminated.recv() => Ok(()),
         _ = tokio::signal::ctrl_c() => Ok(()),
     };
-    let drained = session.drain(Duration::from_secs(crate::drain_seconds())).await;
+    let drained = session.drain(Duration::from_secs(crate::seconds())).await;
     result?;
     Ok(drained?)
 }

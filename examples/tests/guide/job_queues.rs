@@ -20,7 +20,7 @@ pub(crate) async fn start() -> Result<(), Box<dyn std::error::Error>> {
         _ = terminated.recv() => {}
         _ = tokio::signal::ctrl_c() => {}
     }
-    Ok(session.drain(Duration::from_secs(crate::drain_seconds())).await?) // Running jobs finish.
+    Ok(session.drain(Duration::from_secs(crate::seconds())).await?) // Running jobs finish.
 }
 
 async fn deliver(client: &reqwest::Client, job: &Delivery) -> Result<(), Failure> {

@@ -5,14 +5,15 @@ use leasehold::{LockOptions, PermitLayer, Semaphore, Session};
 use tokio::signal::unix::{SignalKind, signal};
 
 fn service(session: Session) -> Router {
-    let options =
-        LockOptions::default().max_wait(Duration::from_secs(10)).lease(Duration::from_secs(3)); // the permits of a killed process are free after this time
+    let options = LockOptions::default()
+        .max_wait(Duration::from_secs(crate::seconds()))
+        .lease(Duration::from_secs(3)); // the permits of a killed process are free after this time
     let limit = PermitLayer::new(move |request: &Request| {
         let tenant = request.headers().get("x-tenant").map_or(&b"none"[..], |it| it.as_bytes());
         let name = [b"tenant:", tenant].concat();
         Semaphore::with_options(&session, name, 4, options.clone())?.with_lowest_limit().many(1)
     });
-    Router::new().route("/", get(crate::respond)).layer(limit.for_http())
+    Router::new().route("/", get(crate::cancellable_work)).layer(limit.for_http())
 }
 
 #[tokio::main]

@@ -1,5 +1,6 @@
-//! `guide PAGE FILE SECONDS` runs the last program on a page of the guide. Its work goes on for as long as `FILE` exists, and
-//! its drain gives up after `SECONDS`. The webhook sender takes its receiver's URL in place of `FILE`.
+//! `guide PAGE FILE SECONDS` runs the last program on a page of the guide. Its work goes on for as long as `FILE` exists.
+//! `SECONDS` replaces the time that its tests depend on: the drain's deadline, the lease or `max_wait`.
+//! The webhook sender takes its receiver's URL in place of `FILE`.
 //!
 //! `programs/guide.rs` checks that each module is the text of its page, apart from the stand-ins that it lists.
 
@@ -7,6 +8,7 @@ mod cancel_safety;
 mod errors;
 mod job_queues;
 mod leader;
+mod leases;
 mod limits;
 
 use std::path::Path;
@@ -18,6 +20,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "errors" => errors::start(),
         "job_queues" => job_queues::start(),
         "leader" => leader::start(),
+        "leases" => leases::start(),
         "limits" => limits::start(),
         page => Err(format!("the page {page} has no program").into()),
     }
@@ -31,7 +34,7 @@ fn url() -> &'static str {
     std::env::var("REDIS_URL").expect("REDIS_URL").leak()
 }
 
-fn drain_seconds() -> u64 {
+fn seconds() -> u64 {
     argument(3).parse().expect("a number of seconds")
 }
 
@@ -43,6 +46,10 @@ fn work() {
     println!("the work ends");
 }
 
-async fn respond() {
-    tokio::task::spawn_blocking(work).await.expect("the work does not panic");
+async fn cancellable_work() {
+    println!("the work begins");
+    while Path::new(&argument(2)).exists() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    println!("the work ends");
 }

@@ -4,9 +4,12 @@ use std::sync::{Arc, Mutex};
 
 use axum::http::{HeaderMap, StatusCode};
 use axum::{Router, routing::post};
-use leasehold_tests::scene::TIMEOUT;
+use leasehold::JobQueue;
+use leasehold_tests::scene::{TIMEOUT, session};
 use leasehold_tests::{Server, eventually};
 use rustix::process::Signal;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
 
 use crate::program::{Program, after};
 
@@ -73,4 +76,34 @@ async fn webhook_sender_retries_in_order() {
             && next.1.contains("paid")
             && next.0 != first.0
     );
+}
+
+#[tokio::test]
+async fn webhook_sender_survives_an_outage_and_drains() {
+    let server = Server::start();
+    // The receiver answers a request when the test drops its `answer`.
+    let (received, mut requests) = mpsc::unbounded_channel();
+    let receive = async move || {
+        let (answer, answered) = oneshot::channel::<()>();
+        received.send(answer).unwrap();
+        answered.await.unwrap_or_default();
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let receiver = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, Router::new().fallback(receive)).into_future());
+    let sender =
+        Program::start(env!("CARGO_BIN_EXE_guide"), &server, &["job_queues", &receiver, "25"]);
+    let answer = timeout(TIMEOUT, requests.recv()).await.unwrap();
+    server.kill();
+    drop(answer);
+    server.restart(); // without its data
+
+    let queue = JobQueue::new(&session(&server.url()).await, "webhooks").unwrap();
+    queue.push("other", "after the outage").await.unwrap();
+    let answer = timeout(TIMEOUT, requests.recv()).await.unwrap();
+    sender.signal(Signal::TERM);
+    assert_eq!(queue.status().await.unwrap().jobs, 1);
+    drop(answer);
+    sender.finish().await;
+    assert_eq!(queue.status().await.unwrap().jobs, 0);
 }

@@ -1,4 +1,4 @@
-//! The services of the guide, as whole processes that get SIGTERM.
+//! The services of the guide, as whole processes that meet SIGTERM and outages.
 
 use leasehold::{Mutex, Semaphore};
 use leasehold_tests::scene::{TIMEOUT, inboxes, keys_left, queued, session};
@@ -6,27 +6,30 @@ use leasehold_tests::{Server, eventually};
 use rustix::process::Signal;
 use tempfile::NamedTempFile;
 
-use crate::program::{Program, head, send, until_closed};
+use crate::program::{Program, after, head, send, until_closed};
 
 /// The only differences between a page and the program that runs.
-const STAND_INS: [(&str, &str); 10] = [
+const STAND_INS: [(&str, &str); 13] = [
     ("async fn main", "pub(crate) async fn start"),
     ("fn main", "pub(crate) fn start"),
     ("\"redis://127.0.0.1/\"", "crate::url()"),
     ("\"http://127.0.0.1:8080\"", "crate::argument(2)"),
     ("Client::builder()", "Client::builder().no_proxy()"),
     ("127.0.0.1:8081", "127.0.0.1:0"),
-    ("from_secs(25)", "from_secs(crate::drain_seconds())"),
-    ("from_millis(200)", "from_secs(10)"), // a busy machine must not cause a refusal
+    ("from_secs(25)", "from_secs(crate::seconds())"),
+    ("from_millis(200)", "from_secs(crate::seconds())"), // a busy machine must not cause a refusal
+    ("from_secs(15)", "from_secs(crate::seconds())"),
+    ("from_secs(3600)", "from_secs(1)"),
+    ("tokio::time::sleep(Duration::from_secs(2))", "crate::cancellable_work()"),
     ("std::thread::sleep(Duration::from_secs(10))", "crate::work()"),
-    ("async || \"done\\n\"", "crate::respond"),
+    ("async || \"done\\n\"", "crate::cancellable_work"),
 ];
 
 #[test]
 fn guide_shows_the_tested_programs() {
     let read = |path| std::fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR")));
     let without_spaces = |code: &str| code.split_whitespace().collect::<String>();
-    for name in ["cancel_safety", "errors", "job_queues", "leader", "limits"] {
+    for name in ["cancel_safety", "errors", "job_queues", "leader", "leases", "limits"] {
         let page = read(format!("../crates/leasehold/src/guide/{name}.md")).unwrap();
         let block = page.rsplit("```").find(|block| block.contains("fn main")).unwrap();
         let mut code = block.strip_prefix("rust,no_run").unwrap().to_owned();
@@ -39,9 +42,9 @@ fn guide_shows_the_tested_programs() {
 }
 
 /// Starts the program of a page. Its work goes on until the file is dropped.
-fn start(page: &str, server: &Server, drain_seconds: &str) -> (Program, NamedTempFile) {
+fn start(page: &str, server: &Server, seconds: &str) -> (Program, NamedTempFile) {
     let work = NamedTempFile::new().unwrap();
-    let arguments = [page, work.path().to_str().unwrap(), drain_seconds];
+    let arguments = [page, work.path().to_str().unwrap(), seconds];
     (Program::start(env!("CARGO_BIN_EXE_guide"), server, &arguments), work)
 }
 
@@ -86,20 +89,73 @@ async fn failed_drain_exits_during_an_outage() {
 }
 
 #[tokio::test]
-async fn job_and_lazy_session_handle_sigterm() {
-    for page in ["leader", "errors"] {
-        let server = Server::start();
-        let (program, _work) = start(page, &server, "0");
-        eventually(TIMEOUT, "the session is open", async || inboxes(&server).await == 1).await;
-        program.stop(Signal::TERM).await;
-    }
+async fn lazy_session_handles_sigterm() {
+    let server = Server::start();
+    let (program, _work) = start("errors", &server, "0");
+    eventually(TIMEOUT, "the session is open", async || inboxes(&server).await == 1).await;
+    program.stop(Signal::TERM).await;
+}
+
+#[tokio::test]
+async fn sigterm_hands_the_record_to_the_waiter() {
+    let server = Server::start();
+    let (holder, _work) = start("leases", &server, "15");
+    holder.line("the work begins").await;
+    let (waiter, work) = start("leases", &server, "15");
+    queued(&server, "invoice:42", 1).await;
+    holder.signal(Signal::TERM);
+    let (success, printed) = holder.exit().await;
+    assert!(!success && printed.contains("interrupted"), "{printed}");
+    drop(work);
+    assert!(waiter.finish().await.contains("updated invoice 42"));
+    assert_eq!(keys_left(&server).await, [""; 0]);
+}
+
+#[tokio::test]
+async fn outage_cancels_the_work_on_the_record() {
+    let server = Server::start();
+    let (holder, _work) = start("leases", &server, "2");
+    holder.line("the work begins").await;
+    server.kill();
+    let (success, printed) = holder.exit().await;
+    assert!(!success && printed.contains("lost"), "{printed}");
+}
+
+#[tokio::test]
+async fn next_process_repeats_the_tick_after_sigterm() {
+    let server = Server::start();
+    let tick = async |program: &Program| {
+        let line = program.line("reading orders for ").await;
+        line.split_once(", with").unwrap().0.to_owned()
+    };
+    let (old, _work) = start("leader", &server, "0");
+    old.line("the work begins").await;
+    let interrupted = tick(&old).await;
+    old.stop(Signal::TERM).await;
+    let (new, _work) = start("leader", &server, "0");
+    new.line("the work begins").await;
+    assert_eq!(tick(&new).await, interrupted);
+}
+
+#[tokio::test]
+async fn periodic_job_outlives_an_outage() {
+    let server = Server::start();
+    let (program, work) = start("leader", &server, "0");
+    program.line("the work begins").await;
+    server.kill();
+    drop(work);
+    program.line("reminders: ").await;
+    server.restart();
+    let has_run_again = async || after(&program.printed(), "the work ends").len() > 1;
+    eventually(TIMEOUT, "another tick runs", has_run_again).await;
+    program.stop(Signal::TERM).await;
 }
 
 #[tokio::test]
 async fn web_service_answers_its_request_after_sigterm() {
     let server = Server::start();
     let limit = Semaphore::new(&session(&server.url()).await, "tenant:a", 4).unwrap();
-    let (service, work) = start("limits", &server, "0");
+    let (service, work) = start("limits", &server, "10");
     let address = service.line("listening on ").await;
     let request = send(&address, "GET /", "a");
     service.line("the work begins").await;
@@ -110,4 +166,31 @@ async fn web_service_answers_its_request_after_sigterm() {
     assert!(head(&request).contains("200 ok"));
     service.finish().await;
     assert_eq!(limit.usage().await.unwrap().used, 0);
+}
+
+#[tokio::test]
+async fn dropped_request_releases_its_permit() {
+    let server = Server::start();
+    let limit = Semaphore::new(&session(&server.url()).await, "tenant:a", 4).unwrap();
+    let (service, _work) = start("limits", &server, "10");
+    let request = send(&service.line("listening on ").await, "GET /", "a");
+    service.line("the work begins").await;
+    assert_eq!(limit.usage().await.unwrap().used, 1);
+    drop(request);
+    let is_free = async || limit.usage().await.unwrap().used == 0;
+    eventually(TIMEOUT, "the permit is free", is_free).await;
+}
+
+#[tokio::test]
+async fn web_service_refuses_until_redis_is_back() {
+    let server = Server::start();
+    let (service, work) = start("limits", &server, "1");
+    drop(work);
+    let address = service.line("listening on ").await;
+    let get = || head(&send(&address, "GET /", "a"));
+    eventually(TIMEOUT, "a request is served", async || get().contains("200 ok")).await;
+    server.kill();
+    assert!(get().contains("503 service unavailable"));
+    server.restart();
+    eventually(TIMEOUT, "the service recovers", async || get().contains("200 ok")).await;
 }

@@ -16,7 +16,7 @@ async fn migrate_once(session: &Session, db: &impl Database) -> Result<(), Error
     }
     let role = Role::new(session, "migration")?.on_error(|error| eprintln!("migration: {error}"));
     role.run(|term| async move {
-        // Another replica may have finished while this one waited.
+        // Another process may have finished while this one waited.
         if db.is_migrated().await? { Ok(()) } else { db.migrate(term.fencing_token()).await }
     })
     .await?
