@@ -14,7 +14,11 @@ pub(crate) async fn start() -> Result<(), Box<dyn std::error::Error>> {
     queue.push("acme", r#"{"invoice": 17, "event": "created"}"#).await?;
     queue.push("acme", r#"{"invoice": 17, "event": "paid"}"#).await?;
 
-    let client = reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(10)).build()?;
+    let client = reqwest::Client::builder()
+        .no_proxy()
+        .timeout(Duration::from_secs(10))
+        .redirect(reqwest::redirect::Policy::none()) // A redirect could turn the POST into a GET.
+        .build()?;
     tokio::select! {
         ended = queue.work(16, async move |job| deliver(&client, &job).await) => ended?,
         _ = terminated.recv() => {}

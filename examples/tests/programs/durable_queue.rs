@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use axum::http::{HeaderMap, StatusCode};
-use axum::{Router, routing::post};
+use axum::{Router, response::Redirect, routing::post};
 use leasehold::JobQueue;
 use leasehold_tests::scene::{TIMEOUT, session};
 use leasehold_tests::{Server, eventually};
@@ -106,4 +106,17 @@ async fn webhook_sender_survives_an_outage_and_drains() {
     drop(answer);
     sender.finish().await;
     assert_eq!(queue.status().await.unwrap().jobs, 0);
+}
+
+#[tokio::test]
+async fn webhook_sender_takes_a_redirect_for_failure() {
+    let server = Server::start();
+    let moved = post(async || Redirect::to("/login"));
+    let router = Router::new().route("/acme", moved).fallback(async || StatusCode::OK);
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let receiver = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, router).into_future());
+    let sender =
+        Program::start(env!("CARGO_BIN_EXE_guide"), &server, &["job_queues", &receiver, "25"]);
+    eventually(TIMEOUT, "the job fails", async || sender.printed().contains("303 See Other")).await;
 }
