@@ -79,17 +79,18 @@ pub type FairLockGuard = Guard<Held>;
 /// * An owner that holds the lock acquires it again at once, because it would wait for itself: see [`by`](Self::by).
 /// * A waiter is skipped if its process has no connection, or has been silent for
 ///   [`waiter_deadline`](crate::SessionBuilder::waiter_deadline). If that process is alive after all, the waiter gets
-///   its old place back. With [`wait_for_absent`](Self::wait_for_absent), the others wait for it. A session
-///   can't report that, nor a grant whose message was lost and that expired before the next check.
+///   its old place back. With [`wait_for_absent`](Self::wait_for_absent), the others wait for it. No event reports a
+///   skipped waiter, or a grant that expired before its session heard of it.
 /// * Right after a failover or a slot migration, a session that has only just opened, or one of an earlier release, may
 ///   skip waiters that have not found the new master yet. [`wait_for_absent`](Self::wait_for_absent) prevents that.
 /// * A waiter misses its turn if it was granted the lock, but does not react for a whole
 ///   [`grant_lease`](crate::SessionBuilder::grant_lease): its process is frozen or cut off, or its future is not
 ///   polled. Once it learns of that grant, it goes to the end of the queue, and the session reports
 ///   [`Event::MissedTurn`](crate::Event::MissedTurn). [`keep_turn`](Self::keep_turn) waits longer, and then fails instead.
-/// * The same happens if a grant has too little of its lease left, can't be renewed to its full lease, or meets a
-///   [quarantine](crate::SessionBuilder::quarantine). Otherwise, if [`wait_replicas`](LockOptions::wait_replicas) is not met,
-///   the acquire fails.
+/// * The same happens if a grant has too little of its lease left, or can't be renewed to its full lease.
+/// * **A [quarantine](crate::SessionBuilder::quarantine) loses the order.** Each waiter whose turn comes during it
+///   leaves the queue, and joins again afterwards, in no particular order. With `keep_turn`, it fails instead.
+/// * Without a quarantine, an acquire fails if [`wait_replicas`](LockOptions::wait_replicas) is not met.
 /// * Calls of one task can overtake each other on their way: if one is sent again, if a connection that seemed dead or
 ///   blocked was replaced meanwhile, or if your own commands fill a [connection](crate::SessionBuilder::commands) that you share. A
 ///   call is sent again if it gets no reply, if Redis is loading, busy or failing over, has forgotten its scripts or
@@ -168,10 +169,16 @@ impl FairLock {
     /// add to the time for which a crashed process delays the queue. A future must have been polled until it has joined
     /// the queue, which [`enqueue`](Self::enqueue) ensures.
     ///
-    /// Such a waiter never goes to the back. If the time runs out, or the grant is lost or meets a quarantine, it fails
-    /// with [`MissedTurn`](AcquireError::MissedTurn). **Later jobs then run without it.** A waiter whose process has no
-    /// connection is still skipped without an error, and so is one whose session never hears of its grant. Against that,
-    /// also use [`wait_for_absent`](Self::wait_for_absent).
+    /// With this option, a waiter never goes to the back. If the time runs out or the grant is lost, it fails with
+    /// [`MissedTurn`](AcquireError::MissedTurn). **Later jobs then run without it.**
+    ///
+    /// # Not guaranteed
+    /// * **The turn is not kept through a disconnection.** A waiter whose process has no connection is still skipped
+    ///   without an error, and so is one whose session never hears of its grant. To prevent that, also use
+    ///   [`wait_for_absent`](Self::wait_for_absent). If the session can't renew a turn that it is already keeping, the
+    ///   waiter fails with `MissedTurn`.
+    /// * **The waiter doesn't wait out a [quarantine](crate::SessionBuilder::quarantine).** If its turn comes during
+    ///   one, it fails with `MissedTurn` at once, even if the lock is free.
     ///
     /// # Errors
     /// [`ConfigError`] if `up_to` is longer than 24 hours.

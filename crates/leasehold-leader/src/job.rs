@@ -156,11 +156,15 @@ impl Job {
     /// When `work` returns, the tick is done, so `work` handles its own errors. But if it returns after a shutdown has
     /// begun, the tick counts as interrupted, because the session may have refused a call of the work.
     ///
-    /// Each tick costs each process about seven round trips, and the one that runs it five more. Between ticks, it reads
-    /// the server's clock once a minute, and after each reconnection.
+    /// **A [drain](Session::drain) does not let a run finish.** Like a shutdown, it drops the work at once, and another
+    /// process starts the tick again.
+    ///
+    /// Each tick costs each process about seven round trips, and the one that runs it five more. Between ticks, it
+    /// reads the server's clock once a minute, and after each reconnection.
     ///
     /// # Errors
-    /// [`Closed`] if the session was shut down. That drops the work, and then releases the lock. It never returns `Ok`.
+    /// [`Closed`] if the session was drained or shut down. That drops the work, and then releases the lock. It never
+    /// returns `Ok`.
     ///
     /// # Panics
     /// If `work` does. That tick is not repeated, so the job goes on in the other processes. With `panic = "abort"`, a

@@ -93,7 +93,7 @@ impl Role {
     /// call `run` again.
     ///
     /// # Errors
-    /// [`Closed`] if the session was shut down.
+    /// [`Closed`] if the session was drained or shut down. Either drops the work at once.
     ///
     /// # Cancel safety
     /// Dropping the future drops the work, and gives up the role or the place in the queue.

@@ -101,6 +101,9 @@ impl<M: Mode> Guard<M> {
 
     /// Resolves when the lock is lost, with the reason; never if it is released first. The future can outlive the
     /// guard.
+    ///
+    /// It watches only this guard. After a successful `try_upgrade` or `downgrade` of a read-write lock it never
+    /// resolves, so call `lost` again on the new guard.
     pub fn lost(&self) -> LostFuture {
         LostFuture::new(&self.hold.state)
     }

@@ -154,6 +154,9 @@ impl RwLock {
     /// Turns a reader into the writer if nobody else reads. It overtakes waiting writers, and never waits itself, so two
     /// readers that try it don't block each other. One round trip, or three with a quarantine.
     ///
+    /// **A [`lost`](Guard::lost) future from before the upgrade never resolves for the writer.** Call `lost` again on
+    /// the new guard.
+    ///
     /// If Redis does not reply, the call is repeated until the lease ends.
     ///
     /// # Errors

@@ -184,15 +184,18 @@ impl Session {
     /// Lets the holders finish, and then stops the session, in at most `within`. Use it on SIGTERM if work can't be
     /// cancelled, as in `spawn_blocking`: [`shutdown`](Self::shutdown) would hand its lock to the next waiter while it runs.
     ///
-    /// Waiting calls end at once with [`Closed`](crate::AcquireError::Closed), grants that are not in a guard yet are
-    /// released, and roles and jobs drop their work. New acquires fail too, except that an [owner](crate::Owner) can acquire
-    /// a lock again that it holds in this session, if that needs no wait. Holders can also extend, upgrade and downgrade
-    /// their locks, and count latches down.
+    /// Waiting calls end at once with [`Closed`](crate::AcquireError::Closed), and grants that are not in a guard yet
+    /// are released. Roles and periodic jobs drop their work at once, while the running jobs of a `JobQueue` can
+    /// finish.
+    ///
+    /// New acquires fail too, so **work that needs another lock can't finish**. An [owner](crate::Owner) can still
+    /// re-enter a lock that it holds in this session, if that needs no wait. Holders can also extend, upgrade and
+    /// downgrade their locks, and count latches down.
     ///
     /// The session renews each guard until it is released or dropped. So **move the guard into the blocking closure**, and
-    /// keep polling the tasks that own one. Roles and jobs have no guard to move: tasks that they have spawned are not
-    /// protected. [`run`](Self::run) waits for a drain that is under way, but a call of `shutdown` during the drain
-    /// releases everything.
+    /// keep polling the tasks that own one. Roles and periodic jobs have no guard to move: tasks that they have spawned
+    /// are not protected. [`run`](Self::run) waits for a drain that is under way, but a call of `shutdown` during the
+    /// drain releases everything.
     ///
     /// **End the process after the drain.** Returning from `#[tokio::main]` is not enough: tokio waits for blocking work,
     /// which then runs on without its lock. Call [`std::process::exit`], or stop the runtime with
