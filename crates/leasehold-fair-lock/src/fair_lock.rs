@@ -81,8 +81,8 @@ pub type FairLockGuard = Guard<Held>;
 ///   [`waiter_deadline`](crate::SessionBuilder::waiter_deadline). If that process is alive after all, the waiter gets
 ///   its old place back. With [`wait_for_absent`](Self::wait_for_absent), the others wait for it. No event reports a
 ///   skipped waiter, or a grant that expired before its session heard of it.
-/// * Right after a failover or a slot migration, a session that has only just opened, or one of an earlier release, may
-///   skip waiters that have not found the new master yet. [`wait_for_absent`](Self::wait_for_absent) prevents that.
+/// * Right after a failover or a slot migration, a session that has only just opened, or one of a version before 0.1.1,
+///   may skip waiters that have not found the new master yet. [`wait_for_absent`](Self::wait_for_absent) prevents that.
 /// * A waiter misses its turn if it was granted the lock, but does not react for a whole
 ///   [`grant_lease`](crate::SessionBuilder::grant_lease): its process is frozen or cut off, or its future is not
 ///   polled. Once it learns of that grant, it goes to the end of the queue, and the session reports
@@ -140,7 +140,7 @@ impl FairLock {
     /// [`holders`](Self::holders) shows "kept for absent waiters". Only a new call that arrives before any waiter has
     /// returned can overtake them.
     ///
-    /// The option protects the waiters of this value and its clones, so use it in all processes. A process of a release
+    /// The option protects the waiters of this value and its clones, so use it in all processes. A process of a version
     /// without it keeps a turn only for its [`grant_lease`](crate::SessionBuilder::grant_lease). A waiter that returns
     /// after that closes the lock as if Redis had lost data.
     ///

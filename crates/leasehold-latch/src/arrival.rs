@@ -63,7 +63,7 @@ impl Latch {
 /// [`expires_after`](crate::LatchOptions::expires_after), or a minute after a reset unless it is armed again. Beyond
 /// that, a wait fails with [`Forgotten`](LatchError::Forgotten). The outcome of another generation never ends it.
 ///
-/// Releases without this type record no outcomes. If such a process arms the latch again, the previous generation is
+/// Versions without this type record no outcomes. If such a process arms the latch again, the previous generation is
 /// remembered only if an arrival has opened it.
 ///
 /// # Examples

@@ -50,7 +50,7 @@ const MAX_MEMBERS: usize = 64;
 /// # Order
 /// Members are sorted by the [name](crate::SessionBuilder::named) of their session, and then by the bytes of their key
 /// in Redis, such as `lh1:mutex:{item%3A6}`. That is not the order of their names: the kind of lock comes first, and
-/// `item:60` comes before `item:6`. Every release of this crate uses the same order.
+/// `item:60` comes before `item:6`. Every version of this crate uses the same order.
 ///
 /// # More than 64 locks
 /// If you can, work in batches, and release each one before you acquire the next. Or use one lock for many items, such

@@ -40,7 +40,7 @@ pub struct Run {
     pub tick: SystemTime,
     /// When the last attempt began.
     pub began: SystemTime,
-    /// When it ended; `None` if it has not, was interrupted, or ran in a process of an older release.
+    /// When it ended; `None` if it has not, was interrupted, or ran in a process of an older version.
     pub ended: Option<SystemTime>,
     /// How often the tick was begun.
     pub attempts: u32,
@@ -79,7 +79,7 @@ pub enum TickError {
         /// When it was due.
         tick: SystemTime,
     },
-    /// A tick was due or interrupted so long ago that Redis no longer shows whether a process of an older release has
+    /// A tick was due or interrupted so long ago that Redis no longer shows whether a process of an older version has
     /// completed it. It is skipped.
     #[error("the run of \"{name}\" for {} may not have been completed, but it is too late for another", utc(*.tick))]
     Forgotten {
