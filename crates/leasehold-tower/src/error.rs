@@ -13,9 +13,11 @@ pub enum LimitError {
     Overloaded {
         /// The semaphore.
         name: Name,
-        /// When the first lease of a permit ends, even if its process has died. Usually a request ends much sooner and
-        /// frees its permit, so set a short [`lease`](crate::LockOptions::lease). After a timeout that names a pause, it is
-        /// when the pause ends. After any other timeout without a reply from Redis, it is the time waited.
+        /// The time until the next lease ends, which frees a permit even if its process has died. Requests usually end
+        /// much sooner, so set a short [`lease`](crate::LockOptions::lease).
+        ///
+        /// If the request timed out during a pause, this is the time until the pause ends. If Redis has reported
+        /// neither a lease nor a pause, it is the time that the request waited.
         retry_after: Duration,
     },
     /// The permit could not be acquired for another reason: Redis was unreachable, say, or the name was not valid.

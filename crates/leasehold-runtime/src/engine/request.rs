@@ -138,7 +138,8 @@ impl<M: Mode> Request<M> {
     /// Takes a place in the queue now, and returns it. One round trip.
     ///
     /// Use it for jobs that are spawned: tasks start in any order, but places are served in the order in which they
-    /// were taken. See [`Place`].
+    /// were taken. See [`Place`]. Each place costs Redis work, so set [`max_waiters`](crate::LockOptions::max_waiters)
+    /// if the lock can be overloaded.
     ///
     /// # Errors
     /// As [`acquire_within`](Self::acquire_within), except those about waiting. While Redis is unreachable, this tries

@@ -87,6 +87,14 @@ impl SessionBuilder {
     ///
     /// [`connect`](Self::connect) repeats an attempt that times out, so it reports a silent server after twice this time.
     /// A refused connection fails at once.
+    ///
+    /// # Slow name servers
+    /// Each new connection looks up its host name, and a session runs only one lookup of a name at a time. If that
+    /// takes more than 250 ms, or a quarter of this timeout, connections use the previous addresses meanwhile. The
+    /// session closes those connections if the lookup fails, or no longer returns all of those addresses.
+    ///
+    /// If a server has TLS but no RESP3, the subscription needs a lookup of its own. Waiters poll until that lookup
+    /// succeeds in time.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.settings.timeouts.connect = timeout;
         self
@@ -133,8 +141,8 @@ impl SessionBuilder {
     /// How long the last fencing token of a name is kept after its grant. Default: 1 h. Tokens grow even after that, unless the
     /// server's clock is set back by more than the time since the last grant.
     ///
-    /// A short name takes about 150 bytes for that long. The setting of the process that made the last grant applies to
-    /// all. Semaphores have no tokens, so it does not affect them.
+    /// Each name keeps one small key for that long; the guide's measurements give its size. The setting of the process
+    /// that made the last grant applies to all. Semaphores have no tokens, so it does not affect them.
     ///
     /// With zero, a released lock leaves nothing behind, and an uncontended mutex is faster. You give up two things:
     /// * Protection from a server clock that is set back, or from a failover to a server whose clock is behind. The next

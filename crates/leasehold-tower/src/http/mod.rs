@@ -35,7 +35,7 @@ impl<F> PermitLayer<F> {
 /// # Responses
 /// | Cause | Status | `Retry-After` |
 /// |---|---|---|
-/// | no permit was free in time, or the queue was full | 503 | usually when the first lease of a permit ends, or a pause: see [`Overloaded`](crate::LimitError::Overloaded) |
+/// | no permit was free in time, or the queue was full | 503 | usually the time until a lease or the pause ends: see [`Overloaded`](crate::LimitError::Overloaded) |
 /// | Redis is unreachable, full or failing over, or the session is shut down | 503 | 1 s |
 /// | the semaphore's name, which usually comes from the request, is empty or too long | 400 | |
 /// | an option, a weight or the limit is not valid, or the weight exceeds the limit | 500 | |
