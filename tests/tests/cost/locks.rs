@@ -1,7 +1,7 @@
 //! The calls that sessions send, and the commands that their scripts run. Only a real server shows the latter.
 
 use futures_util::future::join_all;
-use leasehold::{AcquireError, LockOptions, Session};
+use leasehold::{AcquireError, LockOptions, Semaphore, Session};
 use leasehold_tests::lock::Lock;
 use leasehold_tests::rig::Monitor;
 use leasehold_tests::scenarios::Kind;
@@ -105,6 +105,23 @@ async fn tombstone_of_another_call_costs_two_commands() {
         let work = Work::recorded(&monitor, &server).await;
         assert!(work.commands <= ROUNDS * (budget(kind).0 + 2), "{kind:?}: {work:?}");
     }
+}
+
+#[tokio::test]
+async fn cool_down_keeps_other_releases_on_the_fast_path() {
+    let server = server().await;
+    let session = session(&server).await;
+    let limit = |options| Semaphore::with_options(&session, "limit", 100, options).unwrap();
+    let cooling = limit(LockOptions::default().hold_at_least(3 * TIMEOUT));
+    cooling.acquire().await.unwrap().release().await.unwrap();
+    let plain = limit(LockOptions::default());
+    let permits = join_all((0..ROUNDS).map(|_| plain.acquire())).await;
+    let monitor = Monitor::of(&server);
+    for released in join_all(permits.into_iter().map(|permit| permit.unwrap().release())).await {
+        released.unwrap();
+    }
+    let work = Work::recorded(&monitor, &server).await;
+    assert!(work.calls < ROUNDS / 2 && work.commands <= ROUNDS * 7, "{work:?}");
 }
 
 /// Calls that are made at the same time travel together, and that adds no commands.

@@ -48,14 +48,18 @@ if quick then return quick end
 --#include group
 
 local group = read_group(keys, words, sizes, 4, 1)
-quick = is_plain and not is_alone and each_lock(group, function(at, first, last)
-  if last - first + 1 >= LEAST_SHARING_CALLS then return end -- the next path shares its commands
+local function release_each(at, first, last)
   local holds, queue, _, _, notes = keys_of(group, at)
   if not are_calm and redis.call('EXISTS', queue) == 1 then return end
   for call = first, last do
     group.replies[call] = release_quickly(words_of(group, call), holds, notes)
     if not group.replies[call] then return end
   end
+end
+
+-- A lock with many calls is left to the next path, where they share their commands.
+quick = is_plain and not is_alone and each_lock(group, function(at, first, last)
+  if last - first + 1 < LEAST_SHARING_CALLS then release_each(at, first, last) end
 end)
 if quick then return quick end
 
@@ -70,6 +74,8 @@ quick = is_plain and each_lock(group, function(at, first, last)
   local lock = { terms = terms, holds = holds, queue = queue, timeouts = timeouts, notes = notes }
   local count, reply = hand_over_permits(lock, { unpack(words, group.shared + first, group.shared + last) })
   for call = first, first + count - 1 do group.replies[call] = reply end
+  -- That path refuses a semaphore with an adopted hold or a cool-down, which must not slow its other holders down.
+  if count == 0 and last - first + 1 >= LEAST_SHARING_CALLS then release_each(at, first, last) end
 end)
 if quick then return quick end
 
