@@ -20,7 +20,7 @@ use crate::clock::{AtomicMoment, Moment, now};
 use crate::error::BackendError;
 use crate::mutex::Mutex;
 
-/// After a batch has taken longer than this, the server counts as behind for this long.
+/// After concurrent calls have taken longer than this, the server counts as behind for this long.
 pub(crate) const MAX_HEALTHY_LATENCY: Duration = Duration::from_millis(250);
 
 /// A server is near if it has ever answered this fast.
@@ -111,7 +111,7 @@ impl ServerHealth {
         !self.behind_until.get().passed()
     }
 
-    /// Whether no batch so far has been answered within [`MAX_NEARBY_LATENCY`].
+    /// Whether no concurrent calls so far have been answered within [`MAX_NEARBY_LATENCY`].
     pub(crate) fn is_distant(&self) -> bool {
         !self.is_near.load(Ordering::Relaxed)
     }
@@ -145,7 +145,7 @@ impl ServerHealth {
         self.asked.lower_to(at);
     }
 
-    /// Records the latency of a batch that was sent at `asked` and answered at `at`.
+    /// Records the latency of concurrent calls that were sent at `asked` and answered at `at`.
     pub(super) fn took(&self, asked: Moment, at: Moment) {
         self.is_near.fetch_or(at.since(asked) <= MAX_NEARBY_LATENCY, Ordering::Relaxed);
         if at.since(asked) > MAX_HEALTHY_LATENCY {
