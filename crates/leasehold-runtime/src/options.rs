@@ -173,8 +173,8 @@ impl LockOptions {
     ///
     /// The lock also stays closed if its holder crashes. If this time is longer than the lease, the session extends the
     /// hold in Redis with a background renewal as soon as you have the guard. A crash or a
-    /// [`detach`](crate::Guard::detach) before that renewal still opens the lock after one lease. After a wait, a crash
-    /// before the first renewal can open it after only the [`grant_lease`](crate::SessionBuilder::grant_lease).
+    /// [`detach`](crate::Guard::detach) before that renewal still opens the lock after one lease. A lock that was handed over
+    /// starts with the [`grant_lease`](crate::SessionBuilder::grant_lease), so that counts as its lease here.
     pub fn hold_at_least(mut self, least: Duration) -> Self {
         self.hold_at_least = least;
         self.with_fitting_defaults()

@@ -42,6 +42,25 @@ fn lock_stays_closed_after_a_crash() {
 }
 
 #[test]
+fn handed_over_lock_stays_closed_after_a_crash() {
+    simulated(Kind::EXCLUSIVE, async |rig| {
+        let other = rig.lock().await;
+        let lock = rig.lock_with(LockOptions::default().hold_at_least(10 * SECOND)).await;
+        let hold = other.acquire().await;
+        let (_hold, ()) = tokio::join!(lock.acquire(), async {
+            sleep(100 * MS).await;
+            hold.release().await;
+        });
+        sleep(HAND_OVER).await;
+        rig.kill(lock.client());
+        sleep(9 * SECOND).await;
+        assert!(other.is_locked().await);
+        sleep(MINUTE).await;
+        assert!(!other.is_locked().await);
+    });
+}
+
+#[test]
 fn extension_costs_one_renewal() {
     simulated(&[Kind::Mutex], async |rig| {
         let [renewed, fixed] = renewed_and_fixed();

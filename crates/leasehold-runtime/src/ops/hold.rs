@@ -103,8 +103,11 @@ impl Hold {
                 self.state.limit_to(now.plus(plan.options().longest_hold()));
             }
             self.state.hand_out();
-            // Only a renewal makes `hold_at_least` survive a crash.
-            if plan.minimum_hold_left() > self.lease() {
+            // Only a renewal makes `hold_at_least` survive a crash. A lock that was handed over has just the grant lease.
+            let first = self.session.core.settings.first_lease(plan.options());
+            let stored =
+                if self.state.deadline().since(now) <= first { first } else { self.lease() };
+            if plan.minimum_hold_left() > stored {
                 self.state.set_owes_renewal(!plan.options().renewed);
                 self.session.core.schedule.bring_forward(&self.job(), now);
             }
