@@ -147,6 +147,8 @@ impl Acquisitions {
         // The callbacks of a loss may lock the table.
         drop(table);
         self.closed.cancel();
+        // A revoked grant keeps its lock closed, so it must not queue behind the cancellations of thousands of waiters.
+        ending.sort_by_key(|(phase, ..)| !matches!(phase, AcquisitionPhase::Held(_)));
         let mut ended = Vec::new();
         for (phase, plan, calls, cleanup) in ending {
             match phase {
