@@ -1,5 +1,8 @@
 //! Runs one simulation.
 
+use std::any::Any;
+
+use futures_util::future::LocalBoxFuture;
 use tokio::runtime::Builder;
 
 use crate::randomness::seed_this_thread;
@@ -15,8 +18,18 @@ use crate::randomness::seed_this_thread;
 pub fn simulate<T, F>(seed: u64, simulation: impl FnOnce() -> F + Send + 'static) -> T
 where
     T: Send + 'static,
-    F: Future<Output = T>,
+    F: Future<Output = T> + 'static,
 {
+    let erased: Simulation =
+        Box::new(|| Box::pin(async { Box::new(simulation().await) as Output }));
+    *run_in_thread(seed, erased).downcast().expect("the simulation's own output")
+}
+
+type Output = Box<dyn Any + Send>;
+type Simulation = Box<dyn FnOnce() -> LocalBoxFuture<'static, Output> + Send>;
+
+/// Not generic, or each test would compile a thread and a scheduler of its own.
+fn run_in_thread(seed: u64, simulation: Simulation) -> Output {
     let run = move || {
         seed_this_thread(seed);
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();

@@ -45,7 +45,8 @@ pub(crate) fn spawn<T: Send + 'static>(
     task: impl Future<Output = T> + Send + 'static,
 ) -> JoinHandle<T> {
     let client = client.clone();
-    tokio::spawn(async move { client.run(task).await })
+    // Boxed, so that tokio's task is compiled once for each output, and not for each caller.
+    tokio::spawn(futures_util::FutureExt::boxed(async move { client.run(task).await }))
 }
 
 /// Delays all messages to a client until `span` is over.
