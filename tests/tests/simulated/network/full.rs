@@ -54,3 +54,23 @@ fn holds_of_a_quarantine_survive() {
         use_lock(&new).await.unwrap();
     });
 }
+
+#[test]
+fn one_lost_test_message_does_not_make_a_full_server_a_proxy() {
+    play(async |network| {
+        let group = Replicated::start(network, 1, 3, 3);
+        let end = Instant::now() + MINUTE;
+        group.primary().fill_until(end);
+        let (session, _) = open(group.session(0).quarantine(3, 3 * SECOND)).await;
+        sleep_until(end).await;
+        group.primary().lose_message("test");
+        while let Err(error) = lock(&session).acquire().await {
+            assert!(
+                error.to_string().contains("out of memory") && end.elapsed() < MINUTE,
+                "{error}"
+            );
+            sleep(100 * MS).await;
+        }
+        group.primary().assert_faults_fired();
+    });
+}
