@@ -31,7 +31,7 @@ async fn burst_runs_in_order(lock: &Lock, jobs: u32) {
 fn calls_of_one_task_keep_their_order() {
     simulated(Kind::EXCLUSIVE, async |rig| {
         let lock = rig.lock().await;
-        for jobs in [300, 2, 34, 1200] {
+        for jobs in [300, 2, 4, 5, 34, 1200] {
             burst_runs_in_order(&lock, jobs).await;
         }
     });
