@@ -10,7 +10,7 @@
 //! # Understand
 //!
 //! * [When to lock](when_to_lock): transactions, scripts, other lock services
-//! * [Concepts and defaults](concepts): every option, with its flag
+//! * [Concepts and defaults](concepts): the options of locks and sessions, with their flags
 //! * [Choosing a primitive](primitives): how to use each
 //! * [Loss and fencing](loss_and_fencing): when two holders are possible
 //!

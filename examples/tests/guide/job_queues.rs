@@ -30,7 +30,8 @@ pub(crate) async fn start() -> Result<(), Box<dyn std::error::Error>> {
 async fn deliver(client: &reqwest::Client, job: &Delivery) -> Result<(), Failure> {
     let receiver = crate::argument(2); // Look up the address of the customer `job.key()`.
     let request = client.post(format!("{receiver}/{}", job.key())).body(job.payload().to_vec());
-    let sent = request.header("idempotency-key", job.id()).send().await;
+    let id = format!("{}/{}", job.key(), job.id());
+    let sent = request.header("idempotency-key", id).send().await;
     // Errors are logged and stored, and a URL may contain a secret.
     match sent.map_err(reqwest::Error::without_url)?.status() {
         status if status.is_success() => Ok(()),
