@@ -74,7 +74,7 @@ pub(crate) async fn run(connection: &Connection, it: Job) -> Result<u8, Failure>
     let missing = given.filter(|_| jobs.is_empty());
     if let Some(name) = &missing {
         say(format!(
-            "there is no record of a job \"{name}\"; processes of older releases keep none"
+            "there is no record of a job \"{name}\"; processes of older versions keep none"
         ));
     }
     it.output.print(Jobs { jobs }, |found| {
