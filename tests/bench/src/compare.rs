@@ -14,8 +14,6 @@ use crate::{Result, rounds};
 
 pub const SECTION: &str = "Beside the last release: acquired and released per second";
 
-pub const ONE_TASK: &str = "uncontended mutexes, 1 task";
-pub const EIGHT_TASKS: &str = "uncontended mutexes, 8 tasks";
 pub const MUTEXES: &str = "uncontended mutexes, 64 tasks";
 pub const NO_FENCE_MEMORY: &str = "uncontended mutexes, 64 tasks, fence_memory zero";
 pub const CLUSTER: &str = "uncontended mutexes, 64 tasks, cluster";
@@ -56,10 +54,6 @@ fn plan() -> Vec<Run> {
     let both = |run: Run| vec![run.clone(), run.with_build(Build::LastRelease)];
     let held = Work::For(Duration::from_millis(1));
     [
-        both(free(ONE_TASK, MUTEX, 1)),
-        vec![rslock(ONE_TASK, 1)],
-        both(free(EIGHT_TASKS, MUTEX, 8)),
-        vec![rslock(EIGHT_TASKS, 8)],
         both(free(MUTEXES, MUTEX, 64)),
         vec![rslock(MUTEXES, 64).row(NO_FENCE_MEMORY, per_second)],
         vec![free(NO_FENCE_MEMORY, FORGETFUL, 64)],

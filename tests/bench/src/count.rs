@@ -24,20 +24,26 @@ pub const REDIS: &str = "Instructions of Redis for each acquired and released lo
 pub const CLIENT: &str = "Instructions of the client for the same";
 
 pub const GROUPS: &str = "uncontended mutexes, groups of 16";
+pub const ONE_LIMIT: &str = "permits of one semaphore, groups of 16";
 pub const HAND_OVER: &str = "hand-over of a mutex, 1 waiter";
 
 type Load = (&'static str, Kind, Step);
 
 /// The loads beside the last release.
-const LOADS: [Load; 13] = [
+const LOADS: [Load; 18] = [
     (GROUPS, Kind::Mutex, Step::Group(GROUP)),
     ("uncontended permits, groups of 16", Kind::Permit, Step::Group(GROUP)),
     ("uncontended read locks, groups of 16", Kind::Read, Step::Group(GROUP)),
     ("uncontended write locks, groups of 16", Kind::Write, Step::Group(GROUP)),
+    (ONE_LIMIT, Kind::Pool, Step::OneName),
     ("uncontended mutex, alone", Kind::Mutex, Step::Alone),
     ("uncontended permit, alone", Kind::Permit, Step::Alone),
     ("uncontended read lock, alone", Kind::Read, Step::Alone),
     ("uncontended write lock, alone", Kind::Write, Step::Alone),
+    ("uncontended mutex, beside a tombstone", Kind::Mutex, Step::BesideTombstone),
+    ("uncontended permit, beside a tombstone", Kind::Permit, Step::BesideTombstone),
+    ("uncontended read lock, beside a tombstone", Kind::Read, Step::BesideTombstone),
+    ("uncontended write lock, beside a tombstone", Kind::Write, Step::BesideTombstone),
     (HAND_OVER, Kind::Mutex, Step::HandOver(1)),
     ("hand-over of a mutex, 7 waiters", Kind::Mutex, Step::HandOver(7)),
     ("hand-over of a permit, 1 waiter", Kind::Permit, Step::HandOver(1)),

@@ -9,6 +9,7 @@ use crate::overload::load::{Limiter, Subject};
 use crate::overload::{DEADLINES, FLEETS, LABELS, Row, SERVED, TENANTS_RATE};
 use crate::plan::{BUSY, BYTES_LEFT, FREE, HAND_OVER, LEASES, LEFT, PRIMITIVES};
 use crate::queue;
+use crate::service;
 use crate::table::{Table, readable};
 
 const DISTANT: &str = ", 1 ms away";
@@ -84,6 +85,27 @@ pub fn overload(table: &Table) -> Result<String> {
     for (title, row, limiter) in rows {
         let cell = |limiter: Limiter| figure(table, SERVED, &row.name(), limiter.name());
         text += &format!("| {title} | {} | {} |\n", cell(Limiter::Tokio)?, cell(limiter)?);
+    }
+    Ok(text)
+}
+
+pub fn service(table: &Table) -> Result<String> {
+    let [median, tail] = [service::MEDIAN, service::TAIL]
+        .map(|row| figure(table, service::LATENCY, row, service::ADDED));
+    let mut text = format!(
+        "In an axum service with 1,000 requests a second and Redis on the same machine, the tower layer adds {} ms to the\n\
+         median latency, and {} ms to the 99th percentile.\n\n\
+         [Larger listpacks][operations] trade the CPU time of Redis for its memory:\n\n\
+         | | {} | {} |\n|---|--:|--:|\n",
+        median?,
+        tail?,
+        service::DEFAULTS,
+        service::LISTPACKS
+    );
+    for row in table.rows(service::MEMORY) {
+        let cell = |column| figure(table, service::MEMORY, row, column);
+        text +=
+            &format!("| {row} | {} | {} |\n", cell(service::DEFAULTS)?, cell(service::LISTPACKS)?);
     }
     Ok(text)
 }

@@ -3,7 +3,8 @@
 use crate::build::{Build, LAST_RELEASE, TREE};
 use crate::load::Work;
 use crate::locks::{MUTEX, RSLOCK};
-use crate::plan::{self, Run};
+use crate::plan::Network::{Distant, Loopback};
+use crate::plan::{self, Network, Run};
 use crate::table::Table;
 use crate::{Result, compare, count, rounds, server};
 
@@ -12,9 +13,19 @@ pub const SECTION: &str = "Uncontended mutexes: acquired and released per second
 /// Selects the rows that need no valgrind.
 pub const TIMED: &str = "timed";
 
+const LOADS: [(usize, Network); 7] = [
+    (1, Loopback),
+    (2, Loopback),
+    (8, Loopback),
+    (64, Loopback),
+    (1, Distant),
+    (2, Distant),
+    (8, Distant),
+];
+
 /// Times and counts the loads whose names contain the text. `extra` names the commit of [`Build::Extra`], to time it too.
 pub async fn measure(text: &str, extra: Option<&str>) -> Result<Table> {
-    let mut plan = [1, 8, 64].map(|tasks| runs(tasks, extra)).concat();
+    let mut plan = LOADS.map(|(tasks, network)| runs(tasks, network, extra)).concat();
     plan.retain(|run| run.rows[0].0.contains(text));
     let mut table = match plan.is_empty() {
         true => Table::new(format!("{}.", server::machine()?)),
@@ -28,13 +39,15 @@ pub async fn measure(text: &str, extra: Option<&str>) -> Result<Table> {
     Ok(table)
 }
 
-pub fn timed_row(tasks: usize) -> String {
-    format!("{}, {TIMED}", plan::count(tasks, "task"))
+pub fn timed_row(tasks: usize, network: Network) -> String {
+    let place = if network == Distant { ", 1 ms away" } else { "" };
+    format!("{}{place}, {TIMED}", plan::count(tasks, "task"))
 }
 
 /// The working tree runs between the two that its limits refer to.
-fn runs(tasks: usize, extra: Option<&str>) -> Vec<Run> {
-    let run = |lock| compare::run(SECTION, &timed_row(tasks), lock, [tasks, tasks], Work::Nothing);
+fn runs(tasks: usize, network: Network, extra: Option<&str>) -> Vec<Run> {
+    let row = timed_row(tasks, network);
+    let run = |lock| compare::run(SECTION, &row, lock, [tasks, tasks], Work::Nothing).at(network);
     let mut runs = vec![
         Run { column: RSLOCK.into(), ..run(RSLOCK) },
         run(MUTEX),

@@ -10,11 +10,12 @@ use crate::locks::{BARE, FORGETFUL, MUTEX, OTHERS, RSLOCK, UNSUBSCRIBED};
 use crate::overload::load::Limiter;
 use crate::overload::load::Subject::{Semaphore, Tenants};
 use crate::overload::{self, Row};
+use crate::plan::Network::{self, Distant, Loopback};
 use crate::plan::{
     BYTES_LEFT, FEW, FREE, GROWTH, HAND_OVER, KEYS_LEFT, LEFT, MANY, PRIMITIVES, SERVER_TIME,
 };
 use crate::table::{Cell, Table, quantile, readable};
-use crate::{command, compare, count, last_release, queue};
+use crate::{command, compare, count, last_release, queue, service};
 use Bound::{AtLeast, AtMost};
 
 #[derive(Debug, Clone, Copy)]
@@ -48,22 +49,30 @@ const WITHOUT_MESSAGES: Bound = AtMost(1.0);
 const SHARE_OF_RSLOCK: [(&str, f64); 2] =
     [(compare::MUTEXES, 0.9), (compare::NO_FENCE_MEMORY, 1.0)];
 
-/// The loads that have to be as fast as in the last release.
-const COMPARED_LOADS: [&str; 7] = [
-    compare::ONE_TASK,
-    compare::EIGHT_TASKS,
-    compare::MUTEXES,
-    compare::CLUSTER,
-    compare::PERMITS,
-    compare::SEMAPHORE,
-    compare::BUSY,
+/// The same for the loads of `last_release.rs`, by their tasks and their network.
+const SHARE_OF_RSLOCK_BY_TASKS: [(usize, Network, f64); 7] = [
+    (1, Loopback, 0.55),
+    (2, Loopback, 0.55),
+    (8, Loopback, 0.5),
+    (64, Loopback, 1.0),
+    (1, Distant, 0.85),
+    (2, Distant, 0.85),
+    (8, Distant, 0.85),
 ];
+
+/// The bound for the instructions of Redis beside another caller's tombstone / without one.
+const BESIDE_A_TOMBSTONE: Bound = AtMost(1.08);
+
+/// The loads that have to be as fast as in the last release.
+const COMPARED_LOADS: [&str; 5] =
+    [compare::MUTEXES, compare::CLUSTER, compare::PERMITS, compare::SEMAPHORE, compare::BUSY];
 
 /// The same speed, within the noise of a measurement.
 const NO_SLOWER: f64 = 0.95;
 
-/// The bounds for uncontended mutexes / those of the last release: each section, and a word for it.
-const BESIDE_THE_LAST_RELEASE: [(&str, &str, Bound); 3] = [
+/// The bounds for each load / the same in the last release: each section, and a word for it.
+const BESIDE_THE_LAST_RELEASE: [(&str, &str, Bound); 4] = [
+    (service::RATES, "speed", AtLeast(NO_SLOWER)),
     (last_release::SECTION, "speed", AtLeast(NO_SLOWER)),
     (count::REDIS, "instructions of Redis", AtMost(1.03)),
     (count::CLIENT, "instructions of the client", AtMost(1.03)),
@@ -94,13 +103,14 @@ const REDIS_UNDER_OVERLOAD: [(Row, f64); 2] =
 
 /// Limits on single figures: the section, a word for it, the row, the column and the largest value. The instructions
 /// are those of x86-64, with Redis 7.0.
-const LARGEST: [(&str, &str, &str, &str, f64); 9] = [
+const LARGEST: [(&str, &str, &str, &str, f64); 10] = [
     (queue::NEAR, "the job queue", queue::IDLE, queue::OURS, 1.2),
     (command::SECTION, "the command", command::LS_FIRST, TREE, 1000.0),
     (command::SECTION, "the command", command::TOP_FIRST, TREE, 1000.0),
     (command::SECTION, "the command", command::TOP_SERVER, TREE, 5.0),
     (count::REDIS, "instructions of Redis", count::GROUPS, TREE, 80_000.0),
     (count::CLIENT, "instructions of the client", count::GROUPS, TREE, 35_000.0),
+    (count::REDIS, "instructions of Redis", count::ONE_LIMIT, TREE, 100_000.0),
     (count::REDIS, "instructions of Redis", count::HAND_OVER, TREE, 400_000.0),
     (LEFT, "released names", KEYS_LEFT, FORGETFUL, 0.0),
     // Redis keeps some scripts and statistics, however many names there were.
@@ -149,6 +159,7 @@ pub fn check(table: &Table) -> Vec<Verdict> {
         in_any_round(table),
         in_the_median(table),
         largest(table),
+        beside_a_tombstone(table),
         beside_the_last_release(table),
         under_overload(table),
         overload_beside_the_last_release(table),
@@ -182,8 +193,7 @@ fn in_any_round(table: &Table) -> Vec<Verdict> {
 
 /// Limits on ratios that have many rounds.
 fn in_the_median(table: &Table) -> Vec<Verdict> {
-    let many_tasks = last_release::timed_row(64);
-    let verdict = |section, row, [above, below]: [&str; 2], bound: Bound| {
+    let verdict = |section, row: &str, [above, below]: [&str; 2], bound: Bound| {
         let ratios = table.ratios(section, row, above, below).filter(|all| !all.is_empty())?;
         let [low, median, high] = [0.25, 0.5, 0.75].map(|share| quantile(&ratios, share));
         let figures = format!("{median:.2} (half of the rounds: {low:.2} to {high:.2})");
@@ -194,7 +204,10 @@ fn in_the_median(table: &Table) -> Vec<Verdict> {
         .map(|row| verdict(compare::SECTION, row, [TREE, LAST_RELEASE], AtLeast(NO_SLOWER)));
     let shares = SHARE_OF_RSLOCK
         .map(|(row, share)| verdict(compare::SECTION, row, [TREE, RSLOCK], AtLeast(share)));
-    let lead = verdict(last_release::SECTION, &many_tasks, [TREE, RSLOCK], AtLeast(1.0));
+    let by_tasks = SHARE_OF_RSLOCK_BY_TASKS.map(|(tasks, network, share)| {
+        let row = last_release::timed_row(tasks, network);
+        verdict(last_release::SECTION, &row, [TREE, RSLOCK], AtLeast(share))
+    });
     let ls = verdict(
         command::SECTION,
         command::LS_SERVER,
@@ -211,7 +224,8 @@ fn in_the_median(table: &Table) -> Vec<Verdict> {
     speeds
         .into_iter()
         .chain(shares)
-        .chain([lead, ls])
+        .chain(by_tasks)
+        .chain([ls])
         .chain(etcd)
         .chain(groupmq)
         .chain(backlog)
@@ -226,6 +240,18 @@ fn largest(table: &Table) -> Vec<Verdict> {
         Some(Verdict { is_met: bound.allows(value), text })
     };
     LARGEST.into_iter().filter_map(verdict).collect()
+}
+
+fn beside_a_tombstone(table: &Table) -> Vec<Verdict> {
+    let value = |row: &str| table.value(count::REDIS, row, TREE);
+    let verdict = |row: &str| {
+        let alone = format!("{}alone", row.strip_suffix("beside a tombstone")?);
+        let ratio = value(row)? / value(&alone)?;
+        let text =
+            format!("instructions of Redis, {row} / alone: {ratio:.3}; {BESIDE_A_TOMBSTONE}");
+        Some(Verdict { is_met: BESIDE_A_TOMBSTONE.allows(ratio), text })
+    };
+    table.rows(count::REDIS).into_iter().filter_map(verdict).collect()
 }
 
 fn beside_the_last_release(table: &Table) -> Vec<Verdict> {

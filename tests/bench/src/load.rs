@@ -28,6 +28,8 @@ pub struct Load {
     /// How many locks the tasks share.
     pub names: usize,
     pub work: Work,
+    /// How many more tasks hold the first lock throughout.
+    pub holders: usize,
     /// How long this is measured, after all tasks have had time to begin.
     pub window: Duration,
     /// Whether everybody releases at the end. Otherwise the process just ends.
@@ -57,6 +59,8 @@ pub struct Sample {
     pub acquired: Vec<u32>,
     /// From the call of `release` until another task had the lock.
     pub hand_overs: Vec<Duration>,
+    /// Of HTTP requests.
+    pub latencies: Vec<Duration>,
     pub longest_wait: Duration,
     /// How long all tasks together have held their locks, with [`Work::For`].
     pub held: Duration,
@@ -172,17 +176,21 @@ impl Load {
         let holders: Vec<Arc<watch::Sender<Holder>>> =
             (0..self.names).map(|_| Arc::default()).collect();
         let task = |number| {
-            let name = number * self.names / self.tasks;
+            let (name, work) = if number < self.tasks {
+                (number * self.names / self.tasks, self.work)
+            } else {
+                (0, Work::UntilTheEnd)
+            };
             Task {
                 number,
                 lock: L::new(&clients[number % clients.len()], &format!("{} {name}", self.id)),
-                work: self.work,
+                work,
                 record: Arc::default(),
                 holder: holders[name].clone(),
                 ended: ended.clone(),
             }
         };
-        (0..self.tasks).map(task).collect()
+        (0..self.tasks + self.holders).map(task).collect()
     }
 
     /// Gives all tasks time to begin. If many of them queue, this waits until the server has little to do, or until

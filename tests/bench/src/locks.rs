@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{FutureExt, LocalBoxFuture};
 use leasehold::mutex::PassingMutex;
 use leasehold::{Event, FairLock, LockOptions, RwLock, Semaphore, Session, SessionBuilder};
 use redis::aio::MultiplexedConnection;
@@ -39,6 +39,13 @@ pub const POOL: &str = "Semaphore (32)";
 pub const POOL_LIMIT: u32 = 32;
 /// A semaphore with a permit for everybody, so nobody waits.
 pub const PERMITS: &str = "Semaphore (1,000,000)";
+/// The same, but every hundredth acquire is cancelled before its reply.
+pub const CANCELLING: &str = "Semaphore, cancelling";
+/// A semaphore with 256 permits, whose guards are dropped instead of released.
+pub const DROPPING: &str = "Semaphore, dropping";
+/// The service of `service/http.rs`.
+pub const WITH_LAYER: &str = "with the layer";
+pub const WITHOUT_LAYER: &str = "without the layer";
 /// The primitives of leasehold, so that only one task has the lock at a time.
 pub const OURS: &[&str] = &[MUTEX, FAIR_LOCK, WRITE, PERMIT];
 
@@ -65,6 +72,10 @@ pub fn run<'a>(lock: &str, load: &'a Load) -> LocalBoxFuture<'a, Sample> {
         PERMIT => load.run::<OurPermit>(),
         POOL => load.run::<OurPool>(),
         PERMITS => load.run::<OurPermits>(),
+        CANCELLING => load.run::<OurCancelledPermits>(),
+        DROPPING => load.run::<OurDroppedPermits>(),
+        #[cfg(feature = "timed")]
+        WITH_LAYER | WITHOUT_LAYER => Box::pin(crate::service::http::run(load, lock == WITH_LAYER)),
         RSLOCK => load.run::<Rslock>(),
         #[cfg(feature = "others")]
         REDLOCK => load.run::<others::Redlock>(),
@@ -236,6 +247,49 @@ leasehold! {
     OurPermit(Semaphore), |session, name, options| Semaphore::with_options(session, name, 1, options), |lock| lock;
     OurPool(Semaphore), |session, name, options| Semaphore::with_options(session, name, POOL_LIMIT, options), |lock| lock;
     OurPermits(Semaphore), |session, name, options| Semaphore::with_options(session, name, 1_000_000, options), |lock| lock;
+}
+
+pub struct OurCancelledPermits(OurPermits);
+
+impl Lock for OurCancelledPermits {
+    type Client = Session;
+
+    async fn connect(url: &str) -> Session {
+        OurPermits::connect(url).await
+    }
+
+    fn new(session: &Session, name: &str) -> Self {
+        Self(OurPermits::new(session, name))
+    }
+
+    async fn hold(&self, work: impl Future<Output = ()> + Send + 'static) {
+        static HOLDS: AtomicUsize = AtomicUsize::new(0);
+        let Self(permits) = self;
+        if HOLDS.fetch_add(1, Ordering::Relaxed).is_multiple_of(99) {
+            drop(permits.0.acquire().now_or_never());
+        }
+        permits.hold(work).await;
+    }
+}
+
+pub struct OurDroppedPermits(Semaphore);
+
+impl Lock for OurDroppedPermits {
+    type Client = Session;
+
+    async fn connect(url: &str) -> Session {
+        OurPermits::connect(url).await
+    }
+
+    fn new(session: &Session, name: &str) -> Self {
+        // With a limit that is never reached, the releases could fall behind unnoticed.
+        Self(Semaphore::new(session, name, 256).expect("a valid lock"))
+    }
+
+    async fn hold(&self, work: impl Future<Output = ()> + Send + 'static) {
+        let _guard = self.0.acquire().await.expect("a lock");
+        work.await;
+    }
 }
 
 pub struct OurForgetfulMutex(OurMutex);

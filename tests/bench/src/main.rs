@@ -1,8 +1,9 @@
 //! Compares the locks of leasehold with bare commands, with other crates and with the last release. `scripts/bench`
 //! runs it, and the README has the method and the figures.
 //!
-//! It has eight parts: `plan.rs` lists what is timed beside other crates, `compare.rs` what is timed beside the last
+//! It has nine parts: `plan.rs` lists what is timed beside other crates, `compare.rs` what is timed beside the last
 //! release, and `count.rs` whose instructions are counted. `last_release.rs` does both for uncontended mutexes.
+//! `service.rs` times what services do.
 //! `overload.rs` offers more requests than a limit can serve, `command.rs` measures the command, `quarantine.rs`
 //! that option, and `queue.rs` the job queue. `limits.rs` says how fast leasehold has to be.
 //!
@@ -30,6 +31,7 @@ mod quarantine;
 mod queue;
 mod rounds;
 mod server;
+mod service;
 mod table;
 
 use std::error::Error;
@@ -44,6 +46,7 @@ const ROUNDS: usize = 3;
 /// The names of the parts. Each one keeps its last complete results as `NAME.json` in the working directory.
 const PEERS: &str = "results";
 const COMPARE: &str = "compare";
+const SERVICE: &str = "service";
 const COUNT: &str = "count";
 const LAST_RELEASE: &str = "last_release";
 const OVERLOAD: &str = "overload";
@@ -88,6 +91,7 @@ async fn run(arguments: &[&str]) -> Result<()> {
             passed >= Passed::Loads
         }
         (["--compare"], _) => report(COMPARE, &compare::measure(text).await?, text)? == Passed::All,
+        (["--service"], _) => report(SERVICE, &service::measure(text).await?, text)? == Passed::All,
         (["--count"], _) => report(COUNT, &count::measure(text).await?, text)? == Passed::All,
         (["--last-release"], _) => {
             report(LAST_RELEASE, &last_release::measure(text, None).await?, text)? == Passed::All
@@ -121,6 +125,7 @@ async fn run(arguments: &[&str]) -> Result<()> {
 async fn everything() -> Result<bool> {
     let mut passed = report(PEERS, &plan::measure("", ROUNDS).await?, "")?;
     passed = passed.min(report(COMPARE, &compare::measure("").await?, "")?);
+    passed = passed.min(report(SERVICE, &service::measure("").await?, "")?);
     passed = passed.min(report(OVERLOAD, &overload::measure("", overload::ROUNDS).await?, "")?);
     passed = passed.min(report(COMMAND, &command::measure().await?, "")?);
     #[cfg(feature = "quarantine")]

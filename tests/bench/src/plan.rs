@@ -37,6 +37,8 @@ pub enum Network {
     Distant,
     /// The loopback interface, and a cluster with three masters.
     Cluster,
+    /// The loopback interface, and a server with the settings that save memory.
+    LargeListpacks,
 }
 
 pub const FREE: &str = "Uncontended locks: acquired and released per second";
@@ -146,8 +148,7 @@ fn commands() -> Vec<Run> {
 fn primitives() -> Vec<Run> {
     let hold = Load { work: Work::UntilTheEnd, window: Duration::ZERO, ..free(10_000) };
     let wait = shared(10_000, Work::UntilTheEnd, Duration::ZERO);
-    let memory = |sample: &Sample| sample.begin.memory / sample.acquired.len() as f64;
-    let run = |load, row: &str, figure| Run::new(PRIMITIVES, load).row(row, figure);
+    let run = |load, row: &str, figure: Figure| Run::new(PRIMITIVES, load).row(row, figure);
     [
         run(free(1), "uncontended locks of 1 task: acquired and released per second", per_second)
             .with(&[&[BARE], OURS]),
@@ -160,10 +161,10 @@ fn primitives() -> Vec<Run> {
         .with(&[&[BARE], OURS]),
         run(in_turn(), "from a release until the next task has the lock, in ms", median_hand_over)
             .with(&[&[BARE], OURS]),
-        run(hold, "memory in Redis for a held lock, in bytes", memory)
+        run(hold, "memory in Redis for a held lock, in bytes", bytes_each)
             .once()
             .with(&[&[BARE], OURS]),
-        run(wait, "memory in Redis for a waiter, in bytes", memory).once().with(&[OURS]),
+        run(wait, "memory in Redis for a waiter, in bytes", bytes_each).once().with(&[OURS]),
     ]
     .concat()
 }
@@ -272,7 +273,11 @@ pub fn ms(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
 }
 
-fn acquired(sample: &Sample) -> f64 {
+pub fn bytes_each(sample: &Sample) -> f64 {
+    sample.begin.memory / sample.acquired.len() as f64
+}
+
+pub fn acquired(sample: &Sample) -> f64 {
     sample.acquired.iter().sum::<u32>().into()
 }
 

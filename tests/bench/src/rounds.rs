@@ -18,6 +18,10 @@ use crate::{Result, python};
 /// A load that takes longer is stuck.
 const LONGEST_LOAD: Duration = Duration::from_secs(300);
 
+/// Under their old names, which every version knows.
+const LARGE_LISTPACKS: &[&str] =
+    &["--hash-max-ziplist-value", "256", "--zset-max-ziplist-value", "128"];
+
 /// What the process of a load prints: its sample, or why it has none.
 type Outcome = std::result::Result<Sample, String>;
 
@@ -89,6 +93,7 @@ struct Servers {
     single: Reachable,
     /// It does not know the command `SUBSCRIBE`.
     without_messages: Reachable,
+    large_listpacks: Reachable,
     cluster: Vec<Server>,
 }
 
@@ -107,13 +112,18 @@ impl Servers {
         Self {
             single: start(&[]).await,
             without_messages: start(&["--rename-command", "SUBSCRIBE", ""]).await,
+            large_listpacks: start(LARGE_LISTPACKS).await,
             cluster: Server::cluster(3).await,
         }
     }
 
     /// Deletes all data of this run's servers. Returns where locks connect to, and the servers' own addresses.
     async fn prepare(&self, run: &Run) -> (String, Vec<String>) {
-        let one = if run.lock == UNSUBSCRIBED { &self.without_messages } else { &self.single };
+        let one = match run.network {
+            _ if run.lock == UNSUBSCRIBED => &self.without_messages,
+            Network::LargeListpacks => &self.large_listpacks,
+            _ => &self.single,
+        };
         let servers = if run.network == Network::Cluster { &self.cluster[..] } else { &one.server };
         for server in servers {
             server.clear().await;

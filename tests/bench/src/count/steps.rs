@@ -19,6 +19,9 @@ pub const SLICES: usize = 5;
 
 pub const GROUP: usize = 16;
 
+/// How many calls a session sends without waiting for a batch.
+const DIRECT_CALLS: usize = 4;
+
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
     Mutex,
@@ -34,6 +37,10 @@ pub enum Kind {
 pub enum Step {
     /// Acquires a free lock and releases it.
     Alone,
+    /// The same, after another acquire of that lock was cancelled.
+    BesideTombstone,
+    /// Acquires 16 permits of one semaphore at once, and releases them at once.
+    OneName,
     /// Acquires this many free locks at once, and releases them at once.
     Group(usize),
     /// Releases a lock to the first of this many waiters. Then a new one joins the queue.
@@ -47,8 +54,8 @@ impl Step {
     /// garbage of Lua after that many.
     pub fn locks(self) -> usize {
         match self {
-            Self::Alone => 100,
-            Self::Group(_) | Self::GroupHandOver => 25 * self.size(),
+            Self::Alone | Self::BesideTombstone => 100,
+            Self::Group(_) | Self::OneName | Self::GroupHandOver => 25 * self.size(),
             Self::HandOver(_) => 50,
         }
     }
@@ -56,9 +63,9 @@ impl Step {
     /// How many locks are acquired in one step.
     fn size(self) -> usize {
         match self {
-            Self::Alone | Self::HandOver(_) => 1,
+            Self::Alone | Self::BesideTombstone | Self::HandOver(_) => 1,
             Self::Group(size) => size,
-            Self::GroupHandOver => GROUP,
+            Self::OneName | Self::GroupHandOver => GROUP,
         }
     }
 }
@@ -92,9 +99,11 @@ pub async fn run(kind: Kind, step: Step, url: &str) -> f64 {
     slices.await
 }
 
-/// The locks of a group, and a spare one.
+/// The locks of a group, those of the calls that stay in flight, and a spare one.
 fn create<L>(step: Step, new: impl Fn(usize) -> Result<L, leasehold::ConfigError>) -> Vec<L> {
-    (0..=step.size().max(GROUP)).map(|number| new(number).expect("a valid lock")).collect()
+    (0..=step.size().max(GROUP) + DIRECT_CALLS)
+        .map(|number| new(number).expect("a valid lock"))
+        .collect()
 }
 
 async fn slices<L, M: Mode, F>(
@@ -112,14 +121,22 @@ where
     // The first use loads the scripts.
     release(acquire(spare).await).await;
 
-    let (mut holders, mut waiters, mut _on_its_way) = (Vec::new(), VecDeque::new(), None);
+    // Calls only form groups while enough others are in flight. These stay in flight.
+    let mut in_flight = Vec::new();
+    if step.size() > 1 {
+        for lock in locks.iter().rev().take(DIRECT_CALLS) {
+            in_flight.push(send(acquire(lock)).await);
+        }
+    }
+    let (mut holders, mut waiters) = (Vec::new(), VecDeque::new());
     let join_group = || join_all((0..GROUP).map(|_| join_queue(acquire(spare))));
     match step {
-        Step::Alone => {}
-        // A call that finds no other one on its way does not wait for a group. This one stays on its way.
-        Step::Group(_) => _on_its_way = Some(send(acquire(spare)).await),
+        Step::Alone | Step::Group(_) | Step::OneName => {}
+        Step::BesideTombstone => {
+            drop(send(acquire(spare)).await);
+            release(acquire(spare).await).await;
+        }
         Step::GroupHandOver => {
-            _on_its_way = Some(send(acquire(&locks[0])).await);
             holders = join_all((0..GROUP).map(|_| acquire(spare))).await;
             waiters.extend(join_group().await);
         }
@@ -134,7 +151,11 @@ where
         let mut left = step.locks();
         while left > 0 {
             match step {
-                Step::Alone => release(acquire(spare).await).await,
+                Step::Alone | Step::BesideTombstone => release(acquire(spare).await).await,
+                Step::OneName => {
+                    let guards = join_all((0..GROUP).map(|_| acquire(spare))).await;
+                    join_all(guards.into_iter().map(release)).await;
+                }
                 Step::Group(size) => {
                     let guards = join_all(locks[..size].iter().map(&acquire)).await;
                     join_all(guards.into_iter().map(release)).await;
@@ -157,6 +178,11 @@ where
         }
         redis::cmd("ECHO").arg("").exec_async(&mut marks).await.expect("a reply");
         end_of_slice();
+    }
+    if matches!(step, Step::BesideTombstone) {
+        let found: Vec<String> =
+            redis::cmd("KEYS").arg("*:gone").query_async(&mut marks).await.expect("a reply");
+        assert_eq!(found.len(), 1, "the tombstone has to last until the end");
     }
     meter.commands().await / (SLICES * step.locks()) as f64
 }

@@ -92,7 +92,13 @@ async fn layer(load: &Load, session: &Session, service: Service) -> Result<Clien
         (_, Setting::Deadlines | Setting::Labels) => create("reports".into())?.many(1),
         _ => shared.many(1),
     });
-    let layer = if limiter.fails_open() { layer.fail_open() } else { layer };
+    let layer = match limiter.fails_open() {
+        #[cfg(feature = "since-0-1-2")]
+        true => layer.fail_open_after(Duration::from_secs(2)),
+        #[cfg(not(feature = "since-0-1-2"))]
+        true => layer.fail_open(),
+        false => layer,
+    };
     let limited = layer.layer(service_fn(move |request: Request| async move {
         if let Some(admitted) = request.admitted {
             admitted.notify_one();

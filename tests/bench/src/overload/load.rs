@@ -53,9 +53,9 @@ pub enum Limiter {
     Dropped,
     /// `max_wait` and `max_waiters(50)`.
     MaxWaiters,
-    /// The same, with `fail_open`.
+    /// The same, with `fail_open_after`.
     FailOpen,
-    /// `max_wait` and `fail_open`, without `max_waiters`.
+    /// `max_wait` and `fail_open_after`, without `max_waiters`.
     FailOpenUnbounded,
     /// Only for a limit of one.
     Rslock,
@@ -114,8 +114,8 @@ impl Limiter {
             Self::MaxWait => "max_wait",
             Self::Dropped => "dropped",
             Self::MaxWaiters => "max_waiters",
-            Self::FailOpen => "fail_open",
-            Self::FailOpenUnbounded => "unbounded fail_open",
+            Self::FailOpen => "fail_open_after",
+            Self::FailOpenUnbounded => "unbounded fail_open_after",
             Self::Rslock => "rslock",
         }
     }
