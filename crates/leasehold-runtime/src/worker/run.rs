@@ -24,6 +24,7 @@ use crate::clock::{Moment, now, sleep_until};
 use crate::handle::{Core, Leftovers, Stop, StopKind, Task};
 use crate::plan::{Calls, Plan};
 use crate::state::{Cleanup, Job, Run};
+use crate::tokio_quirks::for_others;
 
 /// A drain interrupts queued jobs at most this long before its deadline, so that they can be put back in time.
 const MAX_INTERRUPT_MARGIN: Duration = Duration::from_secs(1);
@@ -163,7 +164,7 @@ impl Worker {
         let core = self.core.clone();
         match task {
             Task::End { plan, calls, cleanup } => {
-                self.cleanups.spawn(cleanup::end(core, plan, calls, cleanup));
+                self.cleanups.spawn(for_others(cleanup::end(core, plan, calls, cleanup)));
             }
             Task::Leave(registration) => {
                 self.running.spawn(looks::leave(core, registration));
