@@ -158,7 +158,8 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         queue.is_opening |= !is_session_open;
         let class = queue.class_for(shares);
         // Within its own class, the acquire stays behind the earlier ones of its task.
-        let may_overtake = queue.class_of_task(task).is_some_and(|earlier| earlier != class);
+        let may_overtake = queue.classes.len() > 1
+            && queue.class_of_task(task).is_some_and(|earlier| earlier != class);
         let flushed = if may_overtake { self.flush_task(lock, task) } else { Vec::new() };
         let waiter = self.new_id(lock, class);
         self.update(lock, class, |class| class.join(waiter.number, task, wait));

@@ -5,7 +5,7 @@
 //! than theirs. The limit of a caller that drops its future is unknown, so a waiter also becomes patient by outlasting
 //! them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use crate::clock::Moment;
 #[derive(Default)]
 pub(super) struct Patience {
     patient: BTreeMap<u64, Range<Moment>>,
-    others: BTreeMap<u64, Range<Moment>>,
+    /// Sorted, with `None` for a wait that has ended. Every request passes through here, and a tree is too slow for that.
+    others: VecDeque<(u64, Option<Range<Moment>>)>,
     /// The waits that were given up in this observation interval, and in the one before.
     current: Longest,
     previous: Longest,
@@ -34,13 +35,20 @@ impl Patience {
 
     pub(super) fn join(&mut self, waiter: u64, wait: Range<Moment>) {
         let failed_limit = self.current.limit.max(self.previous.limit);
-        let is_patient = failed_limit.is_some_and(|it| exceeds(wait.end.since(wait.start), it));
-        let waits = if is_patient { &mut self.patient } else { &mut self.others };
-        waits.insert(waiter, wait);
+        if failed_limit.is_some_and(|it| exceeds(wait.end.since(wait.start), it)) {
+            self.patient.insert(waiter, wait);
+            return;
+        }
+        if self.others.len() == self.others.capacity() {
+            self.others.retain(|(_, wait)| wait.is_some());
+            self.others.reserve(self.others.len());
+        }
+        self.others.push_back((waiter, Some(wait)));
     }
 
     pub(super) fn remove(&mut self, waiter: u64) -> Option<Range<Moment>> {
-        self.others.remove(&waiter).or_else(|| self.patient.remove(&waiter))
+        let found = self.others.binary_search_by_key(&waiter, |(number, _)| *number);
+        found.map_or_else(|_| self.patient.remove(&waiter), |at| self.others[at].1.take())
     }
 
     pub(super) fn gave_up(&mut self, waiter: u64, now: Moment) {
@@ -48,10 +56,11 @@ impl Patience {
         self.current.limit = self.current.limit.max(Some(wait.end.since(wait.start)));
         self.current.waited = self.current.waited.max(now.since(wait.start));
         let failed_wait = self.current.waited.max(self.previous.waited);
-        while let Some(oldest) = self.others.first_entry()
-            && exceeds(now.since(oldest.get().start), failed_wait)
+        while let Some((oldest, wait)) = self.others.front().cloned()
+            && wait.as_ref().is_none_or(|wait| exceeds(now.since(wait.start), failed_wait))
         {
-            self.patient.insert(*oldest.key(), oldest.remove());
+            self.patient.extend(wait.map(|wait| (oldest, wait)));
+            self.others.pop_front();
         }
     }
 
