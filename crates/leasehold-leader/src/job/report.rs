@@ -79,8 +79,8 @@ pub enum TickError {
         /// When it was due.
         tick: SystemTime,
     },
-    /// A tick was due or interrupted so long ago that Redis no longer shows whether a process of an older version has
-    /// completed it. It is skipped.
+    /// An old tick is skipped, because running it could repeat work. A process of an older version may have completed
+    /// it, and the key that would show this has expired.
     #[error("the run of \"{name}\" for {} may not have been completed, but it is too late for another", utc(*.tick))]
     Forgotten {
         /// The job.
