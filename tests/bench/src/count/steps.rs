@@ -19,9 +19,6 @@ pub const SLICES: usize = 5;
 
 pub const GROUP: usize = 16;
 
-/// How many calls a session sends without waiting for a batch.
-const DIRECT_CALLS: usize = 4;
-
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
     Mutex,
@@ -99,11 +96,9 @@ pub async fn run(kind: Kind, step: Step, url: &str) -> f64 {
     slices.await
 }
 
-/// The locks of a group, those of the calls that stay in flight, and a spare one.
+/// The locks of a group, that of the call that stays in flight, and a spare one.
 fn create<L>(step: Step, new: impl Fn(usize) -> Result<L, leasehold::ConfigError>) -> Vec<L> {
-    (0..=step.size().max(GROUP) + DIRECT_CALLS)
-        .map(|number| new(number).expect("a valid lock"))
-        .collect()
+    (0..=step.size().max(GROUP) + 1).map(|number| new(number).expect("a valid lock")).collect()
 }
 
 async fn slices<L, M: Mode, F>(
@@ -121,12 +116,10 @@ where
     // The first use loads the scripts.
     release(acquire(spare).await).await;
 
-    // Calls only form groups while enough others are in flight. These stay in flight.
-    let mut in_flight = Vec::new();
+    // A task's calls only form groups while another one is in flight. This one stays in flight.
+    let mut _in_flight = None;
     if step.size() > 1 {
-        for lock in locks.iter().rev().take(DIRECT_CALLS) {
-            in_flight.push(send(acquire(lock)).await);
-        }
+        _in_flight = Some(send(acquire(locks.last().expect("locks"))).await);
     }
     let (mut holders, mut waiters) = (Vec::new(), VecDeque::new());
     let join_group = || join_all((0..GROUP).map(|_| join_queue(acquire(spare))));
