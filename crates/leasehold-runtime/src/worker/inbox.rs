@@ -163,7 +163,7 @@ async fn while_mute(grants: &Grants, server: &Address) {
     let mut backoff = Backoff::new(MIN_TEST_INTERVAL, MAX_MUTE_TEST_INTERVAL);
     let mut mute_tests = 0;
     loop {
-        tokio::time::sleep(backoff.next_delay()).await;
+        _ = timeout(backoff.next_delay(), grants.core.has_room.notified()).await;
         let Err(failure) = listen(grants, server, &channel).await else { return };
         mute_tests = if failure.is_mute() { mute_tests + 1 } else { 0 };
         if failure.is_out_of_memory() {

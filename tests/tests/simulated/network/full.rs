@@ -64,13 +64,25 @@ fn one_lost_test_message_does_not_make_a_full_server_a_proxy() {
         let (session, _) = open(group.session(0).quarantine(3, 3 * SECOND)).await;
         sleep_until(end).await;
         group.primary().lose_message("test");
-        while let Err(error) = lock(&session).acquire().await {
-            assert!(
-                error.to_string().contains("out of memory") && end.elapsed() < MINUTE,
-                "{error}"
-            );
-            sleep(100 * MS).await;
-        }
+        let _guard = lock(&session).acquire_within(MINUTE).await.unwrap();
         group.primary().assert_faults_fired();
     });
+}
+
+#[test]
+fn quarantined_session_gets_a_lock_as_soon_as_there_is_room() {
+    for tenths in 0..10 {
+        play(async move |network| {
+            let group = Replicated::start(network, 1, 3, 3);
+            let builder = || group.session(0).quarantine(3, 3 * SECOND);
+            let (_keeps_the_marker, _) = open(builder()).await;
+            let end = Instant::now() + 10 * SECOND + tenths * 100 * MS;
+            group.primary().fill_until(end);
+            let (session, _) = open(builder()).await;
+            let error = lock(&session).acquire().await.unwrap_err();
+            assert!(error.to_string().contains("out of memory"), "{error}");
+            sleep_until(end + MS).await;
+            let _guard = lock(&session).acquire_within(50 * MS).await.unwrap();
+        });
+    }
 }

@@ -44,7 +44,7 @@ pub(crate) async fn send_pipeline(
     let key = quarantine::key(&core.settings.prefix);
     let count = renewals.len();
     let read = gate.begin_read(quarantine::read(&key, servers, whole_ms(lease)));
-    check_single_server(core, gate, &key)?;
+    check_single_server(core, gate, &key, count > 0)?;
     if let Some(other_lease) = gate.other_lease() {
         Box::pin(defer_to_others(gate, &key, other_lease, within)).await?;
     }
@@ -79,9 +79,18 @@ pub(crate) async fn send_pipeline(
 
 /// Fails if the address may hide several servers. The failure is transient if the session's next test of Pub/Sub may
 /// succeed: the server was too full for it, or messages were only lost.
-fn check_single_server(core: &Core, gate: &Gate, key: &[u8]) -> Result<(), Failure> {
+fn check_single_server(
+    core: &Core,
+    gate: &Gate,
+    key: &[u8],
+    has_holds: bool,
+) -> Result<(), Failure> {
     let topology = &core.topology;
     match topology.abilities.why_mute(&topology.master_of(key)) {
+        Some(why) if why.kind() == OutOfMemory && has_holds => {
+            core.has_room.notify_one();
+            Err(Failure::no_master("the server was full, and Pub/Sub is not tested yet"))
+        }
         Some(why) if why.kind() == OutOfMemory => Err(Failure::new(why).because(Cause::Exhausted)),
         Some(_) if gate.was_fit() => {
             Err(Failure::no_master("no messages arrive, so a proxy may hide several servers"))
