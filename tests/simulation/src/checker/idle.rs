@@ -40,6 +40,7 @@ impl Checker {
     pub(crate) fn was_kept_out(&self, label: &str, since: Instant) -> bool {
         let State { quarantine, excuses, .. } = &*self.state.lock();
         excuses.calls_hit(label, since)
+            || excuses.could_not_connect(label, since)
             || excuses.lost_data(since)
             || quarantine.was_in_force(since)
     }
