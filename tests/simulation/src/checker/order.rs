@@ -112,6 +112,8 @@ impl Checker {
         for (_, waiter) in &now.waiters {
             if !places.contains_key(&waiter.id) {
                 places.insert(waiter.id.clone(), Some(places.len()));
+            } else if queues.has_joined(waiter) {
+                places.insert(waiter.id.clone(), None); // No command has to remove a place that expires.
             }
         }
         // Calls that travel together may remove a waiter as dead and then put it at the end again. That happens only if
