@@ -14,15 +14,20 @@ const MAX_TIMER_DELAY: Duration = Duration::from_millis(2);
 /// A call and its reply pass through this many tasks.
 const MAX_TASK_HOPS: u32 = 3;
 
+/// How long the thread was blocked at least, if a timer for `deadline` fires only now.
+pub(crate) fn lateness(deadline: Moment) -> Duration {
+    now().since(deadline)
+}
+
 /// Whether the thread was blocked during a sleep that `began` then: the sleep has overrun by more than its own length.
 pub(crate) fn was_blocked(began: Moment, planned: Duration) -> bool {
-    now().since(began) > planned * 2
+    lateness(began.plus(planned)) > planned
 }
 
 /// How long a reply may have waited in this process, if a timer for `deadline` fires only now. Each task on the reply's
 /// way may have been as late as the timer.
 pub(crate) fn reply_lag(deadline: Moment) -> Duration {
-    now().since(deadline.plus(MAX_TIMER_DELAY)) * MAX_TASK_HOPS
+    lateness(deadline.plus(MAX_TIMER_DELAY)) * MAX_TASK_HOPS
 }
 
 /// Sleeps in steps, because a task that is rarely polled needs several polls to send a call and read its reply.

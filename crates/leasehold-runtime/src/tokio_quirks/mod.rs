@@ -18,7 +18,7 @@ mod lifo_slot;
 pub(crate) use blocked_threads::{ThreadProgress, busy_threads, has_other_threads};
 pub(crate) use coop_budget::{unconstrained, with_unconstrained_first_poll};
 pub(crate) use deferred_wake::{wake_after_ready_tasks, yield_to_ready_tasks};
-pub(crate) use late_timers::{catch_up, reply_lag, sleep_in_steps, was_blocked};
+pub(crate) use late_timers::{catch_up, lateness, reply_lag, sleep_in_steps, was_blocked};
 pub(crate) use lifo_slot::{
     for_others, is_for_others, own_task, spawn_for_others, vacate_lifo_slot,
 };

@@ -40,7 +40,7 @@ use crate::plan::{CoalescingKey, LazyPlan, Plan, Spec};
 use crate::pruning_map::PruningMap;
 use crate::simulation::has_admission_control;
 use crate::telemetry::Acquiring;
-use crate::tokio_quirks::is_for_others;
+use crate::tokio_quirks::{is_for_others, lateness};
 
 /// A runtime's connection to a master. Until the session is open, the master is unknown.
 type ConnectionKey = (runtime::Id, Option<Address>);
@@ -217,7 +217,7 @@ impl<'a> Attempt<'a> {
         let half = until.since(began) / 2;
         let at_redis = until.since(self.queued_at.unwrap_or(began));
         let has_timed_out =
-            until.passed() && at_redis > half.max(MAX_QUEUEING_DELAY) && now().since(until) < half;
+            until.passed() && at_redis > half.max(MAX_QUEUEING_DELAY) && lateness(until) < half;
         // A lone caller that tries in a loop waits for each reply, so it cannot overload Redis.
         let is_lone_try = !queues && self.core.admission.direct_calls.load(Ordering::Relaxed) == 1;
         match (shares, self.queued_at) {

@@ -24,7 +24,7 @@ use crate::ops::wait::{Wait, leave_timeout};
 use crate::plan::{Calls, CoalescingKey, Plan, Spec};
 use crate::state::Cleanup;
 use crate::telemetry::Acquiring;
-use crate::tokio_quirks::vacate_lifo_slot;
+use crate::tokio_quirks::{lateness, vacate_lifo_slot};
 
 pub(super) async fn wait_in_queue(
     dispatcher: Arc<Dispatcher>,
@@ -81,7 +81,7 @@ async fn time_is_up(core: &Core, spec: &Spec, wait: Wait) -> Duration {
         until = until.plus(core.settings.timeouts.response);
         sleep_until(until).await;
     }
-    now().since(until)
+    lateness(until)
 }
 
 /// An acquire that has joined a local queue, and has no answer. Dropping it gives up.
