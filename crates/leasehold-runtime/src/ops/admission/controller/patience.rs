@@ -73,3 +73,20 @@ impl Patience {
 fn exceeds(wait: Duration, failed: Duration) -> bool {
     wait > failed + failed / 4
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clock::now;
+
+    #[test]
+    fn ended_waits_are_forgotten_behind_one_that_goes_on() {
+        let (mut patience, wait) = (Patience::default(), now()..Moment::NEVER);
+        for waiter in 0..100_000 {
+            patience.join(waiter, wait.clone());
+            assert!(waiter <= 100 || patience.remove(waiter - 100).is_some());
+        }
+        assert!(patience.others.capacity() <= 4 * 101);
+        assert_eq!(patience.remove(0), Some(wait));
+    }
+}

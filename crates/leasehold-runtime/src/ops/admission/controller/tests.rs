@@ -595,7 +595,7 @@ proptest! {
         }
         prop_assert_eq!(rig.served.len(), rig.waiters.len());
         prop_assert!(rig.controller.queues.is_empty() && rig.controller.ready.is_empty());
-        prop_assert!(rig.controller.window.is_idle());
+        prop_assert_eq!(rig.controller.window.room(), MAX_WINDOW);
         let mut latest = BTreeMap::new();
         for (waiter, call) in rig.served.iter().filter(|(waiter, _)| !rig.left.contains(waiter)) {
             let (task, may_share) = tasks[waiter - 1];

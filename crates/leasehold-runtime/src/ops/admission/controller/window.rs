@@ -71,10 +71,6 @@ impl Window {
         self.size.saturating_sub(self.in_flight)
     }
 
-    pub(super) fn is_idle(&self) -> bool {
-        self.in_flight == 0
-    }
-
     pub(super) fn is_congested(&self) -> bool {
         self.is_congested
     }
@@ -95,7 +91,7 @@ impl Window {
     /// A call has ended. An idle connection is not congested, so its next burst gets the whole window.
     pub(super) fn release(&mut self, has_waiters: bool) {
         self.in_flight -= 1;
-        if self.is_idle() && !has_waiters {
+        if self.in_flight == 0 && !has_waiters {
             self.size = MAX_WINDOW;
             self.is_congested = false;
         }
