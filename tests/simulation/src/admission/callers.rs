@@ -153,19 +153,32 @@ impl Callers {
         *self.measured_waiters.lock() -= usize::from(is_measured_waiter);
         let answered = self.start.elapsed();
         let latency = (answered - began).saturating_sub(*client.blocked.lock() - blocked_before);
+        let mut release_latency = Duration::ZERO;
         let outcome = match acquired {
             Ok(release) => {
                 if let Arrivals::BlockingBatch { work, .. } = group.arrivals {
                     *client.pending_work.lock() += work;
                 }
                 sleep(hold).await;
+                let (sent, blocked_before) = (Instant::now(), *client.blocked.lock());
                 release.await;
+                release_latency =
+                    sent.elapsed().saturating_sub(*client.blocked.lock() - blocked_before);
                 Outcome::Served
             }
             Err(outcome) => outcome,
         };
         let ended = self.start.elapsed();
-        let record = Record { group: self.number, began, answered, ended, latency, limit, outcome };
+        let record = Record {
+            group: self.number,
+            began,
+            answered,
+            ended,
+            latency,
+            release_latency,
+            limit,
+            outcome,
+        };
         self.trace.lock().records.push(record);
     }
 }

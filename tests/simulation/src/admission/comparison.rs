@@ -41,6 +41,8 @@ struct Service {
     served: usize,
     /// The sorted latencies of tries, before and after the round trip changes.
     tries: [Vec<Duration>; 2],
+    /// The same, with the latency of each try's release added.
+    pairs: [Vec<Duration>; 2],
 }
 
 /// A bound that a group misses.
@@ -101,14 +103,17 @@ impl<'a> Comparison<'a> {
         (ratio < MIN_SERVED_RATIO).then(|| self.harm(is_significant, &text))
     }
 
+    /// In a burst that exceeds the congestion window, the first releases go ahead of the last tries, while the control
+    /// sends them afterwards. A caller that gains in its release what it loses in its try is not harmed.
     fn slow_tries(&self, phase: usize) -> Option<Harm> {
         let round_trip = self.workload.round_trips[phase];
-        let median = self.run.median_try(phase)?;
-        let expected = self.control.median_try(phase)?;
+        let (median, pair) = self.run.medians(phase)?;
+        let (expected, expected_pair) = self.control.medians(phase)?;
+        let allowance = round_trip + MAX_EXTRA_LATENCY;
         let is_significant = self.rounds >= MIN_ROUNDS && self.run.tries[phase].len() >= MIN_TRIES;
         let text =
             format!("has a median try of {median:?} instead of {expected:?}, {round_trip:?} away");
-        (median > expected + round_trip + MAX_EXTRA_LATENCY)
+        (median > expected + allowance && pair > expected_pair + allowance)
             .then(|| self.harm(is_significant, &text))
     }
 
@@ -139,13 +144,17 @@ impl Service {
         for request in requests {
             self.served += usize::from(request.outcome == Outcome::Served);
             if are_tries && request.outcome != Outcome::Dropped {
-                self.tries[usize::from(request.began >= ROUND_TRIP_CHANGE)].push(request.latency);
+                let phase = usize::from(request.began >= ROUND_TRIP_CHANGE);
+                self.tries[phase].push(request.latency);
+                self.pairs[phase].push(request.latency + request.release_latency);
             }
         }
-        self.tries.iter_mut().for_each(|latencies| latencies.sort());
+        self.tries.iter_mut().chain(&mut self.pairs).for_each(|latencies| latencies.sort());
     }
 
-    fn median_try(&self, phase: usize) -> Option<Duration> {
-        self.tries[phase].get(self.tries[phase].len() / 2).copied()
+    /// The median of the tries, and that of the pairs.
+    fn medians(&self, phase: usize) -> Option<(Duration, Duration)> {
+        let median = |sorted: &[Duration]| sorted.get(sorted.len() / 2).copied();
+        median(&self.tries[phase]).zip(median(&self.pairs[phase]))
     }
 }

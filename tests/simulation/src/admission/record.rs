@@ -20,6 +20,8 @@ pub(super) struct Record {
     pub(super) ended: Duration,
     /// The time until the answer, without the time in which the caller blocked its own runtime.
     pub(super) latency: Duration,
+    /// The same for its release; zero if it was not served.
+    pub(super) release_latency: Duration,
     /// How long it was allowed to wait; `None` also in an impatient group.
     pub(super) limit: Option<Duration>,
     pub(super) outcome: Outcome,
