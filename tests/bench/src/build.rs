@@ -8,14 +8,14 @@ use crate::Result;
 
 /// The columns of the builds.
 pub const TREE: &str = "leasehold";
-pub const LAST_RELEASE: &str = "last release";
+pub const LAST_RELEASE: &str = "last version";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Build {
     /// With the crates of the working tree.
     #[default]
     Tree,
-    /// With those of the release in `tests/upgrade/last_release`. So this program can only use what that release has.
+    /// With those of the version in `tests/upgrade/last_release`. So this program can only use what that version has.
     LastRelease,
     /// With those of the commit that follows `--also`.
     Extra,

@@ -1,4 +1,4 @@
-//! What `leasehold ls` and `leasehold top` cost when there are many locks, beside the command of the last release.
+//! What `leasehold ls` and `leasehold top` cost when there are many locks, beside the command of the last version.
 
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The loads that are timed beside the last release.
+//! The loads that are timed beside the last version.
 //!
 //! The speed of a machine changes from second to second. So the runs of a row are short and follow each other, and
 //! there are many rounds. A ratio is the median of the ratios within each round.
@@ -12,7 +12,7 @@ use crate::plan::{Network, Run, per_second};
 use crate::table::Table;
 use crate::{Result, rounds};
 
-pub const SECTION: &str = "Beside the last release: acquired and released per second";
+pub const SECTION: &str = "Beside the last version: acquired and released per second";
 
 pub const MUTEXES: &str = "uncontended mutexes, 64 tasks";
 pub const NO_FENCE_MEMORY: &str = "uncontended mutexes, 64 tasks, fence_memory zero";

@@ -29,7 +29,7 @@ pub const HAND_OVER: &str = "hand-over of a mutex, 1 waiter";
 
 type Load = (&'static str, Kind, Step);
 
-/// The loads beside the last release.
+/// The loads beside the last version.
 const LOADS: [Load; 18] = [
     (GROUPS, Kind::Mutex, Step::Group(GROUP)),
     ("uncontended permits, groups of 16", Kind::Permit, Step::Group(GROUP)),
@@ -51,7 +51,7 @@ const LOADS: [Load; 18] = [
     ("hand-over of permits, groups of 16", Kind::Pool, Step::GroupHandOver),
 ];
 
-/// The loads beside the last release. Each call of a group stands for a task.
+/// The loads beside the last version. Each call of a group stands for a task.
 pub const TASKS: [Load; 3] = [
     ("1 task, counted", Kind::Mutex, Step::Alone),
     ("8 tasks, counted", Kind::Mutex, Step::Group(8)),
@@ -120,7 +120,7 @@ pub async fn put_load(row: &str, url: &str) -> Result<()> {
     std::process::exit(0)
 }
 
-/// The release does not change, so its counts are reused.
+/// The last version does not change, so its counts are reused.
 async fn count_release(row: &str, step: Step, release: Build) -> Result<Counts> {
     let path = file(row, release, "json");
     let origin = (server::version()?, fs::metadata(release.program()?)?.modified()?);

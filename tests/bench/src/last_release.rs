@@ -1,4 +1,4 @@
-//! Uncontended mutexes beside the last release and rslock, timed as in `compare.rs` and counted as in `count.rs`.
+//! Uncontended mutexes beside the last version and rslock, timed as in `compare.rs` and counted as in `count.rs`.
 
 use crate::build::{Build, LAST_RELEASE, TREE};
 use crate::load::Work;

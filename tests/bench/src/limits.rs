@@ -63,7 +63,7 @@ const SHARE_OF_RSLOCK_BY_TASKS: [(usize, Network, f64); 7] = [
 /// The bound for the instructions of Redis beside another caller's tombstone / without one.
 const BESIDE_A_TOMBSTONE: Bound = AtMost(1.08);
 
-/// The loads that have to be as fast as in the last release.
+/// The loads that have to be as fast as in the last version.
 const COMPARED_LOADS: [&str; 5] =
     [compare::MUTEXES, compare::CLUSTER, compare::PERMITS, compare::SEMAPHORE, compare::BUSY];
 
@@ -75,7 +75,7 @@ const fn within_noise(target: f64) -> Bound {
     AtLeast(target * 0.95)
 }
 
-/// The bounds for each load / the same in the last release: each section, and a word for it.
+/// The bounds for each load / the same in the last version: each section, and a word for it.
 const BESIDE_THE_LAST_RELEASE: [(&str, &str, Bound); 4] = [
     (service::RATES, "speed", within_noise(NO_SLOWER)),
     (last_release::SECTION, "speed", within_noise(NO_SLOWER)),
@@ -97,7 +97,7 @@ const SHARE_OF_TOKIO: [(Row, f64); 10] = [
     (overload::LABELS, 0.8),
 ];
 
-/// What each mode has to serve under overload, as a share of what the last release serves. At 50,000 requests a second
+/// What each mode has to serve under overload, as a share of what the last version serves. At 50,000 requests a second
 /// the client lacks CPU time, so the rounds differ more.
 const MIN_SHARE_OF_RELEASE: f64 = 0.85;
 const MIN_SHARE_OF_RELEASE_AT_50_000: f64 = 0.7;

@@ -1,4 +1,4 @@
-//! Compares the locks of leasehold with bare commands, with other crates and with the last release. `scripts/bench`
+//! Compares the locks of leasehold with bare commands, with other crates and with the last version. `scripts/bench`
 //! runs it, and the README has the method and the figures.
 //!
 //! It has nine parts: `plan.rs` lists what is timed beside other crates, `compare.rs` what is timed beside the last

@@ -21,8 +21,8 @@ use load::{Limiter, Load, Sample, Setting, Subject};
 
 pub const SERVED: &str = "Overload: requests served per second";
 pub const SHARE: &str = "The same, as a share of what tokio's semaphore serves";
-pub const SHARE_OF_RELEASE: &str = "The same, as a share of what the last release serves";
-const SERVED_BY_RELEASE: &str = "Requests served per second by the last release";
+pub const SHARE_OF_RELEASE: &str = "The same, as a share of what the last version serves";
+const SERVED_BY_RELEASE: &str = "Requests served per second by the last version";
 const WARM_UP: &str = "The first two seconds of the rows that count from the third";
 pub const AT_ONCE: &str = "Most requests at once, as a share of the limit";
 pub const REDIS: &str = "CPU time of Redis, in cores";
@@ -114,7 +114,7 @@ impl Run {
     }
 
     fn name(self) -> String {
-        let build = if self.builds == [Build::LastRelease] { ", last release" } else { "" };
+        let build = if self.builds == [Build::LastRelease] { ", last version" } else { "" };
         format!("{}, {}{build}", self.row(), self.limiter.name())
     }
 
@@ -261,7 +261,7 @@ fn record(table: &mut Table, run: Run, Outcome { samples, counted, redis }: &Out
         table.add([VERSIONS, &row, TREE], served);
         table.add([VERSIONS, &row, LAST_RELEASE], theirs);
         table.add([VERSIONS, &row, "share of leasehold"], served / (served + theirs));
-        table.add([VERSIONS, &row, "share of the last release"], theirs / (served + theirs));
+        table.add([VERSIONS, &row, "share of the last version"], theirs / (served + theirs));
         return;
     }
     table.add([SERVED, &row, column], served);
@@ -282,7 +282,7 @@ fn record(table: &mut Table, run: Run, Outcome { samples, counted, redis }: &Out
     }
 }
 
-/// Divides what each limiter has served by the figure of tokio's semaphore, and by that of the last release in the same
+/// Divides what each limiter has served by the figure of tokio's semaphore, and by that of the last version in the same
 /// round.
 fn add_shares(table: &mut Table) {
     let is_compared = |run: &Run| run.builds == [Build::Tree] && run.limiter != Limiter::Tokio;
