@@ -20,9 +20,11 @@ fn main() -> ExitCode {
         [] => SCRIPT_BUGS.iter().filter(|bug| !catch_script_bug(bug)).count(),
         ["--patched", name, setting] => {
             let (plain, step) = split_step(setting);
-            let setting = read_setting(plain)
-                .unwrap_or_else(|| panic!("{name}: unknown primitive or topology"));
-            usize::from(!catch(name, setting, step, None))
+            usize::from(catch(name, read_setting(plain), step, None).is_none())
+        }
+        ["--control", name, setting, seed] => {
+            let seed = seed.parse().expect("a seed is a number");
+            usize::from(!passes_without_bug(name, read_setting(split_step(setting).0), seed))
         }
         [name] => {
             let bug = SCRIPT_BUGS.iter().find(|bug| bug.name == name);
@@ -30,7 +32,8 @@ fn main() -> ExitCode {
             usize::from(!catch_script_bug(bug))
         }
         _ => panic!(
-            "usage: bugs [NAME | --patched NAME PRIMITIVE[, TOPOLOGY][, Quarantine | , Overload]]"
+            "usage: bugs [NAME | --patched NAME SETTING | --control NAME SETTING SEED]\n\
+             SETTING: PRIMITIVE[, TOPOLOGY][, Quarantine | , Overload]"
         ),
     };
     if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -44,26 +47,36 @@ fn split_step(setting: &str) -> (&str, u64) {
 }
 
 /// Reads `Mutex`, or `Mutex, Cluster`.
-fn read_setting(text: &str) -> Option<(Primitive, Topology)> {
-    match text.split_once(", ") {
+fn read_setting(text: &str) -> (Primitive, Topology) {
+    let setting = match text.split_once(", ") {
         Some((primitive, topology)) => Primitive::find(primitive).zip(Topology::find(topology)),
         None => Primitive::find(text).map(|found| (found, Topology::simplest_for(found))),
-    }
+    };
+    setting.unwrap_or_else(|| panic!("unknown primitive or topology: {text}"))
 }
 
 fn catch_script_bug(bug: &'static ScriptBug) -> bool {
     assert!(bug.fits(), "{}: no script contains the text to replace", bug.name);
-    catch(bug.name, (bug.primitive, bug.topology), bug.step, Some(bug))
+    let setting = (bug.primitive, bug.topology);
+    catch(bug.name, setting, bug.step, Some(bug))
+        .is_some_and(|seed| passes_without_bug(bug.name, setting, seed))
 }
 
-/// Runs multiples of `step` until the checker finds a broken promise, and prints it. Without a [`ScriptBug`], the clients of this
-/// build contain the bug.
+/// A seed that fails in any case has not caught the bug.
+fn passes_without_bug(name: &str, (primitive, topology): (Primitive, Topology), seed: u64) -> bool {
+    let Some(problem) = run_with(primitive, topology, None, seed).problem else { return true };
+    println!("{name:<36} MISSED: seed {seed} also fails without the bug: {problem}");
+    false
+}
+
+/// Runs multiples of `step` until the checker finds a broken promise, prints it, and returns its seed. Without a
+/// [`ScriptBug`], the clients of this build contain the bug.
 fn catch(
     name: &str,
     (primitive, topology): (Primitive, Topology),
     step: u64,
     bug: Option<&'static ScriptBug>,
-) -> bool {
+) -> Option<u64> {
     let start = Instant::now();
     let next = AtomicU64::new(1);
     let caught = Mutex::new(None);
@@ -90,5 +103,5 @@ fn catch(
         Some((seed, problem)) => println!("{name:<36} {seconds:5.1} s, seed {seed}: {problem}"),
         None => println!("{name:<36} MISSED"),
     }
-    caught.is_some()
+    caught.map(|(seed, _)| seed)
 }
