@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use super::generator::calls_in_batches;
 use super::record::{Outcome, Record, Trace};
 use super::workload::{Lock, Patience, ROUND_TRIP_CHANGE, Workload};
 
@@ -11,6 +12,9 @@ const MIN_SERVED_RATIO: f64 = 0.95;
 
 /// The median try may take one more round trip than in the control, and this much more.
 const MAX_EXTRA_LATENCY: Duration = Duration::from_millis(3);
+
+/// The calls that a session has in flight at most: those on the fast path, and a congestion window.
+const MAX_IN_FLIGHT: u32 = 128 + 1024;
 
 /// A shortfall of this many standard deviations is no accident.
 const MIN_DEVIATIONS: f64 = 5.0;
@@ -113,8 +117,9 @@ impl<'a> Comparison<'a> {
         let is_significant = self.rounds >= MIN_ROUNDS && self.run.tries[phase].len() >= MIN_TRIES;
         let text =
             format!("has a median try of {median:?} instead of {expected:?}, {round_trip:?} away");
-        (median > expected + allowance && pair > expected_pair + allowance)
-            .then(|| self.harm(is_significant, &text))
+        let is_made_up =
+            calls_in_batches(self.workload) > MAX_IN_FLIGHT && pair <= expected_pair + allowance;
+        (median > expected + allowance && !is_made_up).then(|| self.harm(is_significant, &text))
     }
 
     fn harm(&self, is_significant: bool, text: &str) -> Harm {

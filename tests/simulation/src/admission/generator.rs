@@ -320,6 +320,15 @@ fn calls_per_second(group: &Group) -> u32 {
     requests * calls_per_request(group.lock)
 }
 
+/// The calls of all batches, which begin at the same moment.
+pub(super) fn calls_in_batches(workload: &Workload) -> u32 {
+    let calls = |group: &Group| match group.arrivals {
+        Arrivals::Batches { size } => size * calls_per_request(group.lock),
+        _ => 0,
+    };
+    workload.groups.iter().map(calls).sum()
+}
+
 /// Roughly, as a multiple of the calls for a mutex.
 fn calls_per_request(lock: Lock) -> u32 {
     match lock {
