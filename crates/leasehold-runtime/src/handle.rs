@@ -101,7 +101,7 @@ pub(crate) struct Core {
     /// Requests a test of the inboxes (the Pub/Sub subscriptions): messages seem to be missing on a live connection.
     pub(crate) inbox_doubted: Notify,
     /// Notified when a server that was too full for a subscription has granted a lock.
-    pub(crate) has_room: Notify,
+    pub(crate) may_have_room: Notify,
     pub(crate) events: Events,
     pub(crate) warnings: Warnings,
     /// Notified when an outage may have begun.
@@ -175,7 +175,7 @@ impl Core {
             inboxes: Mutex::default(),
             expectations: PruningMap::default(),
             inbox_doubted: Notify::new(),
-            has_room: Notify::new(),
+            may_have_room: Notify::new(),
             events,
             warnings: Warnings::default(),
             health_changed: Notify::new(),

@@ -249,6 +249,7 @@ impl BackendError {
             || TRANSIENT.split(' ').any(|code| has_code(self.detail(), code))
             || TRANSIENT_PHRASES.iter().any(|phrase| self.detail().contains(phrase))
             || self.is_crowded()
+            || (self.kind() == Kind::OutOfMemory && self.cause == Cause::Exhausted)
     }
 
     pub(crate) fn is_crowded(&self) -> bool {

@@ -11,6 +11,7 @@
 //!
 //! A full server may refuse subscriptions. A new session counts it as mute, because it cannot rule out a proxy that hides
 //! shards (I1). To an open session the inbox is merely down: with a quarantine, a mute server would cost it its holds.
+//! The tests of a full server don't back off, because it may have room at any moment.
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;
@@ -41,6 +42,9 @@ const MIN_PUBLISH_TIMEOUT: Duration = Duration::from_millis(125);
 
 /// The longest interval between two tests of a mute server.
 const MAX_MUTE_TEST_INTERVAL: Duration = Duration::from_secs(60);
+
+/// While holds wait for the test of a full server, it is repeated this often. A job queue gets holds even without room.
+const MIN_FULL_TEST_INTERVAL: Duration = Duration::from_millis(100);
 
 /// During a failover, a server may seem mute for a moment. So an open session needs this many failed tests in a row. So
 /// does a new session with a quarantine, which would refuse a mute server.
@@ -163,11 +167,15 @@ async fn while_mute(grants: &Grants, server: &Address) {
     let mut backoff = Backoff::new(MIN_TEST_INTERVAL, MAX_MUTE_TEST_INTERVAL);
     let mut mute_tests = 0;
     loop {
-        _ = timeout(backoff.next_delay(), grants.core.has_room.notified()).await;
+        let requested = async {
+            tokio::time::sleep(MIN_FULL_TEST_INTERVAL).await;
+            grants.core.may_have_room.notified().await;
+        };
+        _ = timeout(backoff.next_delay(), requested).await;
         let Err(failure) = listen(grants, server, &channel).await else { return };
         mute_tests = if failure.is_mute() { mute_tests + 1 } else { 0 };
         if failure.is_out_of_memory() {
-            backoff.reset(); // The server may have room again at any moment.
+            backoff.reset();
         } else if mute_tests >= MAX_FAILED_TESTS {
             grants.core.topology.abilities.set_mute(server, Some(failure.error));
         }

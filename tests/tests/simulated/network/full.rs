@@ -1,8 +1,9 @@
 //! A server at its `maxmemory` refuses subscriptions.
 
 use leasehold_mutex::{Event, Mutex};
+use leasehold_queue::JobQueue;
 use leasehold_simulation::{Cluster, Replicated};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{builder, has_inbox, lock, open, play, use_lock, within};
 use crate::client::{HOUR, MINUTE, MS, SECOND};
@@ -85,4 +86,29 @@ fn quarantined_session_gets_a_lock_as_soon_as_there_is_room() {
             let _guard = lock(&session).acquire_within(50 * MS).await.unwrap();
         });
     }
+}
+
+#[test]
+fn quarantined_worker_does_not_flood_a_full_server_with_connections() {
+    play(async |network| {
+        let group = Replicated::start(network, 1, 3, 3);
+        let builder = || group.session(0).quarantine(3, 3 * SECOND);
+        let (producer, _) = open(builder()).await;
+        for key in 0..16 {
+            JobQueue::new(&producer, "q").unwrap().push(&key.to_string(), "").await.unwrap();
+        }
+        group.primary().fill_until(Instant::now() + 21 * SECOND);
+        let (session, _) = open(builder()).await;
+        let before = group.primary().accepted();
+        let queue = JobQueue::new(&session, "q").unwrap();
+        let (done, jobs) = std::sync::mpsc::channel();
+        let mut work = Box::pin(
+            queue.work(16, move |_| std::future::ready(done.send(()).map_err(Into::into))),
+        );
+        timeout(20 * SECOND, &mut work).await.unwrap_err();
+        let connections = group.primary().accepted() - before;
+        assert!(connections <= 10 * 20 + 2, "{connections}");
+        timeout(MINUTE, work).await.unwrap_err();
+        assert_eq!(jobs.try_iter().count(), 16);
+    });
 }

@@ -87,11 +87,12 @@ fn check_single_server(
 ) -> Result<(), Failure> {
     let topology = &core.topology;
     match topology.abilities.why_mute(&topology.master_of(key)) {
-        Some(why) if why.kind() == OutOfMemory && has_holds => {
-            core.has_room.notify_one();
-            Err(Failure::no_master("the server was full, and Pub/Sub is not tested yet"))
+        Some(why) if why.kind() == OutOfMemory => {
+            if has_holds {
+                core.may_have_room.notify_one();
+            }
+            Err(Failure::new(why).because(Cause::Exhausted))
         }
-        Some(why) if why.kind() == OutOfMemory => Err(Failure::new(why).because(Cause::Exhausted)),
         Some(_) if gate.was_fit() => {
             Err(Failure::no_master("no messages arrive, so a proxy may hide several servers"))
         }
