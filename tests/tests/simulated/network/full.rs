@@ -1,6 +1,7 @@
 //! A server at its `maxmemory` refuses subscriptions.
 
-use leasehold_mutex::{Event, Mutex};
+use leasehold_multi_lock::QuorumLock;
+use leasehold_mutex::{Event, Mutex, Session};
 use leasehold_queue::JobQueue;
 use leasehold_simulation::{Cluster, Replicated};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -110,5 +111,25 @@ fn quarantined_worker_does_not_flood_a_full_server_with_connections() {
         assert!(connections <= 10 * 20 + 2, "{connections}");
         timeout(MINUTE, work).await.unwrap_err();
         assert_eq!(jobs.try_iter().count(), 16);
+    });
+}
+
+#[test]
+fn quorum_lock_without_subscriptions_names_the_full_server() {
+    play(async |network| {
+        let mut sessions = Vec::new();
+        for (name, seed) in [("a", 1), ("b", 2), ("c", 3)] {
+            let server = network.add_server(name, seed);
+            sessions.push(Session::connect(&format!("redis://{name}/")).await.unwrap());
+            server.fill_until(Instant::now() + MINUTE);
+            let inbox = server.connections().into_iter().find(|it| server.is_subscribed(*it));
+            server.cut(inbox.unwrap());
+        }
+        sleep(SECOND).await;
+        let lock = QuorumLock::new(&sessions, "lock").unwrap();
+        let error = lock.try_acquire().await.unwrap_err();
+        assert!(error.to_string().contains("out of memory"), "{error}");
+        sleep(MINUTE).await;
+        assert!(lock.try_acquire().await.unwrap().is_some());
     });
 }

@@ -15,7 +15,7 @@ use leasehold_lua::{Reply, multi};
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use crate::backend::Failure;
+use crate::backend::{Address, Failure};
 use crate::clock::{Moment, now};
 use crate::config_error::ConfigError;
 use crate::engine::acquire_all::is_unreachable;
@@ -29,6 +29,8 @@ use crate::options::LockOptions;
 use crate::plan::Spec;
 use crate::random::new_uuid;
 use crate::session::Session;
+
+const MARK_LIFETIME_MS: &[u8] = b"3600000";
 
 /// The same lock at several servers. Cheap to clone.
 #[derive(Clone)]
@@ -191,7 +193,8 @@ impl Nodes {
         }
         if served.is_empty() {
             // Our own inbox is missing, so the reply says nothing. The session is opening it again.
-            return Err(self.failed(BackendError::timed_out()));
+            let core = &node.request.session.handle.core;
+            return Err(self.failed(Box::pin(why_no_inbox(core, within)).await));
         }
         node.distinct.store(true, Ordering::Relaxed);
         Ok(())
@@ -219,16 +222,11 @@ impl Nodes {
     /// The fallback without Pub/Sub: writes a key for this session that lasts an hour, and returns the sessions whose
     /// keys exist. If two sessions share a server, the later session notices.
     async fn marks_at(&self, core: &Core) -> Result<Vec<usize>, Failure> {
-        let mark_of = |other: &Core| {
-            let name = format!("{LAYOUT}:mark:{:016x}", other.identity.trace);
-            let mark = [&core.settings.prefix, name.as_bytes()].concat();
-            (core.topology.master_of(&mark), mark)
-        };
-        let (server, own) = mark_of(core);
-        core.commands.command(&server, &[b"SET", &own, b"1", b"PX", b"3600000"]).await?;
+        let (server, own) = mark_of(core, core);
+        core.commands.command(&server, &[b"SET", &own, b"1", b"PX", MARK_LIFETIME_MS]).await?;
         let mut asking = Vec::new();
         for session in self.sessions() {
-            let (server, mark) = mark_of(&session.core);
+            let (server, mark) = mark_of(core, &session.core);
             asking.push(async move { core.commands.command(&server, &[b"EXISTS", &mark]).await });
         }
         let found = try_join_all(asking).await?.into_iter().enumerate();
@@ -237,6 +235,23 @@ impl Nodes {
 
     fn failed(&self, source: BackendError) -> AcquireError {
         AcquireError::Backend { name: self.name().clone(), source }
+    }
+}
+
+/// The key that stands for `session` at the server of `core`, and its master.
+fn mark_of(core: &Core, session: &Core) -> (Address, Vec<u8>) {
+    let name = format!("{LAYOUT}:mark:{:016x}", session.identity.trace);
+    let mark = [&core.settings.prefix, name.as_bytes()].concat();
+    (core.topology.master_of(&mark), mark)
+}
+
+/// A full server may refuse subscriptions. It also refuses this write, which creates no key.
+async fn why_no_inbox(core: &Core, within: Duration) -> BackendError {
+    let (server, own) = mark_of(core, core);
+    let words = [&b"SET"[..], &own, b"1", b"XX", b"PX", MARK_LIFETIME_MS];
+    match timeout(within, core.commands.command(&server, &words)).await {
+        Ok(Err(failure)) if failure.is_out_of_memory() => failure.error,
+        _ => Failure::no_master("the session has lost its subscription").error,
     }
 }
 
