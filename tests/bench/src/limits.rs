@@ -83,8 +83,8 @@ const BESIDE_THE_LAST_RELEASE: [(&str, &str, Bound); 4] = [
     (count::CLIENT, "instructions of the client", AtMost(1.05)),
 ];
 
-/// What each mode of leasehold has to serve under overload, as a share of what tokio's semaphore serves. That needs
-/// hardly any CPU time, so the rows that saturate two slow cores have low limits, which only catch a collapse.
+/// What each mode of leasehold has to serve under overload, as a share of what tokio's semaphore serves. The
+/// heaviest rows saturate two slow cores, so their limits only catch a collapse.
 const SHARE_OF_TOKIO: [(Row, f64); 10] = [
     (Row::near(Semaphore, 2_000), 0.8),
     (Row::near(Semaphore, 10_000), 0.75),

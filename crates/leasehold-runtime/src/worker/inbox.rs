@@ -43,7 +43,8 @@ const MIN_PUBLISH_TIMEOUT: Duration = Duration::from_millis(125);
 /// The longest interval between two tests of a mute server.
 const MAX_MUTE_TEST_INTERVAL: Duration = Duration::from_secs(60);
 
-/// While holds wait for the test of a full server, it is repeated this often. A job queue gets holds even without room.
+/// A grant suggests that a full server has room again, so it triggers an early test. But a job queue gets grants even
+/// without room, so these tests are at least this far apart.
 const MIN_FULL_TEST_INTERVAL: Duration = Duration::from_millis(100);
 
 /// During a failover, a server may seem mute for a moment. So an open session needs this many failed tests in a row. So

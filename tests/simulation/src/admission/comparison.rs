@@ -117,9 +117,9 @@ impl<'a> Comparison<'a> {
         let is_significant = self.rounds >= MIN_ROUNDS && self.run.tries[phase].len() >= MIN_TRIES;
         let text =
             format!("has a median try of {median:?} instead of {expected:?}, {round_trip:?} away");
-        let is_made_up =
+        let is_compensated =
             calls_in_batches(self.workload) > MAX_IN_FLIGHT && pair <= expected_pair + allowance;
-        (median > expected + allowance && !is_made_up).then(|| self.harm(is_significant, &text))
+        (median > expected + allowance && !is_compensated).then(|| self.harm(is_significant, &text))
     }
 
     fn harm(&self, is_significant: bool, text: &str) -> Harm {

@@ -113,7 +113,8 @@ impl Checker {
             if !places.contains_key(&waiter.id) {
                 places.insert(waiter.id.clone(), Some(places.len()));
             } else if queues.has_joined(waiter) {
-                places.insert(waiter.id.clone(), None); // No command has to remove a place that expires.
+                // Its earlier place has expired, so no command has shown that it left.
+                places.insert(waiter.id.clone(), None);
             }
         }
         // Calls that travel together may remove a waiter as dead and then put it at the end again. That happens only if
