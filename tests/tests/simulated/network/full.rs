@@ -129,7 +129,6 @@ fn quorum_lock_without_subscriptions_names_the_full_server() {
         let lock = QuorumLock::new(&sessions, "lock").unwrap();
         let error = lock.try_acquire().await.unwrap_err();
         assert!(error.to_string().contains("out of memory"), "{error}");
-        sleep(MINUTE).await;
-        assert!(lock.try_acquire().await.unwrap().is_some());
+        let _guard = lock.acquire_within(2 * MINUTE).await.unwrap();
     });
 }

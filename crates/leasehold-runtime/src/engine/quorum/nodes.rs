@@ -20,7 +20,7 @@ use crate::clock::{Moment, now};
 use crate::config_error::ConfigError;
 use crate::engine::acquire_all::is_unreachable;
 use crate::engine::request::Request;
-use crate::error::{AcquireError, BackendError};
+use crate::error::{AcquireError, BackendError, Cause};
 use crate::guard::Any;
 use crate::handle::{Core, SessionHandle};
 use crate::name::Name;
@@ -245,12 +245,13 @@ fn mark_of(core: &Core, session: &Core) -> (Address, Vec<u8>) {
     (core.topology.master_of(&mark), mark)
 }
 
-/// A full server may refuse subscriptions. It also refuses this write, which creates no key.
+/// A full server may refuse subscriptions. It also refuses this write, which creates no key. Both errors are
+/// transient, because the session keeps trying to subscribe.
 async fn why_no_inbox(core: &Core, within: Duration) -> BackendError {
     let (server, own) = mark_of(core, core);
     let words = [&b"SET"[..], &own, b"1", b"XX", b"PX", MARK_LIFETIME_MS];
     match timeout(within, core.commands.command(&server, &words)).await {
-        Ok(Err(failure)) if failure.is_out_of_memory() => failure.error,
+        Ok(Err(failure)) if failure.is_out_of_memory() => failure.because(Cause::Exhausted).error,
         _ => Failure::no_master("the session has lost its subscription").error,
     }
 }
