@@ -85,6 +85,12 @@ fn blocked_thread_loses_no_replies() {
     assert_headline(["--admission", "--seed", "553602616"], "no harm, and recovers");
 }
 
+/// Two batches exceed the congestion window together, and the first has little time.
+#[test]
+fn end_of_a_burst_does_not_delay_its_middle() {
+    assert_headline(["--admission", "--seed", "751001578"], "no harm");
+}
+
 #[track_caller]
 fn assert_verdict(workload: &str, expected: &str) {
     assert_headline(["--admission", "--workload", workload], expected);

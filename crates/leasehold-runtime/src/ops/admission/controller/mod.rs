@@ -96,8 +96,9 @@ pub(crate) enum DispatchStep {
 /// The admission control of one connection. `K` is the key that equal acquires have in common, and `T` names a task.
 pub(crate) struct Controller<K, T> {
     queues: HashMap<LockKey, LocalQueue<K, T>>,
-    /// The queues that have a call to send, in the order in which they began to wait for the window.
-    ready: BTreeMap<u64, LockKey>,
+    /// The queues that have a call to send, in the order in which they became ready, each with `last_arrival` at that time.
+    ready: BTreeMap<u64, (LockKey, Moment)>,
+    last_arrival: Moment,
     is_newest_next: bool,
     window: Window,
     timers: VecDeque<DispatchStep>,
@@ -109,6 +110,7 @@ impl<K, T> Default for Controller<K, T> {
         Self {
             queues: HashMap::new(),
             ready: BTreeMap::new(),
+            last_arrival: Moment::FIRST,
             is_newest_next: false,
             window: Window::default(),
             timers: VecDeque::new(),
@@ -155,6 +157,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         is_session_open: bool,
     ) -> (Id, Vec<DispatchStep>) {
         let queue = self.queues.entry(lock.clone()).or_default();
+        self.last_arrival = self.last_arrival.max(wait.start);
         queue.is_opening |= !is_session_open;
         let class = queue.class_for(shares);
         // Within its own class, the acquire stays behind the earlier ones of its task.
@@ -250,15 +253,16 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         !self.timers.is_empty() || self.window.room() > 0 && !self.ready.is_empty()
     }
 
-    /// Serves the queues in order while the window has room for all of them. Otherwise it alternates between the queue
+    /// Serves the queues of one burst in order. If later ones wait behind them, it alternates between the queue
     /// that has waited longest, so that none starves, and the newest queue, whose waiters still have time for an answer.
     pub(crate) fn next_step(&mut self) -> Option<DispatchStep> {
         if !self.timers.is_empty() || !self.has_step() {
             return self.timers.pop_front();
         }
-        let (_, lock) =
+        let (_, (lock, arrival)) =
             if self.is_newest_next { self.ready.pop_last() } else { self.ready.pop_first() }?;
-        self.is_newest_next = !self.is_newest_next && self.ready.len() >= self.window.room();
+        let newest = self.ready.last_key_value().map_or(arrival, |(_, (_, newest))| *newest);
+        self.is_newest_next = newest.since(arrival) > MAX_QUEUEING_DELAY;
         let queue = self.queues.get_mut(&lock)?;
         queue.ready_key = None;
         let (waiter, class) = queue.next_waiter()?;
@@ -305,7 +309,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
             (None, Some(_)) => {
                 self.last_number += 1;
                 queue.ready_key = Some(self.last_number);
-                self.ready.insert(self.last_number, lock.clone());
+                self.ready.insert(self.last_number, (lock.clone(), self.last_arrival));
             }
             (Some(ready_key), None) => {
                 queue.ready_key = None;

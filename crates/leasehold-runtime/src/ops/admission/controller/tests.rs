@@ -405,6 +405,7 @@ fn rig_for_many_locks(count: usize) -> Rig {
     let mut rig = Rig::default();
     for lock in 0..count {
         rig.lock = lock.to_be_bytes().into();
+        rig.elapsed += Duration::from_millis(1);
         rig.play(Join(1, WAIT, 1));
     }
     rig
@@ -422,13 +423,15 @@ fn locks_get_the_connection_by_turns_the_oldest_and_the_newest() {
 }
 
 #[test]
-fn locks_keep_their_order_while_all_fit() {
+fn locks_of_one_burst_keep_their_order() {
     let mut rig = Rig::default();
-    for lock in 0..3_u8 {
-        let (waiter, _) = rig.controller.join(&[lock].into(), OWN, 1, rig.wait(), true);
+    for lock in 0..MAX_WINDOW + 100 {
+        let (waiter, _) = rig.controller.join(&lock.to_be_bytes().into(), OWN, 1, rig.wait(), true);
         rig.waiters.push(waiter);
     }
-    assert_eq!(rig.run_steps(), "w1 sends c1, w2 sends c2, w3 sends c3");
+    assert!(rig.run_steps().starts_with("w1 sends c1, w2 sends c2, w3 sends c3"));
+    let next = [1, 2].map(|call| rig.play(Answer(call, Granted)));
+    assert_eq!(next, ["w1025 sends c1025", "w1026 sends c1026"]);
 }
 
 impl Rig {
