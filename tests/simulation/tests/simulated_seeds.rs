@@ -91,6 +91,12 @@ fn end_of_a_burst_does_not_delay_its_middle() {
     assert_headline(["--admission", "--seed", "751001578"], "no harm");
 }
 
+/// A lone writer takes turns with readers while the round trip rises, and the congestion window shrinks.
+#[test]
+fn longer_round_trip_costs_a_writer_no_turn() {
+    assert_headline(["--admission", "--seed", "751001841"], "no harm");
+}
+
 #[track_caller]
 fn assert_verdict(workload: &str, expected: &str) {
     assert_headline(["--admission", "--workload", workload], expected);

@@ -481,6 +481,20 @@ fn window_reopens_if_the_server_has_moved_away() {
 }
 
 #[test]
+fn window_of_a_distant_server_reopens_in_fewer_round_trips() {
+    for (round_trip, expected) in [(1, 32), (40, 48), (100, 64), (1_000, 64)] {
+        let sample = late(Duration::from_millis(round_trip));
+        let mut rig = rig_with_full_window();
+        let closed = rig.in_flight_after(|_| LatencySample { cancels_wait: true, ..sample });
+        for _ in 0..closed {
+            rig.answer(rig.unanswered[0], Granted, sample);
+            rig.run_steps();
+        }
+        assert_eq!((closed, rig.unanswered.len()), (16, expected), "{round_trip} ms");
+    }
+}
+
+#[test]
 fn blocked_thread_is_no_congestion() {
     let blocked = |calls| LatencySample {
         latency: MAX_QUEUEING_DELAY * calls,

@@ -22,6 +22,9 @@ pub(crate) const MAX_QUEUEING_DELAY: Duration = Duration::from_millis(25);
 /// work before any reply could show that.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_millis(125);
 
+/// How much a timely reply may add to the window. That restores the fast path's number of calls in one round trip.
+const MAX_GROWTH: usize = MAX_DIRECT_CALLS / MIN_WINDOW - 1;
+
 pub(super) struct Window {
     size: usize,
     in_flight: usize,
@@ -78,8 +81,7 @@ impl Window {
     /// How many calls may be in flight for a lock whose acquires have to queue. These are in no hurry, and would delay
     /// the release that they wait for. A distant server gets more, so that the same rate of calls is possible.
     pub(super) fn share_of_busy_lock(&self) -> usize {
-        let distance = self.late_after().as_millis() / MAX_QUEUEING_DELAY.as_millis();
-        MAX_DIRECT_CALLS.saturating_mul(distance.try_into().unwrap_or(usize::MAX))
+        MAX_DIRECT_CALLS.saturating_mul(self.distance())
     }
 
     /// A call is sent.
@@ -97,7 +99,8 @@ impl Window {
         }
     }
 
-    /// Shrinks or grows the window by one. It shrinks from the part that is in use, because only that has an effect.
+    /// Shrinks the window by one, from the part that is in use, because only that has an effect. Or grows it, by more
+    /// if the server is distant, because each round trip with a small window then holds more callers back.
     pub(super) fn adjust(&mut self, sample: LatencySample) {
         if sample.permit.measures_baseline || sample.latency < self.baseline {
             self.baseline = sample.latency;
@@ -106,8 +109,8 @@ impl Window {
         if sample.cancels_wait {
             // New waiters would only queue behind dead ones.
             self.size = smaller.max(MIN_WINDOW / 2);
-        } else if sample.latency <= self.late_after() {
-            self.size = (self.size + 1).min(MAX_WINDOW);
+        } else if sample.latency <= self.baseline + MAX_QUEUEING_DELAY {
+            self.size = (self.size + self.distance().min(MAX_GROWTH)).min(MAX_WINDOW);
         } else if !sample.was_blocked {
             self.size = smaller.max(MIN_WINDOW);
         }
@@ -118,7 +121,9 @@ impl Window {
         self.size = self.size.min(MAX_WINDOW / 4);
     }
 
-    fn late_after(&self) -> Duration {
-        self.baseline.saturating_add(MAX_QUEUEING_DELAY)
+    /// The longest timely latency, as a multiple of that of a nearby server.
+    fn distance(&self) -> usize {
+        let distance = 1 + self.baseline.as_millis() / MAX_QUEUEING_DELAY.as_millis();
+        distance.try_into().unwrap_or(usize::MAX)
     }
 }
