@@ -117,8 +117,9 @@ impl<'a> Comparison<'a> {
         let is_significant = self.rounds >= MIN_ROUNDS && self.run.tries[phase].len() >= MIN_TRIES;
         let text =
             format!("has a median try of {median:?} instead of {expected:?}, {round_trip:?} away");
-        let is_compensated =
-            calls_in_batches(self.workload) > MAX_IN_FLIGHT && pair <= expected_pair + allowance;
+        let sessions = self.workload.groups[self.group].sessions.clone();
+        let exceeds_window = calls_in_batches(self.workload, sessions) > MAX_IN_FLIGHT;
+        let is_compensated = exceeds_window && pair <= expected_pair + allowance;
         (median > expected + allowance && !is_compensated).then(|| self.harm(is_significant, &text))
     }
 

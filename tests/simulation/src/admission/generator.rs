@@ -320,13 +320,16 @@ fn calls_per_second(group: &Group) -> u32 {
     requests * calls_per_request(group.lock)
 }
 
-/// The calls of all batches, which begin at the same moment.
-pub(super) fn calls_in_batches(workload: &Workload) -> u32 {
-    let calls = |group: &Group| match group.arrivals {
-        Arrivals::Batches { size } => size * calls_per_request(group.lock),
-        _ => 0,
+/// The most calls that the batches can begin at once in one of these sessions.
+pub(super) fn calls_in_batches(workload: &Workload, sessions: Range<usize>) -> u32 {
+    let calls = |group: &Group| {
+        let Arrivals::Batches { size } = group.arrivals else { return 0 };
+        size * calls_per_request(group.lock)
     };
-    workload.groups.iter().map(calls).sum()
+    let in_session = |session: usize| {
+        workload.groups.iter().filter(|it| it.sessions.contains(&session)).map(calls).sum()
+    };
+    sessions.map(in_session).max().unwrap_or_default()
 }
 
 /// Roughly, as a multiple of the calls for a mutex.
