@@ -520,6 +520,7 @@ pub(crate) const IN_SCRIPTS: &[(&str, &str)] = mistakes! {
     "    if not group.replies[call] then return end\n" => "";
     "if (found[1] or 0) + 0 <= now_ms or" => "if not found[1] or";
     "<= now_ms or found[2] then return nil" => "<= now_ms then return nil";
+    ">= LEAST_SHARING_CALLS then release_each(at, first, last)" => ">= LEAST_SHARING_CALLS then release_each(at, first + 1, last)";
     // semaphore/reset_limit.lua
     "review(origin)\norigin.bound" => "origin.bound";
     "origin.bound, origin.is_set = 0, false" => "origin.is_set = false";
