@@ -85,6 +85,12 @@ fn blocked_thread_loses_no_replies() {
     assert_headline(["--admission", "--seed", "553602616"], "no harm, and recovers");
 }
 
+/// Two batches fit into the congestion window together.
+#[test]
+fn later_batch_does_not_delay_an_earlier_one() {
+    assert_headline(["--admission", "--seed", "562698011"], "no harm");
+}
+
 /// Two batches exceed the congestion window together, and the first has little time.
 #[test]
 fn end_of_a_burst_does_not_delay_its_middle() {

@@ -96,9 +96,9 @@ pub(crate) enum DispatchStep {
 /// The admission control of one connection. `K` is the key that equal acquires have in common, and `T` names a task.
 pub(crate) struct Controller<K, T> {
     queues: HashMap<LockKey, LocalQueue<K, T>>,
-    /// The queues that have a call to send, in the order in which they became ready, each with `last_arrival` at that time.
-    ready: BTreeMap<u64, (LockKey, Moment)>,
-    last_arrival: Moment,
+    /// The queues that have a call to send, in the order in which they became ready, each with the `latest_wait` of that time.
+    ready: BTreeMap<u64, (LockKey, Range<Moment>)>,
+    latest_wait: Range<Moment>,
     is_newest_next: bool,
     window: Window,
     timers: VecDeque<DispatchStep>,
@@ -110,7 +110,7 @@ impl<K, T> Default for Controller<K, T> {
         Self {
             queues: HashMap::new(),
             ready: BTreeMap::new(),
-            last_arrival: Moment::FIRST,
+            latest_wait: Moment::FIRST..Moment::NEVER,
             is_newest_next: false,
             window: Window::default(),
             timers: VecDeque::new(),
@@ -157,7 +157,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         is_session_open: bool,
     ) -> (Id, Vec<DispatchStep>) {
         let queue = self.queues.entry(lock.clone()).or_default();
-        self.last_arrival = self.last_arrival.max(wait.start);
+        self.latest_wait = wait.clone();
         queue.is_opening |= !is_session_open;
         let class = queue.class_for(shares);
         // Within its own class, the acquire stays behind the earlier ones of its task.
@@ -253,16 +253,18 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         !self.timers.is_empty() || self.window.room() > 0 && !self.ready.is_empty()
     }
 
-    /// Serves the queues of one burst in order. If later ones wait behind them, it alternates between the queue
-    /// that has waited longest, so that none starves, and the newest queue, whose waiters still have time for an answer.
+    /// Serves the queues in order. If the window lacks room for all of them, the newest gets every other turn, provided
+    /// that its wait began later or ends sooner. Within one burst, it would only make earlier acquires time out.
     pub(crate) fn next_step(&mut self) -> Option<DispatchStep> {
         if !self.timers.is_empty() || !self.has_step() {
             return self.timers.pop_front();
         }
-        let (_, (lock, arrival)) =
+        let (_, (lock, wait)) =
             if self.is_newest_next { self.ready.pop_last() } else { self.ready.pop_first() }?;
-        let newest = self.ready.last_key_value().map_or(arrival, |(_, (_, newest))| *newest);
-        self.is_newest_next = newest.since(arrival) > MAX_QUEUEING_DELAY;
+        let newest = self.ready.last_key_value().map_or(&wait, |(_, (_, newest))| newest);
+        let gap = newest.start.since(wait.start).max(wait.end.since(newest.end));
+        let may_overtake = gap > MAX_QUEUEING_DELAY && self.ready.len() >= self.window.room();
+        self.is_newest_next = !self.is_newest_next && may_overtake;
         let queue = self.queues.get_mut(&lock)?;
         queue.ready_key = None;
         let (waiter, class) = queue.next_waiter()?;
@@ -309,7 +311,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
             (None, Some(_)) => {
                 self.last_number += 1;
                 queue.ready_key = Some(self.last_number);
-                self.ready.insert(self.last_number, (lock.clone(), self.last_arrival));
+                self.ready.insert(self.last_number, (lock.clone(), self.latest_wait.clone()));
             }
             (Some(ready_key), None) => {
                 queue.ready_key = None;

@@ -423,18 +423,44 @@ fn locks_get_the_connection_by_turns_the_oldest_and_the_newest() {
 }
 
 #[test]
+fn locks_keep_their_order_while_all_fit() {
+    let mut rig = Rig::default();
+    for _ in 0..3 {
+        rig.add_burst(1);
+        rig.elapsed += 2 * MAX_QUEUEING_DELAY;
+    }
+    assert_eq!(rig.run_steps(), "w1 sends c1, w2 sends c2, w3 sends c3");
+}
+
+#[test]
 fn locks_of_one_burst_keep_their_order() {
     let mut rig = Rig::default();
-    for lock in 0..MAX_WINDOW + 100 {
-        let (waiter, _) = rig.controller.join(&lock.to_be_bytes().into(), OWN, 1, rig.wait(), true);
-        rig.waiters.push(waiter);
-    }
-    rig.run_steps();
+    rig.add_burst(MAX_WINDOW + 100);
+    assert_eq!(rig.run_steps(), "w1 sends c1 … w1024 sends c1024");
     let next = [1, 2].map(|call| rig.play(Answer(call, Granted)));
     assert_eq!(next, ["w1025 sends c1025", "w1026 sends c1026"]);
 }
 
+#[test]
+fn short_wait_overtakes_a_patient_burst() {
+    let mut rig = Rig { limit: Duration::from_secs(5), ..Rig::default() };
+    rig.add_burst(MAX_WINDOW + 100);
+    rig.run_steps();
+    rig.limit = Duration::from_millis(100);
+    rig.add_burst(1);
+    let next = [1, 2].map(|call| rig.play(Answer(call, Granted)));
+    assert_eq!(next, ["w1025 sends c1025", "w1125 sends c1026"]);
+}
+
 impl Rig {
+    /// Adds acquires of new locks, and runs no step.
+    fn add_burst(&mut self, count: usize) {
+        for _ in 0..count {
+            let lock = self.waiters.len().to_be_bytes().into();
+            self.waiters.push(self.controller.join(&lock, OWN, 1, self.wait(), true).0);
+        }
+    }
+
     /// Answers two windows of calls, and returns how many are in flight then. `sample` gets that number too.
     fn in_flight_after(&mut self, sample: impl Fn(u32) -> LatencySample) -> usize {
         for _ in 0..2 * MAX_WINDOW + 2 * MIN_WINDOW {
