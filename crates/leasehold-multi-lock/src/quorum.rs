@@ -115,8 +115,8 @@ impl QuorumLock {
     /// # Errors
     /// * [`TimedOut`](AcquireError::TimedOut): the lock was busy at every attempt.
     /// * [`ValidityTooShort`](AcquireError::ValidityTooShort): the lock was granted too late. It was released again.
-    /// * [`Closed`](AcquireError::Closed), [`Backend`](AcquireError::Backend): less than a majority of the servers
-    ///   replied.
+    /// * [`Closed`](AcquireError::Closed), [`Backend`](AcquireError::Backend): too many servers were unreachable, or
+    ///   replied with an error.
     /// * [`Config`](AcquireError::Config): two sessions lead to the same server.
     ///
     /// # Cancel safety

@@ -132,3 +132,21 @@ fn quorum_lock_without_subscriptions_names_the_full_server() {
         let _guard = lock.acquire_within(2 * MINUTE).await.unwrap();
     });
 }
+
+#[test]
+fn full_server_hides_no_lasting_error_of_a_quorum_lock() {
+    play(async |network| {
+        let (mut servers, mut sessions) = (Vec::new(), Vec::new());
+        for (name, seed) in [("a", 1), ("b", 2), ("c", 3)] {
+            servers.push(network.add_server(name, seed));
+            sessions.push(Session::connect(&format!("redis://{name}/")).await.unwrap());
+        }
+        let full = &servers[0];
+        full.fill_until(Instant::now() + MINUTE);
+        full.cut(full.connections().into_iter().find(|it| full.is_subscribed(*it)).unwrap());
+        servers[1].answer_scripts(Some("-NOPERM no scripts"));
+        sleep(SECOND).await;
+        let error = QuorumLock::new(&sessions, "lock").unwrap().acquire().await.unwrap_err();
+        assert!(error.to_string().contains("NOPERM"), "{error}");
+    });
+}

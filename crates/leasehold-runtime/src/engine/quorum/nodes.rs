@@ -288,8 +288,9 @@ impl Votes<'_> {
             return Ok(None);
         }
         if granted < majority {
-            // Prefer any other error to "unreachable", which is transient.
-            let worst = self.errors.into_iter().min_by_key(is_unreachable);
+            // Prefer a lasting error to a transient one, and any other error to "unreachable".
+            let rank = |error: &AcquireError| (error.is_transient(), is_unreachable(error));
+            let worst = self.errors.into_iter().min_by_key(rank);
             return Err(worst.unwrap_or_else(|| self.nodes.failed(BackendError::timed_out())));
         }
         let deadlines = self.holds.iter().flatten().map(|hold| hold.state.deadline());
