@@ -1,9 +1,14 @@
-//! Multi-locks and latches. The other primitives are tested by the scenarios.
+//! Multi-locks, latches and roles. The other primitives are tested by the scenarios.
 
+use std::time::Duration;
+
+use futures_util::FutureExt;
 use leasehold::{Latch, LockOptions, MultiLock, Session};
+use leasehold_leader::Role;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, session};
 use leasehold_tests::{Server, eventually};
+use tokio::time::{Instant, sleep};
 
 async fn two_sessions(server: &Server) -> (Session, Session) {
     (session(&server.url()).await, session(&server.url()).await)
@@ -52,4 +57,20 @@ async fn latch_opens_for_all_waiters() {
     for waiter in waiting {
         waiter.await.unwrap().unwrap();
     }
+}
+
+#[tokio::test]
+async fn role_has_one_leader_at_a_time() {
+    let server = Server::start();
+    let (one, two) = two_sessions(&server).await;
+    let lead = async |session: &Session| {
+        let work = |_| async {
+            let began = Instant::now();
+            sleep(Duration::from_millis(200)).await;
+            began..Instant::now()
+        };
+        Role::new(session, "a").unwrap().run(work).boxed().await.unwrap()
+    };
+    let (a, b) = tokio::join!(lead(&one), lead(&two));
+    assert!(a.end <= b.start || b.end <= a.start, "{a:?} overlaps {b:?}");
 }
