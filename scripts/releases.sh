@@ -1,4 +1,4 @@
-# Builds programs against earlier releases, which it takes from git. Source this file in the root of the repository, do
+# Builds programs against earlier versions, which it takes from git. Source this file in the root of the repository, do
 # not run it.
 # shellcheck shell=bash
 
