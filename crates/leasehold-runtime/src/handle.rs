@@ -100,7 +100,7 @@ pub(crate) struct Core {
     expectations: PruningMap<Address, Expectation>,
     /// Requests a test of the inboxes (the Pub/Sub subscriptions): messages seem to be missing on a live connection.
     pub(crate) inbox_doubted: Notify,
-    /// Notified when a server that was too full for a subscription has granted a lock.
+    /// Notified when a server that was too full for a subscription has accepted a write.
     pub(crate) may_have_room: Notify,
     pub(crate) events: Events,
     pub(crate) warnings: Warnings,

@@ -142,7 +142,11 @@ async fn reopen(grants: &Grants, server: &Address) -> Inbox {
         }
         core.topology.doubt();
         core.suspect(server, &failure.error);
-        tokio::time::sleep(backoff.next_delay()).await;
+        tokio::select! {
+            biased;
+            () = core.may_have_room.notified(), if failure.is_out_of_memory() => {}
+            () = tokio::time::sleep(backoff.next_delay()) => {}
+        }
     }
 }
 

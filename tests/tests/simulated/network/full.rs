@@ -121,9 +121,7 @@ fn quorum_lock_without_subscriptions_names_the_full_server() {
         for (name, seed) in [("a", 1), ("b", 2), ("c", 3)] {
             let server = network.add_server(name, seed);
             sessions.push(Session::connect(&format!("redis://{name}/")).await.unwrap());
-            server.fill_until(Instant::now() + MINUTE);
-            let inbox = server.connections().into_iter().find(|it| server.is_subscribed(*it));
-            server.cut(inbox.unwrap());
+            fill_and_unsubscribe(&server, Instant::now() + MINUTE);
         }
         sleep(SECOND).await;
         let lock = QuorumLock::new(&sessions, "lock").unwrap();
@@ -141,12 +139,49 @@ fn full_server_hides_no_lasting_error_of_a_quorum_lock() {
             servers.push(network.add_server(name, seed));
             sessions.push(Session::connect(&format!("redis://{name}/")).await.unwrap());
         }
-        let full = &servers[0];
-        full.fill_until(Instant::now() + MINUTE);
-        full.cut(full.connections().into_iter().find(|it| full.is_subscribed(*it)).unwrap());
+        fill_and_unsubscribe(&servers[0], Instant::now() + MINUTE);
         servers[1].answer_scripts(Some("-NOPERM no scripts"));
         sleep(SECOND).await;
         let error = QuorumLock::new(&sessions, "lock").unwrap().acquire().await.unwrap_err();
         assert!(error.to_string().contains("NOPERM"), "{error}");
     });
+}
+
+#[test]
+fn new_quorum_lock_is_granted_as_soon_as_the_servers_have_room() {
+    play(async |network| {
+        let (mut sessions, end) = (Vec::new(), Instant::now() + MINUTE);
+        for (name, seed) in [("a", 1), ("b", 2), ("c", 3)] {
+            let server = network.add_server(name, seed);
+            sessions.push(Session::connect(&format!("redis://{name}/")).await.unwrap());
+            fill_and_unsubscribe(&server, end);
+        }
+        tokio::time::sleep_until(end).await;
+        let lock = QuorumLock::new(&sessions, "lock").unwrap();
+        assert!(lock.try_acquire().await.unwrap().is_some());
+    });
+}
+
+#[test]
+fn lost_subscription_delays_no_majority() {
+    play(async |network| {
+        let (mut servers, mut sessions) = (Vec::new(), Vec::new());
+        for (name, seed) in [("a", 1), ("b", 2), ("c", 3)] {
+            servers.push(network.add_server(name, seed));
+            sessions.push(Session::connect(&format!("redis://{name}/")).await.unwrap());
+        }
+        let try_new = async |name| QuorumLock::new(&sessions, name).unwrap().try_acquire().await;
+        let _first = try_new("first").await.unwrap();
+        servers[0].refuse_connections(MINUTE);
+        fill_and_unsubscribe(&servers[0], Instant::now());
+        sleep(SECOND / 10).await;
+        let began = Instant::now();
+        assert!(try_new("second").await.unwrap().is_some());
+        assert!(began.elapsed() < SECOND / 50, "{:?}", began.elapsed());
+    });
+}
+
+fn fill_and_unsubscribe(server: &leasehold_simulation::Server, end: Instant) {
+    server.fill_until(end);
+    server.cut(server.connections().into_iter().find(|it| server.is_subscribed(*it)).unwrap());
 }

@@ -4,6 +4,7 @@
 //! which of the sessions subscribe to their *inbox* (a session's Pub/Sub channel) there.
 
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -45,7 +46,7 @@ struct QuorumNode {
     request: Request<Any>,
     /// The server has shown that it is a different one than the others.
     distinct: AtomicBool,
-    /// The server did not reply to the last call, so an acquire waits only briefly for it once the outcome is clear.
+    /// The last call got no reply or found no inbox, so an acquire waits only briefly for it once the outcome is clear.
     silent: AtomicBool,
 }
 
@@ -184,17 +185,27 @@ impl Nodes {
         if node.distinct.load(Ordering::Relaxed) {
             return Ok(());
         }
+        let core = &node.request.session.handle.core;
         // A connection may have to be opened first.
-        let served = timeout(within * 4, self.inboxes_at(at)).await;
-        let served = served.unwrap_or_else(|_| Err(BackendError::timed_out()));
+        let until = now().plus(within * 4);
+        let mut resubscribed = pin!(core.came_back.notified());
+        let served = timeout(until.left(), self.inboxes_at(at)).await;
+        let mut served = served.unwrap_or_else(|_| Err(BackendError::timed_out()));
+        // Without our own inbox, the reply says nothing. The session is opening it again.
+        while served.as_ref().is_ok_and(Vec::is_empty) {
+            node.silent.store(true, Ordering::Relaxed); // A majority need not wait for that.
+            let again = Box::pin(async {
+                check_room(core).await?;
+                resubscribed.as_mut().await;
+                resubscribed.set(core.came_back.notified());
+                self.inboxes_at(at).await
+            });
+            let lost = |_| Err(Failure::no_master("the session has lost its subscription").error);
+            served = timeout(until.left(), again).await.unwrap_or_else(lost);
+        }
         let served = served.map_err(|error| self.failed(error))?;
         if let Some(other) = served.iter().copied().find(|other| *other != at) {
             return Err(same_server(at.min(other), at.max(other)).into());
-        }
-        if served.is_empty() {
-            // Our own inbox is missing, so the reply says nothing. The session is opening it again.
-            let core = &node.request.session.handle.core;
-            return Err(self.failed(Box::pin(why_no_inbox(core, within)).await));
         }
         node.distinct.store(true, Ordering::Relaxed);
         Ok(())
@@ -245,15 +256,17 @@ fn mark_of(core: &Core, session: &Core) -> (Address, Vec<u8>) {
     (core.topology.master_of(&mark), mark)
 }
 
-/// A full server may refuse subscriptions. It also refuses this write, which creates no key. Both errors are
-/// transient, because the session keeps trying to subscribe.
-async fn why_no_inbox(core: &Core, within: Duration) -> BackendError {
+/// A full server may refuse subscriptions. It also refuses this write, which creates no key. The error is transient,
+/// because the session keeps trying to subscribe. If the write succeeds, the session tries at once.
+async fn check_room(core: &Core) -> Result<(), BackendError> {
     let (server, own) = mark_of(core, core);
     let words = [&b"SET"[..], &own, b"1", b"XX", b"PX", MARK_LIFETIME_MS];
-    match timeout(within, core.commands.command(&server, &words)).await {
-        Ok(Err(failure)) if failure.is_out_of_memory() => failure.because(Cause::Exhausted).error,
-        _ => Failure::no_master("the session has lost its subscription").error,
+    match core.commands.command(&server, &words).await {
+        Ok(_) => core.may_have_room.notify_one(),
+        Err(full) if full.is_out_of_memory() => return Err(full.because(Cause::Exhausted).error),
+        Err(_) => {}
     }
+    Ok(())
 }
 
 fn same_server(first: usize, second: usize) -> ConfigError {
