@@ -290,3 +290,21 @@ fn own_release_saturates_no_queue() {
         join!(task(), task());
     });
 }
+
+#[test]
+fn task_that_was_passed_a_lost_lock_is_skipped_like_any_other() {
+    play(Kind::Mutex, async |rig| {
+        let client = rig.client().await;
+        let lock = contended(&client).await;
+        let guard = lock.acquire().await.unwrap();
+        let mut unpolled = pin!(lock.acquire());
+        assert!(unpolled.as_mut().now_or_never().is_none());
+        guard.release().await.unwrap();
+        Mutex::new(client.session(), "lock").unwrap().force_release(|_| true).await.unwrap();
+        sleep(2 * MS).await;
+        assert!(unpolled.as_mut().now_or_never().is_none());
+        let began = Instant::now();
+        let _guard = lock.acquire().await.unwrap();
+        assert!((50 * MS..200 * MS).contains(&began.elapsed()), "{:?}", began.elapsed());
+    });
+}

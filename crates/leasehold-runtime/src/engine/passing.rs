@@ -110,7 +110,7 @@ impl<M: Exclusive> Passing<M> {
         let failed = |source| AcquireError::Backend { name: name(), source };
         process.request.check_process()?;
         check_runtime().map_err(failed)?;
-        let waiting = WaitingTask::begin(process);
+        let mut waiting = WaitingTask::begin(process);
         loop {
             let (offer, using) = tokio::select! {
                 biased;

@@ -311,22 +311,25 @@ pub(super) struct WaitingTask<'a, M: Exclusive> {
     number: u64,
     /// When the task joined the queue.
     joined: Moment,
+    /// A task that returns because its offer was useless has not been slow, so it keeps its wake timeout.
+    kept_timeout: Option<Duration>,
 }
 
 impl<'a, M: Exclusive> WaitingTask<'a, M> {
     pub(super) fn begin(process: &'a Arc<LocalLock<M>>) -> Self {
         let number = process.change(|state| state.queue.join());
-        Self { process, number, joined: now() }
+        Self { process, number, joined: now(), kept_timeout: None }
     }
 
     /// Ready when this task is the first, and there is an offer.
-    pub(super) fn poll_offer(&self, context: &Context<'_>) -> Poll<(Offer<M>, Use<M>)> {
-        let wake_timeout = self.process.core().settings.grant_lease.max(WAKE_TIMEOUT);
+    pub(super) fn poll_offer(&mut self, context: &Context<'_>) -> Poll<(Offer<M>, Use<M>)> {
+        let if_slow = self.process.core().settings.grant_lease.max(WAKE_TIMEOUT);
+        let wake_timeout = self.kept_timeout.take().unwrap_or(if_slow);
         let taken = self.process.change(|state| {
             state.queue.polled(self.number, context.waker(), wake_timeout);
             state.queue.first().filter(|first| *first == self.number)?;
             let taken = state.take_offer()?;
-            state.queue.step_aside(self.number);
+            self.kept_timeout = state.queue.step_aside(self.number);
             Some(taken)
         });
         let Some((offer, hold)) = taken else { return Poll::Pending };

@@ -46,9 +46,9 @@ impl TaskQueue {
         waiter.due = Moment::NEVER;
     }
 
-    /// Skips this task until it is polled again.
-    pub(super) fn step_aside(&mut self, number: u64) {
-        self.present.remove(&number);
+    /// Skips this task until it is polled again. Returns its wake timeout.
+    pub(super) fn step_aside(&mut self, number: u64) -> Option<Duration> {
+        self.present.remove(&number).map(|task| task.wake_timeout)
     }
 
     pub(super) fn leave(&mut self, number: u64) {
