@@ -1,9 +1,9 @@
 //! A server at its `maxmemory` refuses subscriptions.
 
-use leasehold_multi_lock::QuorumLock;
+use leasehold_multi_lock::{QuorumLock, QuorumOptions};
 use leasehold_mutex::{Event, Mutex, Session};
 use leasehold_queue::JobQueue;
-use leasehold_simulation::{Cluster, Replicated};
+use leasehold_simulation::{Cluster, Network, Replicated, Server};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{builder, has_inbox, lock, open, play, use_lock, within};
@@ -117,12 +117,9 @@ fn quarantined_worker_does_not_flood_a_full_server_with_connections() {
 #[test]
 fn quorum_lock_without_subscriptions_names_the_full_server() {
     play(async |network| {
-        let mut sessions = Vec::new();
-        for (name, seed) in [("a", 1), ("b", 2), ("c", 3)] {
-            let server = network.add_server(name, seed);
-            sessions.push(Session::connect(&format!("redis://{name}/")).await.unwrap());
-            fill_and_unsubscribe(&server, Instant::now() + MINUTE);
-        }
+        let (servers, sessions) = three_servers(network).await;
+        let end = Instant::now() + MINUTE;
+        servers.iter().for_each(|server| fill_and_unsubscribe(server, end));
         sleep(SECOND).await;
         let lock = QuorumLock::new(&sessions, "lock").unwrap();
         let error = lock.try_acquire().await.unwrap_err();
@@ -134,11 +131,7 @@ fn quorum_lock_without_subscriptions_names_the_full_server() {
 #[test]
 fn full_server_hides_no_lasting_error_of_a_quorum_lock() {
     play(async |network| {
-        let (mut servers, mut sessions) = (Vec::new(), Vec::new());
-        for (name, seed) in [("a", 1), ("b", 2), ("c", 3)] {
-            servers.push(network.add_server(name, seed));
-            sessions.push(Session::connect(&format!("redis://{name}/")).await.unwrap());
-        }
+        let (servers, sessions) = three_servers(network).await;
         fill_and_unsubscribe(&servers[0], Instant::now() + MINUTE);
         servers[1].answer_scripts(Some("-NOPERM no scripts"));
         sleep(SECOND).await;
@@ -150,13 +143,10 @@ fn full_server_hides_no_lasting_error_of_a_quorum_lock() {
 #[test]
 fn new_quorum_lock_is_granted_as_soon_as_the_servers_have_room() {
     play(async |network| {
-        let (mut sessions, end) = (Vec::new(), Instant::now() + MINUTE);
-        for (name, seed) in [("a", 1), ("b", 2), ("c", 3)] {
-            let server = network.add_server(name, seed);
-            sessions.push(Session::connect(&format!("redis://{name}/")).await.unwrap());
-            fill_and_unsubscribe(&server, end);
-        }
-        tokio::time::sleep_until(end).await;
+        let (servers, sessions) = three_servers(network).await;
+        let end = Instant::now() + MINUTE;
+        servers.iter().for_each(|server| fill_and_unsubscribe(server, end));
+        sleep_until(end).await;
         let lock = QuorumLock::new(&sessions, "lock").unwrap();
         assert!(lock.try_acquire().await.unwrap().is_some());
     });
@@ -165,11 +155,7 @@ fn new_quorum_lock_is_granted_as_soon_as_the_servers_have_room() {
 #[test]
 fn lost_subscription_delays_no_majority() {
     play(async |network| {
-        let (mut servers, mut sessions) = (Vec::new(), Vec::new());
-        for (name, seed) in [("a", 1), ("b", 2), ("c", 3)] {
-            servers.push(network.add_server(name, seed));
-            sessions.push(Session::connect(&format!("redis://{name}/")).await.unwrap());
-        }
+        let (servers, sessions) = three_servers(network).await;
         let try_new = async |name| QuorumLock::new(&sessions, name).unwrap().try_acquire().await;
         let _first = try_new("first").await.unwrap();
         servers[0].refuse_connections(MINUTE);
@@ -181,7 +167,37 @@ fn lost_subscription_delays_no_majority() {
     });
 }
 
-fn fill_and_unsubscribe(server: &leasehold_simulation::Server, end: Instant) {
+#[test]
+fn wait_for_lost_subscriptions_ends_after_four_node_timeouts() {
+    play(async |network| {
+        let (servers, sessions) = three_servers(network).await;
+        let options = QuorumOptions::default().node_timeout(50 * MS);
+        let new_lock = |name| QuorumLock::with_options(&sessions, name, options.clone()).unwrap();
+        let _first = new_lock("first").try_acquire().await.unwrap();
+        for server in &servers {
+            server.refuse_connections(SECOND);
+            fill_and_unsubscribe(server, Instant::now());
+        }
+        sleep(SECOND / 10).await;
+        let (lock, began) = (new_lock("second"), Instant::now());
+        let error = lock.try_acquire().await.unwrap_err();
+        assert!(error.to_string().contains("lost its subscription"), "{error}");
+        assert!((200 * MS..210 * MS).contains(&began.elapsed()), "{:?}", began.elapsed());
+        sleep(2 * SECOND).await;
+        assert!(lock.try_acquire().await.unwrap().is_some());
+    });
+}
+
+fn fill_and_unsubscribe(server: &Server, end: Instant) {
     server.fill_until(end);
     server.cut(server.connections().into_iter().find(|it| server.is_subscribed(*it)).unwrap());
+}
+
+async fn three_servers(network: &Network) -> (Vec<Server>, Vec<Session>) {
+    let (mut servers, mut sessions) = (Vec::new(), Vec::new());
+    for (name, seed) in [("a", 1), ("b", 2), ("c", 3)] {
+        servers.push(network.add_server(name, seed));
+        sessions.push(Session::connect(&format!("redis://{name}/")).await.unwrap());
+    }
+    (servers, sessions)
 }
