@@ -98,6 +98,7 @@ pub(crate) struct Controller<K, T> {
     queues: HashMap<LockKey, LocalQueue<K, T>>,
     /// The queues that have a call to send, in the order in which they became ready, each with the `latest_wait` of that time.
     ready: BTreeMap<u64, (LockKey, Range<Moment>)>,
+    /// The start and the deadline of the acquire that joined last.
     latest_wait: Range<Moment>,
     is_newest_next: bool,
     window: Window,

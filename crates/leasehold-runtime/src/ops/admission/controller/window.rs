@@ -99,8 +99,8 @@ impl Window {
         }
     }
 
-    /// Shrinks the window by one, from the part that is in use, because only that has an effect. Or grows it, by more
-    /// if the server is distant, because each round trip with a small window then holds more callers back.
+    /// A late reply shrinks the window to one less than the part in use, because only that part has an effect. A timely
+    /// reply grows it. The steps are larger for a distant server, whose replies take longer to come.
     pub(super) fn adjust(&mut self, sample: LatencySample) {
         if sample.permit.measures_baseline || sample.latency < self.baseline {
             self.baseline = sample.latency;
