@@ -29,7 +29,7 @@ pub const ROUNDS: usize = 41;
 pub async fn measure(text: &str) -> Result<Table> {
     let mut plan = plan();
     plan.retain(|run| run.rows.iter().any(|(row, _)| row.contains(text)));
-    let mut table = rounds::measure(plan, ROUNDS).await?;
+    let mut table = rounds::measure(plan, ROUNDS, rounds::Turns::OneRow).await?;
     table.add_median_ratio(SECTION, TREE, LAST_RELEASE);
     table.add_median_ratio(SECTION, TREE, RSLOCK);
     Ok(table)

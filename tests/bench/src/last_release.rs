@@ -29,7 +29,7 @@ pub async fn measure(text: &str, extra: Option<&str>) -> Result<Table> {
     plan.retain(|run| run.rows[0].0.contains(text));
     let mut table = match plan.is_empty() {
         true => Table::new(format!("{}.", server::machine()?)),
-        false => rounds::measure(plan, compare::ROUNDS).await?,
+        false => rounds::measure(plan, compare::ROUNDS, rounds::Turns::OneRow).await?,
     };
     table.add_median_ratio(SECTION, TREE, LAST_RELEASE);
     for column in [TREE, LAST_RELEASE].into_iter().chain(extra) {

@@ -66,7 +66,7 @@ const SECOND: Duration = Duration::from_secs(1);
 pub async fn measure(text: &str, rounds: usize) -> Result<Table> {
     let mut plan = plan();
     plan.retain(|run| run.section.contains(text) || run.lock.contains(text));
-    let mut table = rounds::measure(plan, rounds).await?;
+    let mut table = rounds::measure(plan, rounds, rounds::Turns::AllRows).await?;
     table.add_ratio(FREE, MUTEX, BARE);
     table.add_ratio(HAND_OVER, MUTEX, BARE);
     table.add_ratio(GROWTH, MANY, FEW);

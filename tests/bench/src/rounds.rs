@@ -1,5 +1,6 @@
 //! Runs a plan in rounds: starts the servers, and a process for each load.
 
+use std::io::IsTerminal;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -25,8 +26,17 @@ const LARGE_LISTPACKS: &[&str] =
 /// What the process of a load prints: its sample, or why it has none.
 type Outcome = std::result::Result<Sample, String>;
 
-/// Lets all runs take turns. Every other round goes backwards, so that no run profits from its place.
-pub async fn measure(mut plan: Vec<Run>, rounds: usize) -> Result<Table> {
+/// Which runs take turns in a round.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Turns {
+    /// Spreads a few rounds over a long time, so that another program cannot spoil all of them.
+    AllRows,
+    /// For short runs, which would show the load before them: a machine that was nearly idle can be slow for a second.
+    OneRow,
+}
+
+/// Lets the runs take turns, and records their figures for each round.
+pub async fn measure(mut plan: Vec<Run>, rounds: usize, turns: Turns) -> Result<Table> {
     if plan.is_empty() {
         return Err("no table, lock or load has this text in its name".into());
     }
@@ -39,24 +49,38 @@ pub async fn measure(mut plan: Vec<Run>, rounds: usize) -> Result<Table> {
     let (machine, medians) = (server::busy_machine()?, plan::count(rounds, "round"));
     let mut table = Table::new(format!("{machine}. Medians of {medians}."));
     let servers = Servers::start().await;
-    let mut runs: Vec<_> = plan.iter().collect();
-    for round in 0..rounds {
-        let mut again = Vec::new();
-        for (number, run) in runs.iter().enumerate() {
-            let (row, progress) = (&run.rows[0].0, 100 * number / runs.len());
-            eprint!("\r\x1b[Kround {} of {rounds}, {progress} %: {}, {row}", round + 1, run.lock);
-            let (url, servers) = servers.prepare(run).await;
-            let load = Load { id: round * plan.len() + number, url, servers, ..run.load.clone() };
-            let outcome = start(run, &load).await;
-            if outcome.is_ok() && !run.once {
-                again.push(*run);
+    let share_a_row = |a: &Run, b: &Run| a.rows.iter().any(|(row, _)| *row == b.rows[0].0);
+    let mut id = 0;
+    for group in plan.chunk_by(|a, b| turns == Turns::AllRows || share_a_row(a, b)) {
+        let mut runs: Vec<_> = group.iter().collect();
+        for round in 1..=rounds {
+            let mut again = Vec::new();
+            for run in runs {
+                show_progress(&format!(
+                    "round {round} of {rounds}: {}, {}",
+                    run.lock, run.rows[0].0
+                ));
+                let (url, servers) = servers.prepare(run).await;
+                id += 1;
+                let outcome = start(run, &Load { id, url, servers, ..run.load.clone() }).await;
+                if outcome.is_ok() && !run.once {
+                    again.push(run);
+                }
+                record(&mut table, run, outcome);
             }
-            record(&mut table, run, outcome);
+            // Every other round goes backwards, so that no run profits from its place.
+            runs = again.into_iter().rev().collect();
         }
-        runs = again.into_iter().rev().collect();
     }
-    eprint!("\r\x1b[K");
+    show_progress("");
     Ok(table)
+}
+
+/// Replaces the terminal's last line. A log would keep thousands of them, so it gets none.
+fn show_progress(text: &str) {
+    if std::io::stderr().is_terminal() {
+        eprint!("\r\x1b[K{text}");
+    }
 }
 
 /// Runs a load in this process. Locks may still be held or waited for when the process ends.

@@ -30,7 +30,7 @@ const MS: Duration = Duration::from_millis(1);
 pub async fn measure(text: &str) -> Result<Table> {
     let mut plan = [rates(), latency(), memory()].concat();
     plan.retain(|run| run.rows[0].0.contains(text));
-    let mut table = rounds::measure(plan, ROUNDS).await?;
+    let mut table = rounds::measure(plan, ROUNDS, rounds::Turns::OneRow).await?;
     table.add_median_ratio(RATES, TREE, LAST_RELEASE);
     table.add_median_ratio(MEMORY, LISTPACKS, DEFAULTS);
     for row in [MEDIAN, TAIL] {
