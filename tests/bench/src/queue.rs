@@ -35,6 +35,7 @@ pub const MOVE: &str = "moving its keys blocks Redis, in ms";
 
 /// The limits apply on loopback, where rounds differ by up to half.
 const ROUNDS: [(&str, usize); 2] = [(NEAR, 7), (FAR, 3)];
+const BACKLOG_ROUNDS: usize = 5;
 const DISTANCE: Duration = Duration::from_millis(1);
 
 /// One interval of a session's heartbeat.
@@ -43,7 +44,7 @@ const IDLE_TIME: Duration = Duration::from_secs(15);
 pub async fn measure() -> Result<Table> {
     let [(_, near), (_, far)] = ROUNDS;
     let method = format!(
-        "Medians of {near} rounds on loopback, and of {far} at a distance. The backlog has one."
+        "Medians of {near} rounds on loopback, and of {far} at a distance. The backlog has {BACKLOG_ROUNDS} and 1."
     );
     let mut table = Table::new(format!("{}. {method}", busy_machine()?));
     let mut libraries = vec![OURS];
@@ -66,11 +67,13 @@ pub async fn measure() -> Result<Table> {
         libraries.sort_by_key(|library| *library != OURS);
         table.add_median_ratio(section, OURS, GROUPMQ);
     }
-    for distance in [None, Some(DISTANCE)] {
-        for (column, jobs) in [(SMALL, 100_000), (LARGE, 1_000_000)] {
+    let mut backlogs = [(SMALL, 100_000), (LARGE, 1_000_000)];
+    for distance in [None; BACKLOG_ROUNDS].into_iter().chain([Some(DISTANCE)]) {
+        for (column, jobs) in backlogs {
             eprintln!("a backlog of {column}");
             measure_backlog(&mut table, column, jobs, distance).await?;
         }
+        backlogs.reverse();
     }
     table.add_median_ratio(BACKLOG, LARGE, SMALL);
     Ok(table)
