@@ -25,7 +25,7 @@ use tokio::time::timeout;
 use super::grants::Grants;
 use super::probe::{probe, publish_by_script};
 use crate::backend::{Address, Failure, Subscription, SubscriptionEvent};
-use crate::clock::{Backoff, now, sleep_until};
+use crate::clock::{Backoff, Moment, now, sleep_until};
 use crate::error::{BackendErrorKind, ConnectError};
 use crate::event::Event;
 use crate::handle::Core;
@@ -43,8 +43,8 @@ const MIN_PUBLISH_TIMEOUT: Duration = Duration::from_millis(125);
 /// The longest interval between two tests of a mute server.
 const MAX_MUTE_TEST_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A grant suggests that a full server has room again, so it triggers an early test. But a job queue gets grants even
-/// without room, so these tests are at least this far apart.
+/// An accepted write suggests that a full server has room again, so it triggers an early test. But the room may be too
+/// little for a connection, and a job queue gets grants without any. So these tests are at least this far apart.
 const MIN_FULL_TEST_INTERVAL: Duration = Duration::from_millis(100);
 
 /// During a failover, a server may seem mute for a moment. So an open session needs this many failed tests in a row. So
@@ -131,6 +131,7 @@ async fn reopen(grants: &Grants, server: &Address) -> Inbox {
     let core = &grants.core;
     let mut mute_tests = 0;
     let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+    let mut earliest = now();
     loop {
         let failure = match listen(grants, server, &core.identity.inbox).await {
             Ok(inbox) => return inbox,
@@ -144,10 +145,17 @@ async fn reopen(grants: &Grants, server: &Address) -> Inbox {
         core.suspect(server, &failure.error);
         tokio::select! {
             biased;
-            () = core.may_have_room.notified(), if failure.is_out_of_memory() => {}
+            () = sign_of_room(core, earliest), if failure.is_out_of_memory() => {
+                earliest = now().plus(MIN_FULL_TEST_INTERVAL);
+            }
             () = tokio::time::sleep(backoff.next_delay()) => {}
         }
     }
+}
+
+async fn sign_of_room(core: &Core, earliest: Moment) {
+    sleep_until(earliest).await;
+    core.may_have_room.notified().await;
 }
 
 fn fall_back_to_polling(core: &Core, server: &Address, failure: Failure) -> Inbox {
@@ -172,10 +180,7 @@ async fn while_mute(grants: &Grants, server: &Address) {
     let mut backoff = Backoff::new(MIN_TEST_INTERVAL, MAX_MUTE_TEST_INTERVAL);
     let mut mute_tests = 0;
     loop {
-        let requested = async {
-            tokio::time::sleep(MIN_FULL_TEST_INTERVAL).await;
-            grants.core.may_have_room.notified().await;
-        };
+        let requested = sign_of_room(&grants.core, now().plus(MIN_FULL_TEST_INTERVAL));
         _ = timeout(backoff.next_delay(), requested).await;
         let Err(failure) = listen(grants, server, &channel).await else { return };
         mute_tests = if failure.is_mute() { mute_tests + 1 } else { 0 };

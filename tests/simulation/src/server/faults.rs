@@ -104,6 +104,11 @@ impl Server {
         state.full_until = state.full_until.max(end);
     }
 
+    /// Until this time, the server has room for a write, but the buffers of a new subscriber exceed its `maxmemory`.
+    pub fn nearly_fill_until(&self, end: Instant) {
+        self.0.lock().nearly_full_until = end;
+    }
+
     /// All open connections.
     #[must_use]
     pub fn connections(&self) -> Vec<ConnectionId> {

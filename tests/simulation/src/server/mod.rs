@@ -63,6 +63,8 @@ struct State {
     frozen_until: Instant,
     /// It is at its `maxmemory` before this time.
     full_until: Instant,
+    /// It has room for a write, but not for a subscriber, before this time.
+    nearly_full_until: Instant,
     /// Processes whose connections are silent, and the end of the silence. New connections are silent too.
     silent: BTreeMap<String, Instant>,
     /// Processes that get no reply to their next script.
@@ -118,6 +120,7 @@ impl Server {
             down_until: Instant::now(),
             frozen_until: Instant::now(),
             full_until: Instant::now(),
+            nearly_full_until: Instant::now(),
             silent: BTreeMap::new(),
             unanswered: BTreeMap::new(),
             missing_message: BTreeSet::new(),
@@ -324,10 +327,11 @@ impl State {
         self.redis.set_time(time);
         let is_full = Instant::now() < self.full_until;
         self.redis.set_full(is_full);
+        let refuses_subscribers = is_full || Instant::now() < self.nearly_full_until;
         let membership = &mut self.membership;
         self.redis.set_links(membership.dead_links.list(membership.relays.keys()));
         let has_run = self.redis.run_next_or(id, |words, data| {
-            if is_full && matches!(words, [b"SUBSCRIBE", ..]) {
+            if refuses_subscribers && matches!(words, [b"SUBSCRIBE", ..]) {
                 return Some(
                     b"-OOM command not allowed when used memory > 'maxmemory'.\r\n".into(),
                 );

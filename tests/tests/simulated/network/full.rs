@@ -188,6 +188,25 @@ fn wait_for_lost_subscriptions_ends_after_four_node_timeouts() {
     });
 }
 
+#[test]
+fn quorum_lock_does_not_flood_a_nearly_full_server_with_connections() {
+    play(async |network| {
+        let (servers, sessions) = three_servers(network).await;
+        let end = Instant::now() + 10 * SECOND;
+        servers[0].nearly_fill_until(end);
+        fill_and_unsubscribe(&servers[0], Instant::now());
+        let (lock, before) = (QuorumLock::new(&sessions, "lock").unwrap(), servers[0].accepted());
+        while Instant::now() < end {
+            lock.acquire().await.unwrap().release().await.unwrap();
+            sleep(5 * MS).await;
+        }
+        let connections = servers[0].accepted() - before;
+        assert!(connections <= 10 * 10 + 10, "{connections}");
+        sleep(SECOND).await;
+        assert!(has_inbox(&servers[0]));
+    });
+}
+
 fn fill_and_unsubscribe(server: &Server, end: Instant) {
     server.fill_until(end);
     server.cut(server.connections().into_iter().find(|it| server.is_subscribed(*it)).unwrap());
