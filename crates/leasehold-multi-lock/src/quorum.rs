@@ -27,7 +27,7 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(50);
 /// # Guarantees
 /// * At most one guard at a time reports that it holds the lock, because two majorities share a server.
 /// * The lock works while less than half of the servers are down, frozen or cut off. Such a server delays an attempt by
-///   up to one [node timeout](QuorumOptions::node_timeout), but the first attempt by up to four.
+///   up to one [node timeout](QuorumOptions::node_timeout), or by up to four if it has never answered this lock.
 /// * A new guard has more than a tenth of its lease left.
 /// * If a server loses the lock, it is asked again. Only when no majority is left, the lock is lost for good.
 ///

@@ -183,6 +183,9 @@ fn wait_for_lost_subscriptions_ends_after_four_node_timeouts() {
         let error = lock.try_acquire().await.unwrap_err();
         assert!(error.to_string().contains("lost its subscription"), "{error}");
         assert!((200 * MS..210 * MS).contains(&began.elapsed()), "{:?}", began.elapsed());
+        let began = Instant::now();
+        lock.try_acquire().await.unwrap_err();
+        assert!((50 * MS..60 * MS).contains(&began.elapsed()), "again: {:?}", began.elapsed());
         sleep(2 * SECOND).await;
         assert!(lock.try_acquire().await.unwrap().is_some());
     });

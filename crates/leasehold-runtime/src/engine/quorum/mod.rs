@@ -36,8 +36,8 @@ impl Quorum {
     /// * [`Config`](AcquireError::Config): two sessions lead to the same server.
     /// * [`ValidityTooShort`](AcquireError::ValidityTooShort): less than a tenth of the lease was left when a majority
     ///   had granted it.
-    /// * [`Closed`](AcquireError::Closed), [`Backend`](AcquireError::Backend): less than a majority of the servers
-    ///   replied.
+    /// * [`Closed`](AcquireError::Closed), [`Backend`](AcquireError::Backend): too many servers were unreachable, or
+    ///   replied with an error.
     ///
     /// # Cancel safety
     /// Dropping the future releases what was granted.

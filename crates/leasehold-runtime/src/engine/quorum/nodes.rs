@@ -191,7 +191,10 @@ impl Nodes {
         let mut resubscribed = pin!(core.came_back.notified());
         let served = timeout(until.left(), self.inboxes_at(at)).await;
         let mut served = served.unwrap_or_else(|_| Err(BackendError::timed_out()));
-        // Without our own inbox, the reply says nothing. The session is opening it again.
+        // Without our own inbox, the reply says nothing. The session is opening it again. If an earlier attempt has
+        // waited in vain, this one waits only briefly, because a split vote keeps its grants meanwhile.
+        let was_silent = node.silent.load(Ordering::Relaxed);
+        let until = if was_silent { until.min(now().plus(within)) } else { until };
         while served.as_ref().is_ok_and(Vec::is_empty) {
             node.silent.store(true, Ordering::Relaxed); // A majority need not wait for that.
             let again = Box::pin(async {
