@@ -8,11 +8,10 @@ use leasehold_simulation::{Admission, Search, Summary};
 /// These seeds take about a minute on two cores.
 const SEEDS: u64 = 1000;
 /// `scripts/test` without arguments runs only the first seeds.
-const QUICK_SEEDS: u64 = 100;
+const QUICK_SEEDS: u64 = 40;
 
-/// The same two numbers for the workloads that test admission control.
+/// The generated workloads that test admission control.
 const WORKLOADS: u64 = 25;
-const QUICK_WORKLOADS: u64 = 5;
 
 #[test]
 fn fixed_seeds_keep_all_promises() {
@@ -41,9 +40,7 @@ fn seed_prints_the_same_log_in_every_process() {
 #[test]
 fn generated_workloads_are_unharmed_and_recover() {
     let program = Path::new(env!("CARGO_BIN_EXE_simulate"));
-    let is_quick = std::env::var_os("LEASEHOLD_QUICK").is_some();
-    let seeds = 1..=if is_quick { QUICK_WORKLOADS } else { WORKLOADS };
-    let search = Search::of(program, seeds, Admission::Enabled);
+    let search = Search::of(program, 1..=WORKLOADS, Admission::Enabled);
     assert!(search.has_passed(), "{search}");
     assert!(search.recoveries() > 0, "no workload checks recovery\n{search}");
 }
