@@ -44,7 +44,7 @@ pub(crate) struct World {
     pub(crate) detached: Shared<Vec<leasehold_runtime::Owner>>,
     /// The length of a suspend that begins when the next client is in the last step of its work.
     pub(crate) next_suspend: Shared<Option<Duration>>,
-    /// When the latest network partition in a group of five servers begins and ends. A client that holds the lock at
+    /// When the latest network partition begins and ends. A client that holds the lock at
     /// its start keeps its guard until its end.
     pub(crate) partition: Shared<Option<Range<Instant>>>,
     pub(crate) names: Shared<Names>,

@@ -35,8 +35,9 @@ struct Failover {
     demotion: Duration,
     address: Duration,
     sentinels: Vec<Duration>,
-    /// Only in a [partition](Faults::draw_partition): how often the replica that stays with the former primary loses its link and
-    /// attaches again.
+    /// See [`Faults::draw_partition`].
+    is_partition: bool,
+    /// How often a replica that stays with the former primary loses its link and attaches again.
     relinks: Option<Duration>,
 }
 
@@ -85,7 +86,11 @@ impl Faults {
             Some(longest) => span.max(self.part_of(longest * 16)).min(self.until - Instant::now()),
             None => span,
         };
-        let failover = if group.servers.len() == 5 && self.random.u32(0..3) > 0 {
+        let is_partition = match group.servers.len() {
+            5 => self.random.u32(0..3) > 0,
+            _ => world.quarantine.is_some() && self.random.u32(0..3) == 0,
+        };
+        let failover = if is_partition {
             *world.partition.lock() = Some(Instant::now()..Instant::now() + span);
             self.draw_partition(group, span)
         } else {
@@ -112,24 +117,31 @@ impl Faults {
             demotion,
             address: self.part_of(span / 2),
             sentinels: group.sentinels.iter().map(|_| self.part_of(span / 2)).collect(),
+            is_partition: false,
             relinks: None,
         }
     }
 
-    /// Splits a group of five for `span`. Two replicas give the new primary a majority, and the third may seem to give the
-    /// former one a majority too, because it keeps attaching again. The holders stay there, and the other clients leave.
+    /// Splits a group for `span`, and gives the new primary a majority. The holders stay with the former one, and the other
+    /// clients leave. In a group of five, a replica stays too. It keeps attaching again, which may look like a majority.
     fn draw_partition(&mut self, group: &Replicated, span: Duration) -> Failover {
+        let keeps_replica = group.servers.len() == 5;
         let sentinel = |_| if self.random.bool() { span } else { Duration::ZERO };
         Failover {
             lag: Duration::ZERO,
             failure: Failure::None,
             outage: Duration::ZERO,
             detection: Duration::ZERO,
-            stragglers: vec![Duration::ZERO, Duration::ZERO, span],
+            stragglers: if keeps_replica {
+                vec![Duration::ZERO, Duration::ZERO, span]
+            } else {
+                vec![Duration::ZERO]
+            },
             demotion: span,
             address: Duration::ZERO,
             sentinels: group.sentinels.iter().map(sentinel).collect(),
-            relinks: Some(RELINK / 5 + self.part_of(RELINK)),
+            is_partition: true,
+            relinks: keeps_replica.then(|| RELINK / 5 + self.part_of(RELINK)),
         }
     }
 }
@@ -177,7 +189,7 @@ impl Failover {
         for (number, pause) in self.sentinels.into_iter().enumerate() {
             steps.spawn(after(pause, world.clone(), move |world| inform(world, number)));
         }
-        if self.relinks.is_some() {
+        if self.is_partition {
             steps.spawn(after(self.address, world.clone(), cut_off_all_but_holders));
         }
         steps.join_all().await;
