@@ -57,7 +57,7 @@ pub struct Sample {
     pub window: Duration,
     /// How often each task has acquired its lock.
     pub acquired: Vec<u32>,
-    /// From the call of `release` until another task had the lock.
+    /// From the call of `release` until another task had the lock, with [`Work::InTurn`].
     pub hand_overs: Vec<Duration>,
     /// Of HTTP requests.
     pub latencies: Vec<Duration>,
@@ -241,8 +241,7 @@ impl<L: Lock> Task<L> {
         let (task, work, mut ended) = (Some(self.number), self.work, self.ended.clone());
         let (record, holder) = (self.record.clone(), self.holder.clone());
         async move {
-            let last = holder.send_replace(Holder { task, released: None });
-            record.lock().expect("no panic").acquire(last.released);
+            record.lock().expect("no panic").acquire();
             match work {
                 Work::Nothing => {}
                 Work::For(time) => {
@@ -250,10 +249,15 @@ impl<L: Lock> Task<L> {
                     tokio::time::sleep(time).await;
                     record.lock().expect("no panic").held += since.elapsed();
                 }
-                Work::InTurn(time) => tokio::time::sleep(time).await,
+                Work::InTurn(time) => {
+                    let last = holder.send_replace(Holder { task, released: None });
+                    let hand_over = last.released.map(|at| at.elapsed());
+                    record.lock().expect("no panic").hand_overs.extend(hand_over);
+                    tokio::time::sleep(time).await;
+                    holder.send_replace(Holder { task, released: Some(Instant::now()) });
+                }
                 Work::UntilTheEnd => drop(ended.wait_for(|ended| *ended).await.expect("a sender")),
             }
-            holder.send_replace(Holder { task, released: Some(Instant::now()) });
         }
     }
 }
@@ -264,9 +268,8 @@ impl Record {
         *self = Self { waiting_since: self.waiting_since, ..Self::default() };
     }
 
-    fn acquire(&mut self, released: Option<Instant>) {
+    fn acquire(&mut self) {
         self.acquired += 1;
-        self.hand_overs.extend(released.map(|at| at.elapsed()));
         self.longest_wait = self.longest_wait();
         self.waiting_since = None;
     }
