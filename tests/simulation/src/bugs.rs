@@ -228,7 +228,7 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
     },
     marker_bug(Topology::Single, "marker-overlooks-evictions", " evicted_keys", ""),
     marker_bug(
-        Topology::Sentinel,
+        Topology::Managed,
         "marker-overlooks-new-replicas",
         " sync_full sync_partial_ok",
         "",

@@ -122,21 +122,23 @@ impl Faults {
         }
     }
 
-    /// Splits a group for `span`, and gives the new primary a majority. The holders stay with the former one, and the other
-    /// clients leave. In a group of five, a replica stays too. It keeps attaching again, which may look like a majority.
+    /// Splits a group for `span`. The holders stay with the former primary, and the other clients leave. In a group of three,
+    /// the remaining replica changes sides later, and takes the majority with it. In a group of five, two replicas leave at
+    /// once. The third stays and keeps attaching again, which may look like a majority.
     fn draw_partition(&mut self, group: &Replicated, span: Duration) -> Failover {
         let keeps_replica = group.servers.len() == 5;
+        let stragglers = if keeps_replica {
+            vec![Duration::ZERO, Duration::ZERO, span]
+        } else {
+            vec![self.part_of(span / 2)]
+        };
         let sentinel = |_| if self.random.bool() { span } else { Duration::ZERO };
         Failover {
             lag: Duration::ZERO,
             failure: Failure::None,
             outage: Duration::ZERO,
             detection: Duration::ZERO,
-            stragglers: if keeps_replica {
-                vec![Duration::ZERO, Duration::ZERO, span]
-            } else {
-                vec![Duration::ZERO]
-            },
+            stragglers,
             demotion: span,
             address: Duration::ZERO,
             sentinels: group.sentinels.iter().map(sentinel).collect(),
