@@ -27,7 +27,7 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(50);
 /// # Guarantees
 /// * At most one guard at a time reports that it holds the lock, because two majorities share a server.
 /// * The lock works while less than half of the servers are down, frozen or cut off. Such a server delays an attempt by
-///   up to one [node timeout](QuorumOptions::node_timeout), or by up to four if it has never answered this lock.
+///   up to one [node timeout](QuorumOptions::node_timeout), or by up to four until it has passed the lock's first check.
 /// * A new guard has more than a tenth of its lease left.
 /// * If a server loses the lock, it is asked again. Only when no majority is left, the lock is lost for good.
 ///
@@ -197,7 +197,7 @@ impl QuorumOptions {
     ///
     /// With a short timeout, a dead server costs little time. With a long one, a slow server still counts.
     ///
-    /// **The first attempt can wait four times as long for a silent server.** Before it asks a server for the lock, it
+    /// **A new lock can wait four times as long for a silent server.** Before it asks a server for the lock, it
     /// checks that no other session leads to the same server, which may need a new connection. That check gets four
     /// node timeouts of its own. A `QuorumLock` and its clones repeat it only until it has succeeded, so reuse the
     /// lock.

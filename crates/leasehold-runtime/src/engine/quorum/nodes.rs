@@ -46,7 +46,8 @@ struct QuorumNode {
     request: Request<Any>,
     /// The server has shown that it is a different one than the others.
     distinct: AtomicBool,
-    /// The last call got no reply or found no inbox, so an acquire waits only briefly for it once the outcome is clear.
+    /// The last call got no reply or found no inbox, so an acquire waits only briefly for the inbox, or for a vote that
+    /// cannot change the outcome.
     silent: AtomicBool,
 }
 
@@ -191,8 +192,8 @@ impl Nodes {
         let mut resubscribed = pin!(core.came_back.notified());
         let served = timeout(until.left(), self.inboxes_at(at)).await;
         let mut served = served.unwrap_or_else(|_| Err(BackendError::timed_out()));
-        // Without our own inbox, the reply says nothing. The session is opening it again. If an earlier attempt has
-        // waited in vain, this one waits only briefly, because a split vote keeps its grants meanwhile.
+        // Without our own inbox, the reply says nothing. The session is opening it again. Only the first attempt that
+        // finds it missing waits long, because a split vote keeps its grants meanwhile.
         let was_silent = node.silent.load(Ordering::Relaxed);
         let until = if was_silent { until.min(now().plus(within)) } else { until };
         while served.as_ref().is_ok_and(Vec::is_empty) {
@@ -260,7 +261,7 @@ fn mark_of(core: &Core, session: &Core) -> (Address, Vec<u8>) {
 }
 
 /// A full server may refuse subscriptions. It also refuses this write, which creates no key. The error is transient,
-/// because the session keeps trying to subscribe. If the write succeeds, the session tries at once.
+/// because the session keeps trying to subscribe. If the write succeeds, the session tries early.
 async fn check_room(core: &Core) -> Result<(), BackendError> {
     let (server, own) = mark_of(core, core);
     let words = [&b"SET"[..], &own, b"1", b"XX", b"PX", MARK_LIFETIME_MS];
