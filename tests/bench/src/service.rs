@@ -16,6 +16,7 @@ pub const RATES: &str = "One limit: permits per second";
 pub const LATENCY: &str = "Latency of an axum service, in ms";
 pub const MEMORY: &str = "What larger listpacks save and cost";
 
+pub const LONE_DROPS: &str = "dropped guards, 1 task";
 pub const MEDIAN: &str = "HTTP, median";
 pub const TAIL: &str = "HTTP, 99th percentile";
 pub const ADDED: &str = "added by leasehold";
@@ -53,7 +54,7 @@ fn rates() -> Vec<Run> {
         ("1 % cancelled, 1 task", CANCELLING, 1, Work::Nothing),
         ("1 % cancelled, 64 tasks", CANCELLING, 64, Work::Nothing),
         ("just full, 40 tasks", POOL, 40, Work::For(MS)),
-        ("dropped guards, 1 task", DROPPING, 1, Work::Nothing),
+        (LONE_DROPS, DROPPING, 1, Work::Nothing),
         ("dropped guards, 64 tasks", DROPPING, 64, Work::Nothing),
     ]
     .map(both)
