@@ -31,7 +31,8 @@ type Outcome = std::result::Result<Sample, String>;
 pub enum Turns {
     /// Spreads a few rounds over a long time, so that another program cannot spoil all of them.
     AllRows,
-    /// For short runs, which would show the load before them: a machine that was nearly idle can be slow for a second.
+    /// Finishes all rounds of a row before the next row. A machine can be slow for a second after a nearly idle load,
+    /// which would distort a short run of another row.
     OneRow,
 }
 
