@@ -52,7 +52,7 @@ const SHARE_OF_RSLOCK: [(&str, f64); 2] =
 /// The same for the loads of `last_release.rs`, by their tasks and their network.
 const SHARE_OF_RSLOCK_BY_TASKS: [(usize, Network, f64); 7] = [
     (1, Loopback, 0.55),
-    (2, Loopback, 0.55),
+    (2, Loopback, 0.55 * NOISY),
     (8, Loopback, 0.5),
     (64, Loopback, 0.85),
     (1, Distant, 0.85),
@@ -75,14 +75,8 @@ const fn within_noise(target: f64) -> Bound {
     AtLeast(target * 0.95)
 }
 
-/// The medians of two rows vary by about 10 % between runs, so their bounds are lower by that much.
-fn for_row(row: &str, bound: Bound) -> Bound {
-    let is_noisy = row == service::LONE_DROPS || row == last_release::timed_row(2, Loopback);
-    match bound {
-        AtLeast(least) if is_noisy => AtLeast(least * 0.9),
-        AtLeast(_) | AtMost(_) => bound,
-    }
-}
+/// The medians of two ratios vary by about 10 % between runs, so their bounds are lower by that much.
+const NOISY: f64 = 0.9;
 
 /// The bounds for each load / the same in the last version: each section, and a word for it.
 const BESIDE_THE_LAST_RELEASE: [(&str, &str, Bound); 4] = [
@@ -221,7 +215,7 @@ fn in_the_median(table: &Table) -> Vec<Verdict> {
         .map(|(row, share)| verdict(compare::SECTION, row, [TREE, RSLOCK], within_noise(share)));
     let by_tasks = SHARE_OF_RSLOCK_BY_TASKS.map(|(tasks, network, share)| {
         let row = last_release::timed_row(tasks, network);
-        verdict(last_release::SECTION, &row, [TREE, RSLOCK], for_row(&row, within_noise(share)))
+        verdict(last_release::SECTION, &row, [TREE, RSLOCK], within_noise(share))
     });
     let ls = verdict(
         command::SECTION,
@@ -272,7 +266,8 @@ fn beside_a_tombstone(table: &Table) -> Vec<Verdict> {
 fn beside_the_last_release(table: &Table) -> Vec<Verdict> {
     let verdicts = |(section, title, bound): (&str, &str, Bound)| {
         let verdict = |row| {
-            let bound = for_row(row, bound);
+            let bound =
+                if row == service::LONE_DROPS { within_noise(NO_SLOWER * NOISY) } else { bound };
             let ratio = quantile(&table.ratios(section, row, TREE, LAST_RELEASE)?, 0.5);
             let text = format!("{title}, {row} ({TREE} / {LAST_RELEASE}): {ratio:.3}; {bound}");
             Some(Verdict { is_met: bound.allows(ratio), text })
