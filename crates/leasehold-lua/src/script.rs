@@ -24,7 +24,8 @@ const PIECES: &[(&str, &str)] = files! { "../lua/lib/":
     "group" "hand_over" "hand_over_permits" "ids" "inspect" "job" "join" "latch" "limit" "marks"
     "mutex" "notify_latch" "page" "pause" "queue" "release" "remind" "renew" "rwlock" "sample"
     "semaphore" "settle" "shares" "sole_hold" "take_permits" "terms" "token" "waiters"
-    "append" "backlog" "claims" "failed_job" "first_job" "queue_keys" "schedule" "seen" "watch"
+    "append" "backlog" "claims" "failed_job" "first_job" "queue_format" "queue_keys" "schedule"
+    "seen" "watch"
 };
 
 /// The scripts that `together` and `operator/list` include.

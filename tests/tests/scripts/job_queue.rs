@@ -17,7 +17,7 @@ use crate::story::START_US;
 const KEYS: [&str; 3] = ["a", "1|a", "ü"];
 
 /// With these, a clear takes several calls.
-const SMALL_BOUNDS: (&str, &str) = ("MOST_SKIPPED_BYTES = 128,", "MOST_SKIPPED_BYTES = 1,");
+const SMALL_BOUNDS: (&str, &str) = ("MOST_SKIPPED = 128", "MOST_SKIPPED = 1");
 
 const WITHOUT_SHORT_PATHS: (&str, &str) = ("local quick = ", "local quick = false and ");
 
@@ -48,7 +48,7 @@ const MISTAKES: &[(&str, &str)] = &[
     ("action ~= 'retry' and action ~= 'delete'", "false"),
     ("if job and job.id ~= id then", "if false then"),
     ("if is_paused() then return 0 end", ""),
-    (") == 'ready' then", ") then"),
+    ("if state == 'ready' then", "if state then"),
     ("MOST_CRASHES = 5", "MOST_CRASHES = 6"),
     ("== 'claimed' and entry.claim == fence", "== 'claimed'"),
     ("not is_first or (job and job.id ~= id)", "not is_first"),
@@ -60,13 +60,13 @@ const MISTAKES: &[(&str, &str)] = &[
     ("if earlier_answer(call) then return { 1 } end", ""),
     // The short paths.
     (" or last_claim == fence", ""),
-    ("redis.call('HGET', holds, 'token') ~= fence or ", ""),
-    (" or redis.call('EXISTS', pause_key) == 1", ""),
-    ("head ~= number or rest ~=", "head ~= number or false and rest ~="),
+    ("if redis.call('HGET', holds, 'token') ~= fence then return nil end", ""),
+    ("if redis.call('EXISTS', pause_key) == 1 then return nil end", ""),
+    (" or not is_first_run", ""),
     (" or jobs == '1'", ""),
     ("outcome ~= 'next' or ", ""),
     ("pause_key, queue) > 0", "pause_key) > 0"),
-    (" or redis.call('HGET', holds, 'token') ~= fence", ""),
+    (" or not has_lock", ""),
 ];
 
 #[test]

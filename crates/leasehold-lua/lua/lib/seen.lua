@@ -8,21 +8,30 @@ local CALL_MEMORY_MS = 60000
 local TRIM_TIME_MS = 10000
 local MOST_TRIMMED = 256
 
-local function id_member(key, id) return 'i' .. #key .. '|' .. key .. id end
-local function still_counts(score) return score and score + 0 > now_us end
+local function id_member(key, id)
+  return 'i' .. #key .. '|' .. key .. id
+end
+
+local function still_counts(score)
+  return score and score + 0 > now_us
+end
 
 local longest_ms = 0
 local function remember(member, ms)
   redis.call('ZADD', seen_key, text(now_us + ms * 1000), member)
   if ms <= longest_ms then return end
   longest_ms = ms
-  if redis.call('PTTL', seen_key) < ms + TRIM_TIME_MS then redis.call('PEXPIRE', seen_key, text(ms + 2 * TRIM_TIME_MS)) end
+  if redis.call('PTTL', seen_key) < ms + TRIM_TIME_MS then
+    redis.call('PEXPIRE', seen_key, text(ms + 2 * TRIM_TIME_MS))
+  end
 end
 
 -- The answer that this call has got before, 0 or 1, if any.
 local function earlier_answer(call)
   local scores = redis.call('ZMSCORE', seen_key, '0' .. call, '1' .. call)
-  return (still_counts(scores[1]) and 0) or (still_counts(scores[2]) and 1)
+  if still_counts(scores[1]) then return 0 end
+  if still_counts(scores[2]) then return 1 end
+  return nil
 end
 
 -- Returns the reply of the script.
@@ -34,6 +43,8 @@ end
 -- Removes some expired members, and returns whether more may be left (I18).
 local function trim_seen()
   local count = #redis.call('ZRANGE', seen_key, '-inf', now_text, 'BYSCORE', 'LIMIT', '0', MOST_TRIMMED)
-  if count > 0 then redis.call('ZREMRANGEBYRANK', seen_key, '0', count - 1) end
+  if count > 0 then
+    redis.call('ZREMRANGEBYRANK', seen_key, '0', count - 1)
+  end
   return count == MOST_TRIMMED
 end

@@ -6,19 +6,26 @@
 local LOOK_INTERVAL_MS = 999
 local LISTEN_MS = 10000
 
-local function ms_until(at) return math.ceil((at - now_us) / 1000) end
+local function ms_until(at)
+  return math.ceil((at - now_us) / 1000)
+end
 
 -- A session stays in `:idle` for LISTEN_MS after its next look.
-local function idle_score(check_ms) return now_us + (check_ms + LISTEN_MS) * 1000 end
+local function idle_score(check_ms)
+  return now_us + (check_ms + LISTEN_MS) * 1000
+end
 
 -- Whether an idle session will look within `ms`, give or take the rounding. One whose look is overdue may be dead.
 local function is_watched(ms)
   if ms >= LOOK_INTERVAL_MS then return true end
-  local earliest, latest = text(idle_score(0) + 1), text(idle_score(ms + 1))
+  local earliest = text(idle_score(0) + 1)
+  local latest = text(idle_score(ms + 1))
   return ms > 0 and redis.call('ZRANGE', idle_key, earliest, latest, 'BYSCORE', 'LIMIT', '0', '1')[1] ~= nil
 end
 
 -- Makes sure that an idle session, if there is one, looks at the time `at`.
 local function wake_worker_for(at)
-  if not is_watched(ms_until(at)) then wake_worker() end
+  if not is_watched(ms_until(at)) then
+    wake_worker()
+  end
 end

@@ -7,14 +7,17 @@ ARGV[3]  count  number: how many there were
 
 returns {again}   1 if some are left, which no worker will run (I18)
 ]]
-local key, first, count = ARGV[1], tonumber(ARGV[2]), tonumber(ARGV[3])
+local key = ARGV[1]
+local first = tonumber(ARGV[2])
+local count = tonumber(ARGV[3])
 
 --#include failed_job
 
 allow_writes()
 local entry, totals = read_entry(key)
 if not entry or not has_known_state(entry) then return { 0 } end
-local head, after_last = entry.head + 0, math.min(first + count, entry.tail + 0)
+local head = entry.head + 0
+local after_last = math.min(first + count, entry.tail + 0)
 if head < first or head >= after_last then return { 0 } end
 entry.cleared = text(math.max(after_last, entry.cleared + 0))
 skip_jobs(key, entry, totals)

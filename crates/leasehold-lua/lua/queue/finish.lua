@@ -17,43 +17,63 @@ returns {CLAIMED, number, attempts, pushed, id, payload}   the job to run next
 returns {NO_JOB}
 returns {BLOCKED}, {DEAD}                                  after a permanent failure
 ]]
-local holds, queue = KEYS[9], KEYS[10]
-local key, fence, number, dead_bytes = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
-local outcome, delay_ms, error_text, id = ARGV[5], ARGV[6], ARGV[7], ARGV[8]
+local holds = KEYS[9]
+local queue = KEYS[10]
+local key = ARGV[1]
+local fence = ARGV[2]
+local number = ARGV[3]
+local dead_bytes = ARGV[4]
+local outcome = ARGV[5]
+local delay_ms = ARGV[6]
+local error_text = ARGV[7]
+local id = ARGV[8]
 
 --#include queue_keys
 
--- The usual cases: the first run of a job has succeeded, and the turn goes on or the key is empty. In any other case this
--- changes nothing. It reads the words as lib/backlog does, and takes half the time of the general path.
+-- The fast path: the first run of a job has succeeded, and the turn goes on or the key is empty. In any other case this
+-- changes nothing. It takes half the time of the general path.
 local function finish_quickly()
-  local found = redis.call('HMGET', entries_key, key, '')
-  local head, tail, bytes, rest = string.match(found[1] or '', '^claimed (%d+) (%d+) (%d+)(.*)')
-  if head ~= number or rest ~= ' 0 ' .. fence .. ' 0 0 0\n' then return nil end
-  local field, next_head = head .. '|' .. key, string.format('%d', head + 1)
-  local values = redis.call('HMGET', jobs_key, field, next_head .. '|' .. key)
-  local id_length, id_at = string.match(values[1] or '', '^%d+ %d+ 0 0 (%d+) 0\n()')
-  local jobs, all_bytes, totals_rest = string.match(found[2], '^(%d+) (%d+)(.*)')
-  if not id_at or string.sub(values[1], id_at, id_at + id_length - 1) ~= id or jobs == '1' then return nil end
+  --#include queue_format
+  local found = redis.call('HMGET', entries_key, key, TOTALS_FIELD)
+  local state, head, tail, bytes, rest = string.match(found[1] or '', ENTRY_START)
+  local is_first_run = rest == NOTHING_CLEARED .. fence .. NEVER_FAILED
+  if state ~= 'claimed' or head ~= number or not is_first_run then return nil end
+
+  local field = field_of(key, head)
+  local next_head = string.format('%d', head + 1)
+  local job, next_job = unpack(redis.call('HMGET', jobs_key, field, field_of(key, next_head)))
+  local _, id_length, id_at = string.match(job or '', PLAIN_JOB)
+  local is_same_job = id_at and string.sub(job, id_at, id_at + id_length - 1) == id
+  local jobs, all_bytes, totals_rest = string.match(found[2], TOTALS_START)
+  if not is_same_job or jobs == '1' then return nil end
 
   if next_head == tail then
+    local totals = string.format(JOBS_AND_BYTES, jobs - 1, all_bytes - bytes) .. totals_rest
     redis.call('HDEL', jobs_key, field) -- has the effect of `allow_writes`
     redis.call('HDEL', entries_key, key)
-    redis.call('HSET', entries_key, '', string.format('%d %d', jobs - 1, all_bytes - bytes) .. totals_rest)
+    redis.call('HSET', entries_key, TOTALS_FIELD, totals)
     redis.call('ZREM', oldest_key, key)
     redis.call('ZREM', due_key, key)
     return { NO_JOB }
   end
 
-  local pushed, next_id_length, next_id_at = string.match(values[2] or '', '^(%d+) %d+ 0 0 (%d+) 0\n()')
+  local pushed, next_id_length, next_id_at = string.match(next_job or '', PLAIN_JOB)
   if outcome ~= 'next' or not pushed then return nil end
-  if redis.call('EXISTS', pause_key, queue) > 0 or redis.call('HGET', holds, 'token') ~= fence then return nil end
-  local size, payload_at = #key + #values[1] - (id_at - 1) + JOB_OVERHEAD_BYTES, next_id_at + next_id_length
-  local entry = 'claimed ' .. next_head .. ' ' .. tail .. string.format(' %d', bytes - size) .. rest
+  local has_lock = redis.call('HGET', holds, 'token') == fence
+  local must_yield = redis.call('EXISTS', pause_key, queue) > 0
+  if must_yield or not has_lock then return nil end
+
+  local size = #key + #job - (id_at - 1) + JOB_OVERHEAD_BYTES
+  local entry = state .. ' ' .. next_head .. string.format(TAIL_AND_BYTES, tail, bytes - size) .. rest
+  local totals = string.format(JOBS_AND_BYTES, jobs - 1, all_bytes - size) .. totals_rest
   redis.call('HDEL', jobs_key, field)
-  redis.call('HSET', entries_key, key, entry, '', string.format('%d %d', jobs - 1, all_bytes - size) .. totals_rest)
+  redis.call('HSET', entries_key, key, entry, TOTALS_FIELD, totals)
   redis.call('ZADD', oldest_key, pushed, key)
-  local next_id = string.sub(values[2], next_id_at, payload_at - 1)
-  return { CLAIMED, next_head, 0, pushed, next_id, string.sub(values[2], payload_at) }
+
+  local payload_at = next_id_at + next_id_length
+  local next_id = string.sub(next_job, next_id_at, payload_at - 1)
+  local payload = string.sub(next_job, payload_at)
+  return { CLAIMED, next_head, 0, pushed, next_id, payload }
 end
 
 local quick = (outcome == 'next' or outcome == 'done') and finish_quickly()
@@ -76,8 +96,8 @@ if not is_first or (job and job.id ~= id) then return claimed(entry, job) end
 
 if outcome == 'done' or outcome == 'next' then
   remove_first(key, entry, totals, job)
-  local goes_on = outcome == 'next' and entry.head ~= entry.tail
-    and redis.call('EXISTS', pause_key, queue) == 0 and is_holder(holds, fence)
+  local wants_next = outcome == 'next' and entry.head ~= entry.tail
+  local goes_on = wants_next and redis.call('EXISTS', pause_key, queue) == 0 and is_holder(holds, fence)
   local next_job = goes_on and promote_next(key, entry)
   if next_job then
     entry.state = 'claimed'
@@ -91,12 +111,18 @@ end
 --#include failed_job
 --#include watch
 
-if outcome == 'failed' or outcome == 'fatal' then add(entry, 'attempts', 1) end
-if outcome == 'fatal' then
-  return { fail_permanently(key, entry, totals, job, error_text, dead_bytes + 0) and DEAD or BLOCKED }
+if outcome == 'failed' or outcome == 'fatal' then
+  add(entry, 'attempts', 1)
 end
-if outcome ~= 'stopped' then record_error(key, entry, error_text) end
-entry.state, entry.retry_at = 'ready', text(now_us + delay_ms * 1000)
+if outcome == 'fatal' then
+  local is_dead = fail_permanently(key, entry, totals, job, error_text, dead_bytes + 0)
+  return { is_dead and DEAD or BLOCKED }
+end
+if outcome ~= 'stopped' then
+  record_error(key, entry, error_text)
+end
+entry.state = 'ready'
+entry.retry_at = text(now_us + delay_ms * 1000)
 write_entry(key, entry, totals)
 redis.call('ZADD', due_key, entry.retry_at, key)
 wake_worker_for(entry.retry_at)

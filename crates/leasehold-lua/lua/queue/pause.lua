@@ -6,7 +6,8 @@ ARGV[2]  pause_ms  number: its length from now; 0 ends it
 
 returns {1}
 ]]
-local call, pause_ms = ARGV[1], ARGV[2]
+local call = ARGV[1]
+local pause_ms = ARGV[2]
 
 --#include seen
 

@@ -7,9 +7,11 @@ ARGV[2]  lease_ms  number: lease of the worker's locks
 
 returns {lost, now_us, key, number, is_claimed, …}   `lost` counts the keys whose entries are missing
 ]]
-local most, lease_ms = tonumber(ARGV[1]), tonumber(ARGV[2])
+local most = tonumber(ARGV[1])
+local lease_ms = tonumber(ARGV[2])
 
 --#include seen
+--#include queue_format
 
 local PICK_TIMEOUT_US = 1000000
 
@@ -23,22 +25,31 @@ if not picked[1] then return reply end
 if picked[most] and redis.call('EXISTS', idle_key) == 1 then
   --#include watch
   local next_due = redis.call('ZRANGE', due_key, most, most, 'WITHSCORES')[2]
-  if next_due then wake_worker_for(next_due) end
+  if next_due then
+    wake_worker_for(next_due)
+  end
 end
 
-local soon, later, scores = text(now_us + PICK_TIMEOUT_US), text(now_us + math.floor(lease_ms * 1000 / 3)), {}
+local soon = text(now_us + PICK_TIMEOUT_US)
+local later = text(now_us + math.floor(lease_ms * 1000 / 3))
+local scores = {}
 for at, found in ipairs(redis.call('HMGET', entries_key, unpack(picked))) do
   local key = picked[at]
   if found then
-    local state, head = string.match(found, '^(%S+) (%d+)')
+    local state, head = string.match(found, STATE_AND_HEAD)
     local is_claimed = state == 'claimed'
-    scores[#scores + 1], scores[#scores + 2] = is_claimed and later or soon, key
-    reply[#reply + 1], reply[#reply + 2], reply[#reply + 3] = key, head, is_claimed and 1 or 0
+    scores[#scores + 1] = is_claimed and later or soon
+    scores[#scores + 1] = key
+    reply[#reply + 1] = key
+    reply[#reply + 1] = head
+    reply[#reply + 1] = is_claimed and 1 or 0
   else
     redis.call('ZREM', oldest_key, key)
     redis.call('ZREM', due_key, key)
     reply[1] = reply[1] + 1
   end
 end
-if scores[1] then redis.call('ZADD', due_key, unpack(scores)) end
+if scores[1] then
+  redis.call('ZADD', due_key, unpack(scores))
+end
 return reply

@@ -10,23 +10,31 @@ For each call, it
 returns {ADDED} or {KNOWN}
 returns {KEY_FULL}, {KEY_FAILING}, {BACKLOG_FULL} or {TOO_MANY_IDS}, which change nothing
 ]]
-local id_ms, most_bytes, words = tonumber(ARGV[3]), tonumber(ARGV[4]), ARGV
+local id_ms = tonumber(ARGV[3])
+local most_bytes = tonumber(ARGV[4])
+local words = ARGV
 
 --#include append
 --#include seen
 
-local KNOWN, ADDED, TOO_MANY_IDS = 0, 1, 4
+local KNOWN = 0
+local ADDED = 1
+local TOO_MANY_IDS = 4
 local MOST_SEEN = 2000000
 local MEMBERS_PER_TRIM = 64
 
-local seen_count, has_written = redis.call('ZCARD', seen_key), false
+local seen_count = redis.call('ZCARD', seen_key)
+local has_written = false
 local excess = seen_count - math.max(MOST_SEEN, math.floor(most_bytes / JOB_OVERHEAD_BYTES))
 local is_crowded = excess >= 0
 -- Expired members don't count.
-local can_remember = not (is_crowded and still_counts(redis.call('ZRANGE', seen_key, excess, excess, 'WITHSCORES')[2]))
+local full_until = is_crowded and redis.call('ZRANGE', seen_key, excess, excess, 'WITHSCORES')[2]
+local can_remember = not still_counts(full_until)
 
 local function is_known(key, id)
-  if id == '' or not still_counts(redis.call('ZSCORE', seen_key, id_member(key, id))) then return false end
+  if id == '' then return false end
+  local remembered_until = redis.call('ZSCORE', seen_key, id_member(key, id))
+  if not still_counts(remembered_until) then return false end
   --#include backlog
   -- During a clear, the id may be that of a job that will never run.
   local entry = read_entry(key)
@@ -38,23 +46,31 @@ local function push(key, call, id, payload)
   if answer then return { answer } end
   if is_known(key, id) then
     -- A caller that repeats a push has to learn this even if there is no room to remember the answer.
-    if can_remember and pcall(remember_answer, call, KNOWN) then has_written = true end
+    local has_remembered = can_remember and pcall(remember_answer, call, KNOWN)
+    has_written = has_written or has_remembered
     return { KNOWN }
   end
   if not can_remember then return { TOO_MANY_IDS } end
   local id_until = id == '' and '0' or text(now_us + id_ms * 1000)
-  local refusal = append(key, id == '' and call or id, id_until, '', payload, most_bytes)
+  local job_id = id == '' and call or id
+  local refusal = append(key, job_id, id_until, '', payload, most_bytes)
   if refusal then return { refusal } end
-  if id ~= '' then remember(id_member(key, id), id_ms) end
+  if id ~= '' then
+    remember(id_member(key, id), id_ms)
+  end
   has_written = true
   return remember_answer(call, ADDED)
 end
 
-local calls, replies = math.floor((#words - 4) / 4), {}
+local calls = math.floor((#words - 4) / 4)
+local replies = {}
 for call = 1, calls do
   local at = 4 + call
   replies[call] = push(words[at], words[at + calls], words[at + 2 * calls], words[at + 3 * calls])
 end
 -- Trimming comes last, because a full server would accept any write after it. A call adds up to two members.
-if has_written and (is_crowded or seen_count % MEMBERS_PER_TRIM + 2 * calls >= MEMBERS_PER_TRIM) then trim_seen() end
+local is_trim_due = is_crowded or seen_count % MEMBERS_PER_TRIM + 2 * calls >= MEMBERS_PER_TRIM
+if has_written and is_trim_due then
+  trim_seen()
+end
 return calls == 1 and replies[1] or replies

@@ -10,7 +10,11 @@ ARGV[5]  id      text: the job's id, because a failover can give its number to a
 returns {1}   it is done
 returns {0}   there is no such job
 ]]
-local call, action, key, number, id = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
+local call = ARGV[1]
+local action = ARGV[2]
+local key = ARGV[3]
+local number = ARGV[4]
+local id = ARGV[5]
 
 --#include append
 --#include failed_job
@@ -28,10 +32,15 @@ local function resolve_first(entry, totals, job)
   if not has_known_state(entry) then return 0 end
   if action == 'release' then return release_suspect(entry, totals) end
   if action ~= 'skip' and (entry.error == '' or entry.state == 'claimed') then
+    if action ~= 'retry' then return 0 end
     -- This changes nothing, unless Redis has lost `:due`.
-    return action == 'retry' and redis.call('ZADD', due_key, 'NX', now_text, key) or 0
+    return redis.call('ZADD', due_key, 'NX', now_text, key)
   end
-  if action == 'retry' then reset_attempts(key, entry) else discard_first(key, entry, totals, job) end
+  if action == 'retry' then
+    reset_attempts(key, entry)
+  else
+    discard_first(key, entry, totals, job)
+  end
   move_on(key, entry, totals)
   return 1
 end
@@ -39,11 +48,16 @@ end
 local function resolve_dead_letter(job)
   if action ~= 'retry' and action ~= 'delete' then return 0 end
   local field = field_of(key, number)
-  if not redis.call('ZSCORE', failed_key, field) or (action == 'retry' and not job) then return 0 end
-  if action == 'retry' then append(key, job.id, '0', job.more, job.payload, math.huge) end
+  if not redis.call('ZSCORE', failed_key, field) then return 0 end
+  if action == 'retry' then
+    if not job then return 0 end
+    append(key, job.id, '0', job.more, job.payload, math.huge)
+  end
   local _, totals = read_entry(key)
   add(totals, 'dead_jobs', -1)
-  if job then add(totals, 'dead_bytes', -size_of(key, job) - #job.error) end
+  if job then
+    add(totals, 'dead_bytes', -size_of(key, job) - #job.error)
+  end
   write_totals(totals)
   redis.call('ZREM', failed_key, field)
   redis.call('HDEL', jobs_key, field)
@@ -57,5 +71,9 @@ trim_seen()
 local entry, totals = read_entry(key)
 local job = read_job(key, number)
 if job and job.id ~= id then return remember_answer(call, 0) end
-local is_first = entry and entry.head == number
-return remember_answer(call, is_first and resolve_first(entry, totals, job) or resolve_dead_letter(job))
+if entry and entry.head == number then
+  answer = resolve_first(entry, totals, job)
+else
+  answer = resolve_dead_letter(job)
+end
+return remember_answer(call, answer)

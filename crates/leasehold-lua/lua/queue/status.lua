@@ -16,17 +16,20 @@ local function slot_wait_us()
     local due = redis.call('ZRANGE', due_key, '-inf', now_text, 'BYSCORE', 'LIMIT', skipped, SCAN_STEP)
     if not due[1] then break end
     for at, found in ipairs(redis.call('HMGET', entries_key, unpack(due))) do
-      if found and string.match(found, '^(%S+) (%d+)') == 'ready' then
-        return text(now_us - redis.call('ZSCORE', due_key, due[at]))
+      local state = found and string.match(found, STATE_AND_HEAD)
+      if state == 'ready' then
+        local due_since = redis.call('ZSCORE', due_key, due[at])
+        return text(now_us - due_since)
       end
     end
   end
   return 0
 end
 
-local _, totals = read_entry('')
+local _, totals = read_entry(TOTALS_FIELD)
 local key_count = redis.call('ZCARD', oldest_key)
 local blocked = math.max(key_count - redis.call('ZCARD', due_key), 0) -- I27
 local pushed = redis.call('ZRANGE', oldest_key, '0', '0', 'WITHSCORES')[2] or now_us
-local age_us, pause_ms = text(math.max(now_us - pushed, 0)), math.max(redis.call('PTTL', pause_key), 0)
+local age_us = text(math.max(now_us - pushed, 0))
+local pause_ms = math.max(redis.call('PTTL', pause_key), 0)
 return { totals.jobs, totals.bytes, key_count, blocked, totals.dead_jobs, age_us, pause_ms, slot_wait_us() }
