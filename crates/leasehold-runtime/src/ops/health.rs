@@ -1,7 +1,7 @@
 //! Chooses the error of an acquire that runs out of time without a reply.
 //!
 //! If the server still answers other calls, it only has a backlog, and the error is `TimedOut`. If it has gone silent,
-//! the error is `Backend`.
+//! the error is `Backend`. A caller that wakes up late needs a longer silence, up to a whole response timeout.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -8,6 +8,8 @@
 //! - The breaker opens (`is_down`) after two failed probes and `HEALTH_CHECK_TIMEOUT` without any reply.
 //! - It closes when the server answers any script of the session, or the health check ends. Errors such as `LOADING`
 //!   don't count as answers.
+//! - A server that refuses a probe's login, has too many clients or is `BUSY` makes the session unhealthy, but its
+//!   breaker stays closed.
 //! - A server has at most one health check at a time.
 
 use std::collections::BTreeMap;

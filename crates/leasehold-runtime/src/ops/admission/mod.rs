@@ -8,6 +8,9 @@
 //! An [`Attempt`] reports refusals and timeouts to the controller. After several of them, equal acquires are coalesced:
 //! they share refusals, or *places* (entries in the lock's queue in Redis).
 //!
+//! A multi-lock's single call takes its turn in the local queue of its first member. A multi-lock that waits skips that
+//! call if the waiters of a member already lack places.
+//!
 //! The calls of one task for one lock keep their order: see [`flush_task`].
 
 mod call;

@@ -4,6 +4,11 @@
 //! them a second, but a fleet cannot. No congestion window notices that, because each session has few calls in flight. Nor
 //! does latency alone, because a distant server is slow too. But the latency of a distant server is steady, and that of
 //! a saturated one jumps.
+//!
+//! Even the longest backoff can be too little for a large fleet, because a call whose caller is gone also costs a
+//! cancellation and a probe. So after two *wasted rounds* in a row, the next call needs three refills. A round ends when
+//! no call is in flight. It is wasted if its last call found the lock busy after its caller had given up, and the latency
+//! has jumped and exceeds a quarter of that caller's time in the local queue.
 
 use std::mem::replace;
 use std::time::Duration;

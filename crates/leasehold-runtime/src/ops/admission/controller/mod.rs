@@ -30,6 +30,10 @@
 //!
 //! Both restart from their minimum if a whole wait was not enough for an answer (`feedback.rs`).
 //!
+//! An overload shows only when the first waiters give up. Until then, waiters join the queue as fast as Redis takes them,
+//! and all of them have to leave it again. So a lock serves less for a few times the length of a wait, and waiters with
+//! places of their own may get almost no grants while they keep Redis saturated.
+//!
 //! # Invariants
 //!
 //! - A call answers only equal acquires that began before it was sent, because any of those could have sent it.

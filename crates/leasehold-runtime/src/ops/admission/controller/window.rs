@@ -3,6 +3,9 @@
 //! A slow reply means either a queue at the server, which a smaller window shortens, or a distant server, which needs a
 //! large window. The baseline latency tells them apart. As in BBR and in gradient limiters, it is measured again
 //! whenever few calls are in flight. So if the server moves away, the window shrinks at most once, and then reopens.
+//!
+//! A window belongs to the address of a master, so it starts afresh when the session finds another master. The acquires
+//! of a passing mutex count against the worker's own bound instead.
 
 use std::time::Duration;
 
