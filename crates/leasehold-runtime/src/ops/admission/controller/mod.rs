@@ -39,6 +39,8 @@
 //! - A call answers only equal acquires that began before it was sent, because any of those could have sent it.
 //! - The calls of one task for one lock keep their order, even if that exceeds a limit. A multi-lock's single call
 //!   has no part in that order.
+//! - Acquires of free locks keep their order if all fit into the window, or if they begin within a
+//!   [`MAX_QUEUEING_DELAY`] and have the same `max_wait`.
 //! - A waiter that gives up before it has a call or a place narrows no limit, so throttling cannot sustain itself.
 //!
 //! This is a pure state machine: events go in and [steps](DispatchStep) come out, which the dispatcher runs.
