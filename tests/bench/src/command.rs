@@ -20,32 +20,37 @@ pub const TOP_FIRST: &str = "top: time until the first row, in ms";
 pub const TOP_SERVER: &str = "top: CPU time of Redis, in % of a core";
 
 const LOCKS: usize = 100_000;
-const ROUNDS: usize = 3;
+const LS_ROUNDS: usize = 15;
+const TOP_ROUNDS: usize = 3;
 
 /// How long `top` runs, unless it has shown no row by then.
 const WATCH: Duration = Duration::from_secs(20);
 
 pub async fn measure() -> Result<Table> {
-    let mut table = Table::new(format!("{}. Medians of {ROUNDS} rounds.", busy_machine()?));
+    let mut table = Table::new(format!("{}.", busy_machine()?));
     let server = Server::start(&[]).await;
     hold_locks(&server.url()).await?;
     let mut meter = Meter::connect(&[server.url()], &[]).await;
-    for round in 1..=ROUNDS {
-        for (column, program) in [(TREE, program("tree")?), (LAST_RELEASE, program("release")?)] {
-            eprintln!("round {round} of {ROUNDS}: the command, {column}");
+    let mut programs = [(TREE, program("tree")?), (LAST_RELEASE, program("release")?)];
+    for round in 1..=LS_ROUNDS {
+        for &(column, ref program) in &programs {
+            eprintln!("round {round} of {LS_ROUNDS}: the command, {column}");
             let mut add = |row, value| table.add([SECTION, row, column], value);
             meter.end_phase().await;
-            let (first, all, megabytes) = ls(&program, &server.url())?;
+            let (first, all, megabytes) = ls(program, &server.url())?;
             add(LS_SERVER, ms(meter.end_phase().await.cpu));
             add(LS_FIRST, ms(first));
             add("ls: time until the last row, in ms", ms(all));
             add("ls: memory, in MB", megabytes);
-            let (first, all) = top(&program, &server.url())?;
-            add(TOP_FIRST, ms(first));
-            add(TOP_SERVER, 100.0 * meter.end_phase().await.cpu.div_duration_f64(all));
+            if round <= TOP_ROUNDS {
+                let (first, all) = top(program, &server.url())?;
+                add(TOP_FIRST, ms(first));
+                add(TOP_SERVER, 100.0 * meter.end_phase().await.cpu.div_duration_f64(all));
+            }
         }
+        programs.reverse();
     }
-    table.add_median_ratio(SECTION, TREE, LAST_RELEASE);
+    table.add_ratio(SECTION, TREE, LAST_RELEASE);
     Ok(table)
 }
 

@@ -4,6 +4,7 @@
 //! Each load is counted in several slices, which leaves out the start. The median slice is the result, and its profile
 //! is kept.
 
+mod jobs;
 mod steps;
 
 use std::fs;
@@ -15,53 +16,55 @@ use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
 use crate::Result;
-use crate::build::{Build, TREE};
+use crate::build::{Build, LAST_RELEASE, TREE};
 use crate::server::{self, Server};
 use crate::table::Table;
-use steps::{GROUP, Kind, SLICES, Step};
+use steps::{Kind, SLICES, Step};
 
-pub const REDIS: &str = "Instructions of Redis for each acquired and released lock";
+pub const REDIS: &str = "Instructions of Redis for each lock or job";
 pub const CLIENT: &str = "Instructions of the client for the same";
 
 pub const GROUPS: &str = "uncontended mutexes, groups of 16";
 pub const ONE_LIMIT: &str = "permits of one semaphore, groups of 16";
 pub const HAND_OVER: &str = "hand-over of a mutex, 1 waiter";
 
-type Load = (&'static str, Kind, Step);
+/// The column that compares a lock beside a tombstone with the same lock alone.
+pub const TOMBSTONE_COST: &str = "leasehold / alone";
 
-/// The loads beside the last version.
-const LOADS: [Load; 18] = [
-    (GROUPS, Kind::Mutex, Step::Group(GROUP)),
-    ("uncontended permits, groups of 16", Kind::Permit, Step::Group(GROUP)),
-    ("uncontended read locks, groups of 16", Kind::Read, Step::Group(GROUP)),
-    ("uncontended write locks, groups of 16", Kind::Write, Step::Group(GROUP)),
-    (ONE_LIMIT, Kind::Pool, Step::OneName),
-    ("uncontended mutex, alone", Kind::Mutex, Step::Alone),
-    ("uncontended permit, alone", Kind::Permit, Step::Alone),
-    ("uncontended read lock, alone", Kind::Read, Step::Alone),
-    ("uncontended write lock, alone", Kind::Write, Step::Alone),
-    ("uncontended mutex, beside a tombstone", Kind::Mutex, Step::BesideTombstone),
-    ("uncontended permit, beside a tombstone", Kind::Permit, Step::BesideTombstone),
-    ("uncontended read lock, beside a tombstone", Kind::Read, Step::BesideTombstone),
-    ("uncontended write lock, beside a tombstone", Kind::Write, Step::BesideTombstone),
-    (HAND_OVER, Kind::Mutex, Step::HandOver(1)),
-    ("hand-over of a mutex, 7 waiters", Kind::Mutex, Step::HandOver(7)),
-    ("hand-over of a permit, 1 waiter", Kind::Permit, Step::HandOver(1)),
-    ("hand-over of a permit, 7 waiters", Kind::Permit, Step::HandOver(7)),
-    ("hand-over of permits, groups of 16", Kind::Pool, Step::GroupHandOver),
-];
+#[derive(Clone, Copy)]
+enum Load {
+    Locks(Kind, Step),
+    /// Jobs of a queue, with this many in each key.
+    Jobs(usize),
+}
 
-/// The loads beside the last version. Each call of a group stands for a task.
-pub const TASKS: [Load; 3] = [
-    ("1 task, counted", Kind::Mutex, Step::Alone),
-    ("8 tasks, counted", Kind::Mutex, Step::Group(8)),
-    ("64 tasks, counted", Kind::Mutex, Step::Group(64)),
+const LOADS: [(&str, Load); 20] = [
+    (GROUPS, Load::Locks(Kind::Mutex, Step::Group)),
+    ("uncontended permits, groups of 16", Load::Locks(Kind::Permit, Step::Group)),
+    ("uncontended read locks, groups of 16", Load::Locks(Kind::Read, Step::Group)),
+    ("uncontended write locks, groups of 16", Load::Locks(Kind::Write, Step::Group)),
+    (ONE_LIMIT, Load::Locks(Kind::Pool, Step::OneName)),
+    ("uncontended mutex, alone", Load::Locks(Kind::Mutex, Step::Alone)),
+    ("uncontended permit, alone", Load::Locks(Kind::Permit, Step::Alone)),
+    ("uncontended read lock, alone", Load::Locks(Kind::Read, Step::Alone)),
+    ("uncontended write lock, alone", Load::Locks(Kind::Write, Step::Alone)),
+    ("uncontended mutex, beside a tombstone", Load::Locks(Kind::Mutex, Step::BesideTombstone)),
+    ("uncontended permit, beside a tombstone", Load::Locks(Kind::Permit, Step::BesideTombstone)),
+    ("uncontended read lock, beside a tombstone", Load::Locks(Kind::Read, Step::BesideTombstone)),
+    ("uncontended write lock, beside a tombstone", Load::Locks(Kind::Write, Step::BesideTombstone)),
+    (HAND_OVER, Load::Locks(Kind::Mutex, Step::HandOver(1))),
+    ("hand-over of a mutex, 7 waiters", Load::Locks(Kind::Mutex, Step::HandOver(7))),
+    ("hand-over of a permit, 1 waiter", Load::Locks(Kind::Permit, Step::HandOver(1))),
+    ("hand-over of a permit, 7 waiters", Load::Locks(Kind::Permit, Step::HandOver(7))),
+    ("hand-over of permits, groups of 16", Load::Locks(Kind::Pool, Step::GroupHandOver)),
+    ("a job, one in each key", Load::Jobs(1)),
+    ("a job, two in each key", Load::Jobs(2)),
 ];
 
 /// In the working directory.
 const PROFILES: &str = "callgrind";
 
-/// The work for one lock.
+/// The work for one lock or job.
 #[derive(Debug, Serialize, Deserialize)]
 struct Counts {
     redis: f64,
@@ -78,22 +81,15 @@ pub fn has_valgrind() -> bool {
 
 /// Counts the loads whose names contain the text.
 pub async fn measure(text: &str) -> Result<Table> {
+    if !has_valgrind() {
+        return Err("valgrind is missing: install it with the system's package manager".into());
+    }
     let mut table = Table::new(format!("{}.", server::machine()?));
-    add(&mut table, &LOADS, Build::LastRelease, text).await?;
-    Ok(table)
-}
-
-/// Counts those of the loads whose names contain the text, in the working tree and in a release. Fails if the table
-/// stays empty.
-pub async fn add(table: &mut Table, loads: &[Load], release: Build, text: &str) -> Result<()> {
-    for &(row, _, step) in loads.iter().filter(|(row, ..)| row.contains(text)) {
-        if !has_valgrind() {
-            return Err("valgrind is missing: install it with the system's package manager".into());
-        }
+    for (row, load) in LOADS.into_iter().filter(|(row, _)| row.contains(text)) {
         eprint!("\r\x1b[Kcounting: {row}");
-        let ours = count(row, step, Build::Tree).await?;
-        let theirs = count_release(row, step, release).await?;
-        for (column, counts) in [(TREE, &ours), (release.name(), &theirs)] {
+        let ours = count(row, load, Build::Tree).await?;
+        let theirs = count_release(row, load).await?;
+        for (column, counts) in [(TREE, &ours), (LAST_RELEASE, &theirs)] {
             table.add([REDIS, row, column], counts.redis);
             table.add([CLIENT, row, column], counts.client);
         }
@@ -103,37 +99,47 @@ pub async fn add(table: &mut Table, loads: &[Load], release: Build, text: &str) 
     if table.cells.is_empty() {
         return Err(format!("no load has {text} in its name").into());
     }
-    table.add_ratio(REDIS, TREE, release.name());
-    table.add_ratio(CLIENT, TREE, release.name());
-    if !table.rows(REDIS).is_empty() {
-        let profiles = fs::canonicalize(PROFILES)?;
-        eprintln!("The profiles for callgrind_annotate are in {}.", profiles.display());
+    table.add_ratio(REDIS, TREE, LAST_RELEASE);
+    table.add_ratio(CLIENT, TREE, LAST_RELEASE);
+    for (row, _) in LOADS {
+        if let Some(lock) = row.strip_suffix(", beside a tombstone") {
+            let alone = format!("{lock}, alone");
+            table.divide([REDIS, row, TOMBSTONE_COST], [REDIS, row, TREE], [REDIS, &alone, TREE]);
+        }
     }
-    Ok(())
+    eprintln!(
+        "The profiles for callgrind_annotate are in {}.",
+        fs::canonicalize(PROFILES)?.display()
+    );
+    Ok(table)
 }
 
 /// Runs a load in this process, which callgrind watches.
 pub async fn put_load(row: &str, url: &str) -> Result<()> {
-    let mut loads = LOADS.into_iter().chain(TASKS);
-    let (_, kind, step) = loads.find(|load| load.0 == row).ok_or("no such load")?;
-    println!("{}", steps::run(kind, step, url).await);
+    let (_, load) = LOADS.into_iter().find(|load| load.0 == row).ok_or("no such load")?;
+    let scripts = match load {
+        Load::Locks(kind, step) => steps::run(kind, step, url).await,
+        Load::Jobs(in_each_key) => jobs::run(in_each_key, url).await,
+    };
+    println!("{scripts}");
     std::process::exit(0)
 }
 
 /// The last version does not change, so its counts are reused.
-async fn count_release(row: &str, step: Step, release: Build) -> Result<Counts> {
+async fn count_release(row: &str, load: Load) -> Result<Counts> {
+    let release = Build::LastRelease;
     let path = file(row, release, "json");
     let origin = (server::version()?, fs::metadata(release.program()?)?.modified()?);
     let saved = fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
     if let Some((_, counts)) = saved.filter(|saved: &(Origin, Counts)| saved.0 == origin) {
         return Ok(counts);
     }
-    let counts = count(row, step, release).await?;
+    let counts = count(row, load, release).await?;
     fs::write(path, serde_json::to_vec(&(origin, &counts))?)?;
     Ok(counts)
 }
 
-async fn count(row: &str, step: Step, build: Build) -> Result<Counts> {
+async fn count(row: &str, load: Load, build: Build) -> Result<Counts> {
     let slices = std::path::absolute(file(row, build, "slices"))?;
     fs::remove_dir_all(&slices).ok(); // An interrupted run leaves them.
     fs::create_dir_all(&slices)?;
@@ -154,9 +160,13 @@ async fn count(row: &str, step: Step, build: Build) -> Result<Counts> {
         return Err(format!("{row} failed ({}): {}", build.name(), output.status).into());
     }
 
+    let in_slice = match load {
+        Load::Locks(_, step) => step.locks(),
+        Load::Jobs(_) => jobs::IN_SLICE,
+    };
     let counts = Counts {
-        redis: keep_median(&redis, &file(row, build, "redis"))? / step.locks() as f64,
-        client: keep_median(&client, &file(row, build, "client"))? / step.locks() as f64,
+        redis: keep_median(&redis, &file(row, build, "redis"))? / in_slice as f64,
+        client: keep_median(&client, &file(row, build, "client"))? / in_slice as f64,
         scripts: String::from_utf8(output.stdout)?.trim().parse()?,
     };
     fs::remove_dir_all(slices)?;

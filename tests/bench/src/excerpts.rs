@@ -3,14 +3,16 @@
 use crate::Result;
 use crate::build::TREE;
 use crate::command;
-use crate::limits::quarantine;
-use crate::locks::{BARE, MUTEX, PASSING, PERMIT, RSLOCK};
+use crate::locks::{ETCD, MUTEX, PASSING, PERMIT, QUARANTINE, REPLICAS, RSLOCK};
 use crate::overload::load::{Limiter, Subject};
 use crate::overload::{DEADLINES, FLEETS, LABELS, Row, SERVED, TENANTS_RATE};
-use crate::plan::{BUSY, BYTES_LEFT, FREE, HAND_OVER, LEASES, LEFT, PRIMITIVES};
+use crate::plan::{
+    BUSY, BYTES_LEFT, COST, FREE, HAND_OVER, HELD_BYTES, LEASES, LEFT, LISTPACK_BYTES, WAITER_BYTES,
+};
+use crate::quarantine;
 use crate::queue;
 use crate::service;
-use crate::table::{Table, readable};
+use crate::table::{Table, ratio};
 
 const DISTANT: &str = ", 1 ms away";
 
@@ -26,29 +28,30 @@ const HEADLINES: [(&str, &str, &str, &str); 6] = [
 
 /// For the README, in the setting of the plot above it.
 pub fn headlines(table: &Table) -> Result<String> {
-    let columns = [MUTEX, RSLOCK, BARE].map(|lock| (lock, DISTANT));
     Ok(format!(
-        "{}. In the plot and in the table, the network adds 1 ms to each round trip.\n\n\
-         | | leasehold | {RSLOCK} | {BARE} |\n|---|--:|--:|--:|\n{}",
+        "{}. In the plot and in the table, the network adds 1 ms to each round trip.\n\
+         Half of the rounds had a ratio within the brackets.\n\n{}",
         machine(table),
-        headline_rows(table, &columns)?
+        headline_table(table, "", DISTANT)?
     ))
 }
 
 pub fn locks(table: &Table) -> Result<String> {
-    let columns = [(MUTEX, ""), (RSLOCK, ""), (MUTEX, DISTANT), (RSLOCK, DISTANT)];
-    let rows = headline_rows(table, &columns)?;
+    let near = headline_table(table, "No delay", "")?;
+    let distant = headline_table(table, "1 ms away", DISTANT)?;
     let passing = figure(table, BUSY, "8 tasks: acquired per second", PASSING)?;
-    let held = |lock| figure(table, PRIMITIVES, "memory in Redis for a held lock, in bytes", lock);
-    let (mutex, permit) = (held(MUTEX)?, held(PERMIT)?);
-    let waiter = figure(table, PRIMITIVES, "memory in Redis for a waiter, in bytes", MUTEX)?;
+    let mutex = figure(table, COST, HELD_BYTES, MUTEX)?;
+    let permit = figure(table, COST, HELD_BYTES, PERMIT)?;
+    let packed_mutex = figure(table, COST, LISTPACK_BYTES, MUTEX)?;
+    let packed_permit = figure(table, COST, LISTPACK_BYTES, PERMIT)?;
+    let waiter = figure(table, COST, WAITER_BYTES, MUTEX)?;
     let name = figure(table, LEFT, BYTES_LEFT, MUTEX)?;
     let renewals = figure(table, LEASES, "CPU time of Redis, in % of a core", MUTEX)?;
     Ok(format!(
-        "{}:\n\n\
-         | | leasehold | {RSLOCK} | leasehold{DISTANT} | {RSLOCK}{DISTANT} |\n|---|--:|--:|--:|--:|\n{rows}\n\
+        "{}:\n\n{near}\n{distant}\n\
          - With `Mutex::passing` and no delay, the busy lock is acquired {passing} times a second.\n\
          - In Redis, a held mutex takes {mutex} bytes, a held semaphore {permit}, a waiter {waiter}, and a released name {name}.\n\
+         - With [larger listpacks][operations], the mutex takes {packed_mutex} bytes, and the semaphore {packed_permit}.\n\
          - Renewing 100,000 locks takes Redis {renewals} % of a core.\n",
         machine(table)
     ))
@@ -95,15 +98,15 @@ pub fn service(table: &Table) -> Result<String> {
     let mut text = format!(
         "In an axum service with 1,000 requests a second and Redis on the same machine, the tower layer adds {} ms to the\n\
          median latency, and {} ms to the 99th percentile.\n\n\
-         [Larger listpacks][operations] trade the CPU time of Redis for its memory:\n\n\
+         [Larger listpacks][operations] save memory, but take more CPU time in Redis:\n\n\
          | | {} | {} |\n|---|--:|--:|\n",
         median?,
         tail?,
         service::DEFAULTS,
         service::LISTPACKS
     );
-    for row in table.rows(service::MEMORY) {
-        let cell = |column| figure(table, service::MEMORY, row, column);
+    for row in table.rows(service::LISTPACK_COST) {
+        let cell = |column| figure(table, service::LISTPACK_COST, row, column);
         text +=
             &format!("| {row} | {} | {} |\n", cell(service::DEFAULTS)?, cell(service::LISTPACKS)?);
     }
@@ -141,9 +144,8 @@ pub fn queue(table: &Table) -> Result<String> {
 
 pub fn quarantine(table: &Table) -> Result<String> {
     let cell = |column| figure(table, quarantine::SECTION, quarantine::FREE, column);
-    let [plain, replicas, quarantine] =
-        [MUTEX, quarantine::REPLICAS, quarantine::QUARANTINE].map(cell);
-    let etcd = cell(quarantine::ETCD).map(|etcd| format!(" Three members of etcd reach {etcd}."));
+    let [plain, replicas, quarantine] = [MUTEX, REPLICAS, QUARANTINE].map(cell);
+    let etcd = cell(ETCD).map(|etcd| format!(" Three members of etcd reach {etcd}."));
     Ok(format!(
         "On a master with two replicas, 64 tasks acquire {} uncontended locks a second. With `wait_replicas(1)` they\n\
          acquire {}, and with a [quarantine][quarantine] {}.{}\n",
@@ -154,23 +156,22 @@ pub fn quarantine(table: &Table) -> Result<String> {
     ))
 }
 
-/// Each column is a lock and a network. Only leasehold needs a figure in every row.
-fn headline_rows(table: &Table, columns: &[(&str, &str)]) -> Result<String> {
-    let mut text = String::new();
+/// Only the rates get a ratio: the times differ by orders of magnitude.
+fn headline_table(table: &Table, title: &str, network: &str) -> Result<String> {
+    let mut text =
+        format!("| {title} | {TREE} | {RSLOCK} | {TREE} / {RSLOCK} |\n|---|--:|--:|--:|\n");
     for (title, unit, section, row) in HEADLINES {
-        text += &format!("| {title} |");
-        for &(lock, network) in columns {
-            let cell =
-                figure(table, section, &row.replace("{}", network), lock).map(|it| it + unit);
-            text += &format!(" {} |", if lock == MUTEX { cell? } else { cell.unwrap_or_default() });
-        }
-        text += "\n";
+        let cell = |column: &str| figure(table, section, &row.replace("{}", network), column);
+        let share = if unit.is_empty() { cell(&ratio(MUTEX, RSLOCK))? } else { String::new() };
+        text +=
+            &format!("| {title} | {}{unit} | {}{unit} | {share} |\n", cell(MUTEX)?, cell(RSLOCK)?);
     }
     Ok(text)
 }
 
 fn figure(table: &Table, section: &str, row: &str, column: &str) -> Result<String> {
-    let value = table.value(section, row, column).map(readable);
+    let cell = table.cell([section, row, column]).filter(|cell| !cell.values.is_empty());
+    let value = cell.map(ToString::to_string);
     Ok(value.ok_or_else(|| format!("the results have no figure for {row} ({column})"))?)
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::table::Table;
-use crate::{COMMAND, COMPARE, COUNT, LAST_RELEASE, OVERLOAD, PEERS, QUARANTINE, QUEUE, SERVICE};
+use crate::{COMMAND, COMPARE, OVERLOAD, PARTS, QUARANTINE, QUEUE, SERVICE};
 use crate::{Result, excerpts, limits, plots};
 
 /// The tables of a part end before this line.
@@ -17,8 +17,8 @@ type Excerpt = fn(&Table) -> Result<String>;
 
 /// Each part, a page that has a place for it, and the text for that place.
 const EXCERPTS: [(&str, &str, Excerpt); 7] = [
-    (PEERS, "README.md", excerpts::headlines),
-    (PEERS, GUIDE, excerpts::locks),
+    (COMPARE, "README.md", excerpts::headlines),
+    (COMPARE, GUIDE, excerpts::locks),
     (OVERLOAD, GUIDE, excerpts::overload),
     (SERVICE, GUIDE, excerpts::service),
     (COMMAND, GUIDE, excerpts::command),
@@ -31,8 +31,7 @@ pub fn update() -> Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let folder = root.join("crates/leasehold/src/guide/plots");
     let mut updated = false;
-    for part in [PEERS, OVERLOAD, LAST_RELEASE, COMPARE, SERVICE, COUNT, COMMAND, QUARANTINE, QUEUE]
-    {
+    for part in PARTS {
         let Ok(json) = fs::read(format!("{part}.json")) else {
             eprintln!("There is no {part}.json, so these tables stay as they are.");
             continue;

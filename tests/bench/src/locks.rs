@@ -2,8 +2,10 @@
 //!
 //! Every connection that can be configured here sends without delay (TCP_NODELAY). Every lease lasts 30 seconds.
 
-#[cfg(feature = "others")]
+#[cfg(feature = "etcd")]
+pub mod etcd;
 mod others;
+mod replicated;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -30,6 +32,10 @@ pub const PASSING: &str = "Mutex, passing";
 pub const FORGETFUL: &str = "Mutex, fence_memory zero";
 /// A mutex on a server without `SUBSCRIBE`.
 pub const UNSUBSCRIBED: &str = "leasehold without messages";
+/// A mutex that waits for a replica.
+pub const REPLICAS: &str = "wait_replicas(1)";
+/// A mutex of a session with that option.
+pub const QUARANTINE: &str = "quarantine";
 pub const FAIR_LOCK: &str = "FairLock";
 pub const READ: &str = "RwLock, reading";
 const WRITE: &str = "RwLock";
@@ -48,6 +54,7 @@ pub const WITH_LAYER: &str = "with the layer";
 pub const WITHOUT_LAYER: &str = "without the layer";
 /// The primitives of leasehold, so that only one task has the lock at a time.
 pub const OURS: &[&str] = &[MUTEX, FAIR_LOCK, WRITE, PERMIT];
+pub const OTHER_PRIMITIVES: &[&str] = OURS.split_at(1).1;
 
 pub const RSLOCK: &str = "rslock";
 const REDLOCK: &str = "redlock";
@@ -55,6 +62,9 @@ const REDIS_LOCK: &str = "redis-lock";
 const DISTRIBUTED_LOCK: &str = "distributed-lock-redis";
 /// The crates that Rust users would pick instead.
 pub const OTHERS: &[&str] = &[RSLOCK, REDLOCK, REDIS_LOCK, DISTRIBUTED_LOCK];
+/// The same without rslock. No ratio refers to them, so they need fewer rounds.
+pub const RARELY_TIMED: &[&str] = OTHERS.split_at(1).1;
+pub const ETCD: &str = "etcd";
 /// A library whose waiters don't poll either. See `python.rs`.
 pub const PYTHON: &str = "python-redis-lock";
 
@@ -66,6 +76,10 @@ pub fn run<'a>(lock: &str, load: &'a Load) -> LocalBoxFuture<'a, Sample> {
         MUTEX | UNSUBSCRIBED => load.run::<OurMutex>(),
         FORGETFUL => load.run::<OurForgetfulMutex>(),
         PASSING => load.run::<OurPassingMutex>(),
+        REPLICAS => load.run::<replicated::Replicated<false, 1>>(),
+        QUARANTINE => load.run::<replicated::Replicated<true, 0>>(),
+        #[cfg(feature = "etcd")]
+        ETCD => load.run::<etcd::Etcd>(),
         FAIR_LOCK => load.run::<OurFairLock>(),
         READ => load.run::<OurReadLock>(),
         WRITE => load.run::<OurWriteLock>(),
@@ -74,14 +88,10 @@ pub fn run<'a>(lock: &str, load: &'a Load) -> LocalBoxFuture<'a, Sample> {
         PERMITS => load.run::<OurPermits>(),
         CANCELLING => load.run::<OurCancelledPermits>(),
         DROPPING => load.run::<OurDroppedPermits>(),
-        #[cfg(feature = "timed")]
         WITH_LAYER | WITHOUT_LAYER => Box::pin(crate::service::http::run(load, lock == WITH_LAYER)),
         RSLOCK => load.run::<Rslock>(),
-        #[cfg(feature = "others")]
         REDLOCK => load.run::<others::Redlock>(),
-        #[cfg(feature = "others")]
         REDIS_LOCK => load.run::<others::RedisLock>(),
-        #[cfg(feature = "others")]
         DISTRIBUTED_LOCK => load.run::<others::DistributedLockRedis>(),
         _ => panic!("there is no lock {lock}"),
     }

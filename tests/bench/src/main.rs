@@ -1,24 +1,23 @@
 //! Compares the locks of leasehold with bare commands, with other crates and with the last version. `scripts/bench`
 //! runs it, and the README has the method and the figures.
 //!
-//! It has nine parts: `plan.rs` lists what is timed beside other crates, `compare.rs` what is timed beside the last
-//! release, and `count.rs` whose instructions are counted. `last_release.rs` does both for uncontended mutexes.
-//! `service.rs` times what services do.
-//! `overload.rs` offers more requests than a limit can serve, `command.rs` measures the command, `quarantine.rs`
-//! that option, and `queue.rs` the job queue. `limits.rs` says how fast leasehold has to be.
+//! It has seven parts, and each load belongs to one of them:
+//!
+//! - `plan.rs` times locks beside the last version and other crates, and `service.rs` what services do with them.
+//! - `count.rs` counts instructions.
+//! - `overload.rs` offers more requests than a limit can serve.
+//! - `command.rs` measures the command, `quarantine.rs` that option, and `queue.rs` the job queue.
+//!
+//! `limits.rs` says how fast leasehold has to be.
 //!
 //! This process starts the servers, and another copy of itself for each load. To compare one more crate, implement
 //! `Lock` for it in `locks/others.rs`, and add its name in `locks.rs`.
 
-#![cfg_attr(not(feature = "timed"), expect(dead_code, reason = "the timed loads are left out"))]
-
 mod build;
 mod command;
-mod compare;
 mod count;
 mod excerpts;
 mod guide;
-mod last_release;
 mod limits;
 mod load;
 mod locks;
@@ -26,10 +25,10 @@ mod overload;
 mod plan;
 mod plots;
 mod python;
-#[cfg(feature = "quarantine")]
 mod quarantine;
 mod queue;
 mod rounds;
+mod run;
 mod server;
 mod service;
 mod table;
@@ -40,19 +39,20 @@ use std::process::ExitCode;
 
 use tokio::runtime::Builder;
 
-/// The rounds of a full run beside other crates.
-const ROUNDS: usize = 3;
+use crate::build::Build;
+use crate::table::Table;
 
 /// The names of the parts. Each one keeps its last complete results as `NAME.json` in the working directory.
-const PEERS: &str = "results";
 const COMPARE: &str = "compare";
 const SERVICE: &str = "service";
 const COUNT: &str = "count";
-const LAST_RELEASE: &str = "last_release";
 const OVERLOAD: &str = "overload";
 const COMMAND: &str = "command";
 const QUARANTINE: &str = "quarantine";
 const QUEUE: &str = "queue";
+const PARTS: [&str; 7] = [COMPARE, SERVICE, OVERLOAD, COMMAND, QUARANTINE, QUEUE, COUNT];
+
+const UNKNOWN_OPTION: &str = "unknown option; see scripts/bench --help";
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -79,99 +79,76 @@ async fn run(arguments: &[&str]) -> Result<()> {
         [options @ .., "--only", text] | ["--only", text, options @ ..] => (options, *text),
         _ => (arguments, ""),
     };
+    let uncontended = async |builds| plan::measure(plan::uncontended(builds), text).await;
     let has_passed = match (options, text) {
-        ([], "") => everything().await?,
+        ([], "") => everything().await,
         ([] | ["--quick"], _) => {
-            let passed = report(PEERS, &plan::measure(text, 1).await?, text)?;
-            if passed == Passed::Loads {
-                println!(
-                    "A single round can miss a limit by chance. Run scripts/bench without options."
-                );
+            let table = plan::measure(plan::one_round(), text).await?;
+            if !report(&table) {
+                println!("A single round can miss a limit by chance. Run scripts/bench --compare.");
             }
-            passed >= Passed::Loads
+            !table.failures.iter().any(|failure| failure.is_ours)
         }
-        (["--compare"], _) => report(COMPARE, &compare::measure(text).await?, text)? == Passed::All,
-        (["--service"], _) => report(SERVICE, &service::measure(text).await?, text)? == Passed::All,
-        (["--count"], _) => report(COUNT, &count::measure(text).await?, text)? == Passed::All,
-        (["--last-release"], _) => {
-            report(LAST_RELEASE, &last_release::measure(text, None).await?, text)? == Passed::All
+        (["--last-release"], _) => report(&uncontended(&[Build::LastRelease]).await?),
+        (["--last-release", "--also", _], _) => {
+            report(&uncontended(&[Build::Extra, Build::LastRelease]).await?)
         }
-        (["--last-release", "--also", commit], _) => {
-            let table = last_release::measure(text, Some(commit)).await?;
-            report(LAST_RELEASE, &table, text)? == Passed::All
-        }
-        (["--overload"], _) => {
-            let rounds = if text.is_empty() { overload::ROUNDS } else { 1 };
-            report(OVERLOAD, &overload::measure(text, rounds).await?, text)? == Passed::All
-        }
-        (["--command"], "") => report(COMMAND, &command::measure().await?, "")? == Passed::All,
-        #[cfg(feature = "quarantine")]
-        (["--quarantine"], "") => {
-            report(QUARANTINE, &quarantine::measure().await?, "")? == Passed::All
-        }
-        (["--queue"], _) => report(QUEUE, &queue::measure(text).await?, text)? == Passed::All,
         (["--update"], "") => return guide::update(),
-        #[cfg(feature = "timed")]
         (["load", lock], _) => return rounds::put_load(lock).await,
-        #[cfg(feature = "overload")]
         (["offer"], _) => return overload::arrivals::put_load().await,
         (["count", row, url], _) => return count::put_load(row, url).await,
-        _ => return Err("unknown option; see scripts/bench --help".into()),
+        ([option], _) => run_part(option.strip_prefix("--").ok_or(UNKNOWN_OPTION)?, text).await?,
+        _ => return Err(UNKNOWN_OPTION.into()),
     };
-    if has_passed { Ok(()) } else { Err("leasehold has missed a limit".into()) }
+    if has_passed { Ok(()) } else { Err("a limit is missed, or a load has failed".into()) }
 }
 
-/// Returns whether all limits are met.
-async fn everything() -> Result<bool> {
-    let mut passed = report(PEERS, &plan::measure("", ROUNDS).await?, "")?;
-    passed = passed.min(report(COMPARE, &compare::measure("").await?, "")?);
-    passed = passed.min(report(SERVICE, &service::measure("").await?, "")?);
-    passed = passed.min(report(OVERLOAD, &overload::measure("", overload::ROUNDS).await?, "")?);
-    passed = passed.min(report(COMMAND, &command::measure().await?, "")?);
-    #[cfg(feature = "quarantine")]
-    {
-        passed = passed.min(report(QUARANTINE, &quarantine::measure().await?, "")?);
+/// Returns whether all parts have run, and met their limits.
+async fn everything() -> bool {
+    let mut has_passed = true;
+    for part in PARTS {
+        if part == COUNT && !count::has_valgrind() {
+            eprintln!("The instruction counts are skipped: valgrind is missing.");
+        } else {
+            // The other parts are still worth their time.
+            let outcome = run_part(part, "").await;
+            has_passed &=
+                outcome.inspect_err(|error| eprintln!("bench: {part}: {error}")).unwrap_or(false);
+        }
     }
-    passed = passed.min(report(QUEUE, &queue::measure("").await?, "")?);
-    if count::has_valgrind() {
-        passed = passed.min(report(COUNT, &count::measure("").await?, "")?);
-        passed = passed.min(report(LAST_RELEASE, &last_release::measure("", None).await?, "")?);
-    } else {
-        eprintln!("The instruction counts are skipped: valgrind is missing.");
-        let timed = last_release::TIMED;
-        passed =
-            passed.min(report(LAST_RELEASE, &last_release::measure(timed, None).await?, timed)?);
-    }
-    Ok(passed == Passed::All)
+    has_passed
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Passed {
-    /// leasehold has failed under a load.
-    Nothing,
-    /// It could be measured, but has missed a limit.
-    Loads,
-    All,
-}
-
-/// Prints the results of a part and their limits. Saves them, unless a text has selected only some.
-fn report(part: &str, table: &table::Table, text: &str) -> Result<Passed> {
-    println!("{table}");
+/// Returns whether the part's limits are met. Saves its results, unless a text has selected only some.
+async fn run_part(part: &str, text: &str) -> Result<bool> {
+    let table = match (part, text) {
+        (COMPARE, _) => plan::measure(plan::complete(), text).await?,
+        (SERVICE, _) => service::measure(text).await?,
+        (OVERLOAD, "") => overload::measure(text, overload::ROUNDS).await?,
+        (OVERLOAD, _) => overload::measure(text, 1).await?,
+        (COMMAND, "") => command::measure().await?,
+        (QUARANTINE, _) => quarantine::measure(text).await?,
+        (QUEUE, _) => queue::measure(text).await?,
+        (COUNT, _) => count::measure(text).await?,
+        _ => return Err(UNKNOWN_OPTION.into()),
+    };
     if text.is_empty() {
-        fs::write(format!("{part}.json"), serde_json::to_vec_pretty(table)?)?;
-        for (name, svg) in plots::draw(part, table) {
+        fs::write(format!("{part}.json"), serde_json::to_vec_pretty(&table)?)?;
+        for (name, svg) in plots::draw(part, &table) {
             fs::write(format!("{name}.svg"), svg)?;
         }
     }
+    Ok(report(&table))
+}
+
+/// Prints the results and their limits. Returns whether all are met.
+fn report(table: &Table) -> bool {
+    println!("{table}");
     let verdicts = limits::check(table);
     if !verdicts.is_empty() {
         println!("### Limits\n");
         verdicts.iter().for_each(|verdict| println!("- {verdict}"));
         println!();
     }
-    Ok(match verdicts.iter().all(|verdict| verdict.is_met) {
-        true => Passed::All,
-        false if table.failures.iter().any(|failure| failure.is_ours) => Passed::Nothing,
-        false => Passed::Loads,
-    })
+    verdicts.iter().all(|verdict| verdict.is_met)
 }

@@ -3,9 +3,7 @@
 //! The other loads wait for their answers, so they slow down with the lock. Here the requests arrive at a fixed rate,
 //! as they do in a real service. tokio's semaphore shows the most that a limit can serve, so each row has a run of it.
 
-#[cfg(feature = "overload")]
 pub mod arrivals;
-#[cfg(feature = "overload")]
 mod clients;
 pub mod load;
 
@@ -15,19 +13,19 @@ use std::time::Duration;
 
 use crate::build::{Build, LAST_RELEASE, TREE};
 use crate::server::{Meter, Server, busy_machine};
-use crate::table::{Failure, Table, readable};
+use crate::table::{Failure, Kind, Table, readable};
 use crate::{Result, plan, rounds};
 use load::{Limiter, Load, Sample, Setting, Subject};
 
 pub const SERVED: &str = "Overload: requests served per second";
-pub const SHARE: &str = "The same, as a share of what tokio's semaphore serves";
 pub const SHARE_OF_RELEASE: &str = "The same, as a share of what the last version serves";
+/// Only the shares are shown.
 const SERVED_BY_RELEASE: &str = "Requests served per second by the last version";
 const WARM_UP: &str = "The first two seconds of the rows that count from the third";
-pub const AT_ONCE: &str = "Most requests at once, as a share of the limit";
-pub const REDIS: &str = "CPU time of Redis, in cores";
-pub const NEIGHBOUR: &str = "Failures of an uncontended mutex on the same session";
-const LONGEST_WAIT: &str = "The longest acquire of that mutex, in ms";
+pub const EXCESS: &str = "Requests that ran above the limit";
+const REDIS: &str = "CPU time of Redis, in cores";
+pub const NEIGHBOUR: &str = "Failed acquires of the uncontended mutex";
+const LONGEST_WAIT: &str = "The longest acquire of an uncontended mutex on the same session, in ms";
 const OUTAGES: &str = "Requests that failed as if Redis were unreachable";
 const VERSIONS: &str = "Two versions share the semaphore: requests served per second";
 
@@ -88,6 +86,11 @@ impl Row {
         format!("{}, {}/s{setting}", self.subject.name(), readable(self.rate.into()))
     }
 
+    /// Whether it can use up two cores. The rounds of the other rows agree within a few percent.
+    fn is_heavy(self) -> bool {
+        self.rate >= TENANTS_RATE || matches!(self.setting, Setting::Fleet(_))
+    }
+
     /// The start of a run that is reported separately.
     fn warm_up(self) -> Option<Duration> {
         match self.setting {
@@ -123,10 +126,10 @@ impl Run {
     fn rounds(self) -> usize {
         if !self.limiter.is_ours() || self.builds.len() > 1 {
             1
-        } else if self.row.warm_up().is_some() {
-            3
-        } else {
+        } else if self.row.is_heavy() {
             ROUNDS
+        } else {
+            3
         }
     }
 }
@@ -137,8 +140,7 @@ pub async fn measure(text: &str, rounds: usize) -> Result<Table> {
     if plan.is_empty() {
         return Err(format!("no load has {text} in its name").into());
     }
-    let medians = plan::count(rounds, "round");
-    let mut table = Table::new(format!("{}. Medians of up to {medians}.", busy_machine()?));
+    let mut table = Table::new(format!("{}.", busy_machine()?));
     let server = Server::start(&[]).await;
     let distant = server.behind(Duration::from_millis(1));
     for round in 1..=rounds {
@@ -208,7 +210,7 @@ fn plan() -> Vec<Run> {
     for (row, limiters) in rows {
         for &limiter in limiters {
             plan.push(Run { row, limiter, builds: &[Build::Tree] });
-            if limiter.is_ours() && row.warm_up().is_none() {
+            if limiter.is_ours() {
                 plan.push(Run { row, limiter, builds: &[Build::LastRelease] });
             }
         }
@@ -254,14 +256,14 @@ fn record(table: &mut Table, run: Run, Outcome { samples, counted, redis }: &Out
         table.add([SERVED_BY_RELEASE, &row, column], served);
         return;
     }
-    let at_once = load::most_at_once(samples, counted) / f64::from(run.row.subject.limit());
+    if run.limiter.is_ours() {
+        let excess = load::most_at_once(samples, counted) - f64::from(run.row.subject.limit());
+        table.add_incidents([EXCESS, &row, column], excess.max(0.0));
+    }
     if let [_, theirs] = &samples[..] {
         let theirs = theirs.per_second(counted);
-        table.add([AT_ONCE, &row, column], at_once);
         table.add([VERSIONS, &row, TREE], served);
         table.add([VERSIONS, &row, LAST_RELEASE], theirs);
-        table.add([VERSIONS, &row, "share of leasehold"], served / (served + theirs));
-        table.add([VERSIONS, &row, "share of the last version"], theirs / (served + theirs));
         return;
     }
     table.add([SERVED, &row, column], served);
@@ -271,9 +273,8 @@ fn record(table: &mut Table, run: Run, Outcome { samples, counted, redis }: &Out
     if !run.limiter.is_ours() {
         return;
     }
-    table.add([AT_ONCE, &row, column], at_once);
-    table.add([OUTAGES, &row, column], sample.outages.into());
-    table.add([NEIGHBOUR, &row, column], sample.neighbour.failures.into());
+    table.add_incidents([OUTAGES, &row, column], sample.outages.into());
+    table.add_incidents([NEIGHBOUR, &row, column], sample.neighbour.failures.into());
     table.add([LONGEST_WAIT, &row, column], plan::ms(sample.neighbour.longest_wait));
     let warm_up = sample.began..counted.start;
     if !warm_up.is_empty() {
@@ -282,25 +283,18 @@ fn record(table: &mut Table, run: Run, Outcome { samples, counted, redis }: &Out
     }
 }
 
-/// Divides what each limiter has served by the figure of tokio's semaphore, and by that of the last version in the same
-/// round.
+/// Divides what each mode has served by the figure of the last version in the same round.
 fn add_shares(table: &mut Table) {
-    let is_compared = |run: &Run| run.builds == [Build::Tree] && run.limiter != Limiter::Tokio;
-    for run in plan().into_iter().filter(is_compared) {
+    for run in plan().into_iter().filter(|run| run.builds == [Build::LastRelease]) {
         let row = run.row();
-        let column = run.limiter.name();
-        let [ours, release] = [SERVED, SERVED_BY_RELEASE]
-            .map(|section| table.values(section, &row, column).unwrap_or_default().to_vec());
-        let tokio = table.value(SERVED, &row, Limiter::Tokio.name()).unwrap_or(f64::NAN);
-        for served in &ours {
-            table.add([SHARE, &row, column], served / tokio);
-        }
-        for (served, release) in ours.iter().zip(release) {
-            table.add([SHARE_OF_RELEASE, &row, column], served / release);
-        }
+        let place = |section| [section, row.as_str(), run.limiter.name()];
+        table.divide(place(SHARE_OF_RELEASE), place(SERVED), place(SERVED_BY_RELEASE));
     }
-    let first = [SERVED, SHARE, SHARE_OF_RELEASE, SERVED_BY_RELEASE];
-    table.cells.sort_by_key(|cell| first.map(|section| cell.section != section));
+    table.cells.retain(|cell| cell.section != SERVED_BY_RELEASE);
+    let first = [SERVED, SHARE_OF_RELEASE];
+    table.cells.sort_by_key(|cell| {
+        (cell.kind != Kind::Incidents, first.map(|section| cell.section != section))
+    });
 }
 
 /// One line about the first process, with a figure for each whole second.

@@ -7,7 +7,7 @@ use crate::overload::load::{Limiter, Setting};
 use crate::overload::{RATES, Row, SERVED};
 use crate::plan::{COMMANDS, FREE, HAND_OVER, count};
 use crate::table::{Table, readable};
-use crate::{OVERLOAD, PEERS};
+use crate::{COMPARE, OVERLOAD};
 
 /// The background is transparent. The texts are readable on both white and black, in case a browser picks the wrong
 /// scheme.
@@ -55,7 +55,7 @@ pub fn draw(part: &str, table: &Table) -> Vec<(&'static str, String)> {
         unit: "task",
     };
     match part {
-        PEERS => vec![
+        COMPARE => vec![
             (NAMES[0], hand_over(table)),
             (NAMES[1], commands.draw(table)),
             (NAMES[2], free_locks.draw(table)),

@@ -1,85 +1,52 @@
 //! What a quarantine costs on a master with two replicas, beside `wait_replicas` and three members of etcd.
 
-#[cfg(feature = "etcd")]
-mod etcd;
-
-use std::time::Duration;
-
-use leasehold::{LockOptions, Mutex, Session};
-
-use crate::Result;
-use crate::limits::quarantine::{BUSY, ETCD, FREE, QUARANTINE, REPLICAS, SECTION};
-use crate::load::{Load, Sample};
-use crate::locks::{Lock, MUTEX};
+use crate::build::{Build, LAST_RELEASE};
+use crate::load::Load;
+use crate::locks::{ETCD, MUTEX, QUARANTINE, REPLICAS};
 use crate::plan::per_second;
-use crate::server::{Server, busy_machine};
+use crate::run::{Group, MANY_ROUNDS, Network, Run, SHORT_WINDOW};
 use crate::table::Table;
+use crate::{Result, rounds};
 
-const ROUNDS: usize = 5;
-const LEASE: Duration = Duration::from_secs(10);
+pub const SECTION: &str = "Three servers: acquired and released per second";
+pub const FREE: &str = "uncontended locks, 64 tasks";
 
 /// Each row, with its tasks and its locks.
 const LOADS: [(&str, usize, usize); 3] =
-    [("uncontended locks, 1 task", 1, 1), (FREE, 64, 64), (BUSY, 8, 1)];
+    [("uncontended locks, 1 task", 1, 1), (FREE, 64, 64), ("one busy lock, 8 tasks", 8, 1)];
 
-pub async fn measure() -> Result<Table> {
-    let mut table = Table::new(format!("{}. Medians of {ROUNDS} rounds.", busy_machine()?));
-    let servers = Server::replicated(2, None).await;
-    #[cfg(feature = "etcd")]
-    let etcd = etcd::Members::start().await?;
-    #[cfg(feature = "etcd")]
+#[cfg(feature = "etcd")]
+pub async fn measure(text: &str) -> Result<Table> {
+    let etcd = crate::locks::etcd::Members::start().await?;
+    let mut table = measure_beside(Some(&etcd.leader().await?), text).await?;
     table.machine.push_str(&format!(" etcd {}.", etcd.version));
-    let url = servers[0].url();
-    for round in 0..ROUNDS {
-        for (row, tasks, names) in LOADS {
-            eprintln!("round {} of {ROUNDS}: {row}", round + 1);
-            let (url, servers, window) = (url.clone(), vec![url.clone()], Duration::from_secs(1));
-            let load = Load {
-                id: round,
-                url,
-                servers,
-                tasks,
-                names,
-                window,
-                release: true,
-                ..Load::default()
-            };
-            let mut add =
-                |column, sample: Sample| table.add([SECTION, row, column], per_second(&sample));
-            add(MUTEX, load.run::<Replicated<false, 0>>().await);
-            add(REPLICAS, load.run::<Replicated<false, 1>>().await);
-            add(QUARANTINE, load.run::<Replicated<true, 0>>().await);
-            #[cfg(feature = "etcd")]
-            add(ETCD, Load { url: etcd.leader().await?, ..load }.run::<etcd::Etcd>().await);
-        }
-    }
-    table.add_median_ratio(SECTION, QUARANTINE, MUTEX);
-    table.add_median_ratio(SECTION, QUARANTINE, ETCD);
     Ok(table)
 }
 
-struct Replicated<const HAS_QUARANTINE: bool, const REPLICAS: u32>(Mutex);
+#[cfg(not(feature = "etcd"))]
+pub async fn measure(text: &str) -> Result<Table> {
+    measure_beside(None, text).await
+}
 
-impl<const HAS_QUARANTINE: bool, const REPLICAS: u32> Lock
-    for Replicated<HAS_QUARANTINE, REPLICAS>
-{
-    type Client = Session;
+async fn measure_beside(etcd: Option<&str>, text: &str) -> Result<Table> {
+    let mut table = rounds::measure(LOADS.map(|load| group(load, etcd)).into(), text).await?;
+    table.add_ratio(SECTION, QUARANTINE, MUTEX);
+    table.add_ratio(SECTION, QUARANTINE, LAST_RELEASE);
+    Ok(table)
+}
 
-    async fn connect(url: &str) -> Session {
-        let builder = Session::builder(url).expect("a URL");
-        let builder = if HAS_QUARANTINE { builder.quarantine(3, LEASE) } else { builder };
-        builder.connect().await.expect("a server")
+fn group((row, tasks, names): (&str, usize, usize), etcd: Option<&str>) -> Group {
+    let load = Load { tasks, names, window: SHORT_WINDOW, release: true, ..Load::default() };
+    let run = Run::new(load.clone())
+        .at(Network::Replicated)
+        .rounds(MANY_ROUNDS)
+        .row(SECTION, row, per_second);
+    let mut group = run.with_each(&[REPLICAS, MUTEX, QUARANTINE]);
+    group.push(run.with(QUARANTINE).in_build(Build::LastRelease));
+    if let Some(url) = etcd {
+        // etcd acquires too few locks in a short window.
+        let load = Load { url: url.into(), window: 5 * SHORT_WINDOW, ..load };
+        group.push(Run { load, ..run.with(ETCD).rounds(5) });
     }
-
-    fn new(session: &Session, name: &str) -> Self {
-        let options =
-            LockOptions::default().lease(LEASE).wait_forever().wait_replicas(REPLICAS, LEASE / 2);
-        Self(Mutex::with_options(session, name, options).expect("a valid lock"))
-    }
-
-    async fn hold(&self, work: impl Future<Output = ()> + Send + 'static) {
-        let guard = self.0.acquire().await.expect("a lock");
-        work.await;
-        guard.release().await.expect("it is still held");
-    }
+    group
 }

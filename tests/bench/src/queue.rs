@@ -10,14 +10,14 @@ use tokio::time::sleep;
 
 use self::process::{Process, install_groupmq};
 use crate::Result;
-use crate::build::LAST_RELEASE;
+use crate::build::{LAST_RELEASE, TREE};
 use crate::command::peak_memory;
 use crate::server::{Meter, Server, busy_machine};
-use crate::table::{Table, quantile};
+use crate::table::{Table, quantile, ratio};
 
 pub const NEAR: &str = "The job queue on loopback";
 pub const FAR: &str = "The job queue, 1 ms away";
-pub const OURS: &str = "leasehold";
+pub const OURS: &str = TREE;
 pub const GROUPMQ: &str = "GroupMQ";
 pub const CONFIRMED: &str = "with wait_replicas";
 pub const LARGE_JOBS: &str = "jobs per second, 10 KB each";
@@ -37,7 +37,7 @@ pub const RATE: &str = "jobs per second";
 pub const MEMORY: &str = "peak memory of the worker, in MB";
 pub const MOVE: &str = "moving its keys blocks Redis, in ms";
 
-/// The limits apply on loopback, where rounds differ by up to half.
+/// On loopback, rounds differ by up to half.
 const ROUNDS: [(&str, usize); 2] = [(NEAR, 7), (FAR, 3)];
 const BACKLOG_ROUNDS: usize = 5;
 const DISTANCE: Duration = Duration::from_millis(1);
@@ -72,6 +72,9 @@ pub async fn measure(only: &str) -> Result<Table> {
     if selects(BACKLOG) {
         measure_backlogs(&mut table).await?;
     }
+    if table.cells.is_empty() {
+        return Err(format!("no table has {only} in its title").into());
+    }
     Ok(table)
 }
 
@@ -92,8 +95,8 @@ async fn compare(table: &mut Table, section: &'static str, rounds: usize) -> Res
         }
         libraries.reverse();
     }
-    table.add_median_ratio(section, OURS, LAST_RELEASE);
-    table.add_median_ratio(section, OURS, GROUPMQ);
+    table.add_ratio(section, OURS, LAST_RELEASE);
+    table.add_ratio(section, OURS, GROUPMQ);
     Ok(())
 }
 
@@ -106,7 +109,14 @@ async fn measure_backlogs(table: &mut Table) -> Result<()> {
         }
         backlogs.reverse();
     }
-    table.add_median_ratio(BACKLOG, LARGE, SMALL);
+    // The single round at a distance is too little for a ratio.
+    for row in [MOVE, RATE, MEMORY] {
+        table.divide(
+            [BACKLOG, row, &ratio(LARGE, SMALL)],
+            [BACKLOG, row, LARGE],
+            [BACKLOG, row, SMALL],
+        );
+    }
     Ok(())
 }
 

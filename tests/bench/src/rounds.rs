@@ -10,8 +10,8 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use crate::load::{Load, Sample};
-use crate::locks::{self, OTHERS, PYTHON, UNSUBSCRIBED};
-use crate::plan::{self, Network, Run};
+use crate::locks::{self, ETCD, OTHERS, PYTHON, UNSUBSCRIBED};
+use crate::run::{Group, Network, Row, Run};
 use crate::server::{self, Server};
 use crate::table::{Failure, Table};
 use crate::{Result, python};
@@ -26,51 +26,40 @@ const LARGE_LISTPACKS: &[&str] =
 /// What the process of a load prints: its sample, or why it has none.
 type Outcome = std::result::Result<Sample, String>;
 
-/// Which runs take turns in a round.
-#[derive(Clone, Copy, PartialEq)]
-pub enum Turns {
-    /// Spreads a few rounds over a long time, so that another program cannot spoil all of them.
-    AllRows,
-    /// Finishes all rounds of a row before the next row. A machine can be slow for a second after a nearly idle load,
-    /// which would distort a short run of another row.
-    OneRow,
-}
-
-/// Lets the runs take turns, and records their figures for each round.
-pub async fn measure(mut plan: Vec<Run>, rounds: usize, turns: Turns) -> Result<Table> {
-    if plan.is_empty() {
+/// Measures the runs that match the text.
+///
+/// Each group finishes all its rounds before the next begins. A machine can be slow for a second after a nearly idle
+/// load, which would distort a short run of another group.
+pub async fn measure(mut plan: Vec<Group>, text: &str) -> Result<Table> {
+    plan.iter_mut().for_each(|group| group.retain(|run| run.matches(text)));
+    if plan.iter().all(Vec::is_empty) {
         return Err("no table, lock or load has this text in its name".into());
     }
-    if plan.iter().any(|run| run.lock == PYTHON)
+    if plan.iter().flatten().any(|run| run.lock == PYTHON)
         && let Err(error) = python::install()
     {
         eprintln!("{PYTHON} is skipped: {error}");
-        plan.retain(|run| run.lock != PYTHON);
+        plan.iter_mut().for_each(|group| group.retain(|run| run.lock != PYTHON));
     }
-    let (machine, medians) = (server::busy_machine()?, plan::count(rounds, "round"));
-    let mut table = Table::new(format!("{machine}. Medians of {medians}."));
+    let mut table = Table::new(format!("{}.", server::busy_machine()?));
     let servers = Servers::start().await;
-    let share_a_row = |a: &Run, b: &Run| a.rows.iter().any(|(row, _)| *row == b.rows[0].0);
     let mut id = 0;
-    for group in plan.chunk_by(|a, b| turns == Turns::AllRows || share_a_row(a, b)) {
-        let mut runs: Vec<_> = group.iter().collect();
-        for round in 1..=rounds {
-            let mut again = Vec::new();
-            for run in runs {
-                show_progress(&format!(
-                    "round {round} of {rounds}: {}, {}",
-                    run.lock, run.rows[0].0
-                ));
+    for mut group in plan {
+        let rounds = group.iter().map(|run| run.rounds).max().unwrap_or(0);
+        for round in 0..rounds {
+            for run in group.iter_mut().filter(|run| run.takes_part(round, rounds)) {
+                let row = &run.rows[0].name;
+                show_progress(&format!("round {} of {rounds}: {}, {row}", round + 1, run.lock));
                 let (url, servers) = servers.prepare(run).await;
                 id += 1;
                 let outcome = start(run, &Load { id, url, servers, ..run.load.clone() }).await;
-                if outcome.is_ok() && !run.once {
-                    again.push(run);
+                if outcome.is_err() {
+                    run.rounds = 0;
                 }
                 record(&mut table, run, outcome);
             }
             // Every other round goes backwards, so that no run profits from its place.
-            runs = again.into_iter().rev().collect();
+            group.reverse();
         }
     }
     show_progress("");
@@ -101,15 +90,15 @@ pub async fn put_load(lock: &str) -> Result<()> {
 }
 
 fn record(table: &mut Table, run: &Run, outcome: Result<Sample>) {
-    for (row, figure) in &run.rows {
-        table.add([run.section, row, &run.column], outcome.as_ref().map_or(f64::NAN, figure));
+    for Row { section, name, figure } in &run.rows {
+        table.add([section, name, run.column], outcome.as_ref().map_or(f64::NAN, figure));
     }
     if let Err(error) = outcome {
         table.failures.push(Failure {
-            section: run.section.into(),
-            what: format!("{} ({})", run.column, run.rows[0].0),
+            section: run.rows[0].section.into(),
+            what: format!("{} ({})", run.column, run.rows[0].name),
             why: error.to_string(),
-            is_ours: !OTHERS.contains(&run.lock) && run.lock != PYTHON,
+            is_ours: !OTHERS.contains(&run.lock) && ![PYTHON, ETCD].contains(&run.lock),
         });
     }
 }
@@ -120,6 +109,8 @@ struct Servers {
     without_messages: Reachable,
     large_listpacks: Reachable,
     cluster: Vec<Server>,
+    /// The master comes first.
+    replicated: Vec<Server>,
 }
 
 struct Reachable {
@@ -139,6 +130,7 @@ impl Servers {
             without_messages: start(&["--rename-command", "SUBSCRIBE", ""]).await,
             large_listpacks: start(LARGE_LISTPACKS).await,
             cluster: Server::cluster(3).await,
+            replicated: Server::replicated(2, None).await,
         }
     }
 
@@ -149,13 +141,23 @@ impl Servers {
             Network::LargeListpacks => &self.large_listpacks,
             _ => &self.single,
         };
-        let servers = if run.network == Network::Cluster { &self.cluster[..] } else { &one.server };
-        for server in servers {
-            server.clear().await;
+        let servers = match run.network {
+            Network::Cluster => &self.cluster[..],
+            Network::Replicated => &self.replicated[..1],
+            _ => &one.server,
+        };
+        // A loss of data would start a quarantine.
+        if run.network != Network::Replicated {
+            for server in servers {
+                server.clear().await;
+            }
         }
         let urls: Vec<_> = servers.iter().map(Server::url).collect();
-        let url =
-            if run.network == Network::Distant { one.distant.clone() } else { urls.join(",") };
+        let url = match run.network {
+            _ if run.lock == ETCD => run.load.url.clone(),
+            Network::Distant => one.distant.clone(),
+            _ => urls.join(","),
+        };
         (url, urls)
     }
 }

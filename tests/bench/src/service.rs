@@ -1,20 +1,22 @@
-//! What services do, timed as in `compare.rs`: they share one name, cancel acquires, drop guards, and serve HTTP.
+//! What services do: they share one name, cancel acquires, drop guards, and serve HTTP.
 
-#[cfg(feature = "timed")]
 pub mod http;
 
 use std::time::Duration;
 
 use crate::build::{Build, LAST_RELEASE, TREE};
 use crate::load::{Load, Sample, Work};
-use crate::locks::{CANCELLING, DROPPING, MUTEX, PERMIT, PERMITS, POOL, WITH_LAYER, WITHOUT_LAYER};
-use crate::plan::{Network, Run, acquired, bytes_each, ms};
+use crate::locks::{
+    CANCELLING, DROPPING, MUTEX, PERMITS, POOL, POOL_LIMIT, WITH_LAYER, WITHOUT_LAYER,
+};
+use crate::plan::{acquired, ms, per_second};
+use crate::run::{Group, MANY_ROUNDS, Network, Run, SHORT_WINDOW};
 use crate::table::{Table, quantile};
-use crate::{Result, compare, rounds};
+use crate::{Result, rounds};
 
-pub const RATES: &str = "One limit: permits per second";
+pub const RATES: &str = "Shared locks: acquired per second";
 pub const LATENCY: &str = "Latency of an axum service, in ms";
-pub const MEMORY: &str = "What larger listpacks save and cost";
+pub const LISTPACK_COST: &str = "What larger listpacks cost";
 
 pub const LONE_DROPS: &str = "dropped guards, 1 task";
 pub const MEDIAN: &str = "HTTP, median";
@@ -24,19 +26,20 @@ pub const ADDED: &str = "added by leasehold";
 pub const DEFAULTS: &str = "default settings";
 pub const LISTPACKS: &str = "larger listpacks";
 
+/// For the figures without a limit.
 const ROUNDS: usize = 21;
 const MS: Duration = Duration::from_millis(1);
 
-/// Times the loads whose names contain the text.
+/// Times the runs that match the text.
 pub async fn measure(text: &str) -> Result<Table> {
-    let mut plan = [rates(), latency(), memory()].concat();
-    plan.retain(|run| run.rows[0].0.contains(text));
-    let mut table = rounds::measure(plan, ROUNDS, rounds::Turns::OneRow).await?;
-    table.add_median_ratio(RATES, TREE, LAST_RELEASE);
-    table.add_median_ratio(MEMORY, LISTPACKS, DEFAULTS);
+    let mut table = rounds::measure([rates(), vec![latency()], listpacks()].concat(), text).await?;
+    table.add_ratio(RATES, TREE, LAST_RELEASE);
+    table.add_ratio(LATENCY, TREE, LAST_RELEASE);
+    table.add_ratio(LISTPACK_COST, LISTPACKS, DEFAULTS);
     for row in [MEDIAN, TAIL] {
-        let [with, without] = [TREE, WITHOUT_LAYER]
-            .map(|column| table.values(LATENCY, row, column).unwrap_or_default().to_vec());
+        let values = |column| table.cell([LATENCY, row, column]).map(|cell| cell.values.clone());
+        let [with, without] =
+            [TREE, WITHOUT_LAYER].map(|column| values(column).unwrap_or_default());
         for (with, without) in with.into_iter().zip(without) {
             table.add([LATENCY, row, ADDED], with - without);
         }
@@ -44,67 +47,60 @@ pub async fn measure(text: &str) -> Result<Table> {
     Ok(table)
 }
 
-fn rates() -> Vec<Run> {
-    let both = |(row, lock, tasks, work)| {
-        let run = compare::run(RATES, row, lock, [tasks, 1], work);
-        [run.clone(), run.with_build(Build::LastRelease)]
-    };
-    [
-        ("with room, 64 tasks", PERMITS, 64, Work::Nothing),
-        ("1 % cancelled, 1 task", CANCELLING, 1, Work::Nothing),
-        ("1 % cancelled, 64 tasks", CANCELLING, 64, Work::Nothing),
-        ("just full, 40 tasks", POOL, 40, Work::For(MS)),
-        (LONE_DROPS, DROPPING, 1, Work::Nothing),
-        ("dropped guards, 64 tasks", DROPPING, 64, Work::Nothing),
-    ]
-    .map(both)
-    .concat()
+fn in_both_builds(run: Run) -> Group {
+    vec![run.clone().in_build(Build::Tree), run.in_build(Build::LastRelease)]
 }
 
-fn latency() -> Vec<Run> {
+fn rates() -> Vec<Group> {
+    let run = |row, lock, tasks, names, work| {
+        Run::new(Load { tasks, names, work, window: SHORT_WINDOW, ..Load::default() })
+            .rounds(MANY_ROUNDS)
+            .row(RATES, row, per_second)
+            .with(lock)
+    };
+    let runs = [
+        run("with room, 64 tasks", PERMITS, 64, 1, Work::Nothing),
+        run("1 % cancelled, 1 task", CANCELLING, 1, 1, Work::Nothing),
+        run("1 % cancelled, 64 tasks", CANCELLING, 64, 1, Work::Nothing),
+        run("full, 40 tasks", POOL, 40, 1, Work::For(MS)),
+        run("full, 256 tasks", POOL, 256, 1, Work::For(MS)).row(
+            RATES,
+            "full, 256 tasks: permits in use, in %",
+            permits_in_use,
+        ),
+        run(LONE_DROPS, DROPPING, 1, 1, Work::Nothing),
+        run("dropped guards, 64 tasks", DROPPING, 64, 1, Work::Nothing),
+        run("32 busy mutexes, 64 tasks", MUTEX, 64, 32, Work::Nothing),
+    ];
+    runs.map(in_both_builds).into()
+}
+
+fn permits_in_use(sample: &Sample) -> f64 {
+    100.0 * sample.held.div_duration_f64(sample.window * POOL_LIMIT)
+}
+
+fn latency() -> Group {
     fn within(sample: &Sample, share: f64) -> f64 {
         quantile(&sample.latencies.iter().copied().map(ms).collect::<Vec<_>>(), share)
     }
-    let run = |lock: &'static str| {
-        let load = Load { window: 1000 * MS, ..Load::default() };
-        Run { lock, column: lock.into(), ..Run::new(LATENCY, load) }
-            .row(MEDIAN, |sample| within(sample, 0.5))
-            .row(TAIL, |sample| within(sample, 0.99))
-    };
-    vec![
-        run(WITHOUT_LAYER),
-        run(WITH_LAYER).with_build(Build::Tree),
-        run(WITH_LAYER).with_build(Build::LastRelease),
-    ]
+    let run = Run::new(Load { window: 1000 * MS, ..Load::default() })
+        .rounds(ROUNDS)
+        .row(LATENCY, MEDIAN, |sample| within(sample, 0.5))
+        .row(LATENCY, TAIL, |sample| within(sample, 0.99));
+    [vec![run.with(WITHOUT_LAYER)], in_both_builds(run.with(WITH_LAYER))].concat()
 }
 
-fn memory() -> Vec<Run> {
-    let bytes = |row, lock| {
-        let load =
-            Load { tasks: 10_000, names: 10_000, work: Work::UntilTheEnd, ..Load::default() };
-        Run { lock, once: true, ..Run::new(MEMORY, load) }.row(row, bytes_each)
-    };
-    // One task is timed, while the others keep their permits.
-    let time = |holders| {
-        let load = Load { tasks: 1, names: 1, holders, window: 200 * MS, ..Load::default() };
+/// One task is timed, while the others keep their permits.
+fn listpacks() -> Vec<Group> {
+    let group = |holders| {
         let row = format!("µs in scripts for a permit, beside {holders} others");
-        Run { lock: PERMITS, ..Run::new(MEMORY, load) }
-            .row(row, |sample| sample.during.script_us / acquired(sample))
-    };
-    let both = |run: Run| {
-        [
-            Run { column: DEFAULTS.into(), ..run.clone() },
-            Run { column: LISTPACKS.into(), ..run.at(Network::LargeListpacks) },
-        ]
+        let run =
+            Run::new(Load { tasks: 1, names: 1, holders, window: SHORT_WINDOW, ..Load::default() })
+                .rounds(ROUNDS)
+                .row(LISTPACK_COST, row, |sample| sample.during.script_us / acquired(sample))
+                .with(PERMITS);
+        vec![run.clone().column(DEFAULTS), run.at(Network::LargeListpacks).column(LISTPACKS)]
     };
     // A sorted set stays a listpack up to 128 members, so the last load is about the worst.
-    [
-        bytes("bytes for a held mutex", MUTEX),
-        bytes("bytes for a semaphore with one holder", PERMIT),
-        time(0),
-        time(20),
-        time(120),
-    ]
-    .map(both)
-    .concat()
+    [0, 20, 120].map(group).into()
 }

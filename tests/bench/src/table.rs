@@ -29,6 +29,18 @@ pub struct Cell {
     pub column: String,
     /// One for each round that has measured it.
     pub values: Vec<f64>,
+    pub kind: Kind,
+}
+
+/// How the rounds of a cell are summed up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Kind {
+    /// By their median.
+    Figure,
+    /// By their median and quartiles.
+    Ratio,
+    /// By the worst of them. These counts should be zero, so their section is a sentence instead of a table.
+    Incidents,
 }
 
 impl Table {
@@ -37,43 +49,43 @@ impl Table {
     }
 
     /// Adds the figure of a round. Without a figure (NaN), the cell only gets its place.
-    pub fn add(&mut self, [section, row, column]: [&str; 3], value: f64) {
-        let value = Some(value).filter(|value| value.is_finite());
-        match self.cells.iter_mut().find(|cell| cell.is(section, row, column)) {
-            Some(cell) => cell.values.extend(value),
-            None => self.cells.push(Cell {
-                section: section.into(),
-                row: row.into(),
-                column: column.into(),
-                values: value.into_iter().collect(),
-            }),
-        }
+    pub fn add(&mut self, place: [&str; 3], value: f64) {
+        self.extend(Kind::Figure, place, [value]);
     }
 
-    /// Adds a column that divides the values of two others.
+    /// Adds how often something went wrong in a round.
+    pub fn add_incidents(&mut self, place: [&str; 3], count: f64) {
+        self.extend(Kind::Incidents, place, [count]);
+    }
+
+    /// Adds a column that divides two others.
     pub fn add_ratio(&mut self, section: &str, above: &str, below: &str) {
-        let rows = self.cells.iter().filter(|cell| cell.section == section && cell.column == above);
-        for row in rows.map(|cell| cell.row.clone()).collect::<Vec<_>>() {
-            let values =
-                [above, below].map(|column| self.value(section, &row, column).unwrap_or(f64::NAN));
-            self.add([section, &row, &format!("{above} / {below}")], values[0] / values[1]);
-        }
-    }
-
-    /// Adds a column that divides the values of two others within each round.
-    pub fn add_median_ratio(&mut self, section: &str, above: &str, below: &str) {
+        let column = ratio(above, below);
         for row in self.rows(section).into_iter().map(String::from).collect::<Vec<_>>() {
-            for ratio in self.ratios(section, &row, above, below).unwrap_or_default() {
-                self.add([section, &row, &format!("{above} / {below}")], ratio);
-            }
+            self.divide([section, &row, &column], [section, &row, above], [section, &row, below]);
         }
     }
 
-    /// The ratio of two columns in each round. `None` if the second has no figures, or the first was not tried.
-    pub fn ratios(&self, section: &str, row: &str, above: &str, below: &str) -> Option<Vec<f64>> {
-        let below = self.values(section, row, below).filter(|values| !values.is_empty())?;
-        let rounds = self.values(section, row, above)?.iter().zip(below);
-        Some(rounds.map(|(above, below)| above / below).collect())
+    /// Adds a cell that divides two others within each round, if the first was tried and the second has figures.
+    pub fn divide(&mut self, place: [&str; 3], above: [&str; 3], below: [&str; 3]) {
+        let Some(above) = self.cell(above) else { return };
+        let Some(below) = self.cell(below).filter(|cell| !cell.values.is_empty()) else { return };
+        let ratios: Vec<_> = above.values.iter().zip(&below.values).map(|(a, b)| a / b).collect();
+        self.extend(Kind::Ratio, place, ratios);
+    }
+
+    fn extend(&mut self, kind: Kind, place: [&str; 3], values: impl IntoIterator<Item = f64>) {
+        let values = values.into_iter().filter(|value| value.is_finite());
+        if let Some(cell) = self.cells.iter_mut().find(|cell| cell.is_at(place)) {
+            return cell.values.extend(values);
+        }
+        let [section, row, column] = place.map(String::from);
+        self.cells.push(Cell { section, row, column, values: values.collect(), kind });
+    }
+
+    /// The cell at a section, a row and a column.
+    pub fn cell(&self, place: [&str; 3]) -> Option<&Cell> {
+        self.cells.iter().find(|cell| cell.is_at(place))
     }
 
     /// The rows of a section.
@@ -81,21 +93,34 @@ impl Table {
         distinct(self.cells.iter().filter(|cell| cell.section == section).map(|cell| &*cell.row))
     }
 
-    /// The value of each round.
-    pub fn values(&self, section: &str, row: &str, column: &str) -> Option<&[f64]> {
-        Some(&self.cells.iter().find(|cell| cell.is(section, row, column))?.values)
-    }
-
-    /// The median of all rounds.
+    /// The value of a cell, if it has any.
     pub fn value(&self, section: &str, row: &str, column: &str) -> Option<f64> {
-        let values = self.values(section, row, column).filter(|values| !values.is_empty())?;
-        Some(quantile(values, 0.5))
+        Some(self.cell([section, row, column])?.value()).filter(|value| !value.is_nan())
     }
 }
 
 impl Cell {
-    fn is(&self, section: &str, row: &str, column: &str) -> bool {
+    /// NaN if no round has a figure.
+    pub fn value(&self) -> f64 {
+        quantile(&self.values, if self.kind == Kind::Incidents { 1.0 } else { 0.5 })
+    }
+
+    fn is_at(&self, [section, row, column]: [&str; 3]) -> bool {
         self.section == section && self.row == row && self.column == column
+    }
+}
+
+/// For example "12,300", or "0.98 (0.95–1.04)" for a ratio.
+impl fmt::Display for Cell {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let value = self.value();
+        let [low, high] = [0.25, 0.75].map(|share| quantile(&self.values, share));
+        match (self.kind, self.values.len()) {
+            (_, 0) => f.write_str("no figure"),
+            (Kind::Ratio, 1) => write!(f, "{value:.2}"),
+            (Kind::Ratio, _) => write!(f, "{value:.2} ({low:.2}–{high:.2})"),
+            _ => f.write_str(&readable(value)),
+        }
     }
 }
 
@@ -104,20 +129,12 @@ impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.machine)?;
         for section in distinct(self.cells.iter().map(|cell| &*cell.section)) {
-            let cells = || self.cells.iter().filter(|cell| cell.section == section);
-            let columns = distinct(cells().map(|cell| &*cell.column));
-            let rows = self.rows(section);
-            let width = rows.iter().map(|row| row.chars().count()).max().unwrap_or_default();
-            writeln!(f, "\n### {section}\n\n| {:width$} | {} |", "", columns.join(" | "))?;
-            let lines = columns.iter().map(|column| format!("{}:|", "-".repeat(column.len() + 1)));
-            writeln!(f, "|-{:-<width$}-|{}", "", lines.collect::<String>())?;
-            for row in rows {
-                write!(f, "| {row:width$} |")?;
-                for column in &columns {
-                    let value = self.value(section, row, column).map(readable).unwrap_or_default();
-                    write!(f, " {value:>0$} |", column.len())?;
-                }
-                writeln!(f)?;
+            let cells: Vec<_> = self.cells.iter().filter(|cell| cell.section == section).collect();
+            if cells[0].kind == Kind::Incidents {
+                writeln!(f, "\n{section}: {}", describe_incidents(&cells))?;
+            } else {
+                writeln!(f, "\n### {section}\n")?;
+                write_aligned(f, &grid(&cells))?;
             }
             for failure in self.failures.iter().filter(|failure| failure.section == section) {
                 writeln!(f, "\n{failure}")?;
@@ -127,18 +144,72 @@ impl fmt::Display for Table {
     }
 }
 
+fn describe_incidents(cells: &[&Cell]) -> String {
+    let affected = cells.iter().filter(|cell| cell.value() > 0.0);
+    let list: String =
+        affected.map(|cell| format!("\n- {}, {}: up to {cell}", cell.row, cell.column)).collect();
+    if list.is_empty() {
+        "none in any run.".into()
+    } else {
+        format!("none, except in these runs.\n{list}")
+    }
+}
+
+/// The texts of a table, line by line. Unless everything was measured once, the last column has the number of rounds.
+fn grid(cells: &[&Cell]) -> Vec<Vec<String>> {
+    let columns = distinct(cells.iter().map(|cell| &*cell.column));
+    let has_rounds = cells.iter().any(|cell| cell.values.len() > 1);
+    let titles = [""].into_iter().chain(columns.clone()).chain(has_rounds.then_some("rounds"));
+    let mut lines = vec![titles.map(String::from).collect()];
+    for row in distinct(cells.iter().map(|cell| &*cell.row)) {
+        let in_row = || cells.iter().filter(|cell| cell.row == row);
+        let mut line = vec![row.to_owned()];
+        for column in &columns {
+            let cell = in_row().find(|cell| cell.column == *column);
+            line.push(cell.map(ToString::to_string).unwrap_or_default());
+        }
+        if has_rounds {
+            line.push(in_row().map(|cell| cell.values.len()).max().unwrap_or(0).to_string());
+        }
+        lines.push(line);
+    }
+    lines
+}
+
+fn write_aligned(f: &mut fmt::Formatter<'_>, lines: &[Vec<String>]) -> fmt::Result {
+    let width = |at: usize| lines.iter().map(|line| line[at].chars().count()).max().unwrap_or(0);
+    for (number, line) in lines.iter().enumerate() {
+        write!(f, "| {:1$} |", line[0], width(0))?;
+        for (at, text) in line.iter().enumerate().skip(1) {
+            write!(f, " {text:>0$} |", width(at))?;
+        }
+        writeln!(f)?;
+        if number == 0 {
+            let rules: String =
+                (1..line.len()).map(|at| "-".repeat(width(at) + 1) + ":|").collect();
+            writeln!(f, "|{}|{rules}", "-".repeat(width(0) + 2))?;
+        }
+    }
+    Ok(())
+}
+
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} could not be measured: {}", self.what, self.why)
     }
 }
 
-/// The value that this share of all values is below, or NaN if there are none.
+/// The title of the column that divides two others.
+pub fn ratio(above: &str, below: &str) -> String {
+    format!("{above} / {below}")
+}
+
+/// The smallest value that at least this share of all values don't exceed, or NaN if there are none.
 pub fn quantile(values: &[f64], share: f64) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
-    let last = sorted.len().saturating_sub(1);
-    sorted.get((last as f64 * share).round() as usize).copied().unwrap_or(f64::NAN)
+    let rank = (sorted.len() as f64 * share).ceil() as usize;
+    sorted.get(rank.saturating_sub(1)).copied().unwrap_or(f64::NAN)
 }
 
 fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {

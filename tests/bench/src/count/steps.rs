@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::future::{LocalBoxFuture, join_all};
 use leasehold::{AcquireError, Guard, LockOptions, Mutex, RwLock, Semaphore, Session};
 use leasehold_runtime::Mode;
+use redis::aio::MultiplexedConnection;
 use tokio::sync::Notify;
 
 use crate::server::{Meter, connect};
@@ -17,7 +18,7 @@ use crate::server::{Meter, connect};
 /// How often a load is counted, after it has run once to warm up.
 pub const SLICES: usize = 5;
 
-pub const GROUP: usize = 16;
+const GROUP: usize = 16;
 
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
@@ -38,8 +39,8 @@ pub enum Step {
     BesideTombstone,
     /// Acquires 16 permits of one semaphore at once, and releases them at once.
     OneName,
-    /// Acquires this many free locks at once, and releases them at once.
-    Group(usize),
+    /// Acquires 16 free locks at once, and releases them at once.
+    Group,
     /// Releases a lock to the first of this many waiters. Then a new one joins the queue.
     HandOver(usize),
     /// Releases 16 permits at once to as many waiters. Then 16 new ones join the queue at once.
@@ -52,7 +53,7 @@ impl Step {
     pub fn locks(self) -> usize {
         match self {
             Self::Alone | Self::BesideTombstone => 100,
-            Self::Group(_) | Self::OneName | Self::GroupHandOver => 25 * self.size(),
+            Self::Group | Self::OneName | Self::GroupHandOver => 25 * self.size(),
             Self::HandOver(_) => 50,
         }
     }
@@ -61,19 +62,14 @@ impl Step {
     fn size(self) -> usize {
         match self {
             Self::Alone | Self::BesideTombstone | Self::HandOver(_) => 1,
-            Self::Group(size) => size,
-            Self::OneName | Self::GroupHandOver => GROUP,
+            Self::Group | Self::OneName | Self::GroupHandOver => GROUP,
         }
     }
 }
 
 /// Runs all slices. Returns how many scripts were sent for each lock.
 pub async fn run(kind: Kind, step: Step, url: &str) -> f64 {
-    // Valgrind is slow. A late reply would repeat a call, and an old grant would be renewed.
-    let patience = Duration::from_secs(30);
-    let builder = Session::builder(url).expect("a URL").connect_timeout(patience);
-    let builder = builder.response_timeout(patience).grant_lease(patience / 4);
-    let session = builder.connect().await.expect("a server");
+    let session = open_session(url).await;
     let options = || LockOptions::default().wait_forever();
     let name = |number| format!("order:{number}");
     let mutex = |number| Mutex::with_options(&session, name(number), options());
@@ -82,23 +78,19 @@ pub async fn run(kind: Kind, step: Step, url: &str) -> f64 {
     let rwlock = |number| RwLock::with_options(&session, name(number), options());
     // Boxed futures shorten the build.
     let slices: LocalBoxFuture<'_, f64> = match kind {
-        Kind::Mutex => Box::pin(slices(step, url, create(step, mutex), |lock| lock.acquire())),
+        Kind::Mutex => Box::pin(slices(step, url, create(mutex), |lock| lock.acquire())),
         Kind::Permit | Kind::Pool => {
-            Box::pin(slices(step, url, create(step, semaphore), |lock| lock.acquire()))
+            Box::pin(slices(step, url, create(semaphore), |lock| lock.acquire()))
         }
-        Kind::Read => {
-            Box::pin(slices(step, url, create(step, rwlock), |lock| lock.read().acquire()))
-        }
-        Kind::Write => {
-            Box::pin(slices(step, url, create(step, rwlock), |lock| lock.write().acquire()))
-        }
+        Kind::Read => Box::pin(slices(step, url, create(rwlock), |lock| lock.read().acquire())),
+        Kind::Write => Box::pin(slices(step, url, create(rwlock), |lock| lock.write().acquire())),
     };
     slices.await
 }
 
 /// The locks of a group, that of the call that stays in flight, and a spare one.
-fn create<L>(step: Step, new: impl Fn(usize) -> Result<L, leasehold::ConfigError>) -> Vec<L> {
-    (0..=step.size().max(GROUP) + 1).map(|number| new(number).expect("a valid lock")).collect()
+fn create<L>(new: impl Fn(usize) -> Result<L, leasehold::ConfigError>) -> Vec<L> {
+    (0..=GROUP + 1).map(|number| new(number).expect("a valid lock")).collect()
 }
 
 async fn slices<L, M: Mode, F>(
@@ -124,7 +116,7 @@ where
     let (mut holders, mut waiters) = (Vec::new(), VecDeque::new());
     let join_group = || join_all((0..GROUP).map(|_| join_queue(acquire(spare))));
     match step {
-        Step::Alone | Step::Group(_) | Step::OneName => {}
+        Step::Alone | Step::Group | Step::OneName => {}
         Step::BesideTombstone => {
             drop(send(acquire(spare)).await);
             release(acquire(spare).await).await;
@@ -149,8 +141,8 @@ where
                     let guards = join_all((0..GROUP).map(|_| acquire(spare))).await;
                     join_all(guards.into_iter().map(release)).await;
                 }
-                Step::Group(size) => {
-                    let guards = join_all(locks[..size].iter().map(&acquire)).await;
+                Step::Group => {
+                    let guards = join_all(locks[..GROUP].iter().map(&acquire)).await;
                     join_all(guards.into_iter().map(release)).await;
                 }
                 Step::HandOver(_) => {
@@ -169,8 +161,7 @@ where
         if slice == 0 {
             meter.end_phase().await;
         }
-        redis::cmd("ECHO").arg("").exec_async(&mut marks).await.expect("a reply");
-        end_of_slice();
+        end_slice(&mut marks).await;
     }
     if matches!(step, Step::BesideTombstone) {
         let found: Vec<String> =
@@ -178,6 +169,20 @@ where
         assert_eq!(found.len(), 1, "the tombstone has to last until the end");
     }
     meter.commands().await / (SLICES * step.locks()) as f64
+}
+
+pub async fn open_session(url: &str) -> Session {
+    // Valgrind is slow. A late reply would repeat a call, and an old grant would be renewed.
+    let patience = Duration::from_secs(30);
+    let builder = Session::builder(url).expect("a URL").connect_timeout(patience);
+    let builder = builder.response_timeout(patience).grant_lease(patience / 4);
+    builder.connect().await.expect("a server")
+}
+
+/// Ends the slice in Redis and in this process.
+pub async fn end_slice(redis: &mut MultiplexedConnection) {
+    redis::cmd("ECHO").arg("").exec_async(redis).await.expect("a reply");
+    end_of_slice();
 }
 
 /// Callgrind writes what it has counted whenever this is called. In Redis, it does so for each `ECHO`.

@@ -14,7 +14,8 @@ pub const BURSTS: &str = "Pushes per second in a burst";
 pub const FLEET: &str = "A fleet of workers";
 pub const SCRIPTS: &str = "scripts for a run, with 100 workers and 1,000 keys in backoff";
 pub const COMPUTING: &str = "median wait of jobs that compute, in ms";
-pub const HANGING: &str = "the sender's median wait beside hanging receivers / without them";
+pub const HANGING: &str = "beside hanging receivers / without them";
+const BESIDE_HANGING: &str = "the sender's median wait beside hanging receivers, in ms";
 const SENDER: &str = "the sender's median wait without hanging receivers, in ms";
 
 pub const REPLICAS: &str = "A master with two replicas";
@@ -22,11 +23,13 @@ pub const MANY_PRODUCERS: &str = "pushes per second, 64 producers";
 pub const MANY_KEYS: &str = "jobs per second, 64 keys";
 
 const ROUNDS: usize = 7;
+/// For the rates with a limit beside three servers, which compete for the cores.
+const REPLICA_ROUNDS: usize = 21;
 const FLEET_ROUNDS: usize = 3;
 
 /// The two libraries of each round, which take turns in going first.
-fn rounds([one, other]: [&'static str; 2]) -> impl Iterator<Item = &'static str> {
-    [one, other, other, one].into_iter().cycle().take(2 * ROUNDS)
+fn rounds(count: usize, [one, other]: [&'static str; 2]) -> impl Iterator<Item = &'static str> {
+    [one, other, other, one].into_iter().cycle().take(2 * count)
 }
 
 pub async fn measure_bursts(table: &mut Table) -> Result<()> {
@@ -36,14 +39,14 @@ pub async fn measure_bursts(table: &mut Table) -> Result<()> {
         for (row, jobs, bytes) in
             [("15,000 of 100 bytes", 15_000, 100), ("48 of 1 MiB", 48, 1 << 20)]
         {
-            for library in rounds([OURS, LAST_RELEASE]) {
+            for library in rounds(ROUNDS, [OURS, LAST_RELEASE]) {
                 let report = Process::run(library, &url, &format!("burst {jobs} {bytes}")).await?;
                 table.add([BURSTS, &format!("{row}{suffix}"), library], report.rate(jobs));
                 server.clear().await;
             }
         }
     }
-    table.add_median_ratio(BURSTS, OURS, LAST_RELEASE);
+    table.add_ratio(BURSTS, OURS, LAST_RELEASE);
     Ok(())
 }
 
@@ -58,6 +61,10 @@ pub async fn measure_fleet(table: &mut Table) -> Result<()> {
                 table.add([FLEET, row, library], figure);
             }
         }
+    }
+    for library in [OURS, LAST_RELEASE] {
+        let place = |row| [FLEET, row, library];
+        table.divide(place(HANGING), place(BESIDE_HANGING), place(SENDER));
     }
     Ok(())
 }
@@ -74,12 +81,7 @@ async fn run_fleet(library: &'static str, server: &Server) -> Result<[(&'static 
     let (_, computing) = run("compute").await?;
     let (_, healthy) = run("sender 0").await?;
     let (_, hanging) = run("sender 200").await?;
-    Ok([
-        (SCRIPTS, scripts),
-        (COMPUTING, computing),
-        (SENDER, healthy),
-        (HANGING, hanging / healthy),
-    ])
+    Ok([(SCRIPTS, scripts), (COMPUTING, computing), (SENDER, healthy), (BESIDE_HANGING, hanging)])
 }
 
 pub async fn measure_replicas(table: &mut Table) -> Result<()> {
@@ -90,7 +92,8 @@ pub async fn measure_replicas(table: &mut Table) -> Result<()> {
             ([MANY_PRODUCERS, MANY_KEYS], 19_200, 64),
             (["pushes per second, 1 producer", "jobs per second, 1 key"], 1_000, 1),
         ] {
-            for library in rounds([OURS, CONFIRMED]) {
+            let count = if lag.is_none() && keys > 1 { REPLICA_ROUNDS } else { ROUNDS };
+            for library in rounds(count, [OURS, CONFIRMED]) {
                 let pushed = Process::push(library, url, jobs, keys, 0).await?;
                 let worked = Process::work(library, url, jobs).await?.report().await?;
                 for (row, report) in rows.into_iter().zip([pushed, worked]) {
@@ -100,6 +103,6 @@ pub async fn measure_replicas(table: &mut Table) -> Result<()> {
             }
         }
     }
-    table.add_median_ratio(REPLICAS, CONFIRMED, OURS);
+    table.add_ratio(REPLICAS, CONFIRMED, OURS);
     Ok(())
 }
