@@ -7,7 +7,6 @@ mod multi_lock;
 mod onset;
 mod patience;
 mod per_request;
-mod plain;
 mod reports;
 mod stall;
 
@@ -19,11 +18,10 @@ use futures_util::future::join_all;
 use leasehold_multi_lock::MultiLock;
 use leasehold_mutex::Mutex;
 use leasehold_runtime::{AcquireError, LockOptions, Owner};
-use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
+use leasehold_tests::scenarios::{Client, Hold, Kind, Lock, Rig, simulated};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::plain::{Hold, Lock};
 use crate::client::{HOUR, MINUTE, MS, SECOND, spawn};
 
 const WAIT: Duration = Duration::from_millis(100);
@@ -87,7 +85,7 @@ async fn measure(rig: &Rig, mode: Mode, per_ms: u32) -> (usize, u64) {
     let (client, (_, server)) = (rig.client().await, rig.simulation());
     let options = LockOptions::default();
     let options = if mode == Mode::FindsFullQueue { options.max_waiters(3) } else { options };
-    let (lock, free) = (Lock::named(&client, "hot", options), Lock::of(&client));
+    let (lock, free) = (client.lock_with("hot", options), client.lock());
     let load = offer(&client, (per_ms, SECOND), move |_| serve(lock.clone(), mode));
     sleep(SECOND / 2).await;
     let (start, before) = (Instant::now(), server.calls());
@@ -116,7 +114,7 @@ fn lock_stays_in_use_and_the_work_of_the_server_does_not_grow() {
 fn fair_lock_stays_in_use_although_the_server_cannot_keep_up() {
     simulated(&[Kind::FairLock], async |rig| {
         rig.simulation().1.set_cost(MS / 20);
-        let (client, lock) = (rig.client().await, Lock::of(&rig.client().await));
+        let (client, lock) = (rig.client().await, rig.lock().await);
         let load = offer(lock.client(), (20, SECOND), {
             let lock = lock.clone();
             move |_| serve(lock.clone(), Mode::Waits)
@@ -136,9 +134,7 @@ fn free_locks_are_granted_although_the_server_cannot_keep_up() {
             let client = rig.client().await;
             let lock = {
                 let client = client.clone();
-                move |number| {
-                    Lock::named(&client, &format!("{mode:?}{number}"), LockOptions::default())
-                }
+                move |number| client.lock_with(&format!("{mode:?}{number}"), LockOptions::default())
             };
             let patient = lock(u32::MAX);
             let load = offer(&client, (12, SECOND), move |number| serve(lock(number), mode));
@@ -156,7 +152,7 @@ fn free_locks_are_granted_although_the_server_cannot_keep_up() {
 #[test]
 fn waiters_are_served_in_their_order_and_use_all_of_their_time() {
     simulated(&[Kind::Mutex], async |rig| {
-        let lock = Lock::of(&rig.client().await);
+        let lock = rig.lock().await;
         let (client, mutex) = (lock.client(), Mutex::new(lock.client().session(), "lock").unwrap());
         let request = |mutex: Mutex, wait| async move {
             let began = Instant::now();
@@ -187,19 +183,18 @@ fn waiters_are_served_in_their_order_and_use_all_of_their_time() {
 #[test]
 fn session_keeps_a_few_places_until_the_overload_ends() {
     simulated(POOLED, async |rig| {
-        let (hold, lock) =
-            (Lock::of(&rig.client().await).acquire().await, Lock::of(&rig.client().await));
+        let (hold, lock) = (rig.lock().await.acquire().await, rig.lock().await);
         let load = overload(&lock, SECOND).await;
-        assert!((1..=2).contains(&lock.waiters().await), "one place, and one that leaves");
+        assert!((1..=2).contains(&lock.queue().await.length), "one place, and one that leaves");
         let acquire =
             |lock: Lock| async move { lock.acquire_within(HOUR).await.unwrap().release().await };
         let patient: Vec<_> =
             (0..20).map(|_| spawn(lock.client(), acquire(lock.clone()))).collect();
         sleep(2 * WAIT).await;
-        assert!((21..=22).contains(&lock.waiters().await), "and one for each patient waiter");
+        assert!((21..=22).contains(&lock.queue().await.length), "and one for each patient waiter");
         load.await.unwrap();
         sleep(SECOND).await;
-        assert_eq!(lock.waiters().await, 20);
+        assert_eq!(lock.queue().await.length, 20);
         hold.release().await;
         assert!(join_all(patient).await.iter().all(Result::is_ok));
     });
@@ -208,8 +203,8 @@ fn session_keeps_a_few_places_until_the_overload_ends() {
 #[test]
 fn some_waiters_always_take_a_place_of_their_own() {
     simulated(&[Kind::Mutex, Kind::FairLock], async |rig| {
-        let (_hold, client) = (Lock::of(&rig.client().await).acquire().await, rig.client().await);
-        let load = overload(&Lock::of(&client), SECOND).await;
+        let (_hold, client) = (rig.lock().await.acquire().await, rig.client().await);
+        let load = overload(&client.lock(), SECOND).await;
         let options = |label| LockOptions::default().label(label).max_wait(WAIT);
         let member = |options| rig.kind().lock(client.session(), "lock", options);
         let (owned, placed) = (member(options("owner")), member(options("position")));
@@ -229,7 +224,7 @@ fn some_waiters_always_take_a_place_of_their_own() {
         });
         sleep(3 * WAIT).await;
         let plain = if rig.kind() == Kind::FairLock { 100 } else { 1 };
-        assert!(Lock::of(&client).waiters().await.abs_diff(400 + plain) <= 10);
+        assert!(client.lock().queue().await.length.abs_diff(400 + plain) <= 10);
         assert!(!others.await.unwrap().contains(&true));
         load.await.unwrap();
     });
@@ -239,8 +234,7 @@ fn some_waiters_always_take_a_place_of_their_own() {
 #[test]
 fn acquires_of_one_task_keep_their_order() {
     simulated(&[Kind::Write], async |rig| {
-        let (writer, options) =
-            (Lock::of(&rig.client().await), LockOptions::default().max_wait(MINUTE));
+        let (writer, options) = (rig.lock().await, LockOptions::default().max_wait(MINUTE));
         let reader = Kind::Read.lock(writer.client().session(), "lock", options);
         let present = writer.client().run(reader.acquire()).await.unwrap();
         let load = overload(&writer, 4 * WAIT).await;
@@ -269,9 +263,9 @@ fn acquires_of_one_task_keep_their_order() {
 #[test]
 fn tries_and_releases_of_one_task_keep_their_order() {
     simulated(&[Kind::Mutex], async |rig| {
-        let (lock, client) = (Lock::of(&rig.client().await), rig.client().await);
-        let other = Lock::named(lock.client(), "other", LockOptions::default());
-        let _busy = Lock::named(&client, "other", LockOptions::default()).acquire().await;
+        let (lock, client) = (rig.lock().await, rig.client().await);
+        let other = lock.client().lock_with("other", LockOptions::default());
+        let _busy = client.lock_with("other", LockOptions::default()).acquire().await;
         let mut hold: Hold = lock.acquire().await;
         for crowd in [2, 20, 300] {
             // Both locks have a local queue, whose calls meet the release in one batch.
@@ -289,7 +283,7 @@ fn silent_server_gets_a_bounded_number_of_calls() {
     simulated(&[Kind::Mutex, Kind::FairLock], async |rig| {
         for (locks, members, most) in [(1, 1, 1152), (5000, 1, 1152), (5000, 2, 2 * 1152)] {
             let client = rig.client().await;
-            Lock::of(&client).acquire().await.release().await;
+            client.lock().acquire().await.release().await;
             rig.connections(&client)
                 .into_iter()
                 .for_each(|it| rig.simulation().1.silence(it, SECOND));
@@ -319,12 +313,12 @@ fn silent_server_gets_a_bounded_number_of_calls() {
 fn acquires_that_are_not_polled_hold_up_no_others() {
     simulated(&[Kind::Mutex], async |rig| {
         let client = rig.client().await;
-        let lock = |number: u32| Lock::named(&client, &number.to_string(), LockOptions::default());
+        let lock = |number: u32| client.lock_with(&number.to_string(), LockOptions::default());
         let locks: Vec<_> = (0..1500).map(lock).collect();
         let mut parked: Vec<_> = locks.iter().map(|lock| Box::pin(lock.acquire())).collect();
         assert!(parked.iter_mut().all(|acquire| acquire.now_or_never().is_none()));
         for _ in 0..3 {
-            Lock::of(&client).acquire_within(WAIT).await.unwrap().release().await;
+            client.lock().acquire_within(WAIT).await.unwrap().release().await;
         }
         drop(parked);
         client.is_idle().await;
@@ -334,8 +328,7 @@ fn acquires_that_are_not_polled_hold_up_no_others() {
 #[test]
 fn last_waiter_for_a_place_learns_who_holds_the_lock() {
     simulated(POOLED, async |rig| {
-        let (_hold, lock) =
-            (Lock::of(&rig.client().await).acquire().await, Lock::of(&rig.client().await));
+        let (_hold, lock) = (rig.lock().await.acquire().await, rig.lock().await);
         let errors = overload(&lock, SECOND / 2).await.await.unwrap();
         let last = errors.last().unwrap();
         assert!(matches!(last, Err(AcquireError::TimedOut { holder: Some(_), .. })), "{last:?}");
@@ -346,8 +339,7 @@ fn last_waiter_for_a_place_learns_who_holds_the_lock() {
 #[test]
 fn shutdown_ends_the_waits_in_the_process() {
     simulated(POOLED, async |rig| {
-        let (_hold, lock) =
-            (Lock::of(&rig.client().await).acquire().await, Lock::of(&rig.client().await));
+        let (_hold, lock) = (rig.lock().await.acquire().await, rig.lock().await);
         let load = overload(&lock, 3 * WAIT).await;
         let wait = |lock: Lock| async move { lock.acquire_within(HOUR).await.map(drop) };
         let waits: Vec<_> = (0..500).map(|_| spawn(lock.client(), wait(lock.clone()))).collect();
@@ -364,7 +356,7 @@ fn shutdown_ends_the_waits_in_the_process() {
 #[test]
 fn waiter_in_the_process_reports_an_outage_in_time_and_with_its_cause() {
     simulated(&[Kind::Mutex], async |rig| {
-        let lock = Lock::of(&rig.client().await);
+        let lock = rig.lock().await;
         lock.acquire().await.release().await;
         rig.simulation().1.answer_scripts(Some("-LOADING the data"));
         let start = Instant::now();
@@ -384,7 +376,7 @@ fn waiter_in_the_process_reports_an_outage_in_time_and_with_its_cause() {
 fn noisy_network_keeps_a_short_queue_in_use() {
     simulated(&[Kind::Mutex], async |rig| {
         let client = rig.client().await;
-        let lock = Lock::named(&client, "hot", LockOptions::default().max_waiters(2));
+        let lock = client.lock_with("hot", LockOptions::default().max_waiters(2));
         let mut served = Vec::new();
         for delays in [[6; 7], [1, 11, 3, 9, 6, 0, 12]] {
             let mut requests = Vec::new();

@@ -5,7 +5,6 @@ use leasehold_tests::scenarios::{Client, Kind, simulated};
 use leasehold_tower::LimitError;
 use tokio::time::{Instant, sleep};
 
-use super::plain::Lock;
 use super::{Mode, POOLED, WAIT, WORK, offer, serve};
 use crate::client::{HAND_OVER, HOUR, MINUTE, MS, SECOND, play, spawn};
 
@@ -43,7 +42,7 @@ fn blames_pause(error: &AcquireError) -> bool {
 fn every_timeout_names_the_hung_holder() {
     simulated(POOLED, async |rig| {
         let export = LockOptions::default().label("export");
-        let hold = Lock::named(&rig.client().await, "lock", export).acquire().await;
+        let hold = rig.client().await.lock_with("lock", export).acquire().await;
         let granted = Instant::now();
         sleep(MINUTE).await;
         let client = rig.client().await;
@@ -66,7 +65,7 @@ fn every_timeout_names_the_hung_holder() {
 fn healthy_jobs_do_not_seem_to_hang() {
     simulated(POOLED, async |rig| {
         let client = rig.client().await;
-        let lock = Lock::of(&client);
+        let lock = client.lock();
         let results = offer(&client, (1, SECOND), move |_| serve(lock.clone(), Mode::Waits)).await;
         let errors = results.unwrap().into_iter().filter_map(Result::err);
         let held_back = errors.filter(never_reached_redis);

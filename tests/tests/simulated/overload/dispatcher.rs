@@ -6,10 +6,9 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use leasehold_mutex::Mutex;
 use leasehold_runtime::LockOptions;
-use leasehold_tests::scenarios::{Client, Kind, simulated};
+use leasehold_tests::scenarios::{Client, Kind, Lock, simulated};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::plain::Lock;
 use super::{Mode, POOLED, offer, serve};
 use crate::client::{MS, SECOND, spawn};
 
@@ -18,7 +17,7 @@ use crate::client::{MS, SECOND, spawn};
 fn answer_to_a_place_makes_room_for_the_next() {
     simulated(&[Kind::Mutex], async |rig| {
         let client = rig.client().await;
-        let lock = |number| Lock::named(&client, &format!("{number}"), LockOptions::default());
+        let lock = |number| client.lock_with(&format!("{number}"), LockOptions::default());
         let locks: Vec<_> = (0..140).map(lock).collect();
         let _holds = join_all(locks.iter().map(Lock::acquire)).await;
         let wait_for_each = |waiters, wait| {
@@ -42,8 +41,8 @@ fn answer_to_a_place_makes_room_for_the_next() {
 #[test]
 fn answer_for_a_dropped_acquire_fails_no_other() {
     simulated(&[Kind::Mutex], async |rig| {
-        let (client, dead) = (rig.client().await, Lock::of(&rig.client().await));
-        let _hold = Lock::of(&rig.client().await).acquire().await;
+        let (client, dead) = (rig.client().await, rig.lock().await);
+        let _hold = rig.lock().await.acquire().await;
         for lock in std::iter::repeat_n(dead.clone(), 50) {
             spawn(dead.client(), async move { lock.acquire().await });
         }
@@ -54,10 +53,10 @@ fn answer_for_a_dropped_acquire_fails_no_other() {
         let (_, server) = rig.simulation();
         server.silence(rig.connections(&client)[1], SECOND);
         server.set_cost(MS);
-        let free = |number| Lock::named(&client, &format!("{number}"), LockOptions::default());
+        let free = |number| client.lock_with(&format!("{number}"), LockOptions::default());
         let take =
             async |number| free(number).acquire_within(SECOND).await.unwrap().release().await;
-        let busy = Lock::of(&client);
+        let busy = client.lock();
         // The first 128 send their calls themselves, and the others join local queues.
         let (_, dropped, _) = tokio::join!(
             biased;
@@ -73,7 +72,7 @@ fn answer_for_a_dropped_acquire_fails_no_other() {
 #[test]
 fn call_is_not_sent_again_after_its_caller_has_given_up() {
     simulated(&[Kind::Mutex], async |rig| {
-        let (lock, (_, server)) = (Lock::of(&rig.client().await), rig.simulation());
+        let (lock, (_, server)) = (rig.lock().await, rig.simulation());
         lock.acquire().await.release().await;
         server.answer_scripts(Some("-LOADING the data"));
         let waited = join_all((0..300).map(|_| lock.acquire_within(100 * MS))).await;
@@ -93,7 +92,7 @@ fn call_is_not_sent_if_its_caller_has_given_up_before_the_session_is_open() {
     simulated(&[Kind::Mutex], async |rig| {
         let (holder, client) = (rig.lock().await, rig.lazy_client(|builder| builder).await);
         rig.silence(&client, 300 * MS);
-        let (_hold, lock) = (holder.acquire().await, Lock::of(&client));
+        let (_hold, lock) = (holder.acquire().await, client.lock());
         let waited = join_all((0..300).map(|_| lock.acquire_within(100 * MS))).await;
         assert!(waited.iter().all(Result::is_err));
         sleep(SECOND).await;
@@ -107,7 +106,7 @@ fn grant_is_checked_before_it_goes_to_a_waiter_that_may_be_dropped() {
     simulated(POOLED, async |rig| {
         let stays_in_use = async |client: &Client, options| {
             rig.connections(client).into_iter().for_each(|id| rig.simulation().1.delay(id, MS));
-            let (lock, late) = (Lock::named(client, "hot", options), Instant::now() + SECOND);
+            let (lock, late) = (client.lock_with("hot", options), Instant::now() + SECOND);
             let load =
                 offer(client, (1, 2 * SECOND), move |_| serve(lock.clone(), Mode::IsDropped));
             let served = load.await.unwrap().into_iter().flatten().filter(|at| *at > late).count();
@@ -176,7 +175,7 @@ fn grant_that_the_gate_has_refused_is_released_if_its_waiter_is_not_polled() {
     simulated(&[Kind::Mutex], async |rig| {
         let other = rig.lock().await;
         let client = rig.client_with(|builder| builder.quarantine(1, 30 * SECOND)).await;
-        let (hold, lock) = (other.acquire().await, Lock::of(&client));
+        let (hold, lock) = (other.acquire().await, client.lock());
         join_all((0..16).map(|_| lock.acquire_within(10 * MS))).await;
         let mut waiter = Box::pin(lock.acquire_within(60 * SECOND));
         timeout(10 * MS, &mut waiter).await.map(drop).unwrap_err();

@@ -9,7 +9,6 @@ use leasehold_mutex::Mutex;
 use leasehold_tests::scenarios::{Client, Kind, simulated};
 use tokio::time::sleep;
 
-use super::plain::Lock;
 use super::{WAIT, offer};
 use crate::client::{MS, SECOND, background_connection};
 
@@ -53,7 +52,7 @@ fn dropped_multi_locks_leave_no_member_behind() {
 #[test]
 fn overloaded_member_spares_the_single_call() {
     simulated(&[Kind::Mutex], async |rig| {
-        let _hold = Lock::of(&rig.client().await).acquire().await;
+        let _hold = rig.lock().await.acquire().await;
         let client = rig.client().await;
         let both = MultiLock::of(&mutex(&client, "lock")).and(&mutex(&client, "other"));
         let load = offer(&client, (1, SECOND), move |_| {
@@ -74,9 +73,9 @@ fn failed_try_has_released_its_first_members() {
     simulated(&[Kind::Mutex], async |rig| {
         let first = rig.client_with(|builder| builder.named("a")).await;
         let second = rig.client_with(|builder| builder.named("b")).await;
-        let _hold = Lock::of(&second).acquire().await;
+        let _hold = second.lock().acquire().await;
         rig.simulation().1.delay(background_connection(rig, &first), 50 * MS);
-        let free = Lock::named(&first, "free", Default::default());
+        let free = first.lock_with("free", Default::default());
         let both = MultiLock::of(&mutex(&first, "free")).and(&mutex(&second, "lock"));
         assert!(first.run(both.try_acquire()).await.unwrap().is_none());
         free.try_acquire().await.unwrap().expect("it is free").release().await;

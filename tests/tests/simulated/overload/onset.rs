@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use leasehold_runtime::{AcquireError, Event, LockOptions};
-use leasehold_tests::scenarios::{Client, Kind, simulated};
+use leasehold_tests::scenarios::{Client, Hold, Kind, Lock, simulated};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::offer;
-use super::plain::{Hold, Lock};
 use crate::client::{MS, SECOND, count_recorded};
 
 /// Too few give up on each lock to count as an overload, and a full backlog takes longer than leaving may. The waiters of
@@ -17,13 +16,13 @@ use crate::client::{MS, SECOND, count_recorded};
 fn many_busy_locks_stay_in_use_on_a_slow_server() {
     simulated(&[Kind::Mutex], async |rig| {
         // The server gets to know the script of a check, or it would be charged for twice.
-        let lock = Lock::of(&rig.client().await);
+        let lock = rig.lock().await;
         let _hold = lock.acquire().await;
         lock.acquire_within(2 * SECOND).await.map(drop).unwrap_err();
         rig.simulation().1.set_cost(MS);
         for is_dropped in [false, true] {
             let (client, late) = (rig.client().await, Instant::now() + 5 * SECOND);
-            let lock = |number| Lock::named(&client, &format!("{number}"), LockOptions::default());
+            let lock = |number| client.lock_with(&format!("{number}"), LockOptions::default());
             let locks: Vec<_> = (0..100).map(lock).collect();
             let request = move |lock: Lock| async move {
                 let _hold = match is_dropped {
@@ -52,7 +51,7 @@ fn holds_are_renewed_while_the_first_waiters_give_up() {
     simulated(&[Kind::Mutex], async |rig| {
         let (clients, options) = ([rig.client().await, rig.client().await], LockOptions::default());
         let lock = move |client: &Client, number: u32| {
-            Lock::named(client, &format!("{}", number % 5), options.clone().lease(5 * SECOND))
+            client.lock_with(&format!("{}", number % 5), options.clone().lease(5 * SECOND))
         };
         let holds = join_all((0..5).map(async |it| lock(&clients[0], it).acquire().await)).await;
         rig.simulation().1.set_cost(MS);
@@ -76,7 +75,7 @@ fn many_holds_are_renewed_while_dropped_waiters_are_cancelled() {
     simulated(&[Kind::Mutex], async |rig| {
         let clients = [rig.client().await, rig.client().await];
         let lock = |client: &Client, number: u32| {
-            Lock::named(client, &format!("{number}"), LockOptions::default().lease(5 * SECOND))
+            client.lock_with(&format!("{number}"), LockOptions::default().lease(5 * SECOND))
         };
         let hold = async |number: u32| lock(&clients[number as usize % 2], number).acquire().await;
         let holds = join_all((0..500).map(hold)).await;
@@ -100,9 +99,8 @@ fn many_holds_are_renewed_while_dropped_waiters_are_cancelled() {
 #[test]
 fn free_lock_does_not_wait_for_all_waiters_that_leave() {
     simulated(&[Kind::Mutex], async |rig| {
-        let (_hold, lock) =
-            (Lock::of(&rig.client().await).acquire().await, Lock::of(&rig.client().await));
-        let free = Lock::named(lock.client(), "free", LockOptions::default());
+        let (_hold, lock) = (rig.lock().await.acquire().await, rig.lock().await);
+        let free = lock.client().lock_with("free", LockOptions::default());
         lock.acquire_within(10 * MS).await.map(drop).unwrap_err();
         let waiting = join_all((0..4000).map(|_| lock.acquire_within(SECOND / 2)));
         let beside = async {
@@ -121,8 +119,7 @@ fn free_lock_does_not_wait_for_all_waiters_that_leave() {
 #[test]
 fn waiter_leaves_with_one_call_if_the_server_is_behind() {
     simulated(&[Kind::Mutex, Kind::FairLock], async |rig| {
-        let (_hold, lock) =
-            (Lock::of(&rig.client().await).acquire().await, Lock::of(&rig.client().await));
+        let (_hold, lock) = (rig.lock().await.acquire().await, rig.lock().await);
         let (server, start) = (&rig.simulation().1, Instant::now());
         lock.acquire_within(10 * MS).await.map(drop).unwrap_err();
         let slow_calls = async {
@@ -149,8 +146,7 @@ fn waiter_leaves_with_one_call_if_the_server_is_behind() {
 fn distant_server_gets_more_cancellations_at_a_time() {
     simulated(&[Kind::Mutex], async |rig| {
         let (holder, client) = (rig.lock().await, rig.client().await);
-        let (_hold, lock, (_, server)) =
-            (holder.acquire().await, Lock::of(&client), rig.simulation());
+        let (_hold, lock, (_, server)) = (holder.acquire().await, client.lock(), rig.simulation());
         rig.connections(&client).into_iter().for_each(|id| server.delay(id, 25 * MS));
         timeout(2 * SECOND, join_all((0..2000).map(|_| lock.acquire())))
             .await
@@ -166,7 +162,7 @@ fn distant_server_gets_more_cancellations_at_a_time() {
 #[test]
 fn waiter_keeps_a_grant_while_it_waits_for_its_turn_to_leave() {
     simulated(&[Kind::Read], async |rig| {
-        let (writer, lock) = (rig.client().await, Lock::of(&rig.client().await));
+        let (writer, lock) = (rig.client().await, rig.lock().await);
         let writing = Kind::Write.lock(writer.session(), "lock", LockOptions::default());
         let guard = writer.run(writing.try_acquire()).await.unwrap().unwrap();
         let releasing = async {

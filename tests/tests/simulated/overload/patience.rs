@@ -1,10 +1,9 @@
 //! Patient waiters share a lock and a session with a flood of requests that give up.
 
 use futures_util::future::join_all;
-use leasehold_tests::scenarios::simulated;
+use leasehold_tests::scenarios::{Lock, simulated};
 use tokio::time::{Instant, sleep};
 
-use super::plain::Lock;
 use super::{Mode, POOLED, WAIT, offer, serve};
 use crate::client::{HOUR, MS, SECOND, spawn};
 
@@ -13,8 +12,8 @@ use crate::client::{HOUR, MS, SECOND, spawn};
 fn patient_waiters_keep_their_order_between_processes() {
     simulated(POOLED, async |rig| {
         for (mode, lead) in [(Mode::Waits, 10 * MS), (Mode::IsDropped, WAIT * 3 / 2)] {
-            let flooded = Lock::of(&rig.client().await);
-            let quiet = Lock::of(&rig.client().await);
+            let flooded = rig.lock().await;
+            let quiet = rig.lock().await;
             let hold = quiet.acquire().await;
             let requests = flooded.clone();
             let load =
@@ -26,7 +25,10 @@ fn patient_waiters_keep_their_order_between_processes() {
                 sleep(lead).await;
             }
             sleep(3 * WAIT).await;
-            assert!((40..=42).contains(&quiet.waiters().await), "the flood stays in its process");
+            assert!(
+                (40..=42).contains(&quiet.queue().await.length),
+                "the flood stays in its process"
+            );
             hold.release().await;
             let granted: Vec<_> = join_all(jobs).await.into_iter().map(Result::unwrap).collect();
             assert!(granted.is_sorted(), "{mode:?}");

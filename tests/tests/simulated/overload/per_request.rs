@@ -5,14 +5,13 @@ use leasehold_runtime::LockOptions;
 use leasehold_tests::scenarios::{Kind, simulated};
 use tokio::time::sleep;
 
-use super::plain::Lock;
 use super::{WAIT, WORK, offer};
 use crate::client::{MS, SECOND};
 
 #[test]
 fn waiters_with_different_deadlines_share_places() {
     simulated(&[Kind::Mutex], async |rig| {
-        let holder = Lock::of(&rig.client().await);
+        let holder = rig.lock().await;
         let _hold = holder.acquire().await;
         let client = rig.client().await;
         let session = client.session().clone();
@@ -21,7 +20,7 @@ fn waiters_with_different_deadlines_share_places() {
             Mutex::with_options(&session, "lock", options).unwrap().acquire()
         });
         sleep(4 * WAIT).await;
-        assert!((1..=2).contains(&holder.waiters().await), "one place, and one that leaves");
+        assert!((1..=2).contains(&holder.queue().await.length), "one place, and one that leaves");
         assert!(load.await.unwrap().iter().all(Result::is_err));
     });
 }

@@ -5,7 +5,6 @@ use leasehold_runtime::{Event, LockOptions};
 use leasehold_tests::scenarios::{Client, Kind, simulated};
 use tokio::time::sleep;
 
-use super::plain::Lock;
 use super::{Mode, offer, serve};
 use crate::client::SECOND;
 
@@ -20,7 +19,7 @@ fn peaks_close_together_are_reported_once() {
         let client = rig.client().await;
         for (earlier, mode) in [Mode::Waits, Mode::Tries].into_iter().enumerate() {
             for _ in 0..2 {
-                let lock = Lock::of(&client);
+                let lock = client.lock();
                 offer(&client, (3, SECOND / 3), move |_| serve(lock.clone(), mode)).await.unwrap();
                 sleep(9 * SECOND).await;
                 assert_eq!(starts_and_ends(&client), [earlier + 1, earlier]);
@@ -35,7 +34,7 @@ fn peaks_close_together_are_reported_once() {
 fn burst_of_free_locks_is_not_reported() {
     simulated(&[Kind::Mutex], async |rig| {
         let client = rig.client().await;
-        let lock = |number: u32| Lock::named(&client, &number.to_string(), LockOptions::default());
+        let lock = |number: u32| client.lock_with(&number.to_string(), LockOptions::default());
         let served = join_all((0..1500).map(|number| serve(lock(number), Mode::Waits))).await;
         assert!(served.iter().all(Result::is_ok));
         assert_eq!(client.reported(|_| true), 0);

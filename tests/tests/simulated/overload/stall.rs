@@ -5,7 +5,6 @@ use leasehold_semaphore::Semaphore;
 use leasehold_tests::scenarios::{Kind, simulated};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::plain::Lock;
 use super::{Mode, offer, serve};
 use crate::client::{MINUTE, MS, SECOND};
 
@@ -17,8 +16,8 @@ fn stall_leaves_few_calls_and_service_returns() {
             let client = rig.client().await;
             let server = rig.simulation().1;
             let options = LockOptions::default().max_waiters(3);
-            let lock = Lock::named(&client, "hot", options);
-            let other = Lock::of(&client).acquire().await;
+            let lock = client.lock_with("hot", options);
+            let other = client.lock().acquire().await;
             let load = offer(&client, (1, 6 * SECOND), move |number| {
                 let lock = lock.clone();
                 async move { if number % 5 == 0 { serve(lock, mode).await.ok() } else { None } }
