@@ -1,7 +1,7 @@
 //! A load: tasks of one process that use locks, and what that costs.
 
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -11,8 +11,29 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::locks::{LOST, Lock};
 use crate::server::{Meter, Usage};
+
+/// How many locks leasehold has reported as lost.
+pub static LOST: AtomicUsize = AtomicUsize::new(0);
+
+/// A lock with a name.
+pub trait Lock: Send + Sync + 'static {
+    /// What the locks of a process share: a connection, a pool or a session.
+    type Client: Send + Sync;
+
+    /// The commands that this client sends. Others are counted too, if scripts run them.
+    const COMMANDS: &[&str] = &["set", "eval", "evalsha"];
+
+    async fn connect(url: &str) -> Self::Client;
+
+    fn new(client: &Self::Client, name: &str) -> Self;
+
+    /// Waits for the lock, does the work, and releases the lock.
+    fn hold(
+        &self,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) -> impl Future<Output = ()> + Send;
+}
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Load {

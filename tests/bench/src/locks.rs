@@ -20,7 +20,7 @@ use redis::io::tcp::TcpSettings;
 use redis::{AsyncConnectionConfig, Client, IntoConnectionInfo, PushInfo, PushKind, Script};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-use crate::load::{Load, Sample, Work};
+use crate::load::{LOST, Load, Lock, Sample, Work};
 
 /// `SET NX PX` and compare-and-delete, or where a lock is handed over, `PUBLISH`.
 pub const BARE: &str = "bare commands";
@@ -101,28 +101,6 @@ pub const LEASE: Duration = Duration::from_secs(30);
 const LEASE_MS: usize = 30_000;
 /// No measurement takes that long.
 const HOUR: Duration = Duration::from_secs(3600);
-
-/// How many locks leasehold has reported as lost.
-pub static LOST: AtomicUsize = AtomicUsize::new(0);
-
-/// A lock with a name.
-pub trait Lock: Send + Sync + 'static {
-    /// What the locks of a process share: a connection, a pool or a session.
-    type Client: Send + Sync;
-
-    /// The commands that this client sends. Others are counted too, if scripts run them.
-    const COMMANDS: &[&str] = &["set", "eval", "evalsha"];
-
-    async fn connect(url: &str) -> Self::Client;
-
-    fn new(client: &Self::Client, name: &str) -> Self;
-
-    /// Waits for the lock, does the work, and releases the lock.
-    fn hold(
-        &self,
-        work: impl Future<Output = ()> + Send + 'static,
-    ) -> impl Future<Output = ()> + Send;
-}
 
 pub fn client(url: &str) -> Client {
     let info = url.into_connection_info().expect("a Redis URL");

@@ -8,7 +8,7 @@ use etcd_client::{Client, LockOptions};
 use tokio::sync::OnceCell;
 
 use crate::Result;
-use crate::locks::Lock;
+use crate::load::Lock;
 use crate::server::in_own_folder;
 
 /// They listen on 127.0.0.1, and end with this value.

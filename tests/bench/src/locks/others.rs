@@ -9,7 +9,8 @@ use fred::prelude::{ClientLike, RedisClient, RedisConfig};
 use fred::types::{ConnectionConfig, TcpConfig};
 use tokio::task::block_in_place;
 
-use super::{HOUR, LEASE, LEASE_MS, Lock};
+use super::{HOUR, LEASE, LEASE_MS};
+use crate::load::Lock;
 
 /// This crate blocks the thread while it waits.
 pub struct Redlock(Arc<redlock::RedLock>, String);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::{LockOptions, Mutex, Session};
 
-use super::Lock;
+use crate::load::Lock;
 
 const LEASE: Duration = Duration::from_secs(10);
 
