@@ -170,7 +170,7 @@ fn headline_table(table: &Table, title: &str, network: &str) -> Result<String> {
 }
 
 fn figure(table: &Table, section: &str, row: &str, column: &str) -> Result<String> {
-    let cell = table.cell([section, row, column]).filter(|cell| !cell.values.is_empty());
+    let cell = table.cell([section, row, column]).filter(|cell| cell.has_figures());
     let value = cell.map(ToString::to_string);
     Ok(value.ok_or_else(|| format!("the results have no figure for {row} ({column})"))?)
 }

@@ -37,10 +37,9 @@ pub async fn measure(text: &str) -> Result<Table> {
     table.add_ratio(LATENCY, TREE, LAST_RELEASE);
     table.add_ratio(LISTPACK_COST, LISTPACKS, DEFAULTS);
     for row in [MEDIAN, TAIL] {
-        let values = |column| table.cell([LATENCY, row, column]).map(|cell| cell.values.clone());
-        let [with, without] =
-            [TREE, WITHOUT_LAYER].map(|column| values(column).unwrap_or_default());
-        for (with, without) in with.into_iter().zip(without) {
+        let cells = [TREE, WITHOUT_LAYER].map(|column| table.cell([LATENCY, row, column]));
+        let [Some(with), Some(without)] = cells else { continue };
+        for (with, without) in with.beside(without).collect::<Vec<_>>() {
             table.add([LATENCY, row, ADDED], with - without);
         }
     }

@@ -27,8 +27,8 @@ pub struct Cell {
     pub section: String,
     pub row: String,
     pub column: String,
-    /// One for each round that has measured it.
-    pub values: Vec<f64>,
+    /// One for each round. A round without a figure keeps its place, so that ratios pair the right ones.
+    values: Vec<Option<f64>>,
     pub kind: Kind,
 }
 
@@ -48,7 +48,7 @@ impl Table {
         Self { machine, ..Self::default() }
     }
 
-    /// Adds the figure of a round. Without a figure (NaN), the cell only gets its place.
+    /// Adds the figure of a round, or NaN if it has none.
     pub fn add(&mut self, place: [&str; 3], value: f64) {
         self.extend(Kind::Figure, place, [value]);
     }
@@ -69,13 +69,13 @@ impl Table {
     /// Adds a cell that divides two others within each round, if the first was tried and the second has figures.
     pub fn divide(&mut self, place: [&str; 3], above: [&str; 3], below: [&str; 3]) {
         let Some(above) = self.cell(above) else { return };
-        let Some(below) = self.cell(below).filter(|cell| !cell.values.is_empty()) else { return };
-        let ratios: Vec<_> = above.values.iter().zip(&below.values).map(|(a, b)| a / b).collect();
+        let Some(below) = self.cell(below).filter(|cell| cell.has_figures()) else { return };
+        let ratios: Vec<_> = above.beside(below).map(|(a, b)| a / b).collect();
         self.extend(Kind::Ratio, place, ratios);
     }
 
     fn extend(&mut self, kind: Kind, place: [&str; 3], values: impl IntoIterator<Item = f64>) {
-        let values = values.into_iter().filter(|value| value.is_finite());
+        let values = values.into_iter().map(|value| value.is_finite().then_some(value));
         if let Some(cell) = self.cells.iter_mut().find(|cell| cell.is_at(place)) {
             return cell.values.extend(values);
         }
@@ -102,7 +102,20 @@ impl Table {
 impl Cell {
     /// NaN if no round has a figure.
     pub fn value(&self) -> f64 {
-        quantile(&self.values, if self.kind == Kind::Incidents { 1.0 } else { 0.5 })
+        quantile(&self.figures(), if self.kind == Kind::Incidents { 1.0 } else { 0.5 })
+    }
+
+    pub fn has_figures(&self) -> bool {
+        self.values.iter().any(Option::is_some)
+    }
+
+    /// The figures of both cells, from the rounds in which each has one.
+    pub fn beside(&self, other: &Self) -> impl Iterator<Item = (f64, f64)> {
+        self.values.iter().zip(&other.values).filter_map(|(one, other)| one.zip(*other))
+    }
+
+    fn figures(&self) -> Vec<f64> {
+        self.values.iter().flatten().copied().collect()
     }
 
     fn is_at(&self, [section, row, column]: [&str; 3]) -> bool {
@@ -114,8 +127,8 @@ impl Cell {
 impl fmt::Display for Cell {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let value = self.value();
-        let [low, high] = [0.25, 0.75].map(|share| quantile(&self.values, share));
-        match (self.kind, self.values.len()) {
+        let [low, high] = [0.25, 0.75].map(|share| quantile(&self.figures(), share));
+        match (self.kind, self.figures().len()) {
             (_, 0) => f.write_str("no figure"),
             (Kind::Ratio, 1) => write!(f, "{value:.2}"),
             (Kind::Ratio, _) => write!(f, "{value:.2} ({low:.2}–{high:.2})"),
