@@ -85,8 +85,7 @@ fn mistakes_in_the_queue_are_noticed() {
             play_with(&mut server, 1, &Vec::from_iter(run * 200..(run + 1) * 200)).is_ok()
         })
     };
-    let tried = MISTAKES.iter().copied().step_by(if leasehold_tests::is_quick() { 10 } else { 1 });
-    assert_eq!(Vec::from_iter(tried.filter(is_missed)), []);
+    assert_eq!(Vec::from_iter(MISTAKES.iter().copied().filter(is_missed)), []);
 }
 
 pub(crate) fn play(server: &mut impl Redis, steps: &[u64]) -> Outcome {
