@@ -156,6 +156,9 @@ pub async fn measure(text: &str, rounds: usize) -> Result<Table> {
                 }
                 Err(error) => {
                     eprintln!("{error}");
+                    let is_release = run.builds == [Build::LastRelease];
+                    let section = if is_release { SERVED_BY_RELEASE } else { SERVED };
+                    table.add([section, &run.row(), run.limiter.name()], f64::NAN);
                     table.failures.push(Failure {
                         section: SERVED.into(),
                         what: run.name(),
@@ -257,7 +260,10 @@ fn record(table: &mut Table, run: Run, Outcome { samples, counted, redis }: &Out
         return;
     }
     if run.limiter.is_ours() {
-        let excess = load::most_at_once(samples, counted) - f64::from(run.row.subject.limit());
+        // Only failing open may lift the limit, and only during the warm-up.
+        let fails_open = matches!(run.limiter, Limiter::FailOpen | Limiter::FailOpenUnbounded);
+        let limited = if fails_open { counted.clone() } else { sample.began..counted.end };
+        let excess = load::most_at_once(samples, &limited) - f64::from(run.row.subject.limit());
         table.add_incidents([EXCESS, &row, column], excess.max(0.0));
     }
     if let [_, theirs] = &samples[..] {
