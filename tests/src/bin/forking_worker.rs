@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use fork::Fork;
 use futures_util::FutureExt;
-use leasehold::{Latch, MultiLock, Mutex, Owner, QuorumLock, QuorumOptions, Session};
+use leasehold::{Latch, MultiLock, Mutex, Owner, QuorumLock, QuorumOptions, ReleaseError, Session};
 use leasehold_leader::Role;
 use leasehold_runtime::engine::{Lockable, acquire_or_bypass};
 use rustix::process::{Pid, Signal, kill_process};
@@ -86,8 +86,8 @@ fn call(parent: &Runtime, sessions: &[Session]) -> Outcome {
     Ok(parent.block_on(guard.release())?)
 }
 
-/// Children drop every kind of guard, a waiter, and the sessions. During each fork, other threads are likely to hold the mutexes
-/// that dropping needs in the parent.
+/// Children drop every kind of guard, a waiter, and the sessions. Others try to release a guard first. During each fork, other
+/// threads are likely to hold the mutexes that both need in the parent.
 fn drop_everything(parent: &Runtime, sessions: Vec<Session>) -> Outcome {
     let mutex = |name| Mutex::new(&sessions[0], name);
     let single = parent.block_on(mutex("single")?.acquire())?;
@@ -109,6 +109,10 @@ fn drop_everything(parent: &Runtime, sessions: Vec<Session>) -> Outcome {
     for _ in 0..30 {
         all = in_child(all, async |all| {
             drop(all);
+            Ok(())
+        });
+        all = in_child(all, async |(single, ..)| {
+            assert!(matches!(single.release().await, Err(ReleaseError::Backend { .. })));
             Ok(())
         });
     }

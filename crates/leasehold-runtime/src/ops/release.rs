@@ -20,6 +20,8 @@ use crate::state::{Cleanup, HoldState};
 
 /// Releases a hold. If no reply comes or the future is dropped, the worker retries until the lease has ended.
 pub(crate) async fn release(mut hold: Hold) -> Result<(), ReleaseError> {
+    let refused = |source| ReleaseError::Backend { name: hold.state.plan.name().clone(), source };
+    hold.session.core.opener.check().map_err(refused)?;
     let calls = hold.leave().map_err(|reason| hold.state.loss(reason))?;
     let session = hold.session.clone();
     let state = hold.state.clone();
