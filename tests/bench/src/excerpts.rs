@@ -64,6 +64,7 @@ pub fn overload(table: &Table) -> Result<String> {
         Row::distant(Subject::Semaphore, 10_000),
         Row::near(Subject::Mutex, 10_000),
         Row::near(Subject::Tenants, TENANTS_RATE),
+        Row::distant(Subject::Tenants, TENANTS_RATE),
     ];
     let mut text = format!(
         "{}, requests served per second:\n\n\
@@ -95,22 +96,16 @@ pub fn overload(table: &Table) -> Result<String> {
 pub fn service(table: &Table) -> Result<String> {
     let [median, tail] = [service::MEDIAN, service::TAIL]
         .map(|row| figure(table, service::LATENCY, row, service::ADDED));
-    let mut text = format!(
+    let rows = table.rows(service::LISTPACK_COST);
+    let columns = [service::LISTPACKS, service::DEFAULTS];
+    Ok(format!(
         "In an axum service with 1,000 requests a second and Redis on the same machine, the tower layer adds {} ms to the\n\
          median latency, and {} ms to the 99th percentile.\n\n\
-         [Larger listpacks][operations] save memory, but take more CPU time in Redis:\n\n\
-         | | {} | {} |\n|---|--:|--:|\n",
+         [Larger listpacks][operations] save memory, but can take more CPU time in Redis:\n\n{}",
         median?,
         tail?,
-        service::DEFAULTS,
-        service::LISTPACKS
-    );
-    for row in table.rows(service::LISTPACK_COST) {
-        let cell = |column| figure(table, service::LISTPACK_COST, row, column);
-        text +=
-            &format!("| {row} | {} | {} |\n", cell(service::DEFAULTS)?, cell(service::LISTPACKS)?);
-    }
-    Ok(text)
+        comparison(table, "", service::LISTPACK_COST, &rows, columns)?
+    ))
 }
 
 pub fn command(table: &Table) -> Result<String> {
@@ -122,22 +117,15 @@ pub fn command(table: &Table) -> Result<String> {
 }
 
 pub fn queue(table: &Table) -> Result<String> {
-    let mut text = String::from(
-        "| | leasehold | GroupMQ | leasehold, 1 ms away | GroupMQ, 1 ms away |\n|---|--:|--:|--:|--:|\n",
-    );
-    for row in [queue::MANY_KEYS, queue::ONE_KEY, queue::PUSHES, queue::DELAY, queue::BYTES] {
-        text += &format!("| {row} |");
-        for section in [queue::NEAR, queue::FAR] {
-            let [ours, theirs] =
-                [queue::OURS, queue::GROUPMQ].map(|column| figure(table, section, row, column));
-            text += &format!(" {} | {} |", ours?, theirs.unwrap_or_default());
-        }
-        text.push('\n');
-    }
+    let rows = [queue::MANY_KEYS, queue::ONE_KEY, queue::PUSHES, queue::DELAY];
+    let columns = [queue::OURS, queue::GROUPMQ];
+    let with_bytes = [&rows[..], &[queue::BYTES]].concat();
+    let near = comparison(table, "No delay", queue::NEAR, &with_bytes, columns)?;
+    let far = comparison(table, "1 ms away", queue::FAR, &rows, columns)?;
     let [small, large] = [queue::SMALL, queue::LARGE]
         .map(|column| figure(table, queue::BACKLOG, queue::MOVE, column));
     Ok(format!(
-        "{text}\nMoving a queue's slot to another node blocks Redis for {} ms with 100,000 jobs, and for {} ms with a million.\n",
+        "{near}\n{far}\nMoving a queue's slot to another node blocks Redis for {} ms with 100,000 jobs, and for {} ms with a million.\n",
         small?, large?
     ))
 }
@@ -154,6 +142,24 @@ pub fn quarantine(table: &Table) -> Result<String> {
         quarantine?,
         etcd.unwrap_or_default()
     ))
+}
+
+/// Two columns and their ratio. The second stays empty if its library was skipped.
+fn comparison(
+    table: &Table,
+    title: &str,
+    section: &str,
+    rows: &[&str],
+    [one, other]: [&str; 2],
+) -> Result<String> {
+    let share = ratio(one, other);
+    let mut text = format!("| {title} | {one} | {other} | {share} |\n|---|--:|--:|--:|\n");
+    for row in rows {
+        let cell = |column: &str| figure(table, section, row, column);
+        let [other, share] = [other, share.as_str()].map(|column| cell(column).unwrap_or_default());
+        text += &format!("| {row} | {} | {other} | {share} |\n", cell(one)?);
+    }
+    Ok(text)
 }
 
 /// Only the rates get a ratio: the times differ by orders of magnitude.

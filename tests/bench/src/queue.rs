@@ -38,7 +38,7 @@ pub const MEMORY: &str = "peak memory of the worker, in MB";
 pub const MOVE: &str = "moving its keys blocks Redis, in ms";
 
 /// On loopback, rounds differ by up to half.
-const ROUNDS: [(&str, usize); 2] = [(NEAR, 7), (FAR, 3)];
+const ROUNDS: [(&str, usize); 2] = [(NEAR, 21), (FAR, 7)];
 const BACKLOG_ROUNDS: usize = 5;
 const DISTANCE: Duration = Duration::from_millis(1);
 
