@@ -86,8 +86,8 @@ fn call(parent: &Runtime, sessions: &[Session]) -> Outcome {
     Ok(parent.block_on(guard.release())?)
 }
 
-/// Children drop every kind of guard, a waiter, and the sessions. Others try to release a guard first. During each fork, other
-/// threads are likely to hold the mutexes that both need in the parent.
+/// Children drop every kind of guard, a waiter, and the sessions. Every second child tries to release a guard first. During each
+/// fork, other threads of the parent are likely to hold the mutexes that a drop or a release would take.
 fn drop_everything(parent: &Runtime, sessions: Vec<Session>) -> Outcome {
     let mutex = |name| Mutex::new(&sessions[0], name);
     let single = parent.block_on(mutex("single")?.acquire())?;
