@@ -54,7 +54,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 async fn open(options: QueueOptions) -> JobQueue {
     let url = std::env::var("REDIS_URL").expect("an address");
     let session = Session::connect(&url).await.expect("a server");
-    #[cfg(feature = "since-0-1-3")]
     let options = options
         .wait_replicas(std::env::var("WAIT_REPLICAS").is_ok().into(), Duration::from_secs(1));
     JobQueue::with_options(&session, "q", options.max_backlog(1 << 30)).expect("valid options")
