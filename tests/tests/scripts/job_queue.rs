@@ -353,6 +353,17 @@ fn full_memory_of_ids_refuses_pushes_until_one_expires() {
     assert_eq!(server.ask(cmd("ZCARD").arg("lh1:queue:{q}:seen")).unwrap().reply, Value::Int(3));
 }
 
+/// Version 0.1.2 stores this score, and wakes the session with the highest.
+#[test]
+fn idle_session_listens_until_ten_seconds_from_now() {
+    let mut server = InMemory::start(&[]);
+    server.set_time(START_US);
+    ask(&mut server, &Calls::new(b"", b"q").look("uuid", b"inbox")).unwrap();
+    let until = START_US + 10_000_000;
+    let found = server.ask(cmd("ZRANGE").arg(("lh1:queue:{q}:idle", until, until, "BYSCORE")));
+    assert_eq!(found.unwrap().reply, Value::Array(vec![Value::BulkString("uuid|inbox".into())]));
+}
+
 /// This pins the stored format, as `PROTOCOL.md` describes it.
 #[test]
 fn later_words_survive_and_later_states_are_left_alone() {

@@ -10,9 +10,11 @@ local function ms_until(at)
   return math.ceil((at - now_us) / 1000)
 end
 
--- A session stays in `:idle` for LISTEN_MS after its next look.
+-- A session stays in `:idle` for LISTEN_MS, less the time by which its next look is early. No score may be higher, because
+-- the scripts of 0.1.2 store that one, and wake the session with the highest.
 local function idle_score(check_ms)
-  return now_us + (check_ms + LISTEN_MS) * 1000
+  local early_ms = LOOK_INTERVAL_MS - check_ms
+  return now_us + (LISTEN_MS - early_ms) * 1000
 end
 
 -- Whether an idle session will look within `ms`, give or take the rounding. One whose look is overdue may be dead.

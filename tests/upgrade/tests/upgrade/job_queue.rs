@@ -1,5 +1,7 @@
 //! Job queues, a format of 2f94ae4. Each version reads, repairs and runs what the other has stored.
 
+mod wake_ups;
+
 use std::collections::BTreeSet;
 
 use leasehold_tests::eventually;

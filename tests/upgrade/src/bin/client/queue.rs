@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `push KEY ID` | `Added` or `Known` |
 //! | `work FILE` | `ok`; from now on, it runs jobs, and writes `KEY ID ATTEMPT PID` into the file for each |
+//! | `throttle FILE` | the same, but it writes `KEY MILLISECONDS`, and has each job retried after 100 ms |
 //! | `fail`, `bury` | `ok`; from now on, it runs jobs, which fail as their keys say. `bury` makes dead letters |
 //! | `status` | `JOBS BYTES KEYS BLOCKED DEAD IS_PAUSED` |
 //! | `keys`, `failed` | `KEY ID STATE ATTEMPTS CRASHES ERROR` for each job, sorted |
@@ -13,7 +14,7 @@
 use std::fs::File;
 use std::io::Write;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use leasehold::queue::{Delivery, Failure, Page, QueueOptions, Status, StoredJob};
 use leasehold::{JobQueue, Session};
@@ -31,6 +32,10 @@ pub(crate) async fn run(session: &Session, name: &str, words: &[&str]) -> Result
         ["work", path] => {
             let log = Arc::new(File::options().append(true).open(path)?);
             tokio::spawn(async move { queue.work(SLOTS, |job| record(job, log)).await });
+        }
+        ["throttle", path] => {
+            let log = Arc::new(File::options().append(true).open(path)?);
+            tokio::spawn(async move { queue.work(SLOTS, |job| throttle(job, log)).await });
         }
         ["fail" | "bury"] => drop(tokio::spawn(async move { queue.work(SLOTS, fail).await })),
         ["pause"] => queue.pause(48 * HOUR).await?,
@@ -72,6 +77,12 @@ async fn record(job: Delivery, log: Arc<File>) -> std::result::Result<(), Failur
     // One write, so that the lines of several processes do not mix.
     let line = format!("{} {} {} {}\n", job.key(), job.id(), job.attempt(), std::process::id());
     Ok((&*log).write_all(line.as_bytes())?)
+}
+
+async fn throttle(job: Delivery, log: Arc<File>) -> std::result::Result<(), Failure> {
+    let line = format!("{} {}\n", job.key(), UNIX_EPOCH.elapsed()?.as_millis());
+    (&*log).write_all(line.as_bytes())?;
+    Err(Failure::retry_after(Duration::from_millis(100), "throttled"))
 }
 
 async fn fail(job: Delivery) -> std::result::Result<(), Failure> {
