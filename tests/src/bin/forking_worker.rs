@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use fork::Fork;
 use futures_util::FutureExt;
-use leasehold::{Latch, MultiLock, Mutex, Owner, QuorumLock, QuorumOptions, ReleaseError, Session};
+use leasehold::{
+    JobQueue, Latch, MultiLock, Mutex, Owner, QuorumLock, QuorumOptions, ReleaseError, Session,
+};
 use leasehold_leader::Role;
 use leasehold_runtime::engine::{Lockable, acquire_or_bypass};
 use rustix::process::{Pid, Signal, kill_process};
@@ -74,6 +76,7 @@ fn call(parent: &Runtime, sessions: &[Session]) -> Outcome {
             acquire_or_bypass(free.member().request()).await.err().map(text),
             latch.arm(1).await.err().map(text),
             latch.wait().await.err().map(text),
+            JobQueue::new(session, "queue")?.push("a", "").await.err().map(text),
             held.holders().await.err().map(text),
             session.preflight().await.err().map(text),
             guard.release().await.err().map(text),

@@ -28,7 +28,7 @@ fn children_get_different_owners_and_exclude_each_other() {
 #[test]
 fn inherited_session_refuses_calls_with_the_remedy() {
     let errors = output_of("call");
-    assert_eq!(errors.len(), 18, "{errors:#?}");
+    assert_eq!(errors.len(), 19, "{errors:#?}");
     assert!(errors.iter().all(|error| error.contains("open a new session")), "{errors:#?}");
 }
 

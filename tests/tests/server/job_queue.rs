@@ -1,5 +1,6 @@
 //! A job queue on a real server that refuses its calls.
 
+mod bursts;
 mod confirmations;
 
 use leasehold_queue::{BackendErrorKind, JobQueue, PushError, Pushed, WorkError};

@@ -20,8 +20,12 @@ impl Core {
     }
 
     /// Reacts to a failed call for this key. If its master has become a replica, grants are published elsewhere, so the
-    /// inboxes are tested. If the master answers no other calls either, it gets a health check.
+    /// inboxes are tested. If the master answers no other calls either, it gets a health check. If the key's slot is moving,
+    /// its pushes wait apart from others.
     pub(crate) fn note_failure(&self, key: &[u8], failure: &Failure) {
+        if failure.is_slot_moving() {
+            self.pushes.note_moving_slot(self.topology.slot_of(key));
+        }
         if failure.error.kind() == BackendErrorKind::ReadOnly {
             self.inbox_doubted.notify_waiters();
         }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 use leasehold_queue::PushError;
-use leasehold_simulation::Cluster;
+use leasehold_simulation::{Cluster, Replicated};
 use tokio::time::timeout;
 
 use super::*;
@@ -35,6 +35,40 @@ async fn behind_slow_link(scene: &Scene) -> Session {
     connect().await
 }
 
+/// The payloads of the key `a`, in order.
+async fn stored_numbers(queue: &JobQueue) -> Vec<u32> {
+    let mut page = queue.jobs("a", None).await.unwrap();
+    let mut jobs = page.jobs;
+    while page.next.is_some() {
+        page = queue.jobs("a", page.next).await.unwrap();
+        jobs.append(&mut page.jobs);
+    }
+    jobs.iter().map(|job| u32::from_be_bytes(*job.payload.first_chunk().unwrap())).collect()
+}
+
+/// Begins a push after each `gap`, without waiting for the others. Also returns the time of the slowest.
+async fn steady(queue: &JobQueue, count: u32, gap: Duration, bytes: usize) -> ([u64; 3], Duration) {
+    let push = async |number: u32| {
+        sleep(number * gap).await;
+        let began = Instant::now();
+        (queue.push(&number.to_string(), &LARGE[..bytes]).await, began.elapsed())
+    };
+    let (results, times): (Vec<_>, Vec<_>) =
+        join_all((1..=count).map(push)).await.into_iter().unzip();
+    (tally(&results), times.into_iter().max().unwrap())
+}
+
+/// The hash slot of the queue `q`.
+const SLOT: u16 = 11_958;
+
+/// A cluster in which the first node has all slots, and knows the script.
+async fn one_shard(scene: &Scene) -> (Cluster, Session) {
+    let cluster = Cluster::start(&scene.network, "node", 1, 1);
+    let session = cluster.session().connect().await.unwrap();
+    burst(&session, 1, b"").await;
+    (cluster, session)
+}
+
 #[test]
 fn small_pushes_wait_in_order_of_arrival() {
     play(async |scene| {
@@ -43,13 +77,7 @@ fn small_pushes_wait_in_order_of_arrival() {
         let push = async |number: u32| scene.queue.push("a", number.to_be_bytes()).await;
         assert_eq!(tally(&join_all((0..15_000).map(push)).await), [15_000, 0, 0]);
         assert!(began.elapsed() > 2 * SECOND, "the burst outlasts a call");
-        let mut page = scene.queue.jobs("a", None).await.unwrap();
-        let mut jobs = page.jobs;
-        while page.next.is_some() {
-            page = scene.queue.jobs("a", page.next).await.unwrap();
-            jobs.append(&mut page.jobs);
-        }
-        assert!(jobs.into_iter().map(|job| job.payload).eq((0..15_000).map(u32::to_be_bytes)));
+        assert!(stored_numbers(&scene.queue).await.into_iter().eq(0..15_000));
     });
 }
 
@@ -158,4 +186,119 @@ fn slowly_polled_batch_succeeds_and_lets_others_pass() {
             timeout(10 * MS, scene.push("follow-up")).await.unwrap();
         }
     });
+}
+
+#[test]
+fn waiting_pushes_are_sent_in_order_without_polling() {
+    play(async |scene| {
+        let session = connect().await;
+        let queue = JobQueue::new(&session, "q").unwrap();
+        let push = |number: u32| Box::pin(queue.push("a", number.to_be_bytes()));
+        let mut batch = Vec::from_iter((0..10_000).map(push));
+        assert!(batch.iter_mut().all(|push| push.now_or_never().is_none()));
+        timeout(SECOND, session.drain(MINUTE)).await.unwrap().unwrap();
+        assert!(stored_numbers(&scene.queue).await.into_iter().eq(0..10_000));
+        sleep(MINUTE).await;
+        assert_eq!(tally(&join_all(batch).await), [10_000, 0, 0]);
+    });
+}
+
+#[test]
+fn dropped_waiting_pushes_are_never_sent() {
+    play(async |scene| {
+        let session = behind_slow_link(scene).await;
+        let dropped = timeout(10 * MS, burst(&session, 100, &LARGE));
+        assert_eq!(tokio::join!(biased; dropped, burst(&session, 3, b"")).1, [3, 0, 0]);
+        sleep(MINUTE).await;
+        assert_eq!(scene.queue.status().await.unwrap().jobs, 16 + 3);
+    });
+}
+
+#[test]
+fn small_pushes_succeed_beside_a_saturating_burst() {
+    for (count, gap) in [(60, 100 * MS), (600, 10 * MS), (6000, MS)] {
+        play(async move |scene| {
+            let (cluster, session) = one_shard(scene).await;
+            cluster.nodes()[0].slow_down(Duration::from_nanos(80));
+            let other = JobQueue::new(&session, "other").unwrap();
+            let (large, (small, _)) =
+                tokio::join!(burst(&session, 64, &LARGE), steady(&other, count, gap, 100));
+            assert_eq!([large, small], [[64, 0, 0], [count.into(), 0, 0]]);
+        });
+    }
+}
+
+#[test]
+fn moving_slot_holds_up_no_other_queue() {
+    play(async |scene| {
+        let (cluster, session) = one_shard(scene).await;
+        let [busy, quiet] = ["q", "other"].map(|name| JobQueue::new(&session, name).unwrap());
+        let ((), (moving, _), (staying, slowest)) = tokio::join!(
+            cluster.move_slot(SLOT, &cluster.nodes()[1], [6 * SECOND, MS, MS, MS]),
+            steady(&busy, 60, 80 * MS, LARGE.len()),
+            steady(&quiet, 600, 10 * MS, 100),
+        );
+        assert!(staying == [600, 0, 0] && slowest < 20 * MS, "{staying:?} {slowest:?}");
+        assert!(moving[1] == 0 && moving[2] > 0, "{moving:?}");
+        assert_eq!(busy.status().await.unwrap().jobs, 1 + moving[0]);
+    });
+}
+
+/// Afterwards, the queue shares the window again. Otherwise the small pushes would overtake its burst, and time out.
+#[test]
+fn moved_slot_returns_to_the_common_window() {
+    play(async |scene| {
+        let (cluster, session) = one_shard(scene).await;
+        for node in cluster.nodes().iter().rev() {
+            let moving = cluster.move_slot(SLOT, node, [100 * MS; 4]);
+            assert_eq!(tokio::join!(moving, burst(&session, 1, b"")).1, [1, 0, 0]);
+        }
+        let other = JobQueue::new(&session, "other").unwrap();
+        steady(&other, 3, SECOND, 0).await;
+        cluster.nodes()[0].slow_down(Duration::from_nanos(80));
+        let (_, (small, _)) =
+            tokio::join!(burst(&session, 64, &LARGE), steady(&other, 600, 10 * MS, 100));
+        assert_eq!(small, [600, 0, 0]);
+    });
+}
+
+#[test]
+fn failover_during_a_burst_keeps_each_result_true() {
+    for (sentinels, outage) in [(0, MS), (3, MS), (3, SECOND), (3, 10 * SECOND)] {
+        play(async move |scene| {
+            let group = Replicated::start(&scene.network, 1, 3, sentinels);
+            let session = group.session(0).connect().await.unwrap();
+            let options = QueueOptions::default().wait_replicas(1, None);
+            let queue = JobQueue::with_options(&session, "q", options).unwrap();
+            queue.push("loads the script", "").await.unwrap();
+            scene.network.set_round_trip(100 * MS);
+            let fail_over = async {
+                sleep(200 * MS).await;
+                group.primary().silence_process("test", outage);
+                sleep(outage).await;
+                group.switch_over();
+            };
+            let push = async |number: u32| queue.push("a", number.to_be_bytes()).await;
+            let pushes = timeout(5 * SECOND, join_all((0..15_000).map(push)));
+            let results = tokio::join!(pushes, fail_over).0.unwrap();
+            assert_eq!(
+                results.iter().all(Result::is_ok),
+                outage <= SECOND,
+                "{:?}",
+                tally(&results)
+            );
+
+            sleep(5 * SECOND).await;
+            let mut copies = vec![0; results.len()];
+            for number in stored_numbers(&queue).await {
+                copies[number as usize] += 1;
+            }
+            for pair in results.into_iter().zip(copies) {
+                let is_true =
+                    matches!(pair, (Ok(()) | Err(PushError::Unknown { .. }), 1) | (Err(_), 0));
+                assert!(is_true, "{pair:?}");
+            }
+            push(0).await.unwrap();
+        });
+    }
 }

@@ -1,0 +1,48 @@
+//! The task that sends a line's waiting pushes, and polls those in flight.
+//!
+//! It runs on their callers' runtime, so its pushes follow the earlier ones on the same connection.
+
+use futures_util::StreamExt;
+use futures_util::future::poll_immediate;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::timeout;
+
+use crate::state::{LineReceiver, LineStep};
+use crate::tokio_quirks::{spawn_for_others, unconstrained, yield_to_ready_tasks};
+
+/// The task sends this much before it lets the connection and the callers run. If the runtime rests while its caller handles
+/// each result, that leaves few pushes in flight to time out.
+const BYTES_PER_YIELD: usize = 1024 * 1024;
+const PUSHES_PER_YIELD: usize = 128;
+
+pub(super) fn spawn(line: LineReceiver) {
+    // It yields by itself. A task that tokio's budget has suspended would stall if a caller then blocked the thread.
+    spawn_for_others(unconstrained(run(line)));
+}
+
+async fn run(mut line: LineReceiver) {
+    let mut in_flight = FuturesUnordered::new();
+    let mut weight = 0;
+    while let Some(step) = line.next_step(in_flight.is_empty()) {
+        match step {
+            LineStep::Send(push, permit) => {
+                weight += push.bytes.max(BYTES_PER_YIELD / PUSHES_PER_YIELD);
+                in_flight.extend((push.dispatch)(Ok(permit)));
+            }
+            LineStep::Overdue(number, error) => {
+                if poll_immediate(in_flight.next()).await.flatten().is_none() {
+                    line.fail(number, error);
+                }
+            }
+            LineStep::Sleep { longest, woken } => tokio::select! {
+                biased;
+                Some(()) = in_flight.next() => {}
+                _ = timeout(longest, woken) => {}
+            },
+        }
+        if weight >= BYTES_PER_YIELD {
+            weight = 0;
+            yield_to_ready_tasks().await;
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Bursts of pushes on real threads and on several runtimes, which the simulation lacks.
+
+use futures_util::future::{BoxFuture, join_all, try_join_all};
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use leasehold_queue::{QueueOptions, Session};
+use leasehold_tests::Authority;
+use tokio::runtime::{Builder, Runtime};
+
+use super::*;
+
+type Push = BoxFuture<'static, Result<(), PushError>>;
+
+const MIB: usize = 1 << 20;
+
+fn runtime() -> Runtime {
+    Builder::new_current_thread().enable_all().build().expect("a runtime")
+}
+
+/// A queue whose script has run on this runtime's connection.
+async fn warm(session: &Session, name: &str) -> JobQueue {
+    let options = QueueOptions::default().max_backlog(1 << 30);
+    let queue = JobQueue::with_options(session, name, options).expect("valid");
+    queue.push("warm", "").await.expect("a push");
+    queue
+}
+
+/// Pushes to the key `a`, whose ids count up.
+fn numbered(queue: &JobQueue, count: usize, bytes: usize) -> Vec<Push> {
+    let push = |id: usize| {
+        let queue = queue.clone();
+        async move { queue.push_once("a", &id.to_string(), vec![0; bytes]).await.map(drop) }.boxed()
+    };
+    (0..count).map(push).collect()
+}
+
+async fn assert_in_order(queue: &JobQueue, count: usize) {
+    let mut ids = Vec::new();
+    let mut cursor = None;
+    while ids.is_empty() || cursor.is_some() {
+        let page = queue.jobs("a", cursor).await.expect("a page");
+        ids.extend(page.jobs.iter().map(|job| job.id.parse::<usize>().expect("a number")));
+        cursor = page.next;
+    }
+    assert_eq!((ids.len(), ids.windows(2).find(|pair| pair[0] > pair[1])), (count, None));
+}
+
+/// Begins more pushes than a line takes, on a runtime that then rests.
+fn begin_and_rest(session: &Session) -> (Runtime, Vec<Push>) {
+    let resting = runtime();
+    let mut batch = numbered(&resting.block_on(warm(session, "resting")), 40, MIB);
+    resting.block_on(async { assert!(batch.iter_mut().all(|it| it.now_or_never().is_none())) });
+    (resting, batch)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 8)]
+async fn batch_keeps_its_order_on_many_threads() {
+    let server = Server::start();
+    let session = session(&server.url()).await;
+    for (count, bytes) in [(10_000, 100), (400, 100_000)] {
+        let queue = warm(&session, &format!("{bytes} bytes")).await;
+        let batch = stream::iter(numbered(&queue, count, bytes)).buffered(count / 2);
+        batch.try_collect::<()>().await.unwrap();
+        assert_in_order(&queue, count).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn batch_keeps_its_order_on_a_supplied_tls_connection() {
+    let server = Server::builder().tls(&Authority::new()).start();
+    let builder = Session::builder(&server.client()).unwrap().commands(server.connection().await);
+    let builder = builder.connect_timeout(TIMEOUT).response_timeout(TIMEOUT);
+    let queue = warm(&builder.connect().await.unwrap(), "q").await;
+    try_join_all(numbered(&queue, 6000, 100)).await.unwrap();
+    assert_in_order(&queue, 6000).await;
+}
+
+#[test]
+fn resting_runtime_holds_up_no_other_and_continues() {
+    let server = Server::start();
+    let other = runtime();
+    let session = other.block_on(session(&server.url()));
+    let (resting, batch) = begin_and_rest(&session);
+    let push = async { try_join_all(numbered(&warm(&session, "other").await, 3, MIB)).await };
+    other.block_on(async { timeout(TIMEOUT, push).await }).unwrap().unwrap();
+    resting.block_on(try_join_all(batch)).unwrap();
+}
+
+#[test]
+fn dropped_batches_of_resting_runtimes_hold_up_nothing() {
+    let server = Server::start();
+    let other = runtime();
+    let session = other.block_on(session(&server.url()));
+    let _resting = [(); 3].map(|()| begin_and_rest(&session).0);
+    other.block_on(async {
+        try_join_all(numbered(&warm(&session, "other").await, 20, MIB)).await.unwrap();
+        timeout(TIMEOUT, session.drain(2 * TIMEOUT)).await.unwrap().unwrap();
+    });
+}
+
+#[test]
+fn end_of_a_runtime_fails_waiting_pushes_definitely() {
+    let server = Server::start();
+    let other = runtime();
+    let session = other.block_on(session(&server.url()));
+    let (resting, mut batch) = begin_and_rest(&session);
+    drop(resting);
+    for result in other.block_on(join_all(batch.split_off(4))) {
+        let Err(PushError::Backend { source, .. }) = result else { panic!("{result:?}") };
+        assert_eq!(source.kind(), BackendErrorKind::NoRuntime);
+    }
+}
+
+#[test]
+fn begun_pushes_can_be_awaited_on_another_runtime() {
+    let server = Server::start();
+    let first = Runtime::new().unwrap();
+    let queue = first.block_on(async { warm(&session(&server.url()).await, "q").await });
+    let mut batch = numbered(&queue, 40, MIB);
+    first.block_on(async { batch.retain_mut(|push| push.now_or_never().is_none()) });
+    runtime().block_on(try_join_all(batch)).unwrap();
+    first.block_on(assert_in_order(&queue, 40));
+}
