@@ -264,7 +264,7 @@ impl ServerBuilder {
 
     /// Makes this a sentinel with this configuration.
     #[must_use]
-    pub(crate) fn sentinel(mut self, configuration: String) -> Self {
+    pub fn sentinel(mut self, configuration: String) -> Self {
         self.sentinel = Some(configuration);
         self
     }

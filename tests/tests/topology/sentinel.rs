@@ -1,5 +1,7 @@
 //! Sessions that find their master by sentinels.
 
+mod foreign_group;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -70,6 +70,26 @@ fn retry_wakes_one_of_many_workers() {
     });
 }
 
+/// The guide's advice for a worker that always sends its jobs back. It looks right after each run, so it is also the first
+/// to look a second later.
+#[test]
+fn jitter_moves_a_throttled_job_to_another_worker() {
+    for (jitter_ms, jobs_left) in [(0, 1), (1000, 0)] {
+        play(async move |scene| {
+            fastrand::seed(1); // The simulation has this thread to itself.
+            let throttle = async move |_| {
+                Err(Failure::retry_after(SECOND + fastrand::u32(..=jitter_ms) * MS, "later"))
+            };
+            scene.worker(4, throttle).await;
+            scene.push("a").await;
+            sleep(500 * MS).await;
+            scene.worker(4, succeed).await;
+            sleep(30 * SECOND).await;
+            assert_eq!(scene.queue.status().await.unwrap().jobs, jobs_left);
+        });
+    }
+}
+
 /// Delays the first run of each job until its payload's milliseconds have passed. The second run takes an hour.
 async fn delay_once(job: Delivery) -> Result<(), Failure> {
     match (str::from_utf8(job.payload())?[1..].parse::<u32>()? * MS)
