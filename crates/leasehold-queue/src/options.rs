@@ -110,7 +110,8 @@ impl QueueOptions {
     ///
     /// A failover then loses no job whose push has succeeded, and starts no job again after a later one of its key. That
     /// needs **this option in every process, and a new master that was among the confirming replicas** and has kept its
-    /// data. With a `count` above 1, a replica that reconnects during the wait can be counted twice.
+    /// data. With a `count` above 1, a replica that reconnects during the wait can be counted twice. Unless you wait for all
+    /// replicas, jobs can be lost while a replaced master lives on beside some of them.
     ///
     /// The replicas have `within` to answer: 1 ms to half the lease, or 100 ms if it is `None`. While too few do, pushes
     /// fail with [`Unknown`](crate::PushError::Unknown), although their jobs are usually stored. Running jobs finish, and

@@ -22,7 +22,7 @@ use crate::owner::Owner;
 /// max_waiters = 50
 /// label = "nightly invoices"
 /// class = "batch"
-/// wait_replicas = { count = 1, within = "100ms" }
+/// wait_replicas = { count = 1, within = "2s" }
 /// ```
 impl<'de> Deserialize<'de> for LockOptions {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

@@ -23,7 +23,7 @@ use crate::backoff::Backoff;
 /// remember_ids = "1h"
 /// max_backlog = 256_000_000
 /// lease = "30s"
-/// wait_replicas = { count = 1, within = "100ms" }
+/// wait_replicas = { count = 1, within = "2s" }
 /// ```
 impl<'de> Deserialize<'de> for QueueOptions {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
