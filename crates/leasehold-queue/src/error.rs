@@ -216,9 +216,9 @@ pub enum WorkError {
         source: BackendError,
     },
     /// The lock of a key was gone right after the worker had acquired it, so no job has started. A full server that evicts
-    /// keys can do that to every job. A worker reports this at most once a second.
+    /// keys can do that to every job. A failover or an overload can do it to a few. A worker reports this at most once a second.
     #[error(
-        "a job of the key {key:?} in \"{queue}\" could not start, because its lock was lost at once; redis has probably evicted it, so set maxmemory-policy to noeviction"
+        "a job of the key {key:?} in \"{queue}\" could not start, because its lock was lost at once; unless there was a failover or an overload, redis has probably evicted it, so set maxmemory-policy to noeviction"
     )]
     #[non_exhaustive]
     LostBeforeStart {

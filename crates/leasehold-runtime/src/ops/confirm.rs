@@ -75,6 +75,8 @@ pub(crate) async fn send_confirmed(
             Err(failure) => failure,
         };
         session.core.note_failure(key_of(call), &failure);
+        // Pipelines don't count towards the server's health, so a probe has to decide.
+        session.core.suspect(&session.core.topology.master_of(key_of(call)), &failure.error);
         if failure.may_have_run {
             doubtful = true;
             until = until.min(began.plus(MAX_RESEND_TIME));

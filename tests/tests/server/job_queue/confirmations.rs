@@ -97,3 +97,32 @@ async fn user_without_wait_confirms_nothing() {
     acl::change(&master, "app", "+wait").await;
     eventually(TIMEOUT, "the jobs run", async || queue.status().await.unwrap().jobs == 0).await;
 }
+
+async fn preflight_says(url: &str, part: &str) -> bool {
+    session(url).await.preflight().await.expect("findings").to_string().contains(part)
+}
+
+#[tokio::test]
+async fn preflight_counts_no_replica_that_is_still_syncing() {
+    let master = Server::builder()
+        .arg("--repl-diskless-sync", "yes")
+        .arg("--repl-diskless-sync-delay", "600")
+        .start();
+    let says = async |part| preflight_says(&master.url(), part).await;
+    assert!(says("wait_replicas would stand still").await);
+    let _replica = Server::builder().replica_of(&master.addr().port().to_string()).start();
+    eventually(TIMEOUT, "it waits for the data", async || says("1 still syncing").await).await;
+    assert!(says("wait_replicas would stand still").await);
+    run_command(&master, &["CONFIG", "SET", "repl-diskless-sync-delay", "0"]).await;
+    eventually(TIMEOUT, "it counts", async || says("1 replicas: ").await).await;
+}
+
+#[tokio::test]
+async fn preflight_names_a_missing_permission_to_wait() {
+    let server = Server::start();
+    acl::user(&server, "app", "").await;
+    let url = acl::url(&server, "app");
+    assert!(preflight_says(&url, "Note: Replicas: wait_replicas does not work").await);
+    acl::change(&server, "app", "+wait").await;
+    assert!(!preflight_says(&url, "WAIT").await);
+}

@@ -189,3 +189,21 @@ fn confirmation_after_the_lease_starts_no_job() {
         assert_eq!(scene.begun_after(SECOND).await, "a2");
     });
 }
+
+#[test]
+fn producer_notices_a_silent_master_and_its_return() {
+    play_replicated(one_replica(None), async |scene, _| {
+        let session = connect().await;
+        let queue = JobQueue::with_options(&session, "q", scene.options.clone()).unwrap();
+        queue.push("a", "").await.unwrap();
+        scene.server.silence_process("test", 10 * SECOND);
+        let produce = async {
+            while session.health().is_ok() {
+                queue.push("a", "").await.unwrap_err();
+            }
+        };
+        timeout(7 * SECOND, produce).await.unwrap();
+        sleep(10 * SECOND).await;
+        session.health().unwrap();
+    });
+}

@@ -101,28 +101,44 @@ impl Info {
     }
 
     fn replicas(&self) -> Option<Assessment> {
-        let count = self.number("connected_slaves")?;
+        let syncing = self.syncing_replicas();
+        let count = self.number("connected_slaves")?.saturating_sub(syncing);
+        let (severity, others) = match syncing {
+            0 => (Good, String::new()),
+            _ => (Note, format!(" ({syncing} still syncing)")),
+        };
         if count == 0 {
+            let text = "a job queue with wait_replicas would stand still";
             return Some((
-                Good,
-                "the server reports no replicas that it could fail over to".into(),
+                severity,
+                format!(
+                    "the server reports no replicas that it could fail over to{others}; {text}"
+                ),
             ));
         }
         let limited = self.get("min_slaves_good_slaves").is_some();
         let setting = if limited { "is set, which shortens that time" } else { "is not set" };
         let text = "a failover forgets the newest locks, and without a quarantine two may hold the same one for a while; without wait_replicas, a job queue can lose acknowledged jobs";
-        Some((Note, format!("{count} replicas: {text}; min-replicas-to-write {setting}")))
+        Some((Note, format!("{count} replicas{others}: {text}; min-replicas-to-write {setting}")))
+    }
+
+    /// A replica confirms nothing until it has the master's data.
+    fn syncing_replicas(&self) -> u64 {
+        let replicas = (0..).map_while(|number| self.get(&format!("slave{number}")));
+        let states =
+            replicas.filter_map(|it| it.split(',').find_map(|part| part.strip_prefix("state=")));
+        states.filter(|state| *state != "online").count() as u64
     }
 }
 
-/// Reports a server that lacks `WAIT`. The check waits for zero replicas, so it returns at once.
+/// Reports a server or a user that lacks `WAIT`. The check waits for zero replicas, so it returns at once.
 pub(super) async fn wait(examined: Examined<'_>) -> Result<Option<Assessment>, BackendError> {
-    use BackendErrorKind::{Server, Unsupported};
+    use BackendErrorKind::{NoPermission, Server, Unsupported};
     let Err(error) = examined.command(&[b"WAIT", b"0", b"1"]).await else { return Ok(None) };
     let error = refusal(error)?;
     // Kvrocks has the command, but refuses these numbers.
-    let works = if error.kind() == Unsupported { "does not work" } else { "may not work" };
-    let is_missing = matches!(error.kind(), Unsupported | Server);
+    let works = if error.kind() == Server { "may not work" } else { "does not work" };
+    let is_missing = matches!(error.kind(), Unsupported | Server | NoPermission);
     Ok(is_missing.then(|| (Note, format!("wait_replicas {works}, because WAIT fails: {error}"))))
 }
 
