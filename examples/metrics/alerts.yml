@@ -190,3 +190,15 @@ groups:
           description: >
             All slots are busy, perhaps with receivers that hang. Add slots or workers. The figure is also high while
             workers catch up after a pause, an outage or a burst, and while they report that jobs could not start.
+
+      # Workers skip jobs whose payloads are lost, and then the counts agree again. So one sample is enough.
+      - alert: LeaseholdQueueDamaged
+        expr: >
+          max by (job, queue) (max_over_time(leasehold_queue_damaged[5m])) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "The Redis keys of the queue {{ $labels.queue }} disagree"
+          description: >
+            Stored jobs may never run. Look for an eviction, a partial copy or an interrupted resharding. Don't delete
+            the queue's keys, because they usually still contain the payloads.

@@ -174,3 +174,19 @@ tests:
       - expr: ALERTS
         eval_time: 20m
         exp_samples: []
+  - name: a damaged queue beside a healthy one
+    interval: 1m
+    input_series:
+      - series: leasehold_queue_damaged{job="shop", queue="evicted"}
+        values: "0x7 1 0x11"
+      - series: leasehold_queue_damaged{job="shop", queue="healthy"}
+        values: "0x20"
+    promql_expr_test:
+      - expr: count by (alertname, queue) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - labels: '{alertname="LeaseholdQueueDamaged", queue="evicted"}'
+            value: 1
+      - expr: ALERTS
+        eval_time: 20m
+        exp_samples: []

@@ -32,6 +32,11 @@ pub struct Status {
     /// It is `None` if no key waits, during a pause, and if 1,024 running keys come first. After a pause or an outage, it
     /// includes that time.
     pub slot_wait: Option<Duration>,
+    /// The queue's Redis keys disagree, usually after an eviction, a partial copy or an interrupted resharding. Stored jobs
+    /// may never run, and the other fields may be wrong.
+    ///
+    /// This compares only counts, so it misses some damage, such as the loss of all keys.
+    pub is_damaged: bool,
 }
 
 /// A job or a dead letter, at the time when it was read.

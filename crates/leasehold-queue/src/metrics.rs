@@ -24,6 +24,7 @@ const AGE: &str = "leasehold_queue_oldest_age_seconds";
 const SLOT_WAIT: &str = "leasehold_queue_slot_wait_seconds";
 const BLOCKED: &str = "leasehold_queue_blocked_keys";
 const DEAD: &str = "leasehold_queue_dead_letters";
+const DAMAGED: &str = "leasehold_queue_damaged";
 
 pub(crate) struct Metrics(LabelSet);
 
@@ -39,6 +40,7 @@ impl Metrics {
             describe_gauge!(SLOT_WAIT, "How long the next due key has been waiting for a slot.");
             describe_gauge!(BLOCKED, "Keys that wait for an operator.");
             describe_gauge!(DEAD, "Jobs that were set aside after a permanent failure.");
+            describe_gauge!(DAMAGED, "1 if the Redis keys of the queue disagree.");
         });
         Self(labels!("queue" => queue.to_owned()))
     }
@@ -78,6 +80,7 @@ impl Metrics {
             gauge!(SLOT_WAIT, &self.0).set(status.slot_wait.unwrap_or_default().as_secs_f64());
             gauge!(BLOCKED, &self.0).set(status.blocked_keys as f64);
             gauge!(DEAD, &self.0).set(status.dead_letters as f64);
+            gauge!(DAMAGED, &self.0).set(f64::from(status.is_damaged));
         });
     }
 }

@@ -19,7 +19,7 @@ impl JobQueue {
     /// [`BackendError`] if Redis is unreachable, or refuses the call.
     pub async fn status(&self) -> Result<Status, BackendError> {
         let reply = self.ask(|calls| calls.status()).await?;
-        let [jobs, bytes, keys, blocked_keys, dead_letters, age_us, pause_ms, wait_us] =
+        let [jobs, bytes, keys, blocked_keys, dead_letters, age_us, pause_ms, wait_us, damaged] =
             numbers(&reply)?;
         let oldest_age = (jobs > 0).then(|| Duration::from_micros(age_us));
         let resumes_in = (pause_ms > 0).then(|| Duration::from_millis(pause_ms));
@@ -33,6 +33,7 @@ impl JobQueue {
             oldest_age,
             resumes_in,
             slot_wait,
+            is_damaged: damaged == 1,
         })
     }
 

@@ -8,7 +8,7 @@ use leasehold::{
     AcquireError, FairLock, LockOptions, LostReason, MultiLock, Mutex, RwLock, Semaphore, Session,
 };
 use leasehold_tests::scenarios::Kind;
-use leasehold_tests::scene::{TIMEOUT, session};
+use leasehold_tests::scene::{TIMEOUT, run_command, session};
 use leasehold_tests::{Server, eventually};
 use leasehold_tower::PermitLayer;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
@@ -354,13 +354,18 @@ async fn job_queue_counts_pushes_runs_and_its_backlog() {
     assert_eq!(["succeeded", "failed"].map(|it| count("runs", it)), [1.0, 1.0]);
     let value = |metric| sum(&format!("leasehold_queue_{metric}"), &[("queue", "counted")]);
     assert_eq!(value("jobs"), 0.0, "a worker that has stopped");
-    tokio::spawn(async move { queue.work(1, handler).await });
+    let worker = queue.clone();
+    tokio::spawn(async move { worker.work(1, handler).await });
     eventually(TIMEOUT, "the gauges are set", async || value("jobs") > 0.0).await;
     assert_eq!(
         ["jobs", "bytes", "blocked_keys", "run_seconds_count"].map(value),
         [2.0, 268.0, 1.0, 2.0]
     );
     assert!(value("oldest_age_seconds") > 0.0 && !rendered().contains(PRIVATE));
-    assert_eq!(rendered().matches("# HELP leasehold_queue_").count(), 9);
+    assert_eq!(rendered().matches("# HELP leasehold_queue_").count(), 10);
+    assert!(rendered().contains("leasehold_queue_damaged{queue=\"counted\"} 0"));
     assert!(rendered().contains("leasehold_queue_slot_wait_seconds{queue=\"counted\"} 0"));
+    run_command(&server, &["DEL", "lh1:queue:{counted}:oldest"]).await;
+    tokio::spawn(async move { queue.work(1, handler).await });
+    eventually(TIMEOUT, "the damage shows", async || value("damaged") == 1.0).await;
 }

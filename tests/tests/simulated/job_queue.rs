@@ -1,6 +1,7 @@
 //! The job queue. In these tests, a job's payload is its name.
 
 mod bursts;
+mod damage;
 mod failures;
 mod isolation;
 mod operators;

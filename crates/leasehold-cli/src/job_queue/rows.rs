@@ -33,6 +33,7 @@ pub(super) struct QueueRow {
     oldest_age_ms: Option<u64>,
     resumes_in_ms: Option<u64>,
     slot_wait_ms: Option<u64>,
+    damaged: bool,
 }
 
 #[derive(Serialize)]
@@ -73,6 +74,7 @@ impl QueueRow {
             oldest_age_ms,
             resumes_in_ms,
             slot_wait_ms: status.slot_wait.map(millis),
+            damaged: status.is_damaged,
         }
     }
 }
@@ -85,7 +87,19 @@ impl Queues {
                     .map(|number| number.to_string());
             let [oldest, slot_wait, paused] = [it.oldest_age_ms, it.slot_wait_ms, it.resumes_in_ms]
                 .map(|ms| ms.map(short).unwrap_or_default());
-            [escaped(&it.name), jobs, bytes, keys, blocked, dead, oldest, slot_wait, paused]
+            let damaged = if it.damaged { "yes" } else { "" }.into();
+            [
+                escaped(&it.name),
+                jobs,
+                bytes,
+                keys,
+                blocked,
+                dead,
+                oldest,
+                slot_wait,
+                paused,
+                damaged,
+            ]
         };
         let header = [
             "QUEUE",
@@ -97,6 +111,7 @@ impl Queues {
             "OLDEST",
             "SLOT WAIT",
             "PAUSED FOR",
+            "DAMAGED",
         ];
         table(header, self.queues.iter().map(row))
     }

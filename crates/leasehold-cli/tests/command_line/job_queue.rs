@@ -46,7 +46,7 @@ async fn output_is_escaped_and_has_the_documented_fields() {
     assert!(status["oldest_age_ms"].take().is_u64());
     let expected = json!({
         "name": "q", "jobs": 2, "bytes": 292, "keys": 1, "blocked_keys": 1, "dead_letters": 0,
-        "oldest_age_ms": null, "resumes_in_ms": null, "slot_wait_ms": null,
+        "oldest_age_ms": null, "resumes_in_ms": null, "slot_wait_ms": null, "damaged": false,
     });
     assert_eq!(status, expected);
     for list in ["keys q", "failed q"] {
@@ -296,4 +296,18 @@ async fn doctor_names_the_risks_for_jobs() {
         "{}",
         findings()
     );
+}
+
+#[tokio::test]
+async fn status_finds_a_queue_with_only_its_payloads() {
+    let server = Server::start();
+    assert_eq!(run(&server, "push q a payload").0, 0);
+    assert_eq!(read(&server, "status")["queues"].as_array().unwrap().len(), 1);
+    run_command(&server, &["DEL", "lh1:queue:{q}", "lh1:queue:{q}:due", "lh1:queue:{q}:oldest"])
+        .await;
+    for line in ["status", "status q"] {
+        assert_eq!(read(&server, line)["queues"][0]["damaged"], true);
+        let (code, table) = run(&server, line);
+        assert!(code == 0 && table.ends_with(" yes\n"), "{table}");
+    }
 }

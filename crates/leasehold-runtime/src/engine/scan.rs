@@ -97,6 +97,7 @@ impl Scan {
     fn read(&self, key: &Reply) -> Option<Found> {
         let Reply::Bytes(key) = key else { return None };
         let key = key.strip_suffix(self.suffix)?;
+        let key = key.strip_suffix(b":jobs").unwrap_or(key); // A damaged job queue may have no other key.
         let FoundName { kind, group, name } = FoundName::read(self.session.prefix(), key)?;
         let name = match group {
             Some(group) => Name::in_group(group, name),

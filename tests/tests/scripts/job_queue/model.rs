@@ -312,7 +312,7 @@ impl Model {
             .map_or(999, |(due, _)| (due.saturating_sub(self.now) / 1000).min(999))
     }
 
-    pub(super) fn status(&self) -> [u64; 8] {
+    pub(super) fn status(&self) -> [u64; 9] {
         let blocked = self.keys.values().filter(|key| key.due.is_none()).count();
         let [jobs, keys, blocked, dead] =
             [self.jobs().count(), self.keys.len(), blocked, self.dead.len()].map(|it| it as u64);
@@ -328,6 +328,7 @@ impl Model {
             age,
             self.paused_until.saturating_sub(self.now) / 1000,
             next.map_or(0, |(due, _)| self.now.saturating_sub(due)),
+            0, // No step damages the queue.
         ]
     }
 
