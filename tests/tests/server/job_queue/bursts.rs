@@ -120,3 +120,27 @@ fn begun_pushes_can_be_awaited_on_another_runtime() {
     runtime().block_on(try_join_all(batch)).unwrap();
     first.block_on(assert_in_order(&queue, 40));
 }
+
+/// Each round begins more pushes than the line's task sends, and drops as many, so the window never fills.
+#[tokio::test]
+async fn push_is_answered_while_others_keep_giving_up() {
+    let server = Server::start();
+    let queue = warm(&session(&server.url()).await, "q").await;
+    let begin = |count, bytes| {
+        let mut batch = numbered(&queue, count, bytes);
+        assert!(batch.iter_mut().all(|it| it.now_or_never().is_none()));
+        batch
+    };
+    let _sent_directly = begin(4, MIB);
+    let impatient = async {
+        loop {
+            let _dropped = begin(500, 0);
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::select! {
+        biased;
+        pushed = timeout(TIMEOUT, queue.push("patient", "")) => pushed.unwrap().unwrap(),
+        () = impatient => {}
+    }
+}

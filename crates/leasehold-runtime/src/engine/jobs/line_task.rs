@@ -11,8 +11,8 @@ use crate::state::{LineReceiver, LineStep};
 use crate::tokio_quirks::{spawn_for_others, unconstrained, yield_to_ready_tasks};
 
 /// The task sends this much before it lets the connection and the callers run. If the runtime rests while its caller handles
-/// each result, that leaves few pushes in flight to time out.
-const BYTES_PER_YIELD: usize = 1024 * 1024;
+/// each result, that leaves few pushes in flight to time out. Less would slow the bursts of a busy runtime.
+const BYTES_PER_YIELD: usize = 2 * 1024 * 1024;
 const PUSHES_PER_YIELD: usize = 128;
 
 pub(super) fn spawn(line: LineReceiver) {
@@ -28,6 +28,8 @@ async fn run(mut line: LineReceiver) {
             LineStep::Send(push, permit) => {
                 weight += push.bytes.max(BYTES_PER_YIELD / PUSHES_PER_YIELD);
                 in_flight.extend((push.dispatch)(Ok(permit)));
+                // If callers keep giving up, there is always room and more to send.
+                poll_immediate(in_flight.next()).await;
             }
             LineStep::Overdue(number, error) => {
                 if poll_immediate(in_flight.next()).await.flatten().is_none() {

@@ -71,6 +71,6 @@ impl Progress {
 }
 
 fn overload() -> BackendError {
-    let why = "it does not keep up with the pushes of this process";
+    let why = "it does not keep up with the pushes of this process, or their runtime is too busy";
     BackendError::new(BackendErrorKind::Unreachable, why)
 }
