@@ -25,6 +25,8 @@ pub const MANY_KEYS: &str = "jobs per second, 64 keys";
 const ROUNDS: usize = 7;
 /// For the rates with a limit beside three servers, which compete for the cores.
 const REPLICA_ROUNDS: usize = 21;
+/// On loopback, the ratios of single bursts have quartiles that are 0.25 apart.
+const NEAR_BURST_ROUNDS: usize = 41;
 const FLEET_ROUNDS: usize = 3;
 
 /// The two libraries of each round, which take turns in going first.
@@ -35,11 +37,13 @@ fn rounds(count: usize, [one, other]: [&'static str; 2]) -> impl Iterator<Item =
 pub async fn measure_bursts(table: &mut Table) -> Result<()> {
     let server = Server::start(&[]).await;
     let distant = server.behind(Duration::from_millis(50));
-    for (url, suffix) in [(server.url(), ""), (distant, ", 50 ms away")] {
+    for (url, suffix, count) in
+        [(server.url(), "", NEAR_BURST_ROUNDS), (distant, ", 50 ms away", ROUNDS)]
+    {
         for (row, jobs, bytes) in
             [("15,000 of 100 bytes", 15_000, 100), ("48 of 1 MiB", 48, 1 << 20)]
         {
-            for library in rounds(ROUNDS, [OURS, LAST_RELEASE]) {
+            for library in rounds(count, [OURS, LAST_RELEASE]) {
                 let report = Process::run(library, &url, &format!("burst {jobs} {bytes}")).await?;
                 table.add([BURSTS, &format!("{row}{suffix}"), library], report.rate(jobs));
                 server.clear().await;
