@@ -191,7 +191,8 @@ groups:
             All slots are busy, perhaps with receivers that hang. Add slots or workers. The figure is also high while
             workers catch up after a pause, an outage or a burst, and while they report that jobs could not start.
 
-      # Workers skip jobs whose payloads are lost, and then the counts agree again. So one sample is enough.
+      # Once workers have skipped lost jobs, the counts agree again. So this fires on a single sample. If they are
+      # quicker than that, only their errors show the loss.
       - alert: LeaseholdQueueDamaged
         expr: >
           max by (job, queue) (max_over_time(leasehold_queue_damaged[5m])) > 0
