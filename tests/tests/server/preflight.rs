@@ -54,8 +54,9 @@ async fn roles_and_clocks_are_judged() {
     assert_eq!(worst(&preflight(&master).await, Subject::Clock), Severity::Good);
     run_command(&replica, &["REPLICAOF", "127.0.0.1", &master.addr().port().to_string()]).await;
     assert_eq!(worst(&preflight(&replica).await, Subject::Role), Severity::Problem);
-    let seen = async || worst(&preflight(&master).await, Subject::Replicas) == Severity::Note;
-    eventually(TIMEOUT, "the master knows its replica", seen).await;
+    run_command(&master, &["CONFIG", "SET", "repl-diskless-sync-delay", "0"]).await;
+    let is_counted = async || preflight(&master).await.to_string().contains("1 replicas:");
+    eventually(TIMEOUT, "the replica has its data", is_counted).await;
     assert_says(&preflight(&master).await, Subject::Replicas, Severity::Note, "write is not set");
     master.clock().forward(600 * SECOND);
     assert_says(&preflight(&master).await, Subject::Clock, Severity::Note, "only the server's");
