@@ -1,10 +1,16 @@
 //! Uses every script of the job queue, for tests of the environment in which a session runs.
 
+use leasehold_lua::queue::Calls;
+use leasehold_lua::queue::repair::{INDEXES, START, Steps, Stray, field, stray};
+use leasehold_lua::{Call, Keys};
 use leasehold_queue::{Delivery, Failure, JobQueue, QueueOptions, Session};
 use tokio::sync::mpsc::unbounded_channel;
 
 use crate::eventually;
 use crate::scene::TIMEOUT;
+
+/// The suffixes of the Redis keys that have a queue's jobs and their indexes.
+pub const LASTING_KEYS: [&str; 5] = ["", ":jobs", ":due", ":oldest", ":failed"];
 
 const KEY: &str = "{a:b}=%\n";
 
@@ -46,4 +52,23 @@ pub async fn empty(queue: &JobQueue) {
 /// Both of these.
 pub async fn fill_and_empty(session: &Session) {
     empty(&fill(session).await).await;
+}
+
+/// Calls of every script of a repair, for an empty, paused queue. They leave one job in the key `a`.
+#[must_use]
+pub fn repair_calls(queue: &Calls, lock: &Keys, token: u64) -> Vec<Call> {
+    let mut steps = Steps::new(queue, lock, token);
+    let job = [field("a", 1_000_000_000_000_000)];
+    vec![
+        steps.store(&job, &[b"1 0 0 0 1 0\nip"]),
+        steps.scan(START, false),
+        stray(queue.jobs_key(), Stray::Scan(START)),
+        stray(queue.jobs_key(), Stray::Read(&job)),
+        steps.dead_letters(&job),
+        steps.unlist(0, "a"),
+        steps.restore(0, None, &job),
+        steps.totals(None),
+        steps.index(START),
+        steps.prune(INDEXES[0], &(0, Vec::new())),
+    ]
 }

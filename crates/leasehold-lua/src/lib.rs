@@ -49,6 +49,7 @@ pub fn scripts() -> Vec<&'static Script> {
         &list::scripts(),
         &quarantine::scripts(),
         &queue::scripts(),
+        &queue::repair::scripts(),
         &multi::scripts(),
         &together::scripts(),
     ]

@@ -3,7 +3,7 @@
 use leasehold_lua::scripts;
 
 /// The names of keys, the same in every script and every shared piece.
-const KEYS: [&str; 19] = [
+const KEYS: [&str; 20] = [
     "holds",
     "queue",
     "timeouts",
@@ -23,6 +23,7 @@ const KEYS: [&str; 19] = [
     "seen_key",
     "idle_key",
     "pause_key",
+    "hash_key",
 ];
 
 /// The lines of a script and its pieces, without comments.

@@ -21,6 +21,7 @@ fn scripts_behave_as_in_redis() {
     });
     play(50, |_, steps, _| records::play(&mut servers, steps));
     play(100, |_, steps, _| crate::job_queue::play(&mut servers, steps));
+    crate::job_queue::play_repair(&mut servers);
     crate::marker::play_refusals(&mut servers);
     let all: Vec<String> = scripts().into_iter().map(|script| sha1(script).to_owned()).collect();
     let loaded = servers.ask(cmd("SCRIPT").arg("EXISTS").arg(&all)).expect("a reply").reply;

@@ -125,6 +125,7 @@ fn scripts_keep_the_rules_and_return_integers() {
     play(200, |seed, steps, log| Story::new(&mut server, seed).play(steps, log));
     play(10, |_, steps, _| records::play(&mut server, steps));
     play(20, |_, steps, _| crate::job_queue::play(&mut server, steps));
+    crate::job_queue::play_repair(&mut server);
     marker::play_refusals(&mut server);
     if !is_quick() {
         assert_eq!(server.called, scripts().into_iter().map(Script::name).collect());

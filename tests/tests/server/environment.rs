@@ -223,6 +223,7 @@ async fn scripts_touch_only_the_keys_they_declare() {
     release_together(&server).await;
     run_a_job_and_list_it(&session).await;
     leasehold_tests::job_queue::fill_and_empty(&session).await;
+    run_repair_scripts(&session).await;
     let touch = |_| leasehold_lua::queue::touch(b"lh1:queue:{q}");
     leasehold_runtime::engine::ask(&session, touch).await.unwrap();
     leasehold::Mutex::new(&gated, "gated").unwrap().try_acquire().await.unwrap_err();
@@ -247,6 +248,17 @@ async fn scripts_touch_only_the_keys_they_declare() {
     }
     let missing: Vec<_> = scripts.values().filter(|it| !ran.contains(it.name())).collect();
     assert!(missing.is_empty(), "these never ran: {missing:?}");
+}
+
+async fn run_repair_scripts(session: &leasehold::Session) {
+    leasehold::JobQueue::new(session, "q").unwrap().pause(TIMEOUT).await.unwrap();
+    let guard = leasehold::Mutex::new(session, "q").unwrap().acquire().await.unwrap();
+    let (queue, lock) =
+        (leasehold_lua::queue::Calls::new(b"", b"q"), leasehold_tests::scene::keys("q"));
+    for call in leasehold_tests::job_queue::repair_calls(&queue, &lock, guard.fencing_token().get())
+    {
+        leasehold_runtime::engine::ask(session, |_| call).await.unwrap();
+    }
 }
 
 async fn run_a_job_and_list_it(session: &leasehold::Session) {

@@ -50,6 +50,8 @@ mod tests {
         latch/arm latch/count_down latch/leave latch/look latch/reset
         mutex/adopt mutex/force_release mutex/inspect mutex/queue mutex/release mutex/renew
         queue/clear queue/list queue/pause queue/resolve queue/status queue/touch
+        repair/dead_letters repair/index repair/prune repair/restore repair/scan repair/store
+        repair/stray repair/totals repair/unlist
         rwlock/adopt rwlock/exchange rwlock/force_release rwlock/inspect rwlock/release rwlock/renew
         semaphore/adopt semaphore/force_release semaphore/inspect semaphore/pause semaphore/release
         semaphore/renew semaphore/reset_limit semaphore/set_limit trial/commands trial/probe";

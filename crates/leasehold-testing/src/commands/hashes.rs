@@ -43,6 +43,13 @@ pub(super) fn hgetall(database: &mut Database, arguments: Arguments<'_>) -> Outc
     Ok(Reply::Map(pairs))
 }
 
+/// `HSCAN key cursor [COUNT count]` returns all fields at once, as Redis does for a small hash.
+pub(super) fn hscan(database: &mut Database, arguments: Arguments<'_>) -> Outcome {
+    let pairs = database.store.read::<Hash>(arguments[0])?.into_iter().flatten();
+    let found = pairs.flat_map(|(field, value)| [Reply::bulk(&**field), Reply::bulk(&**value)]);
+    Ok(Reply::List(vec![Reply::bulk("0"), Reply::List(found.collect())]))
+}
+
 pub(super) fn hlen(database: &mut Database, arguments: Arguments<'_>) -> Outcome {
     let hash = database.store.read::<Hash>(arguments[0])?;
     Ok(Reply::count(hash.map_or(0, Hash::len)))

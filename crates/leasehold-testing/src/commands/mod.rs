@@ -43,6 +43,7 @@ static COMMANDS: &[Command] = &[
     command("HGETALL", (1, 1), hashes::hgetall),
     command("HLEN", (1, 1), hashes::hlen),
     command("HMGET", (2, ANY), hashes::hmget),
+    command("HSCAN", (2, 4), hashes::hscan),
     add("HSET", (3, ANY), hashes::hset),
     command("INFO", (0, ANY), info::info),
     write("PERSIST", (1, 1), keys::persist),
