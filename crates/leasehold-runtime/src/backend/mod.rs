@@ -17,6 +17,7 @@
 //! - `connect` opens a connection to an `endpoint`, which has an `address` and may have rotating `credentials`.
 //!   `resolver` looks up its host name, and `identity` checks that the expected server has answered.
 //! - `commands` wraps the user's own connection or pool.
+//! - `node_list` reads `CLUSTER NODES` for operators.
 //! - `failure` classifies errors. `tls` and `diagnosis` find the causes that redis-rs does not report.
 
 mod abilities;
@@ -34,6 +35,7 @@ mod grace;
 mod health;
 mod identity;
 mod node;
+mod node_list;
 mod opening;
 mod resend;
 mod resolver;
@@ -55,6 +57,7 @@ pub(crate) use credentials::Credentials;
 pub(crate) use failure::{Failure, ReplyFuture};
 pub(crate) use grace::Grace;
 pub(crate) use health::{MAX_HEALTHY_LATENCY, ServerHealth};
+pub use node_list::{NodeList, OpenSlot};
 pub(crate) use router::{Router, key_of, twice};
 pub(crate) use script::Step;
 pub(crate) use slots::{CLUSTER_SLOTS, has_unnamed_node};

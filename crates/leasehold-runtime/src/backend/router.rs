@@ -174,6 +174,19 @@ impl Router {
         })
     }
 
+    /// Sends a call once to a server that is importing its slot.
+    pub(crate) async fn call_asking(
+        &self,
+        server: &Address,
+        call: &Call,
+    ) -> Result<Reply, Failure> {
+        let call = &Arc::new(call.clone());
+        let within = self.timeouts.response;
+        let send =
+            |node: Arc<Node>| async move { node.call(call, now()..now().plus(within), true).await };
+        self.at(server, send).await
+    }
+
     fn note_disagreement(&self, master: &Address, failure: Failure) -> Failure {
         Failure { error: self.topology.note_disagreement(master, failure.error), ..failure }
     }

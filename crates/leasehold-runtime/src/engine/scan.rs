@@ -1,15 +1,12 @@
 //! For operators: finds locks, latches and jobs by running `SCAN` on every master.
 
+use leasehold_lua::FoundName;
 use leasehold_lua::keys::LAYOUT;
-use leasehold_lua::{FoundName, Reply};
 
-use crate::backend::Address;
+use super::masters::{Master, pattern_for};
 use crate::error::BackendError;
 use crate::name::Name;
 use crate::session::Session;
-
-/// How many keys one step visits. That takes the server less than a millisecond.
-const KEYS_PER_STEP: &[u8] = b"1000";
 
 /// A lock, semaphore or latch that a [`Scan`] has found.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -29,8 +26,8 @@ pub struct Found {
 pub struct Scan {
     session: Session,
     /// The masters that are not finished yet. The last one is next.
-    masters: Vec<Address>,
-    cursor: Vec<u8>,
+    masters: Vec<Master>,
+    cursor: Option<Vec<u8>>,
     pattern: Vec<u8>,
     /// The suffix of the keys to search for; empty for an object's main key.
     suffix: &'static [u8],
@@ -42,21 +39,11 @@ impl Scan {
     /// # Errors
     /// [`BackendError`] if the masters of a cluster cannot be found, or a lazy session has not connected.
     pub async fn begin(session: &Session) -> Result<Self, BackendError> {
-        session.handle.core.check_open().await.map_err(|failure| failure.error)?;
-        let masters = session.handle.core.background.masters().await;
-        let mut pattern = Vec::new();
-        for &byte in session.prefix() {
-            if matches!(byte, b'*' | b'?' | b'[' | b']' | b'\\') {
-                pattern.push(b'\\');
-            }
-            pattern.push(byte);
-        }
-        pattern.extend_from_slice(format!("{LAYOUT}:*").as_bytes());
         Ok(Self {
             session: session.clone(),
-            masters: masters.map_err(|failure| failure.error)?,
-            cursor: b"0".to_vec(),
-            pattern,
+            masters: Master::owners(session).await?,
+            cursor: None,
+            pattern: pattern_for(&[session.prefix(), LAYOUT.as_bytes(), b":"].concat()),
             suffix: b"",
         })
     }
@@ -77,25 +64,14 @@ impl Scan {
     /// [`BackendError`] if Redis is unreachable, or refuses the call. Calling it again repeats the step.
     pub async fn step(&mut self) -> Result<Option<Vec<Found>>, BackendError> {
         let Some(master) = self.masters.last() else { return Ok(None) };
-        let words: [&[u8]; 6] =
-            [b"SCAN", &self.cursor, b"MATCH", &self.pattern, b"COUNT", KEYS_PER_STEP];
-        self.session.handle.core.opener.check()?;
-        let reply = self.session.handle.core.background.command(master, &words).await;
-        let Reply::List(parts) = reply.map_err(|failure| failure.error)? else {
-            return Err(BackendError::unexpected("SCAN replied without a list"));
-        };
-        let [Reply::Bytes(cursor), Reply::List(keys)] = &*parts else {
-            return Err(BackendError::unexpected("SCAN replied with another list"));
-        };
-        self.cursor.clone_from(cursor);
-        if self.cursor == b"0" {
+        let keys = master.scan(&mut self.cursor, &self.pattern).await?;
+        if self.cursor.is_none() {
             self.masters.pop();
         }
         Ok(Some(keys.iter().filter_map(|key| self.read(key)).collect()))
     }
 
-    fn read(&self, key: &Reply) -> Option<Found> {
-        let Reply::Bytes(key) = key else { return None };
+    fn read(&self, key: &[u8]) -> Option<Found> {
         let key = key.strip_suffix(self.suffix)?;
         let key = key.strip_suffix(b":jobs").unwrap_or(key); // A damaged job queue may have no other key.
         let FoundName { kind, group, name } = FoundName::read(self.session.prefix(), key)?;
