@@ -33,7 +33,7 @@ pub struct Status {
     /// includes that time.
     pub slot_wait: Option<Duration>,
     /// The queue's Redis keys disagree, usually after an eviction, a partial copy or an interrupted resharding. Stored jobs
-    /// may never run, and the other fields may be wrong.
+    /// may not run until you [repair](crate::JobQueue::repair) the queue, and the other fields may be wrong.
     ///
     /// This compares only counts, so it misses some damage, such as the loss of all keys.
     pub is_damaged: bool,

@@ -9,8 +9,9 @@ use ::metrics::{
     histogram, labels,
 };
 use leasehold_lua::queue::Outcome;
+use leasehold_runtime::AcquireError;
 
-use crate::error::PushError;
+use crate::error::{PushError, WorkError};
 use crate::listing::Status;
 use crate::pushed::Pushed;
 use crate::shield::shielded;
@@ -18,6 +19,7 @@ use crate::shield::shielded;
 const PUSHES: &str = "leasehold_queue_pushes_total";
 const RUNS: &str = "leasehold_queue_runs_total";
 const RUN: &str = "leasehold_queue_run_seconds";
+const ERRORS: &str = "leasehold_queue_worker_errors_total";
 const JOBS: &str = "leasehold_queue_jobs";
 const BYTES: &str = "leasehold_queue_bytes";
 const AGE: &str = "leasehold_queue_oldest_age_seconds";
@@ -34,6 +36,7 @@ impl Metrics {
             describe_counter!(PUSHES, "Pushes that have ended, by outcome.");
             describe_counter!(RUNS, "Runs of jobs that have ended, by outcome.");
             describe_histogram!(RUN, Unit::Seconds, "How long runs of jobs took.");
+            describe_counter!(ERRORS, "Errors that keep workers from running jobs, by cause.");
             describe_gauge!(JOBS, "Jobs in the queue, without dead letters.");
             describe_gauge!(BYTES, "The size of those jobs, as max_backlog counts it.");
             describe_gauge!(AGE, "The time since the oldest of those jobs was pushed.");
@@ -43,6 +46,11 @@ impl Metrics {
             describe_gauge!(DAMAGED, "1 if the Redis keys of the queue disagree.");
         });
         Self(labels!("queue" => queue.to_owned()))
+    }
+
+    /// Prometheus sees an increase only in a counter that it has seen before, and jobs are often lost all at once.
+    pub(crate) fn began_work(&self) {
+        shielded(|| counter!(ERRORS, &self.0, "cause" => "jobs_lost").increment(0));
     }
 
     pub(crate) fn pushed(&self, result: &Result<Pushed, PushError>) {
@@ -70,6 +78,23 @@ impl Metrics {
             counter!(RUNS, &self.0, "outcome" => outcome).increment(1);
             histogram!(RUN, &self.0).record(took);
         });
+    }
+
+    pub(crate) fn reported(&self, error: &WorkError) {
+        let cause = match error {
+            WorkError::Backend { .. }
+            | WorkError::Acquire { source: AcquireError::Backend { .. }, .. } => "redis_error",
+            WorkError::NotReplicated { .. } => "not_replicated",
+            WorkError::LostBeforeStart { .. } => "lock_lost",
+            WorkError::Missing { .. } => "jobs_lost",
+            WorkError::Acquire { .. }
+            | WorkError::Blocked { .. }
+            | WorkError::Dead { .. }
+            | WorkError::Failed { .. }
+            | WorkError::Lost { .. }
+            | WorkError::Suspect { .. } => return,
+        };
+        shielded(|| counter!(ERRORS, &self.0, "cause" => cause).increment(1));
     }
 
     pub(crate) fn status(&self, status: &Status) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_lua::queue::Outcome;
 
-use crate::error::PushError;
+use crate::error::{PushError, WorkError};
 use crate::listing::Status;
 use crate::pushed::Pushed;
 
@@ -15,9 +15,13 @@ impl Metrics {
         Self
     }
 
+    pub(crate) fn began_work(&self) {}
+
     pub(crate) fn pushed(&self, _result: &Result<Pushed, PushError>) {}
 
     pub(crate) fn ran(&self, _outcome: Outcome<'_>, _took: Duration) {}
+
+    pub(crate) fn reported(&self, _error: &WorkError) {}
 
     pub(crate) fn status(&self, _status: &Status) {}
 }

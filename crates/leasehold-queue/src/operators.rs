@@ -1,4 +1,4 @@
-//! Inspecting and repairing a queue.
+//! Inspecting and pausing a queue, and acting on its jobs.
 
 use std::time::Duration;
 

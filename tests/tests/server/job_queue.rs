@@ -2,6 +2,7 @@
 
 mod bursts;
 mod confirmations;
+mod repairs;
 
 use leasehold_queue::{BackendErrorKind, JobQueue, PushError, Pushed, WorkError};
 use leasehold_tests::scene::{TIMEOUT, run_command, session};

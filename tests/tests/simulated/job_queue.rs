@@ -7,6 +7,7 @@ mod isolation;
 mod operators;
 mod pushing;
 mod recipes;
+mod repair;
 mod replicas;
 mod stalls;
 mod stopping;

@@ -1,8 +1,8 @@
 //! Redis has lost or mixed up some keys of a queue.
 
-use super::*;
+use leasehold_tests::job_queue::LASTING_KEYS;
 
-const LASTING_KEYS: [&str; 5] = ["", ":jobs", ":due", ":oldest", ":failed"];
+use super::*;
 
 async fn is_damaged(scene: &Scene) -> bool {
     scene.queue.status().await.unwrap().is_damaged

@@ -1,0 +1,79 @@
+//! Rebuilds a damaged queue from its stored jobs. `PROTOCOL.md` in `leasehold-lua` explains the steps.
+//!
+//! `steps.rs` holds the lock and sends the calls. `inventory.rs` sorts the stranded jobs, `rebuild.rs` brings them back, and
+//! `import.rs` first fetches them from another node.
+
+mod import;
+mod inventory;
+mod rebuild;
+mod report;
+mod steps;
+
+use leasehold_runtime::engine::masters::Master;
+
+pub use self::report::{RepairError, RepairEvent};
+use self::steps::Repair;
+use crate::queue::JobQueue;
+
+/// Repairing damage.
+impl JobQueue {
+    /// Rebuilds the queue from its stored jobs, and returns how many it has brought back. Use it after an eviction or a
+    /// partial copy, even if [`Status::is_damaged`](crate::Status::is_damaged) shows nothing.
+    ///
+    /// **[Pause](Self::pause) the queue first.** Producers can go on. Once the repair has moved a job, the pause lasts for
+    /// seven days, so [resume](Self::resume) the queue after a success.
+    ///
+    /// Stranded jobs go in front of their key's other jobs, in the order of their pushes. No job that could still run is
+    /// deleted, and a healthy queue stays as it is. The repair works on a full server, and needs the permission `+hscan`. It
+    /// takes a few round trips for every hundred jobs, and calls `report` as it goes.
+    ///
+    /// # Not guaranteed
+    /// Newer jobs may have run already. Jobs that were running or half [cleared](Self::clear) at the time of the damage can
+    /// run again. A job that is no longer first forgets its attempts, its backoff and its block.
+    ///
+    /// # Errors
+    /// After any [`RepairError`], **repeat the repair before you resume the queue.** Half a repair would run a key's jobs out
+    /// of order.
+    ///
+    /// # Cancel safety
+    /// Dropping the future leaves the repair unfinished, as an error does.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn run(queue: leasehold_queue::JobQueue) -> Result<(), Box<dyn std::error::Error>> {
+    /// queue.pause(std::time::Duration::from_secs(3600)).await?;
+    /// let restored = queue.repair(|event| eprintln!("{event:?}")).await?;
+    /// println!("{restored} jobs are back");
+    /// queue.resume().await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn repair(
+        &self,
+        mut report: impl FnMut(RepairEvent<'_>) + Send,
+    ) -> Result<u64, RepairError> {
+        Box::pin(self.repair_from(None, &mut report)).await
+    }
+
+    /// For the command: also fetches the jobs of a `node` that is importing the queue's slot, and then removes them there.
+    ///
+    /// # Errors
+    /// As for [`repair`](Self::repair).
+    #[doc(hidden)]
+    pub async fn repair_from(
+        &self,
+        node: Option<&Master>,
+        report: &mut (dyn FnMut(RepairEvent<'_>) + Send),
+    ) -> Result<u64, RepairError> {
+        let (mut repair, guard) = Repair::begin(self, report).await?;
+        let repairing = async {
+            repair.try_scan().await?;
+            match node {
+                Some(node) => Box::pin(repair.import(node)).await,
+                None => repair.rebuild().await,
+            }
+        };
+        let repaired = repairing.await;
+        drop(guard.release().await); // If this fails, the session goes on trying.
+        repaired.map(|()| repair.restored)
+    }
+}

@@ -1,0 +1,155 @@
+//! Fetches *stray* jobs: those that a resharding has left on a node that does not own their slot.
+
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use leasehold_lua::Reply;
+use leasehold_lua::queue::numbers;
+use leasehold_lua::queue::repair::{JobPage, START, ScannedJob, Stray, stray, values};
+use leasehold_runtime::BackendError;
+use leasehold_runtime::engine::jobs;
+use leasehold_runtime::engine::masters::{Master, pattern_for};
+
+use super::inventory::Inventory;
+use super::rebuild::refill;
+use super::report::RepairError;
+use super::steps::{Repair, UNUSED_NAME, check_refusal, lock_of, needs};
+
+const MAX_REPLICA_WAIT: Duration = Duration::from_secs(10);
+
+/// The time of a job's push, and a hash of its key and id. A repair changes numbers, so they don't identify a job.
+type Identity = (u64, u64);
+
+impl Repair<'_> {
+    pub(super) async fn import(&mut self, node: &Master) -> Result<(), RepairError> {
+        let unused_key = lock_of(self.queue, UNUSED_NAME)?.keys().holds.clone();
+        let lock_keys = pattern_for(&unused_key[..unused_key.len() - UNUSED_NAME.len()]);
+        self.check_importing(node).await?;
+        needs("unlink", unlink(node, &unused_key).await)?;
+        needs("scan", node.scan(&mut None, &lock_keys).await)?;
+        needs("info", self.owner().replicas().await)?;
+        needs("wait", self.wait_for_replicas(0).await)?;
+
+        let copied = self.copy(node).await?;
+        self.rebuild().await?;
+        // A copy that has filled a gap in its key was not stranded.
+        self.restored = self.restored.max(copied);
+        let connected = self.owner().replicas().await?;
+        self.wait_for_replicas(connected).await?;
+        self.remove_stray_keys(node, &lock_keys).await
+    }
+
+    /// Stores the jobs that the owner lacks, verifies that it has all, and returns how many it has lacked.
+    async fn copy(&mut self, node: &Master) -> Result<u64, RepairError> {
+        let mut strays = needs("hscan", self.list_strays(node).await)?;
+        let mut missing = BTreeSet::from_iter(strays.0.values().copied());
+        self.remove_present(&mut missing).await?;
+        strays.0.retain(|_, identity| missing.contains(identity));
+        let count = strays.0.len() as u64;
+        // The newest go first, so that a plain repair after half an import keeps the order.
+        let mut rest = strays.0.into_keys().rev();
+        let mut batch = Vec::new();
+        while let Some(fields) = refill(&mut batch, &mut rest) {
+            let reply = self.ask_stray(node, Stray::Read(&fields)).await?;
+            let values = values(&reply).map_err(BackendError::from)?;
+            if values.is_empty() {
+                return Err(RepairError::Interrupted);
+            }
+            let [] = self.step(|steps| steps.store(&fields, &values), numbers).await?;
+            self.note_move();
+            self.checked += values.len() as u64;
+            batch.drain(..batch.len().min(values.len()));
+        }
+        self.remove_present(&mut missing).await?;
+        if missing.is_empty() { Ok(count) } else { Err(RepairError::Interrupted) }
+    }
+
+    async fn list_strays(&mut self, node: &Master) -> Result<Inventory<Identity>, RepairError> {
+        let mut strays = Inventory::new();
+        let mut cursor = Some(START.to_owned());
+        while let Some(after) = cursor {
+            let reply = self.ask_stray(node, Stray::Scan(&after)).await?;
+            let page = JobPage::decode(&reply).map_err(BackendError::from)?;
+            for job in page.jobs {
+                let identity = identity_of(&job);
+                strays.insert(job.key, job.number, identity);
+            }
+            self.checked += page.read;
+            self.report_progress();
+            cursor = Some(page.cursor).filter(|next| next != START);
+        }
+        // Nobody writes there, so the count shows whether the scan has found everything.
+        let reply = self.ask_stray(node, Stray::Count).await?;
+        let [count] = numbers(&reply).map_err(BackendError::from)?;
+        if count == strays.0.len() as u64 { Ok(strays) } else { Err(RepairError::Interrupted) }
+    }
+
+    async fn remove_present(&mut self, jobs: &mut BTreeSet<Identity>) -> Result<(), RepairError> {
+        if jobs.is_empty() {
+            return Ok(());
+        }
+        self.scan(true, |job| {
+            jobs.remove(&identity_of(&job));
+        })
+        .await
+    }
+
+    /// Waits until this many of the owner's replicas have all steps so far.
+    async fn wait_for_replicas(&mut self, count: u32) -> Result<(), RepairError> {
+        let replicas = (count, MAX_REPLICA_WAIT);
+        let session = &self.queue.shared.session;
+        let asking = jobs::ask_confirmed(session, replicas, Duration::MAX, self.steps.totals(None));
+        let answer = Box::pin(asking).await?;
+        check_refusal(&answer.reply)?;
+        answer.unconfirmed.map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    /// The keys of the queue's locks go too. `redis-cli --cluster fix` would give the slot to the node with the most keys.
+    async fn remove_stray_keys(
+        &mut self,
+        node: &Master,
+        lock_keys: &[u8],
+    ) -> Result<(), RepairError> {
+        self.check_importing(node).await?;
+        let keys = Vec::from_iter(self.queue.shared.calls.keys());
+        try_join_all(keys.into_iter().map(|key| unlink(node, key))).await?;
+        let mut cursor = None;
+        loop {
+            let keys = node.scan(&mut cursor, lock_keys).await?;
+            if !keys.is_empty() {
+                self.check_importing(node).await?;
+            }
+            try_join_all(keys.iter().map(|key| unlink(node, key))).await?;
+            self.checked += keys.len() as u64;
+            self.report_progress();
+            if cursor.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// If the node has become the owner, its keys are the queue itself.
+    async fn check_importing(&mut self, node: &Master) -> Result<(), RepairError> {
+        let key = self.queue.shared.calls.jobs_key();
+        let is_importing = node.is_importing(&stray(key, Stray::Count)).await?;
+        if is_importing && !node.owns(key) { Ok(()) } else { Err(RepairError::Interrupted) }
+    }
+
+    async fn ask_stray(&mut self, node: &Master, action: Stray<'_>) -> Result<Reply, BackendError> {
+        node.ask_importing(&stray(self.queue.shared.calls.jobs_key(), action)).await
+    }
+
+    fn owner(&self) -> Master {
+        Master::of(&self.queue.shared.session, self.queue.shared.calls.first_key())
+    }
+}
+
+async fn unlink(node: &Master, key: &[u8]) -> Result<Reply, BackendError> {
+    node.ask_importing(&stray(key, Stray::Unlink)).await
+}
+
+fn identity_of(job: &ScannedJob) -> Identity {
+    (job.pushed_us, BuildHasherDefault::<DefaultHasher>::new().hash_one((&job.key, &job.id)))
+}
