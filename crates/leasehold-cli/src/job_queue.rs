@@ -1,23 +1,22 @@
 //! `job-queue`: shows, fills and repairs the queues of `leasehold-queue`.
 
+mod edit;
 mod list;
 mod push;
 mod repair;
 mod rows;
+mod status;
 mod target;
 
 use std::time::Duration;
 
 use clap::Subcommand;
+use leasehold::JobQueue;
 use leasehold::queue::PauseError;
-use leasehold::{JobQueue, Session};
-use leasehold_lua::queue::KIND;
 
-use self::rows::{QueueRow, Queues};
 use self::target::Target;
 use crate::connect::Connection;
 use crate::failure::Failure;
-use crate::jobs::find_all;
 use crate::messages::say;
 use crate::release::NOTHING_DONE;
 use crate::report::Output;
@@ -41,13 +40,15 @@ pub(crate) enum QueueVerb {
     /// Add a job to the end of a key
     Push(push::Push),
     /// Run failed jobs now, with all their attempts, or release suspects. A dead letter goes to the end of its key
-    Retry(repair::Retry),
+    Retry(edit::Retry),
     /// Delete a failed job, so that the next job of its key can run, or delete all dead letters
-    Delete(repair::Delete),
+    Delete(edit::Delete),
     /// Delete the first job of a key, even if it has not failed or is running
-    Skip(repair::Skip),
+    Skip(edit::Skip),
     /// Delete all jobs of a key, except its dead letters
-    Clear(repair::Clear),
+    Clear(edit::Clear),
+    /// Rebuild a damaged queue from its stored jobs, after an eviction, a partial copy or a resharding
+    Repair(repair::Repair),
     /// Start no jobs for a while; running jobs finish, and pushes still work
     Pause {
         #[command(flatten)]
@@ -64,12 +65,9 @@ pub(crate) async fn run(connection: &Connection, verb: QueueVerb) -> Result<u8, 
     let session = &connection.open().await?;
     match verb {
         QueueVerb::Status { queue: Some(queue), output } => {
-            let target = Target { queue, output };
-            let queue = target.open(session)?;
-            target.hint_if_empty(&queue).await;
-            target.print_status(&queue).await
+            status::of_one(session, &Target { queue, output }).await
         }
-        QueueVerb::Status { queue: None, output } => status_of_all(session, &output).await,
+        QueueVerb::Status { queue: None, output } => status::of_all(session, &output).await,
         QueueVerb::Keys(it) => it.run(session).await,
         QueueVerb::Jobs(it) => it.run(session).await,
         QueueVerb::Failed(it) => it.run(session).await,
@@ -78,23 +76,12 @@ pub(crate) async fn run(connection: &Connection, verb: QueueVerb) -> Result<u8, 
         QueueVerb::Delete(it) => it.run(session).await,
         QueueVerb::Skip(it) => it.run(session).await,
         QueueVerb::Clear(it) => it.run(session).await,
+        QueueVerb::Repair(it) => it.run(session).await,
         QueueVerb::Pause { target, duration } => {
             pause(&target.open(session)?, &target, duration).await
         }
         QueueVerb::Resume(target) => resume(&target.open(session)?, &target).await,
     }
-}
-
-async fn status_of_all(session: &Session, output: &Output) -> Result<u8, Failure> {
-    let mut queues = Vec::new();
-    for name in find_all(session, KIND).await? {
-        let name = String::from_utf8_lossy(name.as_bytes());
-        queues.push(QueueRow::of(&name, &JobQueue::new(session, &name)?.status().await?));
-    }
-    if queues.is_empty() && !output.is_json() {
-        say("no queue has jobs or dead letters");
-    }
-    output.print(Queues { queues }, Queues::table)
 }
 
 async fn pause(queue: &JobQueue, target: &Target, duration: Duration) -> Result<u8, Failure> {
@@ -103,7 +90,8 @@ async fn pause(queue: &JobQueue, target: &Target, duration: Duration) -> Result<
         Err(PauseError::Backend(error)) => return Err(error.into()),
         Err(error) => return Err(Failure::usage(error.to_string())),
     }
-    if queue.status().await?.jobs == 0 {
+    let status = queue.status().await?;
+    if status.jobs == 0 && !status.is_damaged {
         say(format!("{:?} is paused, but has no jobs; check its name", target.queue));
     }
     target.print_status(queue).await

@@ -85,7 +85,7 @@ pub(crate) async fn run(connection: &Connection, it: Job) -> Result<u8, Failure>
 }
 
 /// The names of all objects of this kind, sorted.
-pub(crate) async fn find_all(session: &Session, kind: &str) -> Result<Vec<Name>, BackendError> {
+async fn find_all(session: &Session, kind: &str) -> Result<Vec<Name>, BackendError> {
     let mut scan = Scan::begin(session).await?;
     let mut names = Vec::<Name>::new();
     while let Some(found) = scan.step().await? {

@@ -6,7 +6,7 @@
 //!   `jobs`, `job_queue` and `doctor` are for operators.
 //! - `supervisor` runs a command for as long as a lock is held, with the help of `signals`.
 //! - `inventory` reads holders and waiters from Redis, and `report` prints them as JSON or, with `columns`, as tables.
-//!   `spelling` escapes names, and reads them back.
+//!   `spelling` escapes names, and reads them back. `resharding` finds open slots and stray keys.
 //! - `connect` opens the session, `failure` has the exit codes, and `messages` writes to standard error.
 
 mod arguments;
@@ -28,6 +28,7 @@ mod pause;
 mod program;
 mod release;
 mod report;
+mod resharding;
 mod show;
 mod signals;
 mod spelling;

@@ -125,6 +125,16 @@ impl Signals {
         }
     }
 
+    /// Waits for a signal that would have ended this process.
+    pub(crate) async fn next_fatal(&mut self) -> Signal {
+        loop {
+            let received = self.next().await;
+            if received.is_fatal() {
+                return received.signal;
+            }
+        }
+    }
+
     /// Waits for the next signal. Every poll checks for pending signals directly, so a biased `select!` sees Ctrl-C
     /// before its effects, such as the command's exit.
     pub(crate) async fn next(&mut self) -> Received {

@@ -30,6 +30,7 @@
 //!
 //! * [Server checklist](operations): persistence, sharing with a cache, permissions
 //! * [A server for job queues](queue_servers): restarts, failovers, memory
+//! * [Moving a job queue](queue_moves): resharding, stranded jobs, another server
 //! * [Addresses, TLS and credentials](tls): certificates, IAM tokens
 //! * [Cluster, Sentinel and failover](topologies): replicas, Redlock
 //! * [Quarantine](quarantine): one holder after a failover
@@ -72,6 +73,7 @@ macro_rules! pages {
         /// [owners]: owners
         /// [primitives]: primitives
         /// [quarantine]: quarantine
+        /// [queue_moves]: queue_moves
         /// [queue_recipes]: queue_recipes
         /// [queue_repair]: queue_repair
         /// [queue_servers]: queue_servers
@@ -122,6 +124,7 @@ pages! {
     cancel_safety
     hot_keys
     recipes
+    queue_moves
     queue_recipes
     owners
     runtimes

@@ -3,7 +3,8 @@
 use std::cmp::Reverse;
 
 use clap::{Args, ValueEnum};
-use leasehold::queue::{Cursor, StoredJob};
+use futures_util::{StreamExt, stream};
+use leasehold::queue::{Cursor, JobState, StoredJob};
 use leasehold::{BackendError, JobQueue, Session};
 
 use super::rows::{JobRow, Jobs, state_name};
@@ -11,6 +12,8 @@ use super::target::Target;
 use crate::failure::Failure;
 use crate::messages::say;
 use crate::spelling::unescaped;
+
+const MAX_CALLS_IN_FLIGHT: usize = 100;
 
 #[derive(Args)]
 pub(crate) struct Keys {
@@ -114,9 +117,27 @@ impl Listing {
         } else if more && !target.output.is_json() {
             say(format!("there are more than {limit} jobs; raise --limit to see them"));
         }
-        let jobs = jobs.into_iter().take(*limit).map(JobRow::of).collect();
+        let rows = stream::iter(jobs).take(*limit).map(|job| row_of(queue, job));
+        let jobs = rows.buffered(MAX_CALLS_IN_FLIGHT).collect().await;
         target.output.print(Jobs { jobs, more }, Jobs::table)
     }
+}
+
+async fn row_of(queue: &JobQueue, job: StoredJob) -> JobRow {
+    let is_abandoned = job.state == JobState::Running && is_abandoned(queue, &job).await;
+    JobRow::of(job, is_abandoned)
+}
+
+/// Whether nobody holds the lock of a running job. A user who may not read the lock still gets the listing.
+async fn is_abandoned(queue: &JobQueue, job: &StoredJob) -> bool {
+    let Ok(lock) = queue.lock(&job.key) else { return false };
+    // The run may just have ended.
+    let is_same_run = |now: StoredJob| {
+        (&now.id, now.state, now.attempts, now.crashes)
+            == (&job.id, job.state, job.attempts, job.crashes)
+    };
+    matches!(lock.is_locked().await, Ok(false))
+        && queue.first_job(&job.key).await.is_ok_and(|now| now.is_some_and(is_same_run))
 }
 
 /// The first job of a key that may have been pasted from a table.

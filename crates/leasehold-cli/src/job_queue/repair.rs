@@ -1,205 +1,154 @@
-//! `retry`, `delete`, `skip` and `clear`. Whatever deletes many jobs, or one that has not failed, matches names literally.
+//! `repair`: rebuilds a damaged queue from its stored jobs.
+
+use std::io::{Write, stderr};
+use std::time::Duration;
 
 use clap::Args;
-use futures_util::future::try_join_all;
-use leasehold::queue::{JobState, StoredJob};
-use leasehold::{BackendError, JobQueue, Session};
+use leasehold::Session;
+use leasehold::queue::{RepairError, RepairEvent};
+use leasehold_lua::queue::repair::{Stray, stray};
+use leasehold_runtime::engine::masters::{Master, OpenSlot, slot_of};
+use serde::Serialize;
 
-use super::list::{List, Pages, first_job};
-use super::target::{Target, suggest_spelling};
-use crate::failure::Failure;
+use super::target::{Target, count_jobs};
+use crate::failure::{BUSY, Failure, UNAVAILABLE};
 use crate::messages::say;
-use crate::spelling::{escaped, quoted};
+use crate::release::NOTHING_DONE;
+use crate::resharding::{first_key, open_slot_text, strays_of};
+use crate::signals::Signals;
+use crate::times::uptime;
 
-const NO_FAILED_JOB: &str = "no failed job matches, or it is running again";
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-#[derive(Args)]
-pub(crate) struct Retry {
-    #[command(flatten)]
-    target: Target,
-    /// The key of the job
-    #[arg(required_unless_present_any = ["all", "suspects"])]
-    key: Option<String>,
-    /// The id of the job, as `failed` shows it [default: all failed jobs of the key]
-    id: Option<String>,
-    /// Retry all failed jobs of the queue
-    #[arg(long, conflicts_with_all = ["key", "suspects"])]
-    all: bool,
-    /// Instead, forget the crashes of all suspects or of the key's, so that they run side by side again
-    #[arg(long)]
-    suspects: bool,
-}
-
-#[derive(Args)]
-pub(crate) struct Delete {
-    #[command(flatten)]
-    target: Target,
-    /// The key of the job
-    #[arg(required_unless_present = "dead")]
-    key: Option<String>,
-    /// The id of the job, as `failed` shows it
-    #[arg(required_unless_present = "dead")]
-    id: Option<String>,
-    /// Delete all dead letters of the queue, or of the key
-    #[arg(long, conflicts_with = "id")]
-    dead: bool,
-}
+/// After a signal, the release of the repair's lock gets this long.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 #[command(
-    after_help = "A run goes on, and keeps the key's lock. For a job that hangs: pause the queue, skip the job,\n\
-    end its run, confirm that it has stopped, and resume. force-release does not stop blocking work."
+    after_help = "Pause the queue first; producers can go on. Once a job has moved, the pause lasts for seven days.\n\
+    Resume the queue only after a repair has succeeded, or jobs can run out of order.\n\n\
+    Exit codes: 0 repaired or healthy, 1 it needs a step from you, 64 wrong arguments, 69 unfinished because of Redis,\n\
+    75 another repair or a job is still running"
 )]
-pub(crate) struct Skip {
+pub(crate) struct Repair {
     #[command(flatten)]
     target: Target,
-    /// The key of the job
-    key: String,
-    /// The id of the key's first job
-    id: String,
+    /// Also fetch the jobs that a resharding has left on this master (HOST:PORT), and then remove the queue's keys there
+    #[arg(long, value_name = "NODE")]
+    from: Option<String>,
 }
 
-#[derive(Args)]
-pub(crate) struct Clear {
-    #[command(flatten)]
-    target: Target,
-    /// The key
-    key: String,
+#[derive(Default, Serialize)]
+struct Repaired {
+    changed: u64,
+    lost: u64,
+    unblocked_keys: Vec<String>,
+    damaged: bool,
 }
 
-impl Retry {
+impl Repair {
     pub(super) async fn run(self, session: &Session) -> Result<u8, Failure> {
-        let queue = &self.target.open(session)?;
-        let id = self.id.as_deref();
-        if self.suspects {
-            let released = match &self.key {
-                Some(key) => release_suspect(queue, key, id).await?.into(),
-                None => queue.release_suspects().await?,
-            };
-            return self
-                .target
-                .print_changed(queue, "released", released, "no suspect matches")
-                .await;
-        }
-        let retried = match &self.key {
-            Some(key) => retry(queue, key, id).await?,
-            None => queue.retry_all().await?,
+        let Self { target, from } = self;
+        let queue = target.open(session)?;
+        let node = match from {
+            Some(address) => Some(importing_node(session, &target.queue, &address).await?),
+            None => None,
         };
-        let why_none = format!("{NO_FAILED_JOB}; suspects need --suspects");
-        self.target.print_changed(queue, "retried", retried, &why_none).await
-    }
-}
-
-impl Delete {
-    pub(super) async fn run(self, session: &Session) -> Result<u8, Failure> {
-        let queue = &self.target.open(session)?;
-        let Some(key) = self.key.as_ref().filter(|_| !self.dead) else {
-            let deleted = delete_dead_letters(queue, self.key.as_deref()).await?;
-            if let Some(key) = self.key.filter(|_| deleted == 0) {
-                suggest_spelling("key", &key);
+        let mut repaired = Repaired::default();
+        let mut shown_at = uptime();
+        let mut report = |event: RepairEvent<'_>| repaired.note(event, &mut shown_at);
+        let mut signals = Signals::receive()?;
+        let ended = tokio::select! {
+            ended = Box::pin(queue.repair_from(node.as_ref(), &mut report)) => Ok(ended),
+            signal = signals.next_fatal() => Err(signal),
+        };
+        if repaired.lost > 0 {
+            say(format!("skipped {} whose payloads are lost", count_jobs(repaired.lost)));
+        }
+        repaired.changed = match ended {
+            Ok(ended) => ended.map_err(failure_of)?,
+            Err(signal) => {
+                say("the repair is unfinished; repeat it before you resume the queue");
+                drop(session.shutdown(SHUTDOWN_TIMEOUT).await); // Otherwise the lock expires.
+                return Err(Failure::of_signal(signal));
             }
-            return self
-                .target
-                .print_changed(queue, "deleted", deleted, "no dead letter matches")
-                .await;
         };
-        // If a dead letter was pushed again, the newer job is the one that holds up the key.
-        let is_deleted = match find_failed(queue, key, self.id.as_deref()).await?.last() {
-            Some(job) => queue.delete(job).await?,
-            None => false,
+        repaired.damaged = queue.status().await?.is_damaged;
+        let strays = strays_of(session, &target.queue).await;
+        strays.iter().for_each(say);
+        if repaired.damaged {
+            say(
+                "the queue is still damaged, so repeat the repair; if that brings nothing back, it only counts lost jobs, \
+                 which workers will skip",
+            );
+        } else if strays.is_empty() {
+            say("the queue stays paused until you resume it");
+        }
+        target.output.print(repaired, |it| format!("brought back {}", count_jobs(it.changed)))?;
+        Ok(if strays.is_empty() { 0 } else { NOTHING_DONE })
+    }
+}
+
+impl Repaired {
+    fn note(&mut self, event: RepairEvent<'_>, shown_at: &mut Duration) {
+        let line = match event {
+            RepairEvent::Progress { checked, restored, .. }
+                if uptime() >= *shown_at + PROGRESS_INTERVAL =>
+            {
+                *shown_at = uptime();
+                format!("checked {checked} items, and brought back {}", count_jobs(restored))
+            }
+            RepairEvent::PauseExtended => {
+                "jobs have moved, so the pause now lasts for seven days; resume only after a repair has succeeded".into()
+            }
+            RepairEvent::Waiting(key) => format!("waiting for the running job of the key {key:?}"),
+            RepairEvent::Unblocked(key) => {
+                self.unblocked_keys.push(key.into());
+                format!("unblocking the key {key:?}, because its failed job is no longer first")
+            }
+            RepairEvent::Lost(count) => return self.lost += count,
+            RepairEvent::Progress { .. } | _ => return,
         };
-        let why_none = format!("{NO_FAILED_JOB}; `skip` deletes any first job");
-        self.target.print_changed(queue, "deleted", is_deleted.into(), &why_none).await
+        // `say` would drop lines if there are many.
+        drop(writeln!(stderr(), "leasehold: {line}"));
     }
 }
 
-impl Skip {
-    pub(super) async fn run(self, session: &Session) -> Result<u8, Failure> {
-        let Self { target, key, id } = &self;
-        let queue = &target.open(session)?;
-        let job = queue.first_job(key).await?.filter(|job| job.id == *id);
-        let is_skipped = match &job {
-            Some(job) => queue.skip(job).await?,
-            None => false,
-        };
-        if !is_skipped {
-            suggest_spelling("key", key);
-            suggest_spelling("id", id);
-        } else if job.is_some_and(|job| job.state == JobState::Running) {
-            let inspect =
-                format!("leasehold inspect --group={} -- {}", quoted(&target.queue), quoted(key));
-            say(format!(
-                "its run goes on, and the next job waits for its lock; to see where: {inspect}"
-            ));
-        }
-        let why_none = "the key has no first job with this id";
-        target.print_changed(queue, "skipped", is_skipped.into(), why_none).await
+/// The master at `address`, if it is ready to hand over the queue's keys. The address is not repeated, in case it is a URL
+/// with a password (I19).
+async fn importing_node(session: &Session, queue: &str, address: &str) -> Result<Master, Failure> {
+    let key = first_key(session, queue);
+    let slot = slot_of(session, &key).ok_or(Failure::usage("--from needs --cluster"))?;
+    let mut others = Master::all(session).await?;
+    others.retain(|master| !master.owns(&key));
+    let owner = Master::of(session, &key);
+    let at_owner = owner.node_list().await?;
+    let Some(node) = others.iter().find(|master| master.to_string() == address) else {
+        let others = Vec::from_iter(others.iter().map(Master::to_string)).join(", ");
+        return Err(Failure::usage(format!(
+            "--from needs a master of this cluster other than {owner}, which owns the slot {slot}: one of {others}"
+        )));
+    };
+    if at_owner.open_slots.contains(&OpenSlot::Migrating(slot)) {
+        return Err(Failure::new(NOTHING_DONE, open_slot_text(&owner, OpenSlot::Migrating(slot))));
     }
+    if !node.is_importing(&stray(&key, Stray::Count)).await? {
+        let text = format!(
+            "{node} shows its keys only while it imports their slot; send it this command, and repeat the repair: \
+             CLUSTER SETSLOT {slot} IMPORTING {}",
+            at_owner.id.escape_debug()
+        );
+        return Err(Failure::new(NOTHING_DONE, text));
+    }
+    Ok(node.clone())
 }
 
-impl Clear {
-    pub(super) async fn run(self, session: &Session) -> Result<u8, Failure> {
-        let queue = &self.target.open(session)?;
-        let deleted = queue.clear(&self.key).await?;
-        if deleted == 0 {
-            suggest_spelling("key", &self.key);
-        }
-        self.target.print_changed(queue, "deleted", deleted, "the key has no jobs").await
-    }
-}
-
-async fn release_suspect(
-    queue: &JobQueue,
-    key: &str,
-    id: Option<&str>,
-) -> Result<bool, BackendError> {
-    match first_job(queue, key).await? {
-        Some(job) if id.is_none_or(|id| job.id == id || escaped(&job.id) == id) => {
-            queue.release_suspect(&job).await
-        }
-        Some(_) | None => Ok(false),
-    }
-}
-
-/// Returns how many jobs were retried.
-async fn retry(queue: &JobQueue, key: &str, id: Option<&str>) -> Result<u64, BackendError> {
-    let mut jobs = find_failed(queue, key, id).await?;
-    if jobs.is_empty() && id.is_none() {
-        jobs.extend(first_job(queue, key).await?); // An eviction may have stranded it.
-    }
-    let mut retried = 0;
-    for job in &jobs {
-        retried += u64::from(queue.retry(job).await?);
-    }
-    Ok(retried)
-}
-
-/// Reads the failed jobs once, and returns how many it has deleted. It ends even if new dead letters keep coming.
-async fn delete_dead_letters(queue: &JobQueue, key: Option<&str>) -> Result<u64, BackendError> {
-    let at_start = queue.status().await?.dead_letters;
-    let mut pages = Pages::of(queue, List::Failed);
-    let mut deleted = 0;
-    while deleted < at_start
-        && let Some(mut jobs) = pages.next().await?
-    {
-        jobs.retain(|job| job.state == JobState::Dead && key.is_none_or(|key| job.key == key));
-        let results = try_join_all(jobs.iter().map(|job| queue.delete(job))).await?;
-        deleted += results.into_iter().map(u64::from).sum::<u64>();
-    }
-    Ok(deleted)
-}
-
-/// The failed jobs with this key and id, oldest first. If none has them exactly, they may be escaped, as in a table.
-async fn find_failed(
-    queue: &JobQueue,
-    key: &str,
-    id: Option<&str>,
-) -> Result<Vec<StoredJob>, BackendError> {
-    let matches = |its_key: &str, its_id: &str| its_key == key && id.is_none_or(|id| its_id == id);
-    let failed = || Pages::of(queue, List::Failed);
-    let exact = failed().find(usize::MAX, |job| matches(&job.key, &job.id)).await?;
-    if !exact.is_empty() {
-        return Ok(exact);
-    }
-    failed().find(usize::MAX, |job| matches(&escaped(&job.key), &escaped(&job.id))).await
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others are about the server")]
+fn failure_of(error: RepairError) -> Failure {
+    let code = match error {
+        RepairError::NotPaused => NOTHING_DONE,
+        RepairError::Busy | RepairError::StillRunning { .. } => BUSY,
+        _ => UNAVAILABLE,
+    };
+    Failure::new(code, error.to_string())
 }

@@ -24,7 +24,7 @@ pub(super) struct Queues {
 
 #[derive(Serialize)]
 pub(super) struct QueueRow {
-    name: String,
+    pub(super) name: String,
     jobs: u64,
     bytes: u64,
     keys: u64,
@@ -33,7 +33,7 @@ pub(super) struct QueueRow {
     oldest_age_ms: Option<u64>,
     resumes_in_ms: Option<u64>,
     slot_wait_ms: Option<u64>,
-    damaged: bool,
+    pub(super) damaged: bool,
 }
 
 #[derive(Serialize)]
@@ -53,6 +53,8 @@ pub(super) struct JobRow {
     attempts: u32,
     crashes: u32,
     suspect: bool,
+    /// It counts as running, but nobody holds its lock.
+    abandoned: bool,
     error: Option<String>,
     /// Escaped, because it need not be text.
     payload: String,
@@ -118,7 +120,7 @@ impl Queues {
 }
 
 impl JobRow {
-    pub(super) fn of(job: StoredJob) -> Self {
+    pub(super) fn of(job: StoredJob, abandoned: bool) -> Self {
         let state = state_name(job.state);
         let retry_in_ms =
             if let JobState::Delayed(delay) = job.state { Some(millis(delay)) } else { None };
@@ -135,6 +137,7 @@ impl JobRow {
             attempts,
             crashes,
             suspect,
+            abandoned,
             error,
             payload,
             payload_base64: BASE64_STANDARD.encode(job.payload),
@@ -151,7 +154,11 @@ impl Jobs {
                 it.key_jobs.to_string(),
                 escaped(&it.id),
                 short(it.age_ms),
-                it.retry_in_ms.map_or(it.state.into(), |ms| format!("retry in {}", short(ms))),
+                match it.retry_in_ms {
+                    Some(ms) => format!("retry in {}", short(ms)),
+                    None if it.abandoned => format!("{} (abandoned)", it.state),
+                    None => it.state.into(),
+                },
                 it.attempts.to_string(),
                 format!("{}{}", it.crashes, if it.suspect { " (suspect)" } else { "" }),
                 if start == it.payload { start.into() } else { format!("{start}…") },

@@ -40,8 +40,7 @@ impl Target {
             say(why_none);
             self.hint_if_empty(queue).await;
         }
-        let noun = if changed == 1 { "job" } else { "jobs" };
-        self.output.print(Changed { changed }, |_| format!("{verb} {changed} {noun}"))?;
+        self.output.print(Changed { changed }, |_| format!("{verb} {}", count_jobs(changed)))?;
         Ok(if changed == 0 { NOTHING_DONE } else { 0 })
     }
 
@@ -55,6 +54,10 @@ impl Target {
             suggest_spelling("queue", &self.queue);
         }
     }
+}
+
+pub(super) fn count_jobs(count: u64) -> String {
+    format!("{count} {}", if count == 1 { "job" } else { "jobs" })
 }
 
 /// Says what to type if `given` looks as if it was pasted from a table.

@@ -15,7 +15,7 @@ use crate::operators::document;
 use crate::running::PATIENCE;
 
 /// A queue with two jobs in each key, which have failed as far as they could run.
-async fn fail(server: &Server, options: QueueOptions, keys: &[&str], payload: &[u8]) {
+pub(crate) async fn fail(server: &Server, options: QueueOptions, keys: &[&str], payload: &[u8]) {
     let session = session(&server.url()).await;
     let queue = JobQueue::with_options(&session, "q", options).expect("valid").on_error(|_| {});
     for (key, id) in keys.iter().flat_map(|key| [(key, "1"), (key, "2")]) {
@@ -29,12 +29,12 @@ async fn fail(server: &Server, options: QueueOptions, keys: &[&str], payload: &[
     session.drain(PATIENCE).await.expect("a drain");
 }
 
-fn run(server: &Server, line: &str) -> (i32, String) {
+pub(crate) fn run(server: &Server, line: &str) -> (i32, String) {
     let (code, printed, _) = ended(server, &Vec::from_iter(format!("job-queue {line}").split(' ')));
     (code, printed)
 }
 
-fn read(server: &Server, line: &str) -> Value {
+pub(crate) fn read(server: &Server, line: &str) -> Value {
     document(server, &Vec::from_iter(format!("job-queue {line}").split(' ')))
 }
 
@@ -55,7 +55,7 @@ async fn output_is_escaped_and_has_the_documented_fields() {
         let expected = json!({
             "key": "Zürich\x1b[2J", "key_jobs": 2, "id": "1", "age_ms": null, "state": "blocked", "retry_in_ms": null,
             "attempts": 1, "crashes": 0, "error": "gone\n", "payload": r#""a"\\\xff\n"#,
-            "suspect": false, "payload_base64": "ImEiXP8K",
+            "suspect": false, "abandoned": false, "payload_base64": "ImEiXP8K",
         });
         assert_eq!(job, expected);
         let (_, table) = run(&server, list);

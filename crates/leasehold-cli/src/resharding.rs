@@ -1,0 +1,118 @@
+//! Finds what an interrupted resharding leaves behind: open slots, and *stray* keys on a node that does not own their slot.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use leasehold::{BackendError, Session};
+use leasehold_lua::FoundName;
+use leasehold_lua::keys::LAYOUT;
+use leasehold_lua::queue::{Calls, KIND};
+use leasehold_runtime::engine::masters::{Master, OpenSlot, pattern_for, slot_of};
+use serde::Serialize;
+use tokio::time::timeout;
+
+use crate::spelling::quoted;
+
+/// A command about one queue waits this long for masters that should have nothing to do with it.
+const OTHER_MASTER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A master that has keys of a queue, and does not own their slot.
+#[derive(Serialize)]
+pub(crate) struct Stray {
+    pub(crate) queue: String,
+    node: String,
+    slot: u16,
+}
+
+impl Stray {
+    /// `None` if the master that has keys of this queue owns them.
+    pub(crate) fn of(session: &Session, master: &Master, queue: &str) -> Option<Self> {
+        let key = first_key(session, queue);
+        let slot = slot_of(session, &key).filter(|_| !master.owns(&key))?;
+        Some(Self { queue: queue.into(), node: master.to_string(), slot })
+    }
+}
+
+impl fmt::Display for Stray {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { queue, node, slot } = self;
+        write!(
+            f,
+            "the queue {queue:?} has keys on {node}, which does not own the slot {slot}; don't restart that node, and \
+             don't send it SETSLOT STABLE; unless the slot is still migrating, pause the queue and run: \
+             leasehold job-queue repair --from {} -- {}",
+            quoted(node),
+            quoted(queue)
+        )
+    }
+}
+
+pub(crate) fn open_slot_text(master: &Master, slot: OpenSlot) -> String {
+    let state = match slot {
+        OpenSlot::Migrating(slot) => format!(
+            "the slot {slot} is migrating from {master}, and its locks and job queues stand still until the move ends"
+        ),
+        OpenSlot::Importing(slot) => format!("{master} is importing the slot {slot}"),
+    };
+    format!(
+        "{state}; if the move was interrupted, don't run `redis-cli --cluster fix` under traffic, which can strand all \
+         jobs; see \"Moving a job queue\" in the guide"
+    )
+}
+
+pub(crate) fn first_key(session: &Session, queue: &str) -> Arc<[u8]> {
+    Calls::new(session.prefix(), queue.as_bytes()).first_key().clone()
+}
+
+/// Adds the queues that have jobs, their indexes or stray keys at a master. It scans all keys there.
+pub(crate) async fn find_queues(
+    session: &Session,
+    master: &Master,
+    names: &mut BTreeSet<String>,
+) -> Result<(), BackendError> {
+    let prefix = session.prefix();
+    let pattern = pattern_for(&[prefix, format!("{LAYOUT}:{KIND}:").as_bytes()].concat());
+    let name_of = |key: &Vec<u8>| {
+        let (first_key, suffix) = key.split_at(key.iter().position(|byte| *byte == b'}')? + 1);
+        let expires = matches!(suffix, b":seen" | b":idle" | b":pause");
+        let found =
+            FoundName::read(prefix, first_key).filter(|_| !(expires && master.owns(key)))?;
+        Some(String::from_utf8_lossy(&found.name).into_owned())
+    };
+    let mut cursor = None;
+    loop {
+        names.extend(master.scan(&mut cursor, &pattern).await?.iter().filter_map(name_of));
+        if cursor.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// The stray keys of one queue, as far as the masters answer. It scans only those that have keys in the queue's slot.
+pub(crate) async fn strays_of(session: &Session, queue: &str) -> Vec<Stray> {
+    if slot_of(session, b"").is_none() {
+        return Vec::new();
+    }
+    let search = async |master: &Master| {
+        let stray = Stray::of(session, master, queue)?;
+        let mut names = BTreeSet::new();
+        if timeout(OTHER_MASTER_TIMEOUT, master.has_keys_in(stray.slot)).await.ok()?.ok()? {
+            find_queues(session, master, &mut names).await.ok()?;
+        }
+        names.contains(queue).then_some(stray)
+    };
+    let masters = Master::all(session).await.unwrap_or_default();
+    join_all(masters.iter().map(search)).await.into_iter().flatten().collect()
+}
+
+/// Says why a queue does not answer, if its slot is half moved.
+pub(crate) async fn explain_standstill(session: &Session, queue: &str) -> Option<String> {
+    let key = first_key(session, queue);
+    let slot = OpenSlot::Migrating(slot_of(session, &key)?);
+    let owner = Master::of(session, &key);
+    let list = timeout(OTHER_MASTER_TIMEOUT, owner.node_list()).await.ok()?.ok()?;
+    list.open_slots.contains(&slot).then(|| open_slot_text(&owner, slot))
+}
