@@ -191,15 +191,56 @@ groups:
             All slots are busy, perhaps with receivers that hang. Add slots or workers. The figure is also high while
             workers catch up after a pause, an outage or a burst, and while they report that jobs could not start.
 
-      # Once workers have skipped lost jobs, the counts agree again. So this fires on a single sample. If they are
-      # quicker than that, only their errors show the loss.
+      # Once workers have skipped lost jobs, the counts agree again. So this fires on a single sample.
       - alert: LeaseholdQueueDamaged
         expr: >
           max by (job, queue) (max_over_time(leasehold_queue_damaged[5m])) > 0
+          or sum by (job, queue) (increase(leasehold_queue_worker_errors_total{cause="jobs_lost"}[5m])) > 0
         labels:
           severity: critical
         annotations:
           summary: "The Redis keys of the queue {{ $labels.queue }} disagree"
           description: >
-            Stored jobs may never run. Look for an eviction, a partial copy or an interrupted resharding. Don't delete
-            the queue's keys, because they usually still contain the payloads.
+            Stored jobs may never run. End the cause, such as an eviction or a partial copy. Then pause the queue, and run
+            `leasehold job-queue repair`. Don't delete its keys, because they usually still contain the payloads.
+
+      # A worker that has stopped reports no jobs, whereas one with a long job does. `increase` misses the first run of a
+      # new process, which the last line finds.
+      - alert: LeaseholdQueueHasNoWorker
+        expr: >
+          sum by (queue) (increase(leasehold_queue_pushes_total{outcome=~"added|full"}[5m])) > 0
+          unless on (queue) max_over_time(leasehold_queue_jobs[5m]) > 0
+          unless on (queue) increase(leasehold_queue_runs_total[5m]) > 0
+          unless on (queue) (leasehold_queue_runs_total unless leasehold_queue_runs_total offset 5m)
+        for: 6m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Jobs are pushed to the queue {{ $labels.queue }}, but no worker runs them"
+          description: >
+            Start a worker, or find out why `work` has ended in a process that is still up. Check that producers and
+            workers use the same server, prefix and queue name, and that Prometheus scrapes the workers.
+
+      - alert: LeaseholdQueuePushesFail
+        expr: >
+          sum by (job, queue) (increase(leasehold_queue_pushes_total{outcome="redis_error"}[5m])) > 0
+        for: 8m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} cannot push to the queue {{ $labels.queue }}"
+          description: >
+            The errors in the service's log name the cause, such as missing replicas or a full server. `TRYAGAIN` means
+            that the queue's hash slot is half moved. Don't run `redis-cli --cluster fix` under traffic.
+
+      - alert: LeaseholdQueueWorkersFail
+        expr: >
+          sum by (job, queue, cause) (increase(leasehold_queue_worker_errors_total{cause!="jobs_lost"}[5m])) > 0
+        for: 8m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Workers of the queue {{ $labels.queue }} keep failing to start jobs ({{ $labels.cause }})"
+          description: >
+            "not_replicated": too few replicas answer. "lock_lost": Redis probably evicts keys. "redis_error": the errors
+            in the worker's log name the cause.

@@ -190,3 +190,39 @@ tests:
       - expr: ALERTS
         eval_time: 20m
         exp_samples: []
+  - name: standstills end, beside a failover and a rare job that each new process runs
+    interval: 1m
+    input_series:
+      - series: leasehold_queue_pushes_total{job="shop", queue="forgotten", outcome="added"}
+        values: "0+100x30"
+      - series: leasehold_queue_runs_total{job="sender", queue="forgotten", outcome="succeeded"}
+        values: "_x15 1+100x15"
+      - series: leasehold_queue_pushes_total{job="shop", queue="moving", outcome="redis_error"}
+        values: "0+100x15 1500x14"
+      - series: leasehold_queue_worker_errors_total{job="sender", queue="moving", cause="redis_error"}
+        values: "0+10x15 150x14"
+      - series: leasehold_queue_pushes_total{job="shop", queue="failover", outcome="redis_error"}
+        values: "0x4 50 90x24"
+      - series: leasehold_queue_worker_errors_total{job="sender", queue="failover", cause="redis_error"}
+        values: "0x4 5 9x24"
+      - series: leasehold_queue_pushes_total{job="shop", queue="rare", outcome="added"}
+        values: "1 2x2 3x2 4x23"
+      - series: leasehold_queue_runs_total{job="sender", instance="a", queue="rare", outcome="succeeded"}
+        values: "_ 1x2 stale"
+      - series: leasehold_queue_runs_total{job="sender", instance="b", queue="rare", outcome="succeeded"}
+        values: "_x4 1x2 stale"
+      - series: leasehold_queue_runs_total{job="sender", instance="c", queue="rare", outcome="succeeded"}
+        values: "_x7 1x23"
+    promql_expr_test:
+      - expr: count by (alertname, queue) (max_over_time(ALERTS{alertstate="firing"}[30m]))
+        eval_time: 30m
+        exp_samples:
+          - labels: '{alertname="LeaseholdQueueHasNoWorker", queue="forgotten"}'
+            value: 1
+          - labels: '{alertname="LeaseholdQueuePushesFail", queue="moving"}'
+            value: 1
+          - labels: '{alertname="LeaseholdQueueWorkersFail", queue="moving"}'
+            value: 1
+      - expr: ALERTS
+        eval_time: 30m
+        exp_samples: []

@@ -1,10 +1,10 @@
 //! Puts locks under load and serves their metrics to Prometheus: customers who wait for a product and sometimes give up,
-//! reports that share two permits, readers and a writer of a catalogue, bursts of mail that are throttled, and two jobs
-//! that keep losing their locks.
+//! reports that share two permits, readers and a writer of a catalogue, bursts of mail that are throttled, two jobs
+//! that keep losing their locks, and a queue of webhooks.
 //!
 //! ```toml
 //! [dependencies]
-//! leasehold = { path = "../leasehold/crates/leasehold", features = ["metrics", "mutex", "rwlock", "semaphore"] }
+//! leasehold = { path = "../leasehold/crates/leasehold", features = ["metrics", "mutex", "queue", "rwlock", "semaphore"] }
 //! metrics-exporter-prometheus = { version = "0.19", default-features = false, features = ["http-listener"] }
 //! tokio = { version = "1", features = ["full"] }
 //! ```
@@ -16,7 +16,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use leasehold::{LockOptions, Mutex, RwLock, Semaphore, Session};
+use leasehold::{JobQueue, LockOptions, Mutex, RwLock, Semaphore, Session};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
@@ -61,6 +61,8 @@ async fn load(session: &Session) {
     start(&mut tasks, session, 1, send_a_newsletter);
     start(&mut tasks, session, 1, export_until_the_operator_intervenes);
     start(&mut tasks, session, 1, hang_in_an_import);
+    start(&mut tasks, session, 1, push_a_webhook);
+    start(&mut tasks, session, 1, send_webhooks);
     tasks.join_all().await;
 }
 
@@ -153,6 +155,20 @@ async fn hang_in_an_import(session: Session, _: u64) -> Result<(), Error> {
     let options = LockOptions::default().class("import").lease(SECOND).hold_at_most(3 * SECOND);
     let guard = Mutex::with_options(&session, "import", options)?.acquire().await?;
     Ok(guard.while_held(std::future::pending()).await?)
+}
+
+async fn push_a_webhook(session: Session, round: u64) -> Result<(), Error> {
+    work(round, 200 * MS).await;
+    let queue = JobQueue::new(&session, "example-webhooks")?;
+    Ok(queue.push(&format!("customer:{}", round % 5), "an invoice was paid").await?)
+}
+
+async fn send_webhooks(session: Session, _: u64) -> Result<(), Error> {
+    let send = async |_| {
+        sleep(150 * MS).await;
+        Ok(())
+    };
+    Ok(JobQueue::new(&session, "example-webhooks")?.work(2, send).await?)
 }
 
 /// Sleeps for a time that is below `most` and differs from round to round.

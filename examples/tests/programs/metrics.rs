@@ -44,7 +44,7 @@ async fn promtool(arguments: &[&str]) -> String {
 #[ignore = "needs Prometheus"]
 async fn alert_rules_pass_their_tests() {
     promtool(&["check", "config", "prometheus.yml"]).await;
-    promtool(&["check", "rules", "alerts.yml"]).await;
+    promtool(&["check", "rules", "alerts.yml", "quiet_queues.yml"]).await;
     promtool(&["test", "rules", "alerts_test.yml"]).await;
 }
 

@@ -16,3 +16,4 @@ mod releases;
 mod rights;
 mod roles;
 mod snapshot;
+mod standstills;

@@ -48,6 +48,9 @@ const EXITS: &[&str] = &[
     "leasehold job-queue delete a --dead",
     "leasehold job-queue push e b c",
     "leasehold job-queue push e b c --wait-replicas 1",
+    "leasehold job-queue repair a",
+    "leasehold job-queue repair a --from b",
+    "leasehold job-queue pause f 1h && leasehold job-queue repair f",
     "leasehold job-queue resume a",
     "leasehold job-queue pause a 1",
     "leasehold lock a",
@@ -90,7 +93,7 @@ const RUNNERS: [&str; 6] = [
 ];
 
 /// Subcommands that print JSON.
-const REPORTS: [&str; 11] = [
+const REPORTS: [&str; 12] = [
     "ls",
     "inspect c",
     "queue c",
@@ -101,6 +104,7 @@ const REPORTS: [&str; 11] = [
     "job-queue status c",
     "job-queue push e b c",
     "job-queue jobs e b",
+    "job-queue repair f",
     "doctor",
 ];
 

@@ -3,7 +3,7 @@
 //! | Command | Answer |
 //! |---|---|
 //! | `push KEY ID` | `Added` or `Known` |
-//! | `work FILE` | `ok`; from now on, it runs jobs, and writes `KEY ID ATTEMPT PID` into the file for each |
+//! | `work FILE` | `ok`; from now on, it runs jobs, and writes `KEY ID ATTEMPT PID` into the file for each. Those of the key `x` fail |
 //! | `throttle FILE` | the same, but it writes `KEY MILLISECONDS`, and has each job retried after 100 ms |
 //! | `fail`, `bury` | `ok`; from now on, it runs jobs, which fail as their keys say. `bury` makes dead letters |
 //! | `status` | `JOBS BYTES KEYS BLOCKED DEAD IS_PAUSED` |
@@ -72,6 +72,9 @@ fn payload_of(id: &str) -> Vec<u8> {
 }
 
 async fn record(job: Delivery, log: Arc<File>) -> std::result::Result<(), Failure> {
+    if job.key() == "x" {
+        return Err("it fails".into());
+    }
     assert_eq!(job.payload(), payload_of(job.id()));
     tokio::time::sleep(Duration::from_millis(10)).await;
     // One write, so that the lines of several processes do not mix.
