@@ -41,7 +41,7 @@ impl JobQueue {
     /// # Examples
     /// ```no_run
     /// # async fn run(queue: leasehold_queue::JobQueue) -> Result<(), Box<dyn std::error::Error>> {
-    /// queue.pause(std::time::Duration::from_secs(3600)).await?;
+    /// queue.pause(std::time::Duration::from_secs(7 * 24 * 3600)).await?;
     /// let restored = queue.repair(|event| eprintln!("{event:?}")).await?;
     /// println!("{restored} jobs are back");
     /// queue.resume().await?;

@@ -193,6 +193,23 @@ async fn jobs_are_fetched_from_a_former_owner() {
     scene.assert_runs(&[0, 1, 2, 3, 4]).await;
 }
 
+/// The owner is a promoted replica that lacks the last pushes, so it gives their numbers to new jobs.
+#[tokio::test]
+async fn pushes_to_an_outdated_owner_overwrite_no_fetched_job() {
+    let scene = Scene::start(0).await;
+    scene.push(0..2).await;
+    let keys = LASTING_KEYS[..4].iter().map(|it| format!("{MAIN}{it}"));
+    let dumps =
+        Vec::from_iter(keys.map(|key| (ask::<Vec<u8>>(scene.owner(), ("DUMP", &key)), key)));
+    scene.push(2..40).await;
+    scene.strand(&LASTING_KEYS).await;
+    dumps.into_iter().for_each(|(dump, key)| ask(scene.owner(), ("RESTORE", key, 0, dump)));
+    scene.push(40..41).await;
+    tokio::join!(scene.push(41..90), scene.follow_guide("--from"));
+    scene.work();
+    scene.assert_runs(&Vec::from_iter(0..90)).await;
+}
+
 #[tokio::test]
 async fn any_keys_may_be_on_the_wrong_node() {
     let scene = Scene::start(0).await;

@@ -19,18 +19,18 @@ local function renumber(key, from, to)
   redis.call('HDEL', jobs_key, field_of(key, from))
 end
 
--- A number that is most likely unused. Neighbours stay neighbours, so they keep their order.
-local function far_below(number)
-  assert(number + 0 > NUMBER_GAP, 'no number is left for a job')
-  return text(number - NUMBER_GAP)
+-- An unused number far below `number`, and below the entry. Neighbours stay neighbours, so the search is short.
+local function spare_number(key, number, entry)
+  repeat
+    assert(number + 0 > NUMBER_GAP, 'no number is left for a job')
+    number = text(number - NUMBER_GAP)
+  until number + 0 < entry.head + 0 and not is_stored(key, number)
+  return number
 end
 
 -- A dead letter has to stay below the first job of its key. Otherwise a worker would run it, or a push overwrite it.
 local function move_dead_letter(key, number, job, entry)
-  local spare = number
-  repeat
-    spare = far_below(spare)
-  until spare + 0 < entry.head + 0 and not is_stored(key, spare)
+  local spare = spare_number(key, number, entry)
   local failed_at = redis.call('ZSCORE', failed_key, field_of(key, number)) or job.pushed
   renumber(key, number, spare)
   redis.call('ZADD', failed_key, failed_at, field_of(key, spare))

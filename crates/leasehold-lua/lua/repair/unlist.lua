@@ -11,6 +11,7 @@ local floor = tonumber(ARGV[3])
 local key = ARGV[4]
 
 --#include repair_step
+--#include renumber
 --#include first_job
 
 allow_writes()
@@ -20,6 +21,10 @@ if refusal then return refusal end
 local entry, totals = read_entry(key)
 if not entry then return { 0 } end
 extend_pause()
+-- Consecutive numbers would keep their order, but the entry's last jobs may be newer than those above it.
+if is_stored(key, entry.tail) then
+  renumber(key, entry.tail, spare_number(key, entry.tail, entry))
+end
 local jobs = entry.tail - entry.head
 add(totals, 'jobs', -jobs)
 add(totals, 'bytes', -entry.bytes)

@@ -32,8 +32,13 @@ impl Repair<'_> {
         needs("info", self.owner().replicas().await)?;
         needs("wait", self.wait_for_replicas(0).await)?;
 
-        let copied = self.copy(node).await?;
+        let strays = needs("hscan", self.list_strays(node).await)?;
+        let all = Vec::from_iter(strays.0.values().copied());
+        let copied = self.copy(node, strays).await?;
         self.rebuild().await?;
+        if !self.missing_at_owner(all).await?.is_empty() {
+            return Err(RepairError::Interrupted);
+        }
         // A copy that has filled a gap in its key was not stranded.
         self.restored = self.restored.max(copied);
         let connected = self.owner().replicas().await?;
@@ -41,11 +46,13 @@ impl Repair<'_> {
         self.remove_stray_keys(node, &lock_keys).await
     }
 
-    /// Stores the jobs that the owner lacks, verifies that it has all, and returns how many it has lacked.
-    async fn copy(&mut self, node: &Master) -> Result<u64, RepairError> {
-        let mut strays = needs("hscan", self.list_strays(node).await)?;
-        let mut missing = BTreeSet::from_iter(strays.0.values().copied());
-        self.remove_present(&mut missing).await?;
+    /// Stores the jobs that the owner lacks, and returns their number.
+    async fn copy(
+        &mut self,
+        node: &Master,
+        mut strays: Inventory<Identity>,
+    ) -> Result<u64, RepairError> {
+        let missing = self.missing_at_owner(strays.0.values().copied().collect()).await?;
         strays.0.retain(|_, identity| missing.contains(identity));
         let count = strays.0.len() as u64;
         // The newest go first, so that a plain repair after half an import keeps the order.
@@ -62,8 +69,7 @@ impl Repair<'_> {
             self.checked += values.len() as u64;
             batch.drain(..batch.len().min(values.len()));
         }
-        self.remove_present(&mut missing).await?;
-        if missing.is_empty() { Ok(count) } else { Err(RepairError::Interrupted) }
+        Ok(count)
     }
 
     async fn list_strays(&mut self, node: &Master) -> Result<Inventory<Identity>, RepairError> {
@@ -86,14 +92,15 @@ impl Repair<'_> {
         if count == strays.0.len() as u64 { Ok(strays) } else { Err(RepairError::Interrupted) }
     }
 
-    async fn remove_present(&mut self, jobs: &mut BTreeSet<Identity>) -> Result<(), RepairError> {
-        if jobs.is_empty() {
-            return Ok(());
+    async fn missing_at_owner(
+        &mut self,
+        jobs: Vec<Identity>,
+    ) -> Result<BTreeSet<Identity>, RepairError> {
+        let mut missing = BTreeSet::from_iter(jobs);
+        if !missing.is_empty() {
+            self.scan(true, |job| _ = missing.remove(&identity_of(&job))).await?;
         }
-        self.scan(true, |job| {
-            jobs.remove(&identity_of(&job));
-        })
-        .await
+        Ok(missing)
     }
 
     /// Waits until this many of the owner's replicas have all steps so far.

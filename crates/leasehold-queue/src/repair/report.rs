@@ -31,7 +31,7 @@ const REPEAT: &str = "repeat the repair before you resume the queue";
 #[non_exhaustive]
 pub enum RepairError {
     /// The queue is not paused, or its pause has ended meanwhile.
-    #[error("the queue is not paused; pause it, and {REPEAT}")]
+    #[error("the queue is not paused, or redis has evicted its pause; pause it, and {REPEAT}")]
     NotPaused,
     /// Another repair of this queue is running, or was killed less than a lease ago. Nothing has changed.
     #[error(

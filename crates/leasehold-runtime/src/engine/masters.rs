@@ -39,7 +39,6 @@ pub fn pattern_for(start: &[u8]) -> Vec<u8> {
     pattern
 }
 
-#[expect(clippy::missing_errors_doc, reason = "all fail if Redis is unreachable or refuses a call")]
 impl Master {
     /// Looks up the masters that own slots.
     pub(super) async fn owners(session: &Session) -> Result<Vec<Self>, BackendError> {

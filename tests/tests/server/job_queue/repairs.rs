@@ -1,5 +1,7 @@
 //! `JobQueue::repair` with the scans, snapshots and permissions of a real server.
 
+#![expect(clippy::unwrap_used, reason = "the helpers are part of the tests")]
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -186,4 +188,21 @@ async fn keys_from_different_moments_are_reconciled() {
         assert_eq!(runs, Vec::from_iter(is_dead.into_keys()), "{round}");
         assert_eq!(ask::<u32>(&server, ("EXISTS", &keys[..])), 0, "{round}");
     }
+}
+
+/// The last push overwrites a job, and gets a lower number than earlier ones.
+#[tokio::test]
+async fn pushes_to_an_outdated_entry_stay_last() {
+    let server = Server::start();
+    let queue = open(&server.url()).await;
+    queue.push_once("a", "0", "").await.unwrap();
+    let outdated: Vec<u8> = ask(&server, ("DUMP", MAIN));
+    for id in ["overwritten", "1", "2"] {
+        queue.push_once("a", id, "").await.unwrap();
+    }
+    ask::<()>(&server, ("RESTORE", MAIN, 0, outdated, "REPLACE"));
+    queue.push_once("a", "3", "").await.unwrap();
+    queue.pause(HOUR).await.unwrap();
+    assert_eq!(queue.repair(|_| {}).await.unwrap(), 2);
+    assert_order(&queue, 4).await;
 }
