@@ -244,3 +244,24 @@ groups:
           description: >
             "not_replicated": too few replicas answer. "lock_lost": Redis probably evicts keys. "redis_error": the errors
             in the worker's log name the cause.
+
+      # A partition is called NAME.INDEXofCOUNT.SALT. A plain queue of that name counts too.
+      - alert: LeaseholdQueueCountsDiffer
+        expr: >
+          count by (name) (count by (name, partitions) (
+            label_replace(
+              label_replace(
+                sum by (queue) (increase(leasehold_queue_pushes_total[2m])) > 0
+                or max by (queue) (leasehold_queue_jobs) > 0,
+                "partitions", "$1", "queue", ".+[.][0-9]+of([0-9]+)[.][0-9]+"
+              ),
+              "name", "$1", "queue", "(.+?)(?:[.][0-9]+of[0-9]+[.][0-9]+)?"
+            )
+          )) > 1
+        labels:
+          severity: warning
+        annotations:
+          summary: "The queue {{ $labels.name }} is in use with different counts of partitions"
+          description: >
+            Jobs of one key can run side by side and out of order. Give all processes the same count. This is expected
+            while you change the count by the guide's steps, with the new partitions paused.

@@ -226,3 +226,29 @@ tests:
       - expr: ALERTS
         eval_time: 30m
         exp_samples: []
+  - name: two counts of partitions, beside a queue with one
+    interval: 30s
+    input_series:
+      - series: leasehold_queue_pushes_total{job="shop", queue="mixed.0of12.7"}
+        values: "0+9x8 72x11"
+      - series: leasehold_queue_pushes_total{job="shop", queue="mixed.0of16.3"}
+        values: "0+9x20"
+      - series: leasehold_queue_jobs{job="shop", queue="plain"}
+        values: "5x8 0x11"
+      - series: leasehold_queue_pushes_total{job="shop", queue="plain.1of2.0"}
+        values: "0+9x20"
+      - series: leasehold_queue_pushes_total{job="shop", queue="even.0of12.7"}
+        values: "0+9x20"
+      - series: leasehold_queue_pushes_total{job="shop", queue="even.1of12.40"}
+        values: "0+9x20"
+    promql_expr_test:
+      - expr: count by (alertname, name) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - labels: '{alertname="LeaseholdQueueCountsDiffer", name="mixed"}'
+            value: 1
+          - labels: '{alertname="LeaseholdQueueCountsDiffer", name="plain"}'
+            value: 1
+      - expr: ALERTS
+        eval_time: 10m
+        exp_samples: []

@@ -20,6 +20,8 @@ pub mod reply;
 pub mod rwlock;
 pub mod script;
 pub mod semaphore;
+#[doc(hidden)]
+pub mod slots;
 pub mod terms;
 pub mod together;
 pub mod trial;

@@ -13,6 +13,8 @@ use leasehold_runtime::{FencingToken, Owner};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
+use crate::worker::Slot;
+
 /// A shorter delay would let a job spin, since it uses no attempt.
 const MIN_DELAY: Duration = Duration::from_millis(10);
 const MAX_DELAY: Duration = Duration::from_secs(24 * 3600);
@@ -55,7 +57,7 @@ pub(crate) struct KeyHold {
     /// The worker has dropped a handler's future.
     pub(crate) is_stopped: AtomicBool,
     /// The worker's slot, and for a suspect the session's permit.
-    pub(crate) permits: (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>),
+    pub(crate) permits: (Slot, Option<OwnedSemaphorePermit>),
 }
 
 impl Delivery {

@@ -31,7 +31,7 @@ pub use leasehold_multi_lock::{
 #[cfg(feature = "mutex")]
 pub use leasehold_mutex::{self as mutex, Mutex, MutexGuard, PassingMutex, PassingMutexGuard};
 #[cfg(feature = "queue")]
-pub use leasehold_queue::{self as queue, JobQueue, QueueOptions};
+pub use leasehold_queue::{self as queue, JobQueue, PartitionedQueue, QueueOptions};
 #[cfg(feature = "rwlock")]
 pub use leasehold_rwlock::{self as rwlock, ReadGuard, RwLock, WriteGuard};
 #[cfg(feature = "semaphore")]

@@ -35,6 +35,8 @@ pub(crate) struct World {
     pub(crate) quarantine: Option<Duration>,
     /// How many replicas a job queue waits for.
     pub(crate) queue_replicas: u32,
+    /// How many partitions it has, if any.
+    pub(crate) partitions: Option<usize>,
     pub(crate) overload: Option<Overload>,
     pub(crate) network: Network,
     pub(crate) deployment: Arc<Deployment>,
@@ -77,6 +79,7 @@ impl World {
                 1 => 1,
                 _ => group - 1,
             },
+            partitions: (primitive == Primitive::JobQueue && seed % 29 < 10).then_some(3),
             overload: None,
             network,
             server: deployment.servers()[0].clone(),
@@ -137,8 +140,12 @@ impl World {
         if let Deployment::Replicated(group) = &*self.deployment { Some(group) } else { None }
     }
 
-    /// The slots of the lock, or of the members of a multi-lock.
+    /// The slots of the lock, of the members of a multi-lock, or of the partitions of a queue.
     pub(crate) fn slots(&self) -> Vec<u16> {
+        if let Some(count) = self.partitions {
+            let names = leasehold_lua::queue::partitions::names(LOCK, count);
+            return names.iter().map(|name| slot_of(self.primitive.key(name).as_bytes())).collect();
+        }
         let count = if self.primitive == Primitive::MultiLock { LOCKS.len() } else { 1 };
         LOCKS[..count].iter().map(|name| slot_of(self.primitive.key(name).as_bytes())).collect()
     }
@@ -241,7 +248,7 @@ impl World {
         } else {
             Vec::new()
         };
-        let tag = format!("{{{LOCK}}}");
+        let tag = format!("{{{LOCK}{}", if self.partitions.is_some() { '.' } else { '}' });
         servers
             .iter()
             .flat_map(Server::snapshot)

@@ -124,6 +124,8 @@ fn play_with(server: &mut dyn Redis, most_skipped: usize, steps: &[u64]) -> Outc
         story.act(&mut random)?;
         story.compare().map_err(|problem| format!("{problem}\nafter {:#?}", story.past))?;
     }
+    ask(story.server, &story.calls.wake())?;
+    story.compare()?;
     let before = story.server.ask(&cmd("PING"))?.data;
     ask(story.server, &queue::touch(story.calls.first_key()))?;
     same(&story.server.ask(&cmd("PING"))?.data, &before)

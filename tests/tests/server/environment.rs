@@ -224,6 +224,8 @@ async fn scripts_touch_only_the_keys_they_declare() {
     run_a_job_and_list_it(&session).await;
     leasehold_tests::job_queue::fill_and_empty(&session).await;
     run_repair_scripts(&session).await;
+    let wake = |_| leasehold_lua::queue::Calls::new(b"", b"q").wake();
+    leasehold_runtime::engine::ask(&session, wake).await.unwrap();
     let touch = |_| leasehold_lua::queue::touch(b"lh1:queue:{q}");
     leasehold_runtime::engine::ask(&session, touch).await.unwrap();
     leasehold::Mutex::new(&gated, "gated").unwrap().try_acquire().await.unwrap_err();
@@ -251,13 +253,14 @@ async fn scripts_touch_only_the_keys_they_declare() {
 }
 
 async fn run_repair_scripts(session: &leasehold::Session) {
-    leasehold::JobQueue::new(session, "q").unwrap().pause(TIMEOUT).await.unwrap();
-    let guard = leasehold::Mutex::new(session, "q").unwrap().acquire().await.unwrap();
+    leasehold::JobQueue::new(session, "q").expect("legal").pause(TIMEOUT).await.expect("a reply");
+    let guard =
+        leasehold::Mutex::new(session, "q").expect("legal").acquire().await.expect("a reply");
     let (queue, lock) =
         (leasehold_lua::queue::Calls::new(b"", b"q"), leasehold_tests::scene::keys("q"));
     for call in leasehold_tests::job_queue::repair_calls(&queue, &lock, guard.fencing_token().get())
     {
-        leasehold_runtime::engine::ask(session, |_| call).await.unwrap();
+        leasehold_runtime::engine::ask(session, |_| call).await.expect("a reply");
     }
 }
 

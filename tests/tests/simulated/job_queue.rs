@@ -5,6 +5,7 @@ mod damage;
 mod failures;
 mod isolation;
 mod operators;
+mod partitions;
 mod pushing;
 mod recipes;
 mod repair;

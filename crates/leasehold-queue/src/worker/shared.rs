@@ -1,5 +1,6 @@
-//! What the loop and the turns of one call of `work` share.
+//! What the loop and the turns of one queue or partition share.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -24,25 +25,27 @@ pub(super) type Handler = dyn Fn(Delivery) -> BoxFuture<'static, Result<(), Fail
 pub(super) struct Worker {
     pub(super) queue: JobQueue,
     pub(super) slots: Slots,
-    pub(super) handler: Box<Handler>,
+    pub(super) handler: Arc<Handler>,
     pub(super) repeats: Repeats,
     /// The slot that has reported its stall holds this while it rests.
     reporter: Mutex<()>,
 }
 
 impl Worker {
-    pub(super) fn new(queue: JobQueue, slots: Slots, handler: Box<Handler>) -> Self {
+    pub(super) fn new(queue: JobQueue, slots: Slots, handler: Arc<Handler>) -> Self {
         Self { queue, slots, handler, repeats: Repeats::new(), reporter: Mutex::new(()) }
     }
 
     /// Reports and counts the failure of a call, and sleeps. The server's return cuts the sleep short.
     pub(super) async fn back_off(&self, error: BackendError, failures: &mut u32) {
+        self.slots.set_stalled(true);
         self.queue.report_backend(error);
         timeout(Backoff::OF_CALLS.delay(*failures), engine::reconnected(self.session())).await.ok();
         *failures = failures.saturating_add(1);
     }
 
     pub(super) async fn rest(&self) {
+        self.slots.set_stalled(true);
         engine::pause(self.session(), REST_TIME).await.ok();
     }
 

@@ -11,6 +11,8 @@ use leasehold_runtime::ConfigError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
+use super::pool::Pool;
+
 const MAX_SLOTS: u32 = 1_000_000;
 const MAX_PARKED_TURNS: usize = 64;
 
@@ -20,34 +22,84 @@ const PARK_AFTER: Duration = Duration::from_millis(10);
 /// A parked turn holds its lock while it waits for a slot again, although other workers may be idle.
 const MAX_SLOT_WAIT: Duration = Duration::from_secs(30);
 
-pub(super) type Slot = OwnedSemaphorePermit;
+/// A job that has arrived without a permit of the pool waits this long for one. Then it is put back.
+const MAX_POOL_WAIT: Duration = Duration::from_secs(1);
+
+pub(crate) struct Slot {
+    _own: OwnedSemaphorePermit,
+    pooled: Mutex<Option<OwnedSemaphorePermit>>,
+}
+
+impl Slot {
+    fn new(own: OwnedSemaphorePermit, pooled: Option<OwnedSemaphorePermit>) -> Self {
+        Self { _own: own, pooled: Mutex::new(pooled) }
+    }
+
+    /// Lets other partitions use it. The turn still counts, so `work` waits until its result is recorded.
+    pub(super) fn lend(&self) {
+        *self.pooled() = None;
+    }
+
+    fn pooled(&self) -> MutexGuard<'_, Option<OwnedSemaphorePermit>> {
+        self.pooled.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 pub(super) struct Slots {
     count: u32,
     free: Arc<Semaphore>,
+    /// `None` for a plain queue.
+    pool: Option<Pool>,
     parked: KeySet,
     /// The keys whose jobs this worker has claimed.
     pub(super) claimed: KeySet,
 }
 
 impl Slots {
-    pub(super) fn new(slots: usize) -> Result<Self, ConfigError> {
+    /// One for each of the `queues`, which share the `slots`.
+    pub(super) fn for_queues(slots: usize, queues: usize) -> Result<Vec<Self>, ConfigError> {
         let Ok(count @ 1..=MAX_SLOTS) = u32::try_from(slots) else {
             return Err(ConfigError::new("slots", "1 to 1,000,000", slots));
         };
-        Ok(Self {
+        let with = |pool| Self {
             count,
             free: Arc::new(Semaphore::new(slots)),
+            pool: (queues > 1).then_some(pool),
             parked: KeySet::default(),
             claimed: KeySet::default(),
-        })
+        };
+        Ok(Pool::shared(slots, queues).map(with).collect())
     }
 
     /// Waits for a slot, and returns up to `most` that are free then.
     pub(super) async fn take_free(&self, most: usize) -> Vec<Slot> {
         let first = self.free.clone().acquire_owned().await;
         let others = from_fn(|| self.free.clone().try_acquire_owned().ok());
-        first.into_iter().chain(others).take(most).collect()
+        let own = first.into_iter().chain(others).take(most);
+        let Some(pool) = &self.pool else { return own.map(|own| Slot::new(own, None)).collect() };
+        let pooled = pool.take_for_pick().await;
+        own.zip(pooled).map(|(own, pooled)| Slot::new(own, pooled)).collect()
+    }
+
+    /// Redis has returned a job for this slot, which ends a stall. Returns whether the pool has room for that job.
+    pub(super) async fn admit(&self, slot: &Slot) -> bool {
+        let Some(pool) = &self.pool else { return true };
+        pool.set_stalled(false);
+        if slot.pooled().is_none() {
+            let permit = timeout(MAX_POOL_WAIT, pool.take()).await;
+            *slot.pooled() = permit.ok().flatten();
+        }
+        slot.pooled().is_some()
+    }
+
+    pub(super) fn is_pooled(&self) -> bool {
+        self.pool.is_some()
+    }
+
+    pub(super) fn set_stalled(&self, is_stalled: bool) {
+        if let Some(pool) = &self.pool {
+            pool.set_stalled(is_stalled);
+        }
     }
 
     /// Frees a turn's slot during a long `wait`, and takes one again. `None` ends the turn; its key is due again within a second.
@@ -64,7 +116,7 @@ impl Slots {
         }
         drop(slot);
         let awaited = wait.await?;
-        let slot = timeout(MAX_SLOT_WAIT, self.free.clone().acquire_owned()).await.ok()?.ok()?;
+        let slot = timeout(MAX_SLOT_WAIT, self.take_free(1)).await.ok()?.pop()?;
         Some((awaited, slot))
     }
 

@@ -49,7 +49,7 @@ mod tests {
         fair/cancel job/look job/write operator/glance operator/list quarantine/marker together
         latch/arm latch/count_down latch/leave latch/look latch/reset
         mutex/adopt mutex/force_release mutex/inspect mutex/queue mutex/release mutex/renew
-        queue/clear queue/list queue/pause queue/resolve queue/status queue/touch
+        queue/clear queue/list queue/pause queue/resolve queue/status queue/touch queue/wake
         repair/dead_letters repair/index repair/prune repair/restore repair/scan repair/store
         repair/stray repair/totals repair/unlist
         rwlock/adopt rwlock/exchange rwlock/force_release rwlock/inspect rwlock/release rwlock/renew

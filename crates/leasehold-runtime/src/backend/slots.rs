@@ -1,38 +1,18 @@
-//! The slots of a cluster: which slot a key has, and which server is the master of a slot.
+//! The slots of a cluster: which server is the master of a slot.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use leasehold_lua::Reply;
+use leasehold_lua::slots::SLOTS;
+pub(super) use leasehold_lua::slots::slot_of;
 
 use super::address::Address;
 
 /// The command that asks a node for its slot map.
 pub(crate) const CLUSTER_SLOTS: [&[u8]; 2] = [b"CLUSTER", b"SLOTS"];
 
-const MAX_SLOT: u16 = 16_383;
-
-/// The slot of a key: a checksum of its hash tag, or of the whole key if it has none.
-pub(super) fn slot_of(key: &[u8]) -> u16 {
-    crc16(hash_tag(key)) % (MAX_SLOT + 1)
-}
-
-/// The text between the first pair of braces, unless it is empty.
-fn hash_tag(key: &[u8]) -> &[u8] {
-    let tag = key.iter().position(|byte| *byte == b'{').and_then(|brace| {
-        let rest = &key[brace + 1..];
-        rest.iter().position(|byte| *byte == b'}').map(|end| &rest[..end])
-    });
-    tag.filter(|tag| !tag.is_empty()).unwrap_or(key)
-}
-
-/// CRC-16/XMODEM, as the cluster specification requires.
-fn crc16(bytes: &[u8]) -> u16 {
-    let shift = |sum: u16| if sum & 0x8000 == 0 { sum << 1 } else { (sum << 1) ^ 0x1021 };
-    bytes
-        .iter()
-        .fold(0, |sum, byte| (0..8).fold(sum ^ (u16::from(*byte) << 8), |sum, _| shift(sum)))
-}
+const MAX_SLOT: u16 = SLOTS - 1;
 
 /// The master of each range of slots. The first range that contains a slot counts.
 #[derive(Default, PartialEq, Eq)]
@@ -195,17 +175,6 @@ mod tests {
         let master = node(host, port);
         let replica = node("10.0.0.9", 9);
         Reply::List(vec![Reply::Int(first), Reply::Int(last), master, replica])
-    }
-
-    /// The slots that `CLUSTER KEYSLOT` returns.
-    #[test]
-    fn keys_have_the_slots_of_the_specification() {
-        assert_eq!(crc16(b"123456789"), 0x31C3);
-        assert_eq!(slot_of(b"foo"), 12_182);
-        assert_eq!(slot_of(b"a{foo}b"), 12_182);
-        assert_eq!(slot_of(b"{}foo"), crc16(b"{}foo") % 16_384, "an empty tag does not count");
-        assert_eq!(slot_of(b"{{foo}}"), crc16(b"{foo") % 16_384);
-        assert_eq!(slot_of(b""), 0);
     }
 
     #[test]

@@ -6,8 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Checker, State};
-use crate::lock_state::{Entry, LOCK, LockState};
-use crate::primitive::Primitive;
+use crate::lock_state::{Entry, LockState};
 use crate::promises::Promise;
 use crate::server::View;
 
@@ -107,11 +106,9 @@ impl Checker {
     pub(super) fn keys_expire(&self, data: &View<'_>) {
         let problem = |key: &[u8]| format!("{} never expires", key.escape_ascii());
         let has_jobs = |key: &[u8]| {
-            let queue = Primitive::JobQueue.key(LOCK);
-            matches!(
-                key.strip_prefix(queue.as_bytes()),
-                Some(b"" | b":jobs" | b":due" | b":oldest" | b":failed")
-            )
+            let suffix = key.rsplit(|byte| *byte == b'}').next();
+            key.starts_with(b"lh1:queue:")
+                && matches!(suffix, Some(b"" | b":jobs" | b":due" | b":oldest" | b":failed"))
         };
         self.case(Promise::KeysExpire)
             .fails_with(data.lasting_keys().find(|key| !has_jobs(key)).map(problem));

@@ -6,9 +6,9 @@ use std::time::Duration;
 use leasehold_queue::{Delivery, Failure, JobQueue, PushError, QueueOptions};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::any_queue::AnyQueue;
 use super::{Client, connect};
 use crate::checker::Hold;
-use crate::lock_state::LOCK;
 use crate::log::log;
 use crate::shared::Shared;
 use crate::world::World;
@@ -65,6 +65,7 @@ impl Client {
     pub(super) async fn use_queue(&mut self) {
         let queue = self.queue();
         let key = KEYS[self.random.usize(..KEYS.len())];
+        let queue = queue.of(key);
         match self.random.u32(0..40) {
             0 => drop(queue.pause(SECOND).await),
             1 | 2 => drop(queue.resume().await),
@@ -82,11 +83,11 @@ impl Client {
                 let name = self.next_label();
                 let push = |mut task: Self| async move {
                     let queue = task.queue();
-                    task.push(&queue, key).await;
+                    task.push(queue.of(key), key).await;
                 };
                 self.start_tasks(&name, 6, push).await;
             }
-            _ => self.push(&queue, key).await,
+            _ => self.push(queue, key).await,
         }
     }
 
@@ -98,9 +99,11 @@ impl Client {
         let empty = async {
             let queue = client.queue();
             let repair = async {
-                while !queue.status().await.is_ok_and(|status| status.jobs == 0) {
-                    drop(queue.retry_all().await);
-                    sleep(SECOND).await;
+                for queue in queue.all() {
+                    while !queue.status().await.is_ok_and(|status| status.jobs == 0) {
+                        drop(queue.retry_all().await);
+                        sleep(SECOND).await;
+                    }
                 }
             };
             tokio::select! {
@@ -114,17 +117,21 @@ impl Client {
         process.run(Box::pin(empty)).await;
     }
 
-    fn queue(&mut self) -> JobQueue {
+    fn queue(&mut self) -> AnyQueue {
         let lease = self.lease_of(&[500, 2_000, 30_000]);
         let options =
             QueueOptions::default().attempts(2).backoff(SECOND / 10, SECOND).max_backlog(50_000);
         let options = options.wait_replicas(self.world.queue_replicas, None);
-        let queue = JobQueue::with_options(&self.sessions[0], LOCK, options.lease(lease));
         let (world, name) = (self.world.clone(), self.name.clone());
-        queue.expect("legal options").on_error(move |error| {
-            log!(world, "{name} reports: {error}");
-            world.user_log.write();
-        })
+        AnyQueue::new(
+            &self.sessions[0],
+            self.world.partitions,
+            options.lease(lease),
+            move |error| {
+                log!(world, "{name} reports: {error}");
+                world.user_log.write();
+            },
+        )
     }
 
     /// A push with an id is repeated while its outcome is unknown.
@@ -162,7 +169,7 @@ impl Client {
             let mut random = random.lock();
             run(world, name, job, (random.u32(0..100) < trouble_percent).then(|| random.fork()))
         };
-        async move { queue.work(slots, handler).await.expect("a legal number of slots") }
+        queue.work(slots, handler)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Simulated users of each primitive.
 
+mod any_queue;
 mod arrivals;
 mod blocking;
 mod distant;
