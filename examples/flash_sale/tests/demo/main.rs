@@ -1,4 +1,6 @@
 //! Tests the demo on real servers.
 
 mod flash_sale;
+#[cfg(feature = "postgres")]
+mod outbox;
 mod shop;

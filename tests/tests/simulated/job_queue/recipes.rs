@@ -9,7 +9,6 @@ fn guide_shows_the_tested_recipes() {
         include_str!("recipes/limit.rs"),
         include_str!("recipes/give_up.rs"),
         include_str!("recipes/until_empty.rs"),
-        include_str!("recipes/spread.rs"),
     ];
     assert_eq!(shown, tested);
 }
@@ -24,18 +23,22 @@ mod outbox {
     impl Outbox for RefCell<Vec<(u64, String)>> {
         async fn oldest_except(&self, keys: &[String]) -> Result<Vec<Row>, Error> {
             let rows = self.borrow().clone().into_iter().map(|(id, job)| Row {
-                id,
+                job_id: id.to_string(),
                 key: job[..1].into(),
                 body: job.into(),
             });
             Ok(rows.filter(|row| !keys.contains(&row.key)).take(100).collect())
         }
 
-        async fn delete(&self, id: u64) -> Result<(), Error> {
+        async fn delete(&self, job_id: &str) -> Result<(), Error> {
             sleep(10 * MS).await;
-            self.borrow_mut().retain(|row| row.0 != id);
+            self.borrow_mut().retain(|row| row.0.to_string() != job_id);
             Ok(())
         }
+    }
+
+    pub(super) async fn relay_all(events: &[String], queue: &JobQueue) {
+        relay(&RefCell::new(Vec::from_iter((0..).zip(events.to_vec()))), queue).await.unwrap();
     }
 
     #[test]
@@ -73,6 +76,13 @@ mod limit {
     use super::super::*;
 
     include!("recipes/limit.rs");
+
+    pub(super) async fn call_limited(
+        session: &Session,
+        call: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<(), Failure> {
+        limited(&api_limit(session)?, call).await
+    }
 
     #[test]
     fn shared_rate_uses_no_attempts() {
@@ -121,19 +131,98 @@ mod give_up {
             scene.server.set_time(scene.server.time() + 23 * HOUR);
             scene.push("a5?").await;
             let handler = async |job: Delivery| {
-                let result =
-                    if job.payload().ends_with(b"?") { Err("down".into()) } else { Ok(()) };
+                let result = if job.payload().ends_with(b"?") {
+                    Err(SendError::Failed("down".into()))
+                } else {
+                    Ok(())
+                };
                 for_a_day(&job, async { result }).await
             };
             scene.worker(1, handler).await;
             scene.begun_after(59 * MINUTE).await;
             assert_eq!(scene.reported("gave up"), 0);
-            assert!(scene.begun_after(3 * MINUTE).await.contains("a1? a2? a3 a4? a5? a5?"));
+            let expected = format!("a1? {}a3 {}a5? a5?", "a2? ".repeat(5), "a4? ".repeat(5));
+            assert!(scene.begun_after(3 * MINUTE).await.contains(&expected));
             let status = scene.queue.status().await.unwrap();
             assert_eq!(
                 (status.jobs, status.dead_letters, scene.reported("gave up: down")),
                 (1, 3, 3)
             );
+        });
+    }
+
+    #[test]
+    fn old_jobs_survive_throttling_and_a_short_failure() {
+        for is_throttled in [true, false] {
+            play_with(options(), async move |scene| {
+                scene.push(&"a b c ".repeat(100)).await;
+                scene.server.set_time(scene.server.time() + 2 * DAY);
+                let began = Instant::now();
+                let send = async move || match began.elapsed() {
+                    time if is_throttled && time < MINUTE => Err(SendError::Throttled(SECOND)),
+                    time if time < 5 * SECOND => Err(SendError::Failed("down".into())),
+                    _ => Ok(()),
+                };
+                scene.worker(4, async move |job| for_a_day(&job, send()).await).await;
+                sleep(2 * MINUTE).await;
+                assert!(scene.reported("is retried") > 0);
+                scene.assert_empty();
+            });
+        }
+    }
+
+    /// The server's clock skips each backoff.
+    #[test]
+    fn job_that_always_panics_ends_after_more_than_a_day() {
+        play_with(options(), async |scene| {
+            scene.push("a").await;
+            let send = async || std::panic::resume_unwind(Box::new("a bad payload"));
+            scene.worker(1, async move |job| for_a_day(&job, send()).await).await;
+            while let Some(job) = scene.queue.first_job("a").await.unwrap() {
+                assert!(job.age < 2 * DAY);
+                if let leasehold_queue::JobState::Delayed(delay) = job.state {
+                    scene.server.set_time(scene.server.time() + delay);
+                }
+                sleep(SECOND).await;
+            }
+            assert!(scene.queue.failed_jobs(None).await.unwrap().jobs[0].age > DAY);
+        });
+    }
+
+    /// All four recipes, after two days without workers, and through a restart of Redis.
+    #[test]
+    fn recipes_together_deliver_every_event_in_order() {
+        play_with(options(), async |scene| {
+            let events = Vec::from_iter(
+                ('a'..='z').flat_map(|key| (0..4).map(move |it| format!("{key}{it}"))),
+            );
+            super::outbox::relay_all(&events, &scene.queue).await;
+            scene.server.set_time(scene.server.time() + 2 * DAY);
+            let (session, began) = (connect().await, Instant::now());
+            let delivered = Arc::new(Mutex::new(Vec::new()));
+            let log = delivered.clone();
+            let handler = async move |job: Delivery| {
+                let send = async {
+                    if began.elapsed() < 5 * SECOND {
+                        return Err(SendError::Failed("down".into()));
+                    }
+                    log.lock().unwrap().push(job.payload().escape_ascii().to_string());
+                    Ok(())
+                };
+                super::limit::call_limited(&session, for_a_day(&job, send)).await
+            };
+            let batch = async {
+                sleep(10 * SECOND).await;
+                scene.server.restart(5 * SECOND);
+                super::until_empty::wait(&scene.queue).await;
+            };
+            tokio::select! {
+                _ = scene.queue.work(256, handler) => panic!("the session is open"),
+                () = batch => scene.assert_empty(),
+            }
+            let mut delivered = delivered.lock().unwrap();
+            delivered.sort_by_key(|job| job.as_bytes()[0]);
+            assert_eq!(*delivered, events);
         });
     }
 }
@@ -143,37 +232,24 @@ mod until_empty {
 
     include!("recipes/until_empty.rs");
 
+    pub(super) async fn wait(queue: &JobQueue) {
+        assert_eq!(until_empty(queue).await, 0);
+    }
+
     #[test]
     fn batch_ends_beside_a_blocked_key() {
         play(async |scene| {
             scene.push("a1! a2 b1… b2").await;
             tokio::select! {
                 _ = scene.queue.work(4, obey) => panic!("the session is open"),
-                blocked = until_empty(&scene.queue) => assert_eq!(blocked.unwrap(), 1),
+                blocked = until_empty(&scene.queue) => assert_eq!(blocked, 1),
             }
             assert_eq!(scene.queue.status().await.unwrap().jobs, 2);
             scene.server.restart(MINUTE);
-            until_empty(&scene.queue).await.unwrap_err();
-        });
-    }
-}
-
-mod spread {
-    use super::super::*;
-
-    include!("recipes/spread.rs");
-
-    #[test]
-    fn stable_hash_uses_every_master() {
-        assert_eq!(queue_name("a"), format!("webhooks-{}", 0xaf63_dc4c_8601_ec8c % QUEUES));
-        play(async |scene| {
-            let cluster = leasehold_simulation::Cluster::start(&scene.network, "node", 3, 1);
-            let session = cluster.session().connect().await.unwrap();
-            for key in (0..600).map(|number| format!("customer-{number}")) {
-                JobQueue::new(&session, &queue_name(&key)).unwrap().push(&key, "").await.unwrap();
-            }
-            let commands = Vec::from_iter(cluster.nodes()[..3].iter().map(Server::commands));
-            assert!(commands.iter().all(|count| *count > 100), "{commands:?}");
+            assert_eq!(until_empty(&scene.queue).await, 1);
+            scene.push("c").await;
+            scene.server.run(&["DEL", "lh1:queue:{q}:due"]);
+            tokio::time::timeout(5 * SECOND, until_empty(&scene.queue)).await.unwrap_err();
         });
     }
 }

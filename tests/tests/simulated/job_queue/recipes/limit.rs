@@ -5,7 +5,7 @@ use leasehold::{ConfigError, LockOptions, Semaphore, Session};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Four calls a second. Without `hold_at_least`, four calls at a time.
+/// At most four calls at a time. With `hold_at_least`, also at most four a second.
 fn api_limit(session: &Session) -> Result<Semaphore, ConfigError> {
     let options = LockOptions::default().hold_at_least(SECOND).max_wait(5 * SECOND);
     Semaphore::with_options(session, "api", 4, options)

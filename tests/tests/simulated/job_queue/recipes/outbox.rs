@@ -4,15 +4,15 @@ use leasehold::queue::PushError;
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 struct Row {
-    id: u64,
+    job_id: String,
     key: String,
     body: Vec<u8>,
 }
 
+/// Runs the two statements above.
 trait Outbox {
-    /// `SELECT id, key, body FROM outbox WHERE key <> ALL($1) ORDER BY id LIMIT 100`
     async fn oldest_except(&self, keys: &[String]) -> Result<Vec<Row>, Error>;
-    async fn delete(&self, id: u64) -> Result<(), Error>;
+    async fn delete(&self, job_id: &str) -> Result<(), Error>;
 }
 
 async fn relay(outbox: &impl Outbox, queue: &JobQueue) -> Result<(), Error> {
@@ -28,14 +28,14 @@ async fn relay(outbox: &impl Outbox, queue: &JobQueue) -> Result<(), Error> {
             if skipped.contains(&row.key) {
                 continue;
             }
-            match queue.push_once(&row.key, &row.id.to_string(), &row.body).await {
+            match queue.push_once(&row.key, &row.job_id, &row.body).await {
                 Ok(_) => {
-                    outbox.delete(row.id).await?;
+                    outbox.delete(&row.job_id).await?;
                     relayed += 1;
                 }
                 Err(PushError::KeyFull { .. }) => skipped.push(row.key),
                 Err(error @ (PushError::TooLarge { .. } | PushError::Config(_))) => {
-                    eprintln!("row {} holds up its key: {error}", row.id);
+                    eprintln!("row {} holds up its key: {error}", row.job_id);
                     skipped.push(row.key);
                 }
                 Err(error) => return Err(error.into()),
