@@ -2,6 +2,10 @@
 
 mod edit;
 mod list;
+mod pages;
+mod partitions;
+mod printer;
+mod purge;
 mod push;
 mod repair;
 mod rows;
@@ -13,6 +17,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use leasehold::JobQueue;
 use leasehold::queue::PauseError;
+use leasehold_lua::queue::partitions::read_name;
 
 use self::target::Target;
 use crate::connect::Connection;
@@ -47,6 +52,8 @@ pub(crate) enum QueueVerb {
     Skip(edit::Skip),
     /// Delete all jobs of a key, except its dead letters
     Clear(edit::Clear),
+    /// Delete all jobs of a paused queue, except its dead letters
+    Purge(purge::Purge),
     /// Rebuild a damaged queue from its stored jobs, after an eviction, a partial copy or a resharding
     Repair(repair::Repair),
     /// Start no jobs for a while; running jobs finish, and pushes still work
@@ -59,9 +66,14 @@ pub(crate) enum QueueVerb {
     },
     /// End the pause of a queue
     Resume(Target),
+    /// Print the names of the partitions of a queue, for the other commands. It does not connect to Redis
+    Partitions(partitions::Partitions),
 }
 
 pub(crate) async fn run(connection: &Connection, verb: QueueVerb) -> Result<u8, Failure> {
+    if let QueueVerb::Partitions(it) = &verb {
+        return it.run();
+    }
     let session = &connection.open().await?;
     match verb {
         QueueVerb::Status { queue: Some(queue), output } => {
@@ -76,6 +88,8 @@ pub(crate) async fn run(connection: &Connection, verb: QueueVerb) -> Result<u8, 
         QueueVerb::Delete(it) => it.run(session).await,
         QueueVerb::Skip(it) => it.run(session).await,
         QueueVerb::Clear(it) => it.run(session).await,
+        QueueVerb::Partitions(it) => it.run(),
+        QueueVerb::Purge(it) => it.run(session).await,
         QueueVerb::Repair(it) => it.run(session).await,
         QueueVerb::Pause { target, duration } => {
             pause(&target.open(session)?, &target, duration).await
@@ -91,7 +105,7 @@ async fn pause(queue: &JobQueue, target: &Target, duration: Duration) -> Result<
         Err(error) => return Err(Failure::usage(error.to_string())),
     }
     let status = queue.status().await?;
-    if status.jobs == 0 && !status.is_damaged {
+    if status.jobs == 0 && !status.is_damaged && read_name(&target.queue).is_none() {
         say(format!("{:?} is paused, but has no jobs; check its name", target.queue));
     }
     target.print_status(queue).await

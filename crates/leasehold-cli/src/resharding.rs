@@ -14,6 +14,7 @@ use leasehold_runtime::engine::masters::{Master, OpenSlot, pattern_for, slot_of}
 use serde::Serialize;
 use tokio::time::timeout;
 
+use crate::messages::say;
 use crate::spelling::quoted;
 
 /// A command about one queue waits this long for masters that should have nothing to do with it.
@@ -92,20 +93,29 @@ pub(crate) async fn find_queues(
 }
 
 /// The stray keys of one queue, as far as the masters answer. It scans only those that have keys in the queue's slot.
-pub(crate) async fn strays_of(session: &Session, queue: &str) -> Vec<Stray> {
+/// Unless it `is_quiet`, it says if the search was incomplete.
+pub(crate) async fn strays_of(session: &Session, queue: &str, is_quiet: bool) -> Vec<Stray> {
     if slot_of(session, b"").is_none() {
         return Vec::new();
     }
     let search = async |master: &Master| {
-        let stray = Stray::of(session, master, queue)?;
+        let Some(stray) = Stray::of(session, master, queue) else { return Ok(None) };
+        let failed = |error: BackendError| format!("{master}: {error}");
         let mut names = BTreeSet::new();
-        if timeout(OTHER_MASTER_TIMEOUT, master.has_keys_in(stray.slot)).await.ok()?.ok()? {
-            find_queues(session, master, &mut names).await.ok()?;
+        let has_keys = timeout(OTHER_MASTER_TIMEOUT, master.has_keys_in(stray.slot)).await;
+        if has_keys.map_err(|_| format!("{master} is slow"))?.map_err(failed)? {
+            find_queues(session, master, &mut names).await.map_err(failed)?;
         }
-        names.contains(queue).then_some(stray)
+        Ok(names.contains(queue).then_some(stray))
     };
-    let masters = Master::all(session).await.unwrap_or_default();
-    join_all(masters.iter().map(search)).await.into_iter().flatten().collect()
+    let found = match Master::all(session).await {
+        Ok(masters) => join_all(masters.iter().map(search)).await,
+        Err(error) => vec![Err(error.to_string())],
+    };
+    if !is_quiet && let Some(why) = found.iter().find_map(|it| it.as_ref().err()) {
+        say(format!("the search for keys on the wrong node is incomplete: {why}"));
+    }
+    found.into_iter().flatten().flatten().collect()
 }
 
 /// Says why a queue does not answer, if its slot is half moved.

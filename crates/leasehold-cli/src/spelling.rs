@@ -38,18 +38,21 @@ pub(crate) fn unescaped(text: &str) -> Option<String> {
     (name != text && escaped(&name) == text).then_some(name)
 }
 
-/// The name as one word of a shell's command line.
+/// The name as one word for any POSIX shell. dash lacks `$'…'`, so `printf` spells what a terminal must not get.
 pub(crate) fn quoted(name: &str) -> String {
     if name.contains('\0') {
-        return "nothing that a shell can pass, because it contains a NUL byte; use the Rust API"
-            .into();
+        return "'(no shell can pass its NUL byte, so use the Rust API)'".into();
     }
-    let is_printable = escaped(name) == name.replace('\\', r"\\");
-    if is_printable && !name.contains('\'') {
-        format!("'{name}'")
-    } else {
-        format!("$'{}'", name.as_bytes().escape_ascii())
+    if escaped(name) == name.replace('\\', r"\\") {
+        return format!("'{}'", name.replace('\'', r"'\''"));
     }
+    let spell = |byte: u8| match byte.is_ascii_alphanumeric() {
+        true => char::from(byte).to_string(),
+        false => format!("\\{byte:03o}"),
+    };
+    // A command substitution drops line feeds at its end.
+    let (start, line_feeds) = name.split_at(name.trim_end_matches('\n').len());
+    format!("\"$(printf '{}'){line_feeds}\"", start.bytes().map(spell).collect::<String>())
 }
 
 #[cfg(test)]
@@ -69,6 +72,37 @@ mod tests {
     #[test]
     fn quoting_leaves_nothing_for_shell_or_terminal() {
         assert_eq!(quoted(r"$(x) CORP\änn"), r"'$(x) CORP\änn'");
-        assert_eq!(quoted("o'\x1b\\"), r"$'o\'\x1b\\'");
+        assert_eq!(quoted("o'\x1b\\"), r#""$(printf 'o\047\033\134')""#);
+    }
+
+    #[test]
+    #[ignore = "needs dash, bash and zsh"]
+    fn pasted_word_is_the_name_in_every_shell() {
+        use proptest::test_runner::{Config, RngSeed, TestRunner};
+
+        let name = r#"([ -~]|['"\\$`!%\n]|;echo x;|\$\(echo x\)|[^\x00]){1,10}"#;
+        let names = proptest::collection::vec(name, 40);
+        let config = Config {
+            cases: 30,
+            rng_seed: RngSeed::Fixed(1),
+            failure_persistence: None,
+            ..Config::default()
+        };
+        let paste = |names: Vec<String>| {
+            let words = Vec::from_iter(names.iter().map(|name| quoted(name))).join(" ");
+            assert!(words.chars().all(|it| it == '\n' || !it.is_control()), "{words:?}");
+            let script = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&script, format!("printf '%s\\000' {words}\n")).unwrap();
+            // With these options, bash expands `!` as it does at a prompt.
+            for shell in [&["dash"][..], &["bash", "-H", "-o", "history"], &["zsh", "-f"]] {
+                let folder = tempfile::tempdir().unwrap();
+                let mut command = std::process::Command::new(shell[0]);
+                command.args(&shell[1..]).current_dir(&folder).env("HISTFILE", "history");
+                let printed = command.stdin(script.reopen().unwrap()).output().unwrap().stdout;
+                assert_eq!(String::from_utf8_lossy(&printed), names.join("\0") + "\0", "{shell:?}");
+            }
+            Ok(())
+        };
+        TestRunner::new(config).run(&names, paste).unwrap();
     }
 }

@@ -20,7 +20,7 @@
 //! * [Cancellation and shutdown](cancel_safety): dropped futures, SIGTERM
 //! * [Overload and hot keys](hot_keys): `max_waiters`, `fail_open`, contention
 //! * [Combining limits](recipes): tenants, limits from a table, GPUs, priorities
-//! * [Recipes for job queues](queue_recipes): an outbox, rate limits, giving up, clusters
+//! * [Recipes for job queues](queue_recipes): an outbox, rate limits, giving up, batches
 //! * [Owners](owners): reentrant locks, moving a lock
 //! * [Runtimes and platforms](runtimes): synchronous code, Windows, Lambda, fork
 //! * [Unit tests without Redis](testing): an in-process server
@@ -30,6 +30,7 @@
 //!
 //! * [Server checklist](operations): persistence, sharing with a cache, permissions
 //! * [A server for job queues](queue_servers): restarts, failovers, memory
+//! * [A queue over a whole cluster](queue_partitions): partitions, and changing their count
 //! * [Moving a job queue](queue_moves): resharding, stranded jobs, another server
 //! * [Addresses, TLS and credentials](tls): certificates, IAM tokens
 //! * [Cluster, Sentinel and failover](topologies): replicas, Redlock
@@ -74,6 +75,7 @@ macro_rules! pages {
         /// [primitives]: primitives
         /// [quarantine]: quarantine
         /// [queue_moves]: queue_moves
+        /// [queue_partitions]: queue_partitions
         /// [queue_recipes]: queue_recipes
         /// [queue_repair]: queue_repair
         /// [queue_servers]: queue_servers
@@ -125,6 +127,7 @@ pages! {
     hot_keys
     recipes
     queue_moves
+    queue_partitions
     queue_recipes
     owners
     runtimes

@@ -5,7 +5,8 @@ use futures_util::future::try_join_all;
 use leasehold::queue::{JobState, StoredJob};
 use leasehold::{BackendError, JobQueue, Session};
 
-use super::list::{List, Pages, first_job};
+use super::list::first_job;
+use super::pages::{List, Pages};
 use super::target::{Target, suggest_spelling};
 use crate::failure::Failure;
 use crate::messages::say;
@@ -197,9 +198,9 @@ async fn find_failed(
 ) -> Result<Vec<StoredJob>, BackendError> {
     let matches = |its_key: &str, its_id: &str| its_key == key && id.is_none_or(|id| its_id == id);
     let failed = || Pages::of(queue, List::Failed);
-    let exact = failed().find(usize::MAX, |job| matches(&job.key, &job.id)).await?;
+    let exact = failed().find(|job| matches(&job.key, &job.id)).await?;
     if !exact.is_empty() {
         return Ok(exact);
     }
-    failed().find(usize::MAX, |job| matches(&escaped(&job.key), &escaped(&job.id))).await
+    failed().find(|job| matches(&escaped(&job.key), &escaped(&job.id))).await
 }

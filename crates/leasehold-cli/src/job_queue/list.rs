@@ -4,15 +4,18 @@ use std::cmp::Reverse;
 
 use clap::{Args, ValueEnum};
 use futures_util::{StreamExt, stream};
-use leasehold::queue::{Cursor, JobState, StoredJob};
+use leasehold::queue::{JobState, StoredJob};
 use leasehold::{BackendError, JobQueue, Session};
 
-use super::rows::{JobRow, Jobs, state_name};
+use super::pages::{List, Pages};
+use super::printer::Printer;
+use super::rows::{JobRow, state_name};
 use super::target::Target;
 use crate::failure::Failure;
 use crate::messages::say;
 use crate::spelling::unescaped;
 
+const DEFAULT_LIMIT: usize = 100;
 const MAX_CALLS_IN_FLIGHT: usize = 100;
 
 #[derive(Args)]
@@ -56,71 +59,133 @@ struct Listing {
     #[command(flatten)]
     target: Target,
     /// List at most this many jobs
-    #[arg(long, default_value_t = 100)]
+    #[arg(long, default_value_t = DEFAULT_LIMIT)]
     limit: usize,
+    /// List all jobs, and print them as they are read. A job can appear twice while the queue changes
+    #[arg(long, conflicts_with = "limit")]
+    all: bool,
 }
 
 impl Keys {
     pub(super) async fn run(self, session: &Session) -> Result<u8, Failure> {
-        let queue = &self.listing.target.open(session)?;
-        let enough = self.listing.enough();
-        let jobs = match (&self.key, self.sort) {
-            (Some(key), _) => Vec::from_iter(first_job(queue, key).await?),
-            (None, Order::Age) => Pages::of(queue, List::First).find(enough, |_| true).await?,
-            (None, Order::Jobs) => largest_keys(queue, enough).await?,
-        };
-        self.listing.print(queue, jobs).await
+        let mut found = Found::begin(&self.listing, session).await?;
+        let queue = &found.queue.clone();
+        match (&self.key, self.sort) {
+            (Some(key), _) => found.add(Vec::from_iter(first_job(queue, key).await?)).await?,
+            (None, Order::Age) => found.add_list(List::First, |_| true).await?,
+            (None, Order::Jobs) if self.listing.all => {
+                return Err(Failure::usage(
+                    "--sort jobs sorts in memory, so it takes --limit instead of --all",
+                ));
+            }
+            (None, Order::Jobs) => {
+                // One job beyond the limit shows that there are more.
+                let count = found.limit.saturating_add(1);
+                let pages = self.listing.pages(queue, List::First);
+                found.add(largest_keys(queue, pages, count).await?).await?;
+            }
+        }
+        found.finish().await
     }
 }
 
 impl KeyJobs {
     pub(super) async fn run(self, session: &Session) -> Result<u8, Failure> {
-        let queue = &self.listing.target.open(session)?;
-        let key = first_job(queue, &self.key).await?.map_or(self.key, |job| job.key);
-        let jobs = Pages::of(queue, List::Key(&key)).find(self.listing.enough(), |_| true).await?;
-        self.listing.print(queue, jobs).await
+        let mut found = Found::begin(&self.listing, session).await?;
+        let key = first_job(&found.queue, &self.key).await?.map_or(self.key, |job| job.key);
+        found.add_list(List::Key(&key), |_| true).await?;
+        found.finish().await
     }
 }
 
 impl Failed {
     pub(super) async fn run(self, session: &Session) -> Result<u8, Failure> {
-        let queue = &self.listing.target.open(session)?;
-        let find = async |key: Option<&str>| {
-            let matches = |job: &StoredJob| {
-                key.is_none_or(|key| job.key == key)
-                    && (self.state.is_empty()
-                        || self.state.iter().any(|it| it == state_name(job.state)))
-            };
-            Pages::of(queue, List::Failed).find(self.listing.enough(), matches).await
+        let mut found = Found::begin(&self.listing, session).await?;
+        let matches = |job: &StoredJob, key: Option<&str>| {
+            key.is_none_or(|key| job.key == key)
+                && (self.state.is_empty()
+                    || self.state.iter().any(|it| it == state_name(job.state)))
         };
-        let mut jobs = find(self.key.as_deref()).await?;
-        if jobs.is_empty()
+        found.add_list(List::Failed, |job| matches(job, self.key.as_deref())).await?;
+        if found.count == 0
             && let Some(key) = self.key.as_deref().and_then(unescaped)
         {
-            jobs = find(Some(&key)).await?;
+            found.add_list(List::Failed, |job| matches(job, Some(&key))).await?;
         }
-        self.listing.print(queue, jobs).await
+        found.finish().await
     }
 }
 
 impl Listing {
-    /// One job beyond the limit shows that there are more.
-    fn enough(&self) -> usize {
-        self.limit.saturating_add(1)
+    fn pages<'a>(&self, queue: &'a JobQueue, list: List<'a>) -> Pages<'a> {
+        Pages::of(queue, list).whole_payloads(self.target.output.is_json())
+    }
+}
+
+/// The jobs that a listing has found so far.
+struct Found<'a> {
+    listing: &'a Listing,
+    queue: JobQueue,
+    printer: Printer<'a>,
+    limit: usize,
+    /// Includes those beyond the limit.
+    count: usize,
+}
+
+impl<'a> Found<'a> {
+    async fn begin(listing: &'a Listing, session: &Session) -> Result<Self, Failure> {
+        let queue = listing.target.open(session)?;
+        let limit = if listing.all { limit_of_all(&queue).await? } else { listing.limit };
+        let printer = Printer::new(&listing.target.output, listing.all);
+        Ok(Self { listing, queue, printer, limit, count: 0 })
     }
 
-    async fn print(&self, queue: &JobQueue, jobs: Vec<StoredJob>) -> Result<u8, Failure> {
-        let Self { target, limit } = self;
-        let more = jobs.len() > *limit;
-        if jobs.is_empty() {
-            target.hint_if_empty(queue).await;
-        } else if more && !target.output.is_json() {
-            say(format!("there are more than {limit} jobs; raise --limit to see them"));
+    async fn add_list(
+        &mut self,
+        list: List<'_>,
+        matches: impl Fn(&StoredJob) -> bool,
+    ) -> Result<(), Failure> {
+        let queue = self.queue.clone();
+        let mut pages = self.listing.pages(&queue, list);
+        while self.count <= self.limit
+            && let Some(mut jobs) = pages.next().await?
+        {
+            jobs.retain(&matches);
+            self.add(jobs).await?;
         }
-        let rows = stream::iter(jobs).take(*limit).map(|job| row_of(queue, job));
-        let jobs = rows.buffered(MAX_CALLS_IN_FLIGHT).collect().await;
-        target.output.print(Jobs { jobs, more }, Jobs::table)
+        Ok(())
     }
+
+    async fn add(&mut self, jobs: Vec<StoredJob>) -> Result<(), Failure> {
+        let room = self.limit.saturating_sub(self.count);
+        self.count += jobs.len();
+        let rows = stream::iter(jobs).take(room).map(|job| row_of(&self.queue, job));
+        // Printing can block, which would let calls in flight time out.
+        let rows: Vec<_> = rows.buffered(MAX_CALLS_IN_FLIGHT).collect().await;
+        rows.into_iter().try_for_each(|row| self.printer.add(row))
+    }
+
+    async fn finish(self) -> Result<u8, Failure> {
+        let Self { listing: Listing { target, all, .. }, limit, count, .. } = self;
+        let more = count > limit;
+        if count == 0 {
+            target.hint_if_empty(&self.queue).await;
+        } else if more && *all {
+            say(format!("the listing ends after {limit} jobs, because new ones keep arriving"));
+        } else if more && (limit == DEFAULT_LIMIT || !target.output.is_json()) {
+            say(format!(
+                "there are more than {limit} jobs; raise --limit or use --all to see them"
+            ));
+        }
+        self.printer.finish(more)
+    }
+}
+
+/// New jobs may arrive faster than they are printed. They come last, so this leaves ample room for the present ones.
+async fn limit_of_all(queue: &JobQueue) -> Result<usize, BackendError> {
+    let status = queue.status().await?;
+    let ample = 2 * (status.jobs + status.dead_letters) + 10_000;
+    Ok(usize::try_from(ample).ok().filter(|_| !status.is_damaged).unwrap_or(usize::MAX))
 }
 
 async fn row_of(queue: &JobQueue, job: StoredJob) -> JobRow {
@@ -152,7 +217,11 @@ pub(super) async fn first_job(
 }
 
 /// The first jobs of the `count` keys that have the most jobs.
-async fn largest_keys(queue: &JobQueue, count: usize) -> Result<Vec<StoredJob>, BackendError> {
+async fn largest_keys(
+    queue: &JobQueue,
+    mut pages: Pages<'_>,
+    count: usize,
+) -> Result<Vec<StoredJob>, BackendError> {
     // A key returns on a later page when its first job has finished.
     let keep_largest = |jobs: &mut Vec<StoredJob>| {
         jobs.sort_by(|one, other| one.key.cmp(&other.key));
@@ -162,7 +231,6 @@ async fn largest_keys(queue: &JobQueue, count: usize) -> Result<Vec<StoredJob>, 
     };
     // New jobs may arrive faster than the pages are read, but they come last.
     let mut left = queue.status().await?.jobs;
-    let mut pages = Pages::of(queue, List::First);
     let mut jobs = Vec::new();
     while left > 0
         && let Some(page) = pages.next().await?
@@ -175,55 +243,4 @@ async fn largest_keys(queue: &JobQueue, count: usize) -> Result<Vec<StoredJob>, 
     }
     keep_largest(&mut jobs);
     Ok(jobs)
-}
-
-#[derive(Clone, Copy)]
-pub(super) enum List<'a> {
-    First,
-    Failed,
-    Key(&'a str),
-}
-
-/// Reads a list page by page.
-pub(super) struct Pages<'a> {
-    queue: &'a JobQueue,
-    list: List<'a>,
-    after: Option<Cursor>,
-    has_ended: bool,
-}
-
-impl<'a> Pages<'a> {
-    pub(super) fn of(queue: &'a JobQueue, list: List<'a>) -> Self {
-        Self { queue, list, after: None, has_ended: false }
-    }
-
-    pub(super) async fn next(&mut self) -> Result<Option<Vec<StoredJob>>, BackendError> {
-        if self.has_ended {
-            return Ok(None);
-        }
-        let after = self.after.take();
-        let page = match self.list {
-            List::First => self.queue.first_jobs(after).await?,
-            List::Failed => self.queue.failed_jobs(after).await?,
-            List::Key(key) => self.queue.jobs(key, after).await?,
-        };
-        self.has_ended = page.next.is_none();
-        self.after = page.next;
-        Ok(Some(page.jobs))
-    }
-
-    /// Reads pages until they have had `enough` jobs that match, or the list has ended.
-    pub(super) async fn find(
-        mut self,
-        enough: usize,
-        matches: impl Fn(&StoredJob) -> bool,
-    ) -> Result<Vec<StoredJob>, BackendError> {
-        let mut jobs = Vec::new();
-        while jobs.len() < enough
-            && let Some(page) = self.next().await?
-        {
-            jobs.extend(page.into_iter().filter(&matches));
-        }
-        Ok(jobs)
-    }
 }

@@ -74,18 +74,21 @@ impl Repair {
             }
         };
         repaired.damaged = queue.status().await?.is_damaged;
-        let strays = strays_of(session, &target.queue).await;
+        let strays = strays_of(session, &target.queue, false).await;
         strays.iter().for_each(say);
-        if repaired.damaged {
+        // The damage may be going on. Otherwise a repeat finds nothing.
+        let needs_repeat = repaired.damaged && repaired.changed > 0;
+        if needs_repeat {
+            say("the queue is still damaged; repeat the repair before you resume it");
+        } else if repaired.damaged {
             say(
-                "the queue is still damaged, so repeat the repair; if that brings nothing back, it only counts lost jobs, \
-                 which workers will skip",
+                "the queue counts as damaged until you resume it, and workers have skipped its lost jobs",
             );
         } else if strays.is_empty() {
             say("the queue stays paused until you resume it");
         }
         target.output.print(repaired, |it| format!("brought back {}", count_jobs(it.changed)))?;
-        Ok(if strays.is_empty() { 0 } else { NOTHING_DONE })
+        Ok(if strays.is_empty() && !needs_repeat { 0 } else { NOTHING_DONE })
     }
 }
 

@@ -8,6 +8,7 @@ use leasehold::{JobQueue, Session};
 use leasehold_runtime::engine::masters::Master;
 use serde::Serialize;
 
+use super::partitions::warn_of_mixed_counts;
 use super::rows::{QueueRow, Queues};
 use super::target::Target;
 use crate::failure::{Failure, UNAVAILABLE};
@@ -28,7 +29,7 @@ struct Report {
 pub(super) async fn of_one(session: &Session, target: &Target) -> Result<u8, Failure> {
     let queue = target.open(session)?;
     let row = read(session, &target.queue).await?;
-    let strays = strays_of(session, &target.queue).await;
+    let strays = strays_of(session, &target.queue, target.output.is_json()).await;
     if strays.is_empty() {
         target.hint_if_empty(&queue).await;
     }
@@ -53,6 +54,7 @@ pub(super) async fn of_all(session: &Session, output: &Output) -> Result<u8, Fai
         strays.extend(found.iter().filter_map(|name| Stray::of(session, master, name)));
         names.extend(found);
     }
+    warn_of_mixed_counts(&names);
     let mut queues = Vec::new();
     let reads = stream::iter(&names).map(async |name| (name, read(session, name).await));
     let mut reads = reads.buffered(MAX_CALLS_IN_FLIGHT);

@@ -48,7 +48,7 @@ impl Target {
     pub(super) async fn hint_if_empty(&self, queue: &JobQueue) {
         if !self.output.is_json() && queue.status().await.is_ok_and(|it| it == Status::default()) {
             say(format!(
-                "nothing is stored for the queue {:?}: it is empty, or its name or --prefix is mistyped",
+                "nothing is stored for the queue {:?}: it is empty or partitioned, or its name or --prefix is mistyped",
                 self.queue
             ));
             suggest_spelling("queue", &self.queue);

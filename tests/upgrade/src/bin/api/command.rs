@@ -48,6 +48,10 @@ const EXITS: &[&str] = &[
     "leasehold job-queue delete a --dead",
     "leasehold job-queue push e b c",
     "leasehold job-queue push e b c --wait-replicas 1",
+    "leasehold job-queue partitions a 2",
+    "leasehold job-queue partitions a 0",
+    "leasehold job-queue purge a",
+    "leasehold job-queue purge a --yes",
     "leasehold job-queue repair a",
     "leasehold job-queue repair a --from b",
     "leasehold job-queue pause f 1h && leasehold job-queue repair f",
@@ -93,7 +97,7 @@ const RUNNERS: [&str; 6] = [
 ];
 
 /// Subcommands that print JSON.
-const REPORTS: [&str; 12] = [
+const REPORTS: [&str; 13] = [
     "ls",
     "inspect c",
     "queue c",
@@ -105,6 +109,7 @@ const REPORTS: [&str; 12] = [
     "job-queue push e b c",
     "job-queue jobs e b",
     "job-queue repair f",
+    "job-queue partitions a 2",
     "doctor",
 ];
 
