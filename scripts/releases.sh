@@ -60,6 +60,7 @@ build_peers_against() {
   cp tests/bench/Cargo.lock "$project"
   ln -sfn "$PWD/tests/bench/src" "$project/src"
   local -a edits=(-e "s/^name = \"leasehold-peers\"/name = \"$2\"/" -e "s/\"queue-load\"/\"${2%-peers}-queue-load\"/")
+  edits+=(-e '/^default = /d')
   sed "${edits[@]}" -e "s|\"\.\./\.\./crates/|\"$sources/crates/|" tests/bench/Cargo.toml >"$project/Cargo.toml"
   cargo build --manifest-path "$project/Cargo.toml" "${@:3}"
 }

@@ -184,3 +184,13 @@ fn figure(table: &Table, section: &str, row: &str, column: &str) -> Result<Strin
 fn machine(table: &Table) -> &str {
     table.machine.split(", load average").next().unwrap_or_default()
 }
+
+pub fn partitions(table: &Table) -> Result<String> {
+    use crate::partitions::{CEILING, CPU, IDLE_CPU, ONE, SECTION, TWELVE};
+    let mut text = format!("| Three masters | {ONE} | {TWELVE} |\n|---|--:|--:|\n");
+    for row in [CPU, CEILING, IDLE_CPU] {
+        let cell = |column| figure(table, SECTION, row, column);
+        text += &format!("| {row} | {} | {} |\n", cell(ONE)?, cell(TWELVE)?);
+    }
+    Ok(text)
+}

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::table::Table;
-use crate::{COMMAND, COMPARE, OVERLOAD, PARTS, QUARANTINE, QUEUE, SERVICE};
+use crate::{COMMAND, COMPARE, OVERLOAD, PARTITIONS, PARTS, QUARANTINE, QUEUE, SERVICE};
 use crate::{Result, excerpts, limits, plots};
 
 /// The tables of a part end before this line.
@@ -16,7 +16,7 @@ const GUIDE: &str = "crates/leasehold/src/guide/measurements.md";
 type Excerpt = fn(&Table) -> Result<String>;
 
 /// Each part, a page that has a place for it, and the text for that place.
-const EXCERPTS: [(&str, &str, Excerpt); 7] = [
+const EXCERPTS: [(&str, &str, Excerpt); 8] = [
     (COMPARE, "README.md", excerpts::headlines),
     (COMPARE, GUIDE, excerpts::locks),
     (OVERLOAD, GUIDE, excerpts::overload),
@@ -24,6 +24,7 @@ const EXCERPTS: [(&str, &str, Excerpt); 7] = [
     (COMMAND, GUIDE, excerpts::command),
     (QUARANTINE, GUIDE, excerpts::quarantine),
     (QUEUE, GUIDE, excerpts::queue),
+    (PARTITIONS, GUIDE, excerpts::partitions),
 ];
 
 /// Writes the last complete results of each part. A part that has none keeps its tables.

@@ -12,7 +12,7 @@ use crate::overload::load::Subject::{Semaphore, Tenants};
 use crate::overload::{self, Row, TENANTS_RATE};
 use crate::queue::{self, production};
 use crate::table::{Cell, Kind, Table, ratio, readable};
-use crate::{command, count, plan, quarantine, service};
+use crate::{command, count, partitions, plan, quarantine, service};
 use Bound::{AtLeast, AtMost};
 
 #[derive(Debug, Clone, Copy)]
@@ -118,6 +118,17 @@ fn target(cell: &Cell) -> Option<Bound> {
         (production::FLEET, production::HANGING, TREE) => AtMost(3.0),
         // A tenth of a job. If most jobs go to one worker, they wait for whole jobs.
         (production::FLEET, production::COMPUTING, TREE) => AtMost(50.0),
+
+        (
+            partitions::SECTION,
+            partitions::SHARE_OF_THREE | partitions::SHARE_OF_FOUR,
+            partitions::TWELVE,
+        ) => AtMost(1.15),
+        (partitions::SECTION, partitions::LONG_WAIT, _)
+            if divides(partitions::TWELVE, partitions::ONE) =>
+        {
+            AtMost(3.0)
+        }
         _ => return None,
     })
 }

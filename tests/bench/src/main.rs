@@ -22,6 +22,7 @@ mod limits;
 mod load;
 mod locks;
 mod overload;
+mod partitions;
 mod plan;
 mod plots;
 mod python;
@@ -50,7 +51,9 @@ const OVERLOAD: &str = "overload";
 const COMMAND: &str = "command";
 const QUARANTINE: &str = "quarantine";
 const QUEUE: &str = "queue";
-const PARTS: [&str; 7] = [COMPARE, SERVICE, OVERLOAD, COMMAND, QUARANTINE, QUEUE, COUNT];
+const PARTITIONS: &str = "partitions";
+const PARTS: [&str; 8] =
+    [COMPARE, SERVICE, OVERLOAD, COMMAND, QUARANTINE, QUEUE, PARTITIONS, COUNT];
 
 const UNKNOWN_OPTION: &str = "unknown option; see scripts/bench --help";
 
@@ -129,6 +132,8 @@ async fn run_part(part: &str, text: &str) -> Result<bool> {
         (COMMAND, "") => command::measure().await?,
         (QUARANTINE, _) => quarantine::measure(text).await?,
         (QUEUE, _) => queue::measure(text).await?,
+        #[cfg(feature = "partitions")]
+        (PARTITIONS, "") => partitions::loads::measure().await?,
         (COUNT, _) => count::measure(text).await?,
         _ => return Err(UNKNOWN_OPTION.into()),
     };

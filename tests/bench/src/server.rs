@@ -119,7 +119,7 @@ impl Server {
     }
 
     /// Starts the masters of a cluster.
-    pub async fn cluster(masters: u16) -> Vec<Self> {
+    pub async fn cluster(masters: u32) -> Vec<Self> {
         let mut servers = Vec::new();
         for _ in 0..masters {
             servers.push(Self::start(&["--cluster-enabled", "yes"]).await);
