@@ -1,7 +1,7 @@
 //! Scenarios that put a load on what services do differently.
 
 use futures_util::future::join_all;
-use leasehold::{Event, LockOptions, MultiLock, Severity, Subject};
+use leasehold::{Event, LockOptions, MultiLock, Semaphore, Severity, Subject};
 use leasehold_multi_lock::{AcquireError, QuorumLock, QuorumOptions};
 use leasehold_tests::scenarios::{Kind, Rig};
 use leasehold_tests::verbs::{Everything, Refusals};
@@ -53,6 +53,32 @@ pub(crate) async fn every_primitive_works(rig: &Rig) {
     }
     guard.release().await.unwrap();
     rig.lose_data().await; // the armed latch, and the limits
+}
+
+/// A try takes the general path once somebody waits. An operator's limit differs from that of the process.
+pub(crate) async fn fast_paths_of_a_limit_answer_as_usual(rig: &Rig) {
+    let connect = async |max_waiters| {
+        let options = LockOptions::default().max_waiters(max_waiters);
+        Semaphore::with_options(rig.client().await.session(), "limit", 2, options)
+            .unwrap()
+            .with_lowest_limit()
+    };
+    let (impatient, patient, late) = (connect(0).await, connect(1).await, connect(1).await);
+    let is_refused = async |limit: &Semaphore| {
+        limit.try_acquire().await.unwrap().is_none()
+            && matches!(limit.acquire().await, Err(AcquireError::Saturated { .. }))
+    };
+    patient.set_limit(1).await.unwrap();
+    let permit = impatient.acquire().await.unwrap();
+    assert!(is_refused(&impatient).await);
+    let refuse_and_release = async {
+        let waits = async || late.queue().await.unwrap().length == 1;
+        leasehold_tests::eventually(5 * SECOND, "it waits", waits).await;
+        assert!(is_refused(&impatient).await && is_refused(&late).await);
+        permit.release().await.unwrap();
+    };
+    tokio::join!(patient.acquire(), refuse_and_release).0.unwrap().release().await.unwrap();
+    rig.lose_data().await; // the limit
 }
 
 pub(crate) async fn job_queue_works(rig: &Rig) {

@@ -117,7 +117,31 @@ impl InMemory {
     }
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Condition {
+    Replica,
+    Full,
+    WithoutPubsub,
+}
+
 impl InMemory {
+    pub(crate) fn call_while(
+        &mut self,
+        condition: Option<Condition>,
+        call: &Call,
+    ) -> Result<Seen, String> {
+        self.set(condition);
+        let seen = self.call(call);
+        self.set(None);
+        seen
+    }
+
+    fn set(&mut self, condition: Option<Condition>) {
+        self.server.set_read_only(condition == Some(Condition::Replica));
+        self.server.set_full(condition == Some(Condition::Full));
+        self.server.forbid((condition == Some(Condition::WithoutPubsub)).then_some("PUBSUB"));
+    }
+
     /// Runs a script, and loads it first if necessary.
     pub(crate) fn call(&mut self, call: &Call) -> Result<Seen, String> {
         let seen = self.ask(&evaluate(call))?;

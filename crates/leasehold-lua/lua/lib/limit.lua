@@ -8,9 +8,8 @@
 --#include clock
 --#include ids
 --#include pause
-local KEPT_MS, REVIEW_MS, UNUSED_MS = 60000, 10000, 3600000
-local MOST_PROCESSES = 32
-local LONGEST_HOLD_MS = 8 * 86400000
+--#include limit_format
+local KEPT_MS, UNUSED_MS = 60000, 3600000
 
 local function read_origin(lock)
   local limit = tonumber(redis.call('ZSCORE', lock.holds, '#l') or 0)
@@ -25,7 +24,7 @@ local function read_origin(lock)
       is_current = fields[i + 3] == '1',
     }
   end
-  local left, bound, is_set, left_ends_ms, review_ms = string.match(found[1] or '', '^(%d+)|(%d+)|(%d)|(%d+)|(%d+)$')
+  local left, bound, is_set, left_ends_ms, review_ms = string.match(found[1] or '', ORIGIN)
   if tonumber(left) ~= limit then return origin end
   -- An earlier release may have set the number that was in force anyway. Then only the expiry shows it, which no hold
   -- moves that far. The second is for the difference between the clocks of TIME and PTTL.
