@@ -18,7 +18,8 @@ use crate::times::short;
 pub(crate) struct Limit {
     #[command(flatten)]
     semaphore: FullName,
-    /// Set this limit for 30 days, whatever the services are configured with. Nobody loses a permit
+    /// Set this limit until --reset, whatever the services are configured with. It lasts 30 days, and then while the
+    /// semaphore stays in use. Nobody loses a permit
     #[arg(value_parser = clap::value_parser!(u32).range(1..=999_999_999))]
     limit: Option<u32>,
     /// Undo a limit that was set. The lowest number of the services that use `with_lowest_limit` applies again. If there
