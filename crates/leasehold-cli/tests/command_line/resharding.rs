@@ -98,6 +98,16 @@ impl Scene {
         ask::<()>(self.owner(), ("CLUSTER", "SETSLOT", self.slot, "STABLE"));
     }
 
+    /// Pushes these jobs and moves the queue. Then the owner is like a promoted replica that has missed both.
+    async fn fail_over_without(&self, ids: std::ops::Range<u32>) {
+        let keys = LASTING_KEYS[..4].iter().map(|it| format!("{MAIN}{it}"));
+        let dumps =
+            Vec::from_iter(keys.map(|key| (ask::<Vec<u8>>(self.owner(), ("DUMP", &key)), key)));
+        self.push(ids).await;
+        self.strand(&LASTING_KEYS).await;
+        dumps.into_iter().for_each(|(dump, key)| ask(self.owner(), ("RESTORE", key, 0, dump)));
+    }
+
     fn stray_keys(&self) -> u32 {
         ask(self.other(), ("CLUSTER", "COUNTKEYSINSLOT", self.slot))
     }
@@ -198,16 +208,25 @@ async fn jobs_are_fetched_from_a_former_owner() {
 async fn pushes_to_an_outdated_owner_overwrite_no_fetched_job() {
     let scene = Scene::start(0).await;
     scene.push(0..2).await;
-    let keys = LASTING_KEYS[..4].iter().map(|it| format!("{MAIN}{it}"));
-    let dumps =
-        Vec::from_iter(keys.map(|key| (ask::<Vec<u8>>(scene.owner(), ("DUMP", &key)), key)));
-    scene.push(2..40).await;
-    scene.strand(&LASTING_KEYS).await;
-    dumps.into_iter().for_each(|(dump, key)| ask(scene.owner(), ("RESTORE", key, 0, dump)));
+    scene.fail_over_without(2..40).await;
     scene.push(40..41).await;
     tokio::join!(scene.push(41..90), scene.follow_guide("--from"));
     scene.work();
     scene.assert_runs(&Vec::from_iter(0..90)).await;
+}
+
+/// The first repair gives the older jobs the higher numbers.
+#[tokio::test]
+async fn newer_stray_jobs_stay_behind_those_of_a_plain_repair() {
+    let scene = Scene::start(0).await;
+    scene.push(0..2).await;
+    scene.fail_over_without(2..4).await;
+    ask::<()>(scene.owner(), ("DEL", MAIN));
+    scene.queue.pause(PATIENCE).await.unwrap();
+    scene.queue.repair(|_| {}).await.unwrap();
+    scene.follow_guide("--from").await;
+    scene.work();
+    scene.assert_runs(&[0, 1, 2, 3]).await;
 }
 
 #[tokio::test]

@@ -11,17 +11,27 @@ local words = ARGV
 --#include repair_step
 --#include renumber
 
--- A failover can have lost the job's push, so that another job has its number, or a push would overwrite it. It then goes
--- far above the entry, where repair/restore finds that the entry is outdated. A duplicate of this call finds it there too.
+-- Whether a job would be overwritten by a push, or be put in front of an older one. Both can happen after a failover
+-- has lost its push.
+local function is_out_of_place(key, number, value, entry)
+  if not entry or is_listed(entry, number) then return false end
+  if number + 0 >= entry.tail + 0 then return true end
+  local first_pushed = redis.call('ZSCORE', oldest_key, key)
+  local pushed = string.match(value, JOB)
+  return first_pushed and pushed + 0 > first_pushed + 0
+end
+
+-- A job that can't keep its number goes far above the entry, so that the repair sorts the whole key. A duplicate of this
+-- call finds it there.
 local function store(field, value)
   local number, key = string.match(field, NUMBER_AND_KEY)
   local entry = read_entry(key)
   local occupant = redis.call('HGET', jobs_key, field)
-  local is_unsafe = occupant or (entry and number + 0 >= entry.tail + 0)
-  while is_unsafe and occupant ~= value do
+  local must_move = occupant or is_out_of_place(key, number, value, entry)
+  while must_move and occupant ~= value do
     number = text(number + NUMBER_GAP)
     occupant = redis.call('HGET', jobs_key, field_of(key, number))
-    is_unsafe = occupant
+    must_move = occupant or (entry and number - entry.tail < NUMBER_GAP / 2)
   end
   redis.call('HSET', jobs_key, field_of(key, number), value)
 end

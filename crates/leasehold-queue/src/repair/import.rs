@@ -55,7 +55,7 @@ impl Repair<'_> {
         let missing = self.missing_at_owner(strays.0.values().copied().collect()).await?;
         strays.0.retain(|_, identity| missing.contains(identity));
         let count = strays.0.len() as u64;
-        // The newest go first, so that a plain repair after half an import keeps the order.
+        // The newest go first, so that the rest still fit in front after half an import and a plain repair.
         let mut rest = strays.0.into_keys().rev();
         let mut batch = Vec::new();
         while let Some(fields) = refill(&mut batch, &mut rest) {
