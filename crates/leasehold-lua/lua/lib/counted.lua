@@ -17,12 +17,16 @@ local function is_counted(holds, notes, number, id)
   local inbox = string.match(id, '^[^|]*|%d+|%d+|(.*)')
   local own_number = text(number)
   local stale_ms = now_ms - REVIEW_MS
+  local is_listed = false
   for at = 2, #fields, 4 do
     if fields[at] == inbox then
-      local has_same_number = fields[at - 1] == own_number and fields[at + 2] == '1'
-      return has_same_number and fields[at + 1] + 0 > stale_ms
+      is_listed = true
+      -- Its earlier numbers stay for a minute.
+      local is_current = fields[at + 2] == '1'
+      if is_current then return fields[at - 1] == own_number and fields[at + 1] + 0 > stale_ms end
     end
   end
+  if is_listed then return false end
 
   -- An unlisted process would replace one with a higher number, or a stale one with its own.
   local fresh = nil -- after a review, most times are the same text
