@@ -1,4 +1,4 @@
-//! `partitions`, and the warning about a queue with two counts.
+//! `partitions`, and the warnings about partitions that break the order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,6 +6,7 @@ use clap::Args;
 use leasehold_lua::queue::partitions::{MAX_COUNT, MAX_NAME_BYTES, index_of, names, read_name};
 use serde::Serialize;
 
+use super::target::suggest_spelling;
 use crate::failure::Failure;
 use crate::messages::say;
 use crate::report::Output;
@@ -38,10 +39,21 @@ impl Partitions {
         }
         let mut partitions = names(&self.name, self.count);
         if let Some(key) = &self.key {
+            suggest_spelling("key", key);
             partitions = vec![partitions.swap_remove(index_of(key, self.count))];
         }
         // Not escaped, because other commands take these names literally.
         self.output.print(Names { partitions }, |it| it.partitions.join("\n"))
+    }
+}
+
+pub(super) fn warn_of_wrong_partition(name: &str, key: &str) {
+    let Some((queue, count @ 1..=MAX_COUNT)) = read_name(name) else { return };
+    let right = &names(queue, count)[index_of(key, count)];
+    if right != name {
+        say(format!(
+            "the key {key:?} belongs to the partition {right:?}, so this job runs outside its order"
+        ));
     }
 }
 

@@ -38,7 +38,11 @@ impl Purge {
             ));
         }
         purged?;
-        self.target.print_changed(queue, "deleted", deleted, "the queue has no jobs").await
+        // An empty queue is no failure, or `purge && resume` would leave it paused.
+        self.target
+            .print_changed(queue, "deleted", deleted, "the queue has no jobs")
+            .await
+            .map(|_| 0)
     }
 }
 

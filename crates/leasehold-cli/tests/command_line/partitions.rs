@@ -114,6 +114,10 @@ async fn commands_of_the_guide_find_a_key_and_pause_all_partitions() {
     join_all((0..250).map(|_| queue.push("acme", "paid"))).await;
     let (code, out, said) = sh(&cluster.urls()[0], &snippet("queue_partitions", "10m")).await;
     assert_eq!((code, out.matches("paid").count(), said.lines().count()), (0, 100, 1), "{said}");
+    for (key, is_wrong) in [("acme", false), ("globex", true)] {
+        let push = format!("leasehold --cluster job-queue push webhooks.11of12.32 {key} x");
+        assert_eq!(sh(&cluster.urls()[0], &push).await.2.contains("belongs to"), is_wrong);
+    }
     for partition in queue.partitions() {
         assert!(partition.status().await.unwrap().resumes_in.is_some());
     }

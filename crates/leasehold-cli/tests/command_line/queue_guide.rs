@@ -132,6 +132,7 @@ async fn export_finds_any_job_or_fails() {
 #[tokio::test]
 async fn purge_spares_dead_letters_and_ends_beside_a_producer() {
     let server = Server::start();
+    succeeds(&server.url(), &snippet("queue_repair", "purge")).await;
     let queue = stage(&server).await;
     for (line, code) in
         [("purge webhooks --yes", 1), ("pause webhooks 1h", 0), ("purge webhooks", 64)]

@@ -26,14 +26,20 @@ pub(super) struct Worker {
     pub(super) queue: JobQueue,
     pub(super) slots: Slots,
     pub(super) handler: Arc<Handler>,
-    pub(super) repeats: Repeats,
+    /// Partitions share this, as they share the link.
+    pub(super) repeats: Arc<Repeats>,
     /// The slot that has reported its stall holds this while it rests.
     reporter: Mutex<()>,
 }
 
 impl Worker {
-    pub(super) fn new(queue: JobQueue, slots: Slots, handler: Arc<Handler>) -> Self {
-        Self { queue, slots, handler, repeats: Repeats::new(), reporter: Mutex::new(()) }
+    pub(super) fn new(
+        queue: JobQueue,
+        slots: Slots,
+        handler: Arc<Handler>,
+        repeats: Arc<Repeats>,
+    ) -> Self {
+        Self { queue, slots, handler, repeats, reporter: Mutex::new(()) }
     }
 
     /// Reports and counts the failure of a call, and sleeps. The server's return cuts the sleep short.
