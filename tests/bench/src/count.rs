@@ -4,6 +4,7 @@
 //! Each load is counted in several slices, which leaves out the start. The median slice is the result, and its profile
 //! is kept.
 
+mod fleet;
 mod jobs;
 mod steps;
 
@@ -19,6 +20,7 @@ use crate::Result;
 use crate::build::{Build, LAST_RELEASE, TREE};
 use crate::server::{self, Server};
 use crate::table::Table;
+use fleet::Case;
 use steps::{Kind, SLICES, Step};
 
 pub const REDIS: &str = "Instructions of Redis for each lock or job";
@@ -28,6 +30,14 @@ pub const GROUPS: &str = "uncontended mutexes, groups of 16";
 pub const ONE_LIMIT: &str = "permits of one semaphore, groups of 16";
 pub const HAND_OVER: &str = "hand-over of a mutex, 1 waiter";
 
+pub const FLEET: &str = "Instructions of Redis for a call of a fleet";
+pub const TRY: &str = "refused try";
+pub const NO_WAITERS: &str = "refusal with max_waiters(0)";
+pub const FULL_QUEUE: &str = "refusal with max_waiters(50)";
+pub const LOWEST_FREE: &str = "free permit with with_lowest_limit";
+pub const LOWEST_TRY: &str = "refused try with with_lowest_limit";
+pub const OTHER_LIMIT: &str = "join after set_limit";
+
 /// The column that compares a lock beside a tombstone with the same lock alone.
 pub const TOMBSTONE_COST: &str = "leasehold / alone";
 
@@ -36,9 +46,10 @@ enum Load {
     Locks(Kind, Step),
     /// Jobs of a queue, with this many in each key.
     Jobs(usize),
+    Fleet(Case),
 }
 
-const LOADS: [(&str, Load); 20] = [
+const LOADS: [(&str, Load); 28] = [
     (GROUPS, Load::Locks(Kind::Mutex, Step::Group)),
     ("uncontended permits, groups of 16", Load::Locks(Kind::Permit, Step::Group)),
     ("uncontended read locks, groups of 16", Load::Locks(Kind::Read, Step::Group)),
@@ -59,6 +70,14 @@ const LOADS: [(&str, Load); 20] = [
     ("hand-over of permits, groups of 16", Load::Locks(Kind::Pool, Step::GroupHandOver)),
     ("a job, one in each key", Load::Jobs(1)),
     ("a job, two in each key", Load::Jobs(2)),
+    (TRY, Load::Fleet(Case::Try)),
+    (NO_WAITERS, Load::Fleet(Case::MaxWaiters(0))),
+    (FULL_QUEUE, Load::Fleet(Case::MaxWaiters(50))),
+    (LOWEST_FREE, Load::Fleet(Case::LowestFree)),
+    (LOWEST_TRY, Load::Fleet(Case::LowestTry)),
+    (OTHER_LIMIT, Load::Fleet(Case::JoinAfterSetLimit)),
+    ("for comparison, a refusal of a ZCARD semaphore", Load::Fleet(Case::ZcardRefusal)),
+    ("for comparison, a free permit of a ZCARD semaphore", Load::Fleet(Case::ZcardFree)),
 ];
 
 /// In the working directory.
@@ -89,6 +108,11 @@ pub async fn measure(text: &str) -> Result<Table> {
         eprint!("\r\x1b[Kcounting: {row}");
         let ours = count(row, load, Build::Tree).await?;
         let theirs = count_release(row, load).await?;
+        if let Load::Fleet(_) = load {
+            table.add([FLEET, row, TREE], ours.redis);
+            table.add([FLEET, row, LAST_RELEASE], theirs.redis);
+            continue;
+        }
         for (column, counts) in [(TREE, &ours), (LAST_RELEASE, &theirs)] {
             table.add([REDIS, row, column], counts.redis);
             table.add([CLIENT, row, column], counts.client);
@@ -101,6 +125,7 @@ pub async fn measure(text: &str) -> Result<Table> {
     }
     table.add_ratio(REDIS, TREE, LAST_RELEASE);
     table.add_ratio(CLIENT, TREE, LAST_RELEASE);
+    table.add_ratio(FLEET, TREE, LAST_RELEASE);
     for (row, _) in LOADS {
         if let Some(lock) = row.strip_suffix(", beside a tombstone") {
             let alone = format!("{lock}, alone");
@@ -120,6 +145,7 @@ pub async fn put_load(row: &str, url: &str) -> Result<()> {
     let scripts = match load {
         Load::Locks(kind, step) => steps::run(kind, step, url).await,
         Load::Jobs(in_each_key) => jobs::run(in_each_key, url).await,
+        Load::Fleet(case) => fleet::run(case, url).await,
     };
     println!("{scripts}");
     std::process::exit(0)
@@ -163,6 +189,7 @@ async fn count(row: &str, load: Load, build: Build) -> Result<Counts> {
     let in_slice = match load {
         Load::Locks(_, step) => step.locks(),
         Load::Jobs(_) => jobs::IN_SLICE,
+        Load::Fleet(_) => fleet::IN_SLICE,
     };
     let counts = Counts {
         redis: keep_median(&redis, &file(row, build, "redis"))? / in_slice as f64,

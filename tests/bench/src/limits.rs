@@ -67,7 +67,9 @@ fn beside_the_last_version(cell: &Cell) -> Option<Bound> {
         return None;
     }
     match (&*cell.section, &*cell.row) {
-        (count::REDIS | count::CLIENT, _) | (queue::NEAR, queue::BYTES) => Some(SAME_COUNT),
+        (count::REDIS | count::CLIENT | count::FLEET, _) | (queue::NEAR, queue::BYTES) => {
+            Some(SAME_COUNT)
+        }
         // Its median varies by about 10 % between runs.
         (service::RATES, service::LONE_DROPS) => None,
         (plan::FREE | service::RATES | quarantine::SECTION | production::BURSTS, _)
@@ -92,6 +94,11 @@ fn target(cell: &Cell) -> Option<Bound> {
         (count::REDIS, count::ONE_LIMIT, TREE) => AtMost(100_000.0),
         (count::REDIS, count::HAND_OVER, TREE) => AtMost(430_000.0),
         (count::REDIS, _, count::TOMBSTONE_COST) => AtMost(1.08),
+        (count::FLEET, count::TRY | count::NO_WAITERS, TREE) => AtMost(150_000.0),
+        (count::FLEET, count::FULL_QUEUE, TREE) => AtMost(620_000.0),
+        (count::FLEET, count::LOWEST_FREE, TREE) => AtMost(400_000.0),
+        (count::FLEET, count::LOWEST_TRY, TREE) => AtMost(380_000.0),
+        (count::FLEET, count::OTHER_LIMIT, TREE) => AtMost(330_000.0),
 
         // A script that reads the whole crowd would take about ten times as long.
         (plan::GROWTH, ..) if divides(plan::MANY, plan::FEW) => AtMost(4.0),

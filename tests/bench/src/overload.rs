@@ -204,7 +204,7 @@ fn plan() -> Vec<Run> {
         (Row::distant(Mutex, ten_times), exclusive),
         (Row::near(Tenants, TENANTS_RATE), exclusive),
         (Row::distant(Tenants, TENANTS_RATE), exclusive),
-        (FLEETS[0], fleet),
+        (FLEETS[0], &[Tokio, MaxWait, FailOpen, FailOpenUnbounded, Limiter::Try]),
         (FLEETS[1], fleet),
         (DEADLINES, &[Tokio, MaxWait]),
         (LABELS, &[Tokio, MaxWaiters]),

@@ -57,6 +57,7 @@ fn options(limiter: Limiter) -> LockOptions {
     let options = LockOptions::default();
     match limiter {
         Limiter::Dropped => options,
+        Limiter::Try => options.max_wait(Duration::ZERO),
         Limiter::MaxWaiters | Limiter::FailOpen => options.max_wait(WAIT).max_waiters(50),
         _ => options.max_wait(WAIT),
     }

@@ -57,6 +57,8 @@ pub enum Limiter {
     FailOpen,
     /// `max_wait` and `fail_open_after`, without `max_waiters`.
     FailOpenUnbounded,
+    /// It only tries, with a `max_wait` of zero.
+    Try,
     /// Only for a limit of one.
     Rslock,
 }
@@ -105,8 +107,14 @@ impl Subject {
 
 impl Limiter {
     /// The modes of leasehold.
-    pub const OURS: [Self; 5] =
-        [Self::MaxWait, Self::Dropped, Self::MaxWaiters, Self::FailOpen, Self::FailOpenUnbounded];
+    pub const OURS: [Self; 6] = [
+        Self::MaxWait,
+        Self::Dropped,
+        Self::MaxWaiters,
+        Self::FailOpen,
+        Self::FailOpenUnbounded,
+        Self::Try,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -116,6 +124,7 @@ impl Limiter {
             Self::MaxWaiters => "max_waiters",
             Self::FailOpen => "fail_open_after",
             Self::FailOpenUnbounded => "unbounded fail_open_after",
+            Self::Try => "only tries",
             Self::Rslock => "rslock",
         }
     }
