@@ -96,13 +96,13 @@ pub(crate) fn play(server: &mut impl Redis, steps: &[u64]) -> Outcome {
 pub(crate) fn play_repair(server: &mut impl Redis) {
     let (calls, lock) = (Calls::new(b"", b"q"), lock_of("repair"));
     server.set_time(START_US);
-    server.ask(&cmd("FLUSHALL")).unwrap();
-    server.ask(cmd("HSET").arg(&*lock.holds).arg("token").arg(7)).unwrap();
-    ask(server, &calls.pause("call", 1000)).unwrap();
+    server.ask(&cmd("FLUSHALL")).expect("a reply");
+    server.ask(cmd("HSET").arg(&*lock.holds).arg("token").arg(7)).expect("a reply");
+    ask(server, &calls.pause("call", 1000)).expect("a reply");
     for call in leasehold_tests::job_queue::repair_calls(&calls, &lock, 7) {
-        assert!(matches!(ask(server, &call).unwrap(), Reply::List(_)), "{call:?}");
+        assert!(matches!(ask(server, &call).expect("a reply"), Reply::List(_)), "{call:?}");
     }
-    assert_eq!(numbers(&ask(server, &calls.status()).unwrap()), Ok([1, 131, 1]));
+    assert_eq!(numbers(&ask(server, &calls.status()).expect("a reply")), Ok([1, 131, 1]));
 }
 
 fn play_with(server: &mut dyn Redis, most_skipped: usize, steps: &[u64]) -> Outcome {

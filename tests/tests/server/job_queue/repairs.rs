@@ -73,7 +73,9 @@ async fn producer_goes_on_during_a_repair() {
             queue.push_once("a", &id.to_string(), "").await.unwrap();
         }
     };
-    assert_eq!(tokio::join!(queue.repair(|_| {}), produce).0.unwrap(), 1000);
+    let own = queue.clone();
+    let repair = tokio::spawn(async move { own.repair(|_| {}).await });
+    assert_eq!(tokio::join!(repair, produce).0.unwrap().unwrap(), 1000);
     assert_order(&queue, 1200).await;
 }
 
