@@ -362,7 +362,7 @@ async fn job_queue_counts_pushes_runs_and_its_backlog() {
         [2.0, 268.0, 1.0, 2.0]
     );
     assert!(value("oldest_age_seconds") > 0.0 && !rendered().contains(PRIVATE));
-    assert_eq!(rendered().matches("# HELP leasehold_queue_").count(), 10);
+    assert_eq!(rendered().matches("# HELP leasehold_queue_").count(), 11);
     assert!(rendered().contains("leasehold_queue_damaged{queue=\"counted\"} 0"));
     assert!(rendered().contains("leasehold_queue_slot_wait_seconds{queue=\"counted\"} 0"));
     run_command(&server, &["DEL", "lh1:queue:{counted}:oldest"]).await;
