@@ -177,21 +177,22 @@ async fn stranded_queue_is_named_and_runs_once() {
 }
 
 /// `fix` gives the slot to the node with the most keys, and then fails to move the rest. The former owner still lists the slot
-/// as migrating.
+/// as migrating. The test sends `fix`'s commands itself, and to the former owner first: a node that hears of the new owner before
+/// it has given up the slot deletes its keys.
 #[tokio::test]
 #[ignore = "needs redis-cli"]
 async fn jobs_are_fetched_from_a_former_owner() {
     let scene = Scene::start(0).await;
     scene.push(0..5).await;
     scene.half_move(&[]).await;
-    let mut writes = redis::pipe();
-    for key in (0..20).map(|it| format!("{{webhooks}}{it}")) {
-        writes.cmd("ASKING").cmd("ZADD").arg((key, 1, "a"));
-    }
-    writes.exec(&mut scene.other().client()).unwrap();
-    ask::<()>(scene.owner(), ("ACL", "SETUSER", "default", "-migrate"));
-    let fix = scene.with_variables("redis-cli --cluster fix $SOURCE --cluster-yes");
-    assert_eq!(sh("", &fix).await.0, 1);
+    let new_owner: String = ask(scene.other(), ("CLUSTER", "MYID"));
+    let mut give_up = redis::pipe();
+    give_up.cmd("CLUSTER").arg(("DELSLOTS", scene.slot));
+    give_up.cmd("CLUSTER").arg(("SETSLOT", scene.slot, "NODE", &new_owner));
+    give_up.cmd("CLUSTER").arg(("SETSLOT", scene.slot, "IMPORTING", &new_owner));
+    give_up.atomic().exec(&mut scene.owner().client()).unwrap();
+    ask::<()>(scene.other(), ("CLUSTER", "SETSLOT", scene.slot, "NODE", &new_owner));
+    assert!(ask::<String>(scene.owner(), ("CLUSTER", "NODES")).contains("->-"));
     scene.cluster.wait_until_stable().await;
     let (_, out, _) = scene.leasehold("doctor").await;
     assert!(out.contains("has keys on") && !out.contains("is migrating"), "{out}");
