@@ -231,7 +231,7 @@ groups:
           summary: "{{ $labels.job }} cannot push to the queue {{ $labels.queue }}"
           description: >
             The errors in the service's log name the cause, such as missing replicas or a full server. `TRYAGAIN` means
-            that the queue's hash slot is half moved. Don't run `redis-cli --cluster fix` under traffic.
+            that the queue's hash slot is half moved. Don't run `redis-cli --cluster fix`, which can lose its jobs.
 
       - alert: LeaseholdQueueWorkersFail
         expr: >
