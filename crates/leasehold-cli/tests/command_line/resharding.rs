@@ -219,15 +219,20 @@ async fn pushes_to_an_outdated_owner_overwrite_no_fetched_job() {
 /// The first repair gives the older jobs the higher numbers.
 #[tokio::test]
 async fn newer_stray_jobs_stay_behind_those_of_a_plain_repair() {
-    let scene = Scene::start(0).await;
-    scene.push(0..2).await;
-    scene.fail_over_without(2..4).await;
-    ask::<()>(scene.owner(), ("DEL", MAIN));
-    scene.queue.pause(PATIENCE).await.unwrap();
-    scene.queue.repair(|_| {}).await.unwrap();
-    scene.follow_guide("--from").await;
-    scene.work();
-    scene.assert_runs(&[0, 1, 2, 3]).await;
+    for loses_ages in [false, true] {
+        let scene = Scene::start(0).await;
+        scene.push(0..2).await;
+        scene.fail_over_without(2..4).await;
+        ask::<()>(scene.owner(), ("DEL", MAIN));
+        scene.queue.pause(PATIENCE).await.unwrap();
+        scene.queue.repair(|_| {}).await.unwrap();
+        if loses_ages {
+            ask::<()>(scene.owner(), ("DEL", format!("{MAIN}:oldest")));
+        }
+        scene.follow_guide("--from").await;
+        scene.work();
+        scene.assert_runs(&[0, 1, 2, 3]).await;
+    }
 }
 
 #[tokio::test]

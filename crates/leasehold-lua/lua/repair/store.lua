@@ -18,7 +18,7 @@ local function is_out_of_place(key, number, value, entry)
   if number + 0 >= entry.tail + 0 then return true end
   local first_pushed = redis.call('ZSCORE', oldest_key, key)
   local pushed = string.match(value, JOB)
-  return first_pushed and pushed + 0 > first_pushed + 0
+  return not first_pushed or pushed + 0 > first_pushed + 0
 end
 
 -- A job that can't keep its number goes far above the entry, so that the repair sorts the whole key. A duplicate of this
