@@ -61,7 +61,8 @@ async fn purge(queue: &JobQueue, deleted: &mut u64) -> Result<(), Failure> {
         let page = if left > 0 { pages.next().await? } else { None };
         let Some(mut jobs) = page else {
             if status.is_damaged {
-                say("the queue is damaged, so jobs may be left; repair it, and purge it again");
+                let text = "the queue is damaged, so jobs may be left; repair it, and purge it again before you resume";
+                return Err(Failure::new(NOTHING_DONE, text));
             }
             return Ok(());
         };

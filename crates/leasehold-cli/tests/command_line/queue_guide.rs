@@ -157,6 +157,21 @@ async fn purge_spares_dead_letters_and_ends_beside_a_producer() {
 }
 
 #[tokio::test]
+async fn purge_of_a_damaged_queue_resumes_nothing() {
+    let server = Server::start();
+    let queue = JobQueue::new(&session(&server.url()).await, "webhooks").unwrap();
+    queue.push("acme", "bad").await.unwrap();
+    redis::cmd("DEL").arg("lh1:queue:{webhooks}:oldest").exec(&mut server.client()).unwrap();
+    let script = snippet("queue_repair", "purge");
+    let (code, _, said) = sh(&server.url(), &script).await;
+    assert!(code == 1 && said.contains("repair it"), "{said}");
+    assert!(queue.status().await.unwrap().resumes_in.is_some());
+    queue.repair(|_| {}).await.unwrap();
+    succeeds(&server.url(), &script).await;
+    assert_eq!(queue.status().await.unwrap(), Default::default());
+}
+
+#[tokio::test]
 async fn steps_for_a_hung_job_and_their_hint_work_for_any_key() {
     const KEY: &str = "-h';echo interpreted;#";
     let server = Server::start();
