@@ -86,7 +86,7 @@ impl<M: Mode> Request<M> {
     /// **Unlike in tokio, busy is `Ok(None)` and not an error**, so write `if let Some(guard) = ….await?`, never `if let Ok(…)`.
     ///
     /// If no reply comes within the session's response timeout, this asks once more and waits as long again. Once the
-    /// session knows that Redis is down, which takes it one to six seconds, this fails at once.
+    /// session knows that Redis is down, this fails at once.
     ///
     /// # Errors
     /// As [`acquire_within`](Self::acquire_within), except those about waiting.
