@@ -9,6 +9,7 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
+use crate::log::LogLevel;
 use crate::marks::RARE;
 use crate::primitive::Primitive;
 use crate::promises::{Cases, Promise};
@@ -55,7 +56,7 @@ pub(crate) fn run_isolated(program: &Path, seed: u64) -> Report {
 #[must_use]
 pub fn report_if_asked(arguments: &[&str]) -> bool {
     let [ARGUMENT, seed] = arguments else { return false };
-    let report = run(seed.parse().expect("a seed"), false);
+    let report = run(seed.parse().expect("a seed"), LogLevel::Off);
     println!("{:?}\n{:?}", report.primitive, report.topology);
     println!("{}\n{}", report.simulated.as_millis(), report.commands);
     println!("{}", report.problem.unwrap_or_default());

@@ -6,27 +6,45 @@ use tokio::time::Instant;
 
 use crate::shared::Shared;
 
+/// How much a run writes to its log. The run itself is the same at each level.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogLevel {
+    /// Nothing.
+    Off,
+    /// What clients do, which errors they get, and the faults.
+    Events,
+    /// Also all traffic, and the runtime's `tracing` events.
+    Trace,
+}
+
 /// Collects one line for each event, if the caller wants a log.
 #[derive(Debug, Clone)]
 pub(crate) struct Log {
     start: Instant,
-    lines: Option<Shared<Vec<String>>>,
+    level: LogLevel,
+    lines: Shared<Vec<String>>,
 }
 
 impl Log {
-    pub(crate) fn new(is_wanted: bool) -> Self {
-        Self { start: Instant::now(), lines: is_wanted.then(Shared::default) }
+    pub(crate) fn new(level: LogLevel) -> Self {
+        Self { start: Instant::now(), level, lines: Shared::default() }
     }
 
     pub(crate) fn add(&self, event: fmt::Arguments<'_>) {
-        if let Some(lines) = &self.lines {
+        if self.level != LogLevel::Off {
             let time = self.start.elapsed().as_secs_f64();
-            lines.lock().push(format!("{time:8.3} s  {event}"));
+            self.lines.lock().push(format!("{time:8.3} s  {event}"));
+        }
+    }
+
+    pub(crate) fn trace(&self, event: fmt::Arguments<'_>) {
+        if self.level == LogLevel::Trace {
+            self.add(event);
         }
     }
 
     pub(crate) fn take(&self) -> Vec<String> {
-        self.lines.as_ref().map(|lines| std::mem::take(&mut *lines.lock())).unwrap_or_default()
+        std::mem::take(&mut *self.lines.lock())
     }
 }
 

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::bugs::ScriptBug;
 use crate::clients::Client;
 use crate::faults::Faults;
-use crate::log::log;
+use crate::log::{LogLevel, log};
 use crate::overload::{Overload, SEEDS_PER_OVERLOAD, Way};
 use crate::primitive::Primitive;
 use crate::process::Process;
@@ -64,10 +64,10 @@ pub struct Report {
     pub commands: u64,
 }
 
-/// Runs a seed. With `with_log`, the report contains the log.
+/// Runs a seed. The report contains its log at this level.
 #[must_use]
-pub fn run(seed: u64, with_log: bool) -> Report {
-    run_one(None, None, seed, with_log)
+pub fn run(seed: u64, level: LogLevel) -> Report {
+    run_one(None, None, seed, level)
 }
 
 /// Runs a seed like [`run`], but with a given primitive and topology, and optionally with a bug in the scripts.
@@ -78,14 +78,14 @@ pub fn run_with(
     bug: Option<&'static ScriptBug>,
     seed: u64,
 ) -> Report {
-    run_one(Some((primitive, topology)), bug, seed, false)
+    run_one(Some((primitive, topology)), bug, seed, LogLevel::Off)
 }
 
 fn run_one(
     given: Option<(Primitive, Topology)>,
     bug: Option<&'static ScriptBug>,
     seed: u64,
-    with_log: bool,
+    level: LogLevel,
 ) -> Report {
     simulate(seed, move || async move {
         let start = Instant::now();
@@ -117,7 +117,7 @@ fn run_one(
             is_busy,
             quarantine,
             overload,
-            ..World::new(primitive, topology, group, seed, with_log)
+            ..World::new(primitive, topology, group, seed, level)
         };
         world.watch_servers();
         log!(

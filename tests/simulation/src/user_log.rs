@@ -1,20 +1,28 @@
-//! The `tracing` subscriber of the clients. It writes nothing, but a fault can make it panic.
+//! The `tracing` subscriber of the clients. A fault can make it panic.
 
+use std::fmt;
 use std::panic::resume_unwind;
 
 use tokio::time::Instant;
+use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
 
+use crate::log::Log;
 use crate::shared::Shared;
 
 /// The log of all clients. Their event callbacks write to it too.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(crate) struct UserLog {
     panics_until: Shared<Option<Instant>>,
+    log: Log,
 }
 
 impl UserLog {
+    pub(crate) fn new(log: &Log) -> Self {
+        Self { panics_until: Shared::default(), log: log.clone() }
+    }
+
     pub(crate) fn panic_until(&self, end: Instant) {
         *self.panics_until.lock() = Some(end);
     }
@@ -34,7 +42,12 @@ impl Subscriber for UserLog {
         metadata.is_event() && metadata.target().starts_with("leasehold_runtime")
     }
 
-    fn event(&self, _: &Event<'_>) {
+    fn event(&self, event: &Event<'_>) {
+        let level = event.metadata().level();
+        let target = event.metadata().target();
+        event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
+            self.log.trace(format_args!("{level} {target}: {field}={value:?}"));
+        });
         self.write();
     }
 

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::checker::{Checker, Stored};
 use crate::lock_state::{LOCK, LOCKS, LockState, Names};
-use crate::log::{Log, log};
+use crate::log::{Log, LogLevel, log};
 use crate::network::Network;
 use crate::overload::Overload;
 use crate::primitive::Primitive;
@@ -63,9 +63,10 @@ impl World {
         topology: Topology,
         group: u32,
         seed: u64,
-        with_log: bool,
+        level: LogLevel,
     ) -> Self {
-        let (network, log) = (Network::new(seed), Log::new(with_log));
+        let log = Log::new(level);
+        let network = Network::with_log(seed, &log);
         let deployment = Arc::new(topology.deploy(&network, group, seed));
         let world = Self {
             primitive,
@@ -89,7 +90,7 @@ impl World {
             next_suspend: Shared::default(),
             partition: Shared::default(),
             names: Shared::default(),
-            user_log: UserLog::default(),
+            user_log: UserLog::new(&log),
             checker: Checker::new(&log),
             log,
         };

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use leasehold_simulation::{Admission, Search, Summary};
+use leasehold_simulation::{Admission, Comparison, Search, Summary};
 
 /// These seeds take about a minute on two cores.
 const SEEDS: u64 = 1000;
@@ -34,6 +34,42 @@ fn seed_prints_the_same_log_in_every_process() {
         replay.args(["--seed", &seed.to_string()]);
         let [first, second] = [(); 2].map(|()| replay.output().expect("it starts").stdout);
         assert!(!first.is_empty() && first == second, "seed {seed}");
+    }
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux repeats all random numbers")]
+fn build_is_the_same_as_itself() {
+    let program = Path::new(env!("CARGO_BIN_EXE_simulate"));
+    let comparison = Comparison::of(program, program, 1..=11);
+    assert!(comparison.is_same(), "{comparison}");
+    assert!(comparison.to_string().starts_with("11 seeds"), "{comparison}");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn comparison_fails_unless_traces_are_equal() {
+    let program = Path::new(env!("CARGO_BIN_EXE_simulate"));
+    let other = Comparison::of(Path::new("echo"), program, 3..);
+    assert!(!other.is_same() && other.to_string().starts_with("seed 3: line 1 differs"), "{other}");
+    for silent in ["true", "false", "/missing"].map(Path::new) {
+        assert!(!Comparison::of(silent, silent, 1..=2).is_same(), "{silent:?}");
+    }
+    assert!(!Comparison::of(program, program, std::iter::empty()).is_same());
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux repeats all random numbers")]
+fn trace_adds_traffic_to_an_unchanged_log() {
+    let [log, trace] = ["--seed", "--trace"].map(|option| {
+        let output = Command::new(env!("CARGO_BIN_EXE_simulate")).args([option, "5"]).output();
+        String::from_utf8(output.expect("it starts").stdout).expect("text")
+    });
+    let mut traced = trace.lines();
+    assert!(log.lines().all(|line| traced.any(|it| it == line)));
+    for part in [" connects to ", "EVALSHA", r"+OK\r\n", "WARN leasehold_runtime::event: message="]
+    {
+        assert!(trace.contains(part) && !log.contains(part), "{part}");
     }
 }
 

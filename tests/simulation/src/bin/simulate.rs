@@ -1,12 +1,14 @@
-//! Runs new seeds for a given time, or repeats one seed and prints its log.
+//! Runs new seeds for a given time, repeats one seed and prints its log, or compares seeds with another build.
 
+use std::io::{self, BufWriter, Write};
 use std::ops::RangeInclusive;
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime};
 
 use leasehold_simulation::{
-    Admission, SEEDS_PER_JOB_QUEUE, SEEDS_PER_OVERLOAD, SEEDS_PER_QUARANTINE, Search, Summary,
-    Verdict, Workload, report_if_asked, run,
+    Admission, Comparison, LogLevel, SEEDS_PER_JOB_QUEUE, SEEDS_PER_OVERLOAD, SEEDS_PER_QUARANTINE,
+    Search, Summary, Verdict, Workload, report_if_asked, run,
 };
 
 /// The number of log lines to print after a search that found a problem.
@@ -15,6 +17,9 @@ const LAST_LINES: usize = 40;
 /// The number of failing seeds to list, the shortest runs first.
 const MAX_LISTED: usize = 20;
 
+/// The seeds of the tests, which reach every rare situation.
+const FIXED_SEEDS: RangeInclusive<u64> = 1..=1000;
+
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
@@ -22,7 +27,8 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     obey(&arguments).unwrap_or_else(|| {
-        eprintln!("usage: simulate [(--seconds N | --seeds FIRST-LAST) [--quarantine | --overload | --queue] | --seed S]");
+        eprintln!("usage: simulate [(--seconds N | --seeds FIRST-LAST) [--quarantine | --overload | --queue] | --seed S | --trace S]");
+        eprintln!("       simulate --compare PROGRAM [--seeds FIRST-LAST] [--quarantine | --overload | --queue]");
         eprintln!("       simulate --admission [--seconds N | --seeds FIRST-LAST | --seed S | --workload NAME] [--controls]");
         ExitCode::from(64)
     })
@@ -37,11 +43,15 @@ fn obey(arguments: &[&str]) -> Option<ExitCode> {
         [rest @ .., "--queue"] => (rest, SEEDS_PER_JOB_QUEUE),
         all => (all, 1),
     };
+    let is_selected = move |seed: &u64| seed.is_multiple_of(step);
     Some(match *arguments {
         [] => search(new_seeds(60, step)),
         ["--seconds", text] => search(new_seeds(number(text)?, step)),
-        ["--seeds", text] => search(range(text)?.filter(move |seed| seed.is_multiple_of(step))),
-        ["--seed", text] if step == 1 => replay(number(text)?),
+        ["--seeds", text] => search(range(text)?.filter(is_selected)),
+        ["--seed", text] if step == 1 => replay(number(text)?, LogLevel::Events),
+        ["--trace", text] if step == 1 => replay(number(text)?, LogLevel::Trace),
+        ["--compare", other] => compare(other, FIXED_SEEDS.filter(is_selected)),
+        ["--compare", other, "--seeds", text] => compare(other, range(text)?.filter(is_selected)),
         _ => return None,
     })
 }
@@ -60,7 +70,7 @@ fn check_admission(arguments: &[&str]) -> Option<ExitCode> {
         ["--workload", name] => check_workload(&Workload::named(name)?, admission),
         _ => return None,
     };
-    Some(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Some(exit_code(has_passed))
 }
 
 fn check_workloads(seeds: impl Iterator<Item = u64> + Send, admission: Admission) -> bool {
@@ -86,17 +96,26 @@ fn range(text: &str) -> Option<RangeInclusive<u64>> {
 }
 
 /// Repeats a seed and prints its whole log.
-fn replay(seed: u64) -> ExitCode {
-    let report = run(seed, true);
-    report.log.iter().for_each(|line| println!("{line}"));
-    match report.problem {
-        None => println!("\nseed {seed} keeps all promises"),
-        Some(problem) => {
-            println!("\nseed {seed}: {problem}");
-            return ExitCode::FAILURE;
-        }
-    }
-    ExitCode::SUCCESS
+fn replay(seed: u64, level: LogLevel) -> ExitCode {
+    let report = run(seed, level);
+    let verdict = match &report.problem {
+        None => format!("\nseed {seed} keeps all promises"),
+        Some(problem) => format!("\nseed {seed}: {problem}"),
+    };
+    let mut out = BufWriter::new(io::stdout().lock());
+    let written = report.log.iter().chain([&verdict]).try_for_each(|line| writeln!(out, "{line}"));
+    exit_code(written.and_then(|()| out.flush()).is_ok() && report.problem.is_none())
+}
+
+fn compare(other: &str, seeds: impl Iterator<Item = u64> + Send) -> ExitCode {
+    let program = std::env::current_exe().expect("this program has a path");
+    let comparison = Comparison::of(Path::new(other), &program, seeds);
+    println!("{comparison}");
+    exit_code(comparison.is_same())
+}
+
+fn exit_code(has_passed: bool) -> ExitCode {
+    if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Returns multiples of `step` until the time is over. The first one is short enough to type and differs every second.
@@ -120,7 +139,7 @@ fn search(seeds: impl Iterator<Item = u64> + Send) -> ExitCode {
     for (after, seed, problem) in summary.problems.iter().take(MAX_LISTED) {
         println!("seed {seed}, after {after:?}: {problem}");
     }
-    let log = run(*shortest, true).log;
+    let log = run(*shortest, LogLevel::Events).log;
     println!("\nThe last lines of the log of seed {shortest}:");
     for line in &log[log.len().saturating_sub(LAST_LINES)..] {
         println!("{line}");

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::log::{Log, LogLevel};
 use crate::server::Server;
 use crate::shared::Shared;
 pub(crate) use connection::Connection;
@@ -23,6 +24,9 @@ pub struct Network {
     delays: Shared<Delays>,
     /// Processes that are far away from all servers, and the time that each of their packets takes.
     distances: Shared<BTreeMap<String, Duration>>,
+    /// The number of attempts to connect so far. It tells connections apart in the log.
+    attempts: Shared<u64>,
+    log: Log,
 }
 
 /// The delays of packets.
@@ -50,6 +54,10 @@ impl Network {
     /// Creates a fast network without servers.
     #[must_use]
     pub fn new(seed: u64) -> Self {
+        Self::with_log(seed, &Log::new(LogLevel::Off))
+    }
+
+    pub(crate) fn with_log(seed: u64, log: &Log) -> Self {
         let random = fastrand::Rng::with_seed(seed);
         let delays =
             Delays { random, latency: Duration::ZERO, slow_per_mille: 0, slowest: Duration::ZERO };
@@ -58,6 +66,8 @@ impl Network {
             names: Shared::default(),
             delays: Shared::new(delays),
             distances: Shared::default(),
+            attempts: Shared::default(),
+            log: log.clone(),
         }
     }
 
@@ -112,10 +122,15 @@ impl Network {
     }
 
     pub(crate) fn connect(&self, process: &str, host: &str) -> io::Result<Connection> {
+        *self.attempts.lock() += 1;
+        let number = *self.attempts.lock();
+        self.log.trace(format_args!("#{number} {process} connects to {host}"));
         let server = self.servers.lock().get(host).cloned();
         let server = server.ok_or(io::ErrorKind::HostUnreachable)?;
         let distance = self.distances.lock().get(process).copied().unwrap_or_default();
-        let [to_server, to_process] = [(); 2].map(|()| Pipe::new(&self.delays, distance));
+        let pipe = |name: String| Pipe::new(&name, &self.log, &self.delays, distance);
+        let to_server = pipe(format!("#{number} {process} > {host}"));
+        let to_process = pipe(format!("#{number} {process} < {host}"));
         let link = Link {
             process: process.to_owned(),
             to_server: to_server.clone(),

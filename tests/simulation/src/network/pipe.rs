@@ -1,17 +1,21 @@
 //! One direction of a connection.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::Delays;
+use crate::log::Log;
 use crate::shared::Shared;
 
 /// Carries bytes in order, each write after a delay.
 #[derive(Debug, Clone)]
 pub(crate) struct Pipe {
+    name: Arc<str>,
+    log: Log,
     state: Shared<State>,
     delays: Shared<Delays>,
     /// The time that a packet takes without any fault.
@@ -48,7 +52,7 @@ pub(crate) enum Read {
 }
 
 impl Pipe {
-    pub(super) fn new(delays: &Shared<Delays>, distance: Duration) -> Self {
+    pub(super) fn new(name: &str, log: &Log, delays: &Shared<Delays>, distance: Duration) -> Self {
         let state = State {
             packets: VecDeque::new(),
             not_before: Instant::now(),
@@ -56,12 +60,19 @@ impl Pipe {
             closes: None,
             reader: None,
         };
-        Self { state: Shared::new(state), delays: delays.clone(), distance }
+        Self {
+            name: name.into(),
+            log: log.clone(),
+            state: Shared::new(state),
+            delays: delays.clone(),
+            distance,
+        }
     }
 
     /// Sends bytes. Those that are written to a closed pipe are lost without an error: a client notices a broken
     /// connection only when it reads.
     pub(crate) fn write(&self, bytes: &[u8]) {
+        self.log.trace(format_args!("{}: {}", self.name, bytes.escape_ascii()));
         let delay = self.delays.lock().draw();
         let mut state = self.state.lock();
         let arrives = Instant::now() + self.distance + delay + state.lag;
@@ -100,6 +111,7 @@ impl Pipe {
 
     /// Closes the pipe. Packets on their way still arrive, and then the reader notices the end.
     pub(crate) fn close(&self) {
+        self.log.trace(format_args!("{} closes", self.name));
         let mut state = self.state.lock();
         let last = state.not_before.max(Instant::now());
         state.closes.get_or_insert(last);
