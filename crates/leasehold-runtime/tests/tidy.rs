@@ -19,7 +19,7 @@ const LAYERS: [&str; 11] = [
 ];
 
 /// The one import that runs upwards. A session owns its queued acquires, and these refer to the session.
-const EXCEPTION: (&str, &str) = ("handle", "ops::Admission");
+const EXCEPTION: (&str, &str) = ("handle::core", "ops::Admission");
 
 type Module = Vec<String>;
 

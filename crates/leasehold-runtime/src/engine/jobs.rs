@@ -27,7 +27,7 @@ pub fn is_closed(session: &Session) -> bool {
 
 /// Resolves when running jobs have to stop: a shutdown has begun, or the deadline of a drain is near.
 pub async fn interrupted(session: &Session) {
-    session.handle.core.interrupted.cancelled().await;
+    session.handle.core.queues.interrupted.cancelled().await;
 }
 
 /// Resolves when a drain or a shutdown has ended, or has given up.
@@ -37,5 +37,5 @@ pub async fn stopped(session: &Session) {
 
 /// The session's one permit for a job that may crash its process. All its queues share it.
 pub fn suspects(session: &Session) -> Arc<Semaphore> {
-    session.handle.core.suspects.clone()
+    session.handle.core.queues.suspects.clone()
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::Core;
+use super::core::Core;
 use crate::backend::{Address, Failure};
 use crate::error::{BackendError, BackendErrorKind, HealthError};
 use crate::state::{CircuitBreaker, HEALTH_CHECK_TIMEOUT};
@@ -24,10 +24,10 @@ impl Core {
     /// its pushes wait apart from others.
     pub(crate) fn note_failure(&self, key: &[u8], failure: &Failure) {
         if failure.is_slot_moving() {
-            self.pushes.note_moving_slot(self.topology.slot_of(key));
+            self.queues.pushes.note_moving_slot(self.topology.slot_of(key));
         }
         if failure.error.kind() == BackendErrorKind::ReadOnly {
-            self.inbox_doubted.notify_waiters();
+            self.inboxes.doubted.notify_waiters();
         }
         let master = self.topology.master_of(key);
         let health = self.topology.health(&master);
@@ -77,6 +77,23 @@ impl Core {
             }
         }
         outage
+    }
+
+    /// Notes whether messages arrive from a server; `None` if it is no longer a master.
+    pub(crate) fn inbox_is_up(&self, server: &Address, is_up: Option<bool>) {
+        self.inboxes.table.lock().set(server, is_up);
+        self.report_inboxes();
+    }
+
+    /// Emits an event if messages have stopped, or arrive again. A mute server has sent none to begin with.
+    pub(crate) fn report_inboxes(&self) {
+        let hangs = |server: &Address| {
+            self.breaker_of(server).is_down() && self.topology.abilities.why_mute(server).is_none()
+        };
+        let change = self.inboxes.table.lock().change(hangs);
+        if let Some(event) = change {
+            self.events.emit(&event);
+        }
     }
 
     fn why_down(&self, breaker: &CircuitBreaker) -> Option<BackendError> {

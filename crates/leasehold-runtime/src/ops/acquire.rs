@@ -124,7 +124,7 @@ async fn queued(
     let outcome = tokio::select! {
         biased;
         outcome = flight.decision() => outcome,
-        permit = timeout(time_to_leave / 2, core.leave_permit(plan.spec.key())) => {
+        permit = timeout(time_to_leave / 2, core.permits.for_leave(plan.spec.key())) => {
             if permit.is_err() || health(&core, &plan.spec).is_behind() {
                 // The reply would come too late. Dropping `flight` leaves the cancellation to the worker.
                 return Err(timed_out(&flight, wait, position, None));

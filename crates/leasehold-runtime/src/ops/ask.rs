@@ -111,7 +111,7 @@ pub(super) async fn ask(session: &SessionHandle, plan: &Arc<Plan>, wait: Wait) -
             if let Some(position_sender) = &plan.acquisition.position_sender {
                 position_sender.publish(position);
             }
-            core.expect_message(plan.spec.key());
+            core.inboxes.expect_message(plan.spec.key());
             let check_at = now().plus(first_check(core, plan, check_ms));
             let place = QueuePlace::new(ticket, now_us, plan.absent_ms(core.terms()));
             if !core.acquisitions.queued(plan.uuid(), place, check_at) {
@@ -161,7 +161,7 @@ fn read_clock(core: &Core, plan: &Plan, answer: &Answer, server_us: u64) {
 /// The delay before a new waiter's first check. Holders probably use the same lease as this waiter, so the lock may be
 /// free after one lease. Without Pub/Sub messages, the check comes sooner.
 fn first_check(core: &Core, plan: &Plan, check_ms: u64) -> Duration {
-    let heard = core.has_inbox_for(plan.spec.key());
+    let heard = core.inboxes.is_up_for(plan.spec.key());
     let longest = if heard { plan.options().lease } else { FIRST_POLL_INTERVAL };
     Duration::from_millis(check_ms).min(longest)
 }

@@ -100,7 +100,7 @@ async fn attempt(
 ) -> CallOutcome {
     let core = &session.core;
     let server = core.commands.await_master_of(key_of(call), until).await?;
-    let waiters = core.queue_replication.at(server, wanted, || core.router_for(wanted));
+    let waiters = core.queues.replication.at(server, wanted, || core.router_for(wanted));
     let (reply, replied) = oneshot::channel();
     let is_first = {
         let mut waiting = waiters.waiting.lock();

@@ -182,7 +182,7 @@ async fn send_once(
 ) -> (Moment, Result<Reply, Failure>) {
     let (router, _permit) = match caller {
         Caller::User | Caller::Trying => (&core.commands, None),
-        Caller::Worker => (&core.background, Box::pin(core.call_permit(key_of(call))).await),
+        Caller::Worker => (&core.background, Box::pin(core.permits.for_call(key_of(call))).await),
     };
     // An acquisition that ends before the session opens gets no cancellation, so its call must not be sent later.
     if !core.topology.opening.is_open() {

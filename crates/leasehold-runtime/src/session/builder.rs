@@ -468,7 +468,7 @@ impl SessionBuilder {
 ///
 /// A master may have failed since the worker reached it, so transient failures are ignored if any master is up.
 async fn connect_to_masters(core: &Core) -> Result<(), Failure> {
-    let masters = core.heard_masters();
+    let masters = core.inboxes.heard_masters();
     let results = join_all(masters.iter().map(|master| core.commands.connect(master))).await;
     let is_any_up = results.iter().any(Result::is_ok);
     let mut failures = results.into_iter().filter_map(Result::err);

@@ -56,7 +56,7 @@ pub(super) async fn check(grants: Grants, key: Arc<[u8]>, run: Run) {
         core.acquisitions.check_all(&key);
     }
     let summary = check_waiters(&grants, &plans).await;
-    let hears = core.has_inbox_for(&key);
+    let hears = core.inboxes.is_up_for(&key);
     let latest = now().plus(core.settings.check_every);
     match (!summary.has_failed).then_some(summary.due.min(latest)) {
         Some(next) if core.topology.is_mute_at(&key) || (hears && summary.lacks_subscriber) => {
@@ -137,7 +137,7 @@ async fn check_chunk(
     summary: &mut CheckSummary,
 ) -> ControlFlow<()> {
     let core = &grants.core;
-    let _permit = core.call_permit(spec.key()).await;
+    let _permit = core.permits.for_call(spec.key()).await;
     // Choose the waiters only after getting the permit. A waiter that has left meanwhile would be put back into the
     // queue, and the lock would be granted to nobody (I9).
     let asked = core.acquisitions.begin_check(plans, min_recheck_age(grants, spec.key()));
@@ -182,7 +182,7 @@ async fn check_chunk(
     }
     if !reply.heard {
         summary.lacks_subscriber = true;
-        core.inbox_doubted.notify_waiters();
+        core.inboxes.doubted.notify_waiters();
     }
     let check_ms = shortest_lease(asked.iter().map(|(plan, _)| plan), reply.check_ms);
     summary.due = summary.due.min(now().plus(check_delay(core, check_ms)));
@@ -197,7 +197,7 @@ async fn check_chunk(
 fn min_recheck_age(grants: &Grants, key: &[u8]) -> Duration {
     let core = &grants.core;
     let is_behind = core.topology.health(&core.topology.master_of(key)).is_behind();
-    if (is_behind || core.cancels_wait(key)) && gets_messages(grants, key) {
+    if (is_behind || core.permits.cancels_wait(key)) && gets_messages(grants, key) {
         core.settings.waiter_deadline / 3
     } else {
         Duration::ZERO
@@ -205,7 +205,7 @@ fn min_recheck_age(grants: &Grants, key: &[u8]) -> Duration {
 }
 
 fn gets_messages(grants: &Grants, key: &[u8]) -> bool {
-    grants.core.has_inbox_for(key) && !grants.pace.polls(key)
+    grants.core.inboxes.is_up_for(key) && !grants.pace.polls(key)
 }
 
 fn read(reply: &Reply, count: usize) -> Result<CheckReply, Failure> {
@@ -247,7 +247,7 @@ fn apply_answer(grants: &Grants, plan: &Arc<Plan>, sent: Moment, answer: &CheckA
         CheckAnswer::Taken { token, left_ms } => {
             if left_ms < plan.acquisition.lease_ms {
                 // The lock was granted before this check, so the message is late or lost.
-                core.inbox_doubted.notify_waiters();
+                core.inboxes.doubted.notify_waiters();
             }
             let deadline = core.deadline(sent, left_ms, plan.options().lease);
             let shortest = core.settings.min_grant_left(plan.options(), None);

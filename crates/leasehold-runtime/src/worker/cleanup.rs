@@ -31,11 +31,12 @@ pub(super) async fn end(core: Arc<Core>, plan: Arc<Plan>, calls: Calls, cleanup:
         return End::Certain;
     }
     let until = expiry(&core, &plan, cleanup);
-    let verdict = match timeout(until.left(), core.cleanup_permit(plan.spec.key(), cleanup)).await {
-        // Boxed, because tens of thousands of cleanups may wait for permits.
-        Ok(_permit) => Box::pin(send_with_retries(&core, &plan, calls, cleanup, until)).await,
-        Err(_) => None,
-    };
+    let verdict =
+        match timeout(until.left(), core.permits.for_cleanup(plan.spec.key(), cleanup)).await {
+            // Boxed, because tens of thousands of cleanups may wait for permits.
+            Ok(_permit) => Box::pin(send_with_retries(&core, &plan, calls, cleanup, until)).await,
+            Err(_) => None,
+        };
     match verdict {
         Some(_) => core.acquisitions.finish(plan.uuid()),
         None => core.acquisitions.forget(plan.uuid()),

@@ -155,7 +155,7 @@ async fn reopen(grants: &Grants, server: &Address) -> Inbox {
 
 async fn sign_of_room(core: &Core, earliest: Moment) {
     sleep_until(earliest).await;
-    core.may_have_room.notified().await;
+    core.inboxes.may_have_room.notified().await;
 }
 
 fn fall_back_to_polling(core: &Core, server: &Address, failure: Failure) -> Inbox {
@@ -197,10 +197,10 @@ async fn while_mute(grants: &Grants, server: &Address) {
 async fn until_lost(core: &Core, server: &Address, signals: &mut Signals) {
     let mut pushed_before = None;
     let mut next_heartbeat = now().plus(HEARTBEAT_INTERVAL);
-    let expectation = core.expectation_at(server);
+    let expectation = core.inboxes.expectation_at(server);
     let doubt_after = async |earliest| {
         sleep_until(earliest).await;
-        core.inbox_doubted.notified().await;
+        core.inboxes.doubted.notified().await;
     };
     // This future outlives a heartbeat, which often coincides with the check that finds a message missing.
     let mut doubted = pin!(doubt_after(now()));
@@ -244,7 +244,7 @@ async fn listen(grants: &Grants, server: &Address, channel: &[u8]) -> Result<Inb
     let core = &grants.core;
     let (signal, mut signals) = mpsc::unbounded_channel();
     let receiver = grants.clone();
-    let expectation = core.expectation_at(server);
+    let expectation = core.inboxes.expectation_at(server);
     let deliver = move |event| {
         expectation.end();
         match event {

@@ -22,7 +22,7 @@ pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
     let topic = &due.registration.topic;
     let call = topic.look(listener(core, &due.registration), core.terms());
     core.counters.looks.fetch_add(1, Ordering::Relaxed);
-    let _permit = core.call_permit(&key).await;
+    let _permit = core.permits.for_call(&key).await;
     let reply = core.background.call(&call, core.settings.timeouts.response).await;
     let read = |reply| topic.read(&reply).and_then(|look| Ok((look, topic.outcomes(&reply)?)));
     let unused = match reply.and_then(|reply| read(reply).map_err(Failure::unreadable)) {
@@ -30,7 +30,7 @@ pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
             let usual = now().plus(check_delay(core, look.check_ms));
             let next = match core.topology.is_mute_at(&key) {
                 true => Some(grants.pace.polled(&key, None, usual)),
-                false => core.has_inbox_for(&key).then_some(usual),
+                false => core.inboxes.is_up_for(&key).then_some(usual),
             };
             core.topics.poll_answered(&due, look, &outcomes, next)
         }

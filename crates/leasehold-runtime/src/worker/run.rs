@@ -211,7 +211,7 @@ impl Worker {
         self.drain_until = Some(now().plus(within).min(self.drain_until.unwrap_or(Moment::NEVER)));
         self.end_on_server(self.core.acquisitions.drain());
         let interrupt_at = now().plus(within - (within / 10).min(MAX_INTERRUPT_MARGIN));
-        let interrupted = self.core.interrupted.clone();
+        let interrupted = self.core.queues.interrupted.clone();
         self.background.spawn(async move {
             sleep_until(interrupt_at).await;
             interrupted.cancel();
@@ -224,7 +224,7 @@ impl Worker {
         self.background.shutdown().await;
         let interrupted_guards = self.core.acquisitions.count_guards();
         self.end_on_server(self.core.acquisitions.close());
-        self.core.interrupted.cancel();
+        self.core.queues.interrupted.cancel();
         drop(tokio::time::timeout(within, self.finish(tasks)).await);
         self.abandon(tasks, interrupted_guards);
     }
@@ -298,7 +298,7 @@ async fn drained(core: &Core, until: Option<Moment>, is_idle: bool) {
     let Some(until) = until else { return std::future::pending().await };
     let all_ended = async {
         core.acquisitions.all_ended().await;
-        core.pushes.drained().await;
+        core.queues.pushes.drained().await;
     };
     tokio::select! {
         biased;

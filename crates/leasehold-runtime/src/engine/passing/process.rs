@@ -252,7 +252,7 @@ impl<M: Exclusive> LocalLock<M> {
         let spec = &hold.state.plan.spec;
         let may_overtake = spec.share() == Share::Passing
             && spec.options.max_waiters.is_none()
-            && self.core().has_inbox_for(spec.key());
+            && self.core().inboxes.is_up_for(spec.key());
         if may_overtake { Duration::ZERO } else { WAKE_TIMEOUT }
     }
 }

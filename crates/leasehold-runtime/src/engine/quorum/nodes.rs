@@ -266,7 +266,7 @@ async fn check_room(core: &Core) -> Result<(), BackendError> {
     let (server, own) = mark_of(core, core);
     let words = [&b"SET"[..], &own, b"1", b"XX", b"PX", MARK_LIFETIME_MS];
     match core.commands.command(&server, &words).await {
-        Ok(_) => core.may_have_room.notify_one(),
+        Ok(_) => core.inboxes.may_have_room.notify_one(),
         Err(full) if full.is_out_of_memory() => return Err(full.because(Cause::Exhausted).error),
         Err(_) => {}
     }

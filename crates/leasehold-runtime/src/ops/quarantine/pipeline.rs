@@ -89,7 +89,7 @@ fn check_single_server(
     match topology.abilities.why_mute(&topology.master_of(key)) {
         Some(why) if why.kind() == OutOfMemory => {
             if has_holds {
-                core.may_have_room.notify_one();
+                core.inboxes.may_have_room.notify_one();
             }
             Err(Failure::new(why).because(Cause::Exhausted))
         }

@@ -144,7 +144,7 @@ async fn subscribers(examined: Examined<'_>) -> Result<Assessment, BackendError>
         let text = "a crashed waiter delays the queue by grant_lease, because PUBSUB NUMSUB fails";
         return Ok((Warning, format!("{text}: {}", refusal(error)?)));
     }
-    if !core.heard_masters().contains(server) {
+    if !core.inboxes.heard_masters().contains(server) {
         return Ok((Warning, "the session receives no messages just now, so waiters poll".into()));
     }
     Ok((Good, "a released lock reaches its waiter by a message".into()))
