@@ -13,7 +13,8 @@ use leasehold_lua::group::{self, Group};
 use leasehold_lua::{Call, Reply, queue};
 use tokio::sync::oneshot;
 
-use super::retry::{MIN_ATTEMPT_TIMEOUT, NoAnswer, check_runtime};
+use super::attempts::{MIN_ATTEMPT_TIMEOUT, NoAnswer};
+use super::retry::check_runtime;
 use crate::backend::{Failure, Step, key_of};
 use crate::clock::{Backoff, Moment, now, sleep_until};
 use crate::error::{BackendError, BackendErrorKind};

@@ -22,8 +22,9 @@ use leasehold_lua::reply::{AcquireReply, ReleaseReply};
 use leasehold_lua::semaphore::Occupancy;
 use tokio::sync::oneshot;
 
+use super::attempts::NoAnswer;
 use super::hold::Hold;
-use super::retry::{Answer, Caller, NoAnswer, send, send_while};
+use super::retry::{Answer, Caller, send, send_while};
 use super::uncollected::watch_grant;
 use crate::clock::Moment;
 use crate::error::{AcquireError, BackendError, LostReason};

@@ -1,7 +1,7 @@
 //! Retries a script call until it is answered, fails permanently, or runs out of time.
 //!
 //! A call without a reply may or may not have run. Resending is safe, because the scripts are idempotent (I6).
-//! Transient failures are retried with backoff, which a reconnect cuts short.
+//! Transient failures are retried with backoff, which a reconnect cuts short. `attempts.rs` has the rules.
 //!
 //! The result is `doubtful` if a failed attempt may have run, or may still run. Callers need that to interpret the
 //! reply to a release (I7), and to guard against late duplicates (I9). A lease counts from when the answered attempt
@@ -12,19 +12,16 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
 
 use futures_util::FutureExt;
 use leasehold_lua::{Call, Reply};
 use tokio::time::timeout;
 
+use super::attempts::{Attempts, Next, NoAnswer};
 use crate::backend::{Failure, ReplyFuture, key_of};
-use crate::clock::{Backoff, Moment, now, sleep_until};
+use crate::clock::{Moment, now, sleep_until};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::handle::Core;
-
-/// No retry starts with less time left. Its reply would hardly arrive in time, leaving it unknown whether the call ran.
-pub(super) const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// The sender of a call.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,20 +46,7 @@ pub struct Answer {
     pub doubtful: bool,
 }
 
-/// A call got no reply, or was refused.
-pub(crate) struct NoAnswer {
-    pub(crate) error: BackendError,
-    /// An attempt may have run, or may still run.
-    pub(crate) doubtful: bool,
-    /// An attempt got no reply. If `false`, every attempt was refused, perhaps halfway, or was never sent.
-    pub(crate) unanswered: bool,
-}
-
 /// Sends a call, and retries transient failures until `until`.
-///
-/// The first failure that needs a new connection is retried at once: an idle connection has broken, or the server has
-/// become a replica, and reconnecting may reach the new master. Later failures back off, because an address may be slow
-/// to follow a failover.
 pub(crate) fn send<'a>(
     core: &'a Core,
     caller: Caller,
@@ -76,31 +60,31 @@ pub(crate) fn send<'a>(
 /// have run, or may still arrive.
 pub(crate) async fn send_while(
     core: &Core,
-    mut caller: Caller,
+    caller: Caller,
     call: &Arc<Call>,
-    mut until: Moment,
+    until: Moment,
     is_wanted: impl Fn() -> bool,
     mut on_doubt: impl FnMut(),
 ) -> Result<Answer, NoAnswer> {
     let may_send = core.opener.check().and_then(|()| check_runtime());
     may_send.map_err(|error| NoAnswer { error, doubtful: false, unanswered: false })?;
-    let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
-    let mut doubtful = false;
-    let mut unanswered = false;
-    let mut skipped_backoff = false;
-    let mut earlier: Option<BackendError> = None;
-    let mut slow_attempt = SlowAttempt(None);
     let is_try = caller == Caller::Trying;
+    let mut attempts = Attempts::new(until, is_try.then_some(core.settings.timeouts.response));
+    let mut slow_attempt = SlowAttempt(None);
     loop {
         if is_try && let Some(error) = core.known_outage(key_of(call)) {
-            return Err(NoAnswer { error, doubtful, unanswered });
+            return Err(attempts.give_up(error));
         }
-        let (sent, mut failure) =
-            match slow_attempt.race(pin!(send_once(core, caller, call, until, &is_wanted))).await {
-                Continue((sent, Ok(reply))) => return Ok(Answer { reply, sent, doubtful }),
+        let (sent, mut failure) = {
+            let attempt = pin!(send_once(core, caller, call, attempts.until, &is_wanted));
+            match slow_attempt.race(attempt).await {
+                Continue((sent, Ok(reply))) => {
+                    return Ok(Answer { reply, sent, doubtful: attempts.doubtful });
+                }
                 Continue((sent, Err(failure))) => (sent, failure),
                 Break(answer) => return Ok(answer),
-            };
+            }
+        };
         if let Some(reply) = failure.pending.take() {
             slow_attempt = SlowAttempt(Some((sent, reply.0())));
         }
@@ -108,41 +92,28 @@ pub(crate) async fn send_while(
         if is_try {
             core.suspect(&core.topology.master_of(key_of(call)), &failure.error);
         }
-        let needs_new_connection = failure.needs_new_connection();
         if failure.may_have_run {
-            doubtful = true;
-            unanswered |= !failure.is_refusal();
-            on_doubt();
-            if failure.has_timed_out() && caller == Caller::Trying {
-                caller = Caller::User;
-                until = until.plus(core.settings.timeouts.response);
+            on_doubt(); // This may change `is_wanted`.
+        }
+        // The waits are boxed, because few calls get to them and every caller's future would contain them.
+        let (next, error) = attempts.after_failure(&failure, now().max(sent), is_wanted());
+        match next {
+            Next::RetryNow => {}
+            Next::RetryAt(resume) => {
+                let delay = Box::pin(timeout(resume.left(), core.came_back.notified()));
+                if let Break(answer) = slow_attempt.race(delay).await {
+                    return Ok(answer);
+                }
+                if !is_wanted() {
+                    return Err(attempts.give_up(error));
+                }
             }
+            Next::AwaitHedge => {
+                let answer = slow_attempt.race(Box::pin(sleep_until(attempts.until))).await;
+                return answer.break_value().ok_or(attempts.give_up(error));
+            }
+            Next::GiveUp => return Err(attempts.give_up(error)),
         }
-        // A timeout at the end of the wait does not show what is wrong with the server. Report the previous error.
-        let error = match earlier.take() {
-            Some(earlier) if failure.has_timed_out() && until.passed() => earlier,
-            Some(_) | None => failure.error.clone(),
-        };
-        if !failure.is_transient() || until.passed() || !is_wanted() {
-            return Err(NoAnswer { error, doubtful, unanswered });
-        }
-        if needs_new_connection && !std::mem::replace(&mut skipped_backoff, true) {
-            continue;
-        }
-        let resume = now().max(sent).plus(backoff.next_delay());
-        if resume.plus(MIN_ATTEMPT_TIMEOUT) >= until {
-            let answer = slow_attempt.race(Box::pin(sleep_until(until))).await.break_value();
-            return answer.ok_or(NoAnswer { error, doubtful, unanswered });
-        }
-        // Boxed, because few calls get here and every caller's future would contain it.
-        let delay = Box::pin(timeout(resume.left(), core.came_back.notified()));
-        if let Break(answer) = slow_attempt.race(delay).await {
-            return Ok(answer);
-        }
-        if !is_wanted() {
-            return Err(NoAnswer { error, doubtful, unanswered });
-        }
-        earlier = Some(error);
     }
 }
 
