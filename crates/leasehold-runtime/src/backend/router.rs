@@ -257,14 +257,15 @@ impl Router {
     ///
     /// `WAIT` blocks the connection, so nothing else may use this router. Calls are not redirected: they fail until
     /// their slot has moved.
-    pub(crate) async fn replicate(
+    pub(crate) async fn send_then_wait(
         &self,
         server: &Address,
         calls: &[Call],
         replicas: u32,
         wait_ms: u64,
     ) -> Result<(Vec<Result<Reply, Failure>>, u64), Failure> {
-        let send = |node: Arc<Node>| async move { node.replicate(calls, replicas, wait_ms).await };
+        let send =
+            |node: Arc<Node>| async move { node.send_then_wait(calls, replicas, wait_ms).await };
         let outcome = self.at(server, send).await;
         if let Err(failure) = &outcome {
             self.topology.learn_from(failure, server, 0);
@@ -278,14 +279,14 @@ impl Router {
         Ok((replies, have))
     }
 
-    /// Sends steps to the only master, over one connection. See [`Node::in_order`].
-    pub(crate) async fn in_order(
+    /// Sends steps to the only master, over one connection. See [`Node::pipeline_or_fail`].
+    pub(crate) async fn pipeline_or_fail(
         &self,
         steps: &[Step],
         within: Duration,
     ) -> Result<Vec<Reply>, Failure> {
         let server = self.topology.master_of(b"");
-        let send = |node: Arc<Node>| async move { node.in_order(steps, within).await };
+        let send = |node: Arc<Node>| async move { node.pipeline_or_fail(steps, within).await };
         let outcome = Box::pin(self.at(&server, send)).await;
         if let Err(failure) = &outcome {
             self.topology.learn_from(failure, &server, 0);
@@ -294,12 +295,12 @@ impl Router {
     }
 
     /// Sends steps once to this server, and returns the result of each. It learns from redirects, but follows none.
-    pub(crate) async fn pipeline(
+    pub(crate) async fn pipeline_once(
         &self,
         server: &Address,
         steps: &[Step],
     ) -> Vec<Result<Reply, Failure>> {
-        let send = |node: Arc<Node>| async move { node.pipeline(steps).await };
+        let send = |node: Arc<Node>| async move { node.pipeline_once(steps).await };
         let outcome = Box::pin(self.at(server, send)).await;
         let mut results = outcome.unwrap_or_else(|failure| vec![Err(failure); steps.len()]);
         for (step, result) in steps.iter().zip(&mut results) {

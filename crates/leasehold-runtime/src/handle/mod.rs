@@ -5,10 +5,10 @@
 
 mod channel;
 mod core;
-mod health;
 mod inbox_state;
 mod permits;
 mod queue_state;
+mod session_health;
 mod settings;
 
 pub(crate) use self::channel::{SessionHandle, Stop, StopKind, Task};

@@ -16,10 +16,10 @@ use tokio::time::timeout;
 
 use super::admission::{Attempt, enter};
 use super::ask::Entered;
-use super::health::health;
 use super::hold::Hold;
 use super::in_flight::{Granted, InFlight};
 use super::quarantine::{pause_after, release_and_sleep};
+use super::timeout_error::health;
 use super::uncollected::miss_turn;
 use super::usable::check_usable;
 use super::wait::{MIN_WAIT, Wait, leave_timeout};

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::extend::extend;
 use super::hold::{Borrowed, Hold};
 use super::quarantine::admit;
-use super::replicate::replicated;
+use super::replicate_holds::replicated;
 use super::wait::{LEAVE_TIMEOUT, Wait};
 use crate::error::{AcquireError, BackendError, ExtendError};
 use crate::handle::SessionHandle;

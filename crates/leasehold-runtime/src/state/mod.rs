@@ -1,8 +1,8 @@
 //! The tables that callers and the worker of a session share. No I/O.
 
 mod acquisitions;
+mod breakers;
 mod call_limits;
-mod health;
 mod hold_state;
 mod inboxes;
 mod pushes;
@@ -14,8 +14,8 @@ mod topics;
 pub(crate) use acquisitions::{
     Acquisitions, Cleanup, FinishedWaiter, Grantee, Outcome, QueuePlace,
 };
+pub(crate) use breakers::{CircuitBreaker, CircuitBreakers, HEALTH_CHECK_TIMEOUT, ProbeResult};
 pub(crate) use call_limits::{CallLimits, CallPermit};
-pub(crate) use health::{CircuitBreaker, CircuitBreakers, HEALTH_CHECK_TIMEOUT, ProbeResult};
 pub(crate) use hold_state::{Evidence, HoldState};
 pub(crate) use inboxes::{Expectation, InboxTable};
 pub(crate) use pushes::{LineReceiver, LineStep, PushPermit, Pushes, SentPush};

@@ -1,8 +1,8 @@
 //! Holds, and calls of job queues, that wait until replicas have acknowledged them.
 //!
 //! Redis's `WAIT` covers only the writes of its own connection, and blocks that connection. So each combination of
-//! server and options has a dedicated connection. `ops/replicate.rs` renews the waiting holds on it, to have a write to
-//! acknowledge, and they share one `WAIT`. `ops/confirm.rs` does the same with calls, on other connections.
+//! server and options has a dedicated connection. `ops/replicate_holds.rs` renews the waiting holds on it, to have a write to
+//! acknowledge, and they share one `WAIT`. `ops/replicate_calls.rs` does the same with calls, on other connections.
 
 use std::collections::HashMap;
 use std::sync::Arc;

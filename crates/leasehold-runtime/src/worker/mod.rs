@@ -4,7 +4,7 @@
 mod checks;
 mod cleanup;
 mod grants;
-mod health;
+mod health_check;
 mod inbox;
 mod inboxes;
 mod looks;

@@ -1,6 +1,6 @@
 //! Keeps `Session::health` current while the session is idle, and reports when an outage starts and ends.
 //!
-//! The circuit breakers decide whether a master is down (`health.rs`). They need a failed call to begin with, so a master
+//! The circuit breakers decide whether a master is down (`health_check.rs`). They need a failed call to begin with, so a master
 //! that has run no script for a while gets a probe. That also reveals a *lockout*: the server answers, but turns the
 //! session away. A lockout opens no breaker, because a wrong password must not let requests fail open.
 

@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use super::cleanup::End;
 use super::opening::Start;
 use super::{
-    JoinSet, checks, cleanup, grants, health, looks, opening, outages, quarantine, watchdog,
+    JoinSet, checks, cleanup, grants, health_check, looks, opening, outages, quarantine, watchdog,
 };
 use crate::clock::{Moment, now, sleep_until};
 use crate::handle::{Core, Leftovers, Stop, StopKind, Task};
@@ -105,7 +105,7 @@ async fn work(core: Arc<Core>, tasks: &mut mpsc::UnboundedReceiver<Task>, start:
         stops: Vec::new(),
         drain_until: None,
     };
-    worker.background.spawn(health::serve(worker.core.clone()));
+    worker.background.spawn(health_check::serve(worker.core.clone()));
     worker.background.spawn(outages::report(worker.core.clone()));
     let core = worker.core.clone();
     worker.background.spawn(async move { core.warnings.keep_flushing().await });

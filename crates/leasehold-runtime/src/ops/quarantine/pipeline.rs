@@ -61,8 +61,11 @@ pub(crate) async fn send_pipeline(
     }
     // Read the marker last, so that it shows a replica that has attached during the wait.
     steps.push(Step::Script(read));
-    let mut renewals =
-        gate.router.in_order(&steps, within).await.map_err(|failure| explained(core, failure))?;
+    let mut renewals = gate
+        .router
+        .pipeline_or_fail(&steps, within)
+        .await
+        .map_err(|failure| explained(core, failure))?;
     let (marker, past) = note_marker(core, gate, &renewals.pop().unwrap_or(Reply::Nil), &key)?;
     let has_same_links =
         |it: &Reply| Past::decode(it).is_ok_and(|it| it.attachments == past.attachments);
@@ -110,7 +113,7 @@ async fn defer_to_others(
     within: Duration,
 ) -> Result<(), Failure> {
     let read = [Step::Command(Words::new().with("HMGET").with(key).with("servers").with("lease"))];
-    let replies = gate.router.in_order(&read, within).await;
+    let replies = gate.router.pipeline_or_fail(&read, within).await;
     if replies.is_err() {
         gate.saw_outage();
     }

@@ -2,7 +2,7 @@
 //!
 //! A timeout alone does not prove an outage: the server may have a backlog, or this process may lack CPU time. So
 //! callers never open a breaker themselves. Fail-open callers register here while they wait, and a failed call or
-//! subscription marks the server as suspected. The worker then starts a health check (`worker/health.rs`) that probes
+//! subscription marks the server as suspected. The worker then starts a health check (`worker/health_check.rs`) that probes
 //! the server and records what it finds.
 //!
 //! - The breaker opens (`is_down`) after two failed probes and `HEALTH_CHECK_TIMEOUT` without any reply.

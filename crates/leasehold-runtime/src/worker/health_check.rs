@@ -1,4 +1,4 @@
-//! Health checks, which open and close the circuit breakers of `state/health.rs`. While a server's breaker is open,
+//! Health checks, which open and close the circuit breakers of `state/breakers.rs`. While a server's breaker is open,
 //! tries fail at once, and fail-open callers go on without their locks.
 //!
 //! A health check runs while fail-open callers wait or the session suspects an outage. If the server has answered

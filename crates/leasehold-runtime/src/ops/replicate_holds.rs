@@ -85,7 +85,7 @@ async fn serve(core: Arc<Core>, waiters: Arc<ReplicaWaiters<ReplicationRequest>>
     let sent = now();
     let wait_ms = whole_ms(wanted.within);
     let router = &waiters.router;
-    let answer = router.replicate(&waiters.server, &calls, wanted.count, wait_ms).await;
+    let answer = router.send_then_wait(&waiters.server, &calls, wanted.count, wait_ms).await;
     let (replies, replicas) = answer.unwrap_or_else(|failure| (vec![Err(failure); batch.len()], 0));
     for ((request, asked_ms), reply) in batch.into_iter().zip(lease_ms).zip(replies) {
         let state = &request.state;

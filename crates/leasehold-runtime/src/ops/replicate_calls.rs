@@ -133,7 +133,7 @@ async fn serve(waiters: Arc<ReplicaWaiters<CallRequest>>) {
     }
     requests.sort_by(|one, other| key_of(&one.call).cmp(key_of(&other.call)));
     let pipeline = Pipeline::new(&requests, waiters.wanted);
-    let results = waiters.router.pipeline(&waiters.server, &pipeline.steps).await;
+    let results = waiters.router.pipeline_once(&waiters.server, &pipeline.steps).await;
     for (request, outcome) in requests.into_iter().zip(pipeline.outcomes(results)) {
         drop(request.reply.send(outcome)); // If nobody receives it, the caller has given up.
     }
