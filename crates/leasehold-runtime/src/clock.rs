@@ -75,7 +75,7 @@ impl Moment {
         now() >= self
     }
 
-    /// Rounds down to a multiple of `width`, so that jobs that are due at about the same time are due together.
+    /// Rounds down to a multiple of `width`, so that timers that are due at about the same time are due together.
     pub(crate) fn bucket(self, width: Duration) -> Self {
         let width = nanos(width).max(1);
         Self(self.0 - self.0 % width)

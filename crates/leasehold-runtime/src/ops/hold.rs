@@ -15,7 +15,7 @@ use crate::error::{AcquireError, Lost, LostReason};
 use crate::handle::SessionHandle;
 use crate::owner::Owner;
 use crate::plan::Calls;
-use crate::state::{Cleanup, HoldState, Job};
+use crate::state::{Cleanup, HoldState, Timer};
 
 /// The only value that owns a hold. The session renews it while it exists.
 ///
@@ -44,7 +44,7 @@ impl Hold {
 
     /// Schedules the renewal again after the gate has replaced the deadline, which may now be earlier.
     pub(super) fn reschedule(&self) {
-        self.session.core.schedule.remove(&self.job());
+        self.session.core.schedule.remove(&self.timer());
         self.schedule();
     }
 
@@ -64,8 +64,8 @@ impl Hold {
         self.session.core.schedule.add_renewal(&self.state, due);
     }
 
-    fn job(&self) -> Job {
-        Job::Renew(self.state.plan.uuid())
+    fn timer(&self) -> Timer {
+        Timer::Renew(self.state.plan.uuid())
     }
 
     /// Fails if the hold is lost, or has less than a tenth of its first lease left.
@@ -109,7 +109,7 @@ impl Hold {
                 if self.state.deadline().since(now) <= first { first } else { self.lease() };
             if plan.minimum_hold_left() > stored {
                 self.state.set_owes_renewal(!plan.options().renewed);
-                self.session.core.schedule.bring_forward(&self.job(), now);
+                self.session.core.schedule.bring_forward(&self.timer(), now);
             }
         }
         self
@@ -122,7 +122,7 @@ impl Hold {
         let core = &self.session.core;
         let uuid = self.state.plan.uuid();
         let lost = self.state.release();
-        core.schedule.remove(&self.job()); // I3: stop renewing before releasing
+        core.schedule.remove(&self.timer()); // I3: stop renewing before releasing
         let calls = core.acquisitions.end(uuid).unwrap_or(Calls::Answered);
         let Some(reason) = lost else { return Ok(calls) };
         if reason == LostReason::Shutdown {
@@ -138,7 +138,7 @@ impl Hold {
         self.finished = true;
         self.state.release();
         let core = &self.session.core;
-        core.schedule.remove(&self.job());
+        core.schedule.remove(&self.timer());
         core.acquisitions.forget(self.state.plan.uuid());
         self.state.plan.acquisition.owner.clone()
     }
@@ -146,7 +146,7 @@ impl Hold {
     /// Stops renewals during an upgrade or downgrade. Once the hold is replaced, a renewal would report a false loss.
     pub(crate) fn suspend(&self) -> Result<(), LostReason> {
         self.state.suspend()?;
-        self.session.core.schedule.remove(&self.job());
+        self.session.core.schedule.remove(&self.timer());
         Ok(())
     }
 
@@ -185,7 +185,7 @@ impl Drop for Borrowed {
     fn drop(&mut self) {
         self.0.finished = true;
         if !self.0.session.core.opener.is_forked_child() {
-            self.0.session.core.schedule.remove(&self.0.job());
+            self.0.session.core.schedule.remove(&self.0.timer());
         }
     }
 }

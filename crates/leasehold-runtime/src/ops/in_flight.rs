@@ -30,7 +30,7 @@ use crate::clock::Moment;
 use crate::error::{AcquireError, BackendError, LostReason};
 use crate::handle::SessionHandle;
 use crate::plan::{Calls, Plan};
-use crate::state::{Cleanup, HoldState, Job, Outcome};
+use crate::state::{Cleanup, HoldState, Outcome, Timer};
 use crate::tokio_quirks::with_unconstrained_first_poll;
 
 /// An acquisition whose outcome is open. Dropping it cleans up.
@@ -238,8 +238,8 @@ impl InFlight {
     fn granted(&mut self, state: Arc<HoldState>) -> Hold {
         self.finished = true;
         if state.collect() {
-            // Remove the watchdog's job for the uncollected grant. The hold schedules its own renewals.
-            self.session.core.schedule.remove(&Job::Renew(self.plan.uuid()));
+            // Remove the watchdog's timer for the uncollected grant. The hold schedules its own renewals.
+            self.session.core.schedule.remove(&Timer::Renew(self.plan.uuid()));
         }
         Hold::new(self.session.clone(), state)
     }

@@ -32,7 +32,7 @@ use self::closing::Status;
 use self::finished::Finished;
 pub(crate) use self::finished::FinishedWaiter;
 use super::hold_state::HoldState;
-use super::schedule::{Job, Schedule};
+use super::schedule::{Schedule, Timer};
 use crate::clock::{Backoff, Moment, now};
 use crate::error::AcquireError;
 use crate::event::Events;
@@ -240,15 +240,15 @@ impl Acquisitions {
         tracked.place = place;
         tracked.number = Some(waiters.next);
         waiters.next += 1;
-        self.schedule.add(Job::Check(key.clone()), check_at.min(tracked.check_by), backoff);
+        self.schedule.add(Timer::Check(key.clone()), check_at.min(tracked.check_by), backoff);
         true
     }
 
     /// Schedules checks of all waiters for a lock. The regular check covers only the front waiters.
     pub(crate) fn check_all(&self, key: &Arc<[u8]>) {
-        let job = Job::CheckAll(key.clone());
-        if !self.schedule.has(&job) {
-            self.schedule.add(job, now(), backoff);
+        let timer = Timer::CheckAll(key.clone());
+        if !self.schedule.has(&timer) {
+            self.schedule.add(timer, now(), backoff);
         }
     }
 
@@ -256,7 +256,7 @@ impl Acquisitions {
     pub(crate) fn check_by(&self, uuid: Uuid, end: Moment) {
         if let Some(tracked) = self.table.lock().tracked.get_mut(&uuid) {
             tracked.check_by = tracked.check_by.min(end);
-            self.schedule.bring_forward(&Job::Check(tracked.plan.spec.key().clone()), end);
+            self.schedule.bring_forward(&Timer::Check(tracked.plan.spec.key().clone()), end);
         }
     }
 
@@ -346,7 +346,7 @@ impl Acquisitions {
         });
         let (before, calls) = ended?;
         if matches!(before, AcquisitionPhase::Held(state) if state.has_collection_deadline()) {
-            self.schedule.remove(&Job::Renew(uuid)); // I3
+            self.schedule.remove(&Timer::Renew(uuid)); // I3
         }
         Some(calls)
     }
@@ -469,7 +469,7 @@ impl Acquisitions {
         if waiters.members.is_empty()
             && let Some((key, _)) = table.waiters_by_lock.remove_entry(key)
         {
-            self.schedule.remove(&Job::Check(key));
+            self.schedule.remove(&Timer::Check(key));
         }
     }
 }

@@ -23,7 +23,7 @@ pub(crate) use quarantine::{ConfirmationRequest, Gate, Unconfirmed};
 pub(crate) use replication::{
     Acknowledged, CallOutcome, CallRequest, ReplicaWaiters, Replication, ReplicationRequest,
 };
-pub(crate) use schedule::{Job, Run, Schedule};
+pub(crate) use schedule::{Run, Schedule, Timer};
 pub(crate) use topics::{Registration, Topics};
 
 #[cfg(test)]

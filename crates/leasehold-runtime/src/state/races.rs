@@ -11,14 +11,14 @@ use loom::thread::spawn;
 use uuid::Uuid;
 
 use super::hold_state::HoldState;
-use super::schedule::{Job, Run, Schedule};
+use super::schedule::{Run, Schedule, Timer};
 use crate::clock::{Backoff, Moment, now};
 use crate::error::LostReason::{self, Expired, ForceReleased, NotOwner};
 use crate::event::{Event, Events};
 use crate::options::LockOptions;
 use crate::plan::{Acquisition, Identity, Plan, Spec};
 
-const JOB: Job = Job::Renew(Uuid::nil());
+const TIMER: Timer = Timer::Renew(Uuid::nil());
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// Counts events, callbacks or wake-ups.
@@ -159,7 +159,7 @@ fn callback_never_misses_a_loss() {
 }
 
 fn add(schedule: &Arc<Schedule>) {
-    schedule.add(JOB, now(), || Backoff::new(HOUR, HOUR));
+    schedule.add(TIMER, now(), || Backoff::new(HOUR, HOUR));
 }
 
 /// The runs that are due. No future waits for more.
@@ -167,7 +167,7 @@ fn take(schedule: &Arc<Schedule>) -> Vec<Run> {
     schedule.take_due().unwrap_or_default()
 }
 
-/// A schedule whose only job is running.
+/// A schedule whose only timer is running.
 fn running() -> (Arc<Schedule>, Run) {
     let schedule = Arc::new(Schedule::default());
     add(&schedule);
@@ -186,20 +186,20 @@ fn request_during_a_run_is_never_lost() {
 
 /// I3
 #[test]
-fn removed_job_does_not_return() {
+fn removed_timer_does_not_return() {
     loom::model(|| {
         let (schedule, run) = running();
-        race(&schedule, |_| run.next_at(now()), |it| it.remove(&JOB));
+        race(&schedule, |_| run.next_at(now()), |it| it.remove(&TIMER));
         assert_eq!((take(&schedule).len(), schedule.holds()), (0, 0));
     });
 }
 
 #[test]
-fn old_run_leaves_a_job_that_was_added_again_alone() {
+fn old_run_leaves_a_timer_that_was_added_again_alone() {
     loom::model(|| {
         let (schedule, old) = running();
         let run_again = |it: &Arc<Schedule>| {
-            it.remove(&JOB);
+            it.remove(&TIMER);
             add(it);
             take(it).pop().expect("it is due").next_at(now());
         };
@@ -210,7 +210,7 @@ fn old_run_leaves_a_job_that_was_added_again_alone() {
 
 /// I11
 #[test]
-fn new_job_wakes_a_worker_that_falls_asleep() {
+fn new_timer_wakes_a_worker_that_falls_asleep() {
     loom::model(|| {
         let schedule = Arc::new(Schedule::default());
         let wakes = Arc::new(Counter::default());
@@ -238,8 +238,8 @@ fn only_the_first_of_many_short_holds_wakes_the_worker() {
         let _entered = timers.enter();
         for _ in 0..3 {
             assert!(due.as_mut().poll(&mut context).is_pending());
-            schedule.add(JOB, now().plus(HOUR), || Backoff::new(HOUR, HOUR));
-            schedule.remove(&JOB);
+            schedule.add(TIMER, now().plus(HOUR), || Backoff::new(HOUR, HOUR));
+            schedule.remove(&TIMER);
         }
         assert_eq!(wakes.get(), 1);
     });

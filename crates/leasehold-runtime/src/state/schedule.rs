@@ -1,12 +1,12 @@
-//! The worker's timer queue: its recurring jobs, and when each is due.
+//! The worker's timer queue: its recurring work, and when each part is due.
 //!
-//! A session may have thousands of leases to renew and waiters to check. They share one ordered set and one timer, so
-//! the worker takes all due jobs at once and can batch their calls. Taking a job yields a `Run`, which schedules the
+//! A session may have thousands of leases to renew and waiters to check. They share one ordered set and one sleep, so
+//! the worker takes all due timers at once and can batch their calls. Taking a timer yields a `Run`, which schedules the
 //! next run when it finishes.
 //!
-//! - A job is not due again while it runs. A request to run it earlier is kept until the run finishes.
+//! - A timer is not due again while it runs. A request to run it earlier is kept until the run finishes.
 //! - A run that fails or is dropped is retried with backoff.
-//! - A run never brings a removed job back (I3).
+//! - A run never brings a removed timer back (I3).
 
 use std::collections::BTreeSet;
 use std::collections::hash_map::Entry::Vacant;
@@ -22,9 +22,9 @@ use super::hold_state::HoldState;
 use crate::clock::{Backoff, Moment, now, sleep_towards};
 use crate::mutex::{Mutex, MutexGuard};
 
-/// A job that the worker repeats until it is removed.
+/// What the worker does when the timer is due. It recurs until it is removed.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Job {
+pub(crate) enum Timer {
     /// Renew this hold, or notice that it has ended.
     Renew(Uuid),
     /// Ask the server what became of the first waiters for this lock.
@@ -36,7 +36,7 @@ pub(crate) enum Job {
 }
 
 /// A uuid is random, so it needs no costly hash. Lock keys come from users, so they get a collision-resistant hash.
-impl Hash for Job {
+impl Hash for Timer {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         static SECRET: LazyLock<RandomState> = LazyLock::new(RandomState::new);
         hasher.write_u64(match self {
@@ -46,20 +46,20 @@ impl Hash for Job {
     }
 }
 
-/// When a job is due.
-type Due = (Moment, u64, Job);
+/// When a timer is due.
+type Due = (Moment, u64, Timer);
 
-/// Builds a sort key. Many renewals are due at the same moment, and half a uuid breaks ties faster than a whole `Job`.
-fn due_at(at: Moment, job: Job) -> Due {
-    (at, if let Job::Renew(uuid) = job { uuid.as_u64_pair().0 } else { u64::MAX }, job)
+/// Builds a sort key. Many renewals are due at the same moment, and half a uuid breaks ties faster than a whole `Timer`.
+fn due_at(at: Moment, timer: Timer) -> Due {
+    (at, if let Timer::Renew(uuid) = timer { uuid.as_u64_pair().0 } else { u64::MAX }, timer)
 }
 
-/// One run of a job, which schedules the next run. If it is dropped without doing so, it counts as failed.
+/// One run of a timer, which schedules the next run. If it is dropped without doing so, it counts as failed.
 ///
-/// If the job is removed and added again meanwhile, this run is stale and schedules nothing.
+/// If the timer is removed and added again meanwhile, this run is stale and schedules nothing.
 pub(crate) struct Run {
-    pub(crate) job: Job,
-    /// Since when the job is due.
+    pub(crate) timer: Timer,
+    /// Since when the timer is due.
     pub(crate) due: Moment,
     number: u64,
     schedule: Arc<Schedule>,
@@ -86,17 +86,17 @@ impl Drop for Run {
     }
 }
 
-/// When each job is due. A job that was taken is not due until its run schedules it again.
+/// When each timer is due. A timer that was taken is not due until its run schedules it again.
 #[derive(Default)]
 pub(crate) struct Schedule {
-    table: Mutex<JobTable>,
+    table: Mutex<TimerTable>,
     /// Wakes the worker when something is due earlier than it expected.
     earlier: Notify,
 }
 
 #[derive(Default)]
-struct JobTable {
-    entries: FxHashMap<Job, ScheduledJob>,
+struct TimerTable {
+    entries: FxHashMap<Timer, ScheduledTimer>,
     due: BTreeSet<Due>,
     /// Until when the worker sleeps.
     sleeps_until: Moment,
@@ -104,98 +104,98 @@ struct JobTable {
     runs: u64,
 }
 
-struct ScheduledJob {
+struct ScheduledTimer {
     at: Moment,
     /// The number of the run that is under way.
     running: Option<u64>,
-    /// Another run was requested by this time, while the job was running.
+    /// Another run was requested by this time, while the timer was running.
     again_by: Moment,
     backoff: Backoff,
 }
 
 impl Schedule {
-    /// Adds a job, or brings it forward. `backoff` applies after failed runs.
-    pub(crate) fn add(&self, job: Job, at: Moment, backoff: impl FnOnce() -> Backoff) {
+    /// Adds a timer, or brings it forward. `backoff` applies after failed runs.
+    pub(crate) fn add(&self, timer: Timer, at: Moment, backoff: impl FnOnce() -> Backoff) {
         let mut table = self.table.lock();
-        if let Vacant(place) = table.entries.entry(job.clone()) {
-            place.insert(ScheduledJob {
+        if let Vacant(place) = table.entries.entry(timer.clone()) {
+            place.insert(ScheduledTimer {
                 at,
                 running: None,
                 again_by: Moment::NEVER,
                 backoff: backoff(),
             });
-            return self.enter(table, job, at);
+            return self.enter(table, timer, at);
         }
         drop(table);
-        self.bring_forward(&job, at);
+        self.bring_forward(&timer, at);
     }
 
-    /// Adds the job that renews a hold, and that notices its end.
+    /// Adds the timer that renews a hold, and that notices its end.
     pub(crate) fn add_renewal(&self, state: &HoldState, due: Moment) {
         let lease = state.renewal_lease().filter(|lease| !lease.is_zero());
         let lease = lease.unwrap_or(state.plan.options().lease);
         let min_delay = Duration::from_millis(50).min(lease / 16);
         let max_delay = Duration::from_secs(1).min(lease / 6);
-        let job = Job::Renew(state.plan.uuid());
-        self.add(job, state.next_due(due), || Backoff::new(min_delay, max_delay));
+        let timer = Timer::Renew(state.plan.uuid());
+        self.add(timer, state.next_due(due), || Backoff::new(min_delay, max_delay));
     }
 
-    /// Whether a job is scheduled or running.
-    pub(crate) fn has(&self, job: &Job) -> bool {
-        self.table.lock().entries.contains_key(job)
+    /// Whether a timer is scheduled or running.
+    pub(crate) fn has(&self, timer: &Timer) -> bool {
+        self.table.lock().entries.contains_key(timer)
     }
 
-    /// Makes a job due at `at`, unless it is due earlier.
-    pub(crate) fn bring_forward(&self, job: &Job, at: Moment) {
+    /// Makes a timer due at `at`, unless it is due earlier.
+    pub(crate) fn bring_forward(&self, timer: &Timer, at: Moment) {
         let mut table = self.table.lock();
-        let Some(entry) = table.entries.get_mut(job) else { return };
+        let Some(entry) = table.entries.get_mut(timer) else { return };
         if entry.running.is_some() {
             entry.again_by = entry.again_by.min(at);
         } else if at < entry.at {
-            self.set(table, job, at);
+            self.set(table, timer, at);
         }
     }
 
-    /// Makes all jobs due now: messages may have been lost, and so may holds.
+    /// Makes all timers due now: messages may have been lost, and so may holds.
     pub(crate) fn make_all_due(&self) {
         let mut table = self.table.lock();
         for entry in table.entries.values_mut() {
             entry.backoff.reset();
         }
-        let jobs: Vec<_> = table.entries.keys().cloned().collect();
+        let timers: Vec<_> = table.entries.keys().cloned().collect();
         drop(table);
-        for job in &jobs {
-            self.bring_forward(job, now());
+        for timer in &timers {
+            self.bring_forward(timer, now());
         }
     }
 
-    /// Removes a job. A run that has begun goes on.
-    pub(crate) fn remove(&self, job: &Job) {
+    /// Removes a timer. A run that has begun goes on.
+    pub(crate) fn remove(&self, timer: &Timer) {
         let mut table = self.table.lock();
-        if let Some(entry) = table.entries.remove(job) {
-            table.due.remove(&due_at(entry.at, job.clone()));
+        if let Some(entry) = table.entries.remove(timer) {
+            table.due.remove(&due_at(entry.at, timer.clone()));
         }
     }
 
     fn finish(&self, run: &Run, next: impl FnOnce(&mut Backoff) -> Moment) {
         let mut table = self.table.lock();
-        let entry = table.entries.get_mut(&run.job);
+        let entry = table.entries.get_mut(&run.timer);
         let Some(entry) = entry.filter(|it| it.running == Some(run.number)) else { return };
         entry.running = None;
         let at = next(&mut entry.backoff).min(std::mem::take(&mut entry.again_by));
-        self.set(table, &run.job, at);
+        self.set(table, &run.timer, at);
     }
 
-    /// Reschedules a job, and wakes the worker if it would sleep past `at`.
-    fn set(&self, mut table: MutexGuard<'_, JobTable>, job: &Job, at: Moment) {
-        let Some(entry) = table.entries.get_mut(job) else { return };
+    /// Reschedules a timer, and wakes the worker if it would sleep past `at`.
+    fn set(&self, mut table: MutexGuard<'_, TimerTable>, timer: &Timer, at: Moment) {
+        let Some(entry) = table.entries.get_mut(timer) else { return };
         let before = std::mem::replace(&mut entry.at, at);
-        table.due.remove(&due_at(before, job.clone()));
-        self.enter(table, job.clone(), at);
+        table.due.remove(&due_at(before, timer.clone()));
+        self.enter(table, timer.clone(), at);
     }
 
-    fn enter(&self, mut table: MutexGuard<'_, JobTable>, job: Job, at: Moment) {
-        table.due.insert(due_at(at, job));
+    fn enter(&self, mut table: MutexGuard<'_, TimerTable>, timer: Timer, at: Moment) {
+        table.due.insert(due_at(at, timer));
         if at < table.sleeps_until {
             table.sleeps_until = at;
             drop(table);
@@ -203,10 +203,10 @@ impl Schedule {
         }
     }
 
-    /// Waits until a job is due, and takes all due jobs.
+    /// Waits until a timer is due, and takes all due timers.
     ///
     /// # Cancel safety
-    /// No job is lost: there is no await between taking the jobs and returning them.
+    /// No timer is lost: there is no await between taking the timers and returning them.
     pub(crate) async fn due(self: &Arc<Self>) -> Vec<Run> {
         loop {
             let next = match self.take_due() {
@@ -220,24 +220,24 @@ impl Schedule {
         }
     }
 
-    /// Takes the jobs that are due, or returns when the next one will be.
+    /// Takes the timers that are due, or returns when the next one will be.
     pub(super) fn take_due(self: &Arc<Self>) -> Result<Vec<Run>, Moment> {
         let mut table = self.table.lock();
         let at = now();
         let mut taken = Vec::new();
         while table.due.first().is_some_and(|(first, ..)| *first <= at) {
-            let Some((due, _, job)) = table.due.pop_first() else { break };
+            let Some((due, _, timer)) = table.due.pop_first() else { break };
             table.runs += 1;
             let number = table.runs;
-            if let Some(entry) = table.entries.get_mut(&job) {
+            if let Some(entry) = table.entries.get_mut(&timer) {
                 entry.running = Some(number);
             }
-            taken.push(Run { job, due, number, schedule: self.clone() });
+            taken.push(Run { timer, due, number, schedule: self.clone() });
         }
         if !taken.is_empty() {
             return Ok(taken);
         }
-        // Keep the wake-up time even if its job is gone. Otherwise every short hold would wake the worker by scheduling
+        // Keep the wake-up time even if its timer is gone. Otherwise every short hold would wake the worker by scheduling
         // its first renewal.
         let kept = if table.sleeps_until > at { table.sleeps_until } else { Moment::NEVER };
         table.sleeps_until = table.due.first().map_or(kept, |(first, ..)| kept.min(*first));
@@ -246,6 +246,6 @@ impl Schedule {
 
     /// How many holds are renewed or watched until they end.
     pub(crate) fn holds(&self) -> usize {
-        self.table.lock().entries.keys().filter(|job| matches!(job, Job::Renew(_))).count()
+        self.table.lock().entries.keys().filter(|timer| matches!(timer, Timer::Renew(_))).count()
     }
 }

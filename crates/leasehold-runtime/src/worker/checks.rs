@@ -5,7 +5,7 @@
 //!
 //! `check` covers this session's first waiters (the *front*) in one call. It runs once per `check_every`, and sooner if
 //! a lease ends or the session gets no messages. If there are more waiters, `check_all` covers all of them at a steady
-//! pace. Neither job waits for the other, and each call has a bounded size (I18).
+//! pace. Neither waits for the other, and each call has a bounded size (I18).
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
@@ -106,7 +106,7 @@ pub(super) async fn check_all(grants: Grants, key: Arc<[u8]>, run: Run) {
     } else if plans.len() > front_size(grants, &key) {
         run.next_at(next);
     } else {
-        core.schedule.remove(&run.job);
+        core.schedule.remove(&run.timer);
     }
 }
 

@@ -23,7 +23,7 @@ use crate::handle::{Core, Task};
 use crate::ops::{Renewed, miss_turn, watch_grant};
 use crate::options::whole_ms;
 use crate::plan::{Calls, News, Plan};
-use crate::state::{Cleanup, Grantee, Job, Outcome};
+use crate::state::{Cleanup, Grantee, Outcome, Timer};
 
 /// The server's clock must have been read this recently to show how old a grant is.
 const MAX_CLOCK_SAMPLE_AGE: Duration = Duration::from_secs(10);
@@ -131,7 +131,7 @@ impl Grants {
         let Some((state, waiter)) = granted else { return };
         watch_grant(core, &state);
         // If the waiter never collects the grant, the session's other waiters may get the lock when the grant ends.
-        core.schedule.bring_forward(&Job::Check(plan.spec.key().clone()), deadline);
+        core.schedule.bring_forward(&Timer::Check(plan.spec.key().clone()), deadline);
         // If the send fails, the future was dropped just now, and its `Drop` has the worker end the hold.
         drop(waiter.send(Outcome::Granted(state)));
     }
@@ -162,7 +162,7 @@ impl Grants {
     /// Records that another client has ended a hold, by force or by adopting it.
     fn ended(&self, uuid: Uuid, reason: LostReason) {
         if let Some(state) = self.core.acquisitions.held(uuid) {
-            self.core.schedule.remove(&Job::Renew(uuid));
+            self.core.schedule.remove(&Timer::Renew(uuid));
             state.lose(reason);
         }
     }
@@ -195,8 +195,8 @@ impl Grants {
     }
 
     fn check_now(&self, plan: &Plan) {
-        for job in [Job::Check, Job::CheckAll] {
-            self.core.schedule.bring_forward(&job(plan.spec.key().clone()), now());
+        for timer in [Timer::Check, Timer::CheckAll] {
+            self.core.schedule.bring_forward(&timer(plan.spec.key().clone()), now());
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The event loop of the worker, which is the session's background thread.
 //!
 //! Leases must be renewed and dropped guards released even if the user's runtime is blocked or gone. So the worker has
-//! a runtime of its own, on which it spawns the tasks that callers send and the scheduled jobs that are due. It ends in
+//! a runtime of its own, on which it spawns the tasks that callers send and the work of due timers. It ends in
 //! one of three ways (I20):
 //!
 //! - The last handle is dropped: the worker finishes the remaining cleanups.
@@ -23,7 +23,7 @@ use super::{
 use crate::clock::{Moment, now, sleep_until};
 use crate::handle::{Core, Leftovers, Stop, StopKind, Task};
 use crate::plan::{Calls, Plan};
-use crate::state::{Cleanup, Job, Run};
+use crate::state::{Cleanup, Run, Timer};
 use crate::tokio_quirks::for_others;
 
 /// A drain interrupts queued jobs at most this long before its deadline, so that they can be put back in time.
@@ -185,18 +185,18 @@ impl Worker {
     fn run_due(&mut self, due: Vec<Run>) {
         let mut holds = Vec::new();
         for run in due {
-            match run.job.clone() {
-                Job::Renew(uuid) => {
+            match run.timer.clone() {
+                Timer::Renew(uuid) => {
                     self.grants.release_if_forfeited(uuid);
                     holds.push((uuid, run));
                 }
-                Job::Check(key) => {
+                Timer::Check(key) => {
                     self.running.spawn(checks::check(self.grants.clone(), key, run));
                 }
-                Job::CheckAll(key) => {
+                Timer::CheckAll(key) => {
                     self.running.spawn(checks::check_all(self.grants.clone(), key, run));
                 }
-                Job::Look(key) => {
+                Timer::Look(key) => {
                     self.running.spawn(looks::look(self.grants.clone(), key, run));
                 }
             }

@@ -50,7 +50,7 @@ pub(super) fn batches(core: &Core, due: Vec<(Uuid, Run)>) -> Vec<Vec<Renewal>> {
     for (uuid, run) in due {
         let Some(state) = core.acquisitions.held(uuid).filter(|state| state.lost().is_none())
         else {
-            core.schedule.remove(&run.job);
+            core.schedule.remove(&run.timer);
             continue;
         };
         let Some(lease) = state.renewal_lease() else {
@@ -90,11 +90,11 @@ pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
     let max_wait = first.state.deadline().left().saturating_sub(MIN_RENEWAL_MARGIN);
     let acquiring = core.background.renewal_permit(first.state.plan.spec.key());
     let _permit = tokio::time::timeout(max_wait, acquiring).await;
-    // During the wait, holds may have been lost or released. A release has removed its job already.
+    // During the wait, holds may have been lost or released. A release has removed its timer already.
     batch.retain(|Renewal { state, run, .. }| {
         let is_held = state.is_held();
         if state.known_loss().is_some() {
-            core.schedule.remove(&run.job);
+            core.schedule.remove(&run.timer);
         }
         is_held
     });
@@ -145,8 +145,8 @@ async fn renew_at_gate(core: &Core, gate: &Gate, renewal: &Renewal) {
     };
     match confirmed {
         Ok(()) => succeeded(core, renewal, asked),
-        Err(Unconfirmed::Gone) if state.known_loss().is_some() => core.schedule.remove(&run.job),
-        // The hold was released or is being replaced by another hold, which has removed its job.
+        Err(Unconfirmed::Gone) if state.known_loss().is_some() => core.schedule.remove(&run.timer),
+        // The hold was released or is being replaced by another hold, which has removed its timer.
         Err(Unconfirmed::Gone) => {}
         Err(unconfirmed) => failed(core, renewal, unconfirmed.into_error()),
     }
@@ -186,7 +186,7 @@ async fn send(
     for ((renewal, lease_ms), answer) in batch.iter().zip(leases).zip(answers) {
         match answer.apply(core, &renewal.state, sent, Duration::from_millis(lease_ms)) {
             Renewed::Held { .. } => succeeded(core, renewal, sent),
-            Renewed::Lost(_) => core.schedule.remove(&renewal.run.job),
+            Renewed::Lost(_) => core.schedule.remove(&renewal.run.timer),
             Renewed::Failed(failure) => failed(core, renewal, failure.error),
         }
     }

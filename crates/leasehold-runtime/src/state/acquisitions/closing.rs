@@ -14,7 +14,7 @@ use super::{AcquisitionPhase, AcquisitionTable, Acquisitions, Cleanup, Outcome, 
 use crate::error::{AcquireError, LostReason};
 use crate::mutex::MutexGuard;
 use crate::plan::{Calls, Plan};
-use crate::state::schedule::Job;
+use crate::state::schedule::Timer;
 
 /// An acquisition that has ended in this process, and has yet to end on the server.
 type PendingCleanup = (Arc<Plan>, Calls, Cleanup);
@@ -137,7 +137,7 @@ impl Acquisitions {
         is_spared: impl Fn(&Tracked) -> bool,
     ) -> Vec<PendingCleanup> {
         for (key, _) in table.waiters_by_lock.drain() {
-            self.schedule.remove(&Job::Check(key));
+            self.schedule.remove(&Timer::Check(key));
         }
         let mut ending = Vec::new();
         for tracked in table.tracked.values_mut().filter(|tracked| !is_spared(tracked)) {
@@ -159,7 +159,7 @@ impl Acquisitions {
                     ended.push((plan, calls, cleanup));
                 }
                 AcquisitionPhase::Held(state) => {
-                    self.schedule.remove(&Job::Renew(plan.uuid())); // I3
+                    self.schedule.remove(&Timer::Renew(plan.uuid())); // I3
                     state.lose(LostReason::Shutdown);
                     // Nobody has worked under a revoked grant, so `hold_at_least` does not apply.
                     let is_revoked = state.check_not_revoked().is_err();
