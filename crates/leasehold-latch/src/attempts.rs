@@ -4,12 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use leasehold_runtime::Owner;
-
-/// The uuid of a call. An owner is such a text, and no copy of this process gets the same.
-pub(crate) fn new_uuid() -> String {
-    Owner::new().as_str().to_owned()
-}
+use leasehold_runtime::engine::new_id;
 
 /// A generation, the id of a job, and the uuid of a call.
 type Entry = (u64, Vec<u8>, String);
@@ -28,7 +23,7 @@ impl Attempts {
         let first = entries.range((generation, id.to_vec(), String::new())..).next();
         let earlier = first.filter(|it| it.0 == generation && it.1 == id).cloned();
         let is_repeat = earlier.as_ref().is_some_and(|it| entries.remove(it));
-        let fresh = || (generation, id.to_vec(), new_uuid());
+        let fresh = || (generation, id.to_vec(), new_id());
         Attempt { all: self, entry: earlier.unwrap_or_else(fresh), is_repeat, is_finished: false }
     }
 

@@ -9,10 +9,10 @@ use leasehold_lua::latch::{
     self as scripts, ArmReply, CountReply, Counter, LookReply, ResetReply, State,
 };
 use leasehold_lua::{Call, DecodeError, Reply};
-use leasehold_runtime::engine::{Answer, AskError, Ended, TopicLine, WaitError};
+use leasehold_runtime::engine::{Answer, AskError, Ended, TopicLine, WaitError, new_id};
 use leasehold_runtime::{BackendError, ConfigError, Name, Session};
 
-use crate::attempts::{Attempts, new_uuid};
+use crate::attempts::Attempts;
 use crate::error::LatchError;
 use crate::options::LatchOptions;
 use crate::topic::LatchTopic;
@@ -124,7 +124,7 @@ impl Latch {
                 ConfigError::new("count", "1 to 100 000, or 0 with allow_empty", count).into()
             );
         }
-        let uuid = new_uuid();
+        let uuid = new_id();
         let call = scripts::arm(&self.topic.keys, &uuid, count, self.options.expires_ms());
         let reply = self.change(&call).await?.reply;
         let ArmReply { armed, generation } = self.read(ArmReply::decode(&reply))?;
@@ -149,7 +149,7 @@ impl Latch {
     /// # Cancel safety
     /// If the future is dropped, the call may or may not count.
     pub async fn count_down(&self) -> Result<u64, LatchError> {
-        let uuid = new_uuid();
+        let uuid = new_id();
         self.count_as(Counter::Call(&uuid)).await
     }
 

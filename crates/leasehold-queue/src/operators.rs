@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use leasehold_lua::queue::{Action, ListReply, numbers};
-use leasehold_runtime::{BackendError, Owner};
+use leasehold_runtime::BackendError;
+use leasehold_runtime::engine::new_id;
 
 use crate::error::PauseError;
 use crate::listing::{Cursor, Page, Status, StoredJob};
@@ -191,9 +192,9 @@ impl JobQueue {
     }
 
     async fn resolve(&self, action: Action, job: &StoredJob) -> Result<bool, BackendError> {
-        let call_id = Owner::new(); // Serves as a random id.
+        let call_id = new_id();
         let reply = self
-            .ask(|calls| calls.resolve(call_id.as_str(), action, &job.key, job.number, &job.id))
+            .ask(|calls| calls.resolve(&call_id, action, &job.key, job.number, &job.id))
             .await?;
         Ok(numbers(&reply)? == [1])
     }
@@ -224,7 +225,7 @@ impl JobQueue {
     }
 
     async fn set_pause(&self, pause_ms: u64) -> Result<(), BackendError> {
-        self.ask(|calls| calls.pause(Owner::new().as_str(), pause_ms)).await.map(drop)
+        self.ask(|calls| calls.pause(&new_id(), pause_ms)).await.map(drop)
     }
 }
 

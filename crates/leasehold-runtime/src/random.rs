@@ -15,8 +15,8 @@ pub(crate) fn new_uuid() -> Uuid {
     Builder::from_random_bytes(bytes()).into_uuid()
 }
 
-/// A new uuid as 32 hexadecimal digits.
-pub(crate) fn new_id() -> String {
+/// A new uuid as 32 hexadecimal digits. No copy of this process gets the same.
+pub fn new_id() -> String {
     new_uuid().simple().to_string()
 }
 

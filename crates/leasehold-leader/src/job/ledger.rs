@@ -7,7 +7,7 @@ use futures_util::future::try_join_all;
 use leasehold_lua::job::{self, NEVER, Record, Run};
 use leasehold_lua::latch::{self, ArmReply, CountReply, Counter, LookReply};
 use leasehold_lua::{Call, LatchKeys, ObjectName, Reply};
-use leasehold_runtime::{BackendError, Name, Owner, Session, engine};
+use leasehold_runtime::{BackendError, Name, Session, engine};
 
 use super::rules::latch_life_ms;
 use crate::schedule::Schedule;
@@ -44,7 +44,7 @@ impl Ledger {
         run: Run,
         ends: bool,
     ) -> Result<Write, BackendError> {
-        let version = unique();
+        let version = engine::new_id();
         let after =
             self.record(job::write(self.object(), &before.version, &version, run, ends)).await?;
         let is_ours = after.version == version.as_bytes();
@@ -58,7 +58,7 @@ impl Ledger {
     /// Arms the latch of a tick, unless it is armed or open. Returns its generation.
     pub(super) async fn arm(&self, tick_ms: u64) -> Result<u64, BackendError> {
         let life_ms = latch_life_ms(tick_ms, self.schedule.around(tick_ms).1);
-        let call = latch::arm(&self.keys(tick_ms), &unique(), 1, life_ms);
+        let call = latch::arm(&self.keys(tick_ms), &engine::new_id(), 1, life_ms);
         Ok(ArmReply::decode(&self.ask(call).await?)?.generation)
     }
 
@@ -104,9 +104,4 @@ impl Ledger {
 /// The name of a tick's latch, without the hash tag, which is that of the job.
 pub(super) fn latch_name(job: &Name, tick_ms: u64) -> Vec<u8> {
     [job.as_bytes(), format!("@{tick_ms}").as_bytes()].concat()
-}
-
-/// The uuid of a call. An owner is such a text, and no copy of this process gets the same.
-fn unique() -> String {
-    Owner::new().as_str().to_owned()
 }

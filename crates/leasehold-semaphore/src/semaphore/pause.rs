@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use leasehold_lua::semaphore::{self as scripts, PauseReply};
-use leasehold_runtime::engine::ask;
-use leasehold_runtime::{BackendError, ConfigError, Owner};
+use leasehold_runtime::engine::{ask, new_id};
+use leasehold_runtime::{BackendError, ConfigError};
 
 use super::Semaphore;
 
@@ -74,8 +74,8 @@ impl Semaphore {
 
     /// Repeats the call until the script has done all its work (I18).
     async fn set_pause(&self, pause_ms: u64) -> Result<PauseReply, BackendError> {
-        let caller = Owner::new(); // Serves as a random id.
-        let call = |terms| scripts::pause(self.spec.keys(), caller.as_str(), pause_ms, terms);
+        let caller = new_id();
+        let call = |terms| scripts::pause(self.spec.keys(), &caller, pause_ms, terms);
         loop {
             let reply = PauseReply::decode(&ask(&self.session, call).await?)?;
             if !reply.again {
