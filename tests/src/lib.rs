@@ -9,11 +9,11 @@
 //! - [`fake`]: an address whose server can be exchanged.
 //! - [`Worker`]: a process that holds a lock. It can be killed and frozen.
 //! - [`scene`]: sessions and mutexes for tests, and what they leave on the server.
-//! - [`mod@lock`]: locks of any kind in an existing session.
+//! - [`session_lock`]: locks of any kind in an existing session.
 //! - [`verbs`]: calls every method of every primitive, and records which calls were refused.
 //! - [`acl`]: Redis users with the documented rights, or fewer.
 //! - [`refused`]: code that must not compile.
-//! - [`rig`]: monitors commands, keys and connections of a server, and measures time.
+//! - [`observe`]: monitors commands, keys and connections of a server, and measures time.
 //! - [`history`]: checks that holds did not overlap and that their tokens grew.
 //! - [`eventually`]: waits until a condition holds. Tests use it instead of sleeping.
 //! - [`rounds`]: how often a long loop runs, with and without `scripts/test --soak`.
@@ -27,15 +27,15 @@ mod clock_shim;
 pub mod fake;
 pub mod history;
 pub mod job_queue;
-pub mod lock;
+pub mod observe;
 pub mod order;
 mod poll;
 pub mod proxy;
 pub mod refused;
-pub mod rig;
 pub mod scenarios;
 pub mod scene;
 mod server;
+pub mod session_lock;
 mod soak;
 pub mod topology;
 pub mod verbs;

@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use leasehold::{Any, Guard, LockOptions, ReleaseError};
 use leasehold_runtime::engine::seen_token;
-use leasehold_tests::lock::Lock;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::session;
+use leasehold_tests::session_lock::Lock;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 #[tokio::main]

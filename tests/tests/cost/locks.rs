@@ -2,10 +2,10 @@
 
 use futures_util::future::join_all;
 use leasehold::{AcquireError, LockOptions, Semaphore, Session};
-use leasehold_tests::lock::Lock;
-use leasehold_tests::rig::Monitor;
+use leasehold_tests::observe::Monitor;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, run_command};
+use leasehold_tests::session_lock::Lock;
 use leasehold_tests::{Server, eventually};
 use redis::AsyncCommands;
 use tokio::task::JoinSet;

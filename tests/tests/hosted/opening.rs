@@ -2,8 +2,8 @@
 
 use leasehold::{BackendErrorKind, ConnectError, Event, LockOptions, Session, Severity, Subject};
 use leasehold_multi_lock::{QuorumLock, QuorumOptions};
+use leasehold_tests::observe::{kill_connections, server_without};
 use leasehold_tests::proxy::Profile;
-use leasehold_tests::rig::{kill_connections, server_without};
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, inboxes, session, session_with_timeout};
 use leasehold_tests::topology::Cluster;

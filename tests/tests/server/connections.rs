@@ -11,11 +11,11 @@ use deadpool_redis::{Config, Pool, Runtime};
 use leasehold::{
     AcquireError, BackendErrorKind, Commands, ConnectError, Event, LockOptions, Mutex, Session,
 };
-use leasehold_tests::lock::Lock;
+use leasehold_tests::observe::{dropped_after, kill_connections, moment};
 use leasehold_tests::order::burst_runs_in_order;
-use leasehold_tests::rig::{dropped_after, kill_connections, moment};
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{EventLog, TIMEOUT, run_command, session};
+use leasehold_tests::session_lock::Lock;
 use leasehold_tests::{ClosedPort, FaultProxy, Pick, Server, eventually, rounds};
 use redis::AsyncCommands;
 use tokio::task::JoinSet;

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use leasehold::{AcquireError, BackendErrorKind, LockOptions, LostReason};
 use leasehold_leader::{Job, Schedule};
 use leasehold_lua::Script;
-use leasehold_tests::rig::Monitor;
+use leasehold_tests::observe::Monitor;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, keys_left, run_command, session};
 use leasehold_tests::verbs::{Everything, Refusals};

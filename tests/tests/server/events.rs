@@ -7,7 +7,7 @@ use std::thread;
 
 use leasehold::{Event, Guard, LockOptions, LostReason, Mutex, Semaphore, Session};
 use leasehold_runtime::engine::acquire_or_bypass;
-use leasehold_tests::rig::kill_connections;
+use leasehold_tests::observe::kill_connections;
 use leasehold_tests::scene::{EventLog, TIMEOUT, entries, hash_of, mutex};
 use leasehold_tests::{FaultProxy, Pick, Server, eventually};
 use tracing::field::{Field, Visit};

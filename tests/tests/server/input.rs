@@ -8,9 +8,9 @@ use std::time::Duration;
 use leasehold::{
     AcquireError, BackendErrorKind, LockOptions, LostReason, Name, ReleaseError, Session,
 };
-use leasehold_tests::lock::{Lock, for_each};
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, session};
+use leasehold_tests::session_lock::{Lock, for_each};
 use leasehold_tests::{Server, eventually};
 use redis::AsyncCommands;
 use redis::aio::MultiplexedConnection;

@@ -2,8 +2,8 @@
 
 use leasehold::{Preflight, Session, Severity, Subject};
 use leasehold_tests::fake::Switch;
+use leasehold_tests::observe::{kill_connections, server_without};
 use leasehold_tests::proxy::Profile;
-use leasehold_tests::rig::{kill_connections, server_without};
 use leasehold_tests::scene::{TIMEOUT, run_command, session};
 use leasehold_tests::{FaultProxy, Pick, Server, acl, eventually};
 

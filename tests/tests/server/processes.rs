@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold::LockOptions;
-use leasehold_tests::lock::for_each;
-use leasehold_tests::rig::Watch;
+use leasehold_tests::observe::Watch;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, session};
+use leasehold_tests::session_lock::for_each;
 use leasehold_tests::{Server, Worker};
 
 use crate::{MS, SECOND};

@@ -8,7 +8,7 @@ use leasehold::{
     ReleaseError, Session,
 };
 use leasehold_lua::{Script, fair, latch, multi, mutex, rwlock, semaphore};
-use leasehold_tests::rig::kill_connections;
+use leasehold_tests::observe::kill_connections;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, run_command};
 use leasehold_tests::verbs::{Everything, Refusals};

@@ -6,10 +6,10 @@ use leasehold::{
     AcquireError, AdoptError, Any, BackendErrorKind, ConnectError, ExtendError, Guard, Latch,
     LockOptions, Mutex, Session,
 };
-use leasehold_tests::lock::Lock;
-use leasehold_tests::rig::{PttlSampler, connections, dropped_after};
+use leasehold_tests::observe::{PttlSampler, connections, dropped_after};
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, hash_of, keys_left, session, session_with_timeout};
+use leasehold_tests::session_lock::Lock;
 use leasehold_tests::{FaultProxy, Pick, Server, eventually};
 use leasehold_tower::{PermitLayer, Semaphore};
 use tokio::runtime::{Builder, Runtime};

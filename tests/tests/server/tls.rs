@@ -8,10 +8,10 @@ use std::process::Command;
 use leasehold::{
     AcquireError, BackendErrorKind, ConnectError, LockOptions, QuorumLock, Session, SessionBuilder,
 };
-use leasehold_tests::lock::Lock;
-use leasehold_tests::rig::kill_connections;
+use leasehold_tests::observe::kill_connections;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, inboxes};
+use leasehold_tests::session_lock::Lock;
 use leasehold_tests::topology::{Cluster, Sentinels};
 use leasehold_tests::verbs::causes;
 use leasehold_tests::{Authority, ClosedPort, Server, eventually};

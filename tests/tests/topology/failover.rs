@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_mutex::{AcquireError, ExtendError, LockOptions, Mutex, Name, Session};
-use leasehold_tests::rig::Watch;
+use leasehold_tests::observe::Watch;
 use leasehold_tests::scene::{EventLog, TIMEOUT, is_loss, run_command};
 use leasehold_tests::topology::{Cluster, Sentinels, Topology};
 use leasehold_tests::{Server, eventually};

@@ -8,7 +8,7 @@ use leasehold_multi_lock::MultiLock;
 use leasehold_mutex::{AcquireError, BackendErrorKind, LockOptions, Mutex, Session};
 use leasehold_rwlock::{RwLock, UpgradeError};
 use leasehold_semaphore::Semaphore;
-use leasehold_tests::rig::{MOMENTS, Watch, dropped_after, kill_connections, moment};
+use leasehold_tests::observe::{MOMENTS, Watch, dropped_after, kill_connections, moment};
 use leasehold_tests::scene::{
     TIMEOUT, keys, keys_left, mutex, queued, run_command, session, session_with_timeout,
 };

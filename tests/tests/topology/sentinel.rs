@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use leasehold_mutex::{ConnectError, LockOptions, Mutex, ReleaseError, Session, Severity, Subject};
-use leasehold_tests::rig::kill_connections;
+use leasehold_tests::observe::kill_connections;
 use leasehold_tests::scene::{TIMEOUT, mutex, run_command};
 use leasehold_tests::topology::{Sentinels, Topology};
 use leasehold_tests::{ClosedPort, Server, eventually};

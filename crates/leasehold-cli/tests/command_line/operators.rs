@@ -267,7 +267,7 @@ fn doctor_judges_the_server() {
     let replica = Server::builder().replica_of(&server.addr().port().to_string()).start();
     let (code, out, said) = ended(&replica, &["doctor"]);
     assert!(code == 1 && out.contains("problem"), "{code} {out} {said}");
-    let old = leasehold_tests::rig::server_without(&["ZMSCORE"]);
+    let old = leasehold_tests::observe::server_without(&["ZMSCORE"]);
     let (code, out, said) = ended(&old, &["doctor"]);
     assert!(code == 1 && out.contains("6.2 or newer"), "{code} {out} {said}");
     assert!(!out.contains("lacks a feature"), "the finding repeats the kind of the error: {out}");
