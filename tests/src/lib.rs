@@ -15,6 +15,7 @@
 //! - [`refused`]: code that must not compile.
 //! - [`observe`]: monitors commands, keys and connections of a server, and measures time.
 //! - [`history`]: checks that holds did not overlap and that their tokens grew.
+//! - [`units`]: `MS`, `SECOND` and so on.
 //! - [`eventually`]: waits until a condition holds. Tests use it instead of sleeping.
 //! - [`rounds`]: how often a long loop runs, with and without `scripts/test --soak`.
 //!
@@ -38,6 +39,7 @@ mod server;
 pub mod session_lock;
 mod soak;
 pub mod topology;
+pub mod units;
 pub mod verbs;
 mod worker;
 

@@ -5,13 +5,11 @@
 use std::fs::File;
 use std::io::Write;
 use std::sync::Arc;
-use std::time::Duration;
 
 use leasehold_queue::{Delivery, JobQueue, QueueOptions, Session};
+use leasehold_tests::units::MS;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
-
-const MS: Duration = Duration::from_millis(1);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {

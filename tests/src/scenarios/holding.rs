@@ -1,15 +1,11 @@
 //! Holding a lock: nobody else can acquire it, and the holder learns when it is lost.
 
-use std::time::Duration;
-
 use leasehold_runtime::{AcquireError, BackendErrorKind, LockOptions, LostReason, ReleaseError};
 use leasehold_simulation::drop_after;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{LEASE, Rig};
-
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
+use crate::units::{MS, SECOND};
 
 /// Every client sees the lock as locked only while it is held.
 pub async fn lock_is_held_until_its_release(rig: &Rig) {

@@ -1,14 +1,10 @@
 //! Owners that acquire a lock again, or adopt the hold of another client.
 
-use std::time::Duration;
-
 use leasehold_runtime::{AdoptError, LockOptions, Owner, ReleaseError};
 use tokio::time::{Instant, sleep};
 
 use super::{Kind, LEASE, Rig};
-
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
+use crate::units::{MS, SECOND};
 
 /// The two entries can be released in any order.
 pub async fn owner_acquires_the_lock_again(rig: &Rig) {

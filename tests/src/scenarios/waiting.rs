@@ -9,9 +9,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Hold, LEASE, Lock, Rig, eventually};
-
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
+use crate::units::{MS, SECOND};
 
 /// How much earlier than expected a lease may end. It ends by the server's clock, which the system may adjust.
 const CLOCK_TOLERANCE: Duration = Duration::from_millis(20);

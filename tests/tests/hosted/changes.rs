@@ -5,9 +5,8 @@ use leasehold::{Event, LockOptions, MultiLock, Session};
 use leasehold_tests::proxy::Profile;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{EventLog, TIMEOUT, session_with_timeout};
+use leasehold_tests::units::SECOND;
 use leasehold_tests::{FaultProxy, Pick, Server, eventually};
-
-use crate::SECOND;
 
 async fn plain_session(server: &Server) -> (FaultProxy, Session, EventLog) {
     let proxy = FaultProxy::to(server);

@@ -8,8 +8,3 @@ mod opening;
 mod pace;
 mod scenarios;
 mod workloads;
-
-use std::time::Duration;
-
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);

@@ -7,6 +7,7 @@ use leasehold_tests::proxy::Profile;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, inboxes, session, session_with_timeout};
 use leasehold_tests::topology::Cluster;
+use leasehold_tests::units::SECOND;
 use leasehold_tests::{FaultProxy, Server, acl, eventually};
 
 /// Hands a lock from one task to another.
@@ -86,7 +87,7 @@ async fn quorum_lock_works_without_subscriptions() {
     for server in &servers {
         sessions.push(session(&server.url()).await);
     }
-    let options = QuorumOptions::default().node_timeout(3 * crate::SECOND);
+    let options = QuorumOptions::default().node_timeout(3 * SECOND);
     let lock = QuorumLock::with_options(&sessions, "a", options).unwrap();
     assert_eq!(lock.acquire().await.unwrap().release().await.unwrap().released(), 3);
 }

@@ -5,10 +5,9 @@ use std::time::Duration;
 use leasehold::{Event, Latch, LockOptions};
 use leasehold_tests::scenarios::waiting::{line_up, waiter};
 use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
+use leasehold_tests::units::{MS, SECOND};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-
-use crate::{MS, SECOND};
 
 /// Clients that keep polling, because they cannot subscribe for another test of their inboxes.
 async fn polling<const COUNT: usize>(rig: &Rig) -> [Client; COUNT] {

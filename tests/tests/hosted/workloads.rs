@@ -4,10 +4,9 @@ use futures_util::future::join_all;
 use leasehold::{Event, LockOptions, MultiLock, Semaphore, Severity, Subject};
 use leasehold_multi_lock::{AcquireError, QuorumLock, QuorumOptions};
 use leasehold_tests::scenarios::{Kind, Rig};
+use leasehold_tests::units::{MS, SECOND};
 use leasehold_tests::verbs::{Everything, Refusals};
 use tokio::time::sleep;
-
-use crate::{MS, SECOND};
 
 /// If each hand-over waited for a regular check, the last tasks would time out.
 pub(crate) async fn busy_lock_serves_every_client(rig: &Rig) {

@@ -8,5 +8,3 @@
 mod host;
 mod names;
 mod packets;
-
-const SECOND: std::time::Duration = std::time::Duration::from_secs(1);

@@ -5,10 +5,10 @@ use std::net::Ipv4Addr;
 use leasehold::{LockOptions, Session};
 use leasehold_tests::Server;
 use leasehold_tests::scene::{inboxes, mutex, run_command};
+use leasehold_tests::units::SECOND;
 use tokio::net::UdpSocket;
 use tokio::time::sleep;
 
-use crate::SECOND;
 use crate::host::isolated;
 
 const HEADER_LENGTH: usize = 12;

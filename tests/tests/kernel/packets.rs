@@ -3,9 +3,9 @@
 use leasehold::{LockOptions, Session};
 use leasehold_tests::Server;
 use leasehold_tests::scene::{TIMEOUT, keys_left, mutex};
+use leasehold_tests::units::SECOND;
 use tokio::time::sleep;
 
-use crate::SECOND;
 use crate::host::isolated;
 
 #[test]

@@ -5,11 +5,10 @@ use std::sync::mpsc;
 use futures_util::future::join_all;
 use leasehold::{Mutex, Session};
 use leasehold_tests::scene::TIMEOUT;
+use leasehold_tests::units::MS;
 use leasehold_tests::{Server, eventually};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
-
-use crate::MS;
 
 fn one_thread() -> Runtime {
     Builder::new_current_thread().enable_all().build().expect("a runtime")

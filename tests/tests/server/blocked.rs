@@ -7,11 +7,10 @@ use deadpool_redis::Config;
 use futures_util::future::join_all;
 use leasehold::{Mutex, Session, SessionBuilder};
 use leasehold_tests::scene::{TIMEOUT, keys_left};
+use leasehold_tests::units::MS;
 use leasehold_tests::{FaultProxy, Server, eventually};
 use tokio::runtime::Builder;
 use tokio::time::{sleep, timeout};
-
-use crate::MS;
 
 /// No call is sent again because its time is up.
 fn patient(url: &str) -> SessionBuilder {

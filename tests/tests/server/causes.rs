@@ -7,9 +7,8 @@ use leasehold::BackendErrorKind::{self, Auth, Tls, Unreachable, Unsupported};
 use leasehold::{ConnectError, Session, SessionBuilder};
 use leasehold_tests::scene::{TIMEOUT, run_command};
 use leasehold_tests::topology::Sentinels;
+use leasehold_tests::units::SECOND;
 use leasehold_tests::{Authority, ClosedPort, FaultProxy, Pick, Server};
-
-use crate::SECOND;
 
 /// A part of each hint.
 const HINTS: [&str; 9] = [

@@ -8,9 +8,8 @@ use leasehold::{
 };
 use leasehold_tests::Server;
 use leasehold_tests::scene::session;
+use leasehold_tests::units::{MS, SECOND};
 use serde_json::{Value, from_value, json, to_value};
-
-use crate::{MS, SECOND};
 
 #[test]
 fn options_are_read_and_written_with_units() {

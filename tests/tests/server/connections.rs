@@ -16,12 +16,11 @@ use leasehold_tests::order::burst_runs_in_order;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{EventLog, TIMEOUT, run_command, session};
 use leasehold_tests::session_lock::Lock;
+use leasehold_tests::units::{MS, SECOND};
 use leasehold_tests::{ClosedPort, FaultProxy, Pick, Server, eventually, rounds};
 use redis::AsyncCommands;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-
-use crate::{MS, SECOND};
 
 fn pool_of(server: &Server, size: usize) -> Pool {
     let builder = Config::from_url(server.url()).builder().expect("a pool");

@@ -9,11 +9,12 @@ use leasehold_lua::Script;
 use leasehold_tests::observe::Monitor;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, keys_left, run_command, session};
+use leasehold_tests::units::{MS, SECOND};
 use leasehold_tests::verbs::{Everything, Refusals};
 use leasehold_tests::{FaultProxy, Server, eventually, rounds};
 use redis::AsyncCommands;
 
-use crate::{MS, SECOND, quick_session};
+use crate::quick_session;
 
 /// New locks and waiters need memory. Renewing, changing and releasing existing locks does not.
 #[tokio::test]

@@ -9,11 +9,10 @@ use leasehold::{Event, Guard, LockOptions, LostReason, Mutex, Semaphore, Session
 use leasehold_runtime::engine::acquire_or_bypass;
 use leasehold_tests::observe::kill_connections;
 use leasehold_tests::scene::{EventLog, TIMEOUT, entries, hash_of, mutex};
+use leasehold_tests::units::{MS, SECOND};
 use leasehold_tests::{FaultProxy, Pick, Server, eventually};
 use tracing::field::{Field, Visit};
 use tracing::{Level, Metadata, Subscriber, span};
-
-use crate::{MS, SECOND};
 
 /// Every line that leasehold logs in this process.
 #[derive(Clone, Default)]

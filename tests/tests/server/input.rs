@@ -11,11 +11,10 @@ use leasehold::{
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, session};
 use leasehold_tests::session_lock::{Lock, for_each};
+use leasehold_tests::units::SECOND;
 use leasehold_tests::{Server, eventually};
 use redis::AsyncCommands;
 use redis::aio::MultiplexedConnection;
-
-use crate::SECOND;
 
 fn keys_of(lock: &Lock) -> Vec<Vec<u8>> {
     let keys = lock.keys();

@@ -7,10 +7,9 @@ use futures_util::FutureExt;
 use futures_util::future::select_all;
 use leasehold::{AcquireError, Job, Mutex, Schedule, Session};
 use leasehold_tests::scene::session;
+use leasehold_tests::units::{MS, SECOND};
 use leasehold_tests::{Server, Worker, eventually};
 use tokio::join;
-
-use crate::{MS, SECOND};
 
 /// Runs the job in three processes for some ticks. Returns how often each tick was run.
 async fn runs(server: &Server, folder: &Path, how: &str) -> BTreeMap<u64, usize> {

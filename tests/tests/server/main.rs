@@ -26,12 +26,8 @@ mod scenarios;
 mod tls;
 mod tools;
 
-use std::time::Duration;
-
 use leasehold::{Session, SessionBuilder};
-
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
+use leasehold_tests::units::{MS, SECOND};
 
 /// A session that checks its queues more often, which makes tests faster.
 fn quick_session(url: &str) -> SessionBuilder {

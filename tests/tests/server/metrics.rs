@@ -9,14 +9,13 @@ use leasehold::{
 };
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, run_command, session};
+use leasehold_tests::units::{MS, SECOND};
 use leasehold_tests::{Server, eventually};
 use leasehold_tower::PermitLayer;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 use tower::{BoxError, Layer, ServiceExt, service_fn};
-
-use crate::{MS, SECOND};
 
 /// The name and label of every lock here. No metric may contain it.
 const PRIVATE: &str = "alice";

@@ -5,9 +5,8 @@ use leasehold_tests::fake::Switch;
 use leasehold_tests::observe::{kill_connections, server_without};
 use leasehold_tests::proxy::Profile;
 use leasehold_tests::scene::{TIMEOUT, run_command, session};
+use leasehold_tests::units::SECOND;
 use leasehold_tests::{FaultProxy, Pick, Server, acl, eventually};
-
-use crate::SECOND;
 
 async fn preflight(server: &Server) -> Preflight {
     session(&server.url()).await.preflight().await.expect("an answer")

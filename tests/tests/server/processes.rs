@@ -8,9 +8,8 @@ use leasehold_tests::observe::Watch;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, session};
 use leasehold_tests::session_lock::for_each;
+use leasehold_tests::units::{MS, SECOND};
 use leasehold_tests::{Server, Worker};
-
-use crate::{MS, SECOND};
 
 const WORKER: &str = env!("CARGO_BIN_EXE_mutex_worker");
 

@@ -6,10 +6,11 @@ use leasehold_runtime::engine::seen_token;
 use leasehold_tests::fake::Switch;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, run_command, session};
+use leasehold_tests::units::{MS, SECOND};
 use leasehold_tests::verbs::Everything;
 use leasehold_tests::{ClosedPort, Server, eventually};
 
-use crate::{MS, SECOND, quick_session};
+use crate::quick_session;
 
 async fn follow(replica: &Server, master: &Server) {
     run_command(replica, &["REPLICAOF", "127.0.0.1", &master.addr().port().to_string()]).await;

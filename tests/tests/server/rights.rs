@@ -11,10 +11,11 @@ use leasehold_lua::{Script, fair, latch, multi, mutex, rwlock, semaphore};
 use leasehold_tests::observe::kill_connections;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, run_command};
+use leasehold_tests::units::SECOND;
 use leasehold_tests::verbs::{Everything, Refusals};
 use leasehold_tests::{Server, acl};
 
-use crate::{SECOND, quick_session};
+use crate::quick_session;
 
 async fn session_of(server: &Server, user: &str) -> Session {
     let builder = quick_session(&acl::url(server, user)).prefix(format!("{user}:"));

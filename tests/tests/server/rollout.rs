@@ -4,9 +4,8 @@ use std::collections::VecDeque;
 
 use leasehold::Semaphore;
 use leasehold_tests::scene::{TIMEOUT, session};
+use leasehold_tests::units::SECOND;
 use leasehold_tests::{Server, Worker, eventually};
-
-use crate::SECOND;
 
 const WORKER: &str = env!("CARGO_BIN_EXE_permit_worker");
 

@@ -10,12 +10,11 @@ use leasehold_tests::observe::{PttlSampler, connections, dropped_after};
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, hash_of, keys_left, session, session_with_timeout};
 use leasehold_tests::session_lock::Lock;
+use leasehold_tests::units::{MS, SECOND};
 use leasehold_tests::{FaultProxy, Pick, Server, eventually};
 use leasehold_tower::{PermitLayer, Semaphore};
 use tokio::runtime::{Builder, Runtime};
 use tower::{BoxError, Layer, ServiceExt, service_fn};
-
-use crate::{MS, SECOND};
 
 fn current_thread() -> Runtime {
     Builder::new_current_thread().enable_all().build().expect("a runtime")

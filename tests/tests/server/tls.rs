@@ -13,10 +13,9 @@ use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, inboxes};
 use leasehold_tests::session_lock::Lock;
 use leasehold_tests::topology::{Cluster, Sentinels};
+use leasehold_tests::units::SECOND;
 use leasehold_tests::verbs::causes;
 use leasehold_tests::{Authority, ClosedPort, Server, eventually};
-
-use crate::SECOND;
 
 type Built = Result<SessionBuilder, ConnectError>;
 

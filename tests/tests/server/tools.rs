@@ -12,12 +12,11 @@ use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use leasehold_tests::scene::TIMEOUT;
+use leasehold_tests::units::MS;
 use leasehold_tests::{ClosedPort, FaultProxy, Pick, Server, eventually};
 use redis::AsyncCommands;
 use redis::aio::MultiplexedConnection;
 use rustix::process::{Pid, Signal, kill_process};
-
-use crate::MS;
 
 #[tokio::test]
 #[should_panic(expected = "not within 20ms: pigs fly")]

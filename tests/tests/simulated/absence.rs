@@ -11,14 +11,11 @@ use leasehold_semaphore::Semaphore;
 use leasehold_testing::Value;
 use leasehold_tests::scenarios::waiting::{line_up, queue_has, waiter};
 use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
+use leasehold_tests::units::{MINUTE, MS, SECOND};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::client::stop_listening;
-
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
 
 const FAIR: &[Kind] = &[Kind::FairLock];
 

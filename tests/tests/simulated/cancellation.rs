@@ -1,15 +1,11 @@
 //! Dropped futures and the shutdown of a session leave nothing behind (I9, I20).
 
-use std::time::Duration;
-
 use leasehold_runtime::{AcquireError, AdoptError, LockOptions, LostReason};
 use leasehold_simulation::drop_after;
 use leasehold_tests::scenarios::waiting::{queue_has, waiter};
 use leasehold_tests::scenarios::{Kind, simulated};
+use leasehold_tests::units::{MS, SECOND};
 use tokio::time::{Instant, sleep, timeout};
-
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
 
 /// How many different moments [`interrupted`] has.
 const MOMENTS: u32 = 20;

@@ -5,13 +5,9 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use leasehold_simulation::{ConnectionId, Loss, Process, Server};
 use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
+use leasehold_tests::units::{HOUR, MS, SECOND};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
-
-pub(crate) const MS: Duration = Duration::from_millis(1);
-pub(crate) const SECOND: Duration = Duration::from_secs(1);
-pub(crate) const MINUTE: Duration = Duration::from_secs(60);
-pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 
 /// The longest time from a release until the next holder has the lock. If the message were lost, it would take up to a
 /// second.

@@ -3,10 +3,11 @@
 use futures_util::future::join_all;
 use leasehold_runtime::LockOptions;
 use leasehold_tests::scenarios::{Client, Kind, simulated};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::client::{HOUR, MINUTE, MS, SECOND, assert_after};
+use crate::client::assert_after;
 
 /// Tests of overload rely on this: calls wait for each other, and a group costs as much as its members.
 #[test]

@@ -8,12 +8,11 @@ use std::time::Duration;
 use leasehold_runtime::{Event, LockOptions};
 use leasehold_tests::scenarios::waiting::{line_up, queue_has, waiter};
 use leasehold_tests::scenarios::{Hold, Kind, Rig, simulated};
+use leasehold_tests::units::{HOUR, MS, SECOND};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
-use crate::client::{HOUR, MS, stop_listening};
-
-const SECOND: Duration = Duration::from_secs(1);
+use crate::client::stop_listening;
 
 /// A few calls renew hundreds of locks over three connections, while others are acquired and
 /// released.

@@ -10,10 +10,11 @@ use leasehold_runtime::{AcquireError, DrainError, Event, LockOptions, LostReason
 use leasehold_rwlock::RwLock;
 use leasehold_tests::scenarios::waiting::{queue_has, waiter};
 use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
+use leasehold_tests::units::{HOUR, MINUTE, SECOND};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::client::{HAND_OVER, HOUR, MINUTE, SECOND, assert_after, play, spawn};
+use crate::client::{HAND_OVER, assert_after, play, spawn};
 
 /// Returns when the drain has begun.
 async fn drain(client: &Client, within: Duration) -> JoinHandle<Result<(), DrainError>> {

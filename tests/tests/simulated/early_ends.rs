@@ -6,9 +6,10 @@ use leasehold_runtime::LockOptions;
 use leasehold_semaphore::Semaphore;
 use leasehold_tests::scenarios::waiting::{line_up, queue_has, waiter};
 use leasehold_tests::scenarios::{Kind, Rig, simulated};
+use leasehold_tests::units::{MINUTE, MS, SECOND};
 use tokio::time::{Instant, sleep};
 
-use crate::client::{HAND_OVER, MINUTE, MS, SECOND, assert_after, spawn, stop_listening};
+use crate::client::{HAND_OVER, assert_after, spawn, stop_listening};
 
 const PERIOD: Duration = Duration::from_millis(100);
 

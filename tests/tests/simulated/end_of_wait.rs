@@ -8,10 +8,11 @@ use std::time::Duration;
 use leasehold_runtime::{AcquireError, LockOptions};
 use leasehold_simulation::Loss;
 use leasehold_tests::scenarios::{Hold, Kind, Lock, Rig, simulated};
+use leasehold_tests::units::{MINUTE, MS, SECOND};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::client::{HAND_OVER, MINUTE, MS, SECOND, assert_after, silence_inbox, stop_listening};
+use crate::client::{HAND_OVER, assert_after, silence_inbox, stop_listening};
 
 const WAIT: Duration = Duration::from_millis(500);
 

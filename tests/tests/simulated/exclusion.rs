@@ -5,11 +5,9 @@ use std::time::Duration;
 use leasehold_runtime::{LockOptions, Owner};
 use leasehold_tests::scenarios::waiting::{queue_has, waiter};
 use leasehold_tests::scenarios::{Kind, Rig, simulated};
+use leasehold_tests::units::{MS, SECOND};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
 
 /// The message about a grant arrives after the grant has expired and another client holds the lock. In some cases, the
 /// server's clock was set back in the meantime, so that the grant looks new, or the late client was granted the lock

@@ -18,10 +18,9 @@ use std::sync::{Arc, Mutex};
 
 use leasehold_queue::{Delivery, Failure, JobQueue, QueueOptions, Session, StoredJob};
 use leasehold_simulation::{Network, Process, Server, simulate};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
-
-use crate::client::{HOUR, MINUTE, MS, SECOND};
 
 struct Scene {
     network: Network,

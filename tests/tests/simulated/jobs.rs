@@ -8,10 +8,11 @@ use std::time::{Duration, SystemTime};
 
 use leasehold_leader::{Closed, Job, LockOptions, Schedule, TickError};
 use leasehold_tests::scenarios::{Client, Kind, Rig};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::client::{HAND_OVER, HOUR, MINUTE, MS, SECOND, spawn};
+use crate::client::{HAND_OVER, spawn};
 
 const LEASE: Duration = Duration::from_secs(30);
 

@@ -7,9 +7,10 @@ use futures_util::{StreamExt, stream};
 use leasehold_fair_lock::{AcquireError, Event, FairLock, LockOptions};
 use leasehold_tests::scenarios::waiting::{queue_has, waiter};
 use leasehold_tests::scenarios::{Client, Kind};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::client::{HOUR, MINUTE, MS, SECOND, assert_after, play, spawn};
+use crate::client::{assert_after, play, spawn};
 
 fn plain(client: &Client, name: &str) -> FairLock {
     FairLock::with_options(client.session(), name, LockOptions::default().wait_forever()).unwrap()

@@ -10,12 +10,11 @@ use leasehold_latch::{LARGEST_COUNT, LONGEST_ID, Latch, LatchError, LatchOptions
 use leasehold_runtime::BackendErrorKind;
 use leasehold_testing::Bytes;
 use leasehold_tests::scenarios::{Client, Kind, Rig, eventually};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::client::{
-    HAND_OVER, HOUR, MINUTE, MS, SECOND, assert_after, call_twice, silence_inbox, spawn,
-};
+use crate::client::{HAND_OVER, assert_after, call_twice, silence_inbox, spawn};
 
 /// A latch and the client that uses it.
 struct Gate {

@@ -8,9 +8,10 @@ use leasehold_simulation::Process;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scenarios::waiting::{queue_has, waiter};
 use leasehold_tests::scene::is_loss;
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::time::{sleep, timeout};
 
-use crate::client::{HOUR, MINUTE, MS, SECOND, background_connection, play, stall_next_check};
+use crate::client::{background_connection, play, stall_next_check};
 
 /// I7: the server loses a hold, and a late check puts its id back into the queue. Leaving the queue is no release.
 #[test]

@@ -11,9 +11,10 @@ use leasehold_runtime::{LockOptions, Owner};
 use leasehold_semaphore::Semaphore;
 use leasehold_tests::ClosedPort;
 use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::time::{Instant, sleep};
 
-use crate::client::{HAND_OVER, HOUR, MINUTE, MS, SECOND, play, spawn};
+use crate::client::{HAND_OVER, play, spawn};
 
 async fn lazy(rig: &Rig) -> Client {
     rig.lazy_client(|builder| builder).await

@@ -7,11 +7,12 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use leasehold_leader::{BackendErrorKind, Closed, LockOptions, Role};
 use leasehold_tests::scenarios::{Client, Kind, Rig, eventually};
+use leasehold_tests::units::{MINUTE, SECOND};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::client::{HAND_OVER, MINUTE, SECOND, assert_after, play, spawn};
+use crate::client::{HAND_OVER, assert_after, play, spawn};
 
 const LEASE: Duration = Duration::from_secs(30);
 const DAY: Duration = Duration::from_secs(24 * 3600);

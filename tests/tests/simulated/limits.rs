@@ -10,13 +10,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use leasehold_tests::scenarios::{Client, Kind};
+use leasehold_tests::units::{MS, SECOND};
 use leasehold_tower::{AcquireError, LimitError, LockOptions, PermitLayer, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tower::util::BoxCloneService;
 use tower::{BoxError, Layer, Service, ServiceExt, service_fn};
 
-use crate::client::{HAND_OVER, MS, SECOND, play, spawn};
+use crate::client::{HAND_OVER, play, spawn};
 
 /// A request of this tenant, and how many permits it needs.
 struct Request(&'static str, u32);

@@ -3,8 +3,7 @@
 use futures_util::future::join_all;
 use leasehold_mutex::{AcquireError, Mutex};
 use leasehold_simulation::{Network, Process, Replicated, Server, simulate};
-
-use crate::client::{HOUR, SECOND};
+use leasehold_tests::units::{HOUR, SECOND};
 
 /// Fails over, makes 100 acquires, and checks their results and the number of commands that the sentinels have got.
 fn after_failover(sentinels_die: bool, check: fn(Result<(), AcquireError>)) {

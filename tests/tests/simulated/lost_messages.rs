@@ -6,13 +6,10 @@ use leasehold_runtime::{AcquireError, Event, ExtendError, LockOptions, ReleaseEr
 use leasehold_simulation::Loss;
 use leasehold_tests::scenarios::waiting::{queue_has, waiter};
 use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
+use leasehold_tests::units::{MINUTE, MS, SECOND};
 use tokio::time::{Instant, sleep};
 
 use crate::client::silence_inbox;
-
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
 
 const LOSSES: [Loss; 2] = [Loss::Break, Loss::Silence];
 

@@ -5,9 +5,10 @@ use std::time::Duration;
 use leasehold_runtime::{LockOptions, LostReason};
 use leasehold_rwlock::RwLock;
 use leasehold_tests::scenarios::{Kind, simulated};
+use leasehold_tests::units::{MINUTE, MS, SECOND};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::client::{HAND_OVER, MINUTE, MS, SECOND, play};
+use crate::client::{HAND_OVER, play};
 
 const LEASE: Duration = Duration::from_secs(6);
 

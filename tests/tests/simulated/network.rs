@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use leasehold_mutex::{Session, SessionBuilder};
 use leasehold_simulation::Server;
+use leasehold_tests::units::MS;
 use tokio::time::{Instant, sleep};
 
-use crate::client::MS;
 use crate::maintenance::{lock, open, play, use_lock};
 
 fn builder() -> SessionBuilder {

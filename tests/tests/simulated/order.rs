@@ -8,11 +8,9 @@ use leasehold_runtime::LockOptions;
 use leasehold_testing::{Bytes, Value};
 use leasehold_tests::scenarios::waiting::{line_up, queue_has, waiter};
 use leasehold_tests::scenarios::{Kind, Lock, Rig, simulated};
+use leasehold_tests::units::{MS, SECOND};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
-
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
 
 /// A waiter that has not contacted the server for this long is skipped.
 const WAITER_DEADLINE: Duration = Duration::from_secs(10);

@@ -5,9 +5,10 @@ use leasehold_mutex::{
     AcquireError, Event, Exclusive, FencingToken, Guard, LostReason, Mode, Mutex, Name,
 };
 use leasehold_tests::scenarios::Kind;
+use leasehold_tests::units::{MINUTE, SECOND};
 use tokio::time::sleep;
 
-use crate::client::{MINUTE, SECOND, play};
+use crate::client::play;
 
 async fn finish<M: Mode>(guard: Guard<M>) {
     guard.release().await.unwrap();

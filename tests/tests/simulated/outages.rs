@@ -1,13 +1,9 @@
 //! An outage leaves no lock blocked, and no session unable to acquire it.
 
-use std::time::Duration;
-
 use leasehold_mutex::{Mutex, Session};
 use leasehold_simulation::{ConnectionId, Network, Process, Server, simulate};
+use leasehold_tests::units::{MS, SECOND};
 use tokio::time::{Instant, sleep};
-
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
 
 fn lock_of(session: &Session) -> Mutex {
     Mutex::new(session, "lock").unwrap()

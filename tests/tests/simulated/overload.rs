@@ -19,10 +19,11 @@ use leasehold_multi_lock::MultiLock;
 use leasehold_mutex::Mutex;
 use leasehold_runtime::{AcquireError, LockOptions, Owner};
 use leasehold_tests::scenarios::{Client, Hold, Kind, Lock, Rig, simulated};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::client::{HOUR, MINUTE, MS, SECOND, spawn};
+use crate::client::spawn;
 
 const WAIT: Duration = Duration::from_millis(100);
 const WORK: Duration = Duration::from_millis(10);

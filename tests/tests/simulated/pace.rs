@@ -9,10 +9,11 @@ use leasehold_simulation::Process;
 use leasehold_tests::rounds;
 use leasehold_tests::scenarios::waiting::{queue_has, waiter};
 use leasehold_tests::scenarios::{Client, Hold, Kind, Lock, Rig, eventually, simulated};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::client::{HAND_OVER, HOUR, MINUTE, MS, SECOND, assert_after, silence_inbox};
+use crate::client::{HAND_OVER, assert_after, silence_inbox};
 
 /// A lease that leaves little time for late renewals.
 const LEASE: Duration = Duration::from_secs(4);

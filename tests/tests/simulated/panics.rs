@@ -10,11 +10,10 @@ use leasehold_runtime::{AcquireError, Event, LockOptions, LostReason};
 use leasehold_simulation::{Network, Process, simulate};
 use leasehold_tests::scenarios::{Kind, Rig, simulated};
 use leasehold_tests::scene::is_loss;
+use leasehold_tests::units::{HOUR, MINUTE, SECOND};
 use metrics::{Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Recorder, SharedString, Unit};
 use tokio::time::{sleep, timeout};
 use tracing::{Dispatch, Subscriber, span};
-
-use crate::client::{HOUR, MINUTE, SECOND};
 
 /// A log and a metrics recorder that can be made to panic whenever they are used.
 #[derive(Clone, Default)]

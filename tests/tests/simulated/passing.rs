@@ -9,11 +9,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use futures_util::FutureExt;
 use leasehold_mutex::{AcquireError, LockOptions, Mutex, PassingMutex};
 use leasehold_tests::scenarios::{Client, Kind};
+use leasehold_tests::units::{MINUTE, MS, SECOND};
 use tokio::join;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::client::{MINUTE, MS, SECOND, block_for, play, spawn};
+use crate::client::{block_for, play, spawn};
 
 fn passing(client: &Client, options: LockOptions) -> PassingMutex {
     Mutex::with_options(client.session(), "lock", options).unwrap().passing()

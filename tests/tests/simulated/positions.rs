@@ -1,16 +1,12 @@
 //! The queue of a fair lock: waiters see their positions, and operators can cancel them.
 
-use std::time::Duration;
-
 use leasehold_fair_lock::{AcquireError, FairLockGuard, Position, Waiter};
 use leasehold_simulation::Loss;
 use leasehold_tests::scenarios::waiting::{line_up, queue_has, waiter};
 use leasehold_tests::scenarios::{Kind, Lock, Rig, simulated};
+use leasehold_tests::units::{MS, SECOND};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
-
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
 
 const FAIR: &[Kind] = &[Kind::FairLock];
 

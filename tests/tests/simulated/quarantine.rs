@@ -4,11 +4,9 @@ use std::time::Duration;
 
 use leasehold_mutex::{AcquireError, Mutex, Session, Severity, Subject};
 use leasehold_simulation::{Address, Network, Process, Replicated, Server, simulate};
+use leasehold_tests::units::{HOUR, MS, SECOND};
 use tokio::time::{Instant, sleep};
 
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_secs(3600);
 /// The longest lease, as in the guide.
 const LEASE: Duration = Duration::from_secs(15);
 

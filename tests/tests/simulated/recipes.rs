@@ -14,9 +14,10 @@ use leasehold::{
     AcquireError, ConfigError, LockOptions, Lost, Mutex, MutexGuard, Permit, Semaphore, Session,
 };
 use leasehold_tests::scenarios::{Client, Kind};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::client::{HAND_OVER, HOUR, MINUTE, MS, SECOND, play};
+use crate::client::{HAND_OVER, play};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 

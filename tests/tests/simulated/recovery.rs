@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use leasehold_mutex::LockOptions;
 use leasehold_tests::scenarios::{Kind, Lock, Rig, simulated};
+use leasehold_tests::units::{MS, SECOND};
 use tokio::time::{Instant, sleep, timeout};
-
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
 
 /// The longest time between two checks of a waiter.
 const CHECK_INTERVAL: Duration = SECOND;

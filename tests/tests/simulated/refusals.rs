@@ -1,7 +1,5 @@
 //! Servers that answer with errors.
 
-use std::time::Duration;
-
 use futures_util::future::join_all;
 use leasehold_mutex::{
     AcquireError, BackendErrorKind, ExtendError, LockOptions, LostReason, Mutex, ReleaseError,
@@ -10,11 +8,9 @@ use leasehold_mutex::{
 use leasehold_simulation::{Network, Process, Server, simulate};
 use leasehold_tests::acl;
 use leasehold_tests::scene::hash_of;
+use leasehold_tests::units::{MS, SECOND};
 use leasehold_tests::verbs::{Everything, LONGEST_LEASE, Refusals};
 use tokio::time::{Instant, sleep};
-
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
 
 /// Temporary errors: the server loads its data, fails over, moves a slot, or runs a long script.
 const TEMPORARY: [&str; 7] = [

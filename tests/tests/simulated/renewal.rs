@@ -7,12 +7,10 @@ use leasehold_runtime::{Event, ExtendError, LockOptions, LostReason, ReleaseErro
 use leasehold_simulation::Loss;
 use leasehold_tests::scenarios::waiting::waiter;
 use leasehold_tests::scenarios::{Kind, simulated};
+use leasehold_tests::units::{MS, SECOND};
 use tokio::time::{Instant, sleep};
 
 use crate::client::{block_for, skip_days};
-
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
 
 /// The default lease.
 const LEASE: Duration = Duration::from_secs(30);

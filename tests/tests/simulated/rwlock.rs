@@ -9,11 +9,12 @@ use leasehold_runtime::engine::Request;
 use leasehold_runtime::{Guard, Mode};
 use leasehold_rwlock::{AcquireError, LockOptions, LostReason, RwLock};
 use leasehold_tests::scenarios::{Client, Kind, Rig};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::join;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::client::{HAND_OVER, HOUR, MINUTE, MS, SECOND, assert_after, play, spawn};
+use crate::client::{HAND_OVER, assert_after, play, spawn};
 
 /// The lock and the client that uses it.
 struct Lock {

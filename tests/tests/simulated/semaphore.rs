@@ -13,11 +13,12 @@ use leasehold_semaphore::{
     AdoptError, ExtendError, LockOptions, Lost, Permit, ReleaseError, Semaphore,
 };
 use leasehold_tests::scenarios::{Client, Kind, Rig};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::join;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::client::{HAND_OVER, HOUR, MINUTE, MS, SECOND, assert_after, play, spawn};
+use crate::client::{HAND_OVER, assert_after, play, spawn};
 
 /// A semaphore and the client that uses it.
 struct Pool {

@@ -11,9 +11,8 @@ use leasehold_mutex::{
 };
 use leasehold_simulation::{Network, Process, simulate};
 use leasehold_tests::scenarios::{Kind, Rig, simulated};
+use leasehold_tests::units::{MS, SECOND};
 
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Redis cannot store such a lease, or would delete the lock immediately.

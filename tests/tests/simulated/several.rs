@@ -17,11 +17,8 @@ use futures_util::future::LocalBoxFuture;
 use leasehold_multi_lock::{QuorumLock, QuorumOptions};
 use leasehold_mutex::{Mutex, Session};
 use leasehold_simulation::{Network, Process, Server, simulate};
+use leasehold_tests::units::{MS, SECOND};
 use tokio::time::sleep;
-
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_secs(3600);
 
 /// Independent Redis servers, and the sessions that use them.
 struct Servers {

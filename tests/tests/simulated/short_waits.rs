@@ -7,9 +7,10 @@ use leasehold_latch::Latch;
 use leasehold_multi_lock::MultiLock;
 use leasehold_mutex::{AcquireError, BackendErrorKind, Event, LockOptions, Mutex};
 use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::time::{Instant, sleep};
 
-use crate::client::{HOUR, MINUTE, MS, SECOND, play, silence_inbox, spawn};
+use crate::client::{play, silence_inbox, spawn};
 
 /// Returns how long a try takes to fail.
 async fn failed_try(client: &Client) -> Duration {

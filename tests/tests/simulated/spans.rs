@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use leasehold::{Event, Semaphore, Session};
 use leasehold_tests::scenarios::Kind;
+use leasehold_tests::units::SECOND;
 use tokio::time::{sleep, timeout};
 use tracing::field::{Field, Visit};
 use tracing::{Dispatch, Instrument, Metadata, Subscriber, info_span, span};
 
-use crate::client::{SECOND, play, spawn};
+use crate::client::{play, spawn};
 use crate::maintenance::open;
 
 #[derive(Clone, Debug, Default)]

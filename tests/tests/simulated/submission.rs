@@ -7,10 +7,8 @@ use futures_util::future::join_all;
 use leasehold_fair_lock::{AcquireError, FairLock, LockOptions};
 use leasehold_tests::scenarios::waiting::{queue_has, waiter};
 use leasehold_tests::scenarios::{Kind, Lock, simulated};
+use leasehold_tests::units::{MS, SECOND};
 use tokio::time::{Instant, sleep};
-
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
 
 const FAIR: &[Kind] = &[Kind::FairLock];
 

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use leasehold_runtime::{LockOptions, LostReason};
 use leasehold_tests::scenarios::{Kind, simulated};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::join;
 use tokio::time::{Instant, sleep};
 
-use crate::client::{HOUR, MINUTE, MS, SECOND, suspend};
+use crate::client::suspend;
 
 #[test]
 fn lease_ends_during_a_suspend() {

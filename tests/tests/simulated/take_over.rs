@@ -2,10 +2,11 @@
 
 use leasehold::{AcquireError, AdoptError, LockOptions, MultiLock, Mutex, Name, RwLock};
 use leasehold_tests::scenarios::{Client, Kind};
+use leasehold_tests::units::{HOUR, MINUTE, SECOND};
 use tokio::join;
 use tokio::time::{Instant, sleep};
 
-use crate::client::{HOUR, MINUTE, SECOND, assert_after, play};
+use crate::client::{assert_after, play};
 
 fn accounts(client: &Client, label: &str) -> [Mutex; 2] {
     let options = || LockOptions::default().label(label);

@@ -9,9 +9,10 @@ use leasehold_mutex::{
 use leasehold_rwlock::RwLock;
 use leasehold_tests::scene::{EventLog, TIMEOUT, inboxes, mutex, run_command};
 use leasehold_tests::topology::Cluster;
+use leasehold_tests::units::SECOND;
 use leasehold_tests::{Server, acl, eventually};
 
-use crate::{SECOND, info, primitives, shared_cluster};
+use crate::{info, primitives, shared_cluster};
 
 async fn session(cluster: &Cluster) -> Session {
     // One address is enough, because the session finds the other nodes.

@@ -6,11 +6,12 @@ use leasehold_mutex::{AcquireError, ExtendError, LockOptions, Mutex, Name, Sessi
 use leasehold_tests::observe::Watch;
 use leasehold_tests::scene::{EventLog, TIMEOUT, is_loss, run_command};
 use leasehold_tests::topology::{Cluster, Sentinels, Topology};
+use leasehold_tests::units::SECOND;
 use leasehold_tests::{Server, eventually};
 
 use crate::crowd::{Crowd, queue_key};
 use crate::load::Load;
-use crate::{SECOND, info, sessions};
+use crate::{info, sessions};
 
 /// How a master is replaced.
 #[derive(Debug, Clone, Copy, PartialEq)]

@@ -5,10 +5,9 @@ use leasehold::{BackendErrorKind, Event, LockOptions, Semaphore, Session, Sessio
 use leasehold_runtime::engine::acquire_or_bypass;
 use leasehold_tests::scene::{EventLog, TIMEOUT, run_command};
 use leasehold_tests::topology::{Cluster, Sentinels};
+use leasehold_tests::units::{MS, SECOND};
 use leasehold_tests::{ClosedPort, FaultProxy, Server, eventually};
 use tokio::time::sleep;
-
-use crate::{MS, SECOND};
 
 /// The session knows two servers that could name the master. One is down for good. The other one is silent at first,
 /// and then refuses the session's user.

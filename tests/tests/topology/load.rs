@@ -9,9 +9,8 @@ use leasehold_mutex::{AcquireError, LockOptions, Mutex, Name, Session};
 use leasehold_tests::eventually;
 use leasehold_tests::history::{Hold, overlaps, stale_tokens};
 use leasehold_tests::scene::TIMEOUT;
+use leasehold_tests::units::{MS, SECOND};
 use tokio::task::JoinSet;
-
-use crate::{MS, SECOND};
 
 /// How long a client holds a lock.
 const HOLD_TIME: Duration = MS.saturating_mul(20);

@@ -31,15 +31,10 @@ mod sentinel;
 mod slots;
 mod unreachable;
 
-use std::time::Duration;
-
 use leasehold_mutex::Session;
 use leasehold_tests::Server;
 use leasehold_tests::topology::{Cluster, Topology};
 use tokio::sync::OnceCell;
-
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
 
 /// A cluster with three masters, shared by all tests that do not change it.
 async fn shared_cluster() -> &'static Cluster {

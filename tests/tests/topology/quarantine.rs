@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use leasehold::{AcquireError, Mutex, MutexGuard, Session, SessionBuilder, Severity, Subject};
 use leasehold_tests::scene::{TIMEOUT, run_command};
+use leasehold_tests::units::SECOND;
 use leasehold_tests::{Server, eventually};
 
-use crate::{SECOND, info};
+use crate::info;
 
 /// The longest lease. It outlasts the pauses of two seconds that busy machines have.
 const LEASE: Duration = Duration::from_secs(4);

@@ -5,9 +5,10 @@ use leasehold_multi_lock::{AcquireError, BackendErrorKind, QuorumLock, QuorumOpt
 use leasehold_mutex::Session;
 use leasehold_tests::scene::session;
 use leasehold_tests::topology::{Sentinels, start_together};
+use leasehold_tests::units::SECOND;
 use leasehold_tests::{Server, acl};
 
-use crate::{SECOND, shared_cluster};
+use crate::shared_cluster;
 
 fn lock(sessions: [&Session; 3], name: &str) -> QuorumLock {
     // The default timeout is too short for a busy machine.

@@ -13,12 +13,13 @@ use leasehold_tests::scene::{
     TIMEOUT, keys, keys_left, mutex, queued, run_command, session, session_with_timeout,
 };
 use leasehold_tests::topology::{start_together, wait_for_replicas};
+use leasehold_tests::units::{MS, SECOND};
 use leasehold_tests::{FaultProxy, Pick, Server, eventually};
 use redis::AsyncCommands;
 use tokio::join;
 use tokio::task::JoinSet;
 
-use crate::{MS, SECOND, info};
+use crate::info;
 
 /// A master, its replicas, and a session.
 struct Replicated {

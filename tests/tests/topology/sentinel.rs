@@ -9,11 +9,12 @@ use leasehold_mutex::{ConnectError, LockOptions, Mutex, ReleaseError, Session, S
 use leasehold_tests::observe::kill_connections;
 use leasehold_tests::scene::{TIMEOUT, mutex, run_command};
 use leasehold_tests::topology::{Sentinels, Topology};
+use leasehold_tests::units::SECOND;
 use leasehold_tests::{ClosedPort, Server, eventually};
 use tokio::task::JoinSet;
 
 use crate::crowd::Crowd;
-use crate::{SECOND, primitives, sessions};
+use crate::{primitives, sessions};
 
 /// Addresses of dead sentinels and of other servers are skipped. The URL with the master's name can also contain a
 /// user, a password and a database.

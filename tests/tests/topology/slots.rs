@@ -6,10 +6,11 @@ use leasehold_tests::eventually;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, inboxes, keys, mutex};
 use leasehold_tests::topology::{Cluster, Topology};
+use leasehold_tests::units::SECOND;
 use tokio::join;
 use tokio::time::sleep;
 
-use crate::{SECOND, info, sessions};
+use crate::{info, sessions};
 
 /// How often the nodes have refused a call with this error.
 async fn refusals(cluster: &Cluster, word: &str) -> u64 {

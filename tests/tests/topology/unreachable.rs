@@ -5,9 +5,8 @@ use leasehold_multi_lock::{AcquireError, BackendErrorKind, MultiLock};
 use leasehold_mutex::{LockOptions, Mutex, ReleaseError, Session};
 use leasehold_tests::scene::{TIMEOUT, mutex};
 use leasehold_tests::topology::Cluster;
+use leasehold_tests::units::SECOND;
 use leasehold_tests::{FaultProxy, Pick, eventually};
-
-use crate::SECOND;
 
 /// A mutex on each master, and a multi-lock of all of them.
 struct Members {

@@ -8,12 +8,12 @@ use leasehold::{BackendErrorKind, ConnectError, LockOptions, Session, SessionBui
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, mutex, run_command};
 use leasehold_tests::topology::{Cluster, Sentinels};
+use leasehold_tests::units::SECOND;
 use leasehold_tests::{ClosedPort, Server, eventually};
 use redis::{BasicAuth, ErrorKind, RedisResult, StreamingCredentialsProvider};
 use tokio::sync::watch;
 
 use super::lazy::{assert_works_soon, refusal};
-use crate::SECOND;
 
 type Items = Pin<Box<dyn Stream<Item = RedisResult<BasicAuth>> + Send>>;
 

@@ -3,10 +3,11 @@
 use leasehold::{AcquireError, BackendErrorKind, Event, MultiLock, Mutex, QuorumLock, Session};
 use leasehold_tests::proxy::Profile;
 use leasehold_tests::scene::{EventLog, TIMEOUT, run_command};
+use leasehold_tests::units::SECOND;
 use leasehold_tests::{FaultProxy, Server, eventually};
 
 use super::pool_of;
-use crate::{SECOND, quick_session};
+use crate::quick_session;
 
 /// Returns the cause of a refusal.
 pub(super) async fn refusal(session: &Session, kind: BackendErrorKind) -> String {

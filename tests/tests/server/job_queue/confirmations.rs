@@ -3,11 +3,10 @@
 use leasehold_queue::{JobQueue, PushError, Pushed, QueueOptions};
 use leasehold_tests::scene::{TIMEOUT, run_command, session};
 use leasehold_tests::topology::wait_for_replicas;
+use leasehold_tests::units::SECOND;
 use leasehold_tests::{FaultProxy, Pick, Server, acl, eventually};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-
-use crate::SECOND;
 
 async fn master_and_replica() -> [Server; 2] {
     let master = Server::builder().arg("--repl-diskless-sync-delay", "0").start();

@@ -4,16 +4,15 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use fastrand::Rng;
 use leasehold_queue::{Delivery, Failure, QueueOptions, RepairError, RepairEvent};
 use leasehold_tests::job_queue::LASTING_KEYS;
+use leasehold_tests::units::HOUR;
 use redis::{FromRedisValue, ToRedisArgs};
 
 use super::*;
 
-const HOUR: Duration = Duration::from_secs(3600);
 const MAIN: &str = "lh1:queue:{q}";
 const JOBS: &str = "lh1:queue:{q}:jobs";
 

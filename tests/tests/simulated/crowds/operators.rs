@@ -5,10 +5,11 @@ use std::collections::HashSet;
 use futures_util::future::join_all;
 use leasehold_runtime::{AcquireError, LockOptions, LostReason};
 use leasehold_tests::scenarios::{Client, Hold, Kind, Lock, Rig, simulated};
+use leasehold_tests::units::{HOUR, MS, SECOND};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::client::{HOUR, MS, SECOND, play, spawn, stop_listening};
+use crate::client::{play, spawn, stop_listening};
 
 /// Queues jobs for the fair lock, labelled with their numbers.
 async fn submit(client: &Client, count: usize) -> Vec<JoinHandle<Result<(), AcquireError>>> {

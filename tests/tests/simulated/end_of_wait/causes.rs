@@ -5,9 +5,10 @@ use std::fmt::Debug;
 use futures_util::future::join_all;
 use leasehold::{AcquireError, LockOptions, Mutex, RwLock, Semaphore};
 use leasehold_tests::scenarios::{Client, Kind};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::time::sleep;
 
-use crate::client::{HOUR, MINUTE, MS, SECOND, play, spawn};
+use crate::client::{play, spawn};
 
 fn labelled(label: &str) -> LockOptions {
     LockOptions::default().label(label)

@@ -4,10 +4,10 @@ use std::time::{Duration, SystemTime};
 
 use leasehold_leader::{Outcome, Schedule, TickError};
 use leasehold_tests::scenarios::{Client, Rig};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::time::sleep;
 
 use super::{Log, after_the_hour, play};
-use crate::client::{HOUR, MINUTE, MS, SECOND};
 
 async fn shut_down(client: &Client) {
     client.run(client.session().shutdown(SECOND)).await.unwrap();

@@ -1,10 +1,11 @@
 //! One bad tick, or a wrong clock, does not end a job.
 
 use leasehold_leader::{Event, LostReason, Outcome, Schedule, TickError};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::time::sleep;
 
 use super::{Log, after_the_hour, play};
-use crate::client::{HOUR, MINUTE, MS, SECOND, skip_days};
+use crate::client::skip_days;
 
 #[test]
 fn panic_reaches_its_caller_and_its_tick_is_not_repeated() {

@@ -7,10 +7,11 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use leasehold_latch::{Arrival, Latch, LatchError, LatchOptions};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Gate, play};
-use crate::client::{HOUR, MINUTE, MS, SECOND, assert_after, call_twice, silence_inbox, spawn};
+use crate::client::{assert_after, call_twice, silence_inbox, spawn};
 
 async fn arm_again(latch: &Latch, count: u32) {
     assert!(latch.reset().await.unwrap() && latch.arm(count).await.unwrap());

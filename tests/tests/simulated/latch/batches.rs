@@ -2,10 +2,10 @@
 
 use leasehold_latch::{LARGEST_COUNT, LatchError, LatchOptions};
 use leasehold_tests::scenarios::Rig;
+use leasehold_tests::units::{HOUR, MINUTE, SECOND};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Gate, play};
-use crate::client::{HOUR, MINUTE, SECOND};
 
 /// Arms a latch that expires after a minute.
 async fn brief(rig: &Rig, count: u32) -> Gate {

@@ -10,11 +10,12 @@ use leasehold_mutex::Mutex;
 use leasehold_runtime::engine::acquire_or_bypass;
 use leasehold_simulation::ConnectionId;
 use leasehold_tests::scenarios::{Client, Kind, Rig};
+use leasehold_tests::units::{MINUTE, MS, SECOND};
 use leasehold_tower::{AcquireError, LockOptions, Semaphore};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::client::{MINUTE, MS, SECOND, background_connection, play, spawn};
+use crate::client::{background_connection, play, spawn};
 
 fn brief() -> LockOptions {
     LockOptions::default().lease(5 * SECOND).max_wait(200 * MS)

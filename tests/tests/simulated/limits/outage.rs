@@ -7,12 +7,13 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use leasehold_tests::scenarios::{Client, Kind, Rig};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use leasehold_tower::{AcquireError, Event, LimitError, LockOptions, PermitLayer, Semaphore};
 use tokio::time::{Instant, sleep};
 use tower::{BoxError, Layer, ServiceExt, service_fn};
 
 use super::limit_error;
-use crate::client::{HAND_OVER, HOUR, MINUTE, MS, SECOND, play, spawn};
+use crate::client::{HAND_OVER, play, spawn};
 
 fn semaphore(client: &Client, options: LockOptions) -> Semaphore {
     Semaphore::with_options(client.session(), "a", 1, options).unwrap()

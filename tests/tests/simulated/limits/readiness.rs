@@ -7,13 +7,14 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use leasehold_tests::scenarios::{Client, Kind};
+use leasehold_tests::units::{MS, SECOND};
 use leasehold_tower::{PermitLayer, Semaphore};
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore as Slots};
 use tokio::time::{Instant, sleep};
 use tower::util::BoxCloneService;
 use tower::{BoxError, Layer, Service, ServiceExt};
 
-use crate::client::{HAND_OVER, MS, SECOND, assert_after, play, spawn};
+use crate::client::{HAND_OVER, assert_after, play, spawn};
 
 /// A tenant, and how long its request takes.
 type Request = (&'static str, Duration);

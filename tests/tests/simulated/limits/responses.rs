@@ -11,6 +11,7 @@ use http::header::RETRY_AFTER;
 use http::{HeaderMap, Response};
 use http_body::{Body, Frame};
 use leasehold_tests::scenarios::{Client, Kind};
+use leasehold_tests::units::{MINUTE, MS, SECOND};
 use leasehold_tower::{
     Event, LimitError, LockOptions, LostReason, PermitBody, PermitLayer, Semaphore,
 };
@@ -18,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tower::{Layer, ServiceExt, service_fn};
 
-use crate::client::{HAND_OVER, MINUTE, MS, SECOND, play};
+use crate::client::{HAND_OVER, play};
 
 type Bytes = <String as Body>::Data;
 type Item = Result<Frame<Bytes>, &'static str>;

@@ -5,10 +5,10 @@ use std::time::Duration;
 use leasehold_mutex::{Event, Session};
 use leasehold_simulation::{Cluster, Network, Server};
 use leasehold_tests::scene::EventLog;
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::time::sleep;
 
 use super::{SLOT, lock, open, play, use_lock};
-use crate::client::{HOUR, MINUTE, MS, SECOND};
 
 fn two_clusters(network: &Network) -> [Cluster; 2] {
     ["own", "other"].map(|name| Cluster::start(network, name, 3, 1))

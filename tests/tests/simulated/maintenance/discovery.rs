@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use leasehold_mutex::Session;
 use leasehold_simulation::{Cluster, Replicated};
+use leasehold_tests::units::{HOUR, MINUTE, SECOND};
 use tokio::time::sleep;
 
 use super::{lock, open, play, use_lock};
-use crate::client::{HOUR, MINUTE, SECOND};
 
 /// Redis lists a new replica only once it has replicated a write, which may be the session's first.
 #[test]

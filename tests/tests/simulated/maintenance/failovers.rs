@@ -6,10 +6,11 @@ use futures_util::future::{join, join_all};
 use leasehold_fair_lock::FairLock;
 use leasehold_mutex::{LockOptions, Mutex, Session, SessionBuilder};
 use leasehold_simulation::{Cluster, Process, Replicated, Server};
+use leasehold_tests::units::{HOUR, MS, SECOND};
 use tokio::time::{Instant, sleep};
 
 use super::{LOCK, SLOT, lock, open, play};
-use crate::client::{HAND_OVER, HOUR, MS, SECOND};
+use crate::client::HAND_OVER;
 
 async fn fair_lock(builder: SessionBuilder) -> FairLock {
     FairLock::new(&builder.connect().await.unwrap(), LOCK).unwrap()

@@ -4,10 +4,10 @@ use leasehold_multi_lock::{QuorumLock, QuorumOptions};
 use leasehold_mutex::{Event, Mutex, Session};
 use leasehold_queue::JobQueue;
 use leasehold_simulation::{Cluster, Network, Replicated, Server};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{builder, has_inbox, lock, open, play, use_lock, within};
-use crate::client::{HOUR, MINUTE, MS, SECOND};
 
 #[test]
 fn new_session_frees_a_lock_and_polls_until_there_is_room() {

@@ -4,11 +4,11 @@ use futures_util::future::{join, join_all};
 use leasehold_mutex::{BackendErrorKind, Event, Mutex, Session};
 use leasehold_simulation::{Cluster, Replicated, Server};
 use leasehold_tests::scene::EventLog;
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{builder, lock, open, play, use_lock, within};
-use crate::client::{HOUR, MINUTE, MS, SECOND};
 
 /// How many outages have started, and how many have ended.
 fn outages(events: &EventLog) -> (usize, usize) {

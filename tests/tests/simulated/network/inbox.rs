@@ -6,10 +6,11 @@ use futures_util::future::{join, join_all};
 use leasehold_mutex::Session;
 use leasehold_semaphore::Semaphore;
 use leasehold_simulation::{ConnectionId, Server};
+use leasehold_tests::units::{HOUR, MS, SECOND};
 use tokio::time::{sleep, timeout};
 
 use super::{builder, open, play};
-use crate::client::{HOUR, MS, SECOND, count_recorded};
+use crate::client::count_recorded;
 
 /// For ten seconds, pairs of requests share one permit. Returns when each pair began, and whether both were served promptly.
 async fn traffic(session: &Session, max_wait: Duration) -> Vec<(Duration, bool)> {

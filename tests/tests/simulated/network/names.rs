@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use leasehold_mutex::Session;
 use leasehold_simulation::{Network, Server};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::time::{Instant, sleep};
 
 use super::{builder, has_inbox, lock, open, play, use_lock, within};
-use crate::client::{HOUR, MINUTE, MS, SECOND};
 
 const OLD: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
 const NEW: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 2);

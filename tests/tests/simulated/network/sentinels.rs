@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use leasehold_mutex::{Session, SessionBuilder};
 use leasehold_simulation::{Replicated, Server};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::time::{Instant, sleep};
 
 use super::{has_inbox, lock, open, play, use_lock, within};
-use crate::client::{HOUR, MINUTE, MS, SECOND};
 
 /// One periodic lookup, and the opening of an inbox.
 const NEXT_LOOKUP: Duration = Duration::from_millis(1050);

@@ -1,10 +1,11 @@
 //! While a master is down, sessions spare the servers that have to replace it.
 
 use leasehold_simulation::{Cluster, Replicated, Server};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::time::sleep;
 
 use super::{has_inbox, lock, open, play, use_lock, within};
-use crate::client::{HOUR, MINUTE, MS, SECOND, count_recorded};
+use crate::client::count_recorded;
 
 #[test]
 fn session_keeps_its_connections_to_sentinels() {

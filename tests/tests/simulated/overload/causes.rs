@@ -2,11 +2,12 @@
 
 use leasehold::{AcquireError, Holder, LockOptions, MultiLock, Mutex, Semaphore};
 use leasehold_tests::scenarios::{Client, Kind, simulated};
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use leasehold_tower::LimitError;
 use tokio::time::{Instant, sleep};
 
 use super::{Mode, POOLED, WAIT, WORK, offer, serve};
-use crate::client::{HAND_OVER, HOUR, MINUTE, MS, SECOND, play, spawn};
+use crate::client::{HAND_OVER, play, spawn};
 
 fn vendor(client: &Client, label: &str) -> Semaphore {
     let options = LockOptions::default().label(label).max_wait(WAIT);

@@ -7,10 +7,11 @@ use futures_util::future::join_all;
 use leasehold_mutex::Mutex;
 use leasehold_runtime::LockOptions;
 use leasehold_tests::scenarios::{Client, Kind, Lock, simulated};
+use leasehold_tests::units::{MS, SECOND};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Mode, POOLED, offer, serve};
-use crate::client::{MS, SECOND, spawn};
+use crate::client::spawn;
 
 /// The connection has room for 1,024 of these 1,120 places at first. No grant, arrival or timer follows their answers.
 #[test]

@@ -5,9 +5,10 @@ use leasehold_runtime::LockOptions;
 use leasehold_runtime::engine::acquire_or_bypass;
 use leasehold_semaphore::Semaphore;
 use leasehold_tests::scenarios::{Kind, simulated};
+use leasehold_tests::units::{MS, SECOND};
 use tokio::time::{Instant, sleep};
 
-use crate::client::{MS, SECOND, spawn};
+use crate::client::spawn;
 
 /// Five times as many requests come as the limit can serve, and the server has time for half of their calls.
 #[test]

@@ -7,10 +7,11 @@ use futures_util::future::join_all;
 use leasehold_multi_lock::MultiLock;
 use leasehold_mutex::Mutex;
 use leasehold_tests::scenarios::{Client, Kind, simulated};
+use leasehold_tests::units::{MS, SECOND};
 use tokio::time::sleep;
 
 use super::{WAIT, offer};
-use crate::client::{MS, SECOND, background_connection};
+use crate::client::background_connection;
 
 fn mutex(client: &Client, name: &str) -> Mutex {
     Mutex::new(client.session(), name).unwrap()

@@ -5,10 +5,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use leasehold_runtime::{AcquireError, Event, LockOptions};
 use leasehold_tests::scenarios::{Client, Hold, Kind, Lock, simulated};
+use leasehold_tests::units::{MS, SECOND};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::offer;
-use crate::client::{MS, SECOND, count_recorded};
+use crate::client::count_recorded;
 
 /// Too few give up on each lock to count as an overload, and a full backlog takes longer than leaving may. The waiters of
 /// the first second keep this server busy for a while, so only the time after that counts.

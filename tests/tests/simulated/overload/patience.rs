@@ -2,10 +2,11 @@
 
 use futures_util::future::join_all;
 use leasehold_tests::scenarios::{Lock, simulated};
+use leasehold_tests::units::{HOUR, MS, SECOND};
 use tokio::time::{Instant, sleep};
 
 use super::{Mode, POOLED, WAIT, offer, serve};
-use crate::client::{HOUR, MS, SECOND, spawn};
+use crate::client::spawn;
 
 /// Beside dropped futures, the session has to see that the jobs wait longer. Otherwise their time limits show it.
 #[test]

@@ -3,10 +3,10 @@
 use leasehold_mutex::Mutex;
 use leasehold_runtime::LockOptions;
 use leasehold_tests::scenarios::{Kind, simulated};
+use leasehold_tests::units::{MS, SECOND};
 use tokio::time::sleep;
 
 use super::{WAIT, WORK, offer};
-use crate::client::{MS, SECOND};
 
 #[test]
 fn waiters_with_different_deadlines_share_places() {

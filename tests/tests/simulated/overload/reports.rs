@@ -3,10 +3,10 @@
 use futures_util::future::join_all;
 use leasehold_runtime::{Event, LockOptions};
 use leasehold_tests::scenarios::{Client, Kind, simulated};
+use leasehold_tests::units::SECOND;
 use tokio::time::sleep;
 
 use super::{Mode, offer, serve};
-use crate::client::SECOND;
 
 fn starts_and_ends(client: &Client) -> [usize; 2] {
     let events = [Event::ThrottlingStarted { name: "lock".into() }, Event::ThrottlingEnded];

@@ -3,10 +3,10 @@
 use leasehold_runtime::LockOptions;
 use leasehold_semaphore::Semaphore;
 use leasehold_tests::scenarios::{Kind, simulated};
+use leasehold_tests::units::{MINUTE, MS, SECOND};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Mode, offer, serve};
-use crate::client::{MINUTE, MS, SECOND};
 
 /// Of 300 requests during the stall, only those before the first timeout send a call and its cancellation.
 #[test]

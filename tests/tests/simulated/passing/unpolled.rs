@@ -7,11 +7,12 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use leasehold_mutex::{AcquireError, LockOptions, Mutex};
 use leasehold_tests::scenarios::Kind;
+use leasehold_tests::units::{MINUTE, MS, SECOND};
 use tokio::join;
 use tokio::time::{Instant, sleep};
 
 use super::{contended, passing};
-use crate::client::{HAND_OVER, MINUTE, MS, SECOND, assert_after, play, spawn};
+use crate::client::{HAND_OVER, assert_after, play, spawn};
 
 /// How long the others wait for a task that was woken.
 const PATIENCE: Duration = Duration::from_millis(100);

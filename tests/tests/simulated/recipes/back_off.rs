@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use leasehold_semaphore::{PauseError, Semaphore};
 use leasehold_tests::scenarios::Kind;
+use leasehold_tests::units::{HOUR, MINUTE, SECOND};
 
 use super::{assert_is_tested, code_blocks, semaphore};
-use crate::client::{HAND_OVER, HOUR, MINUTE, SECOND, play};
+use crate::client::{HAND_OVER, play};
 
 async fn back_off(vendor: &Semaphore, retry_after: Duration) -> Result<(), PauseError> {
     if vendor.usage().await?.resumes_in.unwrap_or_default() < retry_after {

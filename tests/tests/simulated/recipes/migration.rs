@@ -5,10 +5,11 @@ use std::cell::Cell;
 use futures_util::future::join_all;
 use leasehold_leader::{FencingToken, Role, Session};
 use leasehold_tests::scenarios::{Client, Kind};
+use leasehold_tests::units::{MINUTE, SECOND};
 use tokio::time::{sleep, timeout};
 
 use super::{Error, assert_is_tested, code_blocks};
-use crate::client::{MINUTE, SECOND, play};
+use crate::client::play;
 
 async fn migrate_once(session: &Session, db: &impl Database) -> Result<(), Error> {
     if db.is_migrated().await? {

@@ -7,11 +7,12 @@ use std::time::Duration;
 use leasehold::{ConfigError, Semaphore, Session};
 use leasehold_leader::Role;
 use leasehold_tests::scenarios::{Client, Kind};
+use leasehold_tests::units::{MINUTE, SECOND};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::Error;
-use crate::client::{MINUTE, SECOND, play, spawn};
+use crate::client::{play, spawn};
 
 /// Long enough for the next pass over the table.
 const PASS: Duration = Duration::from_secs(11);

@@ -8,11 +8,12 @@ use leasehold_rwlock::{Event, LockOptions, LostReason, ReadGuard, UpgradeError, 
 use leasehold_testing::Value;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::is_loss;
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::join;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Lock;
-use crate::client::{HOUR, MINUTE, MS, SECOND, assert_after, call_twice, play, stall_next_check};
+use crate::client::{assert_after, call_twice, play, stall_next_check};
 
 fn refused(upgraded: Result<WriteGuard, UpgradeError>) -> ReadGuard {
     match upgraded {

@@ -5,10 +5,11 @@ use std::time::Duration;
 use leasehold_runtime::{AcquireError, Event};
 use leasehold_semaphore::{LimitError, LockOptions, Semaphore};
 use leasehold_tests::scenarios::Kind;
+use leasehold_tests::units::{HOUR, MINUTE, SECOND};
 use tokio::time::{Instant, sleep};
 
 use super::{Pool, release_all};
-use crate::client::{HOUR, MINUTE, SECOND, assert_after, play, silence_inbox, spawn};
+use crate::client::{assert_after, play, silence_inbox, spawn};
 
 /// The limit is forgotten one minute after the last use.
 #[test]

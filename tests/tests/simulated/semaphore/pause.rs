@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use leasehold_semaphore::{AcquireError, PauseError};
 use leasehold_tests::scenarios::Kind;
+use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::time::{Instant, sleep};
 
 use super::{Pool, release_all};
-use crate::client::{HOUR, MINUTE, MS, SECOND, assert_after, call_twice, play};
+use crate::client::{assert_after, call_twice, play};
 
 const PAUSE_WEIGHT: u32 = 500_000_000;
 

@@ -4,10 +4,11 @@ use leasehold_multi_lock::MultiLock;
 use leasehold_runtime::AcquireError;
 use leasehold_semaphore::Semaphore;
 use leasehold_tests::scenarios::{Kind, Rig};
+use leasehold_tests::units::{HOUR, MINUTE, SECOND};
 use tokio::time::{Instant, sleep};
 
 use super::{Pool, release_all};
-use crate::client::{HOUR, MINUTE, SECOND, play, spawn};
+use crate::client::{play, spawn};
 
 impl Pool {
     /// Starts a process that lets the lowest number apply. It has not acquired anything yet.

@@ -5,9 +5,10 @@ use std::time::Duration;
 use leasehold_multi_lock::{MultiLock, QuorumLock};
 use leasehold_runtime::{ExtendError, LockOptions, LostReason, Session};
 use leasehold_tests::scenarios::Kind;
+use leasehold_tests::units::{MS, SECOND};
 use tokio::time::sleep;
 
-use super::{MS, SECOND, Servers, host, with_servers};
+use super::{Servers, host, with_servers};
 
 const LEASE: Duration = Duration::from_secs(30);
 

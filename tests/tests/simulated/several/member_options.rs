@@ -9,10 +9,11 @@ use leasehold_mutex::{LockOptions, Mutex};
 use leasehold_rwlock::RwLock;
 use leasehold_semaphore::Semaphore;
 use leasehold_tests::scenarios::{Kind, Rig, simulated};
+use leasehold_tests::units::{HOUR, MS, SECOND};
 use tokio::join;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Client, HOUR, MS, SECOND, with_servers};
+use super::{Client, with_servers};
 use crate::client::silence_inbox;
 
 /// Acquires the mutex `a` with these options together with `b`, which is busy for a while.

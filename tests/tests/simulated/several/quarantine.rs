@@ -5,9 +5,10 @@ use std::pin::pin;
 use futures_util::FutureExt;
 use leasehold_multi_lock::{AcquireError, MultiLock};
 use leasehold_mutex::{Mutex, Session};
+use leasehold_tests::units::{HOUR, MS, SECOND};
 use tokio::time::{Instant, sleep};
 
-use super::{HOUR, MS, SECOND, Servers, host, with_servers};
+use super::{Servers, host, with_servers};
 
 /// Opens a session whose first quarantine, of 20 s, has just begun.
 async fn session(servers: &Servers, server: usize) -> Session {

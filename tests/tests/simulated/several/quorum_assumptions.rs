@@ -6,9 +6,10 @@ use std::time::Duration;
 use leasehold_multi_lock::{
     LockOptions, LostReason, QuorumGuard, QuorumOptions, QuorumReleaseError,
 };
+use leasehold_tests::units::{HOUR, SECOND};
 use tokio::time::sleep;
 
-use super::{Client, HOUR, SECOND, Servers, with_servers};
+use super::{Client, Servers, with_servers};
 
 const LEASE: Duration = Duration::from_secs(30);
 

@@ -9,10 +9,11 @@ use leasehold_multi_lock::{
 };
 use leasehold_mutex::{LockOptions, Session};
 use leasehold_testing::Bytes;
+use leasehold_tests::units::{HOUR, MS, SECOND};
 use tokio::join;
 use tokio::time::{Instant, sleep};
 
-use super::{HOUR, MS, SECOND, dropped_at, with_servers};
+use super::{dropped_at, with_servers};
 use crate::client::block_for;
 
 /// The default lease.

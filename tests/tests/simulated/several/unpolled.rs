@@ -5,9 +5,10 @@ use std::pin::pin;
 use futures_util::FutureExt;
 use leasehold_multi_lock::{AcquireError, MultiLock};
 use leasehold_mutex::Mutex;
+use leasehold_tests::units::{HOUR, MS, SECOND};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{HOUR, MS, SECOND, with_servers};
+use super::with_servers;
 
 /// The default lease is 30 s, and `hold_at_most` is ten minutes.
 #[test]

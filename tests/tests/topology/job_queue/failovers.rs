@@ -3,10 +3,10 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 
+use leasehold_tests::units::MS;
 use tokio::time::sleep;
 
 use super::*;
-use crate::MS;
 
 #[derive(Clone, Copy)]
 enum Fault {

@@ -5,11 +5,11 @@ use std::time::Duration;
 use leasehold::{Event, Session, Severity};
 use leasehold_tests::scene::{EventLog, TIMEOUT, run_command};
 use leasehold_tests::topology::start_together;
+use leasehold_tests::units::SECOND;
 use leasehold_tests::{Server, eventually};
 use tokio::time::sleep;
 
 use super::{finding, follow, promote, start};
-use crate::SECOND;
 
 /// Long enough for a preflight on a busy machine.
 const LONG_LEASE: Duration = Duration::from_secs(9);

@@ -4,11 +4,12 @@ use leasehold::{AcquireError, ExtendError, LockOptions, Mutex, MutexGuard};
 use leasehold_tests::fake::Switch;
 use leasehold_tests::scene::{TIMEOUT, run_command};
 use leasehold_tests::topology::start_together;
+use leasehold_tests::units::{MS, SECOND};
 use leasehold_tests::{Server, eventually};
 use tokio::time::sleep;
 
 use super::{LEASE, LONG_LEASE, attach, builder, follow, hold, lock_at, promote, start};
-use crate::{MS, SECOND, info};
+use crate::info;
 
 /// A primary with its replicas, and the link by which they reach it.
 async fn group(size: usize) -> (Vec<Server>, Switch) {

@@ -7,10 +7,11 @@ use leasehold::{ExtendError, Mutex};
 use leasehold_tests::fake::Switch;
 use leasehold_tests::scene::{TIMEOUT, run_command};
 use leasehold_tests::topology::start_together;
+use leasehold_tests::units::SECOND;
 use leasehold_tests::{Server, eventually};
 
 use super::{LEASE, LONG_LEASE, builder, follow, hold, lock_at, promote, start};
-use crate::{SECOND, info};
+use crate::info;
 
 /// The value that follows `name` in the section on replication.
 async fn replication(server: &Server, name: &str) -> String {

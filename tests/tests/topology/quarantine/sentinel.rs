@@ -6,12 +6,12 @@ use leasehold::{Event, LockOptions, Mutex, MutexGuard, Session};
 use leasehold_tests::proxy::Profile;
 use leasehold_tests::scene::{EventLog, TIMEOUT, run_command};
 use leasehold_tests::topology::{Sentinels, wait_for_replicas};
+use leasehold_tests::units::{MS, SECOND};
 use leasehold_tests::{FaultProxy, eventually, is_soak};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::LEASE;
-use crate::{MS, SECOND};
 
 const LOCKS: usize = 8;
 

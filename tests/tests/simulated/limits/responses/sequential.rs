@@ -9,12 +9,13 @@ use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, Response};
 use http_body::{Body, Frame};
 use leasehold_tests::scenarios::{Kind, Rig};
+use leasehold_tests::units::{MINUTE, MS, SECOND};
 use leasehold_tower::{Event, LockOptions, PermitBody, PermitLayer, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 use tower::{Layer, ServiceExt, service_fn};
 
 use super::{Gateway, Stream, next, stream};
-use crate::client::{MINUTE, MS, SECOND, assert_after, background_connection, play};
+use crate::client::{assert_after, background_connection, play};
 
 fn no_waits() -> [LockOptions; 2] {
     [LockOptions::default().max_wait(Duration::ZERO), LockOptions::default().max_waiters(0)]

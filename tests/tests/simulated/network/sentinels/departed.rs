@@ -2,10 +2,10 @@
 
 use leasehold_mutex::Session;
 use leasehold_simulation::{Network, Replicated};
+use leasehold_tests::units::{HOUR, MINUTE, SECOND};
 use tokio::time::sleep;
 
 use super::{NEXT_LOOKUP, knowing};
-use crate::client::{HOUR, MINUTE, SECOND};
 use crate::network::{has_inbox, open, play, use_lock, within};
 
 /// Three sentinels, and a session that has discovered them through a load balancer.

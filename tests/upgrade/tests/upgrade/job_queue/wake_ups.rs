@@ -3,11 +3,10 @@
 
 use std::time::Duration;
 
+use leasehold_tests::units::MS;
 use tokio::time::sleep;
 
 use super::*;
-
-const MS: Duration = Duration::from_millis(1);
 
 /// As in the client's command `throttle`.
 const RETRY_MS: u64 = 100;
