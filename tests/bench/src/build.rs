@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
 use crate::Result;
@@ -9,6 +10,21 @@ use crate::Result;
 /// The columns of the builds.
 pub const TREE: &str = "leasehold";
 pub const LAST_RELEASE: &str = "last version";
+
+/// The version numbers of those columns.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Versions {
+    pub tree: String,
+    pub last: String,
+}
+
+impl Versions {
+    /// `scripts/bench` sets these variables.
+    pub fn from_environment() -> Self {
+        let read = |name| std::env::var(name).unwrap_or_else(|_| "an unknown version".into());
+        Self { tree: read("LEASEHOLD_VERSION"), last: read("LEASEHOLD_LAST_VERSION") }
+    }
+}
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Build {

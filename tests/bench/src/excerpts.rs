@@ -31,7 +31,7 @@ pub fn headlines(table: &Table) -> Result<String> {
     Ok(format!(
         "{}. In the plot and in the table, the network adds 1 ms to each round trip.\n\
          Half of the rounds had a ratio within the brackets.\n\n{}",
-        machine(table),
+        caption(table),
         headline_table(table, "", DISTANT)?
     ))
 }
@@ -53,7 +53,7 @@ pub fn locks(table: &Table) -> Result<String> {
          - In Redis, a held mutex takes {mutex} bytes, a held semaphore {permit}, a waiter {waiter}, and a released name {name}.\n\
          - With [larger listpacks][operations], the mutex takes {packed_mutex} bytes, and the semaphore {packed_permit}.\n\
          - Renewing 100,000 locks takes Redis {renewals} % of a core.\n",
-        machine(table)
+        caption(table)
     ))
 }
 
@@ -69,7 +69,7 @@ pub fn overload(table: &Table) -> Result<String> {
     let mut text = format!(
         "{}, requests served per second:\n\n\
          | Offered | tokio | `max_wait` | outer timeout | {RSLOCK} |\n|---|--:|--:|--:|--:|\n",
-        machine(table)
+        caption(table)
     );
     for row in rows.map(Row::name) {
         let cell = |limiter: Limiter| figure(table, SERVED, &row, limiter.name());
@@ -99,9 +99,11 @@ pub fn service(table: &Table) -> Result<String> {
     let rows = table.rows(service::LISTPACK_COST);
     let columns = [service::LISTPACKS, service::DEFAULTS];
     Ok(format!(
-        "In an axum service with 1,000 requests a second and Redis on the same machine, the tower layer adds {} ms to the\n\
+        "{}:\n\n\
+         In an axum service with 1,000 requests a second and Redis on the same machine, the tower layer adds {} ms to the\n\
          median latency, and {} ms to the 99th percentile.\n\n\
          [Larger listpacks][operations] save memory, but can take more CPU time in Redis:\n\n{}",
+        caption(table),
         median?,
         tail?,
         comparison(table, "", service::LISTPACK_COST, &rows, columns)?
@@ -125,8 +127,10 @@ pub fn queue(table: &Table) -> Result<String> {
     let [small, large] = [queue::SMALL, queue::LARGE]
         .map(|column| figure(table, queue::BACKLOG, queue::MOVE, column));
     Ok(format!(
-        "{near}\n{far}\nMoving a queue's slot to another node blocks Redis for {} ms with 100,000 jobs, and for {} ms with a million.\n",
-        small?, large?
+        "{}:\n\n{near}\n{far}\nMoving a queue's slot to another node blocks Redis for {} ms with 100,000 jobs, and for {} ms with a million.\n",
+        caption(table),
+        small?,
+        large?
     ))
 }
 
@@ -181,13 +185,16 @@ fn figure(table: &Table, section: &str, row: &str, column: &str) -> Result<Strin
     Ok(value.ok_or_else(|| format!("the results have no figure for {row} ({column})"))?)
 }
 
-fn machine(table: &Table) -> &str {
-    table.machine.split(", load average").next().unwrap_or_default()
+/// What was measured, and where.
+fn caption(table: &Table) -> String {
+    let machine = table.machine.split(", load average").next().unwrap_or_default();
+    format!("Version {} with {machine}", table.versions.tree)
 }
 
 pub fn partitions(table: &Table) -> Result<String> {
     use crate::partitions::{CEILING, CPU, IDLE_CPU, ONE, SECTION, TWELVE};
-    let mut text = format!("| Three masters | {ONE} | {TWELVE} |\n|---|--:|--:|\n");
+    let mut text =
+        format!("{}:\n\n| Three masters | {ONE} | {TWELVE} |\n|---|--:|--:|\n", caption(table));
     for row in [CPU, CEILING, IDLE_CPU] {
         let cell = |column| figure(table, SECTION, row, column);
         text += &format!("| {row} | {} | {} |\n", cell(ONE)?, cell(TWELVE)?);

@@ -4,10 +4,13 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::build::{LAST_RELEASE, Versions};
+
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Table {
     /// Where it was measured.
     pub machine: String,
+    pub versions: Versions,
     pub cells: Vec<Cell>,
     pub failures: Vec<Failure>,
 }
@@ -45,7 +48,7 @@ pub enum Kind {
 
 impl Table {
     pub fn new(machine: String) -> Self {
-        Self { machine, ..Self::default() }
+        Self { machine, versions: Versions::from_environment(), ..Self::default() }
     }
 
     /// Adds the figure of a round, or NaN if it has none.
@@ -147,7 +150,7 @@ impl fmt::Display for Table {
                 writeln!(f, "\n{section}: {}", describe_incidents(&cells))?;
             } else {
                 writeln!(f, "\n### {section}\n")?;
-                write_aligned(f, &grid(&cells))?;
+                write_aligned(f, &grid(&cells, &self.versions))?;
             }
             for failure in self.failures.iter().filter(|failure| failure.section == section) {
                 writeln!(f, "\n{failure}")?;
@@ -169,10 +172,13 @@ fn describe_incidents(cells: &[&Cell]) -> String {
 }
 
 /// The texts of a table, line by line. Unless everything was measured once, the last column has the number of rounds.
-fn grid(cells: &[&Cell]) -> Vec<Vec<String>> {
+fn grid(cells: &[&Cell], Versions { tree, last }: &Versions) -> Vec<Vec<String>> {
     let columns = distinct(cells.iter().map(|cell| &*cell.column));
     let has_rounds = cells.iter().any(|cell| cell.values.len() > 1);
-    let titles = [""].into_iter().chain(columns.clone()).chain(has_rounds.then_some("rounds"));
+    let compares = columns.contains(&LAST_RELEASE) || cells[0].section.contains(LAST_RELEASE);
+    let corner = if compares { format!("{tree} beside {last}") } else { tree.clone() };
+    let titles =
+        [corner.as_str()].into_iter().chain(columns.clone()).chain(has_rounds.then_some("rounds"));
     let mut lines = vec![titles.map(String::from).collect()];
     for row in distinct(cells.iter().map(|cell| &*cell.row)) {
         let in_row = || cells.iter().filter(|cell| cell.row == row);
