@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use leasehold_lua::scripts;
-use leasehold_tests::is_quick;
+use leasehold_tests::is_soak;
 
 use crate::server::{InMemory, Servers};
 use crate::story::cases::{self, CASES};
@@ -29,12 +29,15 @@ const BEST: [u64; 56] = [
 /// prints their numbers.
 const OTHERS: u64 = 1_000;
 
-/// A quick run tries every tenth mistake.
+/// Only `scripts/test --soak` tries all mistakes, which takes minutes. Other runs try every tenth.
 #[test]
 fn every_mistake_in_a_script_is_noticed() {
-    let step = if is_quick() { 10 } else { 1 };
+    let step = if is_soak() { 1 } else { 10 };
     let (next, missed) = (AtomicUsize::new(0), Mutex::new(vec![]));
     let mistakes = [IN_PIECES, IN_SCRIPTS].concat();
+    for (text, _) in &mistakes {
+        assert!(!subjects(text).is_empty(), "no script contains {text:?}");
+    }
     let search = || {
         while let Some(mistake) = mistakes.get(next.fetch_add(step, Ordering::Relaxed)) {
             if !is_noticed(*mistake) {
@@ -72,7 +75,6 @@ fn subjects(text: &str) -> Vec<&'static [usize]> {
 
 fn is_noticed(mistake: Mistake) -> bool {
     let subjects = subjects(mistake.0);
-    assert!(!subjects.is_empty(), "no script contains {:?}", mistake.0);
     let mut servers = Servers::start(&[mistake]);
     let about = |subject: &usize| subjects.iter().any(|about| about.contains(subject));
     let mut cases = CASES.iter().filter(|(_, subject, ..)| about(subject));
