@@ -59,8 +59,8 @@ pub(crate) fn open_slot_text(master: &Master, slot: OpenSlot) -> String {
         OpenSlot::Importing(slot) => format!("{master} is importing the slot {slot}"),
     };
     format!(
-        "{state}; if the move was interrupted, don't run `redis-cli --cluster fix` under traffic or without it, because \
-         it can strand or delete all jobs; see \"Moving a job queue\" in the guide"
+        "{state}; if the move was interrupted, don't run `redis-cli --cluster fix` under traffic, which can strand all \
+         jobs; even without traffic, it can delete them; see \"Moving a job queue\" in the guide"
     )
 }
 
