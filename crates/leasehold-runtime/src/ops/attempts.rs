@@ -106,7 +106,7 @@ mod tests {
     const EXTENSION: Duration = Duration::from_millis(500);
 
     fn at(ms: u64) -> Moment {
-        Moment::default().plus(Duration::from_millis(ms))
+        Moment::FIRST.plus(Duration::from_millis(ms))
     }
 
     fn loading() -> Failure {
