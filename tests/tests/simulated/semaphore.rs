@@ -125,8 +125,11 @@ fn requests_that_do_not_fit_together_take_turns() {
             sleep(SECOND).await;
             permit.release().await.unwrap();
         };
-        join!(work(&ours, 1), work(&theirs, 2));
-        join!(work(&ours, 2), work(&theirs, 2));
+        for (our_count, their_count, turns) in [(1, 2, 2), (2, 2, 2), (1, 1, 1)] {
+            let start = Instant::now();
+            join!(work(&ours, our_count), work(&theirs, their_count));
+            assert_eq!(start.elapsed().as_secs(), turns, "{our_count} and {their_count}");
+        }
     });
 }
 
