@@ -12,7 +12,7 @@ use leasehold::{
     AcquireError, BackendErrorKind, Commands, ConnectError, Event, LockOptions, Mutex, Session,
 };
 use leasehold_tests::observe::{dropped_after, kill_connections, moment};
-use leasehold_tests::order::burst_runs_in_order;
+use leasehold_tests::order::{acquire_in_a_burst, assert_keeps_order, patient_lock};
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{EventLog, TIMEOUT, run_command, session};
 use leasehold_tests::session_lock::Lock;
@@ -68,15 +68,24 @@ async fn pool_lends_one_connection_for_all_calls() {
 /// The first burst finds a server without scripts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn calls_keep_their_order_on_every_connection() {
-    let server = Server::start();
-    let given = server.client().get_multiplexed_async_connection().await.unwrap();
-    let own = session(&server.url()).await;
-    let over_given = session_over(&server, given).await.unwrap();
-    let over_pool = session_over(&server, pool_of(&server, 1)).await.unwrap();
-    for session in [own, over_given, over_pool] {
-        run_command(&server, &["SCRIPT", "FLUSH"]).await;
-        burst_runs_in_order(&session).await;
-        burst_runs_in_order(&session).await;
+    let servers = [Server::start()];
+    let [server] = &servers;
+    for connection in ["own", "given", "pooled"] {
+        let prepare = async || {
+            let builder = Session::builder(server.url()).unwrap();
+            let builder = match connection {
+                "given" => builder.commands(server.connection().await),
+                "pooled" => builder.commands(pool_of(server, 1)),
+                _ => builder,
+            };
+            let lock = patient_lock(builder).await;
+            run_command(server, &["SCRIPT", "FLUSH"]).await;
+            lock
+        };
+        let two_bursts = async |lock: &_| {
+            [acquire_in_a_burst(lock).await, acquire_in_a_burst(lock).await].concat()
+        };
+        assert_keeps_order(&servers, prepare, two_bursts).await;
     }
 }
 

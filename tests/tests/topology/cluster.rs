@@ -7,6 +7,7 @@ use leasehold_mutex::{
     Subject,
 };
 use leasehold_rwlock::RwLock;
+use leasehold_tests::order::{acquire_in_a_burst, assert_keeps_order, patient_lock};
 use leasehold_tests::scene::{EventLog, TIMEOUT, inboxes, mutex, run_command};
 use leasehold_tests::topology::Cluster;
 use leasehold_tests::units::SECOND;
@@ -246,8 +247,9 @@ async fn session_opens_while_a_master_is_down() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn calls_of_one_task_keep_their_order() {
-    let cluster = shared_cluster().await;
-    leasehold_tests::order::burst_runs_in_order(&session(cluster).await).await;
+    let cluster = Cluster::start(3, 0).await;
+    let prepare = async || patient_lock(Session::cluster_builder(cluster.urls()).unwrap()).await;
+    assert_keeps_order(cluster.nodes(), prepare, acquire_in_a_burst).await;
 }
 
 #[tokio::test]

@@ -2,8 +2,9 @@
 
 use futures_util::future::{BoxFuture, join_all, try_join_all};
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
-use leasehold_queue::{QueueOptions, Session};
+use leasehold_queue::{QueueOptions, Session, SessionBuilder};
 use leasehold_tests::Authority;
+use leasehold_tests::order::assert_keeps_order;
 use tokio::runtime::{Builder, Runtime};
 
 use super::*;
@@ -33,15 +34,24 @@ fn numbered(queue: &JobQueue, count: usize, bytes: usize) -> Vec<Push> {
     (0..count).map(push).collect()
 }
 
-async fn assert_in_order(queue: &JobQueue, count: usize) {
+/// The ids of the key `a`, which has to have `count` jobs.
+async fn stored_ids(queue: &JobQueue, count: usize) -> Vec<u64> {
     let mut ids = Vec::new();
     let mut cursor = None;
     while ids.is_empty() || cursor.is_some() {
         let page = queue.jobs("a", cursor).await.expect("a page");
-        ids.extend(page.jobs.iter().map(|job| job.id.parse::<usize>().expect("a number")));
+        ids.extend(page.jobs.iter().map(|job| job.id.parse::<u64>().expect("a number")));
         cursor = page.next;
     }
-    assert_eq!((ids.len(), ids.windows(2).find(|pair| pair[0] > pair[1])), (count, None));
+    assert_eq!(ids.len(), count);
+    ids
+}
+
+/// Empties the server, and opens a session with a warm queue.
+async fn start_afresh(server: &Server, builder: SessionBuilder) -> JobQueue {
+    server.flushall().await;
+    let builder = builder.connect_timeout(TIMEOUT).response_timeout(TIMEOUT);
+    warm(&builder.connect().await.expect("a session"), "q").await
 }
 
 /// Begins more pushes than a line takes, on a runtime that then rests.
@@ -54,24 +64,32 @@ fn begin_and_rest(session: &Session) -> (Runtime, Vec<Push>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 8)]
 async fn batch_keeps_its_order_on_many_threads() {
-    let server = Server::start();
-    let session = session(&server.url()).await;
+    let servers = [Server::start()];
+    let [server] = &servers;
+    let prepare = async || start_afresh(server, Session::builder(server.url()).unwrap()).await;
     for (count, bytes) in [(10_000, 100), (400, 100_000)] {
-        let queue = warm(&session, &format!("{bytes} bytes")).await;
-        let batch = stream::iter(numbered(&queue, count, bytes)).buffered(count / 2);
-        batch.try_collect::<()>().await.unwrap();
-        assert_in_order(&queue, count).await;
+        let burst = async |queue: &JobQueue| {
+            let batch = stream::iter(numbered(queue, count, bytes)).buffered(count / 2);
+            batch.try_collect::<()>().await.unwrap();
+            stored_ids(queue, count).await
+        };
+        assert_keeps_order(&servers, &prepare, burst).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batch_keeps_its_order_on_a_supplied_tls_connection() {
-    let server = Server::builder().tls(&Authority::new()).start();
-    let builder = Session::builder(&server.client()).unwrap().commands(server.connection().await);
-    let builder = builder.connect_timeout(TIMEOUT).response_timeout(TIMEOUT);
-    let queue = warm(&builder.connect().await.unwrap(), "q").await;
-    try_join_all(numbered(&queue, 6000, 100)).await.unwrap();
-    assert_in_order(&queue, 6000).await;
+    let servers = [Server::builder().tls(&Authority::new()).start()];
+    let [server] = &servers;
+    let prepare = async || {
+        let builder = Session::builder(&server.client()).unwrap();
+        start_afresh(server, builder.commands(server.connection().await)).await
+    };
+    let burst = async |queue: &JobQueue| {
+        try_join_all(numbered(queue, 6000, 100)).await.unwrap();
+        stored_ids(queue, 6000).await
+    };
+    assert_keeps_order(&servers, prepare, burst).await;
 }
 
 #[test]
@@ -110,15 +128,19 @@ fn end_of_a_runtime_fails_waiting_pushes_definitely() {
     }
 }
 
-#[test]
-fn begun_pushes_can_be_awaited_on_another_runtime() {
-    let server = Server::start();
-    let first = Runtime::new().unwrap();
-    let queue = first.block_on(async { warm(&session(&server.url()).await, "q").await });
-    let mut batch = numbered(&queue, 40, MIB);
-    first.block_on(async { batch.retain_mut(|push| push.now_or_never().is_none()) });
-    runtime().block_on(try_join_all(batch)).unwrap();
-    first.block_on(assert_in_order(&queue, 40));
+#[tokio::test(flavor = "multi_thread")]
+async fn begun_pushes_can_be_awaited_on_another_runtime() {
+    let servers = [Server::start()];
+    let [server] = &servers;
+    let prepare = async || start_afresh(server, Session::builder(server.url()).unwrap()).await;
+    let burst = async |queue: &JobQueue| {
+        let mut batch = numbered(queue, 40, MIB);
+        batch.retain_mut(|push| push.now_or_never().is_none());
+        let other = std::thread::spawn(|| runtime().block_on(try_join_all(batch)));
+        other.join().unwrap().unwrap();
+        stored_ids(queue, 40).await
+    };
+    assert_keeps_order(&servers, prepare, burst).await;
 }
 
 /// Each round begins more pushes than the line's task sends, and drops as many, so the window never fills.
