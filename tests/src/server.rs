@@ -3,6 +3,7 @@
 mod authority;
 mod closed_port;
 mod haproxy;
+mod ports;
 mod process;
 
 use std::ffi::OsString;
@@ -22,7 +23,7 @@ use crate::ServerClock;
 pub use authority::Authority;
 pub use closed_port::ClosedPort;
 pub(crate) use haproxy::HaProxy;
-pub use process::free_port;
+pub use ports::free_port;
 pub(crate) use process::is_kvrocks;
 use process::{Launch, Process};
 

@@ -2,16 +2,15 @@
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
+
+use super::ports::free_port;
 
 /// Even a busy CI machine usually starts a server within 150 ms.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
@@ -170,26 +169,6 @@ impl Drop for Process {
             // An error means that the process has already ended.
             child.kill().ok();
             child.wait().ok();
-        }
-    }
-}
-
-/// A free port of 127.0.0.1.
-///
-/// It is below 32768, where Linux picks the ports of outgoing connections. Otherwise, while the server is down, a
-/// client that tries to reconnect could get the server's own port. The port of the cluster bus, 10,000 higher, is below
-/// 32768 too.
-///
-/// A process goes through all ports before it repeats one. Otherwise the clients of a killed server could reach the server
-/// of another test.
-pub fn free_port() -> u16 {
-    static NEXT: LazyLock<AtomicU64> =
-        LazyLock::new(|| RandomState::new().hash_one(std::process::id()).into());
-    loop {
-        let offset = NEXT.fetch_add(1, Ordering::Relaxed) % 10_000;
-        let port = 10_000 + u16::try_from(offset).expect("below 10 000");
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            return port;
         }
     }
 }
