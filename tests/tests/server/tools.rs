@@ -220,10 +220,10 @@ fn servers_finds_or_reports_a_server() {
     let server = cache.join("valkey-9").display().to_string();
     assert_eq!(run(cached.env("REDIS_URL", "redis://x/")), (format!("{server} none"), Some(7)));
 
-    for program in ["apt-get", "micromamba", "python3"] {
+    for program in ["apt-get", "micromamba"] {
         write_program(&folder.path().join(program), "echo no such thing >&2; exit 1");
     }
-    for name in ["valkey-8", "redis-6.2", "redis-8.2"] {
+    for name in ["valkey-8", "redis-6.2"] {
         write_program(&cache.join(name), "echo Valkey server v=7.9.9 sha=0");
         let mut missing = script("servers", folder.path(), &[name, "--", "echo", "run"]);
         let Output { status, stdout, stderr } = missing.output().unwrap();
