@@ -25,6 +25,7 @@ async fn arm_again(old: &mut Client, count: u32) {
 }
 
 #[tokio::test]
+#[ignore = "needs older releases"]
 async fn arrivals_share_a_latch_with_9957db0() {
     let release = Release::get("9957db0");
     both_ways_with(release, async |fleet| {

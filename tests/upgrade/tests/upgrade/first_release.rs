@@ -10,6 +10,7 @@ use crate::locks::ADOPTABLE;
 use crate::releases::Release;
 
 #[tokio::test]
+#[ignore = "needs older releases"]
 async fn first_release_shares_locks_with_the_working_tree() {
     let release = Release::get("b6eb8b7");
     let test = async |fleet: &Fleet| {
@@ -30,6 +31,7 @@ async fn first_release_shares_locks_with_the_working_tree() {
 }
 
 #[tokio::test]
+#[ignore = "needs older releases"]
 async fn hold_of_a_named_owner_is_adopted() {
     let release = Release::get("b6eb8b7");
     let server = Server::start();

@@ -1,5 +1,6 @@
 //! Job queues, a format of 2f94ae4. Each version reads, repairs and runs what the other has stored.
 
+mod partitions;
 mod repair;
 mod wake_ups;
 

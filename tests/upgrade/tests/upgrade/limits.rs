@@ -37,6 +37,7 @@ async fn later_limit_with(server: &Server, session: &Session, number: u32) -> u3
 }
 
 #[tokio::test]
+#[ignore = "needs older releases"]
 async fn limit_of_the_release_is_lowered_but_not_raised() {
     let (server, mut old, session) = start().await;
     old.hold("acquire permit").await;
@@ -54,6 +55,7 @@ async fn limit_of_the_release_is_lowered_but_not_raised() {
 }
 
 #[tokio::test]
+#[ignore = "needs older releases"]
 async fn limit_set_by_the_release_has_no_known_origin() {
     let (server, mut old, session) = start().await;
     assert_eq!(limit_with(&session, 3).await, 3);

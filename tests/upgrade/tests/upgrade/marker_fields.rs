@@ -41,6 +41,7 @@ async fn versions_continue_a_series_of_markers() {
 
 /// d29e679 neither writes nor reads them.
 #[tokio::test]
+#[ignore = "needs older releases"]
 async fn marker_is_valid_with_and_without_the_fields() {
     let release = Release::get("d29e679");
     both_ways_with(release, async |fleet| {

@@ -29,6 +29,7 @@ async fn start(release: &Release) -> (Server, Client, Semaphore) {
 }
 
 #[tokio::test]
+#[ignore = "needs older releases"]
 async fn release_waits_until_the_semaphore_is_resumed() {
     for release in releases_without_pauses() {
         let (server, mut old, semaphore) = start(release).await;
@@ -49,6 +50,7 @@ async fn release_waits_until_the_semaphore_is_resumed() {
 }
 
 #[tokio::test]
+#[ignore = "needs older releases"]
 async fn release_sets_the_limit_and_outlasts_a_pause() {
     for release in releases_without_pauses() {
         let (server, mut old, semaphore) = start(release).await;

@@ -10,6 +10,7 @@
 //! | `keys`, `failed` | `KEY ID STATE ATTEMPTS CRASHES ERROR` for each job, sorted |
 //! | `retry-all`, `delete KEY`, `clear KEY` | the result of this method |
 //! | `pause`, `resume` | `ok` |
+//! | `partitioned push …`, `partitioned work …` | the same with 12 partitions, since 1eaa71d |
 
 use std::fs::File;
 use std::io::Write;
@@ -38,11 +39,27 @@ pub(crate) async fn run(session: &Session, name: &str, words: &[&str]) -> Result
             tokio::spawn(async move { queue.work(SLOTS, |job| throttle(job, log)).await });
         }
         ["fail" | "bury"] => drop(tokio::spawn(async move { queue.work(SLOTS, fail).await })),
+        #[cfg(feature = "since-1eaa71d")]
+        ["partitioned", ..] => return partitioned(session, &words[1..]).await,
         ["pause"] => queue.pause(48 * HOUR).await?,
         ["resume"] => queue.resume().await?,
         _ => return answer(&queue, words).await,
     }
     Ok("ok".into())
+}
+
+#[cfg(feature = "since-1eaa71d")]
+async fn partitioned(session: &Session, words: &[&str]) -> Result<String> {
+    let queue = leasehold::queue::PartitionedQueue::new(session, "orders:{42}=%é", 12)?;
+    match *words {
+        ["push", key, id] => Ok(format!("{:?}", queue.push_once(key, id, payload_of(id)).await?)),
+        ["work", path] => {
+            let log = Arc::new(File::options().append(true).open(path)?);
+            tokio::spawn(async move { queue.work(SLOTS, |job| record(job, log)).await });
+            Ok("ok".into())
+        }
+        _ => Err("wrong arguments".into()),
+    }
 }
 
 async fn answer(queue: &JobQueue, words: &[&str]) -> Result<String> {
