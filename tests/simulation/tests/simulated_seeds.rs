@@ -5,8 +5,9 @@ use std::process::Command;
 
 use leasehold_simulation::{Admission, Comparison, Search, Summary};
 
-/// These seeds take about a minute on two cores.
-const SEEDS: u64 = 1000;
+/// The seeds of `scripts/test --soak`.
+const ALL_SEEDS: u64 = 1000;
+const USUAL_SEEDS: u64 = 150;
 /// `scripts/test` without arguments runs only the first seeds.
 const QUICK_SEEDS: u64 = 40;
 
@@ -16,13 +17,20 @@ const WORKLOADS: u64 = 25;
 #[test]
 fn fixed_seeds_keep_all_promises() {
     let program = Path::new(env!("CARGO_BIN_EXE_simulate"));
-    let is_quick = std::env::var_os("LEASEHOLD_QUICK").is_some();
-    let summary = Summary::of(program, 1..=if is_quick { QUICK_SEEDS } else { SEEDS });
+    let is_set = |name| std::env::var_os(name).is_some();
+    let seeds = if is_set("LEASEHOLD_SOAK") {
+        ALL_SEEDS
+    } else if is_set("LEASEHOLD_QUICK") {
+        QUICK_SEEDS
+    } else {
+        USUAL_SEEDS
+    };
+    let summary = Summary::of(program, 1..=seeds);
     if let Some((_, seed, problem)) = summary.problems.first() {
         panic!("seed {seed}: {problem}\nto see its log, run scripts/simulate --seed {seed}");
     }
     // The first seeds alone are too few to reach everything.
-    let blind_spots = if is_quick { Vec::new() } else { summary.blind_spots() };
+    let blind_spots = if seeds < ALL_SEEDS { Vec::new() } else { summary.blind_spots() };
     assert!(blind_spots.is_empty(), "{}\n\n{summary}", blind_spots.join("\n"));
 }
 

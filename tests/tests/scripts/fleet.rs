@@ -5,6 +5,7 @@ use fastrand::Rng;
 use leasehold_lua::group::Group;
 use leasehold_lua::reply::AcquireReply;
 use leasehold_lua::{Call, Mode, Share, semaphore};
+use leasehold_tests::share_of;
 use redis::{Value, cmd};
 
 use crate::client::{Client, INBOXES};
@@ -74,7 +75,7 @@ fn mistakes_in_the_fast_paths_are_noticed() {
         assert_eq!(play(&mut twins, run, &steps(run)), Ok(()), "without the mistake");
         false
     };
-    assert_eq!(Vec::from_iter(MISTAKES.iter().copied().filter(is_missed)), []);
+    assert_eq!(Vec::from_iter(share_of(MISTAKES).filter(is_missed)), []);
 }
 
 fn play(twins: &mut [InMemory; 2], seed: u64, steps: &[u64]) -> Outcome {

@@ -7,6 +7,7 @@ use leasehold_lua::queue::{
     self, Action, Calls, Claimant, ListReply, PickReply, PushReply, TurnReply, numbers,
 };
 use leasehold_lua::{Call, Keys, ObjectName, Reply};
+use leasehold_tests::share_of;
 use redis::{Value, cmd};
 
 use self::model::{ID_MS, LEASE_MS, MAX_BYTES, Model, Step};
@@ -85,7 +86,7 @@ fn mistakes_in_the_queue_are_noticed() {
             play_with(&mut server, 1, &Vec::from_iter(run * 200..(run + 1) * 200)).is_ok()
         })
     };
-    assert_eq!(Vec::from_iter(MISTAKES.iter().copied().filter(is_missed)), []);
+    assert_eq!(Vec::from_iter(share_of(MISTAKES).filter(is_missed)), []);
 }
 
 pub(crate) fn play(server: &mut impl Redis, steps: &[u64]) -> Outcome {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use leasehold_lua::scripts;
-use leasehold_tests::is_soak;
+use leasehold_tests::share_of;
 
 use crate::server::{InMemory, Servers};
 use crate::story::cases::{self, CASES};
@@ -32,14 +32,14 @@ const OTHERS: u64 = 1_000;
 /// Only `scripts/test --soak` tries all mistakes, which takes minutes. Other runs try every tenth.
 #[test]
 fn every_mistake_in_a_script_is_noticed() {
-    let step = if is_soak() { 1 } else { 10 };
     let (next, missed) = (AtomicUsize::new(0), Mutex::new(vec![]));
     let mistakes = [IN_PIECES, IN_SCRIPTS].concat();
     for (text, _) in &mistakes {
         assert!(!subjects(text).is_empty(), "no script contains {text:?}");
     }
+    let mistakes = Vec::from_iter(share_of(&mistakes));
     let search = || {
-        while let Some(mistake) = mistakes.get(next.fetch_add(step, Ordering::Relaxed)) {
+        while let Some(mistake) = mistakes.get(next.fetch_add(1, Ordering::Relaxed)) {
             if !is_noticed(*mistake) {
                 missed.lock().expect("nobody panics").push(*mistake);
             }
