@@ -18,10 +18,12 @@ jobs:
       matrix:
         command: >-
           ${{ fromJSON(github.event_name == 'schedule'
-          && '[".ci/run --soak", "scripts/simulate --bugs"]'
+          && '[".ci/run", ".ci/run --soak builds", ".ci/run --soak dependencies", ".ci/run --soak simulation",
+          ".ci/run --soak scripts", ".ci/run --soak server", ".ci/run --soak topology",
+          ".ci/run --soak compatibility", ".ci/run --soak releases", "scripts/simulate --bugs"]'
           || '[".ci/run --lints", ".ci/run --tests"]') }}
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ github.event_name == 'schedule' && 360 || 90 }}
+    timeout-minutes: ${{ matrix.command == 'scripts/simulate --bugs' && 360 || 60 }}
     env:
       RUSTUP_TOOLCHAIN: 1.95.0 # Pinned, because each version of clippy has new lints.
       LEASEHOLD_REQUIRE_SERVERS: 1
@@ -37,6 +39,15 @@ jobs:
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends \
             apache2-utils jq lua-check lua5.4 nftables postgresql prometheus redis-server shellcheck zsh
-      - name: Install micromamba, which provides other toolchains and Valkey
+      - name: Install micromamba, which provides other toolchains and servers
         uses: mamba-org/setup-micromamba@v2
+      - name: Cache the builds of dependencies, and the servers
+        if: github.event_name != 'schedule' # The weekly runs show that everything works on a new machine.
+        uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.command }}-${{ hashFiles('scripts/servers') }}
+          cache-directories: ~/.cache/leasehold
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+      - name: Remove the folders that the cache leaves incomplete
+        run: rm -rf target/releases target/cargo-deny
       - run: ${{ matrix.command }}
