@@ -47,7 +47,7 @@ pub use clock_shim::ServerClock;
 pub use poll::eventually;
 pub use proxy::{FaultProxy, Pick};
 pub use server::{Authority, ClosedPort, CommandCalls, Server, ServerBuilder, free_port};
-pub use soak::{is_quick, is_soak, rounds, share_of};
+pub use soak::{is_quick, is_soak, rounds};
 pub use worker::Worker;
 
 /// Runs the examples of the main README as doc tests. The README belongs to no other package.

@@ -12,11 +12,6 @@ pub fn is_soak() -> bool {
     std::env::var_os("LEASEHOLD_SOAK").is_some()
 }
 
-/// The mutants that this run tries: all with `scripts/test --soak`, and every tenth otherwise.
-pub fn share_of<T: Copy>(mutants: &[T]) -> impl Iterator<Item = T> {
-    mutants.iter().copied().step_by(if is_soak() { 1 } else { 10 })
-}
-
 /// How many rounds a long loop runs: `full` with `scripts/test --soak`, and a tenth otherwise.
 #[must_use]
 pub fn rounds(full: u32) -> u32 {

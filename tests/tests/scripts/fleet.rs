@@ -5,10 +5,10 @@ use fastrand::Rng;
 use leasehold_lua::group::Group;
 use leasehold_lua::reply::AcquireReply;
 use leasehold_lua::{Call, Mode, Share, semaphore};
-use leasehold_tests::share_of;
 use redis::{Value, cmd};
 
 use crate::client::{Client, INBOXES};
+use crate::mistakes::share_of;
 use crate::server::{Condition, InMemory, Outcome, Redis, reply};
 use crate::story::{SEMAPHORE, START_US, keys, same, terms_above};
 

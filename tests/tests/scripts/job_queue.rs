@@ -7,10 +7,10 @@ use leasehold_lua::queue::{
     self, Action, Calls, Claimant, ListReply, PickReply, PushReply, TurnReply, numbers,
 };
 use leasehold_lua::{Call, Keys, ObjectName, Reply};
-use leasehold_tests::share_of;
 use redis::{Value, cmd};
 
 use self::model::{ID_MS, LEASE_MS, MAX_BYTES, Model, Step};
+use crate::mistakes::share_of;
 use crate::records::same;
 use crate::server::{InMemory, Outcome, Redis, evaluate, reply};
 use crate::story::START_US;

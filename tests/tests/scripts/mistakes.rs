@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use leasehold_lua::scripts;
-use leasehold_tests::share_of;
+use leasehold_tests::is_soak;
 
 use crate::server::{InMemory, Servers};
 use crate::story::cases::{self, CASES};
@@ -29,15 +29,19 @@ const BEST: [u64; 56] = [
 /// prints their numbers.
 const OTHERS: u64 = 1_000;
 
-/// Only `scripts/test --soak` tries all mistakes, which takes minutes. Other runs try every tenth.
+/// Only `scripts/test --soak` tries all mistakes, which takes minutes. Other runs try every tenth, and only check that
+/// the rest still apply.
+pub(crate) fn share_of(mistakes: &[Mistake]) -> impl Iterator<Item = Mistake> {
+    for (text, _) in mistakes {
+        assert!(!subjects(text).is_empty(), "no script contains {text:?}");
+    }
+    mistakes.iter().copied().step_by(if is_soak() { 1 } else { 10 })
+}
+
 #[test]
 fn every_mistake_in_a_script_is_noticed() {
     let (next, missed) = (AtomicUsize::new(0), Mutex::new(vec![]));
-    let mistakes = [IN_PIECES, IN_SCRIPTS].concat();
-    for (text, _) in &mistakes {
-        assert!(!subjects(text).is_empty(), "no script contains {text:?}");
-    }
-    let mistakes = Vec::from_iter(share_of(&mistakes));
+    let mistakes = Vec::from_iter(share_of(&[IN_PIECES, IN_SCRIPTS].concat()));
     let search = || {
         while let Some(mistake) = mistakes.get(next.fetch_add(1, Ordering::Relaxed)) {
             if !is_noticed(*mistake) {
