@@ -13,7 +13,7 @@ use leasehold_runtime::{FencingToken, Owner};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use crate::worker::Slot;
+use crate::slots::Slot;
 
 /// A shorter delay would let a job spin, since it uses no attempt.
 const MIN_DELAY: Duration = Duration::from_millis(10);
@@ -56,8 +56,9 @@ pub(crate) struct KeyHold {
     pub(crate) guard: FairLockGuard,
     /// The worker has dropped a handler's future.
     pub(crate) is_stopped: AtomicBool,
-    /// The worker's slot, and for a suspect the session's permit.
-    pub(crate) permits: (Slot, Option<OwnedSemaphorePermit>),
+    pub(crate) slot: Slot,
+    /// The session's one permit to run a suspect.
+    pub(crate) suspect_permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Delivery {

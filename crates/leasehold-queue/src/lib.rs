@@ -14,6 +14,7 @@ mod pushed;
 mod queue;
 mod repair;
 mod shield;
+mod slots;
 mod topic;
 mod worker;
 

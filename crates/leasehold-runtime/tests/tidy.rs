@@ -22,37 +22,52 @@ const LAYERS: [&str; 11] = [
 const EXCEPTION: (&str, &str) = ("handle::core", "ops::Admission");
 
 type Module = Vec<String>;
+type Imports = BTreeMap<Module, BTreeSet<Module>>;
 
 #[test]
 fn imports_run_downwards_and_never_in_a_circle() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let imports = imports_in("src");
+    assert!(imports.values().flatten().count() > 100, "the imports are found");
+
+    for (module, imported) in &imports {
+        for other in imported {
+            let [from, to] = [module, other].map(layer);
+            let is_sibling = module.first() == other.first();
+            assert!(is_sibling || from < to || to == LAYERS.len(), "{module:?} imports {other:?}");
+        }
+    }
+    assert_no_cycle(imports);
+}
+
+#[test]
+fn job_queue_has_no_import_cycle() {
+    let imports = imports_in("../leasehold-queue/src");
+    assert!(imports.values().flatten().count() > 30, "the imports are found");
+    assert_no_cycle(imports);
+}
+
+fn imports_in(folder: &str) -> Imports {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
     let mut files = BTreeMap::new();
     read(&root, &root, &mut files);
     files.retain(|module, _| !matches!(module.join("::").as_str(), "" | "simulation"));
-    let imports: BTreeMap<_, BTreeSet<_>> = files
+    files
         .iter()
         .map(|(module, (is_folder, text))| {
             let mut paths = imported(module, *is_folder, text);
             paths.retain(|path| (&*module.join("::"), &*path.join("::")) != EXCEPTION);
             let found = paths.iter().map(|path| owner(path, &files));
-            (module, found.filter(|found| found != module).collect())
+            (module.clone(), found.filter(|found| found != module).collect())
         })
-        .collect();
-    assert!(imports.values().flatten().count() > 100, "the imports are found");
+        .collect()
+}
 
-    for (module, imported) in &imports {
-        for other in imported {
-            let [from, to] = [module, &other].map(|it| layer(it));
-            let is_sibling = module.first() == other.first();
-            assert!(is_sibling || from < to || to == LAYERS.len(), "{module:?} imports {other:?}");
-        }
-    }
-    let mut left = imports;
+fn assert_no_cycle(mut left: Imports) {
     while !left.is_empty() {
         let free = left.iter().find(|(_, uses)| uses.iter().all(|it| !left.contains_key(it)));
-        let free = free.map(|(module, _)| *module);
+        let free = free.map(|(module, _)| module.clone());
         let free = free.unwrap_or_else(|| panic!("these import each other: {left:#?}"));
-        left.remove(free);
+        left.remove(&free);
     }
 }
 

@@ -10,11 +10,11 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::repeats::Repeats;
-use super::slots::Slots;
 use crate::backoff::Backoff;
 use crate::delivery::{Delivery, Failure};
 use crate::error::WorkError;
 use crate::queue::JobQueue;
+use crate::slots::Slots;
 
 /// A slot rests this long if its job could not start, or a large backlog would keep it spinning.
 const REST_TIME: Duration = Duration::from_secs(1);

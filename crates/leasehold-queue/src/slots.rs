@@ -1,6 +1,8 @@
 //! Bounds the turns of a worker. A turn needs a *slot*, except while it is *parked*: it waits for something that may take
 //! long, and must not hold up other keys meanwhile.
 
+mod pool;
+
 use std::collections::BTreeSet;
 use std::iter::from_fn;
 use std::pin::pin;
@@ -11,7 +13,7 @@ use leasehold_runtime::ConfigError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::pool::Pool;
+use self::pool::Pool;
 
 const MAX_SLOTS: u32 = 1_000_000;
 const MAX_PARKED_TURNS: usize = 64;
@@ -36,7 +38,7 @@ impl Slot {
     }
 
     /// Lets other partitions use it. The turn still counts, so `work` waits until its result is recorded.
-    pub(super) fn lend(&self) {
+    pub(crate) fn lend(&self) {
         *self.pooled() = None;
     }
 
@@ -45,19 +47,19 @@ impl Slot {
     }
 }
 
-pub(super) struct Slots {
+pub(crate) struct Slots {
     count: u32,
     free: Arc<Semaphore>,
     /// `None` for a plain queue.
     pool: Option<Pool>,
     parked: KeySet,
     /// The keys whose jobs this worker has claimed.
-    pub(super) claimed: KeySet,
+    pub(crate) claimed: KeySet,
 }
 
 impl Slots {
     /// One for each of the `queues`, which share the `slots`.
-    pub(super) fn for_queues(slots: usize, queues: usize) -> Result<Vec<Self>, ConfigError> {
+    pub(crate) fn for_queues(slots: usize, queues: usize) -> Result<Vec<Self>, ConfigError> {
         let Ok(count @ 1..=MAX_SLOTS) = u32::try_from(slots) else {
             return Err(ConfigError::new("slots", "1 to 1,000,000", slots));
         };
@@ -72,7 +74,7 @@ impl Slots {
     }
 
     /// Waits for a slot, and returns up to `most` that are free then.
-    pub(super) async fn take_free(&self, most: usize) -> Vec<Slot> {
+    pub(crate) async fn take_free(&self, most: usize) -> Vec<Slot> {
         let first = self.free.clone().acquire_owned().await;
         let others = from_fn(|| self.free.clone().try_acquire_owned().ok());
         let own = first.into_iter().chain(others).take(most);
@@ -82,7 +84,7 @@ impl Slots {
     }
 
     /// Redis has returned a job for this slot, which ends a stall. Returns whether the pool has room for that job.
-    pub(super) async fn admit(&self, slot: &Slot) -> bool {
+    pub(crate) async fn admit(&self, slot: &Slot) -> bool {
         let Some(pool) = &self.pool else { return true };
         pool.set_stalled(false);
         if slot.pooled().is_none() {
@@ -92,18 +94,18 @@ impl Slots {
         slot.pooled().is_some()
     }
 
-    pub(super) fn is_pooled(&self) -> bool {
+    pub(crate) fn is_pooled(&self) -> bool {
         self.pool.is_some()
     }
 
-    pub(super) fn set_stalled(&self, is_stalled: bool) {
+    pub(crate) fn set_stalled(&self, is_stalled: bool) {
         if let Some(pool) = &self.pool {
             pool.set_stalled(is_stalled);
         }
     }
 
     /// Frees a turn's slot during a long `wait`, and takes one again. `None` ends the turn; its key is due again within a second.
-    pub(super) async fn park<T>(
+    pub(crate) async fn park<T>(
         &self,
         key: &str,
         slot: Slot,
@@ -120,34 +122,34 @@ impl Slots {
         Some((awaited, slot))
     }
 
-    pub(super) async fn all_free(&self) {
+    pub(crate) async fn all_free(&self) {
         drop(self.free.acquire_many(self.count).await);
     }
 
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         self.free.close();
     }
 
-    pub(super) fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.free.is_closed()
     }
 }
 
 #[derive(Default)]
-pub(super) struct KeySet(Mutex<BTreeSet<String>>);
+pub(crate) struct KeySet(Mutex<BTreeSet<String>>);
 
 /// Keeps a key in its set.
-pub(super) struct Membership<'a>(&'a KeySet, &'a str);
+pub(crate) struct Membership<'a>(&'a KeySet, &'a str);
 
 impl KeySet {
     /// `None` if the set has this key already, or has reached its `capacity`.
-    pub(super) fn insert<'a>(&'a self, key: &'a str, capacity: usize) -> Option<Membership<'a>> {
+    pub(crate) fn insert<'a>(&'a self, key: &'a str, capacity: usize) -> Option<Membership<'a>> {
         let mut keys = self.lock();
         let is_added = keys.len() < capacity && keys.insert(key.to_owned());
         is_added.then(|| Membership(self, key))
     }
 
-    pub(super) fn contains(&self, key: &str) -> bool {
+    pub(crate) fn contains(&self, key: &str) -> bool {
         self.lock().contains(key)
     }
 
