@@ -1,12 +1,14 @@
 //! More pushes than a master's window takes.
 
+use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, poll_immediate};
 use futures_util::{FutureExt, StreamExt, stream};
 use leasehold_queue::PushError;
 use leasehold_simulation::{Cluster, Replicated};
-use tokio::time::timeout;
+use tokio::task::unconstrained;
+use tokio::time::{advance, timeout};
 
 use super::*;
 
@@ -78,6 +80,23 @@ fn small_pushes_wait_in_order_of_arrival() {
         assert_eq!(tally(&join_all((0..15_000).map(push)).await), [15_000, 0, 0]);
         assert!(began.elapsed() > 2 * SECOND, "the burst outlasts a call");
         assert!(stored_numbers(&scene.queue).await.into_iter().eq(0..15_000));
+    });
+}
+
+/// A busy runtime has few rounds. If the line sends less in each than direct pushes do, it never empties after a stall.
+#[test]
+fn line_sends_over_200_pushes_per_scheduler_round() {
+    play(async |scene| {
+        let session = connect().await;
+        burst(&session, 1, b"").await;
+        let mut pushes = pin!(unconstrained(burst(&session, 10_000, b"")));
+        let mut rounds = 0;
+        while poll_immediate(&mut pushes).await.is_none() {
+            advance(10 * MS).await; // Yields once.
+            rounds += 1;
+        }
+        assert_eq!(scene.queue.status().await.unwrap().jobs, 1 + 10_000);
+        assert!(10_000 / rounds > 200, "{rounds} rounds");
     });
 }
 

@@ -13,7 +13,10 @@ use crate::tokio_quirks::{spawn_for_others, unconstrained, yield_to_ready_tasks}
 /// The task sends this much before it lets the connection and the callers run. If the runtime rests while its caller handles
 /// each result, that leaves few pushes in flight to time out. Less would slow the bursts of a busy runtime.
 const BYTES_PER_YIELD: usize = 2 * 1024 * 1024;
-const PUSHES_PER_YIELD: usize = 128;
+
+/// Direct pushes reach about this many in one round of the scheduler. After a stall, a slower line would never catch up with a
+/// load that they can carry.
+const PUSHES_PER_YIELD: usize = 256;
 
 pub(super) fn spawn(line: LineReceiver) {
     // It yields by itself. A task that tokio's budget has suspended would stall if a caller then blocked the thread.
