@@ -95,7 +95,8 @@ impl Membership {
     ) -> Option<String> {
         let is_asking = self.asking.remove(&connection);
         let reply = match (&self.role, words) {
-            (Role::Primary, [b"WAIT", count, limit_ms]) if self.is_replicated => {
+            (Role::Primary, [b"WAIT", ..]) if !self.is_replicated => return None,
+            (Role::Primary | Role::Shard(_), [b"WAIT", count, limit_ms]) => {
                 let until = Instant::now() + Duration::from_millis(number(limit_ms)?);
                 self.waiting.insert(connection, Blocked { count: number(count)?, until, dead: 0 });
                 String::new()
@@ -117,9 +118,6 @@ impl Membership {
             (Role::Sentinel { .. }, [b"SENTINEL", b"MYID"]) => bulk(&self.sentinel_id()),
             (Role::Sentinel { is_cut_off, .. }, [b"SENTINEL", b"SENTINELS", _]) => {
                 self.describe_sentinels(if *is_cut_off { "s_down,sentinel" } else { "sentinel" })
-            }
-            (Role::Shard(slots), [b"WAIT", ..]) => {
-                format!(":{}\r\n", u8::from(slots.replicas.contains_key(&self.host)))
             }
             (Role::Shard(slots), [b"CLUSTER", b"SLOTS"]) => slots.describe(),
             (Role::Shard(_), [b"ASKING"]) => {
@@ -162,18 +160,22 @@ impl Membership {
         let (now, Blocked { count, until, dead }) =
             (Instant::now(), *self.waiting.get(&connection)?);
         let lagging = self.relays.values().map(|relay| relay.held_until).filter(|end| *end > now);
-        let caught_up = self.relays.len() - lagging.clone().count() + dead;
+        let caught_up = if let Role::Shard(slots) = &self.role {
+            usize::from(slots.replicas.contains_key(&self.host)) // Its relays are the cluster bus.
+        } else {
+            self.relays.len() - lagging.clone().count() + dead
+        };
         let reply = match self.role {
-            Role::Primary if caught_up < count && now < until => {
+            Role::Primary | Role::Shard(_) if caught_up < count && now < until => {
                 return Some(Wait::Until(lagging.fold(until.min(now + LOOK_AGAIN), Instant::min)));
             }
-            Role::Primary => {
+            Role::Primary | Role::Shard(_) => {
                 if caught_up >= count && caught_up - dead < count {
                     mark("WAIT counted a replica twice");
                 }
                 format!(":{caught_up}\r\n")
             }
-            Role::Replica { .. } | Role::Shard(_) | Role::Sentinel { .. } => {
+            Role::Replica { .. } | Role::Sentinel { .. } => {
                 "-UNBLOCKED force unblock from blocking operation, instance state changed\r\n"
                     .into()
             }

@@ -149,8 +149,10 @@ fn each_master_of_a_cluster_confirms_its_own_queues() {
         let push = async |name| {
             JobQueue::with_options(&session, name, one_replica(None)).unwrap().push("a", "").await
         };
+        let began = Instant::now();
         let confirmed = join_all(["b", "q", "f", "b"].map(push)).await;
         assert_eq!(Vec::from_iter(confirmed.iter().map(Result::is_ok)), [true, false, true, true]);
+        assert!(began.elapsed() >= 100 * MS, "a master without replicas blocks in WAIT");
     });
 }
 
