@@ -126,7 +126,10 @@ impl PartitionedQueue {
     /// [`JobQueue::work`].
     ///
     /// Any partition can use all slots. If several have jobs, they take turns for the slots that become free. A partition
-    /// whose calls fail gives its slots back, so the others go on.
+    /// whose calls fail gives its slots back, so the others go on. Use at least as many slots as partitions.
+    ///
+    /// With payloads near 1 MiB, a worker resends only a few calls at a time. So a resend to a healthy master can wait behind
+    /// those to a dead one.
     ///
     /// # Errors
     /// [`ConfigError`] if `slots` is not 1 to 1,000,000.

@@ -94,6 +94,12 @@ impl Slots {
         slot.pooled().is_some()
     }
 
+    pub(crate) async fn wait_while_stalled(&self) {
+        if let Some(pool) = &self.pool {
+            pool.wait_while_stalled().await;
+        }
+    }
+
     pub(crate) fn is_pooled(&self) -> bool {
         self.pool.is_some()
     }

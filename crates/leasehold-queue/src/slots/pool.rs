@@ -3,6 +3,8 @@
 //!
 //! A partition whose calls fail would soon hold all permits, so it has a circuit breaker. While it is *stalled*, it
 //! only probes with one key at a time, and takes a permit once Redis has returned a job.
+//!
+//! That job ends the stall. An empty pick does so only after a failed one, because a master without replicas answers picks too.
 
 use std::iter::from_fn;
 use std::sync::Arc;
@@ -40,12 +42,17 @@ impl Pool {
 
     /// Waits until the partition may pick, and returns a permit for each key. That of a probe is `None`.
     pub(super) async fn take_for_pick(&self) -> impl Iterator<Item = Option<OwnedSemaphorePermit>> {
-        let mut is_stalled = self.is_stalled.subscribe();
-        let is_probe = timeout(PROBE_INTERVAL, is_stalled.wait_for(|it| !it)).await.is_err();
+        // A probe also waits for a permit, and gives it back. So a full worker leaves the job to others.
+        let permit = self.take().await;
         let (first, most) =
-            if is_probe { (None, 1) } else { (self.take().await, self.permits_per_pick) };
+            if *self.is_stalled.borrow() { (None, 1) } else { (permit, self.permits_per_pick) };
         let others = from_fn(|| self.permits.clone().try_acquire_owned().ok());
         [first].into_iter().chain(others.map(Some)).take(most)
+    }
+
+    /// Waits until the stall ends, or the next probe is due.
+    pub(super) async fn wait_while_stalled(&self) {
+        drop(timeout(PROBE_INTERVAL, self.is_stalled.subscribe().wait_for(|it| !it)).await);
     }
 
     pub(super) fn set_stalled(&self, is_stalled: bool) {

@@ -1,5 +1,6 @@
 //! `PartitionedQueue` on a cluster of three masters. A job's payload is its duration in milliseconds.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -181,6 +182,72 @@ fn failing_master_starves_no_other_partition_and_recovers() {
             assert_eq!(fleet.waits_after(500 * MS, "later").await.len(), slots);
         });
     }
+}
+
+#[test]
+fn master_without_replicas_delays_no_other_and_recovers() {
+    play_fleet(QueueOptions::default().wait_replicas(1, 2 * SECOND), async |fleet| {
+        let [lonely, healthy, _, replica] = fleet.cluster.nodes() else { panic!("four nodes") };
+        fleet.cluster.add_replica(healthy, replica);
+        fleet.push("stuck", 0..4, 4, 1).await;
+        fleet.worker("worker", 2).await;
+        assert_eq!(fleet.waits_after(20 * SECOND, "").await, []);
+        for _ in 0..30 {
+            fleet.push("healthy", 4..8, 2, 500).await;
+            assert_eq!(fleet.waits_after(100 * MS, "healthy").await.len(), 2);
+            sleep(600 * MS).await;
+        }
+        fleet.cluster.add_replica(lonely, replica);
+        assert_eq!(fleet.waits_after(3 * SECOND, "stuck").await.len(), 4);
+        fleet.push("later", 0..1, 2, 1000).await;
+        assert_eq!(fleet.waits_after(100 * MS, "later").await.len(), 2);
+    });
+}
+
+/// A partition that stayed stalled would claim its next job without a slot.
+#[test]
+fn outage_of_an_idle_worker_leaves_no_stall() {
+    play_fleet(QueueOptions::default(), async |fleet| {
+        fleet.worker("worker", 1).await;
+        sleep(SECOND).await;
+        fleet.cluster.nodes()[0].restart(70 * SECOND);
+        sleep(90 * SECOND).await;
+        fleet.push("a", 0..4, 12, 10_000).await;
+        assert_eq!(fleet.waits_after(500 * MS, "").await.len(), 1);
+        assert_eq!(fleet.claimed().await, 1);
+    });
+}
+
+#[test]
+fn full_worker_leaves_stalled_partitions_to_others() {
+    play_fleet(QueueOptions::default().wait_replicas(1, 2 * SECOND), async |fleet| {
+        let nodes = fleet.cluster.nodes();
+        fleet.cluster.add_replica(&nodes[1], &nodes[3]);
+        fleet.push("stuck", 0..1, 10, 1).await;
+        fleet.worker("worker", 1).await;
+        sleep(10 * SECOND).await;
+        fleet.push("long", 4..5, 1, 500_000).await;
+        assert_eq!(fleet.waits_after(20 * SECOND, "long").await.len(), 1);
+        for _ in 0..10 {
+            assert_eq!(fleet.claimed().await, 1);
+            sleep(500 * MS).await;
+        }
+    });
+}
+
+#[test]
+fn short_lived_workers_reach_every_partition() {
+    play_fleet(QueueOptions::default(), async |fleet| {
+        fleet.push("a", 0..12, 600, 400).await;
+        for number in 0..30 {
+            let (session, _) = fleet.worker(&format!("worker {number}"), 1).await;
+            sleep(1500 * MS).await;
+            session.drain(SECOND).await.unwrap();
+        }
+        let runs = fleet.runs.lock().unwrap();
+        let served = runs.iter().map(|(key, _)| std::ptr::from_ref(fleet.queue.partition(key)));
+        assert_eq!(BTreeSet::from_iter(served).len(), 12);
+    });
 }
 
 #[test]
