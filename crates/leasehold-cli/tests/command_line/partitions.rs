@@ -1,14 +1,16 @@
 //! A partitioned queue on a real cluster, with the guide's commands.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{join_all, ready};
 use leasehold::queue::{Delivery, Failure};
-use leasehold::{JobQueue, PartitionedQueue, Session};
+use leasehold::{JobQueue, PartitionedQueue, QueueOptions, Session};
+use leasehold_lua::queue::partitions::index_of;
 use leasehold_tests::eventually;
+use leasehold_tests::scene::run_command;
 use leasehold_tests::topology::Cluster;
 
 use crate::running::PATIENCE;
@@ -90,7 +92,7 @@ async fn steps_of_the_guide_change_the_count_in_order() {
         push_to_each_key(0, |key| &old[key % old.len()]).await;
         assert!(!warns().await);
         succeeds(&url, &snippet("queue_partitions", "7d")).await;
-        let third = format!("{origin}\n{}", snippet("queue_partitions", "$OLD"));
+        let third = format!("{origin}\n{}", snippet("queue_partitions", "dead_letters"));
         let steps = async {
             push_to_each_key(1, |key| new.partition(&key.to_string())).await;
             assert_eq!(warns().await, !origin.contains("seq"));
@@ -104,6 +106,86 @@ async fn steps_of_the_guide_change_the_count_in_order() {
         };
         tokio::join!(new.work(16, handler.clone()), Box::pin(steps)).0.unwrap();
         join_all(cluster.nodes().iter().map(|node| node.flushall())).await;
+    }
+}
+
+async fn paused(queue: &PartitionedQueue) -> BTreeSet<usize> {
+    let mut indices = BTreeSet::new();
+    for (index, partition) in queue.partitions().iter().enumerate() {
+        if partition.status().await.expect("a status").resumes_in.is_some() {
+            indices.insert(index);
+        }
+    }
+    indices
+}
+
+#[tokio::test]
+#[ignore = "needs jq"]
+async fn change_of_count_goes_on_beside_failing_keys() {
+    let cluster = Cluster::start(3, 0).await;
+    let (url, session) = (cluster.nodes()[0].url(), connect(&cluster).await);
+    let options = QueueOptions::default().dead_letters();
+    let old =
+        PartitionedQueue::with_options(&session, "webhooks", 2, options).unwrap().on_error(|_| {});
+    let new = PartitionedQueue::new(&session, "webhooks", 16).unwrap();
+    let step = async |mark| {
+        let origin = "OLD=$(leasehold job-queue partitions webhooks 2)";
+        sh(&url, &format!("{origin}\n{}", snippet("queue_partitions", mark))).await
+    };
+    let keys @ [delayed, dead, unstarted] = ["acme", "dead", "-o'dd \\ \"kéy\"\n"];
+    let fail = async move |job: Delivery| match job.key() == dead {
+        true => Err(Failure::permanent("gone")),
+        false => Err(Failure::retry_after(Duration::MAX, "down")),
+    };
+    for key in [delayed, dead] {
+        old.push(key, "").await.unwrap();
+        let has_failed = async || {
+            old.partition(key).failed_jobs(None).await.unwrap().jobs.iter().any(|it| it.key == key)
+        };
+        tokio::select! {
+            _ = old.work(2, fail) => panic!("the session is open"),
+            _ = eventually(PATIENCE, "the job fails", has_failed) => {}
+        }
+    }
+    old.push(unstarted, "").await.unwrap();
+    succeeds(&url, &snippet("queue_partitions", "7d")).await;
+    assert_eq!(step("dead_letters").await.1, "false\n");
+
+    assert_eq!(step("waiting.txt").await.0, 0);
+    assert_eq!(paused(&new).await, keys.map(|key| index_of(key, 16)).into());
+    assert_eq!(paused(&new).await.len(), 3);
+
+    for key in [delayed, unstarted] {
+        old.partition(key).clear(key).await.unwrap();
+    }
+    step("waiting.txt").await;
+    assert_eq!(paused(&new).await, [index_of(dead, 16)].into());
+
+    let last = format!("$(leasehold job-queue partitions webhooks 2 {dead})");
+    succeeds(&url, &format!("leasehold --cluster job-queue delete {last} --dead")).await;
+    let (_, out, said) = step("dead_letters").await;
+    assert!(out.starts_with("true\n") && said.matches("is not paused").count() == 15, "{said}");
+    assert_eq!(paused(&new).await, [].into());
+}
+
+#[tokio::test]
+#[ignore = "needs jq"]
+async fn nothing_resumes_unless_all_old_keys_are_known() {
+    let cluster = Cluster::start(1, 0).await;
+    let (node, session) = (&cluster.nodes()[0], connect(&cluster).await);
+    let queue = |name| JobQueue::new(&session, name).unwrap();
+    let large = queue("large");
+    push_to_each_key(0, |_| &large).await;
+    queue("nul").push("a\0b", "").await.unwrap();
+    queue("damaged").push("a", "").await.unwrap();
+    run_command(node, &["DEL", "lh1:queue:{damaged}:oldest"]).await;
+    run_command(node, &["SET", "lh1:queue:{unreadable}:oldest", "foreign"]).await;
+    succeeds(&node.url(), &snippet("queue_partitions", "7d")).await;
+    let new = PartitionedQueue::new(&session, "webhooks", 16).unwrap();
+    for old in ["", "large", "nul", "damaged", "unreadable\nempty"] {
+        let script = format!("OLD='{old}'\n{}", snippet("queue_partitions", "waiting.txt"));
+        assert_ne!(sh(&node.url(), &script).await.0, 0, "{old}");
+        assert_eq!(paused(&new).await.len(), 16, "{old}");
     }
 }
 

@@ -47,7 +47,7 @@ fn every_snippet_is_known_to_a_test() {
         ("queue_recipes", &[]),
         ("queue_servers", &[]),
         ("queue_moves", &["MIGRATE", "--from", "STABLE"]),
-        ("queue_partitions", &["10m", "7d", "$OLD"]),
+        ("queue_partitions", &["10m", "7d", "dead_letters", "waiting.txt"]),
         (
             "queue_repair",
             &[
