@@ -60,6 +60,6 @@ pub(crate) use health::{MAX_HEALTHY_LATENCY, ServerHealth};
 pub use node_list::{NodeList, OpenSlot};
 pub(crate) use router::{Router, key_of, twice};
 pub(crate) use script::Step;
-pub(crate) use slots::{CLUSTER_SLOTS, has_unnamed_node};
+pub(crate) use slots::{CLUSTER_SLOTS, claims_slot, has_unnamed_node};
 pub(crate) use subscription::{Subscription, SubscriptionEvent};
 pub(crate) use topology::Topology;

@@ -117,6 +117,11 @@ pub(super) fn read_map(reply: &Reply, source: &Address) -> Option<Vec<ClusterNod
     Some(map)
 }
 
+/// Whether `source` names itself as the master of a slot, in its reply to `CLUSTER SLOTS`.
+pub(crate) fn claims_slot(reply: &Reply, source: &Address, slot: u16) -> bool {
+    read_map(reply, source).is_some_and(|map| Slots::of(&map).master_of(slot) == *source)
+}
+
 /// Whether a reply to `CLUSTER SLOTS` lists a node as `?`: it should announce a host name, and has none.
 pub(crate) fn has_unnamed_node(reply: &Reply) -> bool {
     let mut nodes = items(reply).iter().flat_map(|range| items(range).iter().skip(2));

@@ -5,13 +5,16 @@ use std::fmt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use leasehold_lua::{Call, Reply};
 
-use crate::backend::{Address, twice};
+use crate::backend::{Address, CLUSTER_SLOTS, claims_slot, twice};
 pub use crate::backend::{NodeList, OpenSlot};
 use crate::error::BackendError;
 use crate::session::Session;
 
 /// How many keys one step of a scan visits. That takes the server less than a millisecond.
 const KEYS_PER_STEP: &[u8] = b"1000";
+
+/// How many fields `MEMORY USAGE` measures. Its default of five would miss a few large values among small ones.
+const MEMORY_SAMPLES: &[u8] = b"10000";
 
 /// A master. `Display` prints its address.
 #[derive(Debug, Clone)]
@@ -71,6 +74,11 @@ impl Master {
         self.session.handle.core.topology.master_of(key) == self.address
     }
 
+    /// Whether it says that it owns a slot. The session may have its slot map from a node that has missed a failover.
+    pub async fn claims(&self, slot: u16) -> Result<bool, BackendError> {
+        Ok(claims_slot(&self.command(&CLUSTER_SLOTS).await?, &self.address, slot))
+    }
+
     /// Whether it owns any slot, as far as the session knows.
     pub fn has_slots(&self) -> bool {
         self.session.handle.core.topology.masters().contains(&self.address)
@@ -88,6 +96,18 @@ impl Master {
         info.lines()
             .find_map(|line| line.strip_prefix("connected_slaves:")?.parse().ok())
             .ok_or(BackendError::unexpected("INFO does not count the replicas"))
+    }
+
+    /// Its reply to `INFO memory`, unless it refuses that command.
+    pub async fn memory_info(&self) -> Result<Option<String>, BackendError> {
+        unless_refused(self.text(&[b"INFO", b"memory"]).await)
+    }
+
+    /// The number of fields in a hash and an estimate of its bytes, unless the master refuses to measure them.
+    pub async fn hash_size(&self, key: &[u8]) -> Result<Option<(u64, u64)>, BackendError> {
+        let fields = unless_refused(self.size(&[b"HLEN", key]).await)?;
+        let bytes = self.size(&[b"MEMORY", b"USAGE", key, b"SAMPLES", MEMORY_SAMPLES]).await;
+        Ok(fields.zip(unless_refused(bytes)?))
     }
 
     /// Whether it has any key of this slot.
@@ -142,6 +162,16 @@ impl Master {
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
+    async fn size(&self, words: &[&[u8]]) -> Result<u64, BackendError> {
+        match self.command(words).await? {
+            Reply::Int(size) => Ok(size.unsigned_abs()),
+            Reply::Nil => Ok(0),
+            Reply::Bytes(_) | Reply::List(_) => {
+                Err(BackendError::unexpected("the reply is no number"))
+            }
+        }
+    }
+
     async fn command(&self, words: &[&[u8]]) -> Result<Reply, BackendError> {
         let core = &self.session.handle.core;
         core.opener.check()?;
@@ -152,6 +182,14 @@ impl Master {
 impl fmt::Display for Master {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.address.fmt(f)
+    }
+}
+
+/// Only a transient failure stays an error.
+fn unless_refused<T>(reply: Result<T, BackendError>) -> Result<Option<T>, BackendError> {
+    match reply {
+        Err(error) if error.is_transient() => Err(error),
+        reply => Ok(reply.ok()),
     }
 }
 
