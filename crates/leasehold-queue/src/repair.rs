@@ -1,12 +1,13 @@
 //! Rebuilds a damaged queue from its stored jobs. `PROTOCOL.md` in `leasehold-lua` explains the steps.
 //!
 //! `steps.rs` holds the lock and sends the calls. `inventory.rs` sorts the stranded jobs, `rebuild.rs` brings them back, and
-//! `import.rs` first fetches them from another node.
+//! `import.rs` first fetches them from another node. `room.rs` checks the server's memory.
 
 mod import;
 mod inventory;
 mod rebuild;
 mod report;
+mod room;
 mod steps;
 
 use leasehold_runtime::engine::masters::Master;
@@ -24,8 +25,11 @@ impl JobQueue {
     /// seven days, so [resume](Self::resume) the queue after a success.
     ///
     /// Stranded jobs go in front of their key's other jobs, in the order of their pushes. No job that could still run is
-    /// deleted, and a healthy queue stays as it is. The repair works on a full server, and needs the permission `+hscan`. It
-    /// takes a few round trips for every hundred jobs, and calls `report` as it goes.
+    /// deleted, and a healthy queue stays as it is. The repair needs the permission `+hscan`. It takes a few round trips
+    /// for every hundred jobs, and calls `report` as it goes.
+    ///
+    /// It works on a full server that evicts nothing. **Under an `allkeys` policy, end the evictions first**, or the repair's
+    /// own writes can evict all jobs. [`RepairError::NoRoom`] doesn't always prevent that.
     ///
     /// # Not guaranteed
     /// Newer jobs may have run already. Jobs that were running or half [cleared](Self::clear) at the time of the damage can
@@ -64,6 +68,7 @@ impl JobQueue {
         node: Option<&Master>,
         report: &mut (dyn FnMut(RepairEvent<'_>) + Send),
     ) -> Result<u64, RepairError> {
+        room::check_if_damaged(self).await?;
         let (mut repair, guard) = Repair::begin(self, report).await?;
         let repairing = async {
             repair.try_scan().await?;

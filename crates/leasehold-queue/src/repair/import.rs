@@ -1,26 +1,23 @@
 //! Fetches *stray* jobs: those that a resharding has left on a node that does not own their slot.
 
 use std::collections::BTreeSet;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use leasehold_lua::Reply;
 use leasehold_lua::queue::numbers;
-use leasehold_lua::queue::repair::{JobPage, START, ScannedJob, Stray, stray, values};
+use leasehold_lua::queue::repair::{JobPage, START, Stray, stray, values};
 use leasehold_runtime::BackendError;
 use leasehold_runtime::engine::jobs;
 use leasehold_runtime::engine::masters::{Master, pattern_for};
 
-use super::inventory::Inventory;
+use super::inventory::{Identity, Inventory, identity_of};
 use super::rebuild::refill;
 use super::report::RepairError;
-use super::steps::{Repair, UNUSED_NAME, check_refusal, lock_of, needs};
+use super::room::{self, Incoming};
+use super::steps::{Repair, UNUSED_NAME, check_refusal, lock_of, needs, owner_of};
 
 const MAX_REPLICA_WAIT: Duration = Duration::from_secs(10);
-
-/// The time of a job's push, and a hash of its key and id. A repair changes numbers, so they don't identify a job.
-type Identity = (u64, u64);
 
 impl Repair<'_> {
     pub(super) async fn import(&mut self, node: &Master) -> Result<(), RepairError> {
@@ -29,19 +26,22 @@ impl Repair<'_> {
         self.check_importing(node).await?;
         needs("unlink", unlink(node, &unused_key).await)?;
         needs("scan", node.scan(&mut None, &lock_keys).await)?;
-        needs("info", self.owner().replicas().await)?;
+        needs("info", owner_of(self.queue).replicas().await)?;
         needs("wait", self.wait_for_replicas(0).await)?;
 
-        let strays = needs("hscan", self.list_strays(node).await)?;
+        let (strays, bytes) = needs("hscan", self.list_strays(node).await)?;
+        if !strays.0.is_empty() {
+            room::check(self.queue, Incoming { jobs: strays.0.len() as u64, bytes }).await?;
+        }
         let all = Vec::from_iter(strays.0.values().copied());
         let copied = self.copy(node, strays).await?;
         self.rebuild().await?;
-        if !self.missing_at_owner(all).await?.is_empty() {
+        if !self.missing_at_owner(BTreeSet::from_iter(all)).await?.is_empty() {
             return Err(RepairError::Interrupted);
         }
         // A copy that has filled a gap in its key was not stranded.
         self.restored = self.restored.max(copied);
-        let connected = self.owner().replicas().await?;
+        let connected = owner_of(self.queue).replicas().await?;
         self.wait_for_replicas(connected).await?;
         self.remove_stray_keys(node, &lock_keys).await
     }
@@ -72,7 +72,12 @@ impl Repair<'_> {
         Ok(count)
     }
 
-    async fn list_strays(&mut self, node: &Master) -> Result<Inventory<Identity>, RepairError> {
+    /// The stray jobs, and their total size.
+    async fn list_strays(
+        &mut self,
+        node: &Master,
+    ) -> Result<(Inventory<Identity>, u64), RepairError> {
+        let mut bytes = 0;
         let mut strays = Inventory::new();
         let mut cursor = Some(START.to_owned());
         while let Some(after) = cursor {
@@ -80,6 +85,7 @@ impl Repair<'_> {
             let page = JobPage::decode(&reply).map_err(BackendError::from)?;
             for job in page.jobs {
                 let identity = identity_of(&job);
+                bytes += job.bytes + job.key.len() as u64;
                 strays.insert(job.key, job.number, identity);
             }
             self.checked += page.read;
@@ -89,18 +95,11 @@ impl Repair<'_> {
         // Nobody writes there, so the count shows whether the scan has found everything.
         let reply = self.ask_stray(node, Stray::Count).await?;
         let [count] = numbers(&reply).map_err(BackendError::from)?;
-        if count == strays.0.len() as u64 { Ok(strays) } else { Err(RepairError::Interrupted) }
-    }
-
-    async fn missing_at_owner(
-        &mut self,
-        jobs: Vec<Identity>,
-    ) -> Result<BTreeSet<Identity>, RepairError> {
-        let mut missing = BTreeSet::from_iter(jobs);
-        if !missing.is_empty() {
-            self.scan(true, |job| _ = missing.remove(&identity_of(&job))).await?;
+        if count == strays.0.len() as u64 {
+            Ok((strays, bytes))
+        } else {
+            Err(RepairError::Interrupted)
         }
-        Ok(missing)
     }
 
     /// Waits until this many of the owner's replicas have all steps so far.
@@ -147,16 +146,8 @@ impl Repair<'_> {
     async fn ask_stray(&mut self, node: &Master, action: Stray<'_>) -> Result<Reply, BackendError> {
         node.ask_importing(&stray(self.queue.shared.calls.jobs_key(), action)).await
     }
-
-    fn owner(&self) -> Master {
-        Master::of(&self.queue.shared.session, self.queue.shared.calls.first_key())
-    }
 }
 
 async fn unlink(node: &Master, key: &[u8]) -> Result<Reply, BackendError> {
     node.ask_importing(&stray(key, Stray::Unlink)).await
-}
-
-fn identity_of(job: &ScannedJob) -> Identity {
-    (job.pushed_us, BuildHasherDefault::<DefaultHasher>::new().hash_one((&job.key, &job.id)))
 }

@@ -1,11 +1,21 @@
 //! The jobs that a scan has found, without their payloads. There can be millions.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::iter::from_fn;
 use std::sync::Arc;
 
+use leasehold_lua::queue::repair::ScannedJob;
+
 /// A job's key and number.
 pub(super) type Place = (Arc<str>, u64);
+
+/// The time of a job's push, and a hash of its key and id. A repair changes numbers, so they don't identify a job.
+pub(super) type Identity = (u64, u64);
+
+pub(super) fn identity_of(job: &ScannedJob) -> Identity {
+    (job.pushed_us, BuildHasherDefault::<DefaultHasher>::new().hash_one((&job.key, &job.id)))
+}
 
 /// A value for each job. The jobs of a key share its text.
 pub(super) struct Inventory<T>(pub(super) BTreeMap<Place, T>);

@@ -1,12 +1,14 @@
 //! Brings back the jobs that the queue's own master has, and corrects the indexes.
 
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use leasehold_lua::queue::numbers;
 use leasehold_lua::queue::repair::{INDEXES, Indexed, Obstacle, Pruned, Restored, START, field};
 use leasehold_runtime::{AcquireError, engine};
 
-use super::inventory::{Inventory, Place, newest_first};
+use super::inventory::{Identity, Inventory, Place, identity_of, newest_first};
 use super::report::{RepairError, RepairEvent};
 use super::steps::{MAX_JOBS_PER_STEP, PASSES, Repair};
 use crate::push::JOB_OVERHEAD_BYTES;
@@ -25,32 +27,47 @@ impl Repair<'_> {
     pub(super) async fn rebuild(&mut self) -> Result<(), RepairError> {
         // The jobs of outdated entries are stranded by the repair itself, so they don't count as brought back.
         let mut unlisted = 0;
+        let mut found = BTreeSet::new();
         for _ in 0..MAX_ROUNDS {
             let unlisted_before = unlisted;
             let totals = self.step(|steps| steps.totals(None), numbers).await?;
-            let (stranded, dead) = self.take_inventory().await?;
+            let (stranded, dead) = self.take_inventory(&mut found).await?;
             let floor = stranded.next_number().max(dead.next_number()) + stranded.0.len() as u64;
             let is_counted = self.list_dead_letters(dead, totals).await?;
             unlisted += self.restore(floor, &mut newest_first(stranded)).await?;
             if is_counted && unlisted == unlisted_before {
                 self.restored = self.restored.saturating_sub(unlisted);
                 self.index().await?;
-                return self.prune().await;
+                self.prune().await?;
+                return self.confirm(found).await;
             }
         }
         Err(RepairError::Interrupted)
     }
 
-    /// The stranded jobs with the times of their pushes, and the dead letters with their sizes.
-    async fn take_inventory(&mut self) -> Result<(Inventory<u64>, Inventory<u64>), RepairError> {
+    /// A resent step can't tell a job that it has renumbered from one that is lost. So the repair ends by looking for all
+    /// jobs that it has `found` stranded. None of them can have finished, because no run begins during the pause.
+    async fn confirm(&mut self, found: BTreeSet<Identity>) -> Result<(), RepairError> {
+        let missing = self.missing_at_owner(found).await?;
+        if missing.is_empty() { Ok(()) } else { Err(RepairError::Vanished) }
+    }
+
+    /// The stranded jobs with the times of their pushes, and the dead letters with their sizes. Adds the former to `found`.
+    async fn take_inventory(
+        &mut self,
+        found: &mut BTreeSet<Identity>,
+    ) -> Result<(Inventory<u64>, Inventory<u64>), RepairError> {
         let mut stranded = Inventory::new();
         let mut dead = Inventory::new();
         self.scan(false, |job| {
             let size = job.bytes + (job.key.len() + JOB_OVERHEAD_BYTES) as u64;
-            match job.is_dead {
-                true => dead.insert(job.key, job.number, size),
-                false => stranded.insert(job.key, job.number, job.pushed_us),
+            if job.is_dead {
+                dead.insert(job.key, job.number, size);
+            } else {
+                found.insert(identity_of(&job));
+                stranded.insert(job.key, job.number, job.pushed_us);
             }
+            ControlFlow::Continue(())
         })
         .await?;
         Ok((stranded, dead))

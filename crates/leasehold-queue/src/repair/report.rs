@@ -11,7 +11,7 @@ pub enum RepairEvent<'a> {
     Progress {
         /// How many jobs and index entries it has read so far. It reads most of them twice.
         checked: u64,
-        /// How many jobs it has brought back so far.
+        /// How many jobs it has handled so far. Only a success confirms that they are back.
         restored: u64,
     },
     /// It has moved the first job, so the pause now lasts for seven days.
@@ -56,11 +56,30 @@ pub enum RepairError {
         key: String,
     },
     /// The repair has lost its lock or some of its writes, or something other than a push keeps changing the queue.
-    #[error("a failover, an eviction or another change has interrupted the repair; {REPEAT}")]
+    /// Running jobs do that if they become dead letters, so let them end.
+    #[error(
+        "the repair was interrupted by new dead letters, a failover, an eviction or another change; let running jobs end, and {REPEAT}"
+    )]
     Interrupted,
     /// Redis was unreachable, or refused a call.
     #[error("{0}; {REPEAT}")]
     Backend(#[from] BackendError),
+    /// The server has an `allkeys` policy, and so little room that the repair could make it evict the jobs. Nothing has
+    /// changed.
+    ///
+    /// A damaged queue needs 2 MB, and 500 bytes for each stored job. Free memory counts as room, and so does all data
+    /// other than the queue's jobs. The check is skipped if the server refuses `INFO` or `MEMORY USAGE`. Under
+    /// `allkeys-random`, any eviction can hit the jobs, however much other data there is.
+    #[error(
+        "redis has so little room that a repair could evict all jobs, so nothing has changed; set maxmemory-policy to noeviction or raise maxmemory, and {REPEAT}"
+    )]
+    NoRoom,
+    /// Jobs that the repair had found stranded were evicted or deleted before it ended. A repeat restores the rest of the
+    /// queue, and may not report this loss again.
+    #[error(
+        "stranded jobs have vanished during the repair, by an eviction or a deletion; set maxmemory-policy to noeviction, and {REPEAT}"
+    )]
+    Vanished,
 }
 
 leasehold_runtime::debug_as_display!(RepairError);

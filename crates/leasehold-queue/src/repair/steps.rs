@@ -1,5 +1,7 @@
 //! One repair: its lock, its calls and its progress.
 
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use leasehold_fair_lock::{FairLockGuard, Held};
@@ -7,8 +9,10 @@ use leasehold_lua::queue::LOCK;
 use leasehold_lua::queue::repair::{INTERRUPTED, JobPage, NOT_PAUSED, START, ScannedJob, Steps};
 use leasehold_lua::{Call, DecodeError, Reply, trial};
 use leasehold_runtime::engine::Spec;
+use leasehold_runtime::engine::masters::Master;
 use leasehold_runtime::{AcquireError, BackendError, BackendErrorKind, Name, Request};
 
+use super::inventory::{Identity, identity_of};
 use super::report::{RepairError, RepairEvent};
 use crate::queue::JobQueue;
 
@@ -70,18 +74,35 @@ impl<'a> Repair<'a> {
     pub(super) async fn scan(
         &mut self,
         all: bool,
-        mut visit: impl FnMut(ScannedJob),
+        mut visit: impl FnMut(ScannedJob) -> ControlFlow<()>,
     ) -> Result<(), RepairError> {
         let mut cursor = START.to_owned();
         let mut passes = 0;
         while passes < PASSES {
             let page = self.step(|steps| steps.scan(&cursor, all), JobPage::decode).await?;
-            page.jobs.into_iter().for_each(&mut visit);
             self.checked += page.read;
+            if page.jobs.into_iter().try_for_each(&mut visit).is_break() {
+                break;
+            }
             cursor = page.cursor;
             passes += u32::from(cursor == START);
         }
         Ok(())
+    }
+
+    /// Those of the `jobs` that the queue's own master doesn't store.
+    pub(super) async fn missing_at_owner(
+        &mut self,
+        mut jobs: BTreeSet<Identity>,
+    ) -> Result<BTreeSet<Identity>, RepairError> {
+        if !jobs.is_empty() {
+            self.scan(true, |job| {
+                jobs.remove(&identity_of(&job));
+                if jobs.is_empty() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            })
+            .await?;
+        }
+        Ok(jobs)
     }
 
     pub(super) fn report_progress(&mut self) {
@@ -115,6 +136,10 @@ pub(super) fn lock_of(queue: &JobQueue, name: &[u8]) -> Result<Spec, AcquireErro
     let shared = &queue.shared;
     let name = Name::in_group(shared.name.as_bytes(), name);
     Ok(Spec::new(&LOCK, shared.session.prefix(), name, shared.lock.clone())?)
+}
+
+pub(super) fn owner_of(queue: &JobQueue) -> Master {
+    Master::of(&queue.shared.session, queue.shared.calls.first_key())
 }
 
 pub(super) fn check_refusal(reply: &Reply) -> Result<(), RepairError> {

@@ -287,3 +287,75 @@ fn loss_of_a_single_field_is_recounted() {
         });
     }
 }
+
+/// The third step finds the jobs, the sixth to eighth restore them, and the thirteenth prunes the last index.
+#[test]
+fn repair_fails_if_stranded_jobs_vanish() {
+    for (evicted_after, is_resent) in (3..=13).flat_map(|step| [(step, false), (step, true)]) {
+        play(async move |scene| {
+            scene.push(&many(300)).await;
+            scene.lose("");
+            scene.queue.pause(HOUR).await.unwrap();
+            let mut step = 0;
+            let evict = |event: RepairEvent<'_>| {
+                if matches!(event, RepairEvent::Progress { .. }) {
+                    step += 1;
+                    if step == evicted_after {
+                        scene.lose(":jobs");
+                    }
+                    if step == evicted_after && is_resent {
+                        scene.server.lose_reply("test", Loss::Break);
+                    }
+                }
+            };
+            let error = scene.queue.repair(evict).await.unwrap_err();
+            assert!(error.to_string().contains("vanished"), "{evicted_after}: {error}");
+            assert_eq!(scene.recover().await.0, 0);
+            scene.assert_empty();
+        });
+    }
+}
+
+/// One running job is stranded, and another is in the way of a stranded one.
+#[test]
+fn jobs_that_finish_during_a_repair_are_no_loss() {
+    play(async |scene| {
+        scene.push("a1…").await;
+        scene.worker(4, obey).await;
+        sleep(SECOND).await;
+        scene.queue.pause(HOUR).await.unwrap();
+        scene.push("b1").await;
+        scene.lose("");
+        sleep(MS).await;
+        scene.push("b2…").await;
+        scene.queue.resume().await.unwrap();
+        assert_eq!(scene.begun_after(10 * SECOND).await, "a1… b2…");
+        assert_eq!(scene.recover().await, (2, r#"PauseExtended Waiting("b")"#.into()));
+    });
+}
+
+#[test]
+fn error_names_new_dead_letters() {
+    play_with(QueueOptions::default().dead_letters(), async |scene| {
+        for key in 0..100 {
+            scene.queue.push(&key.to_string(), "").await.unwrap();
+        }
+        let start = Instant::now() + SECOND;
+        let die = async move |job: Delivery| {
+            tokio::time::sleep_until(start + job.key().parse::<u32>()? * 10 * MS).await;
+            Err(Failure::permanent("never"))
+        };
+        // Each step of the repair outlasts the time between two failures.
+        for connection in scene.server.connections() {
+            scene.server.delay(connection, 10 * MS);
+        }
+        scene.worker(100, die).await;
+        sleep(SECOND).await;
+        scene.queue.pause(HOUR).await.unwrap();
+        let error = scene.queue.repair(|_| {}).await.unwrap_err();
+        assert!(matches!(error, RepairError::Interrupted));
+        assert!(error.to_string().contains("new dead letters"), "{error}");
+        sleep(SECOND).await;
+        assert_eq!(scene.recover().await.0, 0);
+    });
+}

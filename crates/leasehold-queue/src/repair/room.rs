@@ -1,0 +1,56 @@
+//! Refuses a repair whose own writes could make Redis evict the jobs. All payloads share one key, so they would go together.
+
+use leasehold_runtime::BackendErrorKind;
+
+use super::report::RepairError;
+use super::steps::owner_of;
+use crate::queue::JobQueue;
+
+/// For the indexes, the scripts and the replies. Both numbers are fitted to repairs under `allkeys-lru` and `allkeys-lfu`.
+/// No number is safe under `allkeys-random`.
+const BASE_ROOM_BYTES: u64 = 2_000_000;
+const ROOM_BYTES_PER_JOB: u64 = 500;
+
+/// The jobs that a repair fetches from another node.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Incoming {
+    pub(super) jobs: u64,
+    pub(super) bytes: u64,
+}
+
+/// The repair of a healthy queue adds nothing to its indexes.
+pub(super) async fn check_if_damaged(queue: &JobQueue) -> Result<(), RepairError> {
+    match queue.status().await {
+        Ok(status) if status.is_damaged => check(queue, Incoming::default()).await,
+        // The next check names a missing permission.
+        Err(error) if error.kind() != BackendErrorKind::NoPermission => Err(error.into()),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// Room is the free memory, and all data that Redis can evict instead of `:jobs`. A server that hides its numbers passes.
+pub(super) async fn check(queue: &JobQueue, incoming: Incoming) -> Result<(), RepairError> {
+    let owner = owner_of(queue);
+    let Some(capacity) = owner.memory_info().await?.as_deref().and_then(capacity) else {
+        return Ok(());
+    };
+    let Some((jobs, bytes)) = owner.hash_size(queue.shared.calls.jobs_key()).await? else {
+        return Ok(());
+    };
+    let room = capacity.saturating_sub(bytes);
+    let needed = BASE_ROOM_BYTES + ROOM_BYTES_PER_JOB * (jobs + incoming.jobs) + incoming.bytes;
+    if room < needed { Err(RepairError::NoRoom) } else { Ok(()) }
+}
+
+/// How many bytes of data fit into a server, if its `INFO` shows that it can evict jobs.
+fn capacity(info: &str) -> Option<u64> {
+    let text = |name: &str| info.lines().find_map(|it| it.strip_prefix(name)?.strip_prefix(':'));
+    let number = |name: &str| text(name)?.parse::<u64>().ok();
+    let limit = number("maxmemory")?;
+    if limit == 0 || !text("maxmemory_policy")?.starts_with("allkeys") {
+        return None;
+    }
+    let exempt = number("mem_not_counted_for_evict").unwrap_or(0);
+    let overhead = number("used_memory_overhead")?.saturating_sub(exempt);
+    Some(limit.saturating_sub(overhead))
+}
