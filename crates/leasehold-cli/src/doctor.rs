@@ -1,6 +1,5 @@
 //! `doctor`: checks whether the Redis server is suitable for locks, and prints the findings.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
@@ -13,13 +12,17 @@ use tokio::time::timeout;
 use crate::connect::Connection;
 use crate::failure::Failure;
 use crate::report::{Output, table};
-use crate::resharding::{Stray, find_queues, open_slot_text};
+use crate::resharding::{FoundQueues, Stray, find_queues, open_slot_text};
 
 /// The exit code if locks do not work on this server.
 const UNFIT: u8 = 1;
 
 /// The search for stray keys reads every key, and a large cluster must not make `doctor` take minutes.
 const MAX_SCAN_TIME: Duration = Duration::from_secs(5);
+
+/// Newer servers hide the keys of a slot that they neither own nor import.
+const NOTHING_VISIBLE: &str = "no slot is open, and no keys of a job queue are visible on the wrong node; Redis can hide such \
+    keys, so after an abandoned move, see \"Moving a job queue\" in the guide";
 
 #[derive(Args)]
 pub(crate) struct Doctor {
@@ -68,7 +71,7 @@ async fn check_slots(session: &Session) -> Vec<FindingRow> {
         Err(error) => vec![("note", format!("unknown: {error}"))],
     };
     if found.is_empty() {
-        found.push(("good", "no slot is open, and no job queue has keys on the wrong node".into()));
+        found.push(("good", NOTHING_VISIBLE.into()));
     }
     let row = |(severity, text): (&str, String)| FindingRow {
         severity: severity.into(),
@@ -81,7 +84,7 @@ async fn check_slots(session: &Session) -> Vec<FindingRow> {
 /// Returns the severity and the text of each finding.
 async fn check_master(session: &Session, master: &Master) -> Vec<(&'static str, String)> {
     let unknown = |what: String| ("note", format!("{master}: unknown: {what}"));
-    let mut queues = BTreeSet::new();
+    let mut queues = FoundQueues::new();
     let searching = timeout(MAX_SCAN_TIME, find_queues(session, master, &mut queues));
     let (list, searched) = tokio::join!(master.node_list(), searching);
     let mut found = match list {
@@ -90,8 +93,8 @@ async fn check_master(session: &Session, master: &Master) -> Vec<(&'static str, 
         }
         Err(error) => vec![unknown(format!("open slots, because CLUSTER NODES fails: {error}"))],
     };
-    let strays = queues.iter().filter_map(|queue| Stray::of(session, master, queue));
-    found.extend(strays.map(|stray| ("warning", stray.to_string())));
+    let strays = Stray::among(session, master, &queues).await;
+    found.extend(strays.iter().map(|stray| ("warning", stray.to_string())));
     let why = match searched {
         Ok(Ok(())) => return found,
         Ok(Err(error)) => format!("SCAN fails: {error}"),

@@ -106,18 +106,30 @@ async fn pause(queue: &JobQueue, target: &Target, duration: Duration) -> Result<
     }
     let status = queue.status().await?;
     if status.jobs == 0 && !status.is_damaged && read_name(&target.queue).is_none() {
-        say(format!("{:?} is paused, but has no jobs; check its name", target.queue));
+        say(format!(
+            "{:?} is paused, but has no jobs; check its name, and if it is partitioned, pause each name that \
+             `job-queue partitions` prints",
+            target.queue
+        ));
     }
     target.print_status(queue).await
 }
 
 async fn resume(queue: &JobQueue, target: &Target) -> Result<u8, Failure> {
-    let is_paused = queue.status().await?.resumes_in.is_some();
+    let status = queue.status().await?;
+    let is_paused = status.resumes_in.is_some();
     if is_paused {
         queue.resume().await?;
     } else {
         say(format!("{:?} is not paused", target.queue));
         target.hint_if_empty(queue).await;
+    }
+    if status.is_damaged {
+        say(format!(
+            "{:?} counts as damaged; after a successful repair, that ends when workers have skipped its lost jobs; \
+             otherwise pause and repair it now, or its jobs can run out of order",
+            target.queue
+        ));
     }
     target.print_status(queue).await?;
     Ok(if is_paused { 0 } else { NOTHING_DONE })

@@ -1,6 +1,6 @@
 //! Finds what an interrupted resharding leaves behind: open slots, and *stray* keys on a node that does not own their slot.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +14,34 @@ use leasehold_runtime::engine::masters::{Master, OpenSlot, pattern_for, slot_of}
 use serde::Serialize;
 use tokio::time::timeout;
 
+use crate::failure::is_permanent;
 use crate::messages::say;
 use crate::spelling::quoted;
 
 /// A command about one queue waits this long for masters that should have nothing to do with it.
 const OTHER_MASTER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The queues that have any key at a master, by name.
+pub(crate) type FoundQueues = BTreeMap<String, Usage>;
+
+/// What the keys of a queue show. The greatest value among them counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Usage {
+    /// Known IDs or a pause, which can outlast all use of the queue.
+    Leftovers,
+    IdleWorkers,
+    /// Jobs, dead letters or their indexes.
+    Jobs,
+}
+
+/// When to say that a search for stray keys was incomplete.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Warn {
+    Never,
+    /// Not if the user may not search at all, which would repeat in every run.
+    UnlessRefused,
+    Always,
+}
 
 /// A master that has keys of a queue, and does not own their slot.
 #[derive(Serialize)]
@@ -29,8 +52,24 @@ pub(crate) struct Stray {
 }
 
 impl Stray {
-    /// `None` if the master that has keys of this queue owns them.
-    pub(crate) fn of(session: &Session, master: &Master, queue: &str) -> Option<Self> {
+    /// Those of the `queues` with keys at this master whose slots it doesn't own.
+    pub(crate) async fn among(
+        session: &Session,
+        master: &Master,
+        queues: &FoundQueues,
+    ) -> Vec<Self> {
+        let suspected = queues.keys().filter_map(|queue| Self::suspect(session, master, queue));
+        join_all(suspected.map(|it| it.confirm(master))).await.into_iter().flatten().collect()
+    }
+
+    /// A node that imports a slot can miss a failover of its owner, and the session may have its slot map from that node.
+    async fn confirm(self, master: &Master) -> Option<Self> {
+        let is_owner = master.claims(self.slot).await.unwrap_or(false);
+        (!is_owner).then_some(self)
+    }
+
+    /// `None` if the master owns the queue's slot, according to the session's slot map.
+    fn suspect(session: &Session, master: &Master, queue: &str) -> Option<Self> {
         let key = first_key(session, queue);
         let slot = slot_of(session, &key).filter(|_| !master.owns(&key))?;
         Some(Self { queue: queue.into(), node: master.to_string(), slot })
@@ -68,24 +107,30 @@ pub(crate) fn first_key(session: &Session, queue: &str) -> Arc<[u8]> {
     Calls::new(session.prefix(), queue.as_bytes()).first_key().clone()
 }
 
-/// Adds the queues that have jobs, their indexes or stray keys at a master. It scans all keys there.
+/// Adds the queues that have keys at a master. It scans all keys there.
 pub(crate) async fn find_queues(
     session: &Session,
     master: &Master,
-    names: &mut BTreeSet<String>,
+    queues: &mut FoundQueues,
 ) -> Result<(), BackendError> {
     let prefix = session.prefix();
     let pattern = pattern_for(&[prefix, format!("{LAYOUT}:{KIND}:").as_bytes()].concat());
-    let name_of = |key: &Vec<u8>| {
+    let read_key = |key: &Vec<u8>| {
         let (first_key, suffix) = key.split_at(key.iter().position(|byte| *byte == b'}')? + 1);
-        let expires = matches!(suffix, b":seen" | b":idle" | b":pause");
-        let found =
-            FoundName::read(prefix, first_key).filter(|_| !(expires && master.owns(key)))?;
-        Some(String::from_utf8_lossy(&found.name).into_owned())
+        let usage = match suffix {
+            b":seen" | b":pause" => Usage::Leftovers,
+            b":idle" => Usage::IdleWorkers,
+            _ => Usage::Jobs,
+        };
+        let found = FoundName::read(prefix, first_key)?;
+        Some((String::from_utf8_lossy(&found.name).into_owned(), usage))
     };
     let mut cursor = None;
     loop {
-        names.extend(master.scan(&mut cursor, &pattern).await?.iter().filter_map(name_of));
+        for (name, usage) in master.scan(&mut cursor, &pattern).await?.iter().filter_map(read_key) {
+            let greatest = queues.entry(name).or_insert(usage);
+            *greatest = usage.max(*greatest);
+        }
         if cursor.is_none() {
             return Ok(());
         }
@@ -93,26 +138,31 @@ pub(crate) async fn find_queues(
 }
 
 /// The stray keys of one queue, as far as the masters answer. It scans only those that have keys in the queue's slot.
-/// Unless it `is_quiet`, it says if the search was incomplete.
-pub(crate) async fn strays_of(session: &Session, queue: &str, is_quiet: bool) -> Vec<Stray> {
+pub(crate) async fn strays_of(session: &Session, queue: &str, warn: Warn) -> Vec<Stray> {
     if slot_of(session, b"").is_none() {
         return Vec::new();
     }
     let search = async |master: &Master| {
-        let Some(stray) = Stray::of(session, master, queue) else { return Ok(None) };
+        let Some(stray) = Stray::suspect(session, master, queue) else { return Ok(None) };
         let failed = |error: BackendError| format!("{master}: {error}");
-        let mut names = BTreeSet::new();
+        let mut queues = FoundQueues::new();
         let has_keys = timeout(OTHER_MASTER_TIMEOUT, master.has_keys_in(stray.slot)).await;
-        if has_keys.map_err(|_| format!("{master} is slow"))?.map_err(failed)? {
-            find_queues(session, master, &mut names).await.map_err(failed)?;
+        match has_keys.map_err(|_| format!("{master} is slow"))? {
+            Ok(true) => find_queues(session, master, &mut queues).await.map_err(failed)?,
+            Err(error) if warn == Warn::Always || !is_permanent(&error) => {
+                return Err(failed(error));
+            }
+            Ok(false) | Err(_) => {}
         }
-        Ok(names.contains(queue).then_some(stray))
+        Ok(if queues.contains_key(queue) { stray.confirm(master).await } else { None })
     };
     let found = match Master::all(session).await {
         Ok(masters) => join_all(masters.iter().map(search)).await,
         Err(error) => vec![Err(error.to_string())],
     };
-    if !is_quiet && let Some(why) = found.iter().find_map(|it| it.as_ref().err()) {
+    if warn != Warn::Never
+        && let Some(why) = found.iter().find_map(|it| it.as_ref().err())
+    {
         say(format!("the search for keys on the wrong node is incomplete: {why}"));
     }
     found.into_iter().flatten().flatten().collect()

@@ -57,10 +57,10 @@ pub(super) fn warn_of_wrong_partition(name: &str, key: &str) {
     }
 }
 
-/// Gets the names of all stored queues.
-pub(super) fn warn_of_mixed_counts(stored: &BTreeSet<String>) {
+/// Gets the names of all queues that have jobs or idle workers.
+pub(super) fn warn_of_mixed_counts<'a>(in_use: impl Iterator<Item = &'a String>) {
     let mut counts = BTreeMap::<&str, BTreeSet<String>>::new();
-    for name in stored {
+    for name in in_use {
         let (queue, form) = match read_name(name) {
             Some((queue, count)) => (queue, format!("with {count} partitions")),
             None => (&**name, "without partitions".into()),
@@ -70,8 +70,8 @@ pub(super) fn warn_of_mixed_counts(stored: &BTreeSet<String>) {
     for (queue, forms) in counts.into_iter().filter(|(_, forms)| forms.len() > 1) {
         let forms = Vec::from_iter(forms).join(" and ");
         say(format!(
-            "the queue {queue:?} is stored {forms}; a key's jobs can run out of order, unless you are changing the \
-             count and the new partitions are paused"
+            "the queue {queue:?} is in use {forms}; a key's jobs can run out of order, unless you are changing the \
+             count by the guide's steps"
         ));
     }
 }

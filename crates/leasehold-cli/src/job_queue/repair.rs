@@ -4,8 +4,8 @@ use std::io::{Write, stderr};
 use std::time::Duration;
 
 use clap::Args;
-use leasehold::Session;
 use leasehold::queue::{RepairError, RepairEvent};
+use leasehold::{BackendError, Session};
 use leasehold_lua::queue::repair::{Stray, stray};
 use leasehold_runtime::engine::masters::{Master, OpenSlot, slot_of};
 use serde::Serialize;
@@ -14,7 +14,7 @@ use super::target::{Target, count_jobs};
 use crate::failure::{BUSY, Failure, UNAVAILABLE};
 use crate::messages::say;
 use crate::release::NOTHING_DONE;
-use crate::resharding::{first_key, open_slot_text, strays_of};
+use crate::resharding::{Warn, first_key, open_slot_text, strays_of};
 use crate::signals::Signals;
 use crate::times::uptime;
 
@@ -74,7 +74,7 @@ impl Repair {
             }
         };
         repaired.damaged = queue.status().await?.is_damaged;
-        let strays = strays_of(session, &target.queue, false).await;
+        let strays = strays_of(session, &target.queue, Warn::Always).await;
         strays.iter().for_each(say);
         // The damage may be going on. Otherwise a repeat finds nothing.
         let needs_repeat = repaired.damaged && repaired.changed > 0;
@@ -99,7 +99,7 @@ impl Repaired {
                 if uptime() >= *shown_at + PROGRESS_INTERVAL =>
             {
                 *shown_at = uptime();
-                format!("checked {checked} items, and brought back {}", count_jobs(restored))
+                format!("checked {checked} items, and handled {}", count_jobs(restored))
             }
             RepairEvent::PauseExtended => {
                 "jobs have moved, so the pause now lasts for seven days; resume only after a repair has succeeded".into()
@@ -125,17 +125,21 @@ async fn importing_node(session: &Session, queue: &str, address: &str) -> Result
     let mut others = Master::all(session).await?;
     others.retain(|master| !master.owns(&key));
     let owner = Master::of(session, &key);
-    let at_owner = owner.node_list().await?;
     let Some(node) = others.iter().find(|master| master.to_string() == address) else {
+        owner.node_list().await?; // Without that permission, the masters without slots are missing.
         let others = Vec::from_iter(others.iter().map(Master::to_string)).join(", ");
         return Err(Failure::usage(format!(
             "--from needs a master of this cluster other than {owner}, which owns the slot {slot}: one of {others}"
         )));
     };
+    // The node comes first: if it has missed a failover, the session may take a dead master for the owner.
+    let is_importing = node.is_importing(&stray(&key, Stray::Count)).await;
+    let is_importing = is_importing.map_err(|error| explain_refusal(node, slot, error))?;
+    let at_owner = owner.node_list().await?;
     if at_owner.open_slots.contains(&OpenSlot::Migrating(slot)) {
         return Err(Failure::new(NOTHING_DONE, open_slot_text(&owner, OpenSlot::Migrating(slot))));
     }
-    if !node.is_importing(&stray(&key, Stray::Count)).await? {
+    if !is_importing {
         let text = format!(
             "{node} shows its keys only while it imports their slot; send it this command, and repeat the repair: \
              CLUSTER SETSLOT {slot} IMPORTING {}",
@@ -146,10 +150,21 @@ async fn importing_node(session: &Session, queue: &str, address: &str) -> Result
     Ok(node.clone())
 }
 
+fn explain_refusal(node: &Master, slot: u16, error: BackendError) -> Failure {
+    if !error.to_string().contains("CLUSTERDOWN") {
+        return error.into();
+    }
+    let text = format!(
+        "{node}: {error}; if the other masters work, this node has missed a failover of the owner of the slot {slot}; \
+         don't restart it, but send it the new owner as in \"Moving a job queue\" in the guide, and repeat the repair"
+    );
+    Failure::new(UNAVAILABLE, text)
+}
+
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are about the server")]
 fn failure_of(error: RepairError) -> Failure {
     let code = match error {
-        RepairError::NotPaused => NOTHING_DONE,
+        RepairError::NotPaused | RepairError::NoRoom => NOTHING_DONE,
         RepairError::Busy | RepairError::StillRunning { .. } => BUSY,
         _ => UNAVAILABLE,
     };

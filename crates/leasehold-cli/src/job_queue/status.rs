@@ -14,7 +14,9 @@ use super::target::Target;
 use crate::failure::{Failure, UNAVAILABLE};
 use crate::messages::say;
 use crate::report::Output;
-use crate::resharding::{Stray, explain_standstill, find_queues, strays_of};
+use crate::resharding::{
+    FoundQueues, Stray, Usage, Warn, explain_standstill, find_queues, strays_of,
+};
 
 /// Queues that don't answer time out side by side.
 const MAX_CALLS_IN_FLIGHT: usize = 64;
@@ -29,7 +31,8 @@ struct Report {
 pub(super) async fn of_one(session: &Session, target: &Target) -> Result<u8, Failure> {
     let queue = target.open(session)?;
     let row = read(session, &target.queue).await?;
-    let strays = strays_of(session, &target.queue, target.output.is_json()).await;
+    let warn = if target.output.is_json() { Warn::Never } else { Warn::UnlessRefused };
+    let strays = strays_of(session, &target.queue, warn).await;
     if strays.is_empty() {
         target.hint_if_empty(&queue).await;
     }
@@ -39,11 +42,12 @@ pub(super) async fn of_one(session: &Session, target: &Target) -> Result<u8, Fai
 pub(super) async fn of_all(session: &Session, output: &Output) -> Result<u8, Failure> {
     let masters = Master::all(session).await?;
     let search = async |master| {
-        let mut names = BTreeSet::new();
-        let searched = find_queues(session, master, &mut names).await;
-        (master, names, searched)
+        let mut found = FoundQueues::new();
+        let searched = find_queues(session, master, &mut found).await;
+        (master, found, searched)
     };
     let mut names = BTreeSet::new();
+    let mut idle = BTreeSet::new();
     let mut strays = Vec::new();
     let mut is_complete = true;
     for (master, found, searched) in join_all(masters.iter().map(search)).await {
@@ -51,10 +55,17 @@ pub(super) async fn of_all(session: &Session, output: &Output) -> Result<u8, Fai
             say(format!("the queues of {master} are not listed: {error}"));
             is_complete &= !master.has_slots();
         }
-        strays.extend(found.iter().filter_map(|name| Stray::of(session, master, name)));
-        names.extend(found);
+        strays.extend(Stray::among(session, master, &found).await);
+        for (name, usage) in found {
+            match usage {
+                Usage::Jobs => names.insert(name),
+                Usage::IdleWorkers => idle.insert(name),
+                Usage::Leftovers => continue,
+            };
+        }
     }
-    warn_of_mixed_counts(&names);
+    names.extend(strays.iter().map(|stray| stray.queue.clone()));
+    warn_of_mixed_counts(names.union(&idle));
     let mut queues = Vec::new();
     let reads = stream::iter(&names).map(async |name| (name, read(session, name).await));
     let mut reads = reads.buffered(MAX_CALLS_IN_FLIGHT);
