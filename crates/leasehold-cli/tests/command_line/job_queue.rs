@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use leasehold::queue::Failure;
-use leasehold::{JobQueue, QueueOptions};
+use leasehold::{JobQueue, PartitionedQueue, QueueOptions};
 use leasehold_tests::scene::{run_command, session};
 use leasehold_tests::{Server, eventually};
 use serde_json::{Value, json};
@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use crate::ended;
 use crate::operators::document;
 use crate::running::PATIENCE;
+use crate::snippets::sh;
 
 /// A queue with two jobs in each key, which have failed as far as they could run.
 pub(crate) async fn fail(server: &Server, options: QueueOptions, keys: &[&str], payload: &[u8]) {
@@ -310,4 +311,42 @@ async fn status_finds_a_queue_with_only_its_payloads() {
         let (code, table) = run(&server, line);
         assert!(code == 0 && table.ends_with(" yes\n"), "{table}");
     }
+}
+
+#[tokio::test]
+async fn status_warns_of_two_counts_in_empty_queues() {
+    let server = Server::start();
+    let session = session(&server.url()).await;
+    let [one, two] = [1, 2].map(|count| PartitionedQueue::new(&session, "q", count).unwrap());
+    let status = async || sh(&server.url(), "leasehold job-queue status -o json").await;
+    let is_idle = async |partitions| {
+        server.keys().await.iter().filter(|key| key.ends_with(b":idle")).count() == partitions
+    };
+    let steps = async {
+        two.partition("a").pause(PATIENCE).await.unwrap();
+        eventually(PATIENCE, "one worker is idle", async || is_idle(1).await).await;
+        let (code, out, said) = status().await;
+        assert_eq!((code, &*said), (0, ""), "a pause alone is no use of a queue");
+        let check = async {
+            eventually(PATIENCE, "both workers are idle", async || is_idle(3).await).await;
+            status().await
+        };
+        tokio::select! {
+            _ = two.work(2, async |_| Ok(())) => panic!("the session is open"),
+            mixed = check => assert!(mixed.0 == 0 && mixed.1 == out && mixed.2.contains("out of order"), "{mixed:?}"),
+        }
+    };
+    tokio::select! {
+        _ = one.work(2, async |_| Ok(())) => panic!("the session is open"),
+        () = Box::pin(steps) => {}
+    }
+}
+
+#[tokio::test]
+async fn pause_of_a_base_name_hints_at_partitions() {
+    let server = Server::start();
+    let queue = PartitionedQueue::new(&session(&server.url()).await, "q", 2).unwrap();
+    queue.push("a", "").await.unwrap();
+    let (code, _, said) = ended(&server, &["job-queue", "pause", "q", "1h"]);
+    assert!(code == 0 && said.contains("job-queue partitions"), "{said}");
 }

@@ -9,6 +9,7 @@ use leasehold_tests::scene::{run_command, session};
 use leasehold_tests::{Server, eventually};
 use serde_json::Value;
 
+use crate::resharding::{ABANDON, CLOSE, FINISH, NAME_OWNER, REOPEN};
 use crate::running::PATIENCE;
 use crate::snippets::{page, sh, snippet, snippets, succeeds};
 
@@ -46,8 +47,8 @@ fn every_snippet_is_known_to_a_test() {
         ("job_queues", &[][..]),
         ("queue_recipes", &[]),
         ("queue_servers", &[]),
-        ("queue_moves", &["MIGRATE", "--from", "STABLE"]),
         ("queue_partitions", &["10m", "7d", "dead_letters", "waiting.txt"]),
+        ("queue_moves", &[FINISH, REOPEN, ABANDON, "--from", NAME_OWNER, CLOSE]),
         (
             "queue_repair",
             &[

@@ -4,11 +4,12 @@ use std::process::Stdio;
 
 use leasehold::{JobQueue, QueueOptions};
 use leasehold_tests::scene::{run_command, session};
-use leasehold_tests::{Server, eventually};
+use leasehold_tests::{Server, acl, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
 use crate::job_queue::{fail, read, run};
+use crate::resharding::ask;
 use crate::running::PATIENCE;
 use crate::snippets::{sh, snippet};
 use crate::{ended, leasehold};
@@ -79,4 +80,78 @@ async fn stopped_repair_says_so_and_frees_its_lock() {
     assert_eq!([&first()["state"], &first()["abandoned"]], [&json!("running"), &json!(true)]);
     assert!(run(&server, "keys q").1.contains("running (abandoned)"));
     assert_eq!(run(&server, "repair q"), (0, "brought back 1 job\n".into()));
+}
+
+/// Leaves 500 KB free. A healthy repair comes first, so that Redis has loaded most scripts.
+fn limit_memory(server: &Server, policy: &str) {
+    assert_eq!(
+        ["pause q 1h", "pause other 1h", "repair other"].map(|it| run(server, it).0),
+        [0; 3]
+    );
+    let info: redis::InfoDict = ask(server, ("INFO", "memory"));
+    let used: u64 = info.get("used_memory").expect("a number");
+    ask::<()>(server, ("CONFIG", "SET", "maxmemory", used + 500_000));
+    ask::<()>(server, ("CONFIG", "SET", "maxmemory-policy", policy));
+}
+
+#[tokio::test]
+async fn full_server_refuses_a_repair_until_evictions_end() {
+    for remedy in [
+        ("maxmemory-policy", "noeviction"),
+        ("maxmemory-policy", "volatile-lru"),
+        ("maxmemory", "8mb"),
+        ("maxmemory", "0"),
+    ] {
+        let server = Server::start();
+        strand(&server, "q", 20).await;
+        limit_memory(&server, "allkeys-lru");
+        server.reset_stats().await;
+        let (code, _, said) = ended(&server, &["job-queue", "repair", "q"]);
+        assert!(code == 1 && said.contains("noeviction"), "{said}");
+        assert_eq!(server.command_calls().await.of(&["hset", "zadd"]), 0);
+        assert_eq!(run(&server, "repair other").0, 0, "a healthy queue needs no room");
+        ask::<()>(&server, ("CONFIG", "SET", remedy));
+        assert_eq!(run(&server, "repair q"), (0, "brought back 20 jobs\n".into()));
+    }
+}
+
+#[tokio::test]
+async fn cache_counts_as_room_but_jobs_do_not() {
+    let server = Server::start();
+    let queue = strand(&server, "q", 20).await;
+    for _ in 0..40 {
+        queue.push("b", vec![0; 100_000]).await.unwrap();
+    }
+    limit_memory(&server, "allkeys-lfu");
+    assert_eq!(run(&server, "repair q").0, 1);
+    ask::<()>(&server, ("CONFIG", "SET", "maxmemory", 0));
+    ask::<()>(&server, ("SETRANGE", "cache", 4_000_000, "x"));
+    limit_memory(&server, "allkeys-lfu");
+    assert_eq!(run(&server, "repair q"), (0, "brought back 20 jobs\n".into()));
+}
+
+#[tokio::test]
+async fn room_is_checked_only_with_both_permissions() {
+    for (rules, expected) in [("+info +memory|usage", 1), ("+info", 0), ("+memory|usage", 0)] {
+        let server = Server::start();
+        strand(&server, "q", 20).await;
+        acl::user(&server, "app", "").await;
+        for rule in rules.split(' ').chain(["+hscan"]) {
+            acl::change(&server, "app", rule).await;
+        }
+        limit_memory(&server, "allkeys-lru");
+        let (code, _, said) = sh(&acl::url(&server, "app"), "leasehold job-queue repair q").await;
+        assert_eq!(code, expected, "{rules}: {said}");
+    }
+}
+
+#[tokio::test]
+async fn resume_warns_only_of_a_damaged_queue() {
+    let server = Server::start();
+    strand(&server, "q", 1).await;
+    run(&server, "pause q 1h");
+    let (code, _, said) = ended(&server, &["job-queue", "resume", "q"]);
+    assert!(code == 0 && said.contains("counts as damaged"), "{said}");
+    assert_eq!(["pause q 1h", "repair q"].map(|it| run(&server, it).0), [0; 2]);
+    assert_eq!(ended(&server, &["job-queue", "resume", "q"]).2, "");
 }

@@ -1,5 +1,7 @@
 //! A job queue whose hash slot was left half moved, or whose keys are on the wrong node.
 
+mod rescues;
+
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::join_all;
@@ -7,6 +9,7 @@ use leasehold::queue::Delivery;
 use leasehold::{JobQueue, Session};
 use leasehold_tests::job_queue::LASTING_KEYS;
 use leasehold_tests::topology::Cluster;
+use leasehold_tests::units::HOUR;
 use leasehold_tests::{Server, acl, eventually};
 use redis::{FromRedisValue, ToRedisArgs};
 use serde_json::{Value, json};
@@ -17,7 +20,14 @@ use crate::snippets::{page, sh, snippet, succeeds};
 const MAIN: &str = "lh1:queue:{webhooks}";
 const KEYS: u32 = 60;
 
-fn ask<T: FromRedisValue>(server: &Server, words: impl ToRedisArgs) -> T {
+/// Each of these identifies a snippet of the guide.
+pub(crate) const FINISH: &str = "MIGRATE";
+pub(crate) const REOPEN: &str = "IMPORTING";
+pub(crate) const ABANDON: &str = r#""$SOURCE" CLUSTER SETSLOT "$SLOT" STABLE"#;
+pub(crate) const NAME_OWNER: &str = "$OWNER";
+pub(crate) const CLOSE: &str = "--cluster check";
+
+pub(crate) fn ask<T: FromRedisValue>(server: &Server, words: impl ToRedisArgs) -> T {
     redis::Cmd::new().arg(words).query(&mut server.client()).expect("a reply")
 }
 
@@ -141,9 +151,10 @@ async fn half_moved_slot_is_named_and_finished_under_traffic() {
         let (code, _, said) = scene.leasehold(&format!("job-queue {line}")).await;
         assert!(code == expected && said.contains(&open), "{said}");
     }
-    tokio::join!(scene.push(5..7), scene.follow_guide("MIGRATE"));
+    tokio::join!(scene.push(5..7), scene.follow_guide(FINISH));
     scene.assert_runs(&[0, 1, 2, 3, 4, 5, 6]).await;
-    assert!(scene.leasehold("doctor").await.1.contains("no slot is open"));
+    let (_, out, _) = scene.leasehold("doctor").await;
+    assert!(out.contains("no slot is open") && out.contains("Redis can hide"), "{out}");
 }
 
 #[tokio::test]
@@ -171,7 +182,7 @@ async fn stranded_queue_is_named_and_runs_once() {
     assert!(scene.follow_guide("--from").await.contains("brought back 300 jobs"));
     scene.assert_runs(&[0, 1, 2, 3, 4]).await;
     assert!(scene.follow_guide("--from").await.contains("brought back 0 jobs"));
-    scene.follow_guide("STABLE").await;
+    scene.follow_guide(CLOSE).await;
     succeeds("", &fix).await;
     scene.assert_runs(&[]).await;
 }
@@ -196,7 +207,7 @@ async fn jobs_are_fetched_from_a_former_owner() {
     scene.cluster.wait_until_stable().await;
     let (_, out, _) = scene.leasehold("doctor").await;
     assert!(out.contains("has keys on") && !out.contains("is migrating"), "{out}");
-    for step in ["--from", "STABLE"] {
+    for step in ["--from", CLOSE] {
         let script = format!("NODE=$SOURCE\n{}", snippet("queue_moves", step));
         succeeds(&scene.owner().url(), &scene.with_variables(&script)).await;
     }
@@ -345,4 +356,20 @@ async fn status_prints_the_rest_while_a_master_is_down() {
     assert!(code == 69 && said.contains(&cluster.nodes()[2].addr().to_string()), "{said}");
     assert!(names[..2].iter().all(|name| out.contains(name)), "{out}");
     succeeds(&url, &format!("leasehold --cluster job-queue status {}", names[0])).await;
+}
+
+#[tokio::test]
+async fn status_is_quiet_without_the_permission_to_search() {
+    let cluster = Cluster::start(2, 0).await;
+    for node in cluster.nodes() {
+        acl::user(node, "app", "").await;
+        acl::change(node, "app", "+cluster|slots").await;
+    }
+    let url = acl::url(&cluster.nodes()[0], "app");
+    succeeds(&url, "leasehold --cluster job-queue push webhooks a b").await;
+    let (code, _, said) = sh(&url, "leasehold --cluster job-queue status webhooks").await;
+    // On a busy machine, the other master can miss its timeout.
+    assert!(code == 0 && said.lines().all(|line| line.ends_with("is slow")), "{said}");
+    let found = succeeds(&url, "leasehold --cluster doctor").await;
+    assert!(found.contains("unknown: job queues on the wrong node"), "{found}");
 }

@@ -1,0 +1,201 @@
+//! The guide's rescues after a failover or a timeout, and with the wrong nodes.
+
+use super::*;
+
+/// Puts a `redis-cli` in front of the real one, so that no call without an address reaches the default server.
+const REQUIRE_ADDRESS: &str = r#"cat >redis-cli <<END
+#!/bin/sh
+case "\$*" in *'-h 127.0.0.1 -p '[1-9]* | *'check 127.0.0.1:'*) exec '$(command -v redis-cli)' "\$@" ;; esac
+echo 'a call without an address' >&2 && exit 1
+END
+chmod +x redis-cli && PATH=$PWD:$PATH || exit"#;
+
+fn id_of(node: &Server) -> String {
+    ask(node, ("CLUSTER", "MYID"))
+}
+
+/// The line of `CLUSTER NODES` that an `observer` has about the node with this id.
+fn line_about(observer: &Server, id: &str) -> String {
+    let nodes: String = ask(observer, ("CLUSTER", "NODES"));
+    nodes.lines().find(|line| line.starts_with(id)).expect("a known node").into()
+}
+
+/// Kills the `master` once the `replica` has its writes, and waits until the `observer` has heard of the promotion.
+async fn fail_over(master: &Server, replica: &Server, observer: &Server) {
+    let offset = |node| {
+        let info: redis::InfoDict = ask(node, ("INFO", "replication"));
+        info.get::<u64>("master_repl_offset").expect("an offset")
+    };
+    let written = offset(master);
+    eventually(PATIENCE, "the replica catches up", async || offset(replica) >= written).await;
+    let id = id_of(replica);
+    let has_role = |role| line_about(observer, &id).contains(role);
+    eventually(PATIENCE, "the replica is known", async || has_role("slave")).await;
+    master.kill();
+    ask::<()>(replica, ("CLUSTER", "FAILOVER", "TAKEOVER"));
+    eventually(PATIENCE, "the promotion is known", async || has_role("master")).await;
+}
+
+impl Scene {
+    /// Runs a snippet, which may fail, and returns its exit code and its errors.
+    async fn try_guide(&self, mark: &str, variables: &str) -> (i32, String) {
+        let script = format!("{REQUIRE_ADDRESS}\n{variables}\n{}", snippet("queue_moves", mark));
+        let (code, _, said) = sh(&self.owner().url(), &self.with_variables(&script)).await;
+        assert!(!said.contains("without an address"), "{mark} with {variables}");
+        (code, said)
+    }
+
+    /// Every way to set these variables to nodes or to unset them, except for the `right` nodes.
+    fn mistakes(&self, right: &[(&str, usize)]) -> Vec<String> {
+        let nodes = self.cluster.nodes();
+        let set = |name: &str, node: usize| match nodes.get(node) {
+            Some(node) => format!("{name}={};", node.addr()),
+            None => format!("unset {name};"),
+        };
+        let mut all = vec![String::new()];
+        for (name, _) in right {
+            let extend =
+                |start: String| (0..=nodes.len()).map(move |node| start.clone() + &set(name, node));
+            all = all.into_iter().flat_map(extend).collect();
+        }
+        let right = String::from_iter(right.iter().map(|(name, node)| set(name, *node)));
+        all.retain(|it| *it != right);
+        all
+    }
+
+    /// A node deletes its keys only when it hears that another has taken their slot. So this also checks each slot map.
+    async fn assert_mistakes_are_harmless(&self, mark: &str, right: &[(&str, usize)]) {
+        let owner = id_of(self.owner());
+        let count = |node| ask::<u32>(node, ("CLUSTER", "COUNTKEYSINSLOT", self.slot));
+        let before = Vec::from_iter(self.cluster.nodes().iter().map(count));
+        for variables in self.mistakes(right) {
+            let (code, _) = self.try_guide(mark, &variables).await;
+            // These two have nothing to do on a third node.
+            assert!(code != 0 || [NAME_OWNER, CLOSE].contains(&mark), "{mark} with {variables}");
+            for (node, keys) in self.cluster.nodes().iter().zip(&before) {
+                assert_eq!(count(node), *keys, "{mark} with {variables}");
+                assert!(line_about(node, &owner).contains(" 0-16383"), "{mark} with {variables}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs redis-cli"]
+async fn wrong_swapped_or_unset_nodes_delete_no_key() {
+    let mut scene = Scene::start(0).await;
+    scene.cluster.add_master().await;
+    scene.push(0..2).await;
+    scene.queue.pause(HOUR).await.unwrap();
+    scene.half_move(&[":jobs"]).await;
+    let both = [("SOURCE", 0), ("TARGET", 1)];
+    // The second loop finds that the mistyped target is importing the slot.
+    for mark in [FINISH, REOPEN, FINISH] {
+        scene.assert_mistakes_are_harmless(mark, &both).await;
+    }
+    scene.assert_mistakes_are_harmless(ABANDON, &[("SOURCE", 0)]).await;
+    scene.follow_guide(ABANDON).await;
+    assert_ne!(scene.try_guide(FINISH, "").await.0, 0, "the move is over");
+    scene.assert_mistakes_are_harmless(NAME_OWNER, &[("NODE", 1), ("OWNER", 0)]).await;
+    for mark in [CLOSE, "--from"] {
+        scene.assert_mistakes_are_harmless(mark, &[("NODE", 1)]).await;
+    }
+    assert_ne!(scene.try_guide(CLOSE, "").await.0, 0, "the node has keys");
+    scene.follow_guide("--from").await;
+    scene.work();
+    scene.assert_runs(&[0, 1]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs redis-cli"]
+async fn move_is_finished_after_its_target_fails() {
+    let mut scene = Scene::start(0).await;
+    let heir = scene.cluster.add_master().await;
+    let replica = &scene.cluster.nodes()[heir];
+    ask::<()>(replica, ("CLUSTER", "REPLICATE", id_of(scene.other())));
+    scene.cluster.wait_until_stable().await;
+    scene.push(0..2).await;
+    scene.half_move(&[":jobs"]).await;
+    fail_over(scene.other(), replica, scene.owner()).await;
+    scene.other = heir;
+    for mark in [REOPEN, REOPEN, FINISH] {
+        scene.follow_guide(mark).await;
+    }
+    scene.work();
+    scene.assert_runs(&[0, 1]).await;
+}
+
+/// After a timeout of `MIGRATE`, both nodes have a key.
+#[tokio::test]
+#[ignore = "needs redis-cli"]
+async fn move_is_abandoned_after_a_timeout() {
+    let scene = Scene::start(0).await;
+    scene.push(0..2).await;
+    scene.half_move(&[]).await;
+    let port = scene.other().addr().port();
+    ask::<()>(scene.owner(), ("MIGRATE", "127.0.0.1", port, MAIN, 0, 5000, "COPY"));
+    let (code, said) = scene.try_guide(FINISH, "").await;
+    assert!(code != 0 && said.contains("BUSYKEY"), "{said}");
+    for mark in [ABANDON, "--from", CLOSE] {
+        scene.follow_guide(mark).await;
+    }
+    scene.work();
+    scene.assert_runs(&[0, 1]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs redis-cli"]
+async fn jobs_are_fetched_after_the_source_fails() {
+    let scene = Scene::start(1).await;
+    scene.push(0..2).await;
+    scene.strand(&LASTING_KEYS).await;
+    let heir = &scene.cluster.nodes()[1];
+    fail_over(scene.owner(), heir, scene.other()).await;
+    let variables = format!("REDIS_URL={} OWNER={}", heir.url(), heir.addr());
+    let is_up = |node| ask::<String>(node, ("CLUSTER", "INFO")).contains("cluster_state:ok");
+    eventually(PATIENCE, "the new owner works", async || is_up(heir)).await;
+    // Valkey follows the failover by itself.
+    if !line_about(scene.other(), &id_of(heir)).contains(" 0-16383") {
+        eventually(PATIENCE, "the node gives up", async || !is_up(scene.other())).await;
+        let (code, said) = scene.try_guide("--from", &variables).await;
+        assert!(code == 69 && said.contains("has missed a failover"), "{said}");
+    }
+    assert_eq!(scene.try_guide(NAME_OWNER, &variables).await, (0, String::new()));
+    eventually(PATIENCE, "the node works", async || is_up(scene.other())).await;
+    let (code, said) = scene.try_guide("--from", &variables).await;
+    assert_eq!(code, 0, "{said}");
+    scene.work();
+    scene.assert_runs(&[0, 1]).await;
+}
+
+/// The command gets its slot map from an importing node, which takes a third master for the owner.
+#[tokio::test]
+async fn owner_is_never_called_the_wrong_node() {
+    let mut scene = Scene::start(0).await;
+    let third = scene.cluster.add_master().await;
+    scene.push(0..1).await;
+    scene.strand(&[":due"]).await;
+    let third = id_of(&scene.cluster.nodes()[third]);
+    ask::<()>(scene.other(), ("CLUSTER", "SETSLOT", scene.slot, "NODE", third));
+    for verb in ["doctor", "job-queue status", "job-queue status webhooks"] {
+        let (_, out, said) = sh(&scene.other().url(), &format!("leasehold --cluster {verb}")).await;
+        let text = out + &said;
+        let is_named = |node: &Server| text.contains(&format!("has keys on {},", node.addr()));
+        assert!(is_named(scene.other()) && !is_named(scene.owner()), "{verb}: {text}");
+    }
+}
+
+#[tokio::test]
+async fn owner_needs_room_for_the_fetched_jobs() {
+    let scene = Scene::start(0).await;
+    for _ in 0..12 {
+        scene.queue.push("a", vec![0; 1 << 20]).await.unwrap();
+    }
+    scene.strand(&LASTING_KEYS).await;
+    ask::<()>(scene.owner(), ("CONFIG", "SET", "maxmemory-policy", "allkeys-lru"));
+    ask::<()>(scene.owner(), ("CONFIG", "SET", "maxmemory", "12mb"));
+    let (code, said) = scene.try_guide("--from", "").await;
+    assert!(code == 1 && said.contains("little room"), "{said}");
+    ask::<()>(scene.owner(), ("CONFIG", "SET", "maxmemory", "48mb"));
+    assert!(scene.follow_guide("--from").await.contains("brought back 12 jobs"));
+}
