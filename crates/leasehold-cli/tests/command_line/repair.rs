@@ -125,6 +125,7 @@ async fn cache_counts_as_room_but_jobs_do_not() {
     limit_memory(&server, "allkeys-lfu");
     assert_eq!(run(&server, "repair q").0, 1);
     ask::<()>(&server, ("CONFIG", "SET", "maxmemory", 0));
+    queue.clear("b").await.unwrap(); // Reading large jobs could cause a real eviction.
     ask::<()>(&server, ("SETRANGE", "cache", 4_000_000, "x"));
     limit_memory(&server, "allkeys-lfu");
     assert_eq!(run(&server, "repair q"), (0, "brought back 20 jobs\n".into()));

@@ -37,6 +37,13 @@ async fn fail_over(master: &Server, replica: &Server, observer: &Server) {
 }
 
 impl Scene {
+    /// Keeps the cluster up while a node is busy.
+    fn tolerate_stalls(&self) {
+        for node in self.cluster.nodes() {
+            ask::<()>(node, ("CONFIG", "SET", "cluster-node-timeout", 60_000));
+        }
+    }
+
     /// Runs a snippet, which may fail, and returns its exit code and its errors.
     async fn try_guide(&self, mark: &str, variables: &str) -> (i32, String) {
         let script = format!("{REQUIRE_ADDRESS}\n{variables}\n{}", snippet("queue_moves", mark));
@@ -85,6 +92,7 @@ impl Scene {
 async fn wrong_swapped_or_unset_nodes_delete_no_key() {
     let mut scene = Scene::start(0).await;
     scene.cluster.add_master().await;
+    scene.tolerate_stalls();
     scene.push(0..2).await;
     scene.queue.pause(HOUR).await.unwrap();
     scene.half_move(&[":jobs"]).await;
@@ -188,6 +196,7 @@ async fn owner_is_never_called_the_wrong_node() {
 #[tokio::test]
 async fn owner_needs_room_for_the_fetched_jobs() {
     let scene = Scene::start(0).await;
+    scene.tolerate_stalls();
     for _ in 0..12 {
         scene.queue.push("a", vec![0; 1 << 20]).await.unwrap();
     }
