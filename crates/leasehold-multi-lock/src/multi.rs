@@ -1,6 +1,6 @@
 //! Several locks as one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use leasehold_runtime::engine::{Lockable, Member, acquire_all, try_acquire_all};
@@ -8,7 +8,7 @@ use leasehold_runtime::{AcquireError, ConfigError, Session};
 
 use crate::guard::MultiGuard;
 
-/// The largest number of members.
+/// The largest number of different locks.
 const MAX_MEMBERS: usize = 64;
 
 /// Several locks that are acquired together, all or none. By default, [`acquire`](Self::acquire) gives up after 5
@@ -34,16 +34,22 @@ const MAX_MEMBERS: usize = 64;
 ///
 /// # Examples
 /// ```no_run
-/// use leasehold_multi_lock::{Lockable, MultiLock};
+/// use leasehold_multi_lock::{Lockable, MultiGuard, MultiLock};
 ///
 /// /// Both accounts are mutexes, for example.
 /// async fn transfer(from: impl Lockable, to: impl Lockable) -> Result<(), Box<dyn std::error::Error>> {
-///     let guard = MultiLock::of(&from).and(&to).acquire().await?;
-///     for (name, token) in guard.tokens() {
-///         println!("{name} is locked, with fencing token {token}");
+///     let guard = MultiLock::of(&from).and(&to).acquire().await?; // waits up to 5 s
+///     guard.while_held(move_money(&guard)).await?; // stops if either lock is lost
+///     if let Err(error) = guard.release().await {
+///         eprintln!("{error}"); // the money has moved, so the caller must not retry
 ///     }
-///     guard.release().await?;
 ///     Ok(())
+/// }
+///
+/// async fn move_money(guard: &MultiGuard) {
+///     for (name, token) in guard.tokens() {
+///         println!("updating {name}, with fencing token {token}");
+///     }
 /// }
 /// ```
 ///
@@ -51,6 +57,12 @@ const MAX_MEMBERS: usize = 64;
 /// Members are sorted by the [name](crate::SessionBuilder::named) of their session, and then by the bytes of their key
 /// in Redis, such as `lh1:mutex:{item%3A6}`. That is not the order of their names: the kind of lock comes first, and
 /// `item:60` comes before `item:6`. Every version of this crate uses the same order.
+///
+/// A call holds its first members while it waits for the next. So **let a lock that many calls share sort last**, as
+/// `merchant:1` does after `customer:7`. Otherwise one customer's stuck lock stops all payments to that merchant.
+///
+/// To rename a lock that is in use, first deploy a version that acquires both names. If you can't rename it, retry with
+/// short waits, such as 100 ms, and growing pauses. But such a call can starve while several members are always busy.
 ///
 /// # More than 64 locks
 /// If you can, work in batches, and release each one before you acquire the next. Or use one lock for many items, such
@@ -95,7 +107,8 @@ impl MultiLock {
         self
     }
 
-    /// Returns a multi-lock with these members, 1 to 64. See [what to do with more](#more-than-64-locks).
+    /// Returns a multi-lock with these members: 1 to 64 locks, however often each is named. See
+    /// [what to do with more](#more-than-64-locks).
     pub fn all<T: Lockable>(members: impl IntoIterator<Item = T>) -> Self {
         let members = members.into_iter().map(|member| member.member()).collect();
         Self { members, max_wait: Duration::from_secs(5) }
@@ -116,7 +129,7 @@ impl MultiLock {
     /// Acquires all members, waiting up to [`max_wait`](Self::max_wait): 5 seconds by default.
     ///
     /// # Errors
-    /// * [`Config`](AcquireError::Config): there is no member, or more than 64, or the members belong to several
+    /// * [`Config`](AcquireError::Config): there is no member, or more than 64 different ones, or they belong to several
     ///   sessions without different [names](crate::SessionBuilder::named).
     /// * [`ValidityTooShort`](AcquireError::ValidityTooShort): a member was lost, or nearly so, before the last one was
     ///   acquired.
@@ -154,20 +167,24 @@ impl MultiLock {
 
     /// The members in the order that all multi-locks use, each lock once.
     fn sorted(&self) -> Result<Vec<Member>, ConfigError> {
-        if self.members.is_empty() || self.members.len() > MAX_MEMBERS {
-            return Err(ConfigError::new("members", "1 to 64 locks", self.members.len()));
+        let wrong_count = |given| ConfigError::new("members", "1 to 64 locks", given);
+        if self.members.is_empty() {
+            return Err(wrong_count("0"));
         }
-        check_sessions(&self.members)?;
-        let mut members = self.members.clone();
-        members.sort_by(|a, b| place(a).cmp(&place(b)));
-        let mut once: Vec<Member> = Vec::with_capacity(members.len());
-        for member in members {
-            match once.last_mut() {
-                Some(last) if place(last) == place(&member) => *last = last.joined(&member)?,
-                Some(_) | None => once.push(member),
+        let mut merged: BTreeMap<_, Member> = BTreeMap::new();
+        for member in &self.members {
+            let joined = match merged.get(&place(member)) {
+                Some(earlier) => earlier.joined(member)?,
+                None => member.clone(),
+            };
+            merged.insert(place(member), joined);
+            // Checked in the loop, so that a huge list is refused without reading all of it.
+            if merged.len() > MAX_MEMBERS {
+                return Err(wrong_count("65 or more"));
             }
         }
-        Ok(once)
+        check_sessions(&self.members)?;
+        Ok(merged.into_values().collect())
     }
 }
 

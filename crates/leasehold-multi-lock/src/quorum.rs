@@ -43,21 +43,36 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(50);
 /// Nobody queues, so waiters are served in no particular order. A call that finds the lock busy tries again after
 /// growing, random pauses.
 ///
+/// Keep the servers equally near. A distant server slows every attempt, so it costs a busy lock more than a dead one.
+///
 /// # Examples
+/// Several machines start a nightly job, and one of them runs it. [`hold_at_least`](LockOptions::hold_at_least) keeps the
+/// others from repeating it. That time must exceed the wait plus the spread of their start times, and stay below the
+/// job's period.
 /// ```no_run
-/// use leasehold_multi_lock::{QuorumLock, Session};
+/// use std::time::Duration;
 ///
-/// async fn nightly() -> Result<(), Box<dyn std::error::Error>> {
-///     let mut sessions = Vec::new();
-///     for host in ["lock-1", "lock-2", "lock-3"] {
-///         sessions.push(Session::connect(&format!("redis://{host}/")).await?);
-///     }
-///     let lock = QuorumLock::new(&sessions, "nightly")?;
+/// use leasehold_multi_lock::{AcquireError, LockOptions, QuorumLock, QuorumOptions, Session};
 ///
-///     let guard = lock.acquire().await?;
+/// type Error = Box<dyn std::error::Error>;
+///
+/// /// Call it once in each process. Lazy sessions let the process start while a server is down.
+/// fn connect() -> Result<Vec<Session>, Error> {
+///     let urls = ["redis://lock-1/", "redis://lock-2/", "redis://lock-3/"];
+///     urls.into_iter().map(|url| Ok(Session::builder(url)?.connect_lazy()?)).collect()
+/// }
+///
+/// async fn nightly(sessions: &[Session]) -> Result<(), Error> {
+///     let each = LockOptions::default().hold_at_least(Duration::from_secs(120));
+///     let lock = QuorumLock::with_options(sessions, "nightly", QuorumOptions::default().each(each))?;
+///     let guard = match lock.acquire_within(Duration::from_secs(20)).await {
+///         Err(AcquireError::TimedOut { .. }) => return Ok(()), // another machine has the job
+///         acquired => acquired?,
+///     };
 ///     guard.while_held(clean_up()).await?;
-///     let release = guard.release().await?;
-///     println!("released at {} of {} servers", release.released(), release.nodes().len());
+///     if let Err(error) = guard.release().await {
+///         eprintln!("{error}"); // the job is done all the same
+///     }
 ///     Ok(())
 /// }
 /// # async fn clean_up() {}
@@ -144,6 +159,9 @@ impl QuorumLock {
     /// One round trip.
     /// **Unlike in tokio, busy is `Ok(None)` and not an error**, so write `if let Some(guard) = ….await?`, never `if let Ok(…)`.
     ///
+    /// Simultaneous callers can split the vote, so that **all of them get `None`**. To choose who runs a job, wait for the
+    /// lock instead, as the example of [`QuorumLock`] does.
+    ///
     /// # Errors
     /// As [`acquire`](Self::acquire), except `TimedOut`.
     ///
@@ -186,7 +204,8 @@ impl Default for QuorumOptions {
 }
 
 impl QuorumOptions {
-    /// How each server holds the lock: its lease, `hold_at_most`, label and class. Other options have no effect.
+    /// How each server holds the lock: its lease, `hold_at_least`, `hold_at_most`, label and class. The options for
+    /// waiters have no effect.
     pub fn each(mut self, options: LockOptions) -> Self {
         self.each = options;
         self
