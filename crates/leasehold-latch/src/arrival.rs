@@ -67,13 +67,25 @@ impl Latch {
 /// remembered only if an arrival has opened it.
 ///
 /// # Examples
-/// The last worker of a batch runs the final step:
+/// The last worker of a batch runs the final step. This latch is armed only once, so a worker can retry during an
+/// outage. It has to use the same `Latch` or a clone for that.
 ///
 /// ```no_run
+/// # use std::time::Duration;
 /// # use leasehold_latch::{Latch, LatchError};
+/// # use tokio::time::{Instant, sleep};
 /// # async fn publish() {}
 /// async fn finish(batch: &Latch, shard: &str) -> Result<(), LatchError> {
-///     if batch.arrive(shard).await?.opened() {
+///     let deadline = Instant::now() + Duration::from_secs(300);
+///     let arrival = loop {
+///         match batch.arrive(shard).await {
+///             Err(LatchError::Backend { .. } | LatchError::Unknown { .. })
+///                 if Instant::now() < deadline => {}
+///             arrival => break arrival?,
+///         }
+///         sleep(Duration::from_secs(1)).await;
+///     };
+///     if arrival.opened() {
 ///         publish().await;
 ///     }
 ///     Ok(())
@@ -82,6 +94,9 @@ impl Latch {
 ///
 /// A barrier at which four members meet again and again. It needs two latches, both armed with 4 at the start, that
 /// take turns. With only one, a fast member could come back before the latch is armed again, and find it still open.
+///
+/// **A member must not repeat a failed `arrive`**, because it could count in a later round. After an error, start all
+/// members again, with latches of new names.
 ///
 /// ```no_run
 /// # use leasehold_latch::{Latch, LatchError};

@@ -49,7 +49,7 @@ impl Latch {
     /// # async fn import(_shard: &str) -> std::io::Result<()> { Ok(()) }
     /// # async fn work(latch: &leasehold_latch::Latch) -> Result<(), Box<dyn std::error::Error>> {
     /// latch.keep_alive_during(import("shard-7")).await?;
-    /// latch.count_down_as("shard-7").await?;
+    /// // Now count the shard, as in the example of `Latch`.
     /// # Ok(()) }
     /// ```
     pub async fn keep_alive_during<F: Future>(&self, work: F) -> F::Output {

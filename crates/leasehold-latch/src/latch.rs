@@ -45,33 +45,44 @@ pub(crate) const MIN_WAIT: Duration = Duration::from_millis(1);
 ///   latch then has its old count again.
 /// * If the latch is reset and armed again while a worker is still busy with an old job, that job counts as one of the
 ///   new ones.
+/// * A count gives up after about 2 seconds without Redis, and the latch then stays shut. Repeat the count, as below.
+/// * Tens of thousands of simultaneous counts time out. Send a few hundred at a time.
 ///
-/// To avoid both, use a new name each time, such as `import:2024-05`.
+/// **Use a new name for each run.** A latch that is still open from the last run ignores `arm`, and lets its waiters pass
+/// before any job has run. A new name also needs no reset.
 ///
 /// # Examples
 /// ```no_run
-/// use leasehold_latch::{Latch, LatchError, Session};
 /// use std::time::Duration;
 ///
-/// /// Runs in each worker. A shard that the job queue delivers twice counts once.
-/// async fn work(latch: &Latch, shard: &str) -> Result<(), LatchError> {
-///     import(shard).await;
-///     latch.count_down_as(shard).await?;
-///     Ok(())
+/// use leasehold_latch::{Latch, LatchError, Session};
+/// use tokio::time::{Instant, sleep};
+///
+/// /// Every process begins with this. Each run needs its own name, such as "2024-05-17T09".
+/// async fn join(session: &Session, run: &str, shards: u32) -> Result<Latch, LatchError> {
+///     let latch = Latch::new(session, format!("import:{run}"))?;
+///     latch.arm(shards).await?; // only the first call has an effect
+///     Ok(latch)
 /// }
 ///
-/// /// Runs in the process that needs all three shards.
-/// async fn report(session: &Session) -> Result<(), Box<dyn std::error::Error>> {
-///     let latch = Latch::new(session, "import:2024-05")?;
-///     latch.arm(3).await?;
-///     match latch.wait_within(Duration::from_secs(600)).await {
-///         Ok(()) => println!("all shards are imported"),
-///         Err(LatchError::TimedOut { .. }) => println!("{} shards are missing", latch.count().await?),
-///         Err(error) => return Err(error.into()),
+/// /// A worker counts its finished shard, and retries during an outage. Each shard counts once.
+/// async fn count(latch: &Latch, shard: &str) -> Result<u64, LatchError> {
+///     let deadline = Instant::now() + Duration::from_secs(300);
+///     loop {
+///         match latch.count_down_as(shard).await {
+///             Err(LatchError::Backend { .. } | LatchError::Unknown { .. })
+///                 if Instant::now() < deadline => {}
+///             left => return left,
+///         }
+///         sleep(Duration::from_secs(1)).await;
 ///     }
+/// }
+///
+/// async fn report(latch: &Latch) -> Result<(), LatchError> {
+///     latch.wait_within(Duration::from_secs(1800)).await?; // keeps waiting during an outage
+///     println!("all shards are imported");
 ///     Ok(())
 /// }
-/// # async fn import(_shard: &str) {}
 /// ```
 #[derive(Clone)]
 pub struct Latch {
