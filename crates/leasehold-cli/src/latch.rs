@@ -5,7 +5,8 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Subcommand;
-use leasehold::{Latch as Handle, LatchOptions};
+use leasehold::latch::LONGEST_ID;
+use leasehold::{Latch as Handle, LatchError, LatchOptions, Name};
 
 use crate::connect::Connection;
 use crate::failure::Failure;
@@ -19,7 +20,7 @@ use crate::times;
 pub(crate) enum Latch {
     /// Arm a latch, so that it opens when COUNT jobs have finished
     Arm {
-        /// Name of the latch
+        /// Name of the latch. Use a new one for each run, because an open latch stays open
         name: OsString,
         /// How many jobs to wait for
         #[arg(value_parser = clap::value_parser!(u32).range(..=100_000))]
@@ -80,21 +81,7 @@ pub(crate) async fn run(connection: &Connection, latch: Latch) -> Result<u8, Fai
             Ok(0)
         }
         Latch::CountDown { name: given, job, keep_alive, command } => {
-            let name = name(&given)?;
-            program::check(&command)?;
-            let mut supervisor = Supervisor::new(SignalPolicy::ExitOnFatal)?;
-            let session = supervisor.wait_for(connection.open()).await?;
-            let latch = Handle::new(&session, name)?;
-            let running = run_command(&command, &mut supervisor);
-            let code =
-                if keep_alive { latch.keep_alive_during(running).await? } else { running.await? };
-            if code == 0 {
-                match job {
-                    Some(job) => latch.count_down_as(job).await?,
-                    None => latch.count_down().await?,
-                };
-            }
-            Ok(code)
+            count_down(connection, name(&given)?, job.as_deref(), keep_alive, &command).await
         }
         Latch::Wait { name: given, wait, command } => {
             let name = name(&given)?;
@@ -118,6 +105,57 @@ pub(crate) async fn run(connection: &Connection, latch: Latch) -> Result<u8, Fai
             Ok(0)
         }
     }
+}
+
+/// Runs the command, if there is one, and counts the job if it succeeds. Returns the exit code.
+async fn count_down(
+    connection: &Connection,
+    name: Name,
+    job: Option<&str>,
+    keep_alive: bool,
+    command: &[OsString],
+) -> Result<u8, Failure> {
+    // The library would refuse it only after the command has run.
+    if let Some(bytes) = job.map(str::len).filter(|it| !(1..=LONGEST_ID).contains(it)) {
+        return Err(Failure::usage(format!(
+            "--job must be 1 to {LONGEST_ID} bytes, not {bytes} bytes"
+        )));
+    }
+    program::check(command)?;
+    let mut supervisor = Supervisor::new(SignalPolicy::ExitOnFatal)?;
+    let session = supervisor.wait_for(connection.open()).await?;
+    let latch = Handle::new(&session, name)?;
+    let running = run_command(command, &mut supervisor);
+    let code = if keep_alive { latch.keep_alive_during(running).await? } else { running.await? };
+    if code != 0 {
+        return Ok(code);
+    }
+    let counted = match job {
+        Some(job) => latch.count_down_as(job).await,
+        None => latch.count_down().await,
+    };
+    let Err(error) = counted else { return Ok(0) };
+    if !command.is_empty() {
+        let remedy = remedy(&error, job.is_some(), keep_alive);
+        say(format!("the command has succeeded, but counting it has failed; {remedy}"));
+    }
+    Err(error.into())
+}
+
+/// How to count a finished job after this error.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others mean that the latch is gone")]
+fn remedy(error: &LatchError, has_job: bool, keep_alive: bool) -> String {
+    let flag = if keep_alive { " and --keep-alive" } else { "" };
+    let condition = match error {
+        LatchError::Unknown { .. } if !has_job => {
+            ", but only if `leasehold ls` shows that its count is missing: without --job, it can count twice"
+        }
+        LatchError::Unknown { .. } | LatchError::Backend { .. } => "",
+        _ => ", once the latch is armed for this run",
+    };
+    format!(
+        "to count the job without running it again, repeat this call without the command{flag}{condition}"
+    )
 }
 
 /// Runs the command without a lock, and returns its exit code, or 0 if `command` is empty.

@@ -5,6 +5,7 @@
 mod child;
 mod connection;
 mod crowds;
+mod fan_in;
 mod flock;
 mod held;
 mod job_queue;

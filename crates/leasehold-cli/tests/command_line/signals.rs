@@ -259,3 +259,15 @@ async fn harmless_signals_end_no_wait() {
         assert!(waiter.end().await.success());
     }
 }
+
+#[tokio::test]
+async fn program_ignores_sigpipe_only_with_its_own_trap() {
+    let server = Server::start();
+    let wrapped =
+        include_str!("../../README.md").split('`').find(|it| it.contains("trap ")).unwrap();
+    let setup = "echo '#!/bin/sh\nkill -PIPE $$' >program; chmod +x program; trap '' PIPE";
+    for (program, code) in [("./program", 141), (wrapped, 0)] {
+        let script = format!("{setup}; leasehold lock a -- {program}");
+        assert_eq!(crate::snippets::sh(&server.url(), &script).await.0, code, "{program}");
+    }
+}
