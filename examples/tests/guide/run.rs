@@ -1,4 +1,4 @@
-//! `guide PAGE FILE SECONDS` runs the last program on a page of the guide. Its work goes on for as long as `FILE` exists.
+//! `guide PAGE FILE SECONDS` runs a program on a page of the guide. Its work goes on for as long as `FILE` exists.
 //! `SECONDS` replaces the time that its tests depend on: the drain's deadline, the lease or `max_wait`.
 //! The webhook sender takes its receiver's URL in place of `FILE`.
 //!
@@ -10,6 +10,7 @@ mod job_queues;
 mod leader;
 mod leases;
 mod limits;
+mod limits_blocking;
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,6 +23,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "leader" => leader::start(),
         "leases" => leases::start(),
         "limits" => limits::start(),
+        "limits_blocking" => limits_blocking::start(),
         page => Err(format!("the page {page} has no program").into()),
     }
 }

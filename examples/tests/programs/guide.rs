@@ -29,9 +29,12 @@ const STAND_INS: [(&str, &str); 13] = [
 fn guide_shows_the_tested_programs() {
     let read = |path| std::fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR")));
     let without_spaces = |code: &str| code.split_whitespace().collect::<String>();
-    for name in ["cancel_safety", "errors", "job_queues", "leader", "leases", "limits"] {
-        let page = read(format!("../crates/leasehold/src/guide/{name}.md")).unwrap();
-        let block = page.rsplit("```").find(|block| block.contains("fn main")).unwrap();
+    let last_programs =
+        ["cancel_safety", "errors", "job_queues", "leader", "leases"].map(|it| (it, it, "fn main"));
+    let limits = [("limits", "limits", "fn service"), ("limits_blocking", "limits", "fn render")];
+    for (name, page, text) in last_programs.into_iter().chain(limits) {
+        let page = read(format!("../crates/leasehold/src/guide/{page}.md")).unwrap();
+        let block = page.rsplit("```").find(|block| block.contains(text)).unwrap();
         let mut code = block.strip_prefix("rust,no_run").unwrap().to_owned();
         for (published, stand_in) in STAND_INS {
             code = code.replace(published, stand_in);
@@ -193,4 +196,56 @@ async fn web_service_refuses_until_redis_is_back() {
     assert!(get().contains("503 service unavailable"));
     server.restart();
     eventually(TIMEOUT, "the service recovers", async || get().contains("200 ok")).await;
+}
+
+#[tokio::test]
+async fn blocking_work_keeps_its_permit_after_a_hang_up() {
+    let server = Server::start();
+    let limit = Semaphore::new(&session(&server.url()).await, "renders", 4).unwrap();
+    let (service, work) = start("limits_blocking", &server, "25");
+    let address = service.line("listening on ").await;
+    let begun = || after(&service.printed(), "the work begins").len();
+    let has_waiters = async || limit.usage().await.unwrap().waiting > 0;
+    for _ in 0..3 {
+        let clients: Vec<_> = (0..100).map(|_| send(&address, "GET /", "a")).collect();
+        eventually(TIMEOUT, "the limit is full", async || begun() >= 4 && has_waiters().await)
+            .await;
+        drop(clients);
+        eventually(TIMEOUT, "the handlers are dropped", async || !has_waiters().await).await;
+        assert_eq!((begun(), limit.usage().await.unwrap().used), (4, 4));
+    }
+    service.signal(Signal::TERM);
+    until_closed(&address).await;
+    assert_eq!(limit.usage().await.unwrap().used, 4);
+    drop(work);
+    assert_eq!(after(&service.finish().await, "the work ends").len(), 4);
+    assert_eq!(limit.usage().await.unwrap().used, 0);
+}
+
+#[tokio::test]
+async fn blocking_service_answers_after_an_outage_and_sigterm() {
+    let server = Server::start();
+    let (service, work) = start("limits_blocking", &server, "25");
+    let address = service.line("listening on ").await;
+    server.kill();
+    assert!(head(&send(&address, "GET /", "a")).contains("503 service unavailable"));
+    server.restart();
+    let request = send(&address, "GET /", "a");
+    service.line("the work begins").await;
+    service.signal(Signal::TERM);
+    until_closed(&address).await;
+    drop(work);
+    assert!(head(&request).contains("200 ok"));
+    service.finish().await;
+}
+
+#[tokio::test]
+async fn blocking_service_exits_when_its_drain_fails() {
+    let server = Server::start();
+    let (service, _work) = start("limits_blocking", &server, "0");
+    let _request = send(&service.line("listening on ").await, "GET /", "a");
+    service.line("the work begins").await;
+    service.signal(Signal::TERM);
+    let (success, printed) = service.exit().await;
+    assert!(!success && printed.contains("guards in use: 1"), "{printed}");
 }
