@@ -61,7 +61,10 @@ async fn call_with_permit(permits: Semaphore, number: u32) -> Result<(), Error> 
     let permit = permits.acquire().await?; // waiters are served in order
     let answer = permit.while_held(call_api(number)).await?; // cancels the call if the permit is lost
     println!("{answer}");
-    Ok(permit.release().await?)
+    if let Err(error) = permit.release().await {
+        eprintln!("{error}"); // the call is answered all the same
+    }
+    Ok(())
 }
 
 /// Stands for your HTTP client.

@@ -13,7 +13,7 @@
 use std::thread;
 use std::time::Duration;
 
-use leasehold::{Mutex, Session};
+use leasehold::{Mutex, ReleaseError, Session};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -70,5 +70,10 @@ fn export(runtime: &Runtime, mutex: &Mutex, table: &str) -> Result<(), Error> {
         thread::sleep(Duration::from_millis(20)); // stands for your work
     }
     println!("{table}: the export ends");
-    Ok(runtime.block_on(guard.release())?)
+    match runtime.block_on(guard.release()) {
+        Err(ReleaseError::Lost(lost)) => return Err(lost.into()), // during the last step
+        Err(error) => eprintln!("{error}"),                       // the export is done all the same
+        Ok(()) => {}
+    }
+    Ok(())
 }

@@ -13,8 +13,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use leasehold::{Latch, Session};
+use leasehold::{Latch, LatchError, Session};
 use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -48,8 +49,21 @@ async fn main() -> Result<(), Error> {
 async fn work(session: Session, batch: String, shard: u32) -> Result<(), Error> {
     let imported = Latch::new(&session, batch)?;
     import(shard).await;
+    // Retry during an outage, or the report would wait in vain. That is safe because this latch is armed only once.
+    let deadline = Instant::now() + Duration::from_secs(60);
+    let arrival = loop {
+        match imported.arrive(format!("shard-{shard}")).await {
+            Err(error @ (LatchError::Backend { .. } | LatchError::Unknown { .. }))
+                if Instant::now() < deadline =>
+            {
+                eprintln!("retrying the count of shard {shard}: {error}");
+                sleep(Duration::from_secs(1)).await;
+            }
+            arrival => break arrival?,
+        }
+    };
     // Each id counts once, and only one worker learns that it has opened the latch.
-    if imported.arrive(format!("shard-{shard}")).await?.opened() {
+    if arrival.opened() {
         println!("shard {shard} was the last, so its worker cleans up");
     }
     Ok(())
@@ -57,6 +71,6 @@ async fn work(session: Session, batch: String, shard: u32) -> Result<(), Error> 
 
 /// Stands for your work, which has to be safe to repeat.
 async fn import(shard: u32) {
-    tokio::time::sleep(shard * Duration::from_millis(100)).await;
+    sleep(shard * Duration::from_millis(100)).await;
     println!("shard {shard} is imported");
 }

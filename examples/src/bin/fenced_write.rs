@@ -51,7 +51,9 @@ async fn deposit(session: &Session, store: &mut Store, amount: i64) -> Result<i6
     let guard = Mutex::new(session, ACCOUNT)?.acquire().await?; // waits up to 5 s
     let balance = store.read(guard.fencing_token()).await? + amount;
     store.write(balance, guard.fencing_token()).await?;
-    guard.release().await?;
+    if let Err(error) = guard.release().await {
+        eprintln!("{error}"); // the store has accepted the deposit, so the caller must not retry
+    }
     Ok(balance)
 }
 

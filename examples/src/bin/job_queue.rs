@@ -89,7 +89,10 @@ async fn submit(
     tasks.spawn(async move {
         let guard = place.acquire().await?;
         guard.while_held(run(&job, guard.fencing_token())).await?; // cancels the job if the lock is lost
-        guard.release().await?; // hands the lock to the next job
+        // This hands the lock to the next job.
+        if let Err(error) = guard.release().await {
+            eprintln!("{error}"); // the job is done all the same
+        }
         Ok(())
     });
     Ok(())

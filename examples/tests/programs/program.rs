@@ -17,12 +17,16 @@ pub(crate) struct Program {
 
 impl Program {
     pub(crate) fn start(path: &str, server: &Server, arguments: &[&str]) -> Self {
+        Self::start_at(path, &server.url(), arguments)
+    }
+
+    pub(crate) fn start_at(path: &str, url: &str, arguments: &[&str]) -> Self {
         let output = NamedTempFile::new().unwrap();
         let file = || output.as_file().try_clone().unwrap();
         let mut command = Command::new(path);
         command
             .args(arguments)
-            .env("REDIS_URL", server.url())
+            .env("REDIS_URL", url)
             .stdin(Stdio::null())
             .stdout(file())
             .stderr(file());

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use leasehold::redis::AsyncCommands;
 use leasehold::{Latch, LatchOptions, Semaphore};
-use leasehold_tests::Server;
-use leasehold_tests::scene::{keys_left, session};
+use leasehold_tests::scene::{hash_of, keys_left, session};
+use leasehold_tests::{FaultProxy, Pick, Server};
 
 use crate::program::{Program, after};
 
@@ -81,6 +81,42 @@ async fn fan_in_reports_after_the_last_shard() {
     assert!((1..=4).all(|shard| before.contains(&format!("{shard} is imported"))), "{printed}");
     assert_eq!(printed.matches("shard 1 is imported").count(), 2, "{printed}");
     assert_eq!(printed.matches("was the last").count(), 1, "{printed}");
+}
+
+#[tokio::test]
+async fn second_fan_in_repeats_a_count_without_a_reply() {
+    let server = Server::start();
+    run(env!("CARGO_BIN_EXE_fan_in"), &server).await;
+    let proxy = FaultProxy::to(&server);
+    proxy.drop_replies(Pick::every(1).containing("shard-4"));
+    let program = Program::start_at(env!("CARGO_BIN_EXE_fan_in"), proxy.url(), &[]);
+    program.line("retrying the count of shard 4").await;
+    proxy.drop_replies(Pick::none());
+    let printed = program.finish().await;
+    assert!(printed.find("shard 4 is imported") < printed.find("the report begins"), "{printed}");
+    assert_eq!(printed.matches("was the last").count(), 1, "{printed}");
+}
+
+#[tokio::test]
+async fn failed_release_does_not_fail_finished_work() {
+    let server = Server::start();
+    let mutex = hash_of("release");
+    let script =
+        leasehold_lua::semaphore::scripts().into_iter().find(|it| it.name() == "semaphore/release");
+    let script = leasehold::redis::Script::new(script.unwrap().source());
+    for (path, release) in [
+        (env!("CARGO_BIN_EXE_api_limit"), script.get_hash()),
+        (env!("CARGO_BIN_EXE_blocking"), &mutex),
+        (env!("CARGO_BIN_EXE_fenced_write"), &mutex),
+        (env!("CARGO_BIN_EXE_job_queue"), &mutex),
+        (env!("CARGO_BIN_EXE_transfer"), &mutex),
+    ] {
+        run(path, &server).await;
+        let proxy = FaultProxy::to(&server);
+        proxy.replace_replies(Pick::next(1).containing(release), "-ERR not now");
+        let printed = Program::start_at(path, proxy.url(), &[]).finish().await;
+        assert!(printed.contains("not now") && !printed.contains("a job has failed"), "{printed}");
+    }
 }
 
 #[tokio::test]
