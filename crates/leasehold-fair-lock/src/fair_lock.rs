@@ -267,7 +267,7 @@ impl FairLock {
     ///
     /// async fn submit(account: &FairLock, bookings: Vec<String>) -> Result<(), AcquireError> {
     ///     for booking in bookings {
-    ///         let place = account.enqueue().await?;
+    ///         let place = account.enqueue().await?; // give the lock a `max_wait` that fits the queue
     ///         println!("{booking}: {} ahead", place.position().now().unwrap_or(0));
     ///         tokio::spawn(async move {
     ///             match place.acquire().await {

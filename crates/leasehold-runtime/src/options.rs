@@ -175,6 +175,8 @@ impl LockOptions {
     /// hold in Redis with a background renewal as soon as you have the guard. A crash or a
     /// [`detach`](crate::Guard::detach) before that renewal still opens the lock after one lease. A lock that was handed over
     /// starts with the [`grant_lease`](crate::SessionBuilder::grant_lease), so that counts as its lease here.
+    ///
+    /// If an [owner](crate::Owner) re-enters the lock, give both guards the same options. Otherwise the lock can open early.
     pub fn hold_at_least(mut self, least: Duration) -> Self {
         self.hold_at_least = least;
         self.with_fitting_defaults()

@@ -54,6 +54,9 @@ pub type WriteGuard = Guard<Write>;
 /// clock was set forward, or when a process was paused for longer than its lease. If that could damage data, let your
 /// database check the fencing token.
 ///
+/// Admitting a long queue of readers blocks Redis: about half a second for 10,000. If that many can arrive during one
+/// write, give readers a short [`max_wait`](LockOptions::max_wait).
+///
 /// # Examples
 /// ```no_run
 /// use leasehold_rwlock::{FencingToken, RwLock, Session, UpgradeError};
@@ -75,7 +78,10 @@ pub type WriteGuard = Guard<Write>;
 ///         }
 ///         Err(error) => return Err(error.into()),
 ///     };
-///     update(writing.fencing_token()).await;
+///     // Check again, because another caller may have updated the prices while this one waited.
+///     if !are_current().await {
+///         writing.while_held(update(writing.fencing_token())).await?;
+///     }
 ///     writing.release().await?;
 ///     Ok(())
 /// }
