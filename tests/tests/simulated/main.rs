@@ -10,6 +10,7 @@ mod crowds;
 mod drain;
 mod early_ends;
 mod end_of_wait;
+mod examples;
 mod exclusion;
 mod ids;
 mod job_queue;

@@ -1,0 +1,90 @@
+//! The mutex and the fair lock.
+
+use leasehold::{FairLock, FencingToken, LockOptions, Mutex, Session};
+use leasehold_tests::units::{MINUTE, SECOND};
+use tokio::time::sleep;
+
+use super::{CROWD, FINISHED, assert_published, at_once, with_fleet, work};
+
+async fn send_invoices(session: &Session) -> Result<(), Box<dyn std::error::Error>> {
+    let mutex = Mutex::new(session, "invoices")?;
+    let Some(guard) = mutex.try_acquire().await? else {
+        println!("another machine is sending the invoices");
+        return Ok(());
+    };
+    match guard.while_held(send_all(guard.fencing_token())).await {
+        Ok(count) => println!("{count} invoices sent"),
+        Err(lost) => eprintln!("stopped: {lost}"),
+    }
+    guard.release().await?;
+    Ok(())
+}
+
+async fn send_all(_token: FencingToken) -> u32 {
+    work(MINUTE).await;
+    17
+}
+
+async fn post_booking(session: &Session) -> Result<(), Box<dyn std::error::Error>> {
+    let options = LockOptions::default().label("booking 17").wait_forever().max_waiters(100);
+    let lock = FairLock::with_options(session, "account:42", options)?;
+
+    let (request, mut position) = lock.with_position();
+    tokio::spawn(async move {
+        while let Some(ahead) = position.next().await {
+            println!("{ahead} jobs ahead of this one");
+        }
+    });
+    let guard = request.acquire().await?;
+    // … post it, with guard.fencing_token() …
+    guard.release().await?;
+    Ok(())
+}
+
+#[test]
+fn documentation_shows_the_tested_code() {
+    let source = include_str!("mutex.rs");
+    assert_published("leasehold-mutex/src/mutex.rs", "fn send_invoices", source);
+    assert_published("leasehold-fair-lock/src/fair_lock.rs", "fn post_booking", source);
+}
+
+#[test]
+fn one_caller_sends_the_invoices() {
+    with_fleet(async |fleet| {
+        let run = || at_once(CROWD, async |it| send_invoices(fleet.session(it)).await.unwrap());
+        run().await;
+        assert_eq!(FINISHED.take(), 1);
+        tokio::join!(run(), fleet.outage_after(5 * SECOND));
+        assert_eq!(FINISHED.take(), 1);
+    });
+}
+
+#[test]
+fn bookings_wait_through_an_outage() {
+    with_fleet(async |fleet| {
+        let run = || at_once(CROWD, async |it| post_booking(fleet.session(it)).await.unwrap());
+        run().await;
+        let lock = FairLock::new(fleet.session(0), "account:42").unwrap();
+        let earlier = lock.acquire().await.unwrap();
+        tokio::join!(run(), async {
+            fleet.outage_after(SECOND).await;
+            drop(earlier);
+        });
+        assert!(!lock.is_locked().await.unwrap());
+    });
+}
+
+#[test]
+fn inner_guard_with_equal_options_keeps_the_minimum() {
+    with_fleet(async |fleet| {
+        let options = LockOptions::default().hold_at_least(MINUTE);
+        let mutex = Mutex::with_options(fleet.session(0), "report", options).unwrap();
+        let outer = mutex.acquire().await.unwrap();
+        drop(mutex.by(outer.owner()).acquire().await.unwrap());
+        outer.release().await.unwrap();
+        sleep(MINUTE - SECOND).await;
+        assert!(mutex.is_locked().await.unwrap());
+        sleep(2 * SECOND).await;
+        assert!(!mutex.is_locked().await.unwrap());
+    });
+}
