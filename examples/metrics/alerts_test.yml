@@ -41,6 +41,8 @@ tests:
         values: "0+100x19"
       - series: leasehold_wait_seconds_bucket{job="shop", class="checkout", primitive="mutex", le="+Inf"}
         values: "0+100x19"
+      - series: leasehold_wait_seconds_count{job="shop", class="checkout", primitive="mutex"}
+        values: "0+100x19"
     promql_expr_test:
       - expr: count by (alertname, class) (ALERTS{alertstate="firing"})
         eval_time: 15m
