@@ -1,8 +1,60 @@
 # Alert rules for services that use leasehold. The thresholds fit the default options (a lease of 30 s and a wait of at
 # most 5 s); adapt them to yours. `promtool test rules alerts_test.yml` tests them.
+#
+# An error stays in a window of five minutes for that long. So `for: 8m` means that errors have recurred for three minutes.
+#
+# These outcomes need no rule of their own:
+#
+#   acquires  acquired     success
+#   acquires  busy         the normal answer to `try_acquire` on a taken lock
+#   acquires  cancelled    an operator ended the wait on purpose
+#   acquires  missed_turn  LeaseholdTurnMissed reads a counter that includes these
+#   pushes    known        `push_once` skipped a duplicate
+#   runs      succeeded    success
+#   runs      failed       the job is retried until it succeeds, grows old, blocks its key or becomes a dead letter
+#   runs      delayed      the job is retried until it succeeds or grows old
+#   runs      stopped      normal in a deployment; the job stays in the queue, and a lost lock has its own alert
 groups:
   - name: leasehold
     rules:
+      # Several alerts read the next three series, so keep them in this group. A counter appears with its first event,
+      # which `increase` misses. The lines with `unless` find it.
+      - record: leasehold:acquires:increase5m
+        expr: >
+          sum by (job, instance, class, outcome) (
+            increase(leasehold_acquires_total[5m]) > 0
+            or (leasehold_acquires_total unless last_over_time(leasehold_acquires_total[5m] offset 5m))
+          )
+
+      # One partition may see too few events for an alert. So `webhooks.11of12.32` counts for the queue `webhooks.of12`.
+      - record: leasehold:queue_pushes:increase5m
+        expr: >
+          label_replace(
+            label_replace(
+              sum by (job, instance, queue, outcome) (
+                increase(leasehold_queue_pushes_total[5m]) > 0
+                or (leasehold_queue_pushes_total unless last_over_time(leasehold_queue_pushes_total[5m] offset 5m))
+              ),
+              "partition", "$0", "queue", ".+[.][0-9]+of[0-9]+[.][0-9]+"
+            ),
+            "queue", "$1.of$2", "queue", "(.+)[.][0-9]+of([0-9]+)[.][0-9]+"
+          )
+
+      # A worker that has stopped reports no jobs, whereas one with a long job does.
+      - record: leasehold:queue_workers:active5m
+        expr: >
+          label_replace(
+            label_replace(
+              group by (queue) (
+                max_over_time(leasehold_queue_jobs[5m]) > 0
+                or increase(leasehold_queue_runs_total[5m]) > 0
+                or (leasehold_queue_runs_total unless leasehold_queue_runs_total offset 5m)
+              ),
+              "partition", "$0", "queue", ".+[.][0-9]+of[0-9]+[.][0-9]+"
+            ),
+            "queue", "$1.of$2", "queue", "(.+)[.][0-9]+of([0-9]+)[.][0-9]+"
+          )
+
       - alert: LeaseholdLockLost
         expr: >
           sum by (job, class, reason) (
@@ -27,13 +79,13 @@ groups:
           summary: "{{ $labels.job }} held a lock of class {{ $labels.class }} for the longest time allowed"
           description: >
             The lock was taken away after `hold_at_most`. Find out whether the job hangs. If it is only slow, raise
-            `Options::hold_at_most` for it.
+            `LockOptions::hold_at_most` for it.
 
       # A failover takes less than a minute, and needs no operator.
       - alert: LeaseholdRedisUnreachable
         expr: >
           sum by (job) (leasehold_sessions_in_outage) > 0
-        for: 1m
+        for: 2m
         labels:
           severity: critical
         annotations:
@@ -42,11 +94,12 @@ groups:
             A master does not answer, or turns the service away. Its locks can be neither acquired nor renewed. Look for
             "outage started" or "not connected to redis yet" in the service's log, which name the cause.
 
+      # Renewals also fail during a harmless restart. If that costs a lock, LeaseholdLockLost fires.
       - alert: LeaseholdRenewalsFail
         expr: >
           sum by (job, class) (increase(leasehold_renewal_failures_total[2m])) > 3
         labels:
-          severity: critical
+          severity: warning
         annotations:
           summary: "{{ $labels.job }} cannot renew its locks of class {{ $labels.class }}"
           description: >
@@ -69,15 +122,70 @@ groups:
 
       - alert: LeaseholdRedisErrors
         expr: >
-          sum by (job, class) (rate(leasehold_acquires_total{outcome="redis_error"}[5m])) > 0
-        for: 5m
+          sum by (job, class) (leasehold:acquires:increase5m{outcome="redis_error"}) > 0
+        for: 8m
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.job }} cannot acquire locks of class {{ $labels.class }} because Redis fails"
           description: >
-            For five minutes Redis has not answered or has refused commands. The errors in the service's log name the
+            For several minutes Redis has not answered or has refused commands. The errors in the service's log name the
             cause, such as a lost connection, a missing right or a full memory.
+
+      # A busy service may discard an occasional grant when a replica is slow.
+      - alert: LeaseholdGrantsDiscarded
+        expr: >
+          sum by (job, class) (leasehold:acquires:increase5m{outcome="discarded"})
+          / sum by (job, class) (leasehold:acquires:increase5m{outcome!="busy"})
+          > 0.01
+        for: 8m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has to discard {{ $value | humanizePercentage }} of its {{ $labels.class }} locks"
+          description: >
+            Too few replicas confirm the grants, or they arrive with too little of their lease left. Check
+            `INFO replication` on each master, and compare the lease with the latency of Redis.
+
+      # A quarantine is normal after a restart. Raise `for` if yours lasts more than four minutes. The second counter
+      # includes callers that are still waiting.
+      - alert: LeaseholdQuarantineLasts
+        expr: >
+          sum by (job, class) (leasehold:acquires:increase5m{outcome="quarantined"}) > 0
+          or sum by (job, class) (increase(leasehold_quarantined_total[5m])) > 0
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A quarantine keeps {{ $labels.job }} from acquiring locks of class {{ $labels.class }}"
+          description: >
+            Redis probably keeps restarting, failing over or losing data. `Session::preflight` names the cause.
+
+      - alert: LeaseholdAcquiresRefused
+        expr: >
+          sum by (job, class) (leasehold:acquires:increase5m{outcome="refused"}) > 0
+        for: 8m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} keeps making requests for {{ $labels.class }} locks that can never succeed"
+          description: >
+            Callers ask for more permits than the limit, re-enter a lock too often, or use invalid options. Their errors
+            say which. Check whether somebody has lowered a limit.
+
+      # Each process is judged alone, because a rolling deployment closes one session after another.
+      - alert: LeaseholdSessionClosed
+        expr: >
+          sum by (job, instance) (leasehold:acquires:increase5m{outcome="closed"}) > 0
+          or sum by (job, instance) (leasehold:queue_pushes:increase5m{outcome="closed"}) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} keeps using a closed session"
+          description: >
+            The process goes on after a drain or a shutdown, so its calls fail. Restart it, and find out why it did not
+            exit.
 
       - alert: LeaseholdLimitBypassed
         expr: >
@@ -101,12 +209,16 @@ groups:
             A waiter of a fair lock did not use its grant in time, so later waiters went first. Look for a full worker
             pool, a blocked runtime or a frozen process, and use or raise `keep_turn`.
 
+      # Healthy code also drops acquires, as in `select!`. So those count only if almost all callers do it.
       - alert: LeaseholdCallersGiveUp
         expr: >
-          sum by (job, class) (rate(leasehold_acquires_total{outcome=~"timed_out|saturated"}[5m]))
-          / sum by (job, class) (rate(leasehold_acquires_total{outcome!="busy"}[5m]))
+          sum by (job, class) (leasehold:acquires:increase5m{outcome=~"timed_out|saturated"})
+          / sum by (job, class) (leasehold:acquires:increase5m{outcome!="busy"})
           > 0.05
-        for: 10m
+          or sum by (job, class) (increase(leasehold_acquires_total{outcome="dropped"}[5m]))
+          / sum by (job, class) (leasehold:acquires:increase5m{outcome!="busy"})
+          > 0.9
+        for: 9m
         labels:
           severity: warning
         annotations:
@@ -130,12 +242,16 @@ groups:
             Redis look short meanwhile. Check `leasehold_hold_seconds` and the load on Redis. Then raise the limit, use
             more locks with a narrower scope, or shed load.
 
+      # The standby of a periodic job waits for each run, and looks like a slow caller. So this rule needs a process with
+      # more than 12 acquires a minute, and misses rarer callers. If your jobs reach that rate together, or share their class
+      # with other locks, give them the class `periodic_job`.
       - alert: LeaseholdLongWaits
         expr: >
           histogram_quantile(0.95,
-            sum by (job, class, le) (rate(leasehold_wait_seconds_bucket[5m]))
+            sum by (job, class, le) (rate(leasehold_wait_seconds_bucket{class!="periodic_job"}[5m]))
           ) > 2.5
-        for: 10m
+          and max by (job, class) (rate(leasehold_wait_seconds_count[5m])) > 0.2
+        for: 9m
         labels:
           severity: warning
         annotations:
@@ -181,7 +297,10 @@ groups:
 
       - alert: LeaseholdQueueShortOfSlots
         expr: >
-          max by (job, queue) (leasehold_queue_slot_wait_seconds) > 10
+          max by (job, queue) (label_replace(
+            label_replace(leasehold_queue_slot_wait_seconds, "partition", "$0", "queue", ".+"),
+            "queue", "$1.of$2", "queue", "(.+)[.][0-9]+of([0-9]+)[.][0-9]+"
+          )) > 10
         for: 5m
         labels:
           severity: warning
@@ -204,26 +323,29 @@ groups:
             Stored jobs may never run. End the cause, such as an eviction or a partial copy. Then pause the queue, and run
             `leasehold job-queue repair`. Don't delete its keys, because they usually still contain the payloads.
 
-      # A worker that has stopped reports no jobs, whereas one with a long job does. `increase` misses the first run of a
-      # new process, which the last line finds.
+      # The second half finds a single partition that the queue's workers leave out.
       - alert: LeaseholdQueueHasNoWorker
         expr: >
-          sum by (queue) (increase(leasehold_queue_pushes_total{outcome=~"added|full"}[5m])) > 0
-          unless on (queue) max_over_time(leasehold_queue_jobs[5m]) > 0
-          unless on (queue) increase(leasehold_queue_runs_total[5m]) > 0
-          unless on (queue) (leasehold_queue_runs_total unless leasehold_queue_runs_total offset 5m)
+          (
+            sum by (queue) (leasehold:queue_pushes:increase5m{outcome=~"added|full"})
+            unless on (queue) leasehold:queue_workers:active5m
+          ) or (
+            sum by (queue, partition) (leasehold:queue_pushes:increase5m{outcome=~"added|full"})
+            unless on (queue, partition) leasehold:queue_workers:active5m
+            and on (queue) leasehold:queue_workers:active5m
+          )
         for: 6m
         labels:
           severity: critical
         annotations:
-          summary: "Jobs are pushed to the queue {{ $labels.queue }}, but no worker runs them"
+          summary: "Jobs are pushed to the queue {{ or $labels.partition $labels.queue }}, but no worker runs them"
           description: >
             Start a worker, or find out why `work` has ended in a process that is still up. Check that producers and
             workers use the same server, prefix and queue name, and that Prometheus scrapes the workers.
 
       - alert: LeaseholdQueuePushesFail
         expr: >
-          sum by (job, queue) (increase(leasehold_queue_pushes_total{outcome="redis_error"}[5m])) > 0
+          sum by (job, queue) (leasehold:queue_pushes:increase5m{outcome="redis_error"}) > 0
         for: 8m
         labels:
           severity: critical
@@ -233,9 +355,39 @@ groups:
             The errors in the service's log name the cause, such as missing replicas or a full server. `TRYAGAIN` means
             that the queue's hash slot is half moved. Don't run `redis-cli --cluster fix`, which can lose its jobs.
 
+      - alert: LeaseholdQueueFull
+        expr: >
+          sum by (job, queue) (leasehold:queue_pushes:increase5m{outcome="full"}) > 0
+        for: 8m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The queue {{ $labels.queue }} or one of its keys is full"
+          description: >
+            Pushes keep failing, and their errors name the limit. `leasehold job-queue keys` shows what the oldest jobs
+            wait for. Add workers, speed up the slow key, or raise `max_backlog`. If the queue remembers too many IDs,
+            lower `remember_ids`.
+
+      - alert: LeaseholdQueuePushesRefused
+        expr: >
+          sum by (job, queue) (leasehold:queue_pushes:increase5m{outcome="refused"}) > 0
+        for: 8m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} keeps pushing invalid jobs to the queue {{ $labels.queue }}"
+          description: >
+            A payload is too large, or a key or an ID is not valid. These jobs are not stored, and a retry fails too.
+
       - alert: LeaseholdQueueWorkersFail
         expr: >
-          sum by (job, queue, cause) (increase(leasehold_queue_worker_errors_total{cause!="jobs_lost"}[5m])) > 0
+          sum by (job, queue, cause) (label_replace(
+            label_replace(
+              increase(leasehold_queue_worker_errors_total{cause!="jobs_lost"}[5m]),
+              "partition", "$0", "queue", ".+"
+            ),
+            "queue", "$1.of$2", "queue", "(.+)[.][0-9]+of([0-9]+)[.][0-9]+"
+          )) > 0
         for: 8m
         labels:
           severity: critical
@@ -252,6 +404,9 @@ groups:
             label_replace(
               label_replace(
                 sum by (queue) (increase(leasehold_queue_pushes_total[2m])) > 0
+                or sum by (queue) (
+                  leasehold_queue_pushes_total unless last_over_time(leasehold_queue_pushes_total[10m] offset 2m)
+                )
                 or max by (queue) (leasehold_queue_jobs) > 0,
                 "partitions", "$1", "queue", ".+[.][0-9]+of([0-9]+)[.][0-9]+"
               ),
