@@ -28,8 +28,10 @@ const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Upper bounds in seconds, from one round trip up to the default `hold_at_most`.
-const BUCKETS: [f64; 12] =
-    [0.001, 0.005, 0.025, 0.1, 0.25, 1.0, 2.5, 5.0, 10.0, 30.0, 120.0, 600.0];
+const BUCKETS: [f64; 24] = [
+    0.001, 0.002, 0.003, 0.005, 0.01, 0.015, 0.025, 0.05, 0.1, 0.15, 0.25, 0.5, 1.0, 1.5, 2.5, 5.0,
+    10.0, 15.0, 30.0, 60.0, 120.0, 180.0, 300.0, 600.0,
+];
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
