@@ -62,6 +62,12 @@ impl Process {
         simulation::run(Arc::new(Runtime(self.0.clone())), future).await
     }
 
+    /// The hooks through which tasks use this process. A test can wrap them to learn when the process runs.
+    #[must_use]
+    pub fn hooks(&self) -> Arc<dyn simulation::Process> {
+        self.0.clone()
+    }
+
     /// Runs a future in this process, but in another thread than the user's runtime. A session has to be opened like
     /// this, so that its worker goes on while the runtime is [blocked](Self::block_runtime).
     pub(crate) async fn run_in_thread<F: Future>(&self, future: F) -> F::Output {

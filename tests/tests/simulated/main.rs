@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "an error in a helper also fails the test")]
 
 mod absence;
+mod alerts;
 mod cancellation;
 mod client;
 mod cost;
