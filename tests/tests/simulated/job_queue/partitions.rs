@@ -191,7 +191,7 @@ fn master_without_replicas_delays_no_other_and_recovers() {
         fleet.cluster.add_replica(healthy, replica);
         fleet.push("stuck", 0..4, 4, 1).await;
         fleet.worker("worker", 2).await;
-        assert_eq!(fleet.waits_after(20 * SECOND, "").await, []);
+        assert_eq!(fleet.waits_after(20 * SECOND, "").await, [SECOND; 0]);
         for _ in 0..30 {
             fleet.push("healthy", 4..8, 2, 500).await;
             assert_eq!(fleet.waits_after(100 * MS, "healthy").await.len(), 2);
