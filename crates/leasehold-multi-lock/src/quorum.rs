@@ -48,7 +48,7 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(50);
 /// # Examples
 /// Several machines start a nightly job, and one of them runs it. [`hold_at_least`](LockOptions::hold_at_least) keeps the
 /// others from repeating it. That time must exceed the wait plus the spread of their start times, and stay below the
-/// job's period.
+/// job's period. If the chosen machine crashes, the others still return `Ok`, so monitor the job's result.
 /// ```no_run
 /// use std::time::Duration;
 ///
@@ -64,7 +64,9 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(50);
 ///
 /// async fn nightly(sessions: &[Session]) -> Result<(), Error> {
 ///     let each = LockOptions::default().hold_at_least(Duration::from_secs(120));
-///     let lock = QuorumLock::with_options(sessions, "nightly", QuorumOptions::default().each(each))?;
+///     // The default of 50 ms is too short for distant servers or a busy machine.
+///     let options = QuorumOptions::default().each(each).node_timeout(Duration::from_millis(250));
+///     let lock = QuorumLock::with_options(sessions, "nightly", options)?;
 ///     let guard = match lock.acquire_within(Duration::from_secs(20)).await {
 ///         Err(AcquireError::TimedOut { .. }) => return Ok(()), // another machine has the job
 ///         acquired => acquired?,
@@ -128,7 +130,7 @@ impl QuorumLock {
     /// of attempts.
     ///
     /// # Errors
-    /// * [`TimedOut`](AcquireError::TimedOut): the lock was busy at every attempt.
+    /// * [`TimedOut`](AcquireError::TimedOut): the lock was busy at the last attempt.
     /// * [`ValidityTooShort`](AcquireError::ValidityTooShort): the lock was granted too late. It was released again.
     /// * [`Closed`](AcquireError::Closed), [`Backend`](AcquireError::Backend): too many servers were unreachable, or
     ///   replied with an error.

@@ -19,7 +19,9 @@ fn connect() -> Result<Vec<Session>, Error> {
 
 async fn nightly(sessions: &[Session]) -> Result<(), Error> {
     let each = LockOptions::default().hold_at_least(Duration::from_secs(120));
-    let lock = QuorumLock::with_options(sessions, "nightly", QuorumOptions::default().each(each))?;
+    // The default of 50 ms is too short for distant servers or a busy machine.
+    let options = QuorumOptions::default().each(each).node_timeout(Duration::from_millis(250));
+    let lock = QuorumLock::with_options(sessions, "nightly", options)?;
     let guard = match lock.acquire_within(Duration::from_secs(20)).await {
         Err(AcquireError::TimedOut { .. }) => return Ok(()), // another machine has the job
         acquired => acquired?,
@@ -72,6 +74,17 @@ fn job_runs_once_through_an_outage() {
         let machines = three_machines();
         for delay in [Duration::ZERO, SECOND] {
             tokio::join!(fleet.outage_after(delay), assert_runs_once(&machines, 3));
+        }
+    });
+}
+
+#[test]
+fn job_runs_with_a_slow_majority() {
+    with_fleet(async |fleet| {
+        let machines = three_machines();
+        fleet.servers[1..].iter().for_each(|it| it.set_cost(60 * MS));
+        for callers in [1, 3] {
+            assert_runs_once(&machines, callers).await;
         }
     });
 }
