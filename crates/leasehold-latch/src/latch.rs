@@ -61,18 +61,23 @@ pub(crate) const MIN_WAIT: Duration = Duration::from_millis(1);
 /// /// Every process begins with this. Each run needs its own name, such as "2024-05-17T09".
 /// async fn join(session: &Session, run: &str, shards: u32) -> Result<Latch, LatchError> {
 ///     let latch = Latch::new(session, format!("import:{run}"))?;
-///     latch.arm(shards).await?; // only the first call has an effect
+///     repeat(|| latch.arm(shards)).await?; // only the first call has an effect
 ///     Ok(latch)
 /// }
 ///
-/// /// A worker counts its finished shard, and retries during an outage. Each shard counts once.
+/// /// A worker counts its finished shard. Each shard counts once.
 /// async fn count(latch: &Latch, shard: &str) -> Result<u64, LatchError> {
+///     repeat(|| latch.count_down_as(shard)).await
+/// }
+///
+/// /// Repeats a call during an outage.
+/// async fn repeat<T, F: Future<Output = Result<T, LatchError>>>(call: impl Fn() -> F) -> F::Output {
 ///     let deadline = Instant::now() + Duration::from_secs(300);
 ///     loop {
-///         match latch.count_down_as(shard).await {
+///         match call().await {
 ///             Err(LatchError::Backend { .. } | LatchError::Unknown { .. })
 ///                 if Instant::now() < deadline => {}
-///             left => return left,
+///             result => return result,
 ///         }
 ///         sleep(Duration::from_secs(1)).await;
 ///     }
