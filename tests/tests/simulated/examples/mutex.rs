@@ -41,11 +41,37 @@ async fn post_booking(session: &Session) -> Result<(), Box<dyn std::error::Error
     Ok(())
 }
 
+async fn bill(session: &Session, order: u64) -> Result<(), Box<dyn std::error::Error>> {
+    let mutex = Mutex::new(session, format!("order:{order}"))?;
+    let guard = mutex.acquire().await?; // waits up to 5 s
+    guard.while_held(charge(order, guard.fencing_token())).await?; // stops when it is lost
+    if let Err(error) = guard.release().await {
+        eprintln!("{error}"); // the order is charged, so the caller must not retry
+    }
+    Ok(())
+}
+
+async fn charge(_order: u64, _token: FencingToken) {
+    work(SECOND).await;
+}
+
 #[test]
 fn documentation_shows_the_tested_code() {
     let source = include_str!("mutex.rs");
     assert_published("leasehold-mutex/src/mutex.rs", "fn send_invoices", source);
     assert_published("leasehold-fair-lock/src/fair_lock.rs", "fn post_booking", source);
+    let readme = include_str!("../../../../crates/leasehold-mutex/README.md");
+    assert!(source.contains(readme.split("\n\n").find(|it| it.contains("fn bill")).unwrap()));
+}
+
+#[test]
+fn charged_order_succeeds_without_its_release() {
+    with_fleet(async |fleet| {
+        let run = || at_once(CROWD, async |it| bill(fleet.session(it), it as u64).await.unwrap());
+        tokio::join!(run(), fleet.outage_after(SECOND / 2));
+        run().await;
+        assert_eq!(FINISHED.get(), 2 * CROWD);
+    });
 }
 
 #[test]
