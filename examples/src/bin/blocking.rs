@@ -13,7 +13,7 @@
 use std::thread;
 use std::time::Duration;
 
-use leasehold::{Mutex, ReleaseError, Session};
+use leasehold::{LockOptions, Mutex, ReleaseError, Session};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -24,7 +24,9 @@ fn main() -> Result<(), Error> {
     // One runtime and one session for the whole process. `block_on` panics if you call it from async code.
     let runtime = &Runtime::new()?;
     let session = runtime.block_on(Session::connect(&url))?;
-    let mutex = &Mutex::new(&session, "archive")?;
+    // This wait outlasts a short outage, and the 30 s lease of a process that has died.
+    let options = LockOptions::default().max_wait(Duration::from_secs(60));
+    let mutex = &Mutex::with_options(&session, "archive", options)?;
     drain_on_signal(runtime, session.clone())?;
 
     let exported = thread::scope(|scope| {
@@ -60,7 +62,7 @@ fn drain_on_signal(runtime: &Runtime, session: Session) -> Result<(), Error> {
 }
 
 fn export(runtime: &Runtime, mutex: &Mutex, table: &str) -> Result<(), Error> {
-    let guard = runtime.block_on(mutex.acquire())?; // waits up to 5 s
+    let guard = runtime.block_on(mutex.acquire())?;
     println!("{table}: the export begins");
     for _page in 0..5 {
         // Nothing can cancel blocking work, so check between its steps. That takes no round trip.

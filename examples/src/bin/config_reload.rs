@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use leasehold::redis::aio::MultiplexedConnection;
 use leasehold::redis::{AsyncCommands, AsyncConnectionConfig, Client};
-use leasehold::{RwLock, Session};
+use leasehold::{LockOptions, RwLock, Session};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -33,12 +33,16 @@ async fn main() -> Result<(), Error> {
     let mut terminated = signal(SignalKind::terminate())?;
     let mut interrupted = signal(SignalKind::interrupt())?;
     Session::run(&url, async |session| {
-        let lock = RwLock::new(&session, "config")?;
+        // The wait outlasts the lease of a process that has died.
+        let options =
+            LockOptions::default().lease(Duration::from_secs(8)).max_wait(Duration::from_secs(20));
+        let lock = RwLock::with_options(&session, "config", options)?;
+        replace(&lock, &mut store).await?; // first, in case that process has left half a version
         let mut readers = JoinSet::new();
         for reader in 1..=4 {
             readers.spawn(keep_reading(reader, lock.clone(), store.clone()));
         }
-        for _ in 0..3 {
+        for _ in 0..2 {
             // A signal takes effect between two versions, so that it never leaves half of one behind.
             tokio::select! {
                 () = sleep(5 * STEP) => {}
@@ -63,7 +67,7 @@ async fn keep_reading(
 ) -> Result<(), Error> {
     let mut versions = Vec::new();
     for _ in 0..25 {
-        let guard = lock.read().acquire().await?; // shared with other readers; waits up to 5 s
+        let guard = lock.read().acquire().await?; // shared with other readers
         versions.push(read_version(&mut store).await?);
         guard.release().await?; // fails if the lock was lost, so that a writer may have interfered
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::redis::AsyncCommands;
-use leasehold::{Latch, LatchOptions, Semaphore};
+use leasehold::{Latch, LatchOptions, LockOptions, Mutex, RwLock, Semaphore};
 use leasehold_tests::scene::{hash_of, keys_left, session};
 use leasehold_tests::{FaultProxy, Pick, Server};
 
@@ -72,6 +72,24 @@ async fn config_reload_shows_only_complete_versions() {
     let readers = after(&printed, "reader ");
     assert_eq!(readers.len(), 8, "{printed}");
     assert!(readers.iter().any(|saw| saw.contains(", ")), "reads and writes alternate: {printed}");
+}
+
+/// The test stands for processes that have died. Their leases outlast the default wait.
+#[tokio::test]
+async fn next_run_recovers_from_a_crash() {
+    let server = Server::start();
+    let session = session(&server.url()).await;
+    let dead = LockOptions::default().fixed(Duration::from_secs(7));
+    let config = RwLock::with_options(&session, "config", dead.clone()).unwrap();
+    let archive = Mutex::with_options(&session, "archive", dead).unwrap();
+    let _guards = (config.write().acquire().await.unwrap(), archive.acquire().await.unwrap());
+    let () = server.connection().await.set("example:routes", 1).await.unwrap();
+    let (reloaded, exported) = tokio::join!(
+        run(env!("CARGO_BIN_EXE_config_reload"), &server),
+        run(env!("CARGO_BIN_EXE_blocking"), &server)
+    );
+    assert!(reloaded.contains("version 4 is published"), "{reloaded}");
+    assert_eq!(exported.matches("the export ends").count(), 3, "{exported}");
 }
 
 #[tokio::test]
