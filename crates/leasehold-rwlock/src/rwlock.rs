@@ -58,6 +58,7 @@ pub type WriteGuard = Guard<Write>;
 /// write, give readers a short [`max_wait`](LockOptions::max_wait).
 ///
 /// # Examples
+/// In an outage, this refresh can fail at any step. Call it again after a pause: it doesn't repeat a finished update.
 /// ```no_run
 /// use leasehold_rwlock::{FencingToken, RwLock, Session, UpgradeError};
 ///
