@@ -323,7 +323,8 @@ groups:
             Stored jobs may never run. End the cause, such as an eviction or a partial copy. Then pause the queue, and run
             `leasehold job-queue repair`. Don't delete its keys, because they usually still contain the payloads.
 
-      # The second half finds a single partition that the queue's workers leave out.
+      # The second half finds a single partition that the queue's workers leave out. It looks back as far as `for`.
+      # Otherwise, rare jobs in other partitions would make the halves take turns, and neither would fire.
       - alert: LeaseholdQueueHasNoWorker
         expr: >
           (
@@ -332,7 +333,7 @@ groups:
           ) or (
             sum by (queue, partition) (leasehold:queue_pushes:increase5m{outcome=~"added|full"})
             unless on (queue, partition) leasehold:queue_workers:active5m
-            and on (queue) leasehold:queue_workers:active5m
+            and on (queue) last_over_time(leasehold:queue_workers:active5m[6m])
           )
         for: 6m
         labels:

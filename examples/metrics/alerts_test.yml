@@ -254,3 +254,16 @@ tests:
       - expr: ALERTS
         eval_time: 10m
         exp_samples: []
+  - name: a partition without a worker, beside one that runs a job every eight minutes
+    interval: 1m
+    input_series:
+      - series: leasehold_queue_pushes_total{job="shop", queue="mail.0of2.1", outcome="added"}
+        values: "1+6x30"
+      - series: leasehold_queue_runs_total{job="shop", queue="mail.1of2.0", outcome="succeeded"}
+        values: "1x7 2x7 3x7 4x7"
+    promql_expr_test:
+      - expr: count by (alertname, partition) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - labels: '{alertname="LeaseholdQueueHasNoWorker", partition="mail.0of2.1"}'
+            value: 1
