@@ -81,11 +81,13 @@ groups:
             The lock was taken away after `hold_at_most`. Find out whether the job hangs. If it is only slow, raise
             `LockOptions::hold_at_most` for it.
 
-      # A failover takes less than a minute, and needs no operator.
+      # A failover takes less than a minute, and needs no operator. So this fires after two minutes, or after one if
+      # there was another outage in the five minutes before.
       - alert: LeaseholdRedisUnreachable
         expr: >
           sum by (job) (leasehold_sessions_in_outage) > 0
-        for: 2m
+          and sum by (job) (max_over_time(leasehold_sessions_in_outage[5m] offset 1m)) > 0
+        for: 1m
         labels:
           severity: critical
         annotations:

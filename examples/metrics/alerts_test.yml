@@ -267,3 +267,19 @@ tests:
         exp_samples:
           - labels: '{alertname="LeaseholdQueueHasNoWorker", partition="mail.0of2.1"}'
             value: 1
+  - name: outages that keep recurring, beside a single one
+    interval: 1m
+    input_series:
+      - series: leasehold_sessions_in_outage{job="flapping"}
+        values: "0 1 1 0 1 1 0 1 1 0"
+      - series: leasehold_sessions_in_outage{job="once"}
+        values: "0 1 1 0x6"
+    promql_expr_test:
+      - expr: count by (alertname, job) (max_over_time(ALERTS{alertstate="firing"}[9m]))
+        eval_time: 9m
+        exp_samples:
+          - labels: '{alertname="LeaseholdRedisUnreachable", job="flapping"}'
+            value: 1
+      - expr: ALERTS
+        eval_time: 9m
+        exp_samples: []
