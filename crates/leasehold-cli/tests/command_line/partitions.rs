@@ -33,12 +33,14 @@ impl Log {
         Ok(())
     }
 
+    fn runs(&self) -> Vec<u32> {
+        self.0.lock().expect("unpoisoned").values().flatten().copied().collect()
+    }
+
     async fn assert_each_key_runs(&self, jobs: u32) {
-        let runs =
-            || self.0.lock().expect("unpoisoned").values().flatten().copied().collect::<Vec<_>>();
         let expected = Vec::from_iter(0..jobs).repeat(KEYS);
-        eventually(PATIENCE, "all jobs run", async || runs().len() >= expected.len()).await;
-        assert_eq!(runs(), expected);
+        eventually(PATIENCE, "all jobs run", async || self.runs().len() >= expected.len()).await;
+        assert_eq!(self.runs(), expected);
     }
 }
 
@@ -231,6 +233,9 @@ async fn cluster_grows_to_four_masters_under_traffic() {
             push_to_each_key(pushed, |key| queue.partition(&key.to_string())).await;
             tokio::time::sleep(Duration::from_millis(400)).await;
             pushed += 1;
+            // The backlog needs a bound, because a rebalance can take minutes on a busy machine.
+            let has_room = async || pushed as usize * KEYS <= log.runs().len() + 10 * KEYS;
+            eventually(PATIENCE, "jobs run during the rebalance", has_room).await;
         }
         log.assert_each_key_runs(pushed).await;
     };
