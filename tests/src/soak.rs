@@ -1,6 +1,6 @@
 //! Shortens long loops, except in endurance tests.
 
-/// Whether this is a run of `scripts/test` without arguments, which tries only a part of long lists.
+/// Whether this run of `scripts/test` tries only a part of long lists.
 #[must_use]
 pub fn is_quick() -> bool {
     std::env::var_os("LEASEHOLD_QUICK").is_some()
