@@ -1,7 +1,7 @@
 //! Chooses the ports of servers.
 //!
 //! A killed server's port has to stay unused for a while: the server may restart, and its clients must not reach the server of
-//! another test. Several suites run at once, so each process reserves blocks of ports, and uses each port of a block once.
+//! another test. Two test runs may overlap, so each process reserves blocks of ports, and uses each port of a block once.
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
