@@ -64,7 +64,6 @@ const MISTAKES: &[(&str, &str)] = &[
     ("if redis.call('HGET', holds, 'token') ~= fence then return nil end", ""),
     ("if redis.call('EXISTS', pause_key) == 1 then return nil end", ""),
     (" or not is_first_run", ""),
-    (" or jobs == '1'", ""),
     ("outcome ~= 'next' or ", ""),
     ("pause_key, queue) > 0", "pause_key) > 0"),
     (" or not has_lock", ""),

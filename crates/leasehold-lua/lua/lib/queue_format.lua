@@ -22,6 +22,8 @@ local TOTALS = '^(%d+) (%d+) (%d+) (%d+) (%d+)(.*)'
 local EMPTY_TOTALS = '0 0 0 0 0'
 -- Captures jobs, bytes and the rest.
 local TOTALS_START = '^(%d+) (%d+)(.*)'
+-- Matches that rest if dead_jobs is zero.
+local NO_DEAD_LETTERS = '^ 0 '
 -- Captures jobs, bytes, the text up to next_number, next_number, and more.
 local TOTALS_FOR_PUSH = '^(%d+) (%d+)( %d+ %d+ )(%d+)(.*)'
 local JOBS_AND_BYTES = '%d %d'

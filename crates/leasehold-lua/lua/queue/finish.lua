@@ -44,14 +44,24 @@ local function finish_quickly()
   local job, next_job = unpack(redis.call('HMGET', jobs_key, field, field_of(key, next_head)))
   local _, id_length, id_at = string.match(job or '', PLAIN_JOB)
   local is_same_job = id_at and string.sub(job, id_at, id_at + id_length - 1) == id
-  local jobs, all_bytes, totals_rest = string.match(found[2], TOTALS_START)
-  if not is_same_job or jobs == '1' then return nil end
+  if not is_same_job then return nil end
+
+  local jobs, all_bytes, totals_rest = string.match(found[2] or EMPTY_TOTALS, TOTALS_START)
+  all_bytes = all_bytes + 0
+  bytes = bytes + 0
+  -- The general path keeps damaged totals from becoming negative.
+  if jobs == '0' or all_bytes < bytes then return nil end
 
   if next_head == tail then
-    local totals = string.format(JOBS_AND_BYTES, jobs - 1, all_bytes - bytes) .. totals_rest
+    local leaves_nothing = jobs == '1' and string.find(totals_rest, NO_DEAD_LETTERS)
     redis.call('HDEL', jobs_key, field) -- has the effect of `allow_writes`
-    redis.call('HDEL', entries_key, key)
-    redis.call('HSET', entries_key, TOTALS_FIELD, totals)
+    if leaves_nothing then
+      redis.call('HDEL', entries_key, key, TOTALS_FIELD) -- I17
+    else
+      local totals = string.format(JOBS_AND_BYTES, jobs - 1, all_bytes - bytes) .. totals_rest
+      redis.call('HDEL', entries_key, key)
+      redis.call('HSET', entries_key, TOTALS_FIELD, totals)
+    end
     redis.call('ZREM', oldest_key, key)
     redis.call('ZREM', due_key, key)
     return { NO_JOB }
