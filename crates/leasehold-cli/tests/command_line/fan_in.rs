@@ -37,7 +37,8 @@ async fn each_run_waits_for_its_own_shards() {
 
 #[tokio::test]
 async fn count_and_wait_survive_a_restart() {
-    let server = Server::builder().arg("--appendonly", "yes").start();
+    // With `everysec`, Redis postpones its writes while the disk is busy, and a kill loses them.
+    let server = Server::builder().arg("--appendonly", "yes").arg("--appendfsync", "no").start();
     let url = server.url();
     for shard in ["a", "b"] {
         succeeds(&url, &worker(1, shard, "true")).await;
