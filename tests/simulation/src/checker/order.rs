@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use tokio::time::Instant;
 
+use super::sharing::Sharing;
 use super::{Checker, Excuses, Queues, State};
 use crate::lock_state::{Entry, LockState};
 use crate::promises::Promise;
@@ -42,7 +43,7 @@ impl Arrivals {
         self.places.insert(waiter.id.clone(), None);
     }
 
-    fn note_calls(&mut self, lock: &LockState, excuses: &Excuses) {
+    fn note_calls(&mut self, lock: &LockState, excuses: &Excuses, sharing: &Sharing) {
         for (label, _) in lock.entries() {
             if self.calls.contains_key(label) {
                 continue;
@@ -54,6 +55,7 @@ impl Arrivals {
             let lacked_script = matches!(self.scripts, Scripts::Reloaded(time) if began <= time);
             let is_excused = lacked_script
                 || excuses.calls_hit(label, began)
+                || sharing.has_changed_connection(label, began)
                 || excuses.was_not_connected(label, began);
             self.calls.insert(label.clone(), Call { number: self.calls.len(), is_excused });
         }
@@ -104,8 +106,8 @@ impl Checker {
                 && others.all(|(known, other)| known != label && other.owner != hold.owner)
         };
         let mut state = self.state.lock();
-        let State { arrivals, excuses, .. } = &mut *state;
-        arrivals.note_calls(now, excuses);
+        let State { arrivals, excuses, sharing, .. } = &mut *state;
+        arrivals.note_calls(now, excuses, sharing);
         let places = &mut arrivals.places;
         // Calls that travel together arrive at the same time.
         let newcomer = places.len();

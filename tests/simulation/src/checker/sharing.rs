@@ -78,7 +78,7 @@ impl fmt::Display for Class {
 
 impl Sharing {
     /// A call on a connection that is replaced can be overtaken. A large batch keeps the server silent for long enough.
-    fn has_changed_connection(&self, label: &str, since: Instant) -> bool {
+    pub(super) fn has_changed_connection(&self, label: &str, since: Instant) -> bool {
         let mut own =
             self.connections.iter().filter(|(it, _)| label.starts_with(&format!("{it} ")));
         own.any(|(_, (_, changed))| *changed >= Some(since))
