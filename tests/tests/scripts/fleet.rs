@@ -146,7 +146,7 @@ fn draw_call(random: &mut Rng, seed: u64, clients: &mut Vec<Client>) -> Call {
 }
 
 /// A fast path replies with a text where the general path has an array, and its errors name other lines.
-fn answer(value: &Value) -> String {
+pub(crate) fn answer(value: &Value) -> String {
     let printed = format!("{value:?}");
     if let Some(refusal) = ["OOM", "read only"].into_iter().find(|it| printed.contains(it)) {
         return refusal.into();

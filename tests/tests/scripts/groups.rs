@@ -19,6 +19,7 @@ use crate::story::{START_US, is_reminder, message, same, terms_above};
 /// leaves the expired holds of others to the next call. The model covers it.
 const WITHOUT_SHORT_PATHS: &[(&str, &str)] = &[
     ("if in_use == 0 or locks > 1 then", "if false then"),
+    ("if is_held_by_another(", "if false and is_held_by_another("),
     ("\nif mode ~= 'try' ", "\nif false "),
     ("local function take_quickly(", "local function take_quickly() end\nlocal function unused("),
     ("if group.calls > group.locks then", "if false then"),

@@ -9,6 +9,7 @@
 mod agreement;
 mod client;
 mod commands;
+mod everyday;
 mod fleet;
 mod groups;
 mod halfway;
