@@ -147,6 +147,9 @@ impl Failure {
 
     /// Runs the job again after `delay`, which is clamped to between 10 ms and a day. This uses no attempt, so it can go
     /// on forever.
+    ///
+    /// In a quiet queue, a job with a fixed delay tends to return to the same worker. If another worker should get it, pass
+    /// a random delay of one to two seconds.
     pub fn retry_after(delay: Duration, error: impl Into<BoxError>) -> Self {
         Self { retry: Retry::After(delay.clamp(MIN_DELAY, MAX_DELAY)), ..Self::from(error) }
     }

@@ -86,7 +86,8 @@ impl QueueOptions {
     }
 
     /// How many bytes of jobs the queue accepts, at least 10,000. One key may have a tenth of them. The default is 256 MB.
-    /// The last tenth is closed to keys that are blocked, or whose first job has used five attempts.
+    /// The last tenth is closed to keys that are blocked, or whose first job has used five attempts. It stays open to keys
+    /// that are throttled with [`retry_after`](crate::Failure::retry_after), and to keys that you have just retried.
     ///
     /// A job counts with its key, id and payload, plus 128 bytes. Redis needs more memory than that, above all for keys with
     /// a single job.
@@ -115,7 +116,8 @@ impl QueueOptions {
     ///
     /// The replicas have `within` to answer: 1 ms to half the lease, or 100 ms if it is `None`. While too few do, pushes
     /// fail with [`Unknown`](crate::PushError::Unknown), although their jobs are usually stored. Running jobs finish, and
-    /// others wait without using an attempt.
+    /// others wait without using an attempt. A worker that is killed meanwhile can leave a crash counted against jobs that
+    /// never started. After a master was cut off, its busy keys wait for one lease, and count a crash too.
     ///
     /// The Redis user needs `+wait`. Each combination of `count` and `within` keeps one more connection to each master open.
     pub fn wait_replicas(self, count: u32, within: impl Into<Option<Duration>>) -> Self {

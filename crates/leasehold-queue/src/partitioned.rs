@@ -128,6 +128,8 @@ impl PartitionedQueue {
     /// Any partition can use all slots. If several have jobs, they take turns for the slots that become free. A partition
     /// whose calls fail gives its slots back, so the others go on. Use at least as many slots as partitions.
     ///
+    /// Because the turns go to partitions, a key gets fewer of them if its partition has many busy keys.
+    ///
     /// With payloads near 1 MiB, a worker resends only a few calls at a time. So a resend to a healthy master can wait behind
     /// those to a dead one.
     ///

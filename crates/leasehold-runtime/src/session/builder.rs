@@ -166,7 +166,7 @@ impl SessionBuilder {
     /// `servers` counts the master and all its replicas, even those that are down. Declare 1 for a single server, and 3
     /// for a master with one replica or with two. No lease may be longer than `longest_lease` (10 ms to 24 h), and a
     /// default one is shortened to it. **Every process with the same prefix needs this option, with the same numbers**, so
-    /// a running fleet can't change them.
+    /// you can't change them while any process runs.
     ///
     /// * A guard lasts only while a majority of the servers confirms its renewals. So with two servers, nothing is
     ///   granted or renewed unless both are up. With three, a hold can outlast a failover.

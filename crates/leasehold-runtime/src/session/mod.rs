@@ -119,7 +119,10 @@ impl Session {
     ///
     /// Each lock lives on the master of its slot. The session keeps its connections open to every master, and follows
     /// the cluster when masters come, go or change. While Redis moves a slot to another node, its locks are still
-    /// renewed, and other calls wait until the move has ended.
+    /// renewed, and other calls wait. They fail if the move takes too long. If it stalls for a whole lease, Redis may
+    /// forget the owners of read-write locks and permits. Their guards still work, but nobody can re-enter or adopt those holds.
+    ///
+    /// The session also remembers up to eight replicas, and asks them for the masters if no other node answers.
     ///
     /// The session recognises its cluster by the ids of the nodes, and refuses another cluster's node at a known address.
     /// [`Event::ClusterReplaced`](crate::Event::ClusterReplaced) describes the exception.

@@ -85,6 +85,10 @@ impl<F> HttpPermitLayer<F> {
     ///
     /// A client that reads slowly keeps its permit, so give your server a timeout for writes. An upgraded connection,
     /// such as a WebSocket, is not a body and does not count.
+    ///
+    /// A body that is a single buffer usually ends at once, however slowly the client reads. Nested layers are the
+    /// exception. If an inner layer also has this option and lets nobody wait, it passes a large buffer on in pieces. The
+    /// outer layer's permit then lasts for the whole download.
     #[must_use]
     pub fn hold_until_body_ends(self) -> Self {
         Self { holds_for_body: true, ..self }
