@@ -50,7 +50,8 @@
 /// Makes a module of each page.
 ///
 /// In the repository, the pages link to each other's files. In rustdoc, the definitions below come first and therefore
-/// win. A page that others link to needs one, or `scripts/check-links` fails.
+/// win. Each page or section that others link to needs one, or `scripts/check-links` fails. A label has the same target on
+/// every page.
 ///
 /// The examples need every primitive and TLS, so they are doc tests only where all of these are turned on.
 macro_rules! pages {
@@ -86,6 +87,83 @@ macro_rules! pages {
         /// [topologies]: topologies
         /// [troubleshooting]: troubleshooting
         /// [when_to_lock]: when_to_lock
+        ///
+        /// [finish-blocking-work]: cancel_safety#finish-blocking-work
+        /// [what-a-drain-waits-for]: cancel_safety#what-a-drain-waits-for
+        /// [cron-job]: command_line#a-cron-job-on-several-machines
+        /// [for-operators]: command_line#for-operators
+        /// [options-of-a-lock]: concepts#options-of-a-lock
+        /// [lazy-start]: errors#start-while-redis-is-down
+        /// [try-again-later]: errors#try-again-later
+        /// [outage-events]: health#events-metrics-and-the-log
+        /// [slow-name-servers]: health#slow-name-servers
+        /// [outages]: health#what-counts-as-an-outage
+        /// [recognise-an-overload]: hot_keys#recognise-an-overload
+        /// [serve-more-callers]: hot_keys#serve-more-callers
+        /// [what-refusals-cost]: hot_keys#what-refusals-cost
+        /// [max-waiters]: hot_keys#when-to-bound-the-queue
+        /// [which-options-to-set]: hot_keys#which-options-to-set
+        /// [how-many-slots]: job_queues#how-many-slots
+        /// [stopping-workers]: job_queues#stopping
+        /// [one-process-leads]: leader#one-process-leads
+        /// [interrupted-ticks]: leader#when-something-goes-wrong
+        /// [choosing-options]: leases#choosing-options
+        /// [small-locks]: leases#lock-small-things-briefly
+        /// [change-a-limit]: limits#change-a-limit
+        /// [fail-open]: limits#when-redis-is-unreachable
+        /// [lock-loss]: loss_and_fencing#how-a-lock-is-lost
+        /// [fencing-check]: loss_and_fencing#the-fencing-check
+        /// [two-holders]: loss_and_fencing#when-two-workers-can-hold-one-lock
+        /// [measured-queues]: measurements#job-queues
+        /// [measured-overload]: measurements#overload
+        /// [measured-partitions]: measurements#partitions
+        /// [measured-speed]: measurements#speed
+        /// [alerts]: metrics#alerts
+        /// [labels]: metrics#labels
+        /// [lock-metrics]: metrics#locks-and-sessions
+        /// [lock-memory]: operations#memory
+        /// [permissions]: operations#permissions
+        /// [permissions-for-repairs]: operations#permissions-for-repairs
+        /// [server-settings]: operations#server-settings
+        /// [sharing-a-server]: operations#sharing-a-server
+        /// [re-entry]: owners#acquire-a-lock-that-you-already-hold
+        /// [move-a-lock]: owners#move-a-lock-to-another-process
+        /// [multi-lock]: primitives#multi-lock
+        /// [semaphore]: primitives#semaphore
+        /// [fair-order]: primitives#when-the-order-changes
+        /// [quarantine-needs]: quarantine#what-it-needs
+        /// [why-nothing-is-granted]: quarantine#why-nothing-is-granted
+        /// [a-half-moved-slot]: queue_moves#a-half-moved-slot
+        /// [keys-on-the-wrong-node]: queue_moves#keys-on-the-wrong-node
+        /// [slot-migration]: queue_moves#to-another-master-of-a-cluster
+        /// [operating-partitions]: queue_partitions#operating-it
+        /// [blocking-jobs]: queue_recipes#blocking-work
+        /// [outbox]: queue_recipes#push-from-a-database-transaction
+        /// [damage]: queue_repair#damage
+        /// [eviction]: queue_repair#eviction
+        /// [suspects]: queue_repair#suspects
+        /// [the-backlog-grows]: queue_repair#the-backlog-grows
+        /// [bursts]: queue_servers#bursts
+        /// [replica-count]: queue_servers#how-many-replicas-to-wait-for
+        /// [queue-memory]: queue_servers#memory
+        /// [missing-replicas]: queue_servers#missing-replicas
+        /// [surviving-a-failover]: queue_servers#surviving-a-failover
+        /// [limits-from-a-table]: recipes#limits-that-come-from-a-table
+        /// [forks-and-clones]: runtimes#forks-and-clones
+        /// [retries-of-a-job]: testing#retries-of-a-job
+        /// [addresses]: tls#addresses
+        /// [credentials-that-rotate]: tls#credentials-that-rotate
+        /// [tls-setup]: tls#tls
+        /// [planned-failover]: topologies#a-planned-failover-under-sentinel
+        /// [sentinel-groups]: topologies#keep-groups-of-sentinels-apart
+        /// [maintain-a-cluster]: topologies#maintain-a-cluster
+        /// [sentinels-that-disagree]: topologies#sentinels-that-disagree
+        /// [the-quorum-lock]: topologies#the-quorum-lock
+        /// [waiting-for-replicas]: topologies#waiting-for-replicas
+        /// [failover-losses]: topologies#what-a-failover-can-lose
+        /// [a-lock-was-lost]: troubleshooting#a-lock-was-lost
+        /// [events-and-logs]: troubleshooting#events-and-logs
+        /// [one-sql-transaction]: when_to_lock#one-sql-transaction
         #[cfg_attr(
             any(
                 not(doctest),
@@ -155,13 +233,13 @@ pages! {
     measurements
 }
 
-/// This is part of [When to lock](when_to_lock), in the section "A lock".
+/// This is part of [When to lock](when_to_lock#a-lock), in the section "A lock".
 pub mod efficiency_or_correctness {}
 
-/// This is part of [When to lock](when_to_lock), which compares Redis with other lock services.
+/// This is part of [When to lock](when_to_lock#redis-zookeeper-etcd-or-your-database), which compares Redis with other lock services.
 pub mod other_services {}
 
-/// This is part of [Cluster, Sentinel and failover](topologies), in the section "The quorum lock".
+/// This is part of [Cluster, Sentinel and failover](topologies#the-quorum-lock), in the section "The quorum lock".
 pub mod quorum_lock {}
 
 /// The fourteen rules of a sound Redis lock are beside the tests that check them, in `tests/RULES.md` of the repository.
