@@ -19,7 +19,7 @@
 //! - [`eventually`]: waits until a condition holds. Tests use it instead of sleeping.
 //! - [`rounds`]: how often a long loop runs, with and without `scripts/test --soak`.
 //!
-//! `tests/README.md` explains how the tests are organised, and `tests/PROMISES.md` what they prove.
+//! `tests/README.md` explains how the tests are organised, and `tests/PROMISES.md` lists those of the safety promises.
 
 #![expect(clippy::missing_panics_doc, reason = "a helper that fails also fails the test")]
 

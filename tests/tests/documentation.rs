@@ -82,7 +82,8 @@ fn exists(test: &str) -> bool {
     let (file, function) = test.rsplit_once("::").expect("a file and a function");
     let file = file.replace("::", "/");
     let mut files = Vec::new();
-    for folder in ["tests", "src", "simulation/tests"] {
+    let elsewhere = ["../crates/leasehold-cli/tests", "../examples/tests"];
+    for folder in ["tests", "src", "simulation/tests", "upgrade/tests"].iter().chain(&elsewhere) {
         files.extend([".rs", "/main.rs", "/mod.rs"].map(|end| format!("{folder}/{file}{end}")));
     }
     let sources = files.iter().filter_map(|file| fs::read_to_string(file).ok());
@@ -91,11 +92,11 @@ fn exists(test: &str) -> bool {
 }
 
 #[test]
-fn every_behavior_has_an_existing_test() {
+fn every_promise_has_an_existing_test() {
     let table = read(&repository().join("tests/PROMISES.md"));
     let words = table.split('`').skip(1).step_by(2);
     let tests: Vec<_> = words.filter(|word| word.contains("::")).collect();
-    assert!(tests.len() > 100, "only {} tests found", tests.len());
+    assert!(tests.len() > 40, "only {} tests found", tests.len());
     let missing: Vec<_> = tests.into_iter().filter(|test| !exists(test)).collect();
     assert!(missing.is_empty(), "the promises name tests that do not exist: {missing:#?}");
 
