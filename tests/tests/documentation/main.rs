@@ -1,5 +1,8 @@
 //! Checks that links and test names in the documentation are valid, and that every promise names a test.
 
+mod links;
+mod markdown;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -25,43 +28,15 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// All parts of the text between `before` and the next `after`.
-fn between<'a>(text: &'a str, before: &str, after: char) -> Vec<&'a str> {
-    text.split(before).skip(1).filter_map(|rest| rest.split(after).next()).collect()
+/// The project's files with this extension, except those at the top of the repository.
+fn files(extension: &str) -> Vec<PathBuf> {
+    let folders = [".github", "crates", "examples", "tests"];
+    folders.iter().flat_map(|folder| files_below(&repository().join(folder), extension)).collect()
 }
 
-/// The pages of all crates, including the guide, and those for contributors.
+/// All Markdown files.
 fn pages() -> Vec<PathBuf> {
-    let mut pages = files_below(&repository().join("crates"), "md");
-    let others = [
-        "README.md",
-        ".github/CONTRIBUTING.md",
-        "examples/README.md",
-        "tests/PROMISES.md",
-        "tests/README.md",
-        "tests/RULES.md",
-        "tests/bench/README.md",
-        "tests/simulation/README.md",
-        "tests/upgrade/README.md",
-    ];
-    pages.extend(others.map(|page| repository().join(page)));
-    pages
-}
-
-#[test]
-fn links_lead_to_existing_files() {
-    let mut checked = 0;
-    for page in pages() {
-        let text = read(&page);
-        let links = [between(&text, "](", ')'), between(&text, "]: ", '\n')].concat();
-        // Web addresses are not checked. Text with a space is not a link, but follows a colon.
-        for link in links.into_iter().filter(|link| !link.contains("://") && !link.contains(' ')) {
-            let target = page.parent().expect("a folder").join(link);
-            assert!(target.exists(), "{} links to {link}", page.display());
-            checked += 1;
-        }
-    }
-    assert!(checked > 10, "only {checked} links found");
+    [files("md"), vec![repository().join("README.md")]].concat()
 }
 
 #[test]
