@@ -132,6 +132,8 @@ impl RwLock {
     /// Returns the request to write: `lock.write().acquire()`, `acquire_within(…)` or `try_acquire()`.
     /// **Unlike in tokio, `write()` alone locks nothing.** If the compiler advises removing `.await`, add `.acquire()` instead.
     ///
+    /// A writer can also read, with `lock.read().by(guard.owner())`. That read lock stays held after the writer's release.
+    ///
     /// The request can't be awaited, because this line would go on without the lock after a timeout:
     /// ```compile_fail,E0277
     /// # async fn update(lock: leasehold_rwlock::RwLock) {

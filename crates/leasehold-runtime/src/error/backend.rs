@@ -21,7 +21,7 @@ pub enum BackendErrorKind {
     Tls,
     /// The user lacks a permission; the message names it.
     NoPermission,
-    /// A key of ours contains something else.
+    /// A key of ours contains something else. An acquire leaves that data unchanged.
     WrongType,
     /// The server is a replica.
     ReadOnly,
