@@ -100,16 +100,18 @@ impl World {
         world
     }
 
-    /// From now on, the checker sees every change of the data. In an overloaded run, it also sees the calls.
+    /// From now on, the checker sees every change of the data. In an overloaded run, it also checks the calls.
     pub(crate) fn watch_servers(&self) {
         for server in self.deployment.servers() {
             let (world, changed) = (self.clone(), server.clone());
             server.after_each_change(move |time| world.check_change(&changed, time));
+            let checker = self.checker.clone();
             if self.overload.is_some() {
-                let checker = self.checker.clone();
                 server.before_each_call(move |call| checker.call_runs(call));
                 let checker = self.checker.clone();
                 server.after_unknown_script(move |process| checker.call_has_not_run(process));
+            } else {
+                server.before_each_call(move |call| checker.note_connection(call));
             }
         }
     }

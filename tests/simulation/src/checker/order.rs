@@ -53,9 +53,12 @@ impl Arrivals {
                 self.scripts = Scripts::Reloaded(Instant::now());
             }
             let lacked_script = matches!(self.scripts, Scripts::Reloaded(time) if began <= time);
+            // An idle connection is found broken only at its next use, which can be long after the fault.
+            let met_broken_connection =
+                excuses.was_ever_hit(label) && sharing.has_changed_connection(label, began);
             let is_excused = lacked_script
                 || excuses.calls_hit(label, began)
-                || sharing.has_changed_connection(label, began)
+                || met_broken_connection
                 || excuses.was_not_connected(label, began);
             self.calls.insert(label.clone(), Call { number: self.calls.len(), is_excused });
         }

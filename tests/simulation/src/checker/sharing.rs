@@ -90,10 +90,23 @@ impl Sharing {
 }
 
 impl Checker {
-    /// A server is about to run this call.
+    /// Notes the connection of an acquire that a server is about to run.
+    pub(crate) fn note_connection(&self, Call { process, connection, acquire, .. }: &Call<'_>) {
+        if acquire.is_none() {
+            return;
+        }
+        let connections = &mut self.state.lock().sharing.connections;
+        let latest = connections.entry((*process).to_owned()).or_insert((*connection, None));
+        if latest.0 != *connection {
+            *latest = (*connection, Some(Instant::now()));
+        }
+    }
+
+    /// A server is about to run this call of an overloaded run.
     pub(crate) fn call_runs(&self, call: &Call<'_>) {
         self.note_delay(call);
-        let Call { process, connection, id, sent, acquire } = call;
+        self.note_connection(call);
+        let Call { id, sent, acquire, .. } = call;
         let mut state = self.state.lock();
         let State { sharing, excuses, .. } = &mut *state;
         let number = sharing.next_number();
@@ -101,11 +114,6 @@ impl Checker {
             sharing.releases.entry((*id).to_owned()).or_insert(number);
             return;
         };
-        let latest =
-            sharing.connections.entry((*process).to_owned()).or_insert((*connection, None));
-        if latest.0 != *connection {
-            *latest = (*connection, Some(Instant::now()));
-        }
         let class = Class {
             label: acquire.note.rsplit('|').next().unwrap_or_default().to_owned(),
             key: acquire.key.to_owned(),

@@ -54,7 +54,7 @@ fn members<'a>(command: &[&'a [u8]]) -> Option<Vec<(&'a str, Option<Acquire<'a>>
         let acquire = own.get(2 * count + at).map(|note| (text(key), text(note)));
         (text(own[at]), acquire.map(|(key, note)| Acquire { key, mode, note }))
     };
-    Some(key_of_each.enumerate().map(member).collect())
+    (own.len() >= count).then(|| key_of_each.enumerate().map(member).collect())
 }
 
 /// The words of each command. Clients write only whole commands.
