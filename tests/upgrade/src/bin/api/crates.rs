@@ -27,7 +27,10 @@ pub(crate) fn list(workspace: &Path, target: &Path) -> Result<Listing> {
     let plain = documented(workspace, target, &libraries, &[], "")?;
     let with_features =
         |flags| documented(workspace, target, &libraries, &["--all-features"], flags);
-    let (all, with_hidden) = (with_features("")?, with_features("--document-hidden-items")?);
+    // This finds broken links at no extra cost, so the usual run of CI need not render each crate.
+    let all =
+        with_features("-Drustdoc::broken_intra_doc_links -Drustdoc::private_intra_doc_links")?;
+    let with_hidden = with_features("--document-hidden-items")?;
     let mut listing = &plain & &all;
     listing.extend(all.iter().map(|line| format!("{line}{WITH_FEATURES}")));
     listing.extend(with_hidden.difference(&all).map(|line| format!("{line}{HIDDEN}")));
