@@ -41,6 +41,8 @@ pub(crate) const MIN_WAIT: Duration = Duration::from_millis(1);
 /// * You can drop the future of a wait at any time.
 ///
 /// # Not guaranteed
+/// * Counts are sure to survive a crash of Redis only with `appendonly yes` and `appendfsync always`. With `everysec`, a
+///   crash can lose the latest counts or the whole latch, especially while the disk is busy.
 /// * A failover can lose counts. The latch then expires instead of opening. A failover can also lose a reset, and the
 ///   latch then has its old count again.
 /// * If the latch is reset and armed again while a worker is still busy with an old job, that job counts as one of the

@@ -138,8 +138,8 @@ impl MultiLock {
     /// # Cancel safety
     /// Dropping the future gives up the place in the queue, and releases the members that were acquired.
     ///
-    /// If you keep the future but stop polling it, those members expire within two leases. The call then fails with
-    /// `ValidityTooShort`.
+    /// If you keep the future but stop polling it, those members expire within two leases. If you poll it again after
+    /// that, it fails.
     pub async fn acquire(&self) -> Result<MultiGuard, AcquireError> {
         let mut acquired = self.acquire_within(self.max_wait).await;
         if let Err(AcquireError::TimedOut { option, .. }) = &mut acquired {
@@ -150,7 +150,7 @@ impl MultiLock {
 
     /// Acquires all members, waiting up to `wait`. Otherwise the same as [`acquire`](Self::acquire).
     ///
-    /// Members that are left when the time is up are still tried once, so a wait of zero can acquire free members.
+    /// When the time is up, the remaining members are still tried once, so a wait of zero can acquire free members.
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire).

@@ -117,7 +117,7 @@ impl QueueOptions {
     /// The replicas have `within` to answer: 1 ms to half the lease, or 100 ms if it is `None`. While too few do, pushes
     /// fail with [`Unknown`](crate::PushError::Unknown), although their jobs are usually stored. Running jobs finish, and
     /// others wait without using an attempt. A worker that is killed meanwhile can leave a crash counted against jobs that
-    /// never started. After a master was cut off, its busy keys wait for one lease, and count a crash too.
+    /// never started. If a master is cut off, its busy keys wait for one lease, and a crash is counted against their jobs too.
     ///
     /// The Redis user needs `+wait`. Each combination of `count` and `within` keeps one more connection to each master open.
     pub fn wait_replicas(self, count: u32, within: impl Into<Option<Duration>>) -> Self {

@@ -17,7 +17,7 @@ pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 ///
 /// With the feature `tracing`, events are also logged. A session logs each of `RenewalFailed`, `Late` and `LimitDiffers` at
 /// most once in 10 seconds, with a `count`. That line names the lock and the `cause` of the latest event. Every lost lock
-/// gets its own line. The [callback](crate::SessionBuilder::on_event) gets all of them.
+/// gets its own line. The [callback](crate::SessionBuilder::on_event) gets every event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {

@@ -32,7 +32,8 @@ use crate::handle::{Leftovers, SessionHandle, StopKind};
 ///
 /// Clones share the session. It ends when the last clone, lock and guard are gone.
 ///
-/// If Redis forgets its scripts, as after `SCRIPT FLUSH`, the session sends them again. That fails no call.
+/// If Redis forgets its scripts, as after `SCRIPT FLUSH`, the session sends them again by itself. That takes another round
+/// trip, during which other calls can overtake the resent one.
 ///
 /// A panic in your event callback, log or metrics recorder does not stop the session's thread. If the thread dies for
 /// another reason, the session is closed: guards report [`Shutdown`](crate::LostReason::Shutdown), acquires fail with
