@@ -70,7 +70,7 @@ fn retry_wakes_one_of_many_workers() {
     });
 }
 
-/// The guide's advice for a worker that always sends its jobs back. It looks right after each run, so it is also the first
+/// The advice of `retry_after` for a worker that always sends its jobs back. It looks right after each run, so it is also the first
 /// to look a second later.
 #[test]
 fn jitter_moves_a_throttled_job_to_another_worker() {
