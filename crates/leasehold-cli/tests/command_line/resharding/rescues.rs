@@ -138,6 +138,7 @@ async fn move_is_finished_after_its_target_fails() {
 #[ignore = "needs redis-cli"]
 async fn move_is_abandoned_after_a_timeout() {
     let scene = Scene::start(0).await;
+    scene.tolerate_stalls();
     scene.push(0..2).await;
     scene.half_move(&[]).await;
     let port = scene.other().addr().port();
@@ -181,6 +182,7 @@ async fn jobs_are_fetched_after_the_source_fails() {
 async fn owner_is_never_called_the_wrong_node() {
     let mut scene = Scene::start(0).await;
     let third = scene.cluster.add_master().await;
+    scene.tolerate_stalls();
     scene.push(0..1).await;
     scene.strand(&[":due"]).await;
     let third = id_of(&scene.cluster.nodes()[third]);
