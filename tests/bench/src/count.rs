@@ -29,8 +29,10 @@ pub const CLIENT: &str = "Instructions of the client for the same";
 pub const GROUPS: &str = "uncontended mutexes, groups of 16";
 pub const ONE_LIMIT: &str = "permits of one semaphore, groups of 16";
 pub const HAND_OVER: &str = "hand-over of a mutex, 1 waiter";
+pub const LONE_JOB: &str = "a job in an otherwise empty queue";
 
 pub const FLEET: &str = "Instructions of Redis for a call of a fleet";
+pub const MUTEX_TRY: &str = "refused try of a mutex";
 pub const TRY: &str = "refused try";
 pub const NO_WAITERS: &str = "refusal with max_waiters(0)";
 pub const FULL_QUEUE: &str = "refusal with max_waiters(50)";
@@ -46,10 +48,12 @@ enum Load {
     Locks(Kind, Step),
     /// Jobs of a queue, with this many in each key.
     Jobs(usize),
+    /// Jobs that find the queue empty and its worker idle.
+    LoneJobs,
     Fleet(Case),
 }
 
-const LOADS: [(&str, Load); 28] = [
+const LOADS: [(&str, Load); 30] = [
     (GROUPS, Load::Locks(Kind::Mutex, Step::Group)),
     ("uncontended permits, groups of 16", Load::Locks(Kind::Permit, Step::Group)),
     ("uncontended read locks, groups of 16", Load::Locks(Kind::Read, Step::Group)),
@@ -70,6 +74,8 @@ const LOADS: [(&str, Load); 28] = [
     ("hand-over of permits, groups of 16", Load::Locks(Kind::Pool, Step::GroupHandOver)),
     ("a job, one in each key", Load::Jobs(1)),
     ("a job, two in each key", Load::Jobs(2)),
+    (LONE_JOB, Load::LoneJobs),
+    (MUTEX_TRY, Load::Fleet(Case::MutexTry)),
     (TRY, Load::Fleet(Case::Try)),
     (NO_WAITERS, Load::Fleet(Case::MaxWaiters(0))),
     (FULL_QUEUE, Load::Fleet(Case::MaxWaiters(50))),
@@ -145,6 +151,7 @@ pub async fn put_load(row: &str, url: &str) -> Result<()> {
     let scripts = match load {
         Load::Locks(kind, step) => steps::run(kind, step, url).await,
         Load::Jobs(in_each_key) => jobs::run(in_each_key, url).await,
+        Load::LoneJobs => jobs::run_alone(url).await,
         Load::Fleet(case) => fleet::run(case, url).await,
     };
     println!("{scripts}");
@@ -189,6 +196,7 @@ async fn count(row: &str, load: Load, build: Build) -> Result<Counts> {
     let in_slice = match load {
         Load::Locks(_, step) => step.locks(),
         Load::Jobs(_) => jobs::IN_SLICE,
+        Load::LoneJobs => jobs::LONE_IN_SLICE,
         Load::Fleet(_) => fleet::IN_SLICE,
     };
     let counts = Counts {

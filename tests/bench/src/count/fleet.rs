@@ -1,11 +1,11 @@
-//! The calls of 200 sessions that share a limit of 20. They are sent one by one over a bare connection, because real sessions
-//! would add their checks and heartbeats. So only the instructions of Redis mean anything.
+//! The calls of 200 sessions that share a limit of 20, or a mutex. They are sent one by one over a bare connection, because
+//! real sessions would add their checks and heartbeats. So only the instructions of Redis mean anything.
 
 use std::time::Duration;
 
 use leasehold_lua::semaphore::{LOWEST, VERBS, set_limit};
 use leasehold_lua::wire::acquisition_id;
-use leasehold_lua::{Acquisition, Call, Keys, Mode, ObjectName, Share, Terms, Verbs};
+use leasehold_lua::{Acquisition, Call, Keys, Mode, ObjectName, Share, Terms, Verbs, mutex};
 use redis::aio::MultiplexedConnection;
 use redis::{Client, Script, Value};
 
@@ -40,6 +40,7 @@ const ZCARD: &str = "
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Case {
     Try,
+    MutexTry,
     MaxWaiters(u32),
     LowestFree,
     LowestTry,
@@ -55,15 +56,20 @@ pub async fn run(case: Case, url: &str) -> f64 {
         inboxes.subscribe(inbox(session)).await.expect("a subscription");
     }
     let is_lowest = matches!(case, Case::LowestFree | Case::LowestTry);
+    let verbs = match case {
+        Case::MutexTry => &mutex::VERBS,
+        _ if is_lowest => &LOWEST,
+        _ => &VERBS,
+    };
     let mut fleet = Fleet {
         redis: connect(url).await,
         keys: Keys::new(ObjectName {
             prefix: b"",
-            kind: VERBS.kind,
+            kind: verbs.kind,
             group: None,
             name: b"reports",
         }),
-        verbs: if is_lowest { &LOWEST } else { &VERBS },
+        verbs,
         // Free permits are not released, so that only acquires count.
         limit: if matches!(case, Case::LowestFree | Case::ZcardFree) { 9999 } else { LIMIT },
         calls: 0,
@@ -97,6 +103,9 @@ struct Fleet {
 
 impl Fleet {
     async fn prepare(&mut self, case: Case) {
+        if case == Case::MutexTry {
+            return self.acquire(WAIT, TAKEN).await;
+        }
         if case == Case::JoinAfterSetLimit {
             self.send(set_limit(&self.keys, LIMIT, TERMS)).await;
             self.limit = 25;
@@ -112,7 +121,7 @@ impl Fleet {
 
     async fn step(&mut self, case: Case) {
         match case {
-            Case::Try | Case::LowestTry => self.acquire(Mode::Try, BUSY).await,
+            Case::Try | Case::MutexTry | Case::LowestTry => self.acquire(Mode::Try, BUSY).await,
             Case::MaxWaiters(most) => {
                 self.acquire(Mode::Wait { max_waiters: Some(most) }, QUEUE_FULL).await
             }
@@ -125,16 +134,13 @@ impl Fleet {
 
     async fn acquire(&mut self, mode: Mode, expected: u8) {
         self.calls += 1;
+        let limit = (self.verbs.kind == VERBS.kind).then_some(self.limit);
+        let share = if limit.is_some() { Share::Weight(1) } else { Share::Exclusive };
         let owner = &format!("{:032x}", fastrand::u128(..));
-        let id = &acquisition_id(
-            owner,
-            LEASE_MS,
-            Share::Weight(1),
-            inbox(self.calls % SESSIONS).as_bytes(),
-        );
+        let id = &acquisition_id(owner, LEASE_MS, share, inbox(self.calls % SESSIONS).as_bytes());
         let note = format!("{}|{}|4711|api-7d9c6b5f4-x2x9q|", &owner[..16], &owner[16..]);
         let acquisition = Acquisition { id, owner, note: note.as_bytes(), lease_ms: LEASE_MS };
-        let call = self.verbs.acquire(&self.keys, Some(self.limit), acquisition, mode, TERMS);
+        let call = self.verbs.acquire(&self.keys, limit, acquisition, mode, TERMS);
         match self.send(call).await {
             Value::BulkString(text) => assert_eq!(text[0], b'0' + expected),
             Value::Array(items) => assert_eq!(items[0], Value::Int(expected.into())),

@@ -1,7 +1,6 @@
 //! The jobs whose instructions are counted, from the push to the release of their key.
-//!
-//! The worker has one slot, and each job runs until the next one is pushed. So the worker is never idle, and the calls
-//! are the same in every run.
+
+use std::time::Duration;
 
 use leasehold::JobQueue;
 use tokio::sync::{mpsc, oneshot};
@@ -10,8 +9,15 @@ use super::steps::{SLICES, end_slice, open_session};
 use crate::server::{Meter, connect};
 
 pub const IN_SLICE: usize = 100;
+pub const LONE_IN_SLICE: usize = 50;
+
+/// Lets the worker become idle, even under valgrind. Asking Redis about that would add to its count.
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs all slices. Returns how many scripts were sent for each job.
+///
+/// The worker has one slot, and each job runs until the next one is pushed. So the worker is never idle, and the calls
+/// are the same in every run.
 pub async fn run(in_each_key: usize, url: &str) -> f64 {
     let queue = JobQueue::new(&open_session(url).await, "webhooks").expect("a valid name");
     let mut meter = Meter::connect(&[url.into()], &["evalsha"]).await;
@@ -22,15 +28,7 @@ pub async fn run(in_each_key: usize, url: &str) -> f64 {
     };
     push(0).await;
 
-    let (started, mut running) = mpsc::channel(1);
-    let handler = async move |_| {
-        let (end, ended) = oneshot::channel();
-        started.send(end).await?;
-        Ok(ended.await?)
-    };
-    let worker = queue.clone();
-    tokio::spawn(async move { worker.work(1, handler).await });
-
+    let mut running = start_worker(queue.clone());
     for slice in 0..=SLICES {
         for number in 1..=IN_SLICE {
             let end = running.recv().await.expect("a worker");
@@ -43,4 +41,37 @@ pub async fn run(in_each_key: usize, url: &str) -> f64 {
         end_slice(&mut marks).await;
     }
     meter.commands().await / (SLICES * IN_SLICE) as f64
+}
+
+/// As [`run`], but each job is pushed to an empty queue, and wakes the worker.
+pub async fn run_alone(url: &str) -> f64 {
+    let queue = JobQueue::new(&open_session(url).await, "webhooks").expect("a valid name");
+    let mut meter = Meter::connect(&[url.into()], &["evalsha"]).await;
+    let mut marks = connect(url).await;
+    let mut running = start_worker(queue.clone());
+    for slice in 0..=SLICES {
+        for number in 0..LONE_IN_SLICE {
+            let key = format!("account:{}", slice * LONE_IN_SLICE + number);
+            queue.push(&key, [b'0'; 100]).await.expect("a push");
+            running.recv().await.expect("a worker").send(()).expect("a running job");
+            tokio::time::sleep(PAUSE).await;
+        }
+        if slice == 0 {
+            meter.end_phase().await;
+        }
+        end_slice(&mut marks).await;
+    }
+    meter.commands().await / (SLICES * LONE_IN_SLICE) as f64
+}
+
+/// For each job that starts, the channel delivers a sender that ends it.
+fn start_worker(queue: JobQueue) -> mpsc::Receiver<oneshot::Sender<()>> {
+    let (started, running) = mpsc::channel(1);
+    let handler = async move |_| {
+        let (end, ended) = oneshot::channel();
+        started.send(end).await?;
+        Ok(ended.await?)
+    };
+    tokio::spawn(async move { queue.work(1, handler).await });
+    running
 }
