@@ -26,6 +26,9 @@ const HEADLINES: [(&str, &str, &str, &str); 6] = [
     ("one busy lock, 8 tasks: longest wait", " ms", BUSY, "8 tasks{}: longest wait in ms"),
 ];
 
+const QUEUE_ROWS: [&str; 5] =
+    [queue::MANY_KEYS, queue::ONE_EACH, queue::ONE_KEY, queue::PUSHES, queue::DELAY];
+
 /// For the README, in the setting of the plot above it.
 pub fn headlines(table: &Table) -> Result<String> {
     Ok(format!(
@@ -38,7 +41,6 @@ pub fn headlines(table: &Table) -> Result<String> {
 
 pub fn locks(table: &Table) -> Result<String> {
     let near = headline_table(table, "No delay", "")?;
-    let distant = headline_table(table, "1 ms away", DISTANT)?;
     let passing = figure(table, BUSY, "8 tasks: acquired per second", PASSING)?;
     let mutex = figure(table, COST, HELD_BYTES, MUTEX)?;
     let permit = figure(table, COST, HELD_BYTES, PERMIT)?;
@@ -48,10 +50,10 @@ pub fn locks(table: &Table) -> Result<String> {
     let name = figure(table, LEFT, BYTES_LEFT, MUTEX)?;
     let renewals = figure(table, LEASES, "CPU time of Redis, in % of a core", MUTEX)?;
     Ok(format!(
-        "{}:\n\n{near}\n{distant}\n\
+        "{}:\n\n{near}\n\
          - With `Mutex::passing` and no delay, the busy lock is acquired {passing} times a second.\n\
          - In Redis, a held mutex takes {mutex} bytes, a held semaphore {permit}, a waiter {waiter}, and a released name {name}.\n\
-         - With [larger listpacks][operations], the mutex takes {packed_mutex} bytes, and the semaphore {packed_permit}.\n\
+         - With [larger listpacks][lock-memory], the mutex takes {packed_mutex} bytes, and the semaphore {packed_permit}.\n\
          - Renewing 100,000 locks takes Redis {renewals} % of a core.\n",
         caption(table)
     ))
@@ -96,17 +98,13 @@ pub fn overload(table: &Table) -> Result<String> {
 pub fn service(table: &Table) -> Result<String> {
     let [median, tail] = [service::MEDIAN, service::TAIL]
         .map(|row| figure(table, service::LATENCY, row, service::ADDED));
-    let rows = table.rows(service::LISTPACK_COST);
-    let columns = [service::LISTPACKS, service::DEFAULTS];
     Ok(format!(
         "{}:\n\n\
          In an axum service with 1,000 requests a second and Redis on the same machine, the tower layer adds {} ms to the\n\
-         median latency, and {} ms to the 99th percentile.\n\n\
-         [Larger listpacks][operations] save memory, but can take more CPU time in Redis:\n\n{}",
+         median latency, and {} ms to the 99th percentile.\n",
         caption(table),
         median?,
         tail?,
-        comparison(table, "", service::LISTPACK_COST, &rows, columns)?
     ))
 }
 
@@ -118,16 +116,19 @@ pub fn command(table: &Table) -> Result<String> {
     ))
 }
 
+pub fn jobs(table: &Table) -> Result<String> {
+    let rows = [&QUEUE_ROWS[..], &[queue::BYTES]].concat();
+    let near = comparison(table, "No delay", queue::NEAR, &rows, [queue::OURS, queue::GROUPMQ])?;
+    Ok(format!("{}:\n\n{near}", caption(table)))
+}
+
 pub fn queue(table: &Table) -> Result<String> {
-    let rows = [queue::MANY_KEYS, queue::ONE_KEY, queue::PUSHES, queue::DELAY];
-    let columns = [queue::OURS, queue::GROUPMQ];
-    let with_bytes = [&rows[..], &[queue::BYTES]].concat();
-    let near = comparison(table, "No delay", queue::NEAR, &with_bytes, columns)?;
-    let far = comparison(table, "1 ms away", queue::FAR, &rows, columns)?;
+    let far =
+        comparison(table, "1 ms away", queue::FAR, &QUEUE_ROWS, [queue::OURS, queue::GROUPMQ])?;
     let [small, large] = [queue::SMALL, queue::LARGE]
         .map(|column| figure(table, queue::BACKLOG, queue::MOVE, column));
     Ok(format!(
-        "{}:\n\n{near}\n{far}\nMoving a queue's slot to another node blocks Redis for {} ms with 100,000 jobs, and for {} ms with a million.\n",
+        "{}:\n\n{far}\nMoving a queue's slot to another node blocks Redis for {} ms with 100,000 jobs, and for {} ms with a million.\n",
         caption(table),
         small?,
         large?

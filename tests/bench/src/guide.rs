@@ -5,7 +5,9 @@ use std::fs;
 use std::path::Path;
 
 use crate::table::Table;
-use crate::{COMMAND, COMPARE, OVERLOAD, PARTITIONS, PARTS, QUARANTINE, QUEUE, SERVICE};
+use crate::{
+    COMMAND, COMPARE, DISTANT, JOBS, OVERLOAD, PARTITIONS, PARTS, QUARANTINE, QUEUE, SERVICE,
+};
 use crate::{Result, excerpts, limits, plots};
 
 /// The tables of a part end before this line.
@@ -16,13 +18,14 @@ const GUIDE: &str = "crates/leasehold/src/guide/measurements.md";
 type Excerpt = fn(&Table) -> Result<String>;
 
 /// Each part, a page that has a place for it, and the text for that place.
-const EXCERPTS: [(&str, &str, Excerpt); 8] = [
-    (COMPARE, "README.md", excerpts::headlines),
+const EXCERPTS: [(&str, &str, Excerpt); 9] = [
+    (DISTANT, "README.md", excerpts::headlines),
     (COMPARE, GUIDE, excerpts::locks),
     (OVERLOAD, GUIDE, excerpts::overload),
     (SERVICE, GUIDE, excerpts::service),
     (COMMAND, GUIDE, excerpts::command),
     (QUARANTINE, GUIDE, excerpts::quarantine),
+    (JOBS, GUIDE, excerpts::jobs),
     (QUEUE, GUIDE, excerpts::queue),
     (PARTITIONS, GUIDE, excerpts::partitions),
 ];

@@ -57,6 +57,16 @@ pub struct Load {
     pub release: bool,
     /// If this is not zero, the tasks use this many names, each of them once. Then the load ends.
     pub new_names: usize,
+    /// Replaces the tasks of this file with a load of `coordination.rs`.
+    pub scenario: Option<Scenario>,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub enum Scenario {
+    FanIn { waiters: usize },
+    Transfers,
+    Deposits,
+    Readers,
 }
 
 /// What a task does with its lock.

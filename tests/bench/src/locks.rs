@@ -70,6 +70,9 @@ pub const PYTHON: &str = "python-redis-lock";
 
 /// Puts this load on the lock with this name.
 pub fn run<'a>(lock: &str, load: &'a Load) -> LocalBoxFuture<'a, Sample> {
+    if let Some(scenario) = load.scenario {
+        return crate::coordination::run(scenario, lock, load);
+    }
     match lock {
         BARE if matches!(load.work, Work::InTurn(_)) => load.run::<Publish>(),
         BARE => load.run::<Bare>(),

@@ -1,12 +1,13 @@
 //! Compares the locks of leasehold with bare commands, with other crates and with the last version. `scripts/bench`
 //! runs it, and the README has the method and the figures.
 //!
-//! It has seven parts, and each load belongs to one of them:
+//! Each load belongs to one part:
 //!
 //! - `plan.rs` times locks beside the last version and other crates, and `service.rs` what services do with them.
+//! - `coordination.rs` times latches, multi-locks, quorum locks, and readers behind a writer.
 //! - `count.rs` counts instructions.
 //! - `overload.rs` offers more requests than a limit can serve.
-//! - `command.rs` measures the command, `quarantine.rs` that option, and `queue.rs` the job queue.
+//! - `command.rs` measures the command, `quarantine.rs` that option, and `queue.rs` and `partitions.rs` the job queue.
 //!
 //! `limits.rs` says how fast leasehold has to be.
 //!
@@ -15,6 +16,7 @@
 
 mod build;
 mod command;
+mod coordination;
 mod count;
 mod excerpts;
 mod guide;
@@ -45,15 +47,29 @@ use crate::table::Table;
 
 /// The names of the parts. Each one keeps its last complete results as `NAME.json` in the working directory.
 const COMPARE: &str = "compare";
+const DISTANT: &str = "distant";
+const COORDINATION: &str = "coordination";
 const SERVICE: &str = "service";
 const COUNT: &str = "count";
 const OVERLOAD: &str = "overload";
 const COMMAND: &str = "command";
 const QUARANTINE: &str = "quarantine";
+const JOBS: &str = "jobs";
 const QUEUE: &str = "queue";
 const PARTITIONS: &str = "partitions";
-const PARTS: [&str; 8] =
-    [COMPARE, SERVICE, OVERLOAD, COMMAND, QUARANTINE, QUEUE, PARTITIONS, COUNT];
+const PARTS: [&str; 11] = [
+    COMPARE,
+    DISTANT,
+    COORDINATION,
+    SERVICE,
+    OVERLOAD,
+    COMMAND,
+    QUARANTINE,
+    JOBS,
+    QUEUE,
+    PARTITIONS,
+    COUNT,
+];
 
 const UNKNOWN_OPTION: &str = "unknown option; see scripts/bench --help";
 
@@ -88,7 +104,7 @@ async fn run(arguments: &[&str]) -> Result<()> {
         ([] | ["--quick"], _) => {
             let table = plan::measure(plan::one_round(), text).await?;
             if !report(&table) {
-                println!("A single round can miss a limit by chance. Run scripts/bench --compare.");
+                println!("A single round can miss a limit by chance. Run --compare or --distant.");
             }
             !table.failures.iter().any(|failure| failure.is_ours)
         }
@@ -125,12 +141,15 @@ async fn everything() -> bool {
 /// Returns whether the part's limits are met. Saves its results, unless a text has selected only some.
 async fn run_part(part: &str, text: &str) -> Result<bool> {
     let table = match (part, text) {
-        (COMPARE, _) => plan::measure(plan::complete(), text).await?,
+        (COMPARE, _) => plan::measure(plan::loopback(), text).await?,
+        (DISTANT, _) => plan::measure(plan::distant(), text).await?,
+        (COORDINATION, _) => coordination::measure(text).await?,
         (SERVICE, _) => service::measure(text).await?,
         (OVERLOAD, "") => overload::measure(text, overload::ROUNDS).await?,
         (OVERLOAD, _) => overload::measure(text, 1).await?,
         (COMMAND, "") => command::measure().await?,
         (QUARANTINE, _) => quarantine::measure(text).await?,
+        (JOBS, "") => queue::measure_loopback().await?,
         (QUEUE, _) => queue::measure(text).await?,
         #[cfg(feature = "partitions")]
         (PARTITIONS, "") => partitions::loads::measure().await?,

@@ -40,6 +40,8 @@ const SOME_ROUNDS: usize = 15;
 /// For long runs, and for the libraries that no ratio refers to.
 const FEW_ROUNDS: usize = 5;
 
+const TASKS: [usize; 4] = [1, 2, 8, 64];
+
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -57,24 +59,31 @@ pub async fn measure(plan: Vec<Group>, text: &str) -> Result<Table> {
     Ok(table)
 }
 
-pub fn complete() -> Vec<Group> {
-    let mut plan = uncontended(&[Build::LastRelease]);
-    for network in [Loopback, Distant] {
-        plan.extend([hand_over(network), busy_tasks(network), busy_processes(network)]);
-    }
+pub fn loopback() -> Vec<Group> {
+    let mut plan = timed(Loopback);
     plan.extend([commands(), memory(), released_names(), leases(), growth()]);
     plan
 }
 
+pub fn distant() -> Vec<Group> {
+    timed(Distant)
+}
+
+fn timed(network: Network) -> Vec<Group> {
+    let mut plan = TASKS.map(|tasks| free_locks(tasks, network, &[Build::LastRelease])).to_vec();
+    plan.extend([hand_over(network), busy_tasks(network), busy_processes(network)]);
+    plan
+}
+
 pub fn one_round() -> Vec<Group> {
-    let mut plan = complete();
+    let mut plan = [loopback(), distant()].concat();
     plan.iter_mut().flatten().for_each(|run| run.rounds = 1);
     plan
 }
 
 /// Uncontended locks, in the working tree and in these builds.
 pub fn uncontended(builds: &[Build]) -> Vec<Group> {
-    let groups = |network| [1, 2, 8, 64].map(|tasks| free_locks(tasks, network, builds));
+    let groups = |network| TASKS.map(|tasks| free_locks(tasks, network, builds));
     [Loopback, Distant].map(groups).concat()
 }
 
@@ -264,7 +273,7 @@ pub fn acquired(sample: &Sample) -> f64 {
     sample.acquired.iter().sum::<u32>().into()
 }
 
-fn server_us(sample: &Sample) -> f64 {
+pub fn server_us(sample: &Sample) -> f64 {
     sample.during.cpu.as_secs_f64() * 1e6 / acquired(sample)
 }
 
@@ -282,7 +291,7 @@ fn hand_over_within(sample: &Sample, share: f64) -> f64 {
     quantile(&sample.hand_overs.iter().copied().map(ms).collect::<Vec<_>>(), share)
 }
 
-fn median_hand_over(sample: &Sample) -> f64 {
+pub fn median_hand_over(sample: &Sample) -> f64 {
     hand_over_within(sample, 0.5)
 }
 

@@ -7,7 +7,7 @@ use crate::overload::load::{Limiter, Setting};
 use crate::overload::{RATES, Row, SERVED};
 use crate::plan::{COMMANDS, FREE, HAND_OVER, count};
 use crate::table::{Table, readable};
-use crate::{COMPARE, OVERLOAD};
+use crate::{COMPARE, DISTANT, OVERLOAD};
 
 /// The background is transparent. The texts are readable on both white and black, in case a browser picks the wrong
 /// scheme.
@@ -55,11 +55,8 @@ pub fn draw(part: &str, table: &Table) -> Vec<(&'static str, String)> {
         unit: "task",
     };
     match part {
-        COMPARE => vec![
-            (NAMES[0], hand_over(table)),
-            (NAMES[1], commands.draw(table)),
-            (NAMES[2], free_locks.draw(table)),
-        ],
+        DISTANT => vec![(NAMES[0], hand_over(table))],
+        COMPARE => vec![(NAMES[1], commands.draw(table)), (NAMES[2], free_locks.draw(table))],
         OVERLOAD => vec![(NAMES[3], overload(table))],
         _ => Vec::new(),
     }

@@ -38,14 +38,28 @@ pub const MEMORY: &str = "peak memory of the worker, in MB";
 pub const MOVE: &str = "moving its keys blocks Redis, in ms";
 
 /// On loopback, rounds differ by up to half.
-const ROUNDS: [(&str, usize); 2] = [(NEAR, 21), (FAR, 7)];
+const NEAR_ROUNDS: usize = 21;
+const FAR_ROUNDS: usize = 7;
 const BACKLOG_ROUNDS: usize = 5;
 const DISTANCE: Duration = Duration::from_millis(1);
 
 /// One interval of a session's heartbeat.
 const IDLE_TIME: Duration = Duration::from_secs(15);
 
-/// Measures the tables whose titles contain `only`.
+/// Measures the queue beside its last version and GroupMQ. `BENCH_JOBS_SECONDS` leaves out the rounds that would end later.
+pub async fn measure_loopback() -> Result<Table> {
+    let budget = match std::env::var("BENCH_JOBS_SECONDS") {
+        Ok(text) => Duration::from_secs(
+            text.parse().map_err(|_| "BENCH_JOBS_SECONDS must be a whole number")?,
+        ),
+        Err(_) => Duration::MAX,
+    };
+    let mut table = Table::new(format!("{}.", busy_machine()?));
+    compare(&mut table, NEAR, NEAR_ROUNDS, budget).await?;
+    Ok(table)
+}
+
+/// Measures the other tables whose titles contain `only`.
 pub async fn measure(only: &str) -> Result<Table> {
     let mut table = Table::new(format!("{}.", busy_machine()?));
     let selects = |section: &str| {
@@ -55,10 +69,8 @@ pub async fn measure(only: &str) -> Result<Table> {
         }
         is_selected
     };
-    for (section, rounds) in ROUNDS {
-        if selects(section) {
-            compare(&mut table, section, rounds).await?;
-        }
+    if selects(FAR) {
+        compare(&mut table, FAR, FAR_ROUNDS, Duration::MAX).await?;
     }
     if selects(production::BURSTS) {
         production::measure_bursts(&mut table).await?;
@@ -78,13 +90,20 @@ pub async fn measure(only: &str) -> Result<Table> {
     Ok(table)
 }
 
-async fn compare(table: &mut Table, section: &'static str, rounds: usize) -> Result<()> {
+async fn compare(
+    table: &mut Table,
+    section: &'static str,
+    rounds: usize,
+    budget: Duration,
+) -> Result<()> {
     let mut libraries = vec![OURS, LAST_RELEASE];
     match install_groupmq() {
         Ok(()) => libraries.push(GROUPMQ),
         Err(error) => eprintln!("GroupMQ is skipped: {error}"),
     }
+    let began = Instant::now();
     for round in 1..=rounds {
+        let round_began = Instant::now();
         for &library in &libraries {
             eprintln!("round {round} of {rounds}: {library}");
             let server = Server::start(&[]).await;
@@ -92,6 +111,9 @@ async fn compare(table: &mut Table, section: &'static str, rounds: usize) -> Res
             let mut load = Load { table, section, library, server, url };
             load.measure_rates().await?;
             load.measure_waiting(round == 1 && section == NEAR).await?;
+        }
+        if began.elapsed() + round_began.elapsed() > budget {
+            break;
         }
         libraries.reverse();
     }

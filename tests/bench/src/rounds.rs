@@ -111,6 +111,7 @@ struct Servers {
     cluster: Vec<Server>,
     /// The master comes first.
     replicated: Vec<Server>,
+    independent: [Server; 3],
 }
 
 struct Reachable {
@@ -131,6 +132,11 @@ impl Servers {
             large_listpacks: start(LARGE_LISTPACKS).await,
             cluster: Server::cluster(3).await,
             replicated: Server::replicated(2, None).await,
+            independent: [
+                Server::start(&[]).await,
+                Server::start(&[]).await,
+                Server::start(&[]).await,
+            ],
         }
     }
 
@@ -144,6 +150,7 @@ impl Servers {
         let servers = match run.network {
             Network::Cluster => &self.cluster[..],
             Network::Replicated => &self.replicated[..1],
+            Network::Independent => &self.independent[..],
             _ => &one.server,
         };
         // A loss of data would start a quarantine.

@@ -48,6 +48,8 @@ pub enum Network {
     Cluster,
     /// The loopback interface, and a master with two replicas.
     Replicated,
+    /// The loopback interface, and three independent servers.
+    Independent,
     /// The loopback interface, and a server with the settings that save memory.
     LargeListpacks,
 }

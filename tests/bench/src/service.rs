@@ -16,15 +16,15 @@ use crate::{Result, rounds};
 
 pub const RATES: &str = "Shared locks: acquired per second";
 pub const LATENCY: &str = "Latency of an axum service, in ms";
-pub const LISTPACK_COST: &str = "What larger listpacks cost";
+const LISTPACK_COST: &str = "What larger listpacks cost";
 
 pub const LONE_DROPS: &str = "dropped guards, 1 task";
 pub const MEDIAN: &str = "HTTP, median";
 pub const TAIL: &str = "HTTP, 99th percentile";
 pub const ADDED: &str = "added by leasehold";
 
-pub const DEFAULTS: &str = "default settings";
-pub const LISTPACKS: &str = "larger listpacks";
+const DEFAULTS: &str = "default settings";
+const LISTPACKS: &str = "larger listpacks";
 
 /// For the figures without a limit.
 const ROUNDS: usize = 21;

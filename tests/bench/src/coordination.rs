@@ -1,0 +1,86 @@
+//! Times the latch, the multi-lock, the quorum lock, and readers behind a writer, each beside what one would use instead.
+
+mod accounts;
+mod bare;
+mod fan_in;
+mod readers;
+mod repeat;
+
+use std::time::Duration;
+
+use futures_util::future::{FutureExt, LocalBoxFuture};
+
+use crate::build::TREE;
+use crate::load::{Load, Sample, Scenario};
+use crate::locks::{BARE, RSLOCK};
+use crate::plan::{acquired, median_hand_over, ms, server_us};
+use crate::run::{Figure, Group, Network, Run};
+use crate::table::Table;
+use crate::{Result, rounds};
+
+const TIME: &str = "Time for each operation, in µs";
+const CPU: &str = "CPU time of a server for each operation, in µs";
+
+const ROUNDS: usize = 11;
+const WINDOW: Duration = Duration::from_millis(400);
+
+/// Times the runs that match the text.
+pub async fn measure(text: &str) -> Result<Table> {
+    let loads: [fn(usize) -> Group; 4] = [batches, transfers, deposits, updates];
+    let plan = loads.into_iter().flat_map(|load| [load(1), load(10)]).collect();
+    let mut table = rounds::measure(plan, text).await?;
+    for section in [TIME, CPU] {
+        table.add_ratio(section, TREE, BARE);
+        table.add_ratio(section, TREE, RSLOCK);
+    }
+    Ok(table)
+}
+
+/// Puts the load on leasehold, or on its rival in this scenario. Panics if the result is wrong.
+pub fn run<'a>(scenario: Scenario, lock: &str, load: &'a Load) -> LocalBoxFuture<'a, Sample> {
+    let is_ours = lock == TREE;
+    match scenario {
+        Scenario::FanIn { waiters } => fan_in::run(load, waiters, is_ours).boxed_local(),
+        Scenario::Transfers => accounts::transfers(load, is_ours).boxed_local(),
+        Scenario::Deposits => accounts::deposits(load, is_ours).boxed_local(),
+        Scenario::Readers => readers::run(load, is_ours).boxed_local(),
+    }
+}
+
+fn batches(scale: usize) -> Group {
+    let waiters = 4 * scale;
+    let load = load(Scenario::FanIn { waiters }, 20 * scale);
+    let name = format!("Latch: a batch of {} jobs, {waiters} waiters", load.tasks);
+    row(load, &name, time_each).with_each(&[TREE, BARE])
+}
+
+fn transfers(scale: usize) -> Group {
+    let load = Load { names: 100 * scale, ..load(Scenario::Transfers, 8 * scale) };
+    let name = format!("MultiLock: a transfer, {} tasks, {} accounts", load.tasks, load.names);
+    row(load, &name, time_each).with_each(&[TREE, BARE])
+}
+
+fn deposits(scale: usize) -> Group {
+    // With fewer accounts, this would mostly time the pauses between attempts.
+    let load = Load { names: 10_000, ..load(Scenario::Deposits, 8 * scale) };
+    let name = format!("QuorumLock: a deposit, {} tasks", load.tasks);
+    row(load, &name, time_each).at(Network::Independent).with_each(&[TREE, RSLOCK])
+}
+
+fn updates(scale: usize) -> Group {
+    let load = load(Scenario::Readers, 20 * scale);
+    let name = format!("RwLock: {} readers behind a writer", load.tasks);
+    row(load, &name, |sample| median_hand_over(sample) * 1e3).with_each(&[TREE, BARE])
+}
+
+fn load(scenario: Scenario, tasks: usize) -> Load {
+    Load { scenario: Some(scenario), tasks, window: WINDOW, ..Load::default() }
+}
+
+fn row(load: Load, name: &str, time: Figure) -> Run {
+    Run::new(load).rounds(ROUNDS).row(TIME, name, time).row(CPU, name, server_us)
+}
+
+fn time_each(sample: &Sample) -> f64 {
+    ms(sample.window) * 1e3 / acquired(sample)
+}
