@@ -25,11 +25,13 @@ const MISTAKES: &[(&str, &str)] = &[
     ("mode == 'try' and calls == 1", "calls == 1"),
     (" and existing == 2 then", " then"),
     ("if field == id then return false end", ""),
-    ("if redis.pcall('HGET', holds, 'owner') == owner then return false end", ""),
+    ("type(holder) ~= 'string' or ", ""),
+    (" or holder == owner then", " then"),
     (" and field ~= 'cooling'", ""),
     ("is_live = deadline and deadline + 0 >", "is_live = deadline and deadline + 0 >="),
-    ("if held_ms > 0 then", "if true then"),
-    ("redis.call('DEL', keys[2])", ""),
+    ("if held_ms > 0 and ", "if "),
+    (" and is_writable", ""),
+    ("is_writable = redis.pcall", "is_writable = redis.call"),
     // queue/finish.lua
     ("leaves_nothing = jobs == '1' and", "leaves_nothing ="),
     (" and string.find(totals_rest, NO_DEAD_LETTERS)", ""),
@@ -80,8 +82,13 @@ fn mistakes_in_everyday_calls_are_noticed() {
 
 fn compare(mistakes: &[(&str, &str)]) -> Outcome {
     let [mut fast, mut general] = [mistakes, WITHOUT_FAST_PATHS].map(InMemory::start);
-    for case in tries().into_iter().chain(finishes()) {
-        for condition in [None, Some(Condition::Replica), Some(Condition::Full)] {
+    let usual = [None, Some(Condition::Replica), Some(Condition::Full)];
+    // The general path of a try needs neither of these permissions.
+    let restricted = ["HGET", "ZREM"].map(|it| Some(Condition::Without(it)));
+    let tries = tries().into_iter().map(|it| (it, [&usual[..], &restricted].concat()));
+    let finishes = finishes().into_iter().map(|it| (it, usual.to_vec()));
+    for (case, conditions) in tries.chain(finishes) {
+        for condition in conditions {
             let run = |server| {
                 case.run(server, condition).map(|it| (answer(&it.reply), it.messages, it.data))
             };

@@ -90,7 +90,7 @@ fn play(twins: &mut [InMemory; 2], seed: u64, steps: &[u64]) -> Outcome {
         now_us = now_us
             .saturating_add_signed(1000 * [0, 1, 1, 1, 100, 700, 3_000, -200][random.usize(..8)]);
         let call = draw_call(random, seed, &mut clients);
-        let conditions = [Condition::Replica, Condition::Full, Condition::WithoutPubsub];
+        let conditions = [Condition::Replica, Condition::Full, Condition::Without("PUBSUB")];
         let condition = conditions.get(random.usize(..12)).copied();
         let (event, inbox, is_on) = (random.u8(..40), INBOXES[random.usize(..3)], random.bool());
         let holds = &*keys(SEMAPHORE).holds;

@@ -121,7 +121,8 @@ impl InMemory {
 pub(crate) enum Condition {
     Replica,
     Full,
-    WithoutPubsub,
+    /// The user may not run this command.
+    Without(&'static str),
 }
 
 impl InMemory {
@@ -139,7 +140,11 @@ impl InMemory {
     fn set(&mut self, condition: Option<Condition>) {
         self.server.set_read_only(condition == Some(Condition::Replica));
         self.server.set_full(condition == Some(Condition::Full));
-        self.server.forbid((condition == Some(Condition::WithoutPubsub)).then_some("PUBSUB"));
+        self.server.forbid(if let Some(Condition::Without(it)) = condition {
+            Some(it)
+        } else {
+            None
+        });
     }
 
     /// Runs a script, and loads it first if necessary.
