@@ -124,7 +124,11 @@ impl Lock {
             return false;
         }
         self.settle(&[]);
-        self.waiters = self.waiters.iter().filter(|it| self.is_present(it)).copied().collect();
+        for waiter in self.waiters.clone() {
+            if !self.is_present(&waiter) {
+                self.leave(&waiter.client);
+            }
+        }
         self.waiters.len() >= most && !self.is_free(client)
     }
 

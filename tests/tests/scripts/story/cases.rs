@@ -119,6 +119,10 @@ pub(crate) const CASES: &[Case] = &[
         Acquire(writer(10, 1, 30)), Acquire(writer(11, 2, 30)), Acquire(writer(12, 3, 30)),
         Pass(9_000), Acquire(writer(11, 2, 30)), Pass(2_000), AcquireBehindTwo(writer(13, 4, 30)),
     ]),
+    ("the first waiter is reminded when an absent one makes room", MUTEX, false, &[
+        Acquire(writer(10, 1, 1)), Acquire(writer(11, 2, 30)), Acquire(Client { inbox: 1, ..writer(12, 3, 30) }),
+        Disconnect(1), Pass(100), AcquireBehindTwo(writer(13, 4, 30)),
+    ]),
     ("a cancelled waiter stays cancelled if the clock goes back", MUTEX, false, &[
         Acquire(writer(10, 1, 100)), Cancel(writer(11, 2, 30)), Pass(30_000), Cancel(writer(12, 3, 30)),
         Pass(31_000), Acquire(writer(11, 2, 30)), Pass(-3_000), Check(writer(11, 2, 30)),
