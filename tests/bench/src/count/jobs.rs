@@ -28,7 +28,7 @@ pub async fn run(in_each_key: usize, url: &str) -> f64 {
     };
     push(0).await;
 
-    let mut running = start_worker(queue.clone());
+    let mut running = start_worker(queue.clone(), 1);
     for slice in 0..=SLICES {
         for number in 1..=IN_SLICE {
             let end = running.recv().await.expect("a worker");
@@ -43,12 +43,12 @@ pub async fn run(in_each_key: usize, url: &str) -> f64 {
     meter.commands().await / (SLICES * IN_SLICE) as f64
 }
 
-/// As [`run`], but each job is pushed to an empty queue, and wakes the worker.
+/// As [`run`], but each job is pushed to an empty queue, and wakes a worker with spare slots.
 pub async fn run_alone(url: &str) -> f64 {
     let queue = JobQueue::new(&open_session(url).await, "webhooks").expect("a valid name");
     let mut meter = Meter::connect(&[url.into()], &["evalsha"]).await;
     let mut marks = connect(url).await;
-    let mut running = start_worker(queue.clone());
+    let mut running = start_worker(queue.clone(), 16);
     for slice in 0..=SLICES {
         for number in 0..LONE_IN_SLICE {
             let key = format!("account:{}", slice * LONE_IN_SLICE + number);
@@ -65,13 +65,13 @@ pub async fn run_alone(url: &str) -> f64 {
 }
 
 /// For each job that starts, the channel delivers a sender that ends it.
-fn start_worker(queue: JobQueue) -> mpsc::Receiver<oneshot::Sender<()>> {
+fn start_worker(queue: JobQueue, slots: usize) -> mpsc::Receiver<oneshot::Sender<()>> {
     let (started, running) = mpsc::channel(1);
     let handler = async move |_| {
         let (end, ended) = oneshot::channel();
         started.send(end).await?;
         Ok(ended.await?)
     };
-    tokio::spawn(async move { queue.work(1, handler).await });
+    tokio::spawn(async move { queue.work(slots, handler).await });
     running
 }
