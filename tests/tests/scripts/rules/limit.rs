@@ -88,6 +88,13 @@ impl Lock {
         Some(self.limit_until_ms)
     }
 
+    /// The least time for which the limit is remembered after a pause is ended.
+    pub(super) fn idle_ms(&self) -> u64 {
+        let is_set = self.knows_origin() && matches!(self.origin.rule, Rule::Set(_));
+        let is_stated = self.origin.processes.iter().any(|one| Some(one.number) == self.limit);
+        if is_stated && !is_set { UNUSED_MS } else { LIMIT_MS }
+    }
+
     fn follow(&mut self, inbox: usize, number: u32) {
         self.notice_foreign_limit();
         let now = self.now_ms();
@@ -102,13 +109,16 @@ impl Lock {
 
     fn notice_foreign_limit(&mut self) {
         let Some(limit) = self.limit else { return self.origin = Origin::default() };
-        let was_set = self.limit_until_ms > self.now_ms() + KEEP_LIMIT_MS / 2;
-        let is_known = self.origin.stored.is_some_and(|(stored, until_ms)| {
-            stored == limit && !(was_set && self.limit_until_ms > until_ms + 1_000)
-        });
-        if !is_known {
+        if !self.knows_origin() {
             (self.origin.rule, self.origin.review_ms) = (Rule::AtMost(limit), 0);
         }
+    }
+
+    fn knows_origin(&self) -> bool {
+        let was_set = self.limit_until_ms > self.now_ms() + KEEP_LIMIT_MS / 2;
+        self.origin.stored.is_some_and(|(stored, until_ms)| {
+            Some(stored) == self.limit && !(was_set && self.limit_until_ms > until_ms + 1_000)
+        })
     }
 
     fn review(&mut self) {

@@ -69,7 +69,7 @@ impl Lock {
     fn resume(&mut self) {
         let Some(pause) = self.pause.take() else { return };
         if postpones(pause.until_ms, self.limit_until_ms) {
-            let least_ms = pause.postponed_ms.max(self.now_ms() + LIMIT_MS);
+            let least_ms = pause.postponed_ms.max(self.now_ms() + self.idle_ms());
             self.limit_until_ms =
                 self.limit_until_ms.min(self.deadlines_ms().fold(least_ms, u64::max));
         }

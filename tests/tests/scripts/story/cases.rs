@@ -208,6 +208,14 @@ pub(crate) const CASES: &[Case] = &[
     ("resuming restores the expiry of the processes' numbers", SEMAPHORE, false, &[
         Follow(0, 3), Pause(1, 9_000), Pause(2, 8_000), Pause(3, 0), Pass(3_000_000), Inspect, Pass(700_000), Inspect,
     ]),
+    ("resuming keeps a lowest limit from the pause for an hour", SEMAPHORE, false, &[
+        Pause(1, 9_000), Follow(0, 3), Pause(2, 0), Pass(3_000_000), Inspect, Do(|story| limit_is(story, 3)),
+        Pass(700_000), Inspect, Do(|story| limit_is(story, 0)),
+    ]),
+    ("resuming lets a lower limit of unknown origin end after a minute", SEMAPHORE, false, &[
+        Acquire(permits(1, 10, 1, 1)), Pause(1, 9_000), Follow(0, 4), Pause(2, 0), Pass(80_000), Inspect,
+        Do(|story| limit_is(story, 0)),
+    ]),
     ("resuming keeps what was set or reset during the pause", SEMAPHORE, false, &[
         Pause(1, 900), SetLimit(5), Pause(2, 0), Pass(2_000_000), Inspect,
         Pause(3, 900), ResetLimit(2), Pause(4, 0), Pass(80_000), Inspect,
