@@ -97,6 +97,9 @@ pub(crate) struct Lock {
     has_changed: bool,
     last_ticket: u64,
     queue_until_ms: u64,
+    /// When `:timeout` expires. That differs from `:queue` after one of the two was lost.
+    timeouts_until_ms: u64,
+    has_lost_queue: bool,
     /// The last fencing token, or 0 if it was forgotten.
     pub(crate) token: u64,
     token_until_ms: u64,
@@ -130,7 +133,13 @@ impl Lock {
         self.pause = self.pause.filter(|pause| pause.until_ms > now);
         self.leave_remains(expired.iter().map(|hold| hold.client));
         if self.queue_until_ms <= now {
-            self.waiters.clear();
+            let expired = std::mem::take(&mut self.waiters);
+            // I10: the `:timeout` of a lost queue can outlast the next queue too.
+            if self.has_lost_queue {
+                self.leave_remains(expired.iter().map(|waiter| waiter.client));
+            }
+        }
+        if self.timeouts_until_ms <= now {
             self.last_ticket = 0;
         }
         if self.token_until_ms <= now {
@@ -179,11 +188,12 @@ impl Lock {
             1 => {
                 let lost = std::mem::take(&mut self.waiters);
                 self.leave_remains(lost.iter().map(|waiter| waiter.client));
+                (self.queue_until_ms, self.has_lost_queue) = (0, true);
                 self.keeps_remains = true;
             }
             2 => {
                 self.waiters.iter_mut().for_each(|waiter| waiter.alive_until_ms = 0);
-                self.last_ticket = 0;
+                (self.last_ticket, self.timeouts_until_ms) = (0, 0);
             }
             3 => self.token = 0,
             _ => self.marks.clear(),

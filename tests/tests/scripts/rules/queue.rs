@@ -30,6 +30,7 @@ impl Lock {
         let expected_ms = polling_ms.max(self.absent_ms);
         let expected_until_ms = if expected_ms > 0 { self.now_ms() + expected_ms } else { 0 };
         self.queue_until_ms = self.queue_until_ms.max(alive_until_ms);
+        self.timeouts_until_ms = self.timeouts_until_ms.max(alive_until_ms);
         let waiter = self.waiters.iter_mut().find(|one| one.client.number == client.number);
         let waiter = waiter.expect("it waits");
         (waiter.alive_until_ms, waiter.expected_until_ms) = (alive_until_ms, expected_until_ms);
@@ -85,7 +86,7 @@ impl Lock {
                 _ => {}
             }
         }
-        (self.last_ticket, self.queue_until_ms) = (0, 0);
+        (self.last_ticket, self.queue_until_ms, self.timeouts_until_ms) = (0, 0, 0);
     }
 
     /// Sends a message. Returns whether the client's process receives it.

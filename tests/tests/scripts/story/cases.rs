@@ -183,6 +183,11 @@ pub(crate) const CASES: &[Case] = &[
         Follow(0, 2), Pass(90_000), Disconnect(0), Follow(1, 5), Do(|story| limit_is(story, 2)),
         Pass(51_000), Follow(1, 5), Do(|story| limit_is(story, 5)),
     ]),
+    ("the deadlines of a lost queue outlast the next queue", MUTEX, false, &[
+        Acquire(writer(10, 10, 200)), Pass(20_000), Acquire(writer(11, 11, 30)), Do(|story| story.lose(MUTEX, 1)),
+        Pass(-15_000), Acquire(writer(12, 12, 30)), Pass(16_000), Inspect, Acquire(writer(13, 13, 30)), Inspect,
+        Release(writer(10, 10, 200), 0), Inspect,
+    ]),
     ("a hold without its note cools down", RWLOCK, false, &[Do(cools_without_note)]),
     ("a higher limit admits waiters although the caller never fits", SEMAPHORE, false, &[
         Follow(1, 3), Disconnect(1), Pass(55_000), Acquire(permits(3, 10, 1, 30)), Acquire(permits(1, 11, 2, 30)), Pass(6_000),
