@@ -140,7 +140,7 @@ impl Lock {
             }
         }
         if self.timeouts_until_ms <= now {
-            self.last_ticket = 0;
+            self.forget_timeouts();
         }
         if self.token_until_ms <= now {
             self.token = 0;
@@ -157,7 +157,8 @@ impl Lock {
 
     /// All times at which something expires.
     pub(crate) fn ends_ms(&self) -> Vec<u64> {
-        let others = [self.queue_until_ms, self.token_until_ms, self.marks_until_ms];
+        let others =
+            [self.queue_until_ms, self.timeouts_until_ms, self.token_until_ms, self.marks_until_ms];
         let waiters =
             self.waiters.iter().flat_map(|one| [one.alive_until_ms, one.expected_until_ms]);
         let holds = self.deadlines_ms();
@@ -191,13 +192,16 @@ impl Lock {
                 (self.queue_until_ms, self.has_lost_queue) = (0, true);
                 self.keeps_remains = true;
             }
-            2 => {
-                self.waiters.iter_mut().for_each(|waiter| waiter.alive_until_ms = 0);
-                (self.last_ticket, self.timeouts_until_ms) = (0, 0);
-            }
+            2 => self.forget_timeouts(),
             3 => self.token = 0,
             _ => self.marks.clear(),
         }
+    }
+
+    /// A waiter without a deadline counts as dead.
+    fn forget_timeouts(&mut self) {
+        self.waiters.iter_mut().for_each(|waiter| waiter.alive_until_ms = 0);
+        (self.last_ticket, self.timeouts_until_ms) = (0, 0);
     }
 }
 

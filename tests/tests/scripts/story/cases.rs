@@ -188,6 +188,10 @@ pub(crate) const CASES: &[Case] = &[
         Pass(-15_000), Acquire(writer(12, 12, 30)), Pass(16_000), Inspect, Acquire(writer(13, 13, 30)), Inspect,
         Release(writer(10, 10, 200), 0), Inspect,
     ]),
+    ("a queue that has lost its deadlines outlasts the next ones", MUTEX, false, &[
+        Acquire(writer(10, 10, 200)), Acquire(writer(14, 14, 30)), Do(|story| story.lose(MUTEX, 2)),
+        Pass(1), Acquire(writer(11, 11, 30)), Pass(11_000), Do(|story| story.list_pages(MUTEX)),
+    ]),
     ("a hold without its note cools down", RWLOCK, false, &[Do(cools_without_note)]),
     ("a higher limit admits waiters although the caller never fits", SEMAPHORE, false, &[
         Follow(1, 3), Disconnect(1), Pass(55_000), Acquire(permits(3, 10, 1, 30)), Acquire(permits(1, 11, 2, 30)), Pass(6_000),
