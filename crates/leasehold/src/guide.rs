@@ -122,6 +122,7 @@ macro_rules! pages {
         /// [labels]: metrics#labels
         /// [lock-metrics]: metrics#locks-and-sessions
         /// [lock-memory]: operations#memory
+        /// [larger-listpacks]: operations#larger-listpacks
         /// [permissions]: operations#permissions
         /// [permissions-for-repairs]: operations#permissions-for-repairs
         /// [server-settings]: operations#server-settings

@@ -53,7 +53,7 @@ pub fn locks(table: &Table) -> Result<String> {
         "{}:\n\n{near}\n\
          - With `Mutex::passing` and no delay, the busy lock is acquired {passing} times a second.\n\
          - In Redis, a held mutex takes {mutex} bytes, a held semaphore {permit}, a waiter {waiter}, and a released name {name}.\n\
-         - With [larger listpacks][lock-memory], the mutex takes {packed_mutex} bytes, and the semaphore {packed_permit}.\n\
+         - With [larger listpacks][larger-listpacks], the mutex takes {packed_mutex} bytes, and the semaphore {packed_permit}.\n\
          - Renewing 100,000 locks takes Redis {renewals} % of a core.\n",
         caption(table)
     ))
