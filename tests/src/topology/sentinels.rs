@@ -70,6 +70,19 @@ impl Sentinels {
         place.expect("one of these servers")
     }
 
+    /// Waits until all other servers follow the master, which may change in the meantime. The sentinels take over 20 s
+    /// to replace a master that has become a replica, and almost as long to attach a stray server.
+    pub async fn wait_until_reunited(&self) {
+        eventually(2 * TIMEOUT, "the master has all replicas", async || {
+            let master = &self.servers[self.master().await];
+            let info: String = ask(master, &["INFO", "replication"]).await.unwrap_or_default();
+            let replicas = info.matches("state=online").count();
+            info.contains("role:master") && replicas == self.servers.len() - 1
+        })
+        .await;
+        wait_for_replicas(&self.servers).await;
+    }
+
     async fn wait_until_stable(&self) {
         let others = (self.servers.len() - 1, self.sentinels.len() - 1);
         for sentinel in &self.sentinels {

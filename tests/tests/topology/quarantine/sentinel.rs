@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex as Shared, Weak};
 use leasehold::{Event, LockOptions, Mutex, MutexGuard, Session};
 use leasehold_tests::proxy::Profile;
 use leasehold_tests::scene::{EventLog, TIMEOUT, run_command};
-use leasehold_tests::topology::{Sentinels, wait_for_replicas};
+use leasehold_tests::topology::Sentinels;
 use leasehold_tests::units::{MS, SECOND};
 use leasehold_tests::{FaultProxy, eventually, is_soak};
 use tokio::task::JoinSet;
@@ -69,7 +69,7 @@ async fn start_users(
     history
 }
 
-/// Kills, freezes or cuts off the primary, and brings it back as a replica.
+/// Kills, freezes or cuts off the primary, and brings it back.
 async fn fail_over(group: &Sentinels, round: u32) {
     let number = group.master().await;
     let old = &group.servers()[number];
@@ -93,9 +93,17 @@ async fn fail_over(group: &Sentinels, round: u32) {
     }
     sleep(LEASE).await;
     run_command(old, &["ACL", "SETUSER", "default", "+@all"]).await;
-    let port = group.servers()[group.master().await].addr().port();
-    super::follow(old, port).await;
-    wait_for_replicas(group.servers()).await;
+    rejoin(group, number).await;
+}
+
+/// Attaches a former primary, which is faster than waiting for the sentinels. They may fail over again at any time, even
+/// back to this server.
+async fn rejoin(group: &Sentinels, former: usize) {
+    let (servers, primary) = (group.servers(), group.master().await);
+    if primary != former {
+        super::attach(&servers[former], servers[primary].addr().port()).await;
+    }
+    group.wait_until_reunited().await;
 }
 
 /// With `--nocapture`, this prints what each failover has caused.
