@@ -8,10 +8,12 @@ use futures_util::future::join_all;
 use leasehold_queue::{JobQueue, QueueOptions, Session};
 use leasehold_tests::scene::{TIMEOUT, run_command, session};
 use leasehold_tests::topology::{Cluster, Sentinels, Topology};
+use leasehold_tests::units::MS;
 use leasehold_tests::{Server, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
 use tokio::process::{Child, Command};
+use tokio::time::sleep;
 
 const KEYS: u64 = 20;
 const JOBS_PER_BATCH: u64 = 30;
@@ -76,11 +78,24 @@ impl Fleet {
         log.lines().filter_map(read).collect()
     }
 
+    /// Fails if the backlog stops shrinking. How fast it shrinks depends on the machine.
+    async fn wait_until_empty(&self) {
+        let mut left = u64::MAX;
+        while left > 0 {
+            let before = left;
+            eventually(6 * TIMEOUT, "the backlog shrinks", async || {
+                sleep(100 * MS).await; // Leaves the CPU to the worker.
+                left = self.queue.status().await.map_or(before, |status| status.jobs);
+                left < before
+            })
+            .await;
+        }
+    }
+
     /// Waits until the queue is empty. Then reads the log as a database would that checks fencing tokens. With
     /// `may_go_back`, the server may have forgotten that jobs had finished.
     async fn assert_order(&self, may_go_back: bool) {
-        let is_empty = async || self.queue.status().await.is_ok_and(|status| status.jobs == 0);
-        eventually(6 * TIMEOUT, "the queue is empty", is_empty).await;
+        self.wait_until_empty().await;
         let mut keys = BTreeMap::new();
         for [_, token, key, number] in self.runs() {
             let (fence, last) = keys.entry(key).or_insert((0, 0));

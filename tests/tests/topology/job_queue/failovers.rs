@@ -3,9 +3,6 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 
-use leasehold_tests::units::MS;
-use tokio::time::sleep;
-
 use super::*;
 
 #[derive(Clone, Copy)]
@@ -95,8 +92,7 @@ async fn damage(topology: Topology, fault: Fault, replicas: u32) -> [usize; 2] {
     let producers = Producers::default();
     let (pushed, ()) =
         tokio::join!(producers.run(&fleet), replace_master(&topology, fault, &fleet, &producers));
-    let is_empty = async || fleet.queue.status().await.is_ok_and(|status| status.jobs == 0);
-    eventually(9 * TIMEOUT, "the queue is empty", is_empty).await;
+    fleet.wait_until_empty().await;
 
     let mut ran = vec![BTreeSet::new(); pushed.len()];
     let mut misordered = 0;
