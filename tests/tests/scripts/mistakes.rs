@@ -20,10 +20,10 @@ use list::{IN_PIECES, IN_SCRIPTS};
 type Mistake = (&'static str, &'static str);
 
 /// The seeds of sequences that together notice all mistakes. Those that notice most come first.
-const BEST: [u64; 56] = [
+const BEST: [u64; 58] = [
     8, 40, 157, 208, 96, 106, 204, 24, 25, 14, 132, 119, 104, 2, 23, 4, 163, 41, 42, 166, 101, 11,
     188, 198, 3, 88, 382, 81, 16, 63, 235, 271, 70, 102, 10, 30, 57, 59, 71, 87, 94, 115, 141, 168,
-    199, 219, 228, 265, 318, 473, 652, 73, 107, 117, 93, 306,
+    199, 219, 228, 265, 318, 473, 652, 73, 107, 117, 93, 306, 367, 798,
 ];
 /// How many other seeds to try. They may be needed if the sequences have changed. Then this test takes longer, and
 /// prints their numbers.
@@ -96,10 +96,12 @@ fn is_noticed(mistake: Mistake) -> bool {
             return true;
         }
         let steps = steps(seed);
-        let mut play = |subject: &[usize]| {
+        let play = |servers: &mut Servers, subject: &[usize]| {
             servers.story(seed, seed % 2 == 1).about(subject).play(&steps, None)
         };
-        if subjects.iter().any(|subject| play(subject).is_err()) {
+        if let Some(subject) = subjects.iter().find(|it| play(&mut servers, it).is_err()) {
+            let control = play(&mut Servers::start(&[]), subject);
+            assert_eq!(control, Ok(()), "seed {seed} also fails without a mistake");
             if !BEST.contains(&seed) {
                 println!("{seed} notices {mistake:?}");
             }

@@ -1,14 +1,16 @@
 //! The calls that all kinds of lock have.
 
+use leasehold_lua::group::Group;
 use leasehold_lua::inspect::{Inspection, QueueReply};
 use leasehold_lua::multi::{self, Element, MultiReply};
 use leasehold_lua::reply::{AcquireReply, CheckAnswer, CheckReply, ReleaseReply, RenewReply};
 use leasehold_lua::{Mode, Reply, Share, fair};
 
-use super::{KINDS, LATCH, SEVERAL, Story, VERBS, keys, limit, same, verbs};
+use super::{KINDS, LATCH, SEMAPHORE, SEVERAL, Story, VERBS, keys, limit, message, same, verbs};
 use crate::client::{Client, INBOXES, Request, SHARED_OWNERS, Words};
+use crate::groups::reply_of;
 use crate::rules::{Kind, Part, take_all};
-use crate::server::Outcome;
+use crate::server::{Outcome, evaluate, reply};
 
 /// The possible values of `hold_at_least`. A mutex uses only those that are shorter than any lease, because all its
 /// holds end together.
@@ -127,6 +129,25 @@ impl Story<'_> {
         };
         self.ask(&call, decode, asks_again, |story| story.locks[at].acquire(&client, request))?;
         self.settle_all(at)
+    }
+
+    /// Acquires permits in one group. Each client gets the reply that it would get alone.
+    pub(super) fn acquire_permits_together(&mut self, clients: &[Client]) -> Outcome {
+        let (at, request) = (SEMAPHORE, Request::ANY);
+        let (terms, mode) = (self.terms(&[at]), Mode::Wait { max_waiters: None });
+        let calls = Vec::from_iter(clients.iter().map(Client::words).map(|words| {
+            VERBS[at].acquire(&keys(at), limit(at, request), words.acquisition(), mode, terms)
+        }));
+        let mut group = Group::new(&calls[0], ());
+        calls[1..].iter().for_each(|call| group.add(call, ()));
+        let seen = self.server.ask(&evaluate(&group.call()))?;
+        self.messages.extend(seen.messages.iter().filter_map(message));
+        self.data = seen.data;
+        clients.iter().enumerate().try_for_each(|(place, client)| {
+            let found = reply(reply_of(&seen.reply, place, clients.len())?)?;
+            let found = AcquireReply::decode(&found).map_err(|error| error.to_string())?;
+            same(&found, &self.locks[at].acquire(client, request).0)
+        })
     }
 
     /// Decides how long a lock waits for the waiters of the next call if they are absent. Only the scripts that the

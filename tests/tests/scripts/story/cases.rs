@@ -156,6 +156,12 @@ pub(crate) const CASES: &[Case] = &[
         SetLimit(5), Acquire(permits(2, 10, 1, 30)), Acquire(permits(1, 12, 2, 1)), Adopt(permits(1, 13, 2, 1)),
         Do(late_copies),
     ]),
+    ("a group removes expired permits", SEMAPHORE, false, &[
+        SetLimit(9), Acquire(permits(1, 20, 20, 1)), Pass(2_000), Do(group_of_four), Inspect,
+    ]),
+    ("a copy in a group does not revive a permit that cools down", SEMAPHORE, false, &[
+        SetLimit(9), Acquire(permits(1, 10, 10, 30)), Release(permits(1, 10, 10, 30), 7_000), Do(group_of_four), Inspect,
+    ]),
     ("an idle process counts until it has been gone for a minute", SEMAPHORE, false, &[
         Follow(0, 2), Pass(600_000), Follow(1, 5), Disconnect(0), Pass(45_000), Follow(1, 5), Pass(16_000), Follow(1, 5),
     ]),
@@ -216,6 +222,9 @@ pub(crate) const CASES: &[Case] = &[
     ]),
     ("resuming restores the expiry of the processes' numbers", SEMAPHORE, false, &[
         Follow(0, 3), Pause(1, 9_000), Pause(2, 8_000), Pause(3, 0), Pass(3_000_000), Inspect, Pass(700_000), Inspect,
+    ]),
+    ("resuming restores the expiry of a limit that was set almost 30 days ago", SEMAPHORE, false, &[
+        SetLimit(5), Pass(2_591_000_000), Pause(1, 9_000), Pause(2, 0), Pass(900_000), Inspect, Pass(200_000), Inspect,
     ]),
     ("resuming keeps a lowest limit from the pause for an hour", SEMAPHORE, false, &[
         Pause(1, 9_000), Follow(0, 3), Pause(2, 0), Pass(3_000_000), Inspect, Do(|story| limit_is(story, 3)),
@@ -284,6 +293,10 @@ impl Story<'_> {
             Do(act) => act(self),
         }
     }
+}
+
+fn group_of_four(story: &mut Story<'_>) -> Outcome {
+    story.acquire_permits_together(&[10, 11, 12, 13].map(|number| permits(1, number, number, 30)))
 }
 
 fn limit_is(story: &mut Story<'_>, limit: u32) -> Outcome {
