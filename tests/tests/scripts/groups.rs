@@ -12,7 +12,7 @@ use redis::{Value, cmd};
 
 use crate::client::{Client, INBOXES};
 use crate::rules::PAUSE_ID;
-use crate::server::{InMemory, Outcome, Redis, reply};
+use crate::server::{InMemory, Outcome, Redis, reply, reply_of};
 use crate::story::{START_US, is_reminder, message, same, terms_above};
 
 /// Each short path, and what switches it off. The lone release of a shared hold for which nobody waits stays, because it
@@ -124,15 +124,6 @@ fn sorted(messages: &[Value]) -> (Messages, Messages) {
     let mut all: Messages = messages.iter().filter_map(message).collect();
     all.sort();
     all.into_iter().partition(|(_, text)| !is_reminder(text))
-}
-
-/// The reply to one of the calls of a group.
-pub(crate) fn reply_of(all: &Value, place: usize, calls: usize) -> Result<&Value, &'static str> {
-    if let (Value::Array(each), 2..) = (all, calls) {
-        each.get(place).ok_or("too few")
-    } else {
-        Ok(all)
-    }
 }
 
 /// A short path replies with a text where the general path has an array.

@@ -55,6 +55,15 @@ pub(crate) fn reply(value: &Value) -> Result<Reply, String> {
     })
 }
 
+/// The reply to one of the calls of a group.
+pub(crate) fn reply_of(all: &Value, place: usize, calls: usize) -> Result<&Value, &'static str> {
+    if let (Value::Array(each), 2..) = (all, calls) {
+        each.get(place).ok_or("too few")
+    } else {
+        Ok(all)
+    }
+}
+
 pub(crate) fn is_push(value: &Value) -> bool {
     matches!(value, Value::Push { .. })
 }

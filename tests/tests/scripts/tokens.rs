@@ -7,8 +7,7 @@ use leasehold_lua::{Keys, Mode, ObjectName, Share, Terms, mutex, rwlock};
 use redis::cmd;
 
 use crate::client::Client;
-use crate::groups::reply_of;
-use crate::server::{InMemory, Outcome, Redis, reply};
+use crate::server::{InMemory, Outcome, Redis, reply, reply_of};
 use crate::story::{START_US, same, terms_above};
 
 /// The clock may stand still between two grants, and sessions know nothing of each other's tokens.

@@ -10,8 +10,7 @@ use leasehold_testing::{Bytes, Snapshot, Value as Stored};
 use redis::{Value, cmd};
 
 use crate::client::{Client, INBOXES};
-use crate::groups::reply_of;
-use crate::server::{InMemory, Redis, reply};
+use crate::server::{InMemory, Redis, reply, reply_of};
 use crate::story::{START_US, terms_above};
 
 /// A client by its number. Its tens are the number of its lock.

@@ -7,8 +7,7 @@ use leasehold_tests::Server;
 use redis::{Connection, ConnectionLike, Value, cmd};
 
 use crate::client::{Client, INBOXES};
-use crate::groups::reply_of;
-use crate::server::{evaluate, reply};
+use crate::server::{evaluate, reply, reply_of};
 use crate::story::{SEMAPHORE, keys, terms_above};
 
 /// The first three hold, and the others wait.

@@ -8,9 +8,8 @@ use leasehold_lua::{Mode, Reply, Share, fair};
 
 use super::{KINDS, LATCH, SEMAPHORE, SEVERAL, Story, VERBS, keys, limit, message, same, verbs};
 use crate::client::{Client, INBOXES, Request, SHARED_OWNERS, Words};
-use crate::groups::reply_of;
 use crate::rules::{Kind, Part, take_all};
-use crate::server::{Outcome, evaluate, reply};
+use crate::server::{Outcome, evaluate, reply, reply_of};
 
 /// The possible values of `hold_at_least`. A mutex uses only those that are shorter than any lease, because all its
 /// holds end together.
