@@ -90,6 +90,7 @@ pub async fn measure(only: &str) -> Result<Table> {
     Ok(table)
 }
 
+/// The machine's speed drifts within seconds, so all libraries run one load before any runs the next.
 async fn compare(
     table: &mut Table,
     section: &'static str,
@@ -104,18 +105,24 @@ async fn compare(
     let began = Instant::now();
     for round in 1..=rounds {
         let round_began = Instant::now();
+        eprintln!("round {round} of {rounds}: {}", libraries.join(", "));
+        let mut queues = Vec::new();
         for &library in &libraries {
-            eprintln!("round {round} of {rounds}: {library}");
-            let server = Server::start(&[]).await;
-            let url = if section == FAR { server.behind(DISTANCE) } else { server.url() };
-            let mut load = Load { table, section, library, server, url };
-            load.measure_rates().await?;
-            load.measure_waiting(round == 1 && section == NEAR).await?;
+            queues.push(Queue::start(section, library).await);
+        }
+        for load in loads(section, round) {
+            for queue in &queues {
+                queue.measure(table, load).await?;
+            }
         }
         if began.elapsed() + round_began.elapsed() > budget {
             break;
         }
-        libraries.reverse();
+        // This goes through all orders of up to three libraries.
+        libraries.rotate_left(1);
+        if round % libraries.len() == 0 {
+            libraries.reverse();
+        }
     }
     table.add_ratio(section, OURS, LAST_RELEASE);
     table.add_ratio(section, OURS, GROUPMQ);
@@ -142,61 +149,73 @@ async fn measure_backlogs(table: &mut Table) -> Result<()> {
     Ok(())
 }
 
-/// One round of one library.
-struct Load<'a> {
-    table: &'a mut Table,
+#[derive(Clone, Copy)]
+enum Load {
+    Backlog { row: &'static str, jobs: usize, keys: usize, bytes: usize },
+    LoneJobs { counts_idle_scripts: bool },
+}
+
+fn loads(section: &str, round: usize) -> [Load; 5] {
+    // One key needs a round trip for each job, so distance makes it slow.
+    let in_one_key = if section == FAR { 2_000 } else { 10_000 };
+    [
+        Load::Backlog { row: ONE_KEY, jobs: in_one_key, keys: 1, bytes: 100 },
+        Load::Backlog { row: ONE_EACH, jobs: 10_000, keys: 10_000, bytes: 100 },
+        Load::Backlog { row: MANY_KEYS, jobs: 20_000, keys: 2_000, bytes: 100 },
+        Load::Backlog { row: LARGE_JOBS, jobs: 5_000, keys: 500, bytes: 10_000 },
+        // The count of an idle worker's scripts hardly varies, so one round is enough for it.
+        Load::LoneJobs { counts_idle_scripts: round == 1 && section == NEAR },
+    ]
+}
+
+/// One library's queue, with a server of its own for one round.
+struct Queue {
     section: &'static str,
     library: &'static str,
     server: Server,
     url: String,
 }
 
-impl Load<'_> {
-    async fn measure_rates(&mut self) -> Result<()> {
-        // One key needs a round trip for each job, so distance makes it slow.
-        let in_one_key = if self.section == FAR { 2_000 } else { 10_000 };
-        for (row, jobs, keys) in
-            [(ONE_KEY, in_one_key, 1), (ONE_EACH, 10_000, 10_000), (MANY_KEYS, 20_000, 2_000)]
-        {
-            let mut meter = Meter::connect(&[self.server.url()], &[]).await;
-            let pushed = Process::push(self.library, &self.url, jobs, keys, 0).await?;
-            let pushing = meter.end_phase().await;
-            let worked = Process::work(self.library, &self.url, jobs).await?.report().await?;
-            self.add(row, worked.rate(jobs));
-            if row == MANY_KEYS {
-                self.add(PUSHES, pushed.rate(jobs));
-                self.add(
-                    CPU,
-                    (pushing.cpu + meter.end_phase().await.cpu).as_secs_f64() * 1e6 / jobs as f64,
-                );
-                self.add(BYTES, pushing.memory / jobs as f64);
+impl Queue {
+    async fn start(section: &'static str, library: &'static str) -> Self {
+        let server = Server::start(&[]).await;
+        let url = if section == FAR { server.behind(DISTANCE) } else { server.url() };
+        Self { section, library, server, url }
+    }
+
+    async fn measure(&self, table: &mut Table, load: Load) -> Result<()> {
+        let Self { section, library, server, url } = self;
+        let mut add = |row: &str, value: f64| table.add([section, row, library], value);
+        match load {
+            Load::Backlog { row, jobs, keys, bytes } => {
+                let mut meter = Meter::connect(&[server.url()], &[]).await;
+                let pushed =
+                    Process::run(library, url, &format!("push {jobs} {keys} 0 {bytes}")).await?;
+                let pushing = meter.end_phase().await;
+                let worked = Process::work(library, url, jobs).await?.report().await?;
+                add(row, worked.rate(jobs));
+                if row == MANY_KEYS {
+                    let cpu = pushing.cpu + meter.end_phase().await.cpu;
+                    add(PUSHES, pushed.rate(jobs));
+                    add(CPU, cpu.as_secs_f64() * 1e6 / jobs as f64);
+                    add(BYTES, pushing.memory / jobs as f64);
+                }
             }
-            self.server.clear().await;
+            Load::LoneJobs { counts_idle_scripts } => {
+                const JOBS: usize = 200;
+                let mut worker = Process::work(library, url, JOBS).await?;
+                Process::push(library, url, JOBS, JOBS, 20).await?;
+                add(DELAY, quantile(&worker.report().await?.delays, 0.5) / 1000.0);
+                if counts_idle_scripts {
+                    sleep(Duration::from_millis(500)).await;
+                    let mut meter = Meter::connect(&[server.url()], &["eval", "evalsha"]).await;
+                    sleep(IDLE_TIME).await;
+                    add(IDLE, meter.end_phase().await.commands / IDLE_TIME.as_secs_f64());
+                }
+            }
         }
-        Process::run(self.library, &self.url, "push 5000 500 0 10000").await?;
-        let worked = Process::work(self.library, &self.url, 5000).await?.report().await?;
-        self.add(LARGE_JOBS, worked.rate(5000));
-        self.server.clear().await;
+        server.clear().await;
         Ok(())
-    }
-
-    /// The count of an idle worker's scripts hardly varies, so one round is enough for it.
-    async fn measure_waiting(&mut self, counts_scripts: bool) -> Result<()> {
-        const JOBS: usize = 200;
-        let mut worker = Process::work(self.library, &self.url, JOBS).await?;
-        Process::push(self.library, &self.url, JOBS, JOBS, 20).await?;
-        self.add(DELAY, quantile(&worker.report().await?.delays, 0.5) / 1000.0);
-        if counts_scripts {
-            sleep(Duration::from_millis(500)).await;
-            let mut meter = Meter::connect(&[self.server.url()], &["eval", "evalsha"]).await;
-            sleep(IDLE_TIME).await;
-            self.add(IDLE, meter.end_phase().await.commands / IDLE_TIME.as_secs_f64());
-        }
-        Ok(())
-    }
-
-    fn add(&mut self, row: &str, value: f64) {
-        self.table.add([self.section, row, self.library], value);
     }
 }
 
