@@ -44,12 +44,14 @@ async fn count_and_wait_survive_a_restart() {
         succeeds(&url, &worker(1, shard, "true")).await;
     }
     let file = tempfile::NamedTempFile::new().unwrap();
-    let log = file.path().display();
+    // The script sleeps only after a failed count.
+    let note_retry =
+        format!("sleep() {{ echo >{}; command sleep \"$1\"; }}", file.path().display());
     let last = worker(1, "c", &format!("echo imported; kill -9 {}", server.pid()));
     let working = async {
         let is_awaited = async || server.keys().await.iter().any(|it| it.ends_with(b":waiters"));
         eventually(TIMEOUT, "the publisher waits", is_awaited).await;
-        succeeds(&url, &format!("exec 2>{log}\n{last}")).await
+        succeeds(&url, &format!("{note_retry}\n{last}")).await
     };
     let restart = async {
         let has_failed = async || !std::fs::read(&file).unwrap().is_empty();
