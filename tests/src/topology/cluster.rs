@@ -185,7 +185,8 @@ impl Cluster {
         self.nodes.iter().find(|node| node.is_running()).expect("a running node")
     }
 
-    async fn id(&self, number: usize) -> String {
+    /// The id by which the cluster knows a node.
+    pub async fn id(&self, number: usize) -> String {
         ask(&self.nodes[number], &["CLUSTER", "MYID"]).await.expect("CLUSTER MYID")
     }
 

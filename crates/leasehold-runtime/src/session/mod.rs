@@ -228,6 +228,9 @@ impl Session {
     /// finding says what it means. Run this when a service starts, or by hand. For each master, it takes about eighty round
     /// trips, and opens eight more connections for a moment.
     ///
+    /// The checks use locks with random names. If such a lock is in a cluster slot that is moving, the report warns that
+    /// its check could not run.
+    ///
     /// # Errors
     /// [`BackendError`] if the server is unreachable. What it refuses is a finding.
     ///

@@ -12,8 +12,8 @@ use leasehold_lua::{Acquisition, Call, Keys, Mode, Share};
 use tokio::sync::mpsc;
 
 use super::examined::{Examined, refusal};
-use super::findings::Assessment;
-use super::findings::Severity::{Good, Note, Problem, Warning};
+use super::findings::Severity::{self, Good, Note, Problem, Warning};
+use super::findings::{Assessment, unknown};
 use crate::backend::SubscriptionEvent;
 use crate::error::{BackendError, BackendErrorKind};
 use crate::random::random;
@@ -38,11 +38,11 @@ pub(super) async fn permissions(examined: Examined<'_>) -> Result<Vec<Assessment
                 if error.detail().starts_with("MOVED") {
                     return Ok(vec![(Problem, format!("not all locks can be used: {error}"))]);
                 }
-                missing.push((severity, format!("{} fails: {}", attempt.what, refusal(error)?)));
+                missing.push(assess_failure(&attempt.what, severity, error)?);
             }
         }
         examined.remove(&keys).await;
-        if trial.is_essential && !missing.is_empty() {
+        if missing.iter().any(|(severity, _)| *severity == Problem) {
             return Ok(missing);
         }
     }
@@ -55,9 +55,13 @@ pub(super) async fn permissions(examined: Examined<'_>) -> Result<Vec<Assessment
 
 /// Tries the commands that only some situations need.
 async fn commands(examined: Examined<'_>) -> Result<Vec<Assessment>, BackendError> {
+    let mut assessments = Vec::new();
     let mut refused = match examined.call(&trial::commands(&examined.lock(VERBS.kind))).await {
         Ok(reply) => trial::refused_commands(&reply),
-        Err(error) => vec![("the test of the commands".into(), refusal(error)?.to_string())],
+        Err(error) => {
+            assessments.push(assess_failure("the test of the commands", Warning, error)?);
+            Vec::new()
+        }
     };
     if examined.core.topology.is_cluster()
         && let Err(error) = examined.command(&[b"ASKING"]).await
@@ -66,10 +70,13 @@ async fn commands(examined: Examined<'_>) -> Result<Vec<Assessment>, BackendErro
     }
     let assessment =
         |(name, error)| (Warning, format!("some calls fail, because {name} does: {error}"));
-    let mut assessments: Vec<_> = refused.into_iter().map(assessment).collect();
+    assessments.extend(refused.into_iter().map(assessment));
     // `EVAL` needs its own test: if the scripts are already cached, the trials above only use `EVALSHA`.
+    // A redirect counts as a success, because Redis checks the command and the user's permissions first.
     let key = examined.lock(VERBS.kind).holds;
-    if let Err(error) = examined.command(&[b"EVAL", b"return 1", b"1", &key]).await {
+    if let Err(error) = examined.command(&[b"EVAL", b"return 1", b"1", &key]).await
+        && !matches!(error.code(), "MOVED" | "ASK")
+    {
         let text = "all calls fail once the server has forgotten the scripts, because EVAL does";
         assessments.push((Problem, format!("{text}: {}", refusal(error)?)));
     }
@@ -97,13 +104,17 @@ pub(super) async fn hand_over(examined: Examined<'_>) -> Result<Assessment, Back
     match handed_over {
         Ok(check) if matches!(check.answers[..], [CheckAnswer::Taken { .. }]) => {}
         Ok(_) => return Ok((Problem, "a released lock does not go to its waiter".into())),
-        Err(error) => return Ok((Problem, format!("a hand-over fails: {}", refusal(error)?))),
+        Err(error) => return assess_failure("a hand-over", Problem, error),
     }
     if let Some(why) = mute {
         return Ok((Note, format!("waiters poll, because no messages arrive ({})", why.detail())));
     }
     if let Some(Err(failure)) = subscription {
         return Ok((Warning, format!("waiters get no messages: {}", refusal(failure.error)?)));
+    }
+    // A script sends messages only to subscribers of its own master.
+    if core.topology.master_of(&keys.holds) != *server {
+        return Ok(unknown("whether messages arrive; the test's lock is on another master"));
     }
     let grant = tokio::time::timeout(core.settings.timeouts.response, grants.recv()).await;
     if !matches!(grant, Ok(Some(_))) {
@@ -181,7 +192,7 @@ pub(super) async fn renewals(examined: Examined<'_>) -> Result<Assessment, Backe
             let text = "the address may hide shards, so only the locks of one group share a call";
             (Note, format!("locks are renewed; {text}"))
         }
-        Err(error) => (Problem, format!("renewing several locks fails: {}", refusal(error)?)),
+        Err(error) => assess_failure("renewing several locks", Problem, error)?,
     };
     for keys in &locks {
         drop(examined.call(&VERBS.release(keys, &id, false, 0, core.terms())).await);
@@ -204,6 +215,23 @@ async fn renew(examined: Examined<'_>, locks: &[Keys], id: &[u8]) -> Result<usiz
         renewed += answers.iter().filter(|it| matches!(it, RenewReply::Renewed { .. })).count();
     }
     Ok(renewed)
+}
+
+/// Assesses a trial's failed call. A throwaway lock can be in any slot, and a slot that is moving says nothing about
+/// the server. That is only a warning, because services refuse to start if there is a problem.
+fn assess_failure(
+    what: &str,
+    severity: Severity,
+    error: BackendError,
+) -> Result<Assessment, BackendError> {
+    let error = refusal(error)?;
+    if matches!(error.code(), "TRYAGAIN" | "ASK") {
+        return Ok((
+            Warning,
+            format!("{what} was not tested, because its slot is moving: {error}"),
+        ));
+    }
+    Ok((severity, format!("{what} fails: {error}")))
 }
 
 pub(super) fn acquisition(id: &[u8]) -> Acquisition<'_> {
