@@ -1,13 +1,12 @@
 //! Slots that move from one master to another.
 
-use leasehold::{Severity, Subject};
 use leasehold_multi_lock::MultiLock;
 use leasehold_mutex::{LockOptions, Mutex, Name, Session};
+use leasehold_tests::eventually;
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, inboxes, keys, mutex};
 use leasehold_tests::topology::{Cluster, Topology};
 use leasehold_tests::units::SECOND;
-use leasehold_tests::{Server, acl, eventually};
 use tokio::join;
 use tokio::time::sleep;
 
@@ -172,59 +171,5 @@ async fn holds_outlast_a_move_that_parts_their_keys() {
     cluster.finish_move(&moved[0], 1 - from).await;
     for guard in held {
         guard.release().await.unwrap();
-    }
-}
-
-/// Sends `CLUSTER SETSLOT` for every slot.
-fn set_all_slots(node: &Server, state: &[&str]) {
-    let mut commands = redis::pipe();
-    for slot in 0..16_384 {
-        commands.cmd("CLUSTER").arg(("SETSLOT", slot, state));
-    }
-    commands.atomic().exec(&mut node.client()).unwrap();
-}
-
-/// The preflight's locks have random names, so the test opens every slot.
-#[tokio::test]
-async fn preflight_only_warns_of_moving_slots() {
-    let mut cluster = Cluster::start(1, 0).await;
-    cluster.add_master().await;
-    let [source, target] = cluster.nodes() else { unreachable!("started above") };
-    let session = Session::cluster_builder(cluster.urls()).unwrap().connect().await.unwrap();
-    let ids = [cluster.id(0).await, cluster.id(1).await];
-    // Until the target imports the slots, the two nodes redirect each call to each other.
-    for (node, state) in [(source, ["MIGRATING", &ids[1]]), (target, ["IMPORTING", &ids[0]])] {
-        set_all_slots(node, &state);
-        let report = session.preflight().await.unwrap();
-        assert_eq!(report.worst(), Severity::Warning, "{report}");
-        for subject in [Subject::Rights, Subject::Messages, Subject::Renewals] {
-            let findings = Vec::from_iter(report.about(subject));
-            assert!(!findings.is_empty(), "{report}");
-            assert!(findings.iter().all(|it| it.text.contains("is moving")), "{report}");
-        }
-    }
-
-    acl::change(source, "default", "-eval").await;
-    let report = session.preflight().await.unwrap();
-    assert_eq!(report.worst(), Severity::Problem, "a missing permission still counts: {report}");
-    acl::change(source, "default", "+eval").await;
-
-    cluster.nodes().iter().for_each(|node| set_all_slots(node, &["STABLE"]));
-    let report = session.preflight().await.unwrap();
-    assert_eq!(report.worst(), Severity::Note, "{report}");
-}
-
-/// About every second search finds no name in that slot, and the preflight then uses a lock of another master.
-#[tokio::test]
-async fn preflight_accepts_a_master_with_one_slot() {
-    let mut cluster = Cluster::start(1, 0).await;
-    let new_master = cluster.add_master().await;
-    cluster.move_slot_of(b"a", new_master).await;
-    cluster.wait_until_stable().await;
-    let session = Session::cluster_builder(cluster.urls()).unwrap().connect().await.unwrap();
-    for _ in 0..10 {
-        let report = session.preflight().await.unwrap();
-        assert_eq!(report.about(Subject::Rights).count(), 2, "{report}");
-        assert_eq!(report.worst(), Severity::Note, "{report}");
     }
 }

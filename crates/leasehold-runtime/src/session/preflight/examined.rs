@@ -26,6 +26,12 @@ impl Examined<'_> {
         twice(|| self.core.background.call(call, within)).await.map_err(|failure| failure.error)
     }
 
+    /// Whether a call has failed only because its slot is moving. After an `ASK`, a session with a single address is
+    /// about to lose the slot for good.
+    pub(super) fn is_slot_moving(self, error: &BackendError) -> bool {
+        error.code() == "TRYAGAIN" || (error.code() == "ASK" && self.core.topology.is_cluster())
+    }
+
     /// Returns the keys of up to `count` randomly named locks whose slots belong to this master. If no such name is
     /// found, returns the keys of one lock in any slot.
     pub(super) fn locks(self, kind: &str, count: u16) -> Vec<Keys> {

@@ -12,7 +12,7 @@ use leasehold_lua::{Acquisition, Call, Keys, Mode, Share};
 use tokio::sync::mpsc;
 
 use super::examined::{Examined, refusal};
-use super::findings::Severity::{self, Good, Note, Problem, Warning};
+use super::findings::Severity::{Good, Note, Problem, Warning};
 use super::findings::{Assessment, unknown};
 use crate::backend::SubscriptionEvent;
 use crate::error::{BackendError, BackendErrorKind};
@@ -38,7 +38,11 @@ pub(super) async fn permissions(examined: Examined<'_>) -> Result<Vec<Assessment
                 if error.detail().starts_with("MOVED") {
                     return Ok(vec![(Problem, format!("not all locks can be used: {error}"))]);
                 }
-                missing.push(assess_failure(&attempt.what, severity, error)?);
+                if examined.is_slot_moving(&error) {
+                    missing.push(skipped(&error));
+                    break;
+                }
+                missing.push((severity, format!("{} fails: {}", attempt.what, refusal(error)?)));
             }
         }
         examined.remove(&keys).await;
@@ -55,13 +59,9 @@ pub(super) async fn permissions(examined: Examined<'_>) -> Result<Vec<Assessment
 
 /// Tries the commands that only some situations need.
 async fn commands(examined: Examined<'_>) -> Result<Vec<Assessment>, BackendError> {
-    let mut assessments = Vec::new();
     let mut refused = match examined.call(&trial::commands(&examined.lock(VERBS.kind))).await {
         Ok(reply) => trial::refused_commands(&reply),
-        Err(error) => {
-            assessments.push(assess_failure("the test of the commands", Warning, error)?);
-            Vec::new()
-        }
+        Err(error) => vec![("the test of the commands".into(), refusal(error)?.to_string())],
     };
     if examined.core.topology.is_cluster()
         && let Err(error) = examined.command(&[b"ASKING"]).await
@@ -70,7 +70,7 @@ async fn commands(examined: Examined<'_>) -> Result<Vec<Assessment>, BackendErro
     }
     let assessment =
         |(name, error)| (Warning, format!("some calls fail, because {name} does: {error}"));
-    assessments.extend(refused.into_iter().map(assessment));
+    let mut assessments: Vec<_> = refused.into_iter().map(assessment).collect();
     // `EVAL` needs its own test: if the scripts are already cached, the trials above only use `EVALSHA`.
     // A redirect counts as a success, because Redis checks the command and the user's permissions first.
     let key = examined.lock(VERBS.kind).holds;
@@ -104,7 +104,8 @@ pub(super) async fn hand_over(examined: Examined<'_>) -> Result<Assessment, Back
     match handed_over {
         Ok(check) if matches!(check.answers[..], [CheckAnswer::Taken { .. }]) => {}
         Ok(_) => return Ok((Problem, "a released lock does not go to its waiter".into())),
-        Err(error) => return assess_failure("a hand-over", Problem, error),
+        Err(error) if examined.is_slot_moving(&error) => return Ok(skipped(&error)),
+        Err(error) => return Ok((Problem, format!("a hand-over fails: {}", refusal(error)?))),
     }
     if let Some(why) = mute {
         return Ok((Note, format!("waiters poll, because no messages arrive ({})", why.detail())));
@@ -192,7 +193,8 @@ pub(super) async fn renewals(examined: Examined<'_>) -> Result<Assessment, Backe
             let text = "the address may hide shards, so only the locks of one group share a call";
             (Note, format!("locks are renewed; {text}"))
         }
-        Err(error) => assess_failure("renewing several locks", Problem, error)?,
+        Err(error) if examined.is_slot_moving(&error) => skipped(&error),
+        Err(error) => (Problem, format!("renewing several locks fails: {}", refusal(error)?)),
     };
     for keys in &locks {
         drop(examined.call(&VERBS.release(keys, &id, false, 0, core.terms())).await);
@@ -217,21 +219,9 @@ async fn renew(examined: Examined<'_>, locks: &[Keys], id: &[u8]) -> Result<usiz
     Ok(renewed)
 }
 
-/// Assesses a trial's failed call. A throwaway lock can be in any slot, and a slot that is moving says nothing about
-/// the server. That is only a warning, because services refuse to start if there is a problem.
-fn assess_failure(
-    what: &str,
-    severity: Severity,
-    error: BackendError,
-) -> Result<Assessment, BackendError> {
-    let error = refusal(error)?;
-    if matches!(error.code(), "TRYAGAIN" | "ASK") {
-        return Ok((
-            Warning,
-            format!("{what} was not tested, because its slot is moving: {error}"),
-        ));
-    }
-    Ok((severity, format!("{what} fails: {error}")))
+/// Reports a trial whose lock happens to be in a moving slot. As a `Problem`, that would keep services from starting.
+fn skipped(error: &BackendError) -> Assessment {
+    (Warning, format!("a check was skipped, because the slot of its lock is moving: {error}"))
 }
 
 pub(super) fn acquisition(id: &[u8]) -> Acquisition<'_> {

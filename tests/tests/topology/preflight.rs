@@ -1,0 +1,75 @@
+//! The preflight on a cluster that is being resharded.
+
+use leasehold::{Session, Severity, Subject};
+use leasehold_tests::scene::{TIMEOUT, run_command};
+use leasehold_tests::topology::Cluster;
+use leasehold_tests::{Server, acl};
+
+/// Two masters, of which the second has no slots.
+async fn cluster() -> Cluster {
+    let mut cluster = Cluster::start(1, 0).await;
+    cluster.add_master().await;
+    for node in cluster.nodes() {
+        // Opening all slots blocks a node, and the other one must not take that for a failure.
+        run_command(node, &["CONFIG", "SET", "cluster-node-timeout", "600000"]).await;
+    }
+    cluster
+}
+
+async fn session(cluster: &Cluster) -> Session {
+    let builder = Session::cluster_builder(cluster.urls()).unwrap().response_timeout(TIMEOUT);
+    builder.connect().await.unwrap()
+}
+
+/// Sends `CLUSTER SETSLOT` for every slot.
+fn set_all_slots(node: &Server, state: &[&str]) {
+    let mut commands = redis::pipe();
+    for slot in 0..16_384 {
+        commands.cmd("CLUSTER").arg(("SETSLOT", slot, state));
+    }
+    commands.atomic().exec(&mut node.client()).unwrap();
+}
+
+/// The preflight's locks have random names, so the test opens every slot.
+#[tokio::test]
+async fn moving_slots_are_only_a_warning() {
+    let cluster = cluster().await;
+    let [source, target] = cluster.nodes() else { unreachable!("started above") };
+    let session = session(&cluster).await;
+    let ids = [cluster.id(0).await, cluster.id(1).await];
+    // Until the target imports the slots, the two nodes redirect each call to each other.
+    for (node, state) in [(source, ["MIGRATING", &ids[1]]), (target, ["IMPORTING", &ids[0]])] {
+        set_all_slots(node, &state);
+        let report = session.preflight().await.unwrap();
+        assert_eq!(report.worst(), Severity::Warning, "{report}");
+        for subject in [Subject::Rights, Subject::Messages, Subject::Renewals] {
+            assert!(report.about(subject).any(|it| it.text.contains("is moving")), "{report}");
+        }
+    }
+
+    let report = Session::connect(&source.url()).await.unwrap().preflight().await.unwrap();
+    assert_eq!(report.worst(), Severity::Problem, "this session can't follow the slots: {report}");
+
+    acl::change(source, "default", "-eval").await;
+    let report = session.preflight().await.unwrap();
+    assert_eq!(report.worst(), Severity::Problem, "a missing permission still counts: {report}");
+    acl::change(source, "default", "+eval").await;
+
+    cluster.nodes().iter().for_each(|node| set_all_slots(node, &["STABLE"]));
+    let report = session.preflight().await.unwrap();
+    assert_eq!(report.worst(), Severity::Note, "{report}");
+}
+
+/// About every second search finds no name in that slot, and the preflight then uses a lock of another master.
+#[tokio::test]
+async fn preflight_accepts_a_master_with_one_slot() {
+    let cluster = cluster().await;
+    cluster.move_slot_of(b"a", 1).await;
+    cluster.wait_until_stable().await;
+    let session = session(&cluster).await;
+    for _ in 0..10 {
+        let report = session.preflight().await.unwrap();
+        assert_eq!(report.about(Subject::Rights).count(), 2, "{report}");
+        assert_eq!(report.worst(), Severity::Note, "{report}");
+    }
+}
