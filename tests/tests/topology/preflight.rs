@@ -60,16 +60,21 @@ async fn moving_slots_are_only_a_warning() {
     assert_eq!(report.worst(), Severity::Note, "{report}");
 }
 
-/// About every second search finds no name in that slot, and the preflight then uses a lock of another master.
+/// Only one name in 16,384 belongs to that master.
 #[tokio::test]
-async fn preflight_accepts_a_master_with_one_slot() {
+async fn master_with_one_slot_is_checked() {
     let cluster = cluster().await;
     cluster.move_slot_of(b"a", 1).await;
     cluster.wait_until_stable().await;
     let session = session(&cluster).await;
-    for _ in 0..10 {
+    let report = session.preflight().await.unwrap();
+    assert_eq!(report.worst(), Severity::Note, "{report}");
+
+    acl::change(&cluster.nodes()[1], "default", "-evalsha").await;
+    for _ in 0..3 {
         let report = session.preflight().await.unwrap();
-        assert_eq!(report.about(Subject::Rights).count(), 2, "{report}");
-        assert_eq!(report.worst(), Severity::Note, "{report}");
+        for subject in [Subject::Rights, Subject::Messages, Subject::Renewals] {
+            assert!(report.about(subject).any(|it| it.severity == Severity::Problem), "{report}");
+        }
     }
 }

@@ -1,12 +1,17 @@
 //! Helpers for `Session::preflight`, which tests whether a server is fit for locks: sending commands to the examined
 //! master, and naming throwaway locks on it.
 
+use std::iter::repeat_with;
+
 use leasehold_lua::{Call, Keys, ObjectName, Reply};
 
 use crate::backend::{Address, twice};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::handle::Core;
 use crate::random::random;
+
+/// About half of the searches find no name for a master with a single slot.
+const MAX_SEARCHES: usize = 32;
 
 /// The master that is being examined, and the session that reaches it.
 #[derive(Clone, Copy)]
@@ -36,16 +41,15 @@ impl Examined<'_> {
     /// found, returns the keys of one lock in any slot.
     pub(super) fn locks(self, kind: &str, count: u16) -> Vec<Keys> {
         let prefix = &self.core.settings.prefix;
-        let random = random();
-        let keys_of = |number| {
+        let keys_of = |random: u64, number| {
             let name = format!("preflight-{random:016x}-{number}");
             Keys::new(ObjectName { prefix, kind, group: None, name: name.as_bytes() })
         };
-        let mut locks = self.core.topology.spread(self.server, count, keys_of);
-        if locks.is_empty() {
-            locks.push(keys_of(0));
-        }
-        locks
+        let search = |random| {
+            self.core.topology.spread(self.server, count, |number| keys_of(random, number))
+        };
+        let mut searches = repeat_with(random).take(MAX_SEARCHES).map(search);
+        searches.find(|locks| !locks.is_empty()).unwrap_or_else(|| vec![keys_of(random(), 0)])
     }
 
     /// Returns the keys of one randomly named lock, chosen as in `locks`.
