@@ -88,7 +88,8 @@ impl Cluster {
         place.expect("a node of this cluster")
     }
 
-    async fn slot_of(&self, key: &[u8]) -> u16 {
+    /// The slot of a key.
+    pub async fn slot_of(&self, key: &[u8]) -> u16 {
         let mut connection = self.any().connection().await;
         let mut command = redis::cmd("CLUSTER");
         command.arg("KEYSLOT").arg(key);

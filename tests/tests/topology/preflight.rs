@@ -1,5 +1,8 @@
 //! The preflight on a cluster that is being resharded.
 
+use std::future::poll_fn;
+use std::task::Poll;
+
 use leasehold::{Session, Severity, Subject};
 use leasehold_tests::scene::{TIMEOUT, run_command};
 use leasehold_tests::topology::Cluster;
@@ -76,5 +79,41 @@ async fn master_with_one_slot_is_checked() {
         for subject in [Subject::Rights, Subject::Messages, Subject::Renewals] {
             assert!(report.about(subject).any(|it| it.severity == Severity::Problem), "{report}");
         }
+    }
+}
+
+/// The drained node becomes a replica, unless replica migration is off.
+#[tokio::test]
+async fn master_that_is_drained_meanwhile_is_no_problem() {
+    for (becomes_replica, words) in [("yes", "has lost its slots"), ("no", "on another master")] {
+        let cluster = cluster().await;
+        let [first, drained] = cluster.nodes() else { unreachable!("started above") };
+        run_command(
+            drained,
+            &["CONFIG", "SET", "cluster-allow-replica-migration", becomes_replica],
+        )
+        .await;
+        cluster.move_slot_of(b"a", 1).await;
+        cluster.wait_until_stable().await;
+        let session = session(&cluster).await;
+
+        // Suspend the preflight early in its checks of the first master.
+        let mut preflight = Box::pin(session.preflight());
+        poll_fn(|context| {
+            assert!(preflight.as_mut().poll(context).is_pending());
+            let calls: String =
+                redis::cmd("INFO").arg("commandstats").query(&mut first.client()).unwrap();
+            if calls.contains("cmdstat_wait") { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+        cluster.begin_move(b"a", 0).await;
+        // The drained node hears of this from the first one. As a replica, it would refuse the command.
+        let slot = cluster.slot_of(b"a").await.to_string();
+        run_command(first, &["CLUSTER", "SETSLOT", &slot, "NODE", &cluster.id(0).await]).await;
+        cluster.wait_until_stable().await;
+
+        let report = preflight.await.unwrap();
+        assert_eq!(report.worst(), Severity::Note, "{report}");
+        assert!(report.to_string().contains(words), "{report}");
     }
 }

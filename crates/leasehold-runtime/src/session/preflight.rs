@@ -18,9 +18,10 @@ mod settings;
 mod trials;
 
 use examined::Examined;
-use findings::Assessment;
+use findings::{Assessment, unknown};
 pub use findings::{Finding, Preflight, Severity, Subject};
 
+use crate::backend::Address;
 use crate::error::BackendError;
 use crate::escaped::Escaped;
 use crate::handle::Core;
@@ -31,13 +32,17 @@ pub(super) async fn run(core: &Core) -> Result<Preflight, BackendError> {
     let masters = core.background.masters().await.map_err(|failure| failure.error)?;
     let mut findings = Vec::new();
     for master in &masters {
-        let found = match Box::pin(check(Examined { core, server: master })).await {
+        let mut found = match Box::pin(check(Examined { core, server: master })).await {
             Err(error) if masters.len() > 1 && error.is_transient() => {
                 let text = format!("its locks do not work now: {error}");
                 vec![(Subject::Server, (Severity::Problem, text))]
             }
             found => found?,
         };
+        let has_problem = found.iter().any(|(_, (severity, _))| *severity == Severity::Problem);
+        if has_problem && masters.len() > 1 && is_former_master(core, master).await {
+            found = vec![(Subject::Role, unknown("it has lost its slots during the checks"))];
+        }
         for (subject, (severity, text)) in found {
             let text = if masters.len() > 1 { format!("{master}: {text}") } else { text };
             findings.push(Finding { subject, severity, text: Escaped(&text).to_string() });
@@ -45,6 +50,11 @@ pub(super) async fn run(core: &Core) -> Result<Preflight, BackendError> {
     }
     findings.sort_by_key(|finding| finding.subject as u8);
     Ok(Preflight { findings })
+}
+
+/// Looks the masters up again. A node that has given its last slot away may be a replica by now, or shut down.
+async fn is_former_master(core: &Core, node: &Address) -> bool {
+    core.background.masters().await.is_ok_and(|masters| !masters.contains(node))
 }
 
 /// Runs all checks on one master.
