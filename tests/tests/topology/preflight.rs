@@ -45,6 +45,10 @@ async fn moving_slots_are_only_a_warning() {
         set_all_slots(node, &state);
         let report = session.preflight().await.unwrap();
         assert_eq!(report.worst(), Severity::Warning, "{report}");
+        assert!(
+            !report.to_string().contains("fails:") && !report.to_string().contains("calls fail"),
+            "{report}"
+        );
         for subject in [Subject::Rights, Subject::Messages, Subject::Renewals] {
             assert!(report.about(subject).any(|it| it.text.contains("is moving")), "{report}");
         }

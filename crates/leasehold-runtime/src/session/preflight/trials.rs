@@ -39,7 +39,7 @@ pub(super) async fn permissions(examined: Examined<'_>) -> Result<Vec<Assessment
                     return Ok(vec![(Problem, format!("not all locks can be used: {error}"))]);
                 }
                 if examined.is_slot_moving(&error) {
-                    missing.push(skipped(&error));
+                    missing.push(skipped(trial.kind, &error));
                     break;
                 }
                 missing.push((severity, format!("{} fails: {}", attempt.what, refusal(error)?)));
@@ -59,8 +59,13 @@ pub(super) async fn permissions(examined: Examined<'_>) -> Result<Vec<Assessment
 
 /// Tries the commands that only some situations need.
 async fn commands(examined: Examined<'_>) -> Result<Vec<Assessment>, BackendError> {
+    let mut assessments = Vec::new();
     let mut refused = match examined.call(&trial::commands(&examined.lock(VERBS.kind))).await {
         Ok(reply) => trial::refused_commands(&reply),
+        Err(error) if examined.is_slot_moving(&error) => {
+            assessments.push(skipped("command", &error));
+            Vec::new()
+        }
         Err(error) => vec![("the test of the commands".into(), refusal(error)?.to_string())],
     };
     if examined.core.topology.is_cluster()
@@ -70,7 +75,7 @@ async fn commands(examined: Examined<'_>) -> Result<Vec<Assessment>, BackendErro
     }
     let assessment =
         |(name, error)| (Warning, format!("some calls fail, because {name} does: {error}"));
-    let mut assessments: Vec<_> = refused.into_iter().map(assessment).collect();
+    assessments.extend(refused.into_iter().map(assessment));
     // `EVAL` needs its own test: if the scripts are already cached, the trials above only use `EVALSHA`.
     // A redirect counts as a success, because Redis checks the command and the user's permissions first.
     let key = examined.lock(VERBS.kind).holds;
@@ -104,7 +109,7 @@ pub(super) async fn hand_over(examined: Examined<'_>) -> Result<Assessment, Back
     match handed_over {
         Ok(check) if matches!(check.answers[..], [CheckAnswer::Taken { .. }]) => {}
         Ok(_) => return Ok((Problem, "a released lock does not go to its waiter".into())),
-        Err(error) if examined.is_slot_moving(&error) => return Ok(skipped(&error)),
+        Err(error) if examined.is_slot_moving(&error) => return Ok(skipped("hand-over", &error)),
         Err(error) => return Ok((Problem, format!("a hand-over fails: {}", refusal(error)?))),
     }
     if let Some(why) = mute {
@@ -115,7 +120,7 @@ pub(super) async fn hand_over(examined: Examined<'_>) -> Result<Assessment, Back
     }
     // A script sends messages only to subscribers of its own master.
     if core.topology.master_of(&keys.holds) != *server {
-        return Ok(unknown("whether messages arrive; the test's lock is on another master"));
+        return Ok(unknown("whether messages arrive; the check's lock is on another master"));
     }
     let grant = tokio::time::timeout(core.settings.timeouts.response, grants.recv()).await;
     if !matches!(grant, Ok(Some(_))) {
@@ -193,7 +198,7 @@ pub(super) async fn renewals(examined: Examined<'_>) -> Result<Assessment, Backe
             let text = "the address may hide shards, so only the locks of one group share a call";
             (Note, format!("locks are renewed; {text}"))
         }
-        Err(error) if examined.is_slot_moving(&error) => skipped(&error),
+        Err(error) if examined.is_slot_moving(&error) => skipped("renewal", &error),
         Err(error) => (Problem, format!("renewing several locks fails: {}", refusal(error)?)),
     };
     for keys in &locks {
@@ -220,8 +225,8 @@ async fn renew(examined: Examined<'_>, locks: &[Keys], id: &[u8]) -> Result<usiz
 }
 
 /// Reports a trial whose lock happens to be in a moving slot. As a `Problem`, that would keep services from starting.
-fn skipped(error: &BackendError) -> Assessment {
-    (Warning, format!("a check was skipped, because the slot of its lock is moving: {error}"))
+fn skipped(what: &str, error: &BackendError) -> Assessment {
+    (Warning, format!("the {what} check was skipped because its lock's slot is moving: {error}"))
 }
 
 pub(super) fn acquisition(id: &[u8]) -> Acquisition<'_> {
