@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::task::Poll;
 
-use leasehold::{Session, Severity, Subject};
+use leasehold::{Preflight, Session, Severity, Subject};
 use leasehold_tests::scene::{TIMEOUT, run_command};
 use leasehold_tests::topology::Cluster;
 use leasehold_tests::{Server, acl};
@@ -86,38 +86,55 @@ async fn master_with_one_slot_is_checked() {
     }
 }
 
-/// The drained node becomes a replica, unless replica migration is off.
+/// Runs a preflight, during which the second master loses its only slot to the node `to`.
+async fn preflight_during_a_drain(cluster: &Cluster, to: usize) -> Preflight {
+    cluster.move_slot_of(b"a", 1).await;
+    cluster.wait_until_stable().await;
+    let session = session(cluster).await;
+
+    // Suspend the preflight early in its checks of the first master.
+    let mut preflight = Box::pin(session.preflight());
+    let mut first = cluster.nodes()[0].client();
+    poll_fn(|context| {
+        assert!(preflight.as_mut().poll(context).is_pending());
+        let calls: String = redis::cmd("INFO").arg("commandstats").query(&mut first).unwrap();
+        if calls.contains("cmdstat_wait") { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
+    cluster.begin_move(b"a", to).await;
+    // The drained node hears of this from the new owner. As a replica, it would refuse the command.
+    let (slot, id) = (cluster.slot_of(b"a").await.to_string(), cluster.id(to).await);
+    run_command(&cluster.nodes()[to], &["CLUSTER", "SETSLOT", &slot, "NODE", &id]).await;
+    cluster.wait_until_stable().await;
+    preflight.await.unwrap()
+}
+
 #[tokio::test]
-async fn master_that_is_drained_meanwhile_is_no_problem() {
-    for (becomes_replica, words) in [("yes", "has lost its slots"), ("no", "on another master")] {
-        let cluster = cluster().await;
-        let [first, drained] = cluster.nodes() else { unreachable!("started above") };
-        run_command(
-            drained,
-            &["CONFIG", "SET", "cluster-allow-replica-migration", becomes_replica],
-        )
-        .await;
-        cluster.move_slot_of(b"a", 1).await;
-        cluster.wait_until_stable().await;
-        let session = session(&cluster).await;
+async fn drained_master_may_become_a_replica() {
+    let report = preflight_during_a_drain(&cluster().await, 0).await;
+    assert_eq!(report.worst(), Severity::Note, "{report}");
+    assert_eq!(report.about(Subject::Server).count(), 1, "{report}");
+}
 
-        // Suspend the preflight early in its checks of the first master.
-        let mut preflight = Box::pin(session.preflight());
-        poll_fn(|context| {
-            assert!(preflight.as_mut().poll(context).is_pending());
-            let calls: String =
-                redis::cmd("INFO").arg("commandstats").query(&mut first.client()).unwrap();
-            if calls.contains("cmdstat_wait") { Poll::Ready(()) } else { Poll::Pending }
-        })
+#[tokio::test]
+async fn drained_master_may_redirect_the_checks() {
+    let cluster = cluster().await;
+    run_command(&cluster.nodes()[1], &["CONFIG", "SET", "cluster-allow-replica-migration", "no"])
         .await;
-        cluster.begin_move(b"a", 0).await;
-        // The drained node hears of this from the first one. As a replica, it would refuse the command.
-        let slot = cluster.slot_of(b"a").await.to_string();
-        run_command(first, &["CLUSTER", "SETSLOT", &slot, "NODE", &cluster.id(0).await]).await;
-        cluster.wait_until_stable().await;
+    let report = preflight_during_a_drain(&cluster, 0).await;
+    assert_eq!(report.worst(), Severity::Note, "{report}");
+    assert!(report.to_string().contains("on another master"), "{report}");
+}
 
-        let report = preflight.await.unwrap();
-        assert_eq!(report.worst(), Severity::Note, "{report}");
-        assert!(report.to_string().contains(words), "{report}");
-    }
+#[tokio::test]
+async fn successor_of_a_drained_master_is_checked() {
+    let mut cluster = cluster().await;
+    let number = cluster.add_master().await;
+    let successor = &cluster.nodes()[number];
+    acl::change(successor, "default", "-evalsha").await;
+    let report = preflight_during_a_drain(&cluster, number).await;
+    let address = successor.addr().to_string();
+    let mut problems = report.findings.iter().filter(|it| it.severity == Severity::Problem);
+    assert_eq!(report.worst(), Severity::Problem, "{report}");
+    assert!(problems.all(|it| it.text.starts_with(&address)), "{report}");
 }

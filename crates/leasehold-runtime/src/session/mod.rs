@@ -229,7 +229,7 @@ impl Session {
     /// trips, and opens eight more connections for a moment.
     ///
     /// The checks use locks with random names. If such a lock is in a cluster slot that is moving, the report warns that
-    /// its check could not run.
+    /// its check was skipped. If the checks find a problem and a master has lost all its slots meanwhile, they run once more.
     ///
     /// # Errors
     /// [`BackendError`] if the server is unreachable. What it refuses is a finding.

@@ -18,7 +18,7 @@ mod settings;
 mod trials;
 
 use examined::Examined;
-use findings::{Assessment, unknown};
+use findings::Assessment;
 pub use findings::{Finding, Preflight, Severity, Subject};
 
 use crate::backend::Address;
@@ -26,23 +26,33 @@ use crate::error::BackendError;
 use crate::escaped::Escaped;
 use crate::handle::Core;
 
-/// Checks every master. If there are several, each finding begins with the address of its master.
+/// Checks every master. Starts over once if there is a problem and a cluster has lost a master meanwhile: a node that has
+/// given its last slot away may be a replica by now, or shut down.
 pub(super) async fn run(core: &Core) -> Result<Preflight, BackendError> {
     core.check_open().await.map_err(|failure| failure.error)?;
     let masters = core.background.masters().await.map_err(|failure| failure.error)?;
+    let report = check_all(core, &masters).await?;
+    if report.worst() == Severity::Problem
+        && masters.len() > 1
+        && let Ok(current) = core.background.masters().await
+        && masters.iter().any(|master| !current.contains(master))
+    {
+        return check_all(core, &current).await;
+    }
+    Ok(report)
+}
+
+/// If there are several masters, each finding begins with the address of its master.
+async fn check_all(core: &Core, masters: &[Address]) -> Result<Preflight, BackendError> {
     let mut findings = Vec::new();
-    for master in &masters {
-        let mut found = match Box::pin(check(Examined { core, server: master })).await {
+    for master in masters {
+        let found = match Box::pin(check(Examined { core, server: master })).await {
             Err(error) if masters.len() > 1 && error.is_transient() => {
                 let text = format!("its locks do not work now: {error}");
                 vec![(Subject::Server, (Severity::Problem, text))]
             }
             found => found?,
         };
-        let has_problem = found.iter().any(|(_, (severity, _))| *severity == Severity::Problem);
-        if has_problem && masters.len() > 1 && is_former_master(core, master).await {
-            found = vec![(Subject::Role, unknown("it has lost its slots during the checks"))];
-        }
         for (subject, (severity, text)) in found {
             let text = if masters.len() > 1 { format!("{master}: {text}") } else { text };
             findings.push(Finding { subject, severity, text: Escaped(&text).to_string() });
@@ -50,11 +60,6 @@ pub(super) async fn run(core: &Core) -> Result<Preflight, BackendError> {
     }
     findings.sort_by_key(|finding| finding.subject as u8);
     Ok(Preflight { findings })
-}
-
-/// Looks the masters up again. A node that has given its last slot away may be a replica by now, or shut down.
-async fn is_former_master(core: &Core, node: &Address) -> bool {
-    core.background.masters().await.is_ok_and(|masters| !masters.contains(node))
 }
 
 /// Runs all checks on one master.
