@@ -54,7 +54,8 @@ async fn moving_slots_are_only_a_warning() {
         }
     }
 
-    let report = Session::connect(&source.url()).await.unwrap().preflight().await.unwrap();
+    let plain = Session::builder(&source.client()).unwrap().response_timeout(TIMEOUT);
+    let report = plain.connect().await.unwrap().preflight().await.unwrap();
     assert_eq!(report.worst(), Severity::Problem, "this session can't follow the slots: {report}");
 
     acl::change(source, "default", "-eval").await;

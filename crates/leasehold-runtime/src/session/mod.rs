@@ -229,7 +229,8 @@ impl Session {
     /// trips, and opens eight more connections for a moment.
     ///
     /// The checks use locks with random names. If such a lock is in a cluster slot that is moving, the report warns that
-    /// its check was skipped. If the checks find a problem and a master has lost all its slots meanwhile, they run once more.
+    /// its check was skipped: run it again after the move. If one of several masters fails over or is drained during the
+    /// checks, and they find a problem, they start over once.
     ///
     /// # Errors
     /// [`BackendError`] if the server is unreachable. What it refuses is a finding.

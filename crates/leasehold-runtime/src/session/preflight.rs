@@ -36,8 +36,9 @@ pub(super) async fn run(core: &Core) -> Result<Preflight, BackendError> {
         && masters.len() > 1
         && let Ok(current) = core.background.masters().await
         && masters.iter().any(|master| !current.contains(master))
+        && let Ok(repeated) = check_all(core, &current).await
     {
-        return check_all(core, &current).await;
+        return Ok(repeated);
     }
     Ok(report)
 }
