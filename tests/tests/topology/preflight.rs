@@ -139,3 +139,18 @@ async fn successor_of_a_drained_master_is_checked() {
     assert_eq!(report.worst(), Severity::Problem, "{report}");
     assert!(problems.all(|it| it.text.starts_with(&address)), "{report}");
 }
+
+#[tokio::test]
+async fn slots_without_a_master_are_a_warning() {
+    let cluster = Cluster::start(1, 0).await;
+    let (node, session) = (&cluster.nodes()[0], session(&cluster).await);
+    run_command(node, &["CONFIG", "SET", "cluster-require-full-coverage", "no"]).await;
+    run_command(node, &["CLUSTER", "DELSLOTSRANGE", "100", "199"]).await;
+    let report = session.preflight().await.unwrap();
+    assert_eq!(report.worst(), Severity::Warning, "{report}");
+    assert!(report.to_string().contains("no master serves 100 of the slots"), "{report}");
+
+    run_command(node, &["CLUSTER", "ADDSLOTSRANGE", "100", "199"]).await;
+    let report = session.preflight().await.unwrap();
+    assert_eq!(report.worst(), Severity::Note, "{report}");
+}

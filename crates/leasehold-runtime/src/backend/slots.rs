@@ -40,6 +40,12 @@ impl Slots {
         found.map(|(_, master)| master.clone()).unwrap_or_default()
     }
 
+    /// How many slots have no master. This is exact after a lookup, when no ranges overlap.
+    pub(super) fn unassigned(&self) -> usize {
+        let assigned = self.0.iter().map(|(slots, _)| slots.len()).sum();
+        usize::from(SLOTS).saturating_sub(assigned)
+    }
+
     /// Records that a slot has moved to `master`.
     pub(super) fn assign(&mut self, slot: u16, master: Address) {
         self.0.insert(0, (slot..=slot, master));

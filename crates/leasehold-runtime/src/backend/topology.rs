@@ -289,6 +289,10 @@ impl Topology {
         self.sentinels.lock().contains(server)
     }
 
+    pub(crate) fn unassigned_slots(&self) -> usize {
+        self.state.lock().slots.unassigned()
+    }
+
     pub(crate) fn masters(&self) -> Vec<Address> {
         self.state.lock().slots.masters()
     }

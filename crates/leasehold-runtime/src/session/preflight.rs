@@ -43,9 +43,9 @@ pub(super) async fn run(core: &Core) -> Result<Preflight, BackendError> {
     Ok(report)
 }
 
-/// If there are several masters, each finding begins with the address of its master.
+/// If there are several masters, a finding about one of them begins with its address.
 async fn check_all(core: &Core, masters: &[Address]) -> Result<Preflight, BackendError> {
-    let mut findings = Vec::new();
+    let mut findings = Vec::from_iter(coverage(core));
     for master in masters {
         let found = match Box::pin(check(Examined { core, server: master })).await {
             Err(error) if masters.len() > 1 && error.is_transient() => {
@@ -61,6 +61,18 @@ async fn check_all(core: &Core, masters: &[Address]) -> Result<Preflight, Backen
     }
     findings.sort_by_key(|finding| finding.subject as u8);
     Ok(Preflight { findings })
+}
+
+/// Warns of slots that no master serves, which no trial reaches. With `cluster-require-full-coverage no`, the others work.
+fn coverage(core: &Core) -> Option<Finding> {
+    let count = core.topology.unassigned_slots();
+    (core.topology.is_cluster() && count > 0).then(|| Finding {
+        subject: Subject::Server,
+        severity: Severity::Warning,
+        text: format!(
+            "no master serves {count} of the slots, so their locks and job queues do not work"
+        ),
+    })
 }
 
 /// Runs all checks on one master.
