@@ -87,8 +87,8 @@ async fn master_with_one_slot_is_checked() {
     }
 }
 
-/// Runs a preflight, during which the second master loses its only slot to the node `to`.
-async fn preflight_during_a_drain(cluster: &Cluster, to: usize) -> Preflight {
+/// Runs a preflight, during which the second master loses its only slot to the node `to`, and `then` runs.
+async fn preflight_during_a_drain(cluster: &Cluster, to: usize, then: impl FnOnce()) -> Preflight {
     cluster.move_slot_of(b"a", 1).await;
     cluster.wait_until_stable().await;
     let session = session(cluster).await;
@@ -107,12 +107,13 @@ async fn preflight_during_a_drain(cluster: &Cluster, to: usize) -> Preflight {
     let (slot, id) = (cluster.slot_of(b"a").await.to_string(), cluster.id(to).await);
     run_command(&cluster.nodes()[to], &["CLUSTER", "SETSLOT", &slot, "NODE", &id]).await;
     cluster.wait_until_stable().await;
+    then();
     preflight.await.unwrap()
 }
 
 #[tokio::test]
 async fn drained_master_may_become_a_replica() {
-    let report = preflight_during_a_drain(&cluster().await, 0).await;
+    let report = preflight_during_a_drain(&cluster().await, 0, || ()).await;
     assert_eq!(report.worst(), Severity::Note, "{report}");
     assert_eq!(report.about(Subject::Server).count(), 1, "{report}");
 }
@@ -122,7 +123,7 @@ async fn drained_master_may_redirect_the_checks() {
     let cluster = cluster().await;
     run_command(&cluster.nodes()[1], &["CONFIG", "SET", "cluster-allow-replica-migration", "no"])
         .await;
-    let report = preflight_during_a_drain(&cluster, 0).await;
+    let report = preflight_during_a_drain(&cluster, 0, || ()).await;
     assert_eq!(report.worst(), Severity::Note, "{report}");
     assert!(report.to_string().contains("on another master"), "{report}");
 }
@@ -133,11 +134,18 @@ async fn successor_of_a_drained_master_is_checked() {
     let number = cluster.add_master().await;
     let successor = &cluster.nodes()[number];
     acl::change(successor, "default", "-evalsha").await;
-    let report = preflight_during_a_drain(&cluster, number).await;
+    let report = preflight_during_a_drain(&cluster, number, || ()).await;
     let address = successor.addr().to_string();
     let mut problems = report.findings.iter().filter(|it| it.severity == Severity::Problem);
     assert_eq!(report.worst(), Severity::Problem, "{report}");
     assert!(problems.all(|it| it.text.starts_with(&address)), "{report}");
+}
+
+#[tokio::test]
+async fn first_report_stands_if_the_second_run_fails() {
+    let cluster = cluster().await;
+    let report = preflight_during_a_drain(&cluster, 0, || cluster.nodes()[0].kill()).await;
+    assert!(report.about(Subject::Server).any(|it| it.severity == Severity::Problem), "{report}");
 }
 
 #[tokio::test]
