@@ -63,7 +63,8 @@ async fn check_all(core: &Core, masters: &[Address]) -> Result<Preflight, Backen
     Ok(Preflight { findings })
 }
 
-/// Warns of slots that no master serves, which no trial reaches. With `cluster-require-full-coverage no`, the others work.
+/// Reports slots without a master, which no trial reaches. This is only a warning: with `cluster-require-full-coverage no`
+/// the other slots work, and a node that has just joined may not know all masters yet.
 fn coverage(core: &Core) -> Option<Finding> {
     let count = core.topology.unassigned_slots();
     (core.topology.is_cluster() && count > 0).then(|| Finding {

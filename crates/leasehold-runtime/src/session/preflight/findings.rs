@@ -38,7 +38,7 @@ pub enum Severity {
     Good,
     /// Worth knowing, or unknown because the server does not say.
     Note,
-    /// Locks work, and can break.
+    /// Locks work but can break, or those in some of a cluster's slots are unavailable.
     Warning,
     /// Locks do not work.
     Problem,
