@@ -12,7 +12,8 @@ use tempfile::NamedTempFile;
 /// A process of an example. Dropping it kills the process.
 pub(crate) struct Program {
     child: Child,
-    output: NamedTempFile,
+    /// Standard output and standard error. In one file, a line could split another, because `eprintln!` writes in pieces.
+    output: [NamedTempFile; 2],
 }
 
 impl Program {
@@ -21,21 +22,21 @@ impl Program {
     }
 
     pub(crate) fn start_at(path: &str, url: &str, arguments: &[&str]) -> Self {
-        let output = NamedTempFile::new().unwrap();
-        let file = || output.as_file().try_clone().unwrap();
+        let output = [(); 2].map(|()| NamedTempFile::new().unwrap());
+        let [stdout, stderr] = output.each_ref().map(|it| it.as_file().try_clone().unwrap());
         let mut command = Command::new(path);
         command
             .args(arguments)
             .env("REDIS_URL", url)
             .stdin(Stdio::null())
-            .stdout(file())
-            .stderr(file());
+            .stdout(stdout)
+            .stderr(stderr);
         Self { child: command.spawn().unwrap(), output }
     }
 
-    /// Its standard output and standard error so far.
+    /// Its standard output so far, followed by its standard error.
     pub(crate) fn printed(&self) -> String {
-        std::fs::read_to_string(self.output.path()).unwrap()
+        self.output.iter().map(|file| std::fs::read_to_string(file).unwrap()).collect()
     }
 
     /// Waits for a line that begins with `start`, and returns its rest.
@@ -77,9 +78,11 @@ impl Drop for Program {
     }
 }
 
-/// The rest of each line that begins with `start`.
+/// The rest of each complete line that begins with `start`.
 pub(crate) fn after<'a>(text: &'a str, start: &str) -> Vec<&'a str> {
-    text.lines().filter_map(|line| line.strip_prefix(start)).collect()
+    text.split_inclusive('\n')
+        .filter_map(|line| line.strip_prefix(start)?.strip_suffix('\n'))
+        .collect()
 }
 
 /// Sends an HTTP request such as `GET /` for a tenant.
