@@ -229,8 +229,10 @@ impl Session {
     /// trips, and opens eight more connections for a moment.
     ///
     /// The checks use locks with random names. If such a lock is in a cluster slot that is moving, the report warns that
-    /// its check was skipped: run it again after the move. If one of several masters fails over or is drained during the
-    /// checks, and they find a problem, they start over once.
+    /// its check was skipped. Run the preflight again after the move.
+    ///
+    /// In a cluster with several masters, one of them may fail over or give its last slot away during the checks. If the
+    /// preflight has found a problem in that case, it starts over once, with the current masters.
     ///
     /// # Errors
     /// [`BackendError`] if the server is unreachable. What it refuses is a finding.

@@ -10,7 +10,7 @@ use crate::error::{BackendError, BackendErrorKind};
 use crate::handle::Core;
 use crate::random::random;
 
-/// About half of the searches find no name for a master with a single slot.
+/// Bounds the searches for lock names in a master's slots. If it has a single slot, about half of them find no name.
 const MAX_SEARCHES: usize = 32;
 
 /// The master that is being examined, and the session that reaches it.
@@ -31,8 +31,8 @@ impl Examined<'_> {
         twice(|| self.core.background.call(call, within)).await.map_err(|failure| failure.error)
     }
 
-    /// Whether a call has failed only because its slot is moving. After an `ASK`, a session with a single address is
-    /// about to lose the slot for good.
+    /// Whether a call has failed only because its slot is moving. `ASK` counts only for a cluster session. Any other
+    /// session can't follow the slot, so its calls would still fail after the move.
     pub(super) fn is_slot_moving(self, error: &BackendError) -> bool {
         error.code() == "TRYAGAIN" || (error.code() == "ASK" && self.core.topology.is_cluster())
     }
