@@ -4,6 +4,7 @@ mod foreign_data;
 mod member_options;
 mod multi_lock;
 mod quarantine;
+mod quorum_addresses;
 mod quorum_assumptions;
 mod quorum_lock;
 mod unpolled;

@@ -287,6 +287,12 @@ impl Checker {
         excuses.silences = silences;
     }
 
+    /// An outage in which the calls of a process go to the wrong server, so that its releases miss their holds.
+    pub(crate) fn misrouted(&self, process: &str, span: Duration) {
+        self.silence(Reach::Client(process), span);
+        self.state.lock().excuses.cut_off.extend(Reach::Client(process), Instant::now() + span);
+    }
+
     /// A suspend of the clients' machine counts towards leases, so it excuses no overlap of guards: only the same as a
     /// network that is silent for this long. The timers of the simulation do not count it.
     pub(crate) fn suspend(&self, span: Duration) {

@@ -36,6 +36,12 @@ impl Client {
             .each(request.options.clone().lease(self.lease_of(&[300, 1_000, 5_000, 30_000])))
             .node_timeout(Duration::from_millis(30));
         let lock = QuorumLock::with_options(&self.sessions, LOCK, options).expect("legal options");
+        if self.one_in(4) {
+            // A lock checks only at its first use that its servers differ, and an address may move after that.
+            log!(self.world, "{label}: tries the quorum lock, and reuses it later");
+            drop(lock.try_acquire().await);
+            self.pause(3_000).await;
+        }
         let Some(guard) = self.acquire(&request, "the quorum lock", &lock).await else { return };
         let guard = self.hold_all(label, guard).await;
         if self.one_in(10) {

@@ -125,7 +125,14 @@ impl Faults {
     /// lock, so that nearly nothing is excused. In the others, the lock moves often, and in some nothing else happens.
     fn draw_kinds(&mut self) -> Vec<(&'static str, Fault)> {
         let (elsewhere, relocation): (&[_], (_, Fault)) = match &*self.world.deployment {
-            Deployment::Independent(_) => return self.draw_common_kinds(),
+            Deployment::Independent(servers) => {
+                let misroutes = servers.len() > 1 && self.random.bool();
+                let mut kinds = self.draw_common_kinds();
+                if misroutes {
+                    kinds.push(("two addresses lead to one server", Faults::misroute));
+                }
+                return kinds;
+            }
             Deployment::Cluster(_) => (&OTHER_SHARDS, ("slots move", Faults::move_slot)),
             Deployment::Replicated(group) => {
                 let count = if group.sentinels.is_empty() { 1 } else { AROUND_PRIMARY.len() };

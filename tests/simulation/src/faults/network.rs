@@ -103,6 +103,28 @@ impl Faults {
         }
     }
 
+    /// For one client, the address of a quorum lock's server leads to another of its servers. Half of the time, the client
+    /// cannot reach the third one either. This excuses no overlap.
+    pub(super) fn misroute(&mut self, span: Duration) {
+        let Some(process) = self.draw_process() else { return };
+        let world = self.world.clone();
+        let mut servers = world.deployment.servers();
+        self.random.shuffle(&mut servers);
+        let [former, target, third]: [_; 3] = servers.try_into().expect("a quorum lock has three");
+        let name = process.name();
+        log!(world, "FAULT: {} leads {name} to {} for {span:?}", former.host(), target.host());
+        world.checker.misrouted(name, span);
+        world.network.reroute(name, &former.host(), &target);
+        if self.random.bool() {
+            log!(world, "FAULT: meanwhile, {name} cannot reach {}", third.host());
+            third.silence_process(name, span);
+        }
+        drop(tokio::spawn(async move {
+            sleep(span).await;
+            world.network.reroute(process.name(), &former.host(), &former);
+        }));
+    }
+
     pub(super) fn half_close(&mut self, span: Duration) {
         let Some((connection, owner)) = self.draw_connection() else { return };
         log!(

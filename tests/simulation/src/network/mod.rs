@@ -20,10 +20,13 @@ use pipe::Pipe;
 #[derive(Debug, Clone)]
 pub struct Network {
     servers: Shared<BTreeMap<String, Server>>,
+    /// Exceptions to `servers`, by process and host.
+    routes: Shared<BTreeMap<(String, String), Server>>,
     names: Shared<BTreeMap<String, names::Record>>,
     delays: Shared<Delays>,
     /// Processes that are far away from all servers, and the time that each of their packets takes.
     distances: Shared<BTreeMap<String, Duration>>,
+    handshake_time: Shared<Duration>,
     /// The number of attempts to connect so far. It tells connections apart in the log.
     attempts: Shared<u64>,
     log: Log,
@@ -63,9 +66,11 @@ impl Network {
             Delays { random, latency: Duration::ZERO, slow_per_mille: 0, slowest: Duration::ZERO };
         Self {
             servers: Shared::default(),
+            routes: Shared::default(),
             names: Shared::default(),
             delays: Shared::new(delays),
             distances: Shared::default(),
+            handshake_time: Shared::default(),
             attempts: Shared::default(),
             log: log.clone(),
         }
@@ -95,6 +100,20 @@ impl Network {
         self.servers.lock().insert(host.to_owned(), server.clone());
     }
 
+    /// From now on, a host leads one process to this server. Breaks that process's connections to the previous server.
+    pub fn reroute(&self, process: &str, host: &str, server: &Server) {
+        if let Some(previous) = self.route(process, host) {
+            let is_own = |id: &_| previous.process_of(*id).as_deref() == Some(process);
+            previous.connections().into_iter().filter(is_own).for_each(|id| previous.cut(id));
+        }
+        self.routes.lock().insert((process.to_owned(), host.to_owned()), server.clone());
+    }
+
+    fn route(&self, process: &str, host: &str) -> Option<Server> {
+        let own = self.routes.lock().get(&(process.to_owned(), host.to_owned())).cloned();
+        own.or_else(|| self.servers.lock().get(host).cloned())
+    }
+
     /// From now on, a host is unreachable. Open connections stay open.
     pub fn vacate(&self, host: &str) {
         self.servers.lock().remove(host);
@@ -116,6 +135,11 @@ impl Network {
         self.delays.lock().latency = round_trip / 2;
     }
 
+    /// From now on, each new connection is silent for this long.
+    pub fn set_handshake_time(&self, time: Duration) {
+        *self.handshake_time.lock() = time;
+    }
+
     /// Each packet on a new connection of this process takes this much longer. That is no fault, so it never heals.
     pub(crate) fn set_distance(&self, process: &str, distance: Duration) {
         self.distances.lock().insert(process.to_owned(), distance);
@@ -125,8 +149,7 @@ impl Network {
         *self.attempts.lock() += 1;
         let number = *self.attempts.lock();
         self.log.trace(format_args!("#{number} {process} connects to {host}"));
-        let server = self.servers.lock().get(host).cloned();
-        let server = server.ok_or(io::ErrorKind::HostUnreachable)?;
+        let server = self.route(process, host).ok_or(io::ErrorKind::HostUnreachable)?;
         let distance = self.distances.lock().get(process).copied().unwrap_or_default();
         let pipe = |name: String| Pipe::new(&name, &self.log, &self.delays, distance);
         let to_server = pipe(format!("#{number} {process} > {host}"));
@@ -136,6 +159,7 @@ impl Network {
             to_server: to_server.clone(),
             to_process: to_process.clone(),
         };
+        link.silence_until(Instant::now() + *self.handshake_time.lock());
         server.accept(link, Connection::new(to_server.clone(), to_process.clone()))?;
         Ok(Connection::new(to_process, to_server))
     }

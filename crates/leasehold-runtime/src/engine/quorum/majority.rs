@@ -14,7 +14,6 @@ use crate::error::LostReason;
 use crate::handle::{SessionHandle, Task};
 use crate::mutex::Mutex;
 use crate::ops::{Hold, end_after_loss};
-use crate::random::new_uuid;
 use crate::state::HoldState;
 use crate::token::FencingToken;
 
@@ -216,7 +215,7 @@ async fn reacquire(majority: Weak<Majority>, at: usize) {
             return;
         }
         // Nobody waits for this, so it may take longer than usual.
-        if let Ok(Some(hold)) = this.nodes.ask(at, new_uuid(), lease / 10).await {
+        if let Ok(Some(hold)) = this.nodes.ask(at, lease / 10).await {
             return this.add(at, hold);
         }
     }

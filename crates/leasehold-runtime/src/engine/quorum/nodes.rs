@@ -1,7 +1,8 @@
 //! The servers of a quorum lock: tries the lock at all of them, and counts the votes.
 //!
-//! Two addresses may lead to one server, which must not vote twice. So before its first vote, each server is asked
-//! which of the sessions subscribe to their *inbox* (a session's Pub/Sub channel) there.
+//! Two addresses may lead to one server, which must not vote twice. So each vote has its own id and owner, and such a
+//! server refuses the second one. To explain the mistake, each server is also asked before its first vote which of the
+//! sessions subscribe to their *inbox* (a session's Pub/Sub channel) there.
 
 use std::fmt;
 use std::pin::pin;
@@ -14,7 +15,6 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use leasehold_lua::keys::LAYOUT;
 use leasehold_lua::{Reply, multi};
 use tokio::time::timeout;
-use uuid::Uuid;
 
 use crate::backend::{Address, Failure};
 use crate::clock::{Moment, now};
@@ -135,9 +135,8 @@ impl Nodes {
     pub(super) async fn ask_all(&self) -> Result<Option<Vec<Option<Hold>>>, AcquireError> {
         self.0.nodes.iter().try_for_each(|node| node.request.check_process())?;
         check_runtime().map_err(|error| self.failed(error))?;
-        let uuid = new_uuid();
         let began = now();
-        let ask = |at: usize| async move { (at, self.ask(at, uuid, self.timeout()).await) };
+        let ask = |at: usize| async move { (at, self.ask(at, self.timeout()).await) };
         let mut asking: FuturesUnordered<_> = (0..self.count()).map(ask).collect();
         let mut open: Vec<_> = self.0.nodes.iter().map(Some).collect();
         let holds = open.iter().map(|_| None).collect();
@@ -167,12 +166,12 @@ impl Nodes {
     pub(super) async fn ask(
         &self,
         at: usize,
-        uuid: Uuid,
         timeout: Duration,
     ) -> Result<Option<Hold>, AcquireError> {
         let node = &self.0.nodes[at];
         let answer = match self.check_distinct(at, timeout).await {
-            Ok(()) => node.request.hold(Wait::once(timeout), Some(uuid)).await,
+            // Choosing the id here keeps admission control from answering this vote with the call of another.
+            Ok(()) => node.request.hold(Wait::once(timeout), Some(new_uuid())).await,
             Err(error) => Err(error),
         };
         node.silent.store(answer.as_ref().is_err_and(is_unreachable), Ordering::Relaxed);
