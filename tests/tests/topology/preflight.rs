@@ -60,6 +60,33 @@ async fn moving_slots_are_only_a_warning() {
     assert_eq!(report.worst(), Severity::Problem, "a missing permission still counts: {report}");
 }
 
+#[tokio::test]
+async fn master_that_grants_no_lock_is_a_problem() {
+    let cluster = cluster().await;
+    let [source, target] = cluster.nodes() else { unreachable!("started above") };
+    let session = session(&cluster).await;
+    let ids = [cluster.id(0).await, cluster.id(1).await];
+    for (node, state) in [(source, ["MIGRATING", &ids[1]]), (target, ["IMPORTING", &ids[0]])] {
+        set_slots(node, SLOTS, &state);
+        let report = session.preflight().await.unwrap();
+        assert_eq!(report.worst(), Severity::Problem, "{report}");
+        assert!(report.to_string().contains("grants no locks"), "{report}");
+        for subject in [Subject::Rights, Subject::Renewals] {
+            assert!(report.about(subject).any(|it| it.text.contains("is moving")), "{report}");
+            assert!(report.about(subject).all(|it| it.severity < Severity::Problem), "{report}");
+        }
+    }
+
+    let plain = Session::builder(&source.client()).unwrap().response_timeout(TIMEOUT);
+    let report = plain.connect().await.unwrap().preflight().await.unwrap();
+    let has_failed = report.about(Subject::Rights).any(|it| it.severity == Severity::Problem);
+    assert!(has_failed, "this session can't follow the slots: {report}");
+
+    cluster.nodes().iter().for_each(|node| set_slots(node, SLOTS, &["STABLE"]));
+    let report = session.preflight().await.unwrap();
+    assert_eq!(report.worst(), Severity::Note, "{report}");
+}
+
 /// Only one name in 16,384 belongs to that master.
 #[tokio::test]
 async fn master_with_one_slot_is_checked() {

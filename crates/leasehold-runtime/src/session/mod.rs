@@ -229,7 +229,8 @@ impl Session {
     /// trips, and opens eight more connections for a moment.
     ///
     /// The checks use locks with random names. If such a lock is in a cluster slot that is moving, the report warns that
-    /// its check was skipped. Run the preflight again after the move.
+    /// its check was skipped. Run the preflight again after the move. A master that grants no lock for three seconds is a
+    /// problem, even if the cause is that all of its slots are moving.
     ///
     /// In a cluster with several masters, one of them may fail over or give its last slot away during the checks. If the
     /// preflight has found a problem in that case, it starts over once, with the current masters.

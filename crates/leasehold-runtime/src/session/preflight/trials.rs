@@ -3,6 +3,7 @@
 //! They test the Redis user's permissions, the hand-over of a released lock to a waiter, and batched renewals.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use leasehold_lua::mutex::VERBS;
 use leasehold_lua::reply::{CheckAnswer, CheckReply, RenewReply};
@@ -10,6 +11,7 @@ use leasehold_lua::trial;
 use leasehold_lua::wire::{Push, acquisition_id};
 use leasehold_lua::{Acquisition, Call, Keys, Mode, Share};
 use tokio::sync::mpsc;
+use tokio::time::sleep;
 
 use super::examined::{Examined, refusal};
 use super::findings::Severity::{Good, Note, Problem, Warning};
@@ -23,6 +25,12 @@ pub(super) const LEASE_MS: u64 = 5_000;
 
 /// If a proxy hides two shards, the chance that this many locks all land on the same shard is below 1%.
 const RENEWAL_SAMPLE_SIZE: u16 = 8;
+
+/// If this many random locks of a master are all in moving slots, hardly any of its locks works.
+const MAX_HAND_OVER_ATTEMPTS: u32 = 16;
+
+/// While a master gives its last slot away, all of its locks are in that slot. The pauses let such a move end.
+const HAND_OVER_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Runs every script and every command once, to reveal a missing permission or command before a real lock needs it.
 pub(super) async fn permissions(examined: Examined<'_>) -> Result<Vec<Assessment>, BackendError> {
@@ -103,13 +111,14 @@ pub(super) async fn hand_over(examined: Examined<'_>) -> Result<Assessment, Back
         Some(_) => None,
         None => Some(core.background.subscribe(server, &inbox, receive).await),
     };
-    let keys = examined.lock(VERBS.kind);
-    let handed_over = release_to_waiter(examined, &keys, &inbox).await;
-    examined.remove(&keys).await;
+    let (keys, handed_over) = release_in_stable_slot(examined, &inbox).await;
     match handed_over {
         Ok(check) if matches!(check.answers[..], [CheckAnswer::Taken { .. }]) => {}
         Ok(_) => return Ok((Problem, "a released lock does not go to its waiter".into())),
-        Err(error) if examined.is_slot_moving(&error) => return Ok(skipped("hand-over", &error)),
+        Err(error) if examined.is_slot_moving(&error) => {
+            let text = "the master grants no locks, because all slots that were tried are moving";
+            return Ok((Problem, format!("{text}: {error}")));
+        }
         Err(error) => return Ok((Problem, format!("a hand-over fails: {}", refusal(error)?))),
     }
     if let Some(why) = mute {
@@ -129,6 +138,25 @@ pub(super) async fn hand_over(examined: Examined<'_>) -> Result<Assessment, Back
         return Ok((Warning, text.into()));
     }
     subscribers(examined).await
+}
+
+/// Runs [`release_to_waiter`], and tries other locks while their slots are moving. Returns the last lock and its result.
+async fn release_in_stable_slot(
+    examined: Examined<'_>,
+    inbox: &[u8],
+) -> (Keys, Result<CheckReply, BackendError>) {
+    let mut attempts = 1;
+    loop {
+        let keys = examined.lock(VERBS.kind);
+        let result = release_to_waiter(examined, &keys, inbox).await;
+        examined.remove(&keys).await;
+        let is_moving = result.as_ref().is_err_and(|error| examined.is_slot_moving(error));
+        if !is_moving || attempts == MAX_HAND_OVER_ATTEMPTS {
+            return (keys, result);
+        }
+        attempts += 1;
+        sleep(HAND_OVER_RETRY_DELAY).await;
+    }
 }
 
 /// Acquires a lock, queues a waiter and releases the lock. Returns the waiter's state as the script `check` reports it.
