@@ -131,6 +131,17 @@ async fn cache_counts_as_room_but_jobs_do_not() {
     assert_eq!(run(&server, "repair q"), (0, "brought back 20 jobs\n".into()));
 }
 
+/// Most of their memory is in Redis's tables, which `INFO` counts as overhead.
+#[tokio::test]
+async fn small_cache_keys_count_as_room() {
+    let server = Server::start();
+    let fill = "for i = 1, 40000 do redis.call('SETEX', i, 3600, 1) end";
+    ask::<()>(&server, ("EVAL", fill, 0));
+    strand(&server, "q", 1000).await;
+    limit_memory(&server, "allkeys-lfu");
+    assert_eq!(run(&server, "repair q"), (0, "brought back 1000 jobs\n".into()));
+}
+
 #[tokio::test]
 async fn room_is_checked_only_with_both_permissions() {
     for (rules, expected) in [("+info +memory|usage", 1), ("+info", 0), ("+memory|usage", 0)] {

@@ -11,6 +11,15 @@ use crate::queue::JobQueue;
 const BASE_ROOM_BYTES: u64 = 2_000_000;
 const ROOM_BYTES_PER_JOB: u64 = 500;
 
+/// The fields of `INFO` for memory that no eviction frees. `used_memory_overhead` would also count the table entries of keys.
+const NOT_EVICTABLE: [&str; 5] = [
+    "used_memory_startup",
+    "used_memory_scripts",
+    "mem_clients_normal",
+    "mem_replication_backlog",
+    "mem_cluster_links",
+];
+
 /// The jobs that a repair fetches from another node.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Incoming {
@@ -50,7 +59,5 @@ fn capacity(info: &str) -> Option<u64> {
     if limit == 0 || !text("maxmemory_policy")?.starts_with("allkeys") {
         return None;
     }
-    let exempt = number("mem_not_counted_for_evict").unwrap_or(0);
-    let overhead = number("used_memory_overhead")?.saturating_sub(exempt);
-    Some(limit.saturating_sub(overhead))
+    Some(limit.saturating_sub(NOT_EVICTABLE.into_iter().filter_map(number).sum()))
 }
