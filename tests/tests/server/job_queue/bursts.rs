@@ -166,3 +166,23 @@ async fn push_is_answered_while_others_keep_giving_up() {
         () = impatient => {}
     }
 }
+
+/// A busy runtime has few rounds. If the line sends less in each than direct pushes do, it never empties after a stall.
+#[test]
+fn line_with_replicas_sends_2000_pushes_per_round() {
+    let server = Server::start();
+    let (busy, observer) = (runtime(), runtime());
+    let builder = Session::builder(server.url()).unwrap().response_timeout(TIMEOUT);
+    let session = busy.block_on(builder.connect()).unwrap();
+    drop(busy.block_on(warm(&session, "other")));
+    let options = QueueOptions::default().wait_replicas(1, None);
+    let queue = JobQueue::with_options(&session, "q", options).unwrap();
+    let sent_directly = 1024;
+    let mut batch = numbered(&queue, sent_directly + 2000, 0);
+    busy.block_on(tokio::task::unconstrained(async {
+        assert!(batch.iter_mut().all(|it| it.now_or_never().is_none()));
+        tokio::task::yield_now().await;
+    }));
+    let has_all = async || queue.status().await.unwrap().jobs == batch.len() as u64;
+    observer.block_on(eventually(TIMEOUT, "the session's thread sends them", has_all));
+}

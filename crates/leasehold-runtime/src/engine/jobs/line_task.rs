@@ -18,12 +18,17 @@ const BYTES_PER_YIELD: usize = 2 * 1024 * 1024;
 /// load that they can carry.
 const PUSHES_PER_YIELD: usize = 256;
 
-pub(super) fn spawn(line: LineReceiver) {
+/// The session's thread sends the pushes that wait for replicas. They don't time out while this runtime rests, and
+/// callers can send far more of them directly in a round. So the task sends this many times as much before it yields.
+const REPLICAS_FACTOR: usize = 8;
+
+pub(super) fn spawn(line: LineReceiver, has_replicas: bool) {
+    let weight_per_yield = BYTES_PER_YIELD * if has_replicas { REPLICAS_FACTOR } else { 1 };
     // It yields by itself. A task that tokio's budget has suspended would stall if a caller then blocked the thread.
-    spawn_for_others(unconstrained(run(line)));
+    spawn_for_others(unconstrained(run(line, weight_per_yield)));
 }
 
-async fn run(mut line: LineReceiver) {
+async fn run(mut line: LineReceiver, weight_per_yield: usize) {
     let mut in_flight = FuturesUnordered::new();
     let mut weight = 0;
     while let Some(step) = line.next_step(in_flight.is_empty()) {
@@ -45,7 +50,7 @@ async fn run(mut line: LineReceiver) {
                 _ = timeout(longest, woken) => {}
             },
         }
-        if weight >= BYTES_PER_YIELD {
+        if weight >= weight_per_yield {
             weight = 0;
             yield_to_ready_tasks().await;
         }
