@@ -8,6 +8,7 @@ use rustix::process::Signal;
 
 use crate::pipe::Pipe;
 use crate::running::Running;
+use crate::snippets::sh;
 use crate::{leasehold, read};
 
 fn run(url: &str, arguments: &[&str]) -> (i32, String, String) {
@@ -56,6 +57,39 @@ fn certificates_come_from_files() {
     assert_eq!(run(&server.url(), &["--tls-ca", "/none", "ls"]).0, 78);
     let closed = ClosedPort::reserve();
     assert_eq!(run(&closed.url(), &["--tls-ca", file, "ls"]).0, 64, "not encrypted");
+}
+
+/// A process loads the system's certificates only once, so the library's tests cannot do this.
+#[tokio::test]
+async fn unreadable_system_certificate_is_no_outage() {
+    let authority = Authority::new();
+    let server = Server::builder().tls(&authority).start();
+    let root = String::from_utf8(authority.root_pem()).unwrap();
+    let list = async |setup: &str| {
+        let script =
+            format!("echo '{root}' >ca.pem; export SSL_CERT_DIR=.; {setup}; exec leasehold ls");
+        sh(&server.url(), &script).await
+    };
+    // Unlike a missing permission, these also stop root.
+    for damage in ["ln -s loop loop", "head -n 2 ca.pem >cut.pem", "SSL_CERT_DIR=missing"] {
+        let (code, _, said) = list(damage).await;
+        assert!(
+            code == 69 && said.contains("SSL_CERT_FILE") && !said.contains("unreachable"),
+            "{said}"
+        );
+        let remedy = format!("{damage}; unset SSL_CERT_DIR; export SSL_CERT_FILE=ca.pem");
+        assert_eq!(list(&remedy).await.0, 0);
+    }
+
+    let mut shortages = Vec::new();
+    for files in 8..32 {
+        shortages.push(list(&format!("ulimit -n {files}")).await.2);
+    }
+    shortages.retain(|said| said.contains("opening directory") || said.contains("ca.pem"));
+    assert!(
+        !shortages.is_empty() && shortages.iter().all(|it| it.contains("unreachable")),
+        "{shortages:?}"
+    );
 }
 
 /// I19

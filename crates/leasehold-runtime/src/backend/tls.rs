@@ -4,6 +4,8 @@ use std::error::Error;
 use std::sync::Arc;
 
 use redis::{ErrorKind, RedisError};
+#[cfg(unix)]
+use rustix::io::Errno;
 
 /// Why the settings for TLS cannot work with any server. The client library finds out only when it connects.
 pub(super) fn unusable_setting(error: &RedisError) -> Option<String> {
@@ -15,11 +17,40 @@ pub(super) fn unusable_setting(error: &RedisError) -> Option<String> {
         ("KeyMismatch", "the client's key does not belong to its certificate"),
         ("TLS parameters", "rustls does not support the client's key or certificate"),
     ];
+    if has_unreadable_root(error) {
+        return Some(format!(
+            "the system's root certificates cannot be loaded ({error}); repair that file, or set SSL_CERT_FILE to a \
+             readable one and unset SSL_CERT_DIR"
+        ));
+    }
     let text = (error.kind() == ErrorKind::InvalidClientConfig).then(|| error.to_string())?;
     match look_up(&FLAWS, &text) {
         Some(flaw) => Some(format!("the client's certificate {flaw}; {}", recipe("client"))),
         None => look_up(&CAUSES, &text).map(str::to_owned),
     }
+}
+
+/// redis-rs loads the system's root certificates even if it has others, and gives up at the first that it cannot read.
+fn has_unreadable_root(error: &RedisError) -> bool {
+    /// How the errors of rustls-native-certs begin.
+    const STEPS: [&str; 4] = [
+        "failed to read PEM from file",
+        "failed to open file",
+        "opening directory",
+        "reading directory entries",
+    ];
+    let text = error.to_string();
+    let cause = error.source().and_then(Error::source).and_then(|it| it.downcast_ref());
+    STEPS.iter().any(|step| text.starts_with(step)) && !cause.is_some_and(is_shortage)
+}
+
+/// Whether memory or file descriptors have run out, which can pass.
+fn is_shortage(error: &std::io::Error) -> bool {
+    #[cfg(unix)]
+    if let Some(Errno::MFILE | Errno::NFILE) = Errno::from_io_error(error) {
+        return true;
+    }
+    error.kind() == std::io::ErrorKind::OutOfMemory
 }
 
 /// Flaws for which rustls rejects a certificate even if a trusted authority signed it. They are matched by their names
