@@ -165,8 +165,8 @@ pub(crate) fn resolve<F: FnOnce(io::Result<Vec<SocketAddr>>) + Send + 'static>(
     Ok(())
 }
 
-/// Connects over the simulated network. Outside a simulated process, or without plain TCP, awaits `real_connect`
-/// instead.
+/// Connects over the simulated network, which encrypts nothing. Outside a simulated process, or for a Unix socket, awaits
+/// `real_connect` instead.
 pub(crate) async fn connect(
     client: &Client,
     config: &AsyncConnectionConfig,
@@ -175,7 +175,11 @@ pub(crate) async fn connect(
     real_connect: impl Future<Output = RedisResult<MultiplexedConnection>>,
 ) -> RedisResult<MultiplexedConnection> {
     let info = client.get_connection_info();
-    let (Some(process), ConnectionAddr::Tcp(host, port)) = (current(), info.addr()) else {
+    let (
+        Some(process),
+        ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. },
+    ) = (current(), info.addr())
+    else {
         return real_connect.await;
     };
     let ip = addresses.first().map(|address| address.ip().to_string());

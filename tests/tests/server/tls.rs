@@ -1,6 +1,8 @@
 //! TLS with a private certificate authority, and Unix sockets.
 
 mod deployed;
+#[cfg(target_os = "linux")]
+mod handshakes;
 mod unusable;
 
 use std::process::Command;

@@ -1,6 +1,7 @@
 //! A session rides through the faults of a real network, and says how it is.
 
 mod full;
+mod handshakes;
 mod health;
 mod inbox;
 mod names;

@@ -1,5 +1,6 @@
 //! Opens connections for calls and subscriptions, and turns a failure to connect into an error that names its cause.
 
+use std::io::ErrorKind::TimedOut;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -12,16 +13,21 @@ use redis::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::endpoint::Endpoint;
+use super::address::Address;
+use super::endpoint::{Endpoint, is_encrypted};
 use super::failure::Failure;
 use super::resolver::{Resolved, lookup_timed_out};
+use super::slow_handshakes::has_moved;
 use super::{diagnosis, tls};
-use crate::clock::now;
+use crate::clock::{Moment, now, sleep_until};
 use crate::error::{BackendError, BackendErrorKind};
 
 /// The capacity of a connection's request buffer, in effect unbounded. If requests had to wait for space, redis-rs
 /// would reserve it for callers that are not being polled, and so delay all others. Unused capacity takes no memory.
 const MAX_REQUESTS: usize = 1 << 24;
+
+/// A handshake that has outlasted the connect timeout looks its host name up this often.
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long to wait for a server.
 #[derive(Debug, Clone, Copy)]
@@ -98,6 +104,7 @@ async fn open(
     config: AsyncConnectionConfig,
 ) -> Result<Connected<MultiplexedConnection>, Failure> {
     let client = Client::open(server.info.clone()).map_err(Failure::connecting)?;
+    let due = now().plus(within);
     let (resolved, within) = resolve(server, within).await?;
     // Each call has a time limit of its own, so the client library needs none for replies.
     let config = config.set_connection_timeout(Some(within)).set_response_timeout(None);
@@ -105,7 +112,7 @@ async fn open(
     let connecting = client.get_multiplexed_async_connection_with_config(&config);
     let connecting =
         crate::simulation::connect(&client, &config, &resolved.addresses, within, connecting);
-    Box::pin(explained(&server.info, &resolved, within, connecting)).await
+    Box::pin(explained(server, &resolved, due, within, connecting)).await
 }
 
 /// Opens a dedicated Pub/Sub connection, as RESP2 requires. It cannot log in again, so the server may close it when its
@@ -114,6 +121,7 @@ pub(super) async fn connect_pubsub(
     server: &Endpoint,
     within: Duration,
 ) -> Result<Connected<PubSub>, Failure> {
+    let due = now().plus(within);
     let (resolved, within) = resolve(server, within).await?;
     let info = server.with_current_credentials();
     // redis-rs takes no resolver for such a connection. With TLS it needs the name, and so looks it up a second time.
@@ -125,7 +133,7 @@ pub(super) async fn connect_pubsub(
     let open = |target| Box::pin(async { Client::open(target)?.get_async_pubsub().await });
     let connecting = tokio::time::timeout(within, select_ok(targets.into_iter().map(open)));
     let connecting = async { Ok(connecting.await.map_err(std::io::Error::from)??.0) };
-    Box::pin(explained(&server.info, &resolved, within, connecting)).await
+    Box::pin(explained(server, &resolved, due, within, connecting)).await
 }
 
 fn numeric(address: &SocketAddr) -> ConnectionAddr {
@@ -136,11 +144,26 @@ fn numeric(address: &SocketAddr) -> ConnectionAddr {
     ConnectionAddr::Tcp(host, address.port())
 }
 
-/// Returns the addresses of a server, and what is left of `within`.
+/// Returns the addresses of a server, and the time that is left to connect.
 async fn resolve(server: &Endpoint, within: Duration) -> Result<(Resolved, Duration), Failure> {
     let end = now().plus(within);
     let resolved = server.resolver.resolve(server.info.addr(), within).await;
-    Ok((resolved.map_err(|error| unreachable(&server.info, error, None))?, end.left()))
+    let resolved = resolved.map_err(|error| unreachable(&server.info, error, None))?;
+    if let Some(slow) = &server.slow_handshakes {
+        slow.end_if_moved(&Address::of(&server.info), &resolved.addresses);
+    }
+    Ok((resolved, server.connect_timeout(end.left())))
+}
+
+/// Resolves if the server's name leads elsewhere after `due`, so that an extended handshake does not delay a failover.
+async fn until_moved(server: &Endpoint, resolved: &Resolved, due: Moment) {
+    loop {
+        sleep_until(due.max(now()).plus(LOOKUP_INTERVAL)).await;
+        let current = server.resolver.resolve(server.info.addr(), LOOKUP_INTERVAL).await;
+        if current.is_ok_and(|it| has_moved(&resolved.addresses, &it.addresses)) {
+            return;
+        }
+    }
 }
 
 /// The failure for a caller that stops waiting for a connection to this server.
@@ -151,21 +174,24 @@ pub(super) fn not_connected_in_time(server: &Endpoint) -> Failure {
     Failure::connecting_timed_out()
 }
 
-/// Awaits `connecting`, which must time out after `within`. If the error hides its cause, runs a [`diagnosis`].
+/// Awaits `connecting`, which must time out after `within`, and counts as slow after `due`. If the error hides its cause,
+/// runs a [`diagnosis`].
 async fn explained<C>(
-    server: &ConnectionInfo,
+    endpoint: &Endpoint,
     resolved: &Resolved,
+    due: Moment,
     within: Duration,
     connecting: impl Future<Output = RedisResult<C>>,
 ) -> Result<Connected<C>, Failure> {
     let end = now().plus(within);
-    let mut cause = None;
+    let server = &endpoint.info;
+    let mut found = diagnosis::Findings::default();
     // A plaintext port mistakes a TLS handshake for an incomplete command, and never replies. Start the diagnosis
     // halfway, because no time is left for it after the timeout.
     let early_diagnosis = async {
         if is_encrypted(server) {
             tokio::time::sleep(within / 2).await;
-            cause = diagnosis::cause(server.addr(), &resolved.addresses, end.left()).await;
+            diagnosis::run(server.addr(), &resolved.addresses, end.left(), &mut found).await;
         }
         std::future::pending().await
     };
@@ -173,7 +199,17 @@ async fn explained<C>(
         biased;
         connected = connecting => connected,
         never = early_diagnosis => never,
+        () = until_moved(endpoint, resolved, due) => Err(std::io::Error::from(TimedOut).into()),
     };
+    if let Some(slow) = &endpoint.slow_handshakes {
+        if due.passed() {
+            // A port without TLS listens too, but more time would not help.
+            let is_listening = found.is_listening && found.cause.is_none();
+            slow.record(Address::of(server), &resolved.addresses, is_listening);
+        } else if connected.is_ok() {
+            slow.end(&Address::of(server));
+        }
+    }
     let error = match connected {
         Ok(_) if resolved.revoked.is_cancelled() => {
             std::io::Error::other("its address is outdated").into()
@@ -182,14 +218,11 @@ async fn explained<C>(
         Err(error) => without_password(error),
     };
     if is_closed_by_server(&error) || error.kind() == ErrorKind::Parse {
-        cause = diagnosis::cause(server.addr(), &resolved.addresses, end.left()).await;
+        diagnosis::run(server.addr(), &resolved.addresses, end.left(), &mut found).await;
     }
-    let cause = cause.or_else(|| error.is_timeout().then(|| "the connection timed out".into()));
+    let cause =
+        found.cause.or_else(|| error.is_timeout().then(|| "the connection timed out".into()));
     Err(unreachable(server, error, cause))
-}
-
-fn is_encrypted(server: &ConnectionInfo) -> bool {
-    matches!(server.addr(), ConnectionAddr::TcpTls { .. })
 }
 
 /// Whether the server has accepted the connection, and closed it.

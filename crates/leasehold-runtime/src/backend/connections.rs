@@ -251,6 +251,7 @@ impl Connections {
         };
         let connecting_took = now().since(start);
         if let Some(identity) = &self.server.identity {
+            let within = self.server.connect_timeout(within);
             let checked =
                 timeout(within, identity.check(&mut connection.clone(), &self.health)).await;
             checked.map_err(|_| Failure::connecting_timed_out())??;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use redis::ConnectionAddr;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 /// How long a diagnosis may delay the next attempt to connect.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -22,23 +23,39 @@ const HELLO: &[u8] = b"*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n";
 const TLS_CLIENT_HELLO: [&[u8]; 3] =
     [b"\x16\x03\x01\x00\x2d\x01\x00\x00\x29\x03\x03", &[0; 32], b"\x00\x00\x02\xc0\x2f\x01\x00"];
 
-/// Returns the cause, if the server shows one in time. An error of the server begins with its code.
-pub(super) async fn cause(
+/// What a diagnosis has found so far.
+#[derive(Default)]
+pub(super) struct Findings {
+    /// The server has accepted a connection.
+    pub(super) is_listening: bool,
+    /// The cause, if the server has shown one. An error of the server begins with its code.
+    pub(super) cause: Option<String>,
+}
+
+/// Examines a server for up to `within`. `found` keeps its findings even if this future is dropped.
+pub(super) async fn run(
     server: &ConnectionAddr,
     addresses: &[SocketAddr],
     within: Duration,
-) -> Option<String> {
+    found: &mut Findings,
+) {
     if crate::simulation::is_running() {
-        return None;
+        found.is_listening = true; // The simulated network has no black holes.
+        return;
     }
-    tokio::time::timeout(within.min(DIAGNOSIS_TIMEOUT), examine(server, addresses))
-        .await
-        .ok()?
-        .ok()?
+    let examining = async {
+        let stream = open(server, addresses).await.ok()?;
+        found.is_listening = true;
+        examine(stream, server, addresses).await.ok()?
+    };
+    found.cause = timeout(within.min(DIAGNOSIS_TIMEOUT), examining).await.unwrap_or_default();
 }
 
-async fn examine(server: &ConnectionAddr, addresses: &[SocketAddr]) -> io::Result<Option<String>> {
-    let mut stream = open(server, addresses).await?;
+async fn examine(
+    mut stream: Box<dyn Transport>,
+    server: &ConnectionAddr,
+    addresses: &[SocketAddr],
+) -> io::Result<Option<String>> {
     let reply = ask(&mut stream, PING).await;
     let speaks_redis = matches!(reply[..], [b'+' | b'-', ..]);
     let cause = match (speaks_redis, matches!(server, ConnectionAddr::TcpTls { .. })) {

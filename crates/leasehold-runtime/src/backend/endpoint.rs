@@ -1,14 +1,16 @@
 //! How a session reaches a server: at which address, and with which credentials.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use redis::ConnectionInfo;
+use redis::{ConnectionAddr, ConnectionInfo};
 
 use super::address::Address;
 #[cfg(feature = "token-based-authentication")]
 use super::credentials::Credentials;
 use super::identity::IdentityCheck;
 use super::resolver::Resolver;
+use super::slow_handshakes::{EXTENDED_TIMEOUT, SlowHandshakes};
 use crate::shield::shielded;
 
 /// Returns the host and port at which a server with the announced host and port is reached.
@@ -19,12 +21,22 @@ pub(super) struct Endpoint {
     pub(super) info: ConnectionInfo,
     pub(super) identity: Option<IdentityCheck>,
     pub(super) resolver: Arc<Resolver>,
+    /// `None` for sentinels, and without TLS.
+    pub(super) slow_handshakes: Option<Arc<SlowHandshakes>>,
     /// Rotating credentials, which override the user and password in `info`.
     #[cfg(feature = "token-based-authentication")]
     pub(super) credentials: Option<Credentials>,
 }
 
 impl Endpoint {
+    /// The time for a connection: the `usual` one, unless a series of slow handshakes has extended it.
+    pub(super) fn connect_timeout(&self, usual: Duration) -> Duration {
+        match &self.slow_handshakes {
+            Some(slow) if slow.is_extended(&Address::of(&self.info)) => usual.max(EXTENDED_TIMEOUT),
+            Some(_) | None => usual,
+        }
+    }
+
     /// The settings for a connection that cannot follow changes of the credentials.
     pub(super) fn with_current_credentials(&self) -> ConnectionInfo {
         #[cfg(feature = "token-based-authentication")]
@@ -42,6 +54,7 @@ impl Endpoint {
 pub(crate) struct Access {
     pub(crate) mapping: Option<Box<Mapping>>,
     resolver: Arc<Resolver>,
+    slow_handshakes: Arc<SlowHandshakes>,
     #[cfg(feature = "token-based-authentication")]
     pub(crate) of_masters: Option<Credentials>,
     #[cfg(feature = "token-based-authentication")]
@@ -60,6 +73,7 @@ impl Access {
 
     pub(super) fn master(&self, info: ConnectionInfo) -> Endpoint {
         Endpoint {
+            slow_handshakes: is_encrypted(&info).then(|| self.slow_handshakes.clone()),
             info,
             identity: None,
             resolver: self.resolver.clone(),
@@ -70,6 +84,7 @@ impl Access {
 
     pub(super) fn sentinel(&self, info: ConnectionInfo) -> Endpoint {
         Endpoint {
+            slow_handshakes: None,
             info,
             identity: None,
             resolver: self.resolver.clone(),
@@ -92,4 +107,8 @@ impl Access {
         };
         Address::new(&host, port).connection_info(template)
     }
+}
+
+pub(super) fn is_encrypted(server: &ConnectionInfo) -> bool {
+    matches!(server.addr(), ConnectionAddr::TcpTls { .. })
 }

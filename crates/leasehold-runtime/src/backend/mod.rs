@@ -16,6 +16,7 @@
 //!   concurrent acquires and releases, `script` encodes calls, and `resend` lists the calls that may be resent early.
 //! - `connect` opens a connection to an `endpoint`, which has an `address` and may have rotating `credentials`.
 //!   `resolver` looks up its host name, and `identity` checks that the expected server has answered.
+//!   `slow_handshakes` extends the timeout of TLS handshakes that keep timing out.
 //! - `commands` wraps the user's own connection or pool.
 //! - `node_list` reads `CLUSTER NODES` for operators.
 //! - `failure` classifies errors. `tls` and `diagnosis` find the causes that redis-rs does not report.
@@ -44,6 +45,7 @@ mod router;
 mod script;
 mod sentinels;
 mod slots;
+mod slow_handshakes;
 mod sources;
 mod subscription;
 mod tls;

@@ -27,6 +27,7 @@ use super::connect::{Timeouts, not_connected_in_time};
 use super::failure::{Failure, Redirect};
 use super::node::Node;
 use super::script::Step;
+use super::slow_handshakes::EXTENDED_TIMEOUT;
 use super::subscription::{Receive, Subscription, SubscriptionEvent};
 use super::topology::Topology;
 use crate::clock::{Moment, now};
@@ -212,11 +213,28 @@ impl Router {
 
     /// Sends a [`command`](Self::command) of a lookup, which has only a connect timeout for connecting and the reply.
     async fn query(&self, server: &Address, words: &[&[u8]]) -> Result<Reply, Failure> {
+        self.connect_ahead(server).await?;
         let reply = timeout(self.timeouts.connect, self.command(server, words)).await;
         reply.unwrap_or_else(|_| {
             let endpoint = self.topology.connection_info(server).ok_or_else(unknown_master)?;
             Err(not_connected_in_time(&endpoint))
         })
+    }
+
+    /// Whether TLS handshakes with this master get enough time to outlast [a storm](super::slow_handshakes).
+    pub(crate) fn awaits_slow_handshakes(&self, server: &Address) -> bool {
+        let endpoint =
+            self.topology.connection_info(server).filter(|it| it.slow_handshakes.is_some());
+        endpoint.is_some_and(|it| it.connect_timeout(self.timeouts.connect) >= EXTENDED_TIMEOUT)
+    }
+
+    /// Waits for a slow handshake if the session has failed to open. A command would time out sooner, and the session would
+    /// then discard the connection. An open session keeps it for the next command.
+    async fn connect_ahead(&self, server: &Address) -> Result<(), Failure> {
+        if self.topology.opening.error().is_some() && self.awaits_slow_handshakes(server) {
+            Box::pin(self.at(server, |node| async move { node.connect().await })).await?;
+        }
+        Ok(())
     }
 
     /// Publishes a message, and returns how many subscribers have received it from this server. Takes one round trip.
@@ -240,6 +258,7 @@ impl Router {
         channel: &[u8],
         receive: impl Fn(SubscriptionEvent) + Send + Sync + 'static,
     ) -> Result<Subscription, Failure> {
+        self.connect_ahead(server).await?;
         let receive: Receive = Arc::new(receive);
         let open = |_| {
             let info = self.topology.connection_info(server);

@@ -137,7 +137,10 @@ impl HealthCheck<'_> {
         loop {
             sleep_until(next).await;
             next = now().plus(RECONNECT_INTERVAL);
-            if self.breaker.is_down() {
+            // Redis computes a TLS handshake even if its client has given up, and a fleet's would take all of its time.
+            if self.breaker.is_down()
+                && !self.core.background.awaits_slow_handshakes(&self.breaker.server)
+            {
                 let router = Router::new(&self.core.topology, None, timeouts);
                 drop(router.call(call, RECONNECT_INTERVAL).await);
             }

@@ -1,0 +1,74 @@
+//! Gives TLS handshakes more time when they have kept timing out at a server that accepts connections.
+//!
+//! Redis computes a handshake even if its client has given up. If a fleet's handshakes take longer than the connect
+//! timeout, and every session keeps starting over, the server never does anything else again.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use super::address::Address;
+use crate::clock::{Moment, now};
+use crate::mutex::Mutex;
+
+/// Until a series has lasted this long, attempts stay short, because a lock with the default lease can still be saved.
+const EXTEND_AFTER: Duration = Duration::from_secs(20);
+
+/// The time that each handshake gets after that.
+pub(super) const EXTENDED_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A series ends after this long without a slow handshake.
+const FORGET_AFTER: Duration = Duration::from_secs(20);
+
+/// A session's current series of slow handshakes with each server.
+#[derive(Default)]
+pub(super) struct SlowHandshakes(Mutex<HashMap<Address, Series>>);
+
+/// Consecutive handshakes that have exceeded the connect timeout.
+struct Series {
+    /// Where the server's name led when the series began.
+    addresses: Vec<SocketAddr>,
+    first: Moment,
+    last: Moment,
+}
+
+impl SlowHandshakes {
+    /// Whether handshakes with this server get the extended timeout.
+    pub(super) fn is_extended(&self, server: &Address) -> bool {
+        let all = self.0.lock();
+        all.get(server).is_some_and(|it| it.is_current() && it.last.since(it.first) >= EXTEND_AFTER)
+    }
+
+    /// Records a slow handshake. It begins a series only if the server has accepted a TCP connection, because a black hole
+    /// computes nothing. It continues a series in any case, because a full backlog looks like a black hole.
+    pub(super) fn record(&self, server: Address, addresses: &[SocketAddr], is_listening: bool) {
+        let mut all = self.0.lock();
+        all.retain(|_, series| series.is_current());
+        if let Some(series) = all.get_mut(&server) {
+            series.last = now();
+        } else if is_listening {
+            all.insert(server, Series { addresses: addresses.into(), first: now(), last: now() });
+        }
+    }
+
+    /// Ends the series, because a handshake has succeeded in time.
+    pub(super) fn end(&self, server: &Address) {
+        self.0.lock().remove(server);
+    }
+
+    /// Ends the series if the server's name now leads elsewhere.
+    pub(super) fn end_if_moved(&self, server: &Address, addresses: &[SocketAddr]) {
+        self.0.lock().retain(|it, series| it != server || !has_moved(&series.addresses, addresses));
+    }
+}
+
+impl Series {
+    fn is_current(&self) -> bool {
+        now().since(self.last) < FORGET_AFTER
+    }
+}
+
+/// Whether a name has kept none of its addresses.
+pub(super) fn has_moved(before: &[SocketAddr], after: &[SocketAddr]) -> bool {
+    before != after && !before.iter().any(|address| after.contains(address))
+}
