@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// * If the leader's work ends, its session is shut down, or its future is dropped, the next process leads at once, but
 ///   only after the work has been dropped. If that takes longer than the shutdown may, the role ends with its lease.
 /// * If the leader dies, the next process leads when the lease has ended: after 30 seconds, unless you set
-///   [`LockOptions::lease`].
+///   [`LockOptions::lease`]. If the next standbys have died too, that can take up to a second longer.
 /// * If the leader cannot renew its lease in time, its work is dropped before the next process leads.
 /// * A process never stops waiting for the role because of an error of Redis.
 ///
