@@ -160,7 +160,8 @@ impl Job {
     /// process starts the tick again.
     ///
     /// Each tick costs each process about seven round trips, and the one that runs it five more. Between ticks, it
-    /// reads the server's clock once a minute, and after each reconnection.
+    /// reads the server's clock once a minute, and after each reconnection. In one session, 64 jobs call a master at a time,
+    /// or up to 256 if it is distant. So if thousands are due together, the last ones start seconds late.
     ///
     /// # Errors
     /// [`Closed`] if the session was drained or shut down. That drops the work, and then releases the lock. It never

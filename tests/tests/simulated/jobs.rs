@@ -1,5 +1,6 @@
 //! Each tick of a job has one run that ends.
 
+mod crowds;
 mod deployments;
 mod trouble;
 
@@ -113,7 +114,7 @@ impl Log {
 }
 
 /// Runs a scenario that ends when nobody runs the job.
-fn play(scenario: impl AsyncFn(&Rig) + Copy + Send + Sync + 'static) {
+pub(crate) fn play(scenario: impl AsyncFn(&Rig) + Copy + Send + Sync + 'static) {
     crate::client::play(Kind::Mutex, async move |rig: &Rig| {
         scenario(rig).await;
         rig.lose_data().await; // The latch of the last tick would stay until the next one.
@@ -121,7 +122,7 @@ fn play(scenario: impl AsyncFn(&Rig) + Copy + Send + Sync + 'static) {
 }
 
 /// Waits until this long after the next time at which an hourly job is due.
-async fn after_the_hour(rig: &Rig, span: Duration) {
+pub(crate) async fn after_the_hour(rig: &Rig, span: Duration) {
     let now = rig.simulation().1.time().as_secs_f64();
     sleep(Duration::from_secs_f64(3600.0 - now % 3600.0) + span).await;
 }

@@ -2,6 +2,10 @@
 //!
 //! A tick was begun if its latch is armed, and is done if its latch is open. The latch decides, and is always written
 //! before the record, because processes of the older release 9957db0 don't know the record.
+//!
+//! Thousands of jobs may be due at once, and their calls would time out behind each other. So a running job first gets a
+//! permit. One permit covers a whole step, such as beginning a run: if the job waited between arming a latch and starting the
+//! work, a shutdown would turn that first run into a repeat.
 
 use futures_util::future::try_join_all;
 use leasehold_lua::job::{self, NEVER, Record, Run};
@@ -27,6 +31,16 @@ pub(super) enum Write {
 }
 
 impl Ledger {
+    /// The permit for a step that needs no lock.
+    pub(super) async fn watcher_permit(&self) -> impl Send + use<> {
+        self.permit(false).await
+    }
+
+    /// The permit for a step of the lock's holder, which has priority.
+    pub(super) async fn holder_permit(&self) -> impl Send + use<> {
+        self.permit(true).await
+    }
+
     pub(super) async fn read(&self) -> Result<Record, BackendError> {
         self.record(job::read(self.object())).await
     }
@@ -75,6 +89,12 @@ impl Ledger {
 
     pub(super) async fn keep_alive(&self, tick_ms: u64) -> Result<(), BackendError> {
         self.ask(latch::keep_alive(&self.keys(tick_ms))).await.map(drop)
+    }
+
+    async fn permit(&self, holds_lock: bool) -> impl Send + use<> {
+        let call = job::read(self.object());
+        let key = call.keys.iter().next().unwrap_or_default();
+        Box::pin(engine::job_permit(&self.session, key, holds_lock)).await
     }
 
     async fn latch(&self, tick_ms: u64) -> Result<LookReply, BackendError> {

@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::maybe_done;
 use leasehold_lua::job::{Outcome, Record, Run};
 use leasehold_mutex::MutexGuard;
 use leasehold_runtime::{BackendError, engine};
@@ -60,6 +61,7 @@ impl Turns<'_> {
     /// Brings the record up to date, and records the attempt that is to begin, if there is one.
     async fn begin_run(&self) -> Result<Option<(Record, Run)>, BackendError> {
         let (ledger, name) = (self.ledger, || self.ledger.name.clone());
+        let _permit = ledger.holder_permit().await;
         let mut record = self.watch.look().await?;
         loop {
             let ticks = ticks_in_doubt(&record, &ledger.schedule);
@@ -163,8 +165,16 @@ impl Entry {
 
     /// Tries at least once, and then until it has worked or `end` has come.
     async fn write_until(&self, end: impl Future, report: impl Fn(&BackendError)) {
-        let mut end = pin!(end);
-        while let Err(error) = self.write().await {
+        let mut end = pin!(maybe_done(end.map(drop)));
+        loop {
+            // The last attempt goes without a permit, or each job of a dead master would add its timeout to a shutdown.
+            let permit = tokio::select! {
+                biased;
+                permit = self.ledger.holder_permit() => Some(permit),
+                () = &mut end => None,
+            };
+            let Err(error) = self.write().await else { break };
+            drop(permit);
             report(&error);
             if timeout(RETRY_INTERVAL, &mut end).await.is_ok() {
                 break;

@@ -42,7 +42,10 @@ impl<'a> Watch<'a> {
         let began = Instant::now();
         let mut reported = None;
         let record = loop {
-            match ledger.read().await {
+            let permit = ledger.watcher_permit().await;
+            let read = ledger.read().await;
+            drop(permit);
+            match read {
                 Ok(record) => break record,
                 Err(error) if reported.replace(error.kind()) != Some(error.kind()) => {
                     candidate.report(&error)
@@ -75,9 +78,14 @@ impl<'a> Watch<'a> {
 
     /// Returns when the record shows something to do for a holder of the lock, or cannot be read.
     pub(super) async fn holder_needed(&self) {
-        while self.look().await.is_ok_and(|record| !needs_holder(&record, &self.ledger.schedule)) {
+        while self.is_idle().await {
             self.alarm.notified().await;
         }
+    }
+
+    async fn is_idle(&self) -> bool {
+        let _permit = self.ledger.watcher_permit().await;
+        self.look().await.is_ok_and(|record| !needs_holder(&record, &self.ledger.schedule))
     }
 
     /// Looks at every tick, and in between.
@@ -96,6 +104,7 @@ impl<'a> Watch<'a> {
 
     /// Returns how long to sleep.
     async fn look_and_alarm(&self) -> Result<Duration, BackendError> {
+        let _permit = self.ledger.watcher_permit().await;
         let record = self.look().await?;
         if needs_holder(&record, &self.ledger.schedule) {
             self.alarm.notify_one();
