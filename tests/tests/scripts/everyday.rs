@@ -16,7 +16,7 @@ const WITHOUT_FAST_PATHS: &[(&str, &str)] = &[
 ];
 
 const TELLING_FAST_PATHS: &[(&str, &str)] = &[
-    ("return string.format('%d %d 0 ', BUSY, held_ms) .. now_text", "return 'fast'"),
+    ("return BUSY_TEXT .. text(held_ms) .. ' 0 ' .. now_text", "return 'fast'"),
     ("if quick then return quick end", "if quick then return 'fast' end"),
 ];
 

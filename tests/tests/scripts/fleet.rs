@@ -31,7 +31,7 @@ const MISTAKES: &[(&str, &str)] = &[
     ("if busy_ms <= 0 then return nil end", ""),
     ("    redis.call('ZREM', queue, '')\n", ""),
     (" and weight + 0 <= in_force", ""),
-    ("mode == 'try' and BUSY or QUEUE_FULL", "BUSY"),
+    ("mode == 'try' and BUSY_TEXT or QUEUE_FULL_TEXT", "BUSY_TEXT"),
     ("with_limit(refusal, in_force)", "refusal"),
     ("with_limit(now_text, in_force)", "now_text"),
     (" and is_counted(holds, notes, limit, id)", ""),

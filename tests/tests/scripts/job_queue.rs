@@ -138,7 +138,7 @@ struct Story<'a> {
     past: Vec<(&'static str, Step)>,
 }
 
-fn lock_of(key: &str) -> Keys {
+pub(crate) fn lock_of(key: &str) -> Keys {
     Keys::new(ObjectName { prefix: b"", kind: "fair", group: Some(b"q"), name: key.as_bytes() })
 }
 

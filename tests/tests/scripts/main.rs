@@ -5,6 +5,7 @@
 //! compares groups and short paths with the general path. `halfway` refuses their commands one by one. `records` has
 //! the scripts of jobs and of listings. `mistakes` breaks the scripts on purpose, to show that the tests notice it.
 //! `lua54` runs the sequences under another version of Lua. `job_queue` has its own model and mistakes.
+//! `narrow` has numbers that exceed 32 bits.
 
 mod agreement;
 mod client;
@@ -17,6 +18,7 @@ mod job_queue;
 mod lua54;
 mod marker;
 mod mistakes;
+mod narrow;
 mod real;
 mod records;
 mod rules;

@@ -101,6 +101,8 @@ impl Servers {
 }
 
 /// The server in memory. Replies and messages use the same connection, which RESP3 allows.
+///
+/// Its `%d` has 32 bits, as on Windows and on 32-bit servers. So `agreement` also shows that both widths store the same bytes.
 pub(crate) struct InMemory {
     server: Server,
     connection: ConnectionId,
@@ -115,6 +117,7 @@ impl InMemory {
         }
         let mut started = Self { server, connection };
         started.run(cmd("HELLO").arg(3));
+        started.run(cmd("EVAL").arg(include_str!("narrow.lua")).arg(0));
         started
     }
 

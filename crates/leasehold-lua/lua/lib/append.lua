@@ -45,10 +45,11 @@ local function append(key, id, id_until, more, payload, most_bytes)
     redis.call('ZADD', oldest_key, now_text, key)
   end
   local tail = number + 1
+  local tail_text = text(tail)
   if tail > next_number + 0 then
-    next_number = text(tail)
+    next_number = tail_text
   end
-  local entry = state .. ' ' .. head .. string.format(TAIL_AND_BYTES, tail, bytes) .. rest
+  local entry = state .. ' ' .. head .. string.format(TAIL_AND_BYTES, tail_text, bytes) .. rest
   local totals = string.format(JOBS_AND_BYTES, jobs + 1, all_bytes) .. dead_letters .. next_number .. more_totals
   redis.call('HSET', entries_key, key, entry, TOTALS_FIELD, totals)
 end

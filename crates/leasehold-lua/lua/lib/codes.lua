@@ -3,8 +3,8 @@ local QUEUED, TAKEN, BUSY, QUEUE_FULL, CANCELLED, NEVER_FITS, TOO_MANY_ENTRIES =
 local NOT_HELD, RELEASED, LEFT = 0, 1, 4
 local RENEWED, FAILED = 1, 3
 local TORN = 3
--- The same for short paths, which reply with a text. The first two are its beginning.
-local QUEUED_TEXT, TAKEN_TEXT, RELEASED_TEXT = '0 ', '1 ', '1 0'
+-- The same for short paths, which reply with a text. All but the last are its beginning.
+local QUEUED_TEXT, TAKEN_TEXT, BUSY_TEXT, QUEUE_FULL_TEXT, RELEASED_TEXT = '0 ', '1 ', '2 ', '3 ', '1 0'
 -- Why an acquisition is not held. OTHER_HOLDER includes a process that has adopted the hold.
 local NO_HOLD, OTHER_HOLDER, FORCED = 0, 1, 2
 local WAS_GRANTED, WAS_FORCED, WAS_ADOPTED, WAS_REFUSED, WAS_REMOVED = '1', '2', '3', '5', '6'

@@ -8,7 +8,8 @@ local ENTRY = '^(%S+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+)([^\n]*)\n(
 local STATE_AND_HEAD = '^(%S+) (%d+)'
 -- Captures state, head, tail, bytes and the rest.
 local ENTRY_START = '^(%S+) (%d+) (%d+) (%d+)(.*)'
-local TAIL_AND_BYTES = ' %d %d'
+-- Bytes can exceed what %d takes on some servers (see lib/clock).
+local TAIL_AND_BYTES = ' %s %.0f'
 -- That rest is usually NOTHING_CLEARED .. claim .. NEVER_FAILED.
 local NOTHING_CLEARED = ' 0 '
 local NO_CLAIM = '0'
@@ -26,7 +27,7 @@ local TOTALS_START = '^(%d+) (%d+)(.*)'
 local NO_DEAD_LETTERS = '^ 0 '
 -- Captures jobs, bytes, the text up to next_number, next_number, and more.
 local TOTALS_FOR_PUSH = '^(%d+) (%d+)( %d+ %d+ )(%d+)(.*)'
-local JOBS_AND_BYTES = '%d %d'
+local JOBS_AND_BYTES = '%d %.0f'
 
 -- A job: `pushed id_until attempts crashes id_length error_length`, more, a line feed, the id, error and payload. The
 -- last capture is where the id begins.

@@ -40,7 +40,7 @@ local function finish_quickly()
   if state ~= 'claimed' or head ~= number or not is_first_run then return nil end
 
   local field = field_of(key, head)
-  local next_head = string.format('%d', head + 1)
+  local next_head = string.format('%.0f', head + 1)
   local job, next_job = unpack(redis.call('HMGET', jobs_key, field, field_of(key, next_head)))
   local _, id_length, id_at = string.match(job or '', PLAIN_JOB)
   local is_same_job = id_at and string.sub(job, id_at, id_at + id_length - 1) == id
