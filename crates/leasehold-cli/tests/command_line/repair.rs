@@ -142,6 +142,22 @@ async fn small_cache_keys_count_as_room() {
     assert_eq!(run(&server, "repair q"), (0, "brought back 1000 jobs\n".into()));
 }
 
+/// Valkey's default is 10 MB.
+#[tokio::test]
+async fn unfilled_replication_backlog_is_no_room() {
+    let server = Server::builder().arg("--repl-backlog-size", "10mb").start();
+    let replica = Server::start();
+    ask::<()>(&replica, ("REPLICAOF", "127.0.0.1", server.addr().port()));
+    let has_backlog = async || ask::<String>(&server, "INFO").contains("repl_backlog_active:1");
+    eventually(PATIENCE, "the replica connects", has_backlog).await;
+    strand(&server, "q", 20).await;
+    ask::<()>(&server, ("SETRANGE", "cache", 4_000_000, "x"));
+    limit_memory(&server, "allkeys-lfu");
+    assert_eq!(run(&server, "repair q").0, 1);
+    ask::<()>(&server, ("CONFIG", "SET", "maxmemory", "20mb"));
+    assert_eq!(run(&server, "repair q"), (0, "brought back 20 jobs\n".into()));
+}
+
 #[tokio::test]
 async fn room_is_checked_only_with_both_permissions() {
     for (rules, expected) in [("+info +memory|usage", 1), ("+info", 0), ("+memory|usage", 0)] {

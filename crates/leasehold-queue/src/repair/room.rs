@@ -12,13 +12,8 @@ const BASE_ROOM_BYTES: u64 = 2_000_000;
 const ROOM_BYTES_PER_JOB: u64 = 500;
 
 /// The fields of `INFO` for memory that no eviction frees. `used_memory_overhead` would also count the table entries of keys.
-const NOT_EVICTABLE: [&str; 5] = [
-    "used_memory_startup",
-    "used_memory_scripts",
-    "mem_clients_normal",
-    "mem_replication_backlog",
-    "mem_cluster_links",
-];
+const NOT_EVICTABLE: [&str; 4] =
+    ["used_memory_startup", "used_memory_scripts", "mem_clients_normal", "mem_cluster_links"];
 
 /// The jobs that a repair fetches from another node.
 #[derive(Clone, Copy, Default)]
@@ -59,5 +54,8 @@ fn capacity(info: &str) -> Option<u64> {
     if limit == 0 || !text("maxmemory_policy")?.starts_with("allkeys") {
         return None;
     }
-    Some(limit.saturating_sub(NOT_EVICTABLE.into_iter().filter_map(number).sum()))
+    let overhead: u64 = NOT_EVICTABLE.into_iter().filter_map(number).sum();
+    // The repair's writes and the evictions themselves make the replication backlog grow, so its full size counts.
+    let backlog = number("repl_backlog_size").filter(|_| number("repl_backlog_active") == Some(1));
+    Some(limit.saturating_sub(overhead + backlog.unwrap_or(0)))
 }

@@ -98,9 +98,9 @@ impl Master {
             .ok_or(BackendError::unexpected("INFO does not count the replicas"))
     }
 
-    /// Its reply to `INFO memory`, unless it refuses that command.
+    /// Its reply to `INFO`, unless it refuses that command. The section `memory` lacks the size of the replication backlog.
     pub async fn memory_info(&self) -> Result<Option<String>, BackendError> {
-        unless_refused(self.text(&[b"INFO", b"memory"]).await)
+        unless_refused(self.text(&[b"INFO"]).await)
     }
 
     /// The number of fields in a hash and an estimate of its bytes, unless the master refuses to measure them.
