@@ -96,12 +96,12 @@ impl Crowd {
 #[test]
 fn jobs_run_once_on_a_slow_server() {
     play(async |stage| {
-        let crowd = stage.start(&[&stage.session().await, &stage.session().await], "b", 800);
+        let crowd = stage.start(&[&stage.session().await, &stage.session().await], "b", 1600);
         stage.until_second(59).await;
-        stage.master().set_cost(3 * MS / 2);
+        stage.master().set_cost(2 * MS / 3);
         sleep(MINUTE).await;
         crowd.assert_no_errors();
-        crowd.assert_ran(800, MINUTE);
+        crowd.assert_ran(1600, MINUTE);
     });
 }
 
