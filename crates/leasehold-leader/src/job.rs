@@ -160,8 +160,11 @@ impl Job {
     /// process starts the tick again.
     ///
     /// Each tick costs each process about seven round trips, and the one that runs it five more. Between ticks, it
-    /// reads the server's clock once a minute, and after each reconnection. In one session, 64 jobs call a master at a time,
-    /// or up to 256 if it is distant. So if thousands are due together, the last ones start seconds late.
+    /// reads the server's clock once a minute, and after each reconnection.
+    ///
+    /// Of a session's jobs on one runtime, 64 call a master at a time, or 256 if it is more than 10 ms away. So while
+    /// thousands are due together, any job can start seconds late, and its ticks in that time get one run together. Don't
+    /// block a task that runs many jobs, because their calls keep counting towards that limit.
     ///
     /// # Errors
     /// [`Closed`] if the session was drained or shut down. That drops the work, and then releases the lock. It never

@@ -6,7 +6,7 @@ use std::path::Path;
 use futures_util::FutureExt;
 use futures_util::future::select_all;
 use leasehold::{AcquireError, Job, Mutex, Schedule, Session};
-use leasehold_tests::scene::session;
+use leasehold_tests::scene::{TIMEOUT, session};
 use leasehold_tests::units::{MS, SECOND};
 use leasehold_tests::{Server, Worker, eventually};
 use tokio::join;
@@ -108,4 +108,25 @@ async fn run_that_the_shutdown_has_refused_is_repeated() {
         closed = job.run(async |tick| ticks.send(tick).unwrap()) => panic!("{closed:?}"),
         first = seen.recv() => assert!(first.unwrap().is_repeat()),
     }
+}
+
+#[test]
+fn jobs_of_a_resting_runtime_delay_no_others() {
+    let server = Server::start();
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let (resting, other) = (runtime(), runtime());
+    let session = other.block_on(session(&server.url()));
+    let job = |name: u32| Job::new(&session, name.to_string(), Schedule::every(SECOND)).unwrap();
+    let jobs = Vec::from_iter((1..300).map(job));
+    let mut begun = Vec::from_iter(jobs.iter().map(|job| Box::pin(job.run(async |_| ()))));
+    let begin = async { assert!(begun.iter_mut().all(|it| it.now_or_never().is_none())) };
+    resting.block_on(tokio::task::unconstrained(begin));
+
+    let (healthy, has_run) = (job(0), tokio::sync::Notify::new());
+    other.block_on(async {
+        tokio::select! {
+            ended = healthy.run(async |_| has_run.notify_one()) => panic!("{ended:?}"),
+            ran = tokio::time::timeout(TIMEOUT, has_run.notified()) => ran.unwrap(),
+        }
+    });
 }

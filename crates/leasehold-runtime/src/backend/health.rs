@@ -41,6 +41,7 @@ pub(crate) struct ServerHealth {
     /// Until when the server counts as [behind](Self::is_behind).
     behind_until: AtomicMoment,
     is_near: AtomicBool,
+    has_short_round_trip: AtomicBool,
     /// The latest transient error other than a timeout, and when it occurred.
     failure: Mutex<Option<(Moment, BackendError)>>,
     /// When the server last turned a call away with a [lockout](BackendError::is_lockout), and its error.
@@ -61,6 +62,7 @@ impl ServerHealth {
             is_foreign: false.into(),
             behind_until: AtomicMoment::new(Moment::FIRST),
             is_near: false.into(),
+            has_short_round_trip: false.into(),
             refuses: is_unknown.into(),
             failure: Mutex::default(),
             rejection: Mutex::default(),
@@ -116,6 +118,12 @@ impl ServerHealth {
         !self.is_near.load(Ordering::Relaxed)
     }
 
+    /// Whether any call has been answered within [`MAX_NEARBY_LATENCY`]. Unlike [`is_distant`](Self::is_distant), this is
+    /// known before the session's first burst.
+    pub(crate) fn has_short_round_trip(&self) -> bool {
+        self.has_short_round_trip.load(Ordering::Relaxed)
+    }
+
     /// The latest transient error, unless the server has answered since. Otherwise the calling runtime's failure to
     /// connect, if any, which answers on other connections must not hide.
     pub(crate) fn last_failure(&self) -> Option<BackendError> {
@@ -150,6 +158,13 @@ impl ServerHealth {
         self.is_near.fetch_or(at.since(asked) <= MAX_NEARBY_LATENCY, Ordering::Relaxed);
         if at.since(asked) > MAX_HEALTHY_LATENCY {
             self.behind_until.set(at.plus(MAX_HEALTHY_LATENCY));
+        }
+    }
+
+    /// Records the round trip of a successful call.
+    pub(super) fn note_round_trip(&self, asked: Moment, at: Moment) {
+        if !self.has_short_round_trip() && at.since(asked) <= MAX_NEARBY_LATENCY {
+            self.has_short_round_trip.store(true, Ordering::Relaxed);
         }
     }
 

@@ -2,8 +2,13 @@
 
 use std::sync::Arc;
 
+use tokio::runtime;
+
 use crate::backend::{Address, Topology};
 use crate::state::{CallLimits, CallPermit, Cleanup};
+
+/// Jobs keep their permits while their runtime is blocked. So each runtime has its own limits, like its own connections.
+type JobLimits = CallLimits<(Address, Option<runtime::Id>)>;
 
 /// One concurrency limit for each master and kind of call.
 pub(crate) struct CallPermits {
@@ -16,9 +21,9 @@ pub(crate) struct CallPermits {
     /// Limits the calls with which timed-out waiters leave their queues.
     leaves: CallLimits,
     /// Limits the periodic jobs that read or write their records.
-    jobs: CallLimits,
-    /// Limits how many of those may wait in `jobs` without holding their job's lock.
-    unlocked_jobs: CallLimits,
+    jobs: JobLimits,
+    /// Limits how many jobs without their lock may queue for `jobs`.
+    unlocked_jobs: JobLimits,
 }
 
 impl CallPermits {
@@ -49,8 +54,11 @@ impl CallPermits {
         if cleanup != Cleanup::Cancel {
             return self.releases.take(master).await;
         }
-        // Thousands of waiters give up when the server is slowest, and renewals wait behind their cancellations.
-        self.take_sparingly(&self.cancels, master).await
+        // Thousands of waiters give up when the server is slowest, and renewals wait behind their cancellations. So
+        // each takes four permits. Only a distant server that keeps up needs the full concurrency.
+        let server = self.topology.health(&master);
+        let count = if server.is_distant() && !server.is_behind() { 1 } else { 4 };
+        self.cancels.take_many(master, count).await
     }
 
     /// Waits until another waiter may ask to leave. Thousands may give up at once, and all other calls of their
@@ -59,29 +67,24 @@ impl CallPermits {
         self.leaves.take(self.topology.master_of(key)).await
     }
 
-    /// Waits until another periodic job may call the server of this key. Thousands may be due at once. With too many
-    /// at a time, the worker falls behind with their locks, and a grant expires before it is claimed.
+    /// Waits until another periodic job may call the server of this key. Thousands may be due at once.
     ///
     /// A job that holds its lock overtakes most others. While it waits, every other process keeps checking that lock, and a
     /// crash would repeat a run that has already ended.
     pub(crate) async fn for_job(&self, key: &[u8], holds_lock: bool) -> [CallPermit; 2] {
         let master = self.topology.master_of(key);
+        // With the full concurrency, a busy worker claims the grants of their locks too late. Only a distant server needs it.
+        let count = if self.topology.health(&master).has_short_round_trip() { 4 } else { 1 };
+        let caller = (master, runtime::Handle::try_current().ok().map(|it| it.id()));
         let place = match holds_lock {
             true => None,
-            false => self.take_sparingly(&self.unlocked_jobs, master.clone()).await,
+            false => self.unlocked_jobs.take_many(caller.clone(), count).await,
         };
-        [place, self.take_sparingly(&self.jobs, master).await]
+        [place, self.jobs.take_many(caller, count).await]
     }
 
     /// Whether another cancellation at the server of this key would have to wait for a permit.
     pub(crate) fn cancels_wait(&self, key: &[u8]) -> bool {
         self.cancels.is_exhausted(&self.topology.master_of(key))
-    }
-
-    /// Allows a quarter of the usual concurrency. Only a distant server that keeps up needs all of it.
-    async fn take_sparingly(&self, limits: &CallLimits, master: Address) -> CallPermit {
-        let server = self.topology.health(&master);
-        let count = if server.is_distant() && !server.is_behind() { 1 } else { 4 };
-        limits.take_many(master, count).await
     }
 }
