@@ -213,7 +213,6 @@ impl Router {
 
     /// Sends a [`command`](Self::command) of a lookup, which has only a connect timeout for connecting and the reply.
     async fn query(&self, server: &Address, words: &[&[u8]]) -> Result<Reply, Failure> {
-        self.connect_ahead(server).await?;
         let reply = timeout(self.timeouts.connect, self.command(server, words)).await;
         reply.unwrap_or_else(|_| {
             let endpoint = self.topology.connection_info(server).ok_or_else(unknown_master)?;
@@ -228,13 +227,10 @@ impl Router {
         endpoint.is_some_and(|it| it.connect_timeout(self.timeouts.connect) >= EXTENDED_TIMEOUT)
     }
 
-    /// Waits for a slow handshake if the session has failed to open. A command would time out sooner, and the session would
-    /// then discard the connection. An open session keeps it for the next command.
-    async fn connect_ahead(&self, server: &Address) -> Result<(), Failure> {
-        if self.topology.opening.error().is_some() && self.awaits_slow_handshakes(server) {
-            Box::pin(self.at(server, |node| async move { node.connect().await })).await?;
-        }
-        Ok(())
+    /// The same for any server that this router has begun to connect to.
+    pub(crate) fn awaits_any_slow_handshake(&self) -> bool {
+        let servers = Vec::from_iter(self.nodes.lock().keys().cloned());
+        servers.iter().any(|server| self.awaits_slow_handshakes(server))
     }
 
     /// Publishes a message, and returns how many subscribers have received it from this server. Takes one round trip.
@@ -258,7 +254,6 @@ impl Router {
         channel: &[u8],
         receive: impl Fn(SubscriptionEvent) + Send + Sync + 'static,
     ) -> Result<Subscription, Failure> {
-        self.connect_ahead(server).await?;
         let receive: Receive = Arc::new(receive);
         let open = |_| {
             let info = self.topology.connection_info(server);
@@ -404,9 +399,14 @@ impl Router {
             return Ok(node.clone());
         }
         let info = self.topology.connection_info(server).ok_or_else(unknown_master)?;
-        // Close the connections to servers that are no longer masters or sentinels.
+        // Close the connections to servers that are no longer masters or sentinels. A session that is not open may know no
+        // master yet, and needs its slow handshakes for the next attempt.
         let masters = self.topology.masters();
-        nodes.retain(|server, _| masters.contains(server) || self.topology.is_sentinel(server));
+        nodes.retain(|server, _| {
+            masters.contains(server)
+                || self.topology.is_sentinel(server)
+                || (!self.topology.opening.is_open() && self.awaits_slow_handshakes(server))
+        });
         let health = self.topology.health(server);
         let node = Arc::new(Node::new(info, health, None, self.timeouts, may_mix));
         nodes.insert(server.clone(), (node.clone(), may_mix));

@@ -68,7 +68,7 @@ impl Series {
     }
 }
 
-/// Whether a name has kept none of its addresses.
+/// Whether a name has a new address.
 pub(super) fn has_moved(before: &[SocketAddr], after: &[SocketAddr]) -> bool {
-    before != after && !before.iter().any(|address| after.contains(address))
+    after.iter().any(|address| !before.contains(address))
 }

@@ -19,8 +19,8 @@ pub(super) fn unusable_setting(error: &RedisError) -> Option<String> {
     ];
     if has_unreadable_root(error) {
         return Some(format!(
-            "the system's root certificates cannot be loaded ({error}); repair that file, or set SSL_CERT_FILE to a \
-             readable one and unset SSL_CERT_DIR"
+            "the system's root certificates cannot be loaded ({error}); repair them, or set SSL_CERT_FILE to a \
+             readable file and unset SSL_CERT_DIR"
         ));
     }
     let text = (error.kind() == ErrorKind::InvalidClientConfig).then(|| error.to_string())?;

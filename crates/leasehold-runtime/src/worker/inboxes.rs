@@ -13,9 +13,10 @@ use tokio::task::AbortHandle;
 use super::grants::Grants;
 use super::inbox::{self, Inbox};
 use super::{JoinSet, outages, replacement};
-use crate::backend::Address;
+use crate::backend::{Address, Failure};
 use crate::clock::{Backoff, now, sleep_until};
 use crate::error::ConnectError;
+use crate::handle::Core;
 
 /// The masters are looked up at most this often, however many signs of a change there are.
 const MIN_LOOKUP_INTERVAL: Duration = Duration::from_millis(100);
@@ -34,7 +35,13 @@ pub(super) type Opened = Vec<(Address, Option<Inbox>)>;
 pub(super) async fn open(grants: &Grants) -> Result<Opened, ConnectError> {
     let servers = grants.core.background.masters().await;
     let servers = servers.map_err(|failure| ConnectError::Connect(failure.error))?;
-    let results = join_all(servers.iter().map(|server| inbox::open(grants, server))).await;
+    let results = tokio::select! {
+        biased;
+        results = join_all(servers.iter().map(|server| inbox::open(grants, server))) => results,
+        () = Box::pin(until_failover(&grants.core, &servers)), if grants.core.topology.opening.error().is_some() => {
+            return Err(inbox::refusal(Failure::connecting_timed_out()));
+        }
+    };
     let is_any_up = results.iter().any(Result::is_ok);
     let mut opened = Vec::new();
     let mut results: Vec<_> = servers.into_iter().zip(results).collect();
@@ -49,6 +56,19 @@ pub(super) async fn open(grants: &Grants) -> Result<Opened, ConnectError> {
         }
     }
     Ok(opened)
+}
+
+/// Resolves if a master is replaced during a slow TLS handshake. Nothing else looks the masters up until the session is open.
+async fn until_failover(core: &Core, servers: &[Address]) {
+    loop {
+        sleep_until(now().plus(MAX_LOOKUP_INTERVAL)).await;
+        if servers.iter().any(|server| core.background.awaits_slow_handshakes(server))
+            && let Ok(current) = core.background.masters().await
+            && servers.iter().any(|server| !current.contains(server))
+        {
+            return;
+        }
+    }
 }
 
 pub(super) struct Inboxes {

@@ -17,6 +17,10 @@ use crate::ops::check_fitness;
 /// Sentinels are busiest while their master is down. So a session that cannot open keeps its connections to them this long.
 const SENTINEL_RECONNECT_INTERVAL: Duration = Duration::from_secs(5);
 
+/// A slow TLS handshake can outlast an attempt to open. While that may be why attempts time out, the session starts over only
+/// this often.
+const SLOW_RECONNECT_INTERVAL: Duration = Duration::from_secs(30);
+
 /// How a session is opened.
 pub(crate) enum Start {
     /// The caller waits for the outcome.
@@ -68,10 +72,14 @@ async fn keep_trying(grants: &Grants, has_commands: bool) -> Opened {
             Ok(opened) => return opened,
             Err(error) => report(core, &error),
         }
-        start_over(core);
-        if connected.plus(SENTINEL_RECONNECT_INTERVAL).passed() {
-            core.background.disconnect_all();
-            connected = now();
+        let is_slow = core.topology.opening.error().is_some_and(|error| error.is_timeout())
+            && core.background.awaits_any_slow_handshake();
+        if !is_slow || connected.plus(SLOW_RECONNECT_INTERVAL).passed() {
+            start_over(core);
+            if connected.plus(SENTINEL_RECONNECT_INTERVAL).passed() {
+                core.background.disconnect_all();
+                connected = now();
+            }
         }
         sleep_until(next).await;
     }

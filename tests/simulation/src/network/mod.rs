@@ -26,7 +26,8 @@ pub struct Network {
     delays: Shared<Delays>,
     /// Processes that are far away from all servers, and the time that each of their packets takes.
     distances: Shared<BTreeMap<String, Duration>>,
-    handshake_time: Shared<Duration>,
+    /// By host.
+    handshake_times: Shared<BTreeMap<String, Duration>>,
     /// The number of attempts to connect so far. It tells connections apart in the log.
     attempts: Shared<u64>,
     log: Log,
@@ -70,7 +71,7 @@ impl Network {
             names: Shared::default(),
             delays: Shared::new(delays),
             distances: Shared::default(),
-            handshake_time: Shared::default(),
+            handshake_times: Shared::default(),
             attempts: Shared::default(),
             log: log.clone(),
         }
@@ -135,9 +136,9 @@ impl Network {
         self.delays.lock().latency = round_trip / 2;
     }
 
-    /// From now on, each new connection is silent for this long.
-    pub fn set_handshake_time(&self, time: Duration) {
-        *self.handshake_time.lock() = time;
+    /// From now on, each new connection to this server is silent for this long.
+    pub fn set_handshake_time(&self, server: &Server, time: Duration) {
+        self.handshake_times.lock().insert(server.host(), time);
     }
 
     /// Each packet on a new connection of this process takes this much longer. That is no fault, so it never heals.
@@ -159,7 +160,8 @@ impl Network {
             to_server: to_server.clone(),
             to_process: to_process.clone(),
         };
-        link.silence_until(Instant::now() + *self.handshake_time.lock());
+        let handshake_time = self.handshake_times.lock().get(host).copied().unwrap_or_default();
+        link.silence_until(Instant::now() + handshake_time);
         server.accept(link, Connection::new(to_server.clone(), to_process.clone()))?;
         Ok(Connection::new(to_process, to_server))
     }

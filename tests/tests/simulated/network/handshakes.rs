@@ -126,18 +126,36 @@ fn patience_ends_when_the_name_moves() {
     });
 }
 
+fn through_sentinels() -> SessionBuilder {
+    let sentinels = (1..=3).map(|number| format!("rediss://sentinel-{number}/"));
+    Session::sentinel_builder(sentinels, "rediss://primary/").unwrap()
+}
+
+/// The session has to follow within a second.
+async fn fail_over(group: &Replicated) {
+    group.promote();
+    group.sentinels().iter().for_each(|sentinel| group.inform(sentinel));
+    within(SECOND, || has_inbox(&group.primary())).await;
+}
+
 #[test]
 fn patience_delays_no_sentinel_failover() {
     play(async |network| {
         let group = Replicated::start(network, 1, 3, 3);
-        let sentinels = (1..=3).map(|number| format!("rediss://sentinel-{number}/"));
-        let builder = Session::sentinel_builder(sentinels, "rediss://primary/").unwrap();
-        let (session, _) = open(builder).await;
+        let (session, _) = open(through_sentinels()).await;
         long_outage(&group.primary()).await;
-        group.promote();
-        group.sentinels().iter().for_each(|sentinel| group.inform(sentinel));
-        within(SECOND, || has_inbox(&group.primary())).await;
+        fail_over(&group).await;
         use_lock(&session).await.unwrap();
+    });
+}
+
+#[test]
+fn lazy_session_follows_a_failover_despite_patience() {
+    play(async |network| {
+        let group = Replicated::start(network, 1, 3, 3);
+        let _session = through_sentinels().connect_lazy().unwrap();
+        long_outage(&group.primary()).await;
+        fail_over(&group).await;
     });
 }
 
@@ -166,12 +184,15 @@ fn patience_spares_other_masters_and_successors() {
 fn lazy_sessions_open_despite_slow_handshakes() {
     play(async |network| {
         let (cluster, builder) = cluster(network);
-        let servers = [cluster.nodes(), &[network.add_server("server", 1)]].concat();
-        network.set_handshake_time(4 * SECOND);
-        let sessions = [builder, encrypted()].map(|it| it.connect_lazy().unwrap());
+        let others =
+            [network.add_server("server", 1), Replicated::start(network, 1, 3, 3).primary()];
+        let servers = [&cluster.nodes()[..3], &others].concat();
+        servers.iter().for_each(|server| network.set_handshake_time(server, 4 * SECOND));
+        let sessions =
+            [builder, encrypted(), through_sentinels()].map(|it| it.connect_lazy().unwrap());
         sleep(MINUTE).await;
-        assert_eq!(servers.iter().filter(|it| has_inbox(it)).count(), 4);
-        network.set_handshake_time(Duration::ZERO);
+        assert_eq!(Vec::from_iter(servers.iter().map(has_inbox)), [true; 5]);
+        servers.iter().for_each(|server| network.set_handshake_time(server, Duration::ZERO));
         for session in sessions {
             use_lock(&session).await.unwrap();
         }
