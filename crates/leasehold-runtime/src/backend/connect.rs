@@ -1,6 +1,5 @@
 //! Opens connections for calls and subscriptions, and turns a failure to connect into an error that names its cause.
 
-use std::io::ErrorKind::TimedOut;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -17,7 +16,7 @@ use super::address::Address;
 use super::endpoint::{Endpoint, is_encrypted};
 use super::failure::Failure;
 use super::resolver::{Resolved, lookup_timed_out};
-use super::slow_handshakes::has_moved;
+use super::slow_handshakes::{EXTENDED_TIMEOUT, has_moved};
 use super::{diagnosis, tls};
 use crate::clock::{Moment, now, sleep_until};
 use crate::error::{BackendError, BackendErrorKind};
@@ -155,12 +154,14 @@ async fn resolve(server: &Endpoint, within: Duration) -> Result<(Resolved, Durat
     Ok((resolved, server.connect_timeout(end.left())))
 }
 
-/// Resolves if the server's name leads elsewhere after `due`, so that an extended handshake does not delay a failover.
+/// Resolves if a new address ends the extension after `due`, so that an extended handshake does not delay a failover.
 async fn until_moved(server: &Endpoint, resolved: &Resolved, due: Moment) {
     loop {
         sleep_until(due.max(now()).plus(LOOKUP_INTERVAL)).await;
-        let current = server.resolver.resolve(server.info.addr(), LOOKUP_INTERVAL).await;
-        if current.is_ok_and(|it| has_moved(&resolved.addresses, &it.addresses)) {
+        if let Ok((current, within)) = resolve(server, LOOKUP_INTERVAL).await
+            && has_moved(&resolved.addresses, &current.addresses)
+            && within < EXTENDED_TIMEOUT
+        {
             return;
         }
     }
@@ -199,7 +200,7 @@ async fn explained<C>(
         biased;
         connected = connecting => connected,
         never = early_diagnosis => never,
-        () = until_moved(endpoint, resolved, due) => Err(std::io::Error::from(TimedOut).into()),
+        () = until_moved(endpoint, resolved, due) => return Err(Failure::connecting_timed_out()),
     };
     if let Some(slow) = &endpoint.slow_handshakes {
         if due.passed() {

@@ -20,14 +20,18 @@ pub(super) const EXTENDED_TIMEOUT: Duration = Duration::from_secs(10);
 /// A series ends after this long without a slow handshake.
 const FORGET_AFTER: Duration = Duration::from_secs(20);
 
+/// A series that has seen this many addresses forgets them.
+const MAX_ADDRESSES: usize = 256;
+
 /// A session's current series of slow handshakes with each server.
 #[derive(Default)]
 pub(super) struct SlowHandshakes(Mutex<HashMap<Address, Series>>);
 
 /// Consecutive handshakes that have exceeded the connect timeout.
 struct Series {
-    /// Where the server's name led when the series began.
+    /// Where the server's name has led. Each new address ends the series only once, because a name may rotate through a pool.
     addresses: Vec<SocketAddr>,
+    /// [`Moment::NEVER`] if the series has yet to begin, or to begin again.
     first: Moment,
     last: Moment,
 }
@@ -44,10 +48,11 @@ impl SlowHandshakes {
     pub(super) fn record(&self, server: Address, addresses: &[SocketAddr], is_listening: bool) {
         let mut all = self.0.lock();
         all.retain(|_, series| series.is_current());
-        if let Some(series) = all.get_mut(&server) {
-            series.last = now();
-        } else if is_listening {
-            all.insert(server, Series { addresses: addresses.into(), first: now(), last: now() });
+        let new = || Series { addresses: addresses.into(), first: Moment::NEVER, last: now() };
+        let series = all.entry(server).or_insert_with(new);
+        series.last = now();
+        if is_listening {
+            series.first = series.first.min(series.last);
         }
     }
 
@@ -58,7 +63,14 @@ impl SlowHandshakes {
 
     /// Ends the series if the server's name now leads elsewhere.
     pub(super) fn end_if_moved(&self, server: &Address, addresses: &[SocketAddr]) {
-        self.0.lock().retain(|it, series| it != server || !has_moved(&series.addresses, addresses));
+        let mut all = self.0.lock();
+        if let Some(series) = all.get_mut(server).filter(|it| has_moved(&it.addresses, addresses)) {
+            if series.addresses.len() >= MAX_ADDRESSES {
+                series.addresses.clear();
+            }
+            series.addresses.extend(addresses);
+            series.first = Moment::NEVER;
+        }
     }
 }
 

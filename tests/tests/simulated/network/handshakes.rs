@@ -126,6 +126,28 @@ fn patience_ends_when_the_name_moves() {
     });
 }
 
+#[test]
+fn rotating_addresses_get_patience_too() {
+    play(async |network| {
+        let server = network.add_server(&OLD.to_string(), 1);
+        network.point(&NEW.to_string(), &server);
+        network.set_name("server", Some(OLD), MS);
+        let _session = open(encrypted()).await;
+        hang(&server, HOUR);
+        let rotate = async {
+            for address in [OLD, NEW].repeat(15) {
+                network.set_name("server", Some(address), MS);
+                sleep(3 * SECOND).await;
+            }
+        };
+        let observe = async {
+            sleep(30 * SECOND).await;
+            assert_patient(&server).await;
+        };
+        tokio::join!(rotate, observe);
+    });
+}
+
 fn through_sentinels() -> SessionBuilder {
     let sentinels = (1..=3).map(|number| format!("rediss://sentinel-{number}/"));
     Session::sentinel_builder(sentinels, "rediss://primary/").unwrap()
