@@ -57,5 +57,7 @@ fn capacity(info: &str) -> Option<u64> {
     let overhead: u64 = NOT_EVICTABLE.into_iter().filter_map(number).sum();
     // The repair's writes and the evictions themselves make the replication backlog grow, so its full size counts.
     let backlog = number("repl_backlog_size").filter(|_| number("repl_backlog_active") == Some(1));
-    Some(limit.saturating_sub(overhead + backlog.unwrap_or(0)))
+    Some(
+        limit.saturating_sub(overhead + backlog.or(number("mem_replication_backlog")).unwrap_or(0)),
+    )
 }
