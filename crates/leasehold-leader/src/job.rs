@@ -162,7 +162,7 @@ impl Job {
     /// Each tick costs each process about seven round trips, and the one that runs it five more. Between ticks, it
     /// reads the server's clock once a minute, and after each reconnection.
     ///
-    /// Of a session's jobs on one runtime, 64 call a master at a time, or 256 if it is more than 10 ms away. So while
+    /// Of a session's jobs on one runtime, 64 call a master at a time, or 256 if it never replies within 10 ms. So while
     /// thousands are due together, any job can start seconds late, and its ticks in that time get one run together. Don't
     /// block a task that runs many jobs, because their calls keep counting towards that limit.
     ///
