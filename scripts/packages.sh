@@ -1,4 +1,4 @@
-# Unpacks servers into a private cache, without root and without changes to the system. Source this file, do not run it.
+# Unpacks servers and toolchains into a private cache, without root and without changes to the system. Source this file, do not run it.
 # shellcheck shell=bash
 
 # is_server FILE [VERSION]: whether FILE is a server whose version begins with VERSION.
@@ -73,4 +73,21 @@ library_folders() {
     printf '%s:' "$PWD"/usr/lib/*/ "$PWD"/lib/*/
   )
   echo "${folders%:}"
+}
+
+# use_rust VERSION PACKAGE…: puts that toolchain first on PATH.
+use_rust() {
+  local version=$1 folder said
+  folder=$(cache_folder)/rust-$version
+  if [[ ! -e $folder/complete ]]; then
+    have micromamba || fail 69 "skipped: micromamba is missing"
+    print_message "downloading Rust $version into $folder (only the first time)"
+    rm -rf "$folder"
+    said=$(micromamba create --yes --prefix "$folder" --override-channels --channel conda-forge "rust=$version" "${@:2}" 2>&1) ||
+      fail 69 "skipped: cannot get Rust $version from conda-forge: $(tail -n 4 <<<"$said")"
+    touch "$folder/complete"
+  fi
+  PATH=$folder/bin:$PATH
+  export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-target}/rust-$version CARGO_INCREMENTAL=0
+  rustc --version
 }
