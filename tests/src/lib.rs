@@ -26,6 +26,7 @@
 pub mod acl;
 mod clock_shim;
 pub mod fake;
+mod file_limit;
 pub mod history;
 pub mod job_queue;
 pub mod observe;

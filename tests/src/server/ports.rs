@@ -17,6 +17,7 @@ const MAX_RESERVED_BLOCKS: usize = 40;
 /// A free port of 127.0.0.1.
 pub fn free_port() -> u16 {
     static RESERVED: Mutex<VecDeque<Block>> = Mutex::new(VecDeque::new());
+    crate::file_limit::raise(); // Every test with a server comes here first.
     let mut blocks = RESERVED.lock().expect("no panic inside");
     let is_free = |port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
     loop {

@@ -4,6 +4,7 @@
 //! what only newer ones have.
 
 use std::path::Path;
+use std::process::Command;
 
 use super::{run, script, write_program};
 
@@ -29,6 +30,9 @@ fn readme_scripts_keep_to_old_bash_and_bsd_tools() {
             assert_eq!(found, None, "scripts/{name}: {line}");
             let has_timeout = line.contains("read ") && line.contains(" -t ");
             assert!(!has_timeout, "bash 3.2 takes this timeout for the end: {line}");
+            let has_braces = line.replace("${", "").contains('{');
+            let is_local_array = line.starts_with("local ") && line.contains("=(");
+            assert!(!(is_local_array && has_braces), "bash 3.2 misreads these braces: {line}");
         }
     }
 }
@@ -59,4 +63,19 @@ fn readme_scripts_run_with_a_stand_in_for_cargo() {
         assert_eq!(text.matches(line).count(), 4, "{text}");
     }
     assert!(text.ends_with("4 passed, 0 failed"), "{text}");
+}
+
+/// Runs a scenario of this suite in another process, under this `ulimit`.
+fn scenario_under(limit: &str) -> (String, Option<i32>) {
+    let script =
+        format!("ulimit {limit} && \"$0\" --test-threads=2 waiters_acquire_in_order_of_arrival");
+    run(Command::new("sh").args(["-c", &script]).arg(std::env::current_exe().expect("a path")))
+}
+
+#[test]
+fn helpers_raise_the_file_limit_or_name_it() {
+    let (text, status) = scenario_under("-Sn 64");
+    assert!(status == Some(0) && text.contains("1 passed"), "{text}");
+    let (text, status) = scenario_under("-n 64");
+    assert!(status != Some(0) && text.contains("the hard limit is 64"), "{text}");
 }
