@@ -29,6 +29,7 @@
 //! # Deploy
 //!
 //! * [Server checklist](operations): persistence, sharing with a cache, permissions
+//! * [Large fleets](fleets): connections, TLS, thousands of periodic jobs
 //! * [A server for job queues](queue_servers): restarts, failovers, memory
 //! * [A queue over a whole cluster](queue_partitions): partitions, and changing their count
 //! * [Moving a job queue](queue_moves): resharding, stranded jobs, another server
@@ -61,6 +62,7 @@ macro_rules! pages {
         /// [command_line]: command_line
         /// [concepts]: concepts
         /// [errors]: errors
+        /// [fleets]: fleets
         /// [health]: health
         /// [hosted]: hosted
         /// [hot_keys]: hot_keys
@@ -214,6 +216,7 @@ pages! {
     migration
 
     operations
+    fleets
     queue_servers
     tls
     topologies
