@@ -18,23 +18,23 @@ const BYTES_PER_YIELD: usize = 2 * 1024 * 1024;
 /// load that they can carry.
 const PUSHES_PER_YIELD: usize = 256;
 
-/// The session's thread sends the pushes that wait for replicas. They don't time out while this runtime rests, and
-/// callers can send far more of them directly in a round. So the task sends this many times as much before it yields.
-const REPLICAS_FACTOR: usize = 8;
+/// The session's thread sends the pushes that wait for replicas. They don't time out while this runtime rests, and callers
+/// can make far more of them in a round.
+const CONFIRMED_PUSHES_PER_YIELD: usize = 2048;
 
 pub(super) fn spawn(line: LineReceiver, has_replicas: bool) {
-    let weight_per_yield = BYTES_PER_YIELD * if has_replicas { REPLICAS_FACTOR } else { 1 };
+    let pushes_per_yield = if has_replicas { CONFIRMED_PUSHES_PER_YIELD } else { PUSHES_PER_YIELD };
     // It yields by itself. A task that tokio's budget has suspended would stall if a caller then blocked the thread.
-    spawn_for_others(unconstrained(run(line, weight_per_yield)));
+    spawn_for_others(unconstrained(run(line, pushes_per_yield)));
 }
 
-async fn run(mut line: LineReceiver, weight_per_yield: usize) {
+async fn run(mut line: LineReceiver, pushes_per_yield: usize) {
     let mut in_flight = FuturesUnordered::new();
     let mut weight = 0;
     while let Some(step) = line.next_step(in_flight.is_empty()) {
         match step {
             LineStep::Send(push, permit) => {
-                weight += push.bytes.max(BYTES_PER_YIELD / PUSHES_PER_YIELD);
+                weight += push.bytes.max(BYTES_PER_YIELD / pushes_per_yield);
                 in_flight.extend((push.dispatch)(Ok(permit)));
                 // If callers keep giving up, there is always room and more to send.
                 poll_immediate(in_flight.next()).await;
@@ -50,7 +50,7 @@ async fn run(mut line: LineReceiver, weight_per_yield: usize) {
                 _ = timeout(longest, woken) => {}
             },
         }
-        if weight >= weight_per_yield {
+        if weight >= BYTES_PER_YIELD {
             weight = 0;
             yield_to_ready_tasks().await;
         }
