@@ -7,7 +7,7 @@ local now_us = clock[1] * 1000000 + clock[2]
 local now_ms = math.floor(now_us / 1000)
 local function text(number) return string.format('%d', number) end
 local now_text = text(now_us)
--- On Windows and on 32-bit servers, %d has only 32 bits. So outside of `text`, it is for codes, counts and lengths only.
+-- On Windows and on 32-bit servers, %d has only 32 bits. So outside of `text`, it is only for numbers that stay small.
 if #now_text < 12 then
   text = function(number) return string.format('%.0f', number + 0) end -- adding zero turns -0 into 0
   now_text = text(now_us)
