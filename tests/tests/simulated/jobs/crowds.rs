@@ -105,16 +105,16 @@ fn jobs_run_once_on_a_slow_server() {
     });
 }
 
-/// A single job needs seven round trips.
+/// A single job needs seven round trips. Even without permits, the first tick of a hundred needs up to ten.
 #[test]
 fn hundred_distant_jobs_start_promptly() {
-    for round_trip in [50 * MS, 300 * MS] {
+    for (round_trip, within) in [(50 * MS, 7 * 50 * MS + 500 * MS), (300 * MS, 10 * 300 * MS)] {
         play(async move |stage| {
             stage.network.set_round_trip(round_trip);
             let crowd = stage.start(&[&stage.session().await], "b", 100);
             stage.until_second(59).await;
             sleep(10 * SECOND).await;
-            crowd.assert_ran(100, 7 * round_trip + 500 * MS);
+            crowd.assert_ran(100, within);
         });
     }
 }
