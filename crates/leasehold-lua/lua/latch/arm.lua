@@ -22,7 +22,7 @@ local armed_as = redis.call('ZSCORE', ids, call_id)
 if armed_as or state() < RESET then
   -- A write that usually changes nothing: a replica answers READONLY instead of an old state. It does not come first,
   -- because after it Redis refuses no write at maxmemory.
-  redis.call('ZREMRANGEBYRANK', ids, 0, -1000001)
+  redis.call('ZREMRANGEBYRANK', ids, '0', '-1000001')
   if armed_as then return { 1, text(tonumber(armed_as)) } end
   return { 0, text(generation) }
 end

@@ -29,7 +29,7 @@ end
 
 -- A write that usually changes nothing. It makes a replica answer READONLY, and after it Redis refuses no write of this
 -- script for lack of memory. It also limits the size of the zset.
-redis.call('ZREMRANGEBYRANK', ids, 0, -1000001)
+redis.call('ZREMRANGEBYRANK', ids, '0', '-1000001')
 read_latch()
 local now_is = state()
 if now_is == UNARMED then return reply({ 3 }) end

@@ -17,7 +17,7 @@ local keeps = ARGV[1]
 --#include latch
 
 -- Removes nothing in practice. But because this is a write, a replica replies READONLY instead of an old state.
-redis.call('ZREMRANGEBYRANK', ids, 0, -1000001)
+redis.call('ZREMRANGEBYRANK', ids, '0', '-1000001')
 read_latch()
 local now_is = state()
 if now_is == RESET then return { 2, text(generation), 0, 0, outcomes() } end

@@ -19,7 +19,7 @@ local meant = ARGV[1]
 --#include notify_latch
 
 -- A write that changes nothing: see count_down.
-redis.call('ZREMRANGEBYRANK', ids, 0, -1000001)
+redis.call('ZREMRANGEBYRANK', ids, '0', '-1000001')
 read_latch()
 local now_is = state()
 if now_is == UNARMED or text(generation) ~= meant then return { 0, 0 } end

@@ -67,10 +67,7 @@ end
 -- Removes ids of earlier generations, at most MOST_SWEPT in each call (I18), once no copy of their calls can arrive any
 -- more. Ignores errors, because the caller has already made its change.
 local function sweep()
-  local found = redis.pcall('ZRANGE', ids, 0, MOST_SWEPT - 1, 'WITHSCORES')
-  local before, old = math.min(generation, now_us - KEPT_MS * 1000), 0
-  for i = 2, #found, 2 do
-    if tonumber(found[i]) < before then old = old + 1 end
-  end
+  local before = math.min(generation, now_us - KEPT_MS * 1000)
+  local old = #redis.pcall('ZRANGE', ids, '-inf', text(before - 1), 'BYSCORE', 'LIMIT', '0', text(MOST_SWEPT))
   if old > 0 then redis.pcall('ZREMRANGEBYRANK', ids, 0, old - 1) end
 end
