@@ -227,10 +227,13 @@ async fn use_latch(latch: &Latch) -> Refusals {
 async fn use_several(session: &Session) -> Refusals {
     let mut refusals = Refusals::new();
     let lock = |kind: &Kind| kind.lock(session, format!("several {kind:?}"), options());
-    let all = Kind::ALL.iter().map(lock);
-    let acquired = MultiLock::all(all).acquire_within(Duration::ZERO).await;
-    if let Some(guard) = acquired.or_record("acquire several", &mut refusals) {
-        guard.release().await.or_record("release", &mut refusals);
+    let mutex = |name| Kind::Mutex.lock(session, format!("several mutexes {name}"), options());
+    // Mutexes alone take the script's fast path.
+    for all in [MultiLock::all(Kind::ALL.iter().map(lock)), MultiLock::all(["a", "b"].map(mutex))] {
+        let acquired = all.acquire_within(Duration::ZERO).await;
+        if let Some(guard) = acquired.or_record("acquire several", &mut refusals) {
+            guard.release().await.or_record("release", &mut refusals);
+        }
     }
     refusals
 }

@@ -363,5 +363,5 @@ fn large_multi_lock_needs_few_commands() {
     };
     let call = multi::acquire(&(0..64).map(element).collect::<Vec<_>>(), TERMS);
     let costs = meter.costs(vec![("take 64 locks", call)]);
-    assert!(costs[0].1.commands < 64 * 12, "{costs:?}");
+    assert!(costs[0].1.commands < 64 * 5, "{costs:?}");
 }

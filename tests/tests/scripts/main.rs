@@ -18,6 +18,7 @@ mod job_queue;
 mod lua54;
 mod marker;
 mod mistakes;
+mod multi;
 mod narrow;
 mod real;
 mod records;

@@ -18,6 +18,52 @@ local terms, elements = ARGV[1], ARGV
 
 --#include codes
 --#include clock
+--#include token
+
+local FIRST_WORD, WORDS_PER_ELEMENT, KEYS_PER_MUTEX = 2, 6, 5
+
+-- The usual case: all are mutexes or fair locks that nobody holds or waits for.
+local function are_free_mutexes()
+  for at = FIRST_WORD, #elements, WORDS_PER_ELEMENT do
+    local kind = elements[at]
+    if kind ~= 'mutex' and kind ~= 'fair' then return false end
+  end
+  local in_use, count = {}, 0
+  for at = 1, #keys, KEYS_PER_MUTEX do
+    local holds, queue = keys[at], keys[at + 1]
+    in_use[count + 1], in_use[count + 2], count = holds, queue, count + 2
+  end
+  return count > 0 and redis.call('EXISTS', unpack(in_use)) == 0
+end
+
+-- Returns nil if one of them may have been cancelled.
+local function take_free_mutexes()
+  local members, next_key = {}, 1
+  for at = FIRST_WORD, #elements, WORDS_PER_ELEMENT do
+    local _, id, owner, note, lease = unpack(elements, at, at + WORDS_PER_ELEMENT - 1)
+    local holds, _, gone, token = unpack(keys, next_key, next_key + KEYS_PER_MUTEX - 1)
+    if redis.call('ZSCORE', gone, id) then return nil end
+    members[#members + 1] = { id = id, owner = owner, note = note, lease_ms = lease + 0, holds = holds, token = token }
+    next_key = next_key + KEYS_PER_MUTEX
+  end
+  local floor, fence_ms = string.match(terms, '^(%d+) (%d+)')
+  floor = floor + 0
+  -- I16: `mint` can fail, so all tokens come before the first hold.
+  for _, member in ipairs(members) do member.minted = mint(member.token, member.id, floor, fence_ms) end
+  local reply = { TAKEN, now_text }
+  for _, member in ipairs(members) do
+    local ends = text(now_ms + member.lease_ms)
+    local entry = ends .. '|' .. since_text .. '|' .. member.note
+    redis.call('HSET', member.holds, member.id, entry, 'owner', member.owner, 'token', member.minted)
+    redis.call('PEXPIREAT', member.holds, ends)
+    reply[#reply + 1], reply[#reply + 2], reply[#reply + 3] = member.minted, member.lease_ms, 0
+  end
+  return reply
+end
+
+local all_taken = are_free_mutexes() and take_free_mutexes()
+if all_taken then return all_taken end
+
 --#include terms
 --#include marks
 --#include mutex
@@ -28,8 +74,8 @@ local KINDS = { mutex = Mutex, fair = Mutex, quorum = Mutex, rwlock = RwLock, se
 
 local parts, next_key = {}, 1
 terms = read_terms(terms)
-for at = 2, #elements, 6 do
-  local name, id, owner, note, lease_ms, limit = unpack(elements, at, at + 5)
+for at = FIRST_WORD, #elements, WORDS_PER_ELEMENT do
+  local name, id, owner, note, lease_ms, limit = unpack(elements, at, at + WORDS_PER_ELEMENT - 1)
   local kind = KINDS[name]
   local lock = kind.open(terms, unpack(keys, next_key, next_key + kind.key_count - 1))
   next_key = next_key + kind.key_count
