@@ -11,8 +11,18 @@ use crate::server::View;
 /// The name of the lock that all clients use.
 pub(crate) const LOCK: &str = LOCKS[0];
 
-/// The names of the locks that a multi-lock can combine.
+/// Every multi-lock has at least two of these members.
 pub(crate) const LOCKS: [&str; 3] = ["lock", "second lock", "third lock"];
+
+/// The members that a multi-lock may also have. They sort before, between and after the others.
+pub(crate) const FURTHER_LOCKS: [&str; 13] =
+    ["a", "b", "c", "d", "m", "n", "o", "p", "u", "v", "w", "x", "y"];
+
+/// The names of all locks that the clients of this primitive share.
+pub(crate) fn shared_locks(primitive: Primitive) -> impl Iterator<Item = &'static str> {
+    let count = if primitive == Primitive::MultiLock { usize::MAX } else { 1 };
+    LOCKS.into_iter().chain(FURTHER_LOCKS).take(count)
+}
 
 /// The id that stands in for waiters that the server has lost. It belongs to no client.
 const STAND_IN: &str = "absent|86400000|w|";
@@ -103,7 +113,7 @@ impl LockState {
             return Self::read_one(primitive, LOCK, data, time);
         }
         let mut all = Self { has_parts: true, now_ms: time.as_millis(), ..Self::default() };
-        for name in LOCKS {
+        for name in shared_locks(primitive) {
             let one = Self::read_one(primitive, name, data, time);
             all.holds.extend(one.holds);
             all.waiters.extend(one.waiters);

@@ -9,7 +9,7 @@ use leasehold_testing::{ConnectionId, Snapshot};
 use tokio::time::Instant;
 
 use crate::checker::{Checker, Stored};
-use crate::lock_state::{LOCK, LOCKS, LockState, Names};
+use crate::lock_state::{LOCK, LockState, Names, shared_locks};
 use crate::log::{Log, LogLevel, log};
 use crate::network::Network;
 use crate::overload::Overload;
@@ -149,8 +149,9 @@ impl World {
             let names = leasehold_lua::queue::partitions::names(LOCK, count);
             return names.iter().map(|name| slot_of(self.primitive.key(name).as_bytes())).collect();
         }
-        let count = if self.primitive == Primitive::MultiLock { LOCKS.len() } else { 1 };
-        LOCKS[..count].iter().map(|name| slot_of(self.primitive.key(name).as_bytes())).collect()
+        shared_locks(self.primitive)
+            .map(|name| slot_of(self.primitive.key(name).as_bytes()))
+            .collect()
     }
 
     /// The servers that have the lock or a part of it.

@@ -10,7 +10,7 @@ use leasehold_testing::{Bytes, Snapshot, Value};
 use tokio::time::Instant;
 
 use super::{Checker, State};
-use crate::lock_state::{Entry, LOCK, LOCKS, LockState};
+use crate::lock_state::{Entry, LOCK, LockState, shared_locks};
 use crate::primitive::Primitive;
 use crate::server::View;
 
@@ -33,7 +33,7 @@ impl Stored {
             data.get(&key).map(|item| &item.value)
         };
         let mut marks = BTreeMap::new();
-        for name in LOCKS {
+        for name in shared_locks(primitive) {
             let Some(Value::SortedSet(gone)) = value(name, ":gone") else { continue };
             for (id, until_ms) in gone {
                 marks.insert(String::from_utf8_lossy(&id.0).into(), until_ms - lock.now_ms as f64);

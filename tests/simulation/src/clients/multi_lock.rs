@@ -1,5 +1,5 @@
-//! Uses the multi-lock with two or three of three mutexes. Any two such choices have a mutex in common, so only one
-//! client can hold its choice at a time.
+//! Uses the multi-lock with 2 to 16 mutexes, which include two of the same three. Any two such choices have a mutex in
+//! common, so only one client can hold its choice at a time.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::Client;
 use super::request::Acquire;
 use crate::checker::{HandedOut, Hold};
-use crate::lock_state::LOCKS;
+use crate::lock_state::{FURTHER_LOCKS, LOCKS};
 use crate::log::log;
 
 impl Acquire for MultiLock {
@@ -37,7 +37,9 @@ impl Client {
         // With a wait of zero, it tries one member after another, and each try may last until the response timeout.
         request.wait = request.wait.map(|wait| wait.max(Duration::from_millis(50)));
         let count = self.random.usize(2..=3);
-        let names = self.random.choose_multiple(LOCKS, count);
+        let mut names = self.random.choose_multiple(LOCKS, count);
+        let further = if self.one_in(2) { self.random.usize(..=FURTHER_LOCKS.len()) } else { 0 };
+        names.extend(self.random.choose_multiple(FURTHER_LOCKS, further));
         let mutex = |name| Mutex::with_options(&self.sessions[0], name, request.options.clone());
         let members = names.iter().map(|name| mutex(*name).expect("legal options"));
         let lock = MultiLock::all(members);
