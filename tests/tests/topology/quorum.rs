@@ -68,6 +68,7 @@ async fn quorum_lock_needs_the_rights_of_a_mutex() {
         assert_eq!(acl::refused(server, "app").await, Vec::<String>::new());
         acl::change(server, "app", "-pubsub|numsub").await;
     }
+    tokio::time::sleep(SECOND).await; // New locks share a check for this long.
     let Err(AcquireError::Backend { source: error, .. }) =
         lock(sessions.each_ref(), "b").acquire().await
     else {

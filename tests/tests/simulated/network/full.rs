@@ -158,6 +158,7 @@ fn lost_subscription_delays_no_majority() {
         let (servers, sessions) = three_servers(network).await;
         let try_new = async |name| QuorumLock::new(&sessions, name).unwrap().try_acquire().await;
         let _first = try_new("first").await.unwrap();
+        sleep(SECOND).await; // New locks share a check for this long.
         servers[0].refuse_connections(MINUTE);
         fill_and_unsubscribe(&servers[0], Instant::now());
         sleep(SECOND / 10).await;
@@ -174,6 +175,7 @@ fn wait_for_lost_subscriptions_ends_after_four_node_timeouts() {
         let options = QuorumOptions::default().node_timeout(50 * MS);
         let new_lock = |name| QuorumLock::with_options(&sessions, name, options.clone()).unwrap();
         let _first = new_lock("first").try_acquire().await.unwrap();
+        sleep(SECOND).await; // New locks share a check for this long.
         for server in &servers {
             server.refuse_connections(SECOND);
             fill_and_unsubscribe(server, Instant::now());
