@@ -6,6 +6,7 @@ mod multi_lock;
 mod quarantine;
 mod quorum_addresses;
 mod quorum_assumptions;
+mod quorum_checks;
 mod quorum_lock;
 mod unpolled;
 

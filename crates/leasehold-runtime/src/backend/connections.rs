@@ -75,7 +75,7 @@ pub(super) struct ConnectionHandle {
 
 /// Tells a connection from all others, even after it has closed.
 #[derive(Clone)]
-pub(super) struct ConnectionId(Weak<Shared>);
+pub(crate) struct ConnectionId(Weak<Shared>);
 
 impl PartialEq for ConnectionId {
     fn eq(&self, other: &Self) -> bool {

@@ -54,6 +54,7 @@ mod topology;
 pub(crate) use address::Address;
 pub use commands::Commands;
 pub(crate) use connect::Timeouts;
+pub(crate) use connections::ConnectionId;
 #[cfg(feature = "token-based-authentication")]
 pub(crate) use credentials::Credentials;
 pub(crate) use failure::{Failure, ReplyFuture};

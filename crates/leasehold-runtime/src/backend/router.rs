@@ -24,6 +24,7 @@ use tokio::time::timeout;
 use super::address::Address;
 use super::commands::Commands;
 use super::connect::{Timeouts, not_connected_in_time};
+use super::connections::ConnectionId;
 use super::failure::{Failure, Redirect};
 use super::node::Node;
 use super::script::Step;
@@ -345,6 +346,12 @@ impl Router {
             }
             server => Ok(server),
         }
+    }
+
+    /// The connection that the next call for this key will use, which this may open; `None` until the session is open.
+    pub(crate) fn connection_for(&self, key: &[u8]) -> Option<ConnectionId> {
+        let server = self.topology.opening.is_open().then(|| self.topology.master_of(key))?;
+        Some(self.node(&server).ok()?.connection())
     }
 
     /// Forgets the connections to a server. The next call opens a new one.

@@ -9,6 +9,7 @@ use leasehold_lua::{Terms, semaphore};
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
+use super::distinct::DistinctChecks;
 use super::inbox_state::InboxState;
 use super::permits::CallPermits;
 use super::queue_state::QueueState;
@@ -55,6 +56,7 @@ pub(crate) struct Core {
     /// The one exception to the layers: it contains acquires in flight, which themselves refer to the session.
     pub(crate) admission: Admission,
     pub(crate) inboxes: InboxState,
+    pub(crate) distinct_checks: DistinctChecks,
     pub(crate) events: Events,
     pub(crate) warnings: Warnings,
     /// Notified when an outage may have begun.
@@ -125,6 +127,7 @@ impl Core {
             breakers: CircuitBreakers::default(),
             admission: Admission::default(),
             inboxes: InboxState::new(&topology),
+            distinct_checks: DistinctChecks::default(),
             events,
             warnings: Warnings::default(),
             health_changed: Notify::new(),

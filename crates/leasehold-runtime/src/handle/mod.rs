@@ -5,6 +5,7 @@
 
 mod channel;
 mod core;
+mod distinct;
 mod inbox_state;
 mod permits;
 mod queue_state;
@@ -14,3 +15,4 @@ mod settings;
 pub(crate) use self::channel::{SessionHandle, Stop, StopKind, Task};
 pub(crate) use self::core::{Core, Leftovers};
 pub(crate) use self::settings::Settings;
+pub(crate) use distinct::DistinctCheck;

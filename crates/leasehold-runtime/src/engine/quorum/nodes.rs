@@ -2,7 +2,7 @@
 //!
 //! Two addresses may lead to one server, which must not vote twice. So each vote has its own id and owner, and such a
 //! server refuses the second one. To explain the mistake, each server is also asked before its first vote which of the
-//! sessions subscribe to their *inbox* (a session's Pub/Sub channel) there.
+//! sessions subscribe to their *inbox* (a session's Pub/Sub channel) there. New locks share a recent answer.
 
 use std::fmt;
 use std::pin::pin;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join, try_join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use leasehold_lua::keys::LAYOUT;
 use leasehold_lua::{Reply, multi};
@@ -23,7 +23,7 @@ use crate::engine::acquire_all::is_unreachable;
 use crate::engine::request::Request;
 use crate::error::{AcquireError, BackendError, Cause};
 use crate::guard::Any;
-use crate::handle::{Core, SessionHandle};
+use crate::handle::{Core, DistinctCheck, SessionHandle};
 use crate::name::Name;
 use crate::ops::{Hold, Wait, check_runtime};
 use crate::options::LockOptions;
@@ -32,6 +32,9 @@ use crate::random::new_uuid;
 use crate::session::Session;
 
 const MARK_LIFETIME_MS: &[u8] = b"3600000";
+
+/// A lock's first call to a server gets this many node timeouts, because a connection may have to be opened first.
+const FIRST_CALL_TIMEOUTS: u32 = 4;
 
 /// The same lock at several servers. Cheap to clone.
 #[derive(Clone)]
@@ -44,11 +47,26 @@ struct NodesState {
 
 struct QuorumNode {
     request: Request<Any>,
+    /// A vote has relied on the check of another lock.
+    has_shared_check: AtomicBool,
     /// The server has shown that it is a different one than the others.
     distinct: AtomicBool,
     /// The last call got no reply or found no inbox, so an acquire waits only briefly for the inbox, or for a vote that
     /// cannot change the outcome.
     silent: AtomicBool,
+}
+
+impl QuorumNode {
+    fn core(&self) -> &Core {
+        &self.request.session.handle.core
+    }
+
+    /// A new lock has made no call yet, but its session may have waited for a reply for longer than `timeout`.
+    fn is_silent(&self, timeout: Duration) -> bool {
+        let topology = &self.core().topology;
+        self.silent.load(Ordering::Relaxed)
+            || topology.health(&topology.master_of(self.request.spec.key())).silence() >= timeout
+    }
 }
 
 impl Nodes {
@@ -88,7 +106,12 @@ impl Nodes {
                 session.fit(options.clone()),
             )?;
             let request = Request::new(session, Arc::new(spec));
-            Ok(QuorumNode { request, distinct: false.into(), silent: false.into() })
+            Ok(QuorumNode {
+                request,
+                has_shared_check: false.into(),
+                distinct: false.into(),
+                silent: false.into(),
+            })
         };
         let nodes = sessions.iter().map(node).collect::<Result<_, ConfigError>>()?;
         Ok(Self(Arc::new(NodesState { nodes, timeout })))
@@ -154,7 +177,7 @@ impl Nodes {
             let mut open = open.iter().flatten();
             if until == Moment::NEVER
                 && votes.are_decided(open.clone().count())
-                && open.all(|node| node.silent.load(Ordering::Relaxed))
+                && open.all(|node| node.is_silent(self.timeout()))
             {
                 until = now().plus(now().since(began).max(Duration::from_millis(1)));
             }
@@ -162,32 +185,71 @@ impl Nodes {
         votes.verdict()
     }
 
-    /// Tries the lock at server `at`, after checking that no other session uses the same server.
+    /// Tries the lock at server `at`, and checks that no other session uses the same server.
     pub(super) async fn ask(
         &self,
         at: usize,
         timeout: Duration,
     ) -> Result<Option<Hold>, AcquireError> {
         let node = &self.0.nodes[at];
-        let answer = match self.check_distinct(at, timeout).await {
-            // Choosing the id here keeps admission control from answering this vote with the call of another.
-            Ok(()) => node.request.hold(Wait::once(timeout), Some(new_uuid())).await,
-            Err(error) => Err(error),
+        // Choosing the id here keeps admission control from answering this vote with the call of another.
+        let vote = |time| node.request.hold(Wait::once(time), Some(new_uuid()));
+        let answer = match node.distinct.load(Ordering::Relaxed) {
+            true => vote(timeout).await,
+            false => Box::pin(self.with_check(at, timeout, vote)).await,
         };
         node.silent.store(answer.as_ref().is_err_and(is_unreachable), Ordering::Relaxed);
+        if answer.is_err() {
+            // A shared check gives a vote more time, which it would only spend on retries here.
+            node.core().distinct_checks.clear();
+        }
         answer
     }
 
+    /// Gets the vote of a server that this lock has not checked yet.
+    async fn with_check<F: Future<Output = Result<Option<Hold>, AcquireError>>>(
+        &self,
+        at: usize,
+        within: Duration,
+        vote: impl FnOnce(Duration) -> F,
+    ) -> F::Output {
+        let node = &self.0.nodes[at];
+        if node.has_shared_check.load(Ordering::Relaxed) {
+            // A reused lock catches up on its check, but neither waits longer nor fails if that gets no answer.
+            let (served, answer) = join(timeout(within, self.inboxes_at(at)), vote(within)).await;
+            if let Ok(Ok(served)) = served
+                && !served.is_empty()
+            {
+                self.mark_distinct(at, &served)?;
+            }
+            return answer;
+        }
+        let (shared, check) = (&node.core().distinct_checks, self.check_at(node));
+        if check.as_ref().is_some_and(|check| shared.contains(check)) && !node.is_silent(within) {
+            node.has_shared_check.store(true, Ordering::Relaxed);
+            return vote(within * FIRST_CALL_TIMEOUTS).await;
+        }
+        self.check_distinct(at, within).await?;
+        let hold = vote(within).await?;
+        if let Some(check) = check {
+            shared.insert(check);
+        }
+        Ok(hold)
+    }
+
+    /// `None` until the server's session is open.
+    fn check_at(&self, node: &QuorumNode) -> Option<DistinctCheck> {
+        let connection = node.core().commands.connection_for(node.request.spec.key())?;
+        let sessions = self.sessions().map(|session| session.core.identity.trace).collect();
+        Some(DistinctCheck { connection, sessions })
+    }
+
     /// Fails if another session's inbox has a subscriber at server `at`: both sessions are then connected to that
-    /// server. A success is cached. This needs no ACL permission beyond those of the scripts.
+    /// server. This needs no ACL permission beyond those of the scripts.
     async fn check_distinct(&self, at: usize, within: Duration) -> Result<(), AcquireError> {
         let node = &self.0.nodes[at];
-        if node.distinct.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        let core = &node.request.session.handle.core;
-        // A connection may have to be opened first.
-        let until = now().plus(within * 4);
+        let core = node.core();
+        let until = now().plus(within * FIRST_CALL_TIMEOUTS);
         let mut resubscribed = pin!(core.came_back.notified());
         let served = timeout(until.left(), self.inboxes_at(at)).await;
         let mut served = served.unwrap_or_else(|_| Err(BackendError::timed_out()));
@@ -206,11 +268,15 @@ impl Nodes {
             let lost = |_| Err(Failure::no_master("the session has lost its subscription").error);
             served = timeout(until.left(), again).await.unwrap_or_else(lost);
         }
-        let served = served.map_err(|error| self.failed(error))?;
+        self.mark_distinct(at, &served.map_err(|error| self.failed(error))?)
+    }
+
+    /// Fails unless only its own session is among those that server `at` has `served`.
+    fn mark_distinct(&self, at: usize, served: &[usize]) -> Result<(), AcquireError> {
         if let Some(other) = served.iter().copied().find(|other| *other != at) {
             return Err(same_server(at.min(other), at.max(other)).into());
         }
-        node.distinct.store(true, Ordering::Relaxed);
+        self.0.nodes[at].distinct.store(true, Ordering::Relaxed);
         Ok(())
     }
 

@@ -1,0 +1,130 @@
+//! New quorum locks share the check that their servers are distinct.
+
+use std::time::Duration;
+
+use leasehold_multi_lock::{AcquireError, QuorumLock, QuorumOptions};
+use leasehold_tests::units::{MS, SECOND};
+use tokio::time::{Instant, sleep};
+
+use super::{Client, Servers, host, with_servers};
+
+const NODE_TIMEOUT: Duration = Duration::from_millis(50);
+
+fn new_lock(client: &Client) -> QuorumLock {
+    client.quorum_lock(QuorumOptions::default())
+}
+
+/// Returns the time of the acquire.
+async fn use_once(lock: &QuorumLock) -> Duration {
+    let start = Instant::now();
+    let guard = lock.try_acquire().await.unwrap().unwrap();
+    let time = start.elapsed();
+    guard.release().await.unwrap();
+    time
+}
+
+/// A client whose sessions have just passed a check.
+async fn checked_client(servers: &Servers) -> Client {
+    let client = servers.client("test").await;
+    use_once(&new_lock(&client)).await;
+    client
+}
+
+async fn checks(servers: &Servers, lock: &QuorumLock) -> usize {
+    servers.all[0].start_recording();
+    use_once(lock).await;
+    String::from_utf8_lossy(&servers.all[0].take_recording()).matches("NUMSUB").count()
+}
+
+#[test]
+fn check_is_shared_for_a_second_and_only_for_a_first_vote() {
+    with_servers(3, async |servers| {
+        let client = checked_client(servers).await;
+        let reused = new_lock(&client);
+        for expected in [0, 1, 0] {
+            assert_eq!(checks(servers, &reused).await, expected);
+        }
+        sleep(SECOND).await;
+        assert_eq!(checks(servers, &reused).await, 0);
+        for expected in [1, 0, 0] {
+            assert_eq!(checks(servers, &new_lock(&client)).await, expected);
+        }
+    });
+}
+
+#[test]
+fn other_sessions_and_new_connections_are_checked_at_once() {
+    with_servers(3, async |servers| {
+        let other = servers.client("other").await;
+        let client = checked_client(servers).await;
+        let mixed =
+            [&client.sessions[0], &client.sessions[1], &other.sessions[0]].map(Clone::clone);
+        let refused = QuorumLock::new(&mixed, "mixed").unwrap().try_acquire().await;
+        assert!(matches!(refused, Err(AcquireError::Config(_))), "{refused:?}");
+
+        servers.network.reroute("test", &host(0), &servers.all[1]);
+        sleep(300 * MS).await;
+        client.mutex("reconnects").is_locked().await.unwrap();
+        let refused = new_lock(&client).try_acquire().await;
+        assert!(matches!(refused, Err(AcquireError::Config(_))), "{refused:?}");
+    });
+}
+
+#[test]
+fn server_that_refuses_writes_costs_one_timeout() {
+    with_servers(3, async |servers| {
+        let client = checked_client(servers).await;
+        servers.all[2].answer_scripts(Some("-NOREPLICAS not enough good replicas"));
+        use_once(&new_lock(&client)).await;
+        for _ in 0..10 {
+            assert!(use_once(&new_lock(&client)).await < 2 * NODE_TIMEOUT);
+        }
+        servers.all[2].answer_scripts(None);
+        sleep(10 * SECOND).await;
+    });
+}
+
+#[test]
+fn late_check_of_a_reused_lock_only_reports_a_shared_server() {
+    with_servers(3, async |servers| {
+        let lock = new_lock(&checked_client(servers).await);
+        use_once(&lock).await;
+        servers.all.iter().for_each(|it| it.forbid(Some("PUBSUB")));
+        use_once(&lock).await;
+        servers.all.iter().for_each(|it| it.forbid(None));
+
+        servers.all.iter().for_each(|it| it.silence_process("test", SECOND));
+        let start = Instant::now();
+        lock.try_acquire().await.unwrap_err();
+        assert!(start.elapsed() < 2 * NODE_TIMEOUT);
+        sleep(5 * SECOND).await;
+
+        servers.network.reroute("test", &host(0), &servers.all[1]);
+        sleep(SECOND).await;
+        assert!(matches!(lock.try_acquire().await, Err(AcquireError::Config(_))));
+    });
+}
+
+#[test]
+fn first_vote_outlasts_a_stall() {
+    with_servers(3, async |servers| {
+        let client = checked_client(servers).await;
+        servers.all.iter().for_each(|it| it.silence_process("test", 120 * MS));
+        assert!(use_once(&new_lock(&client)).await >= 120 * MS);
+    });
+}
+
+#[test]
+fn new_locks_skip_a_frozen_server_until_it_is_back() {
+    with_servers(3, async |servers| {
+        let client = checked_client(servers).await;
+        servers.all[2].silence_process("test", 5 * SECOND);
+        assert!(use_once(&new_lock(&client)).await < 5 * NODE_TIMEOUT);
+        for _ in 0..20 {
+            assert!(use_once(&new_lock(&client)).await < NODE_TIMEOUT / 2);
+            sleep(100 * MS).await;
+        }
+        sleep(10 * SECOND).await;
+        assert_eq!(new_lock(&client).acquire().await.unwrap().nodes_held(), 3);
+    });
+}
