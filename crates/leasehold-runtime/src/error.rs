@@ -180,15 +180,16 @@ impl AcquireError {
     ///
     /// A [missed turn](Self::MissedTurn) is not retryable, because the job would run behind later ones.
     pub fn is_retryable(&self) -> bool {
-        use BackendErrorKind::{OutOfMemory, Pool, ReadOnly, Server, Unreachable};
+        use BackendErrorKind::{NotReplicated, Quarantined};
         match self {
             Self::TimedOut { .. }
             | Self::Saturated { .. }
             | Self::Quarantined { .. }
             | Self::ValidityTooShort { .. }
             | Self::NotReplicated { .. } => true,
+            // An acquire reports these two causes as variants of their own.
             Self::Backend { source, .. } => {
-                matches!(source.kind(), Unreachable | ReadOnly | OutOfMemory | Pool | Server)
+                source.is_retryable() && !matches!(source.kind(), NotReplicated | Quarantined)
             }
             Self::NeverFits { .. }
             | Self::TooManyEntries { .. }

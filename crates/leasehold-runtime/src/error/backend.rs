@@ -136,6 +136,20 @@ impl BackendError {
         self.kind
     }
 
+    /// Whether the cause can pass without a change to the program or the setup: Redis is down, failing over, full, in
+    /// quarantine or short of replicas. A wrong password or a missing permission is not retryable.
+    ///
+    /// This doesn't say whether the call is safe to repeat, because it may have run. Pause before you retry.
+    pub fn is_retryable(&self) -> bool {
+        use BackendErrorKind::{
+            NotReplicated, OutOfMemory, Pool, Quarantined, ReadOnly, Server, Unreachable,
+        };
+        matches!(
+            self.kind,
+            Unreachable | ReadOnly | OutOfMemory | Pool | Server | NotReplicated | Quarantined
+        )
+    }
+
     /// The text after the kind. An error of the server begins with its code.
     pub(crate) fn detail(&self) -> &str {
         &self.detail
