@@ -10,14 +10,12 @@
 #   acquires  cancelled    an operator ended the wait on purpose
 #   acquires  missed_turn  LeaseholdTurnMissed reads a counter that includes these
 #   pushes    known        `push_once` skipped a duplicate
-#   runs      succeeded    success
-#   runs      failed       the job is retried until it succeeds, grows old, blocks its key or becomes a dead letter
 #   runs      delayed      the job is retried until it succeeds or grows old
 #   runs      stopped      normal in a deployment; the job stays in the queue, and a lost lock has its own alert
 groups:
   - name: leasehold
     rules:
-      # Several alerts read the next three series, so keep them in this group. A counter appears with its first event,
+      # The alerts read the next four series, so keep them in this group. A counter appears with its first event,
       # which `increase` misses. The lines with `unless` find it.
       - record: leasehold:acquires:increase5m
         expr: >
@@ -39,6 +37,17 @@ groups:
             ),
             "queue", "$1.of$2", "queue", "(.+)[.][0-9]+of([0-9]+)[.][0-9]+"
           )
+
+      - record: leasehold:queue_runs:increase5m
+        expr: >
+          sum by (job, instance, queue, outcome) (label_replace(
+            label_replace(
+              increase(leasehold_queue_runs_total[5m]) > 0
+              or (leasehold_queue_runs_total unless last_over_time(leasehold_queue_runs_total[5m] offset 5m)) > 0,
+              "partition", "$0", "queue", ".+"
+            ),
+            "queue", "$1.of$2", "queue", "(.+)[.][0-9]+of([0-9]+)[.][0-9]+"
+          ))
 
       # A worker that has stopped reports no jobs, whereas one with a long job does.
       - record: leasehold:queue_workers:active5m
@@ -399,6 +408,35 @@ groups:
           description: >
             "not_replicated": too few replicas answer. "lock_lost": Redis probably evicts keys. "redis_error": the errors
             in the worker's log name the cause.
+
+      # The four parts: the process fails more often than one job can with the default backoff; at least 95 % of its runs
+      # fail; it has under a tenth of the best worker's successes; and some worker mostly succeeds.
+      - alert: LeaseholdQueueWorkerBroken
+        expr: >
+          leasehold:queue_runs:increase5m{outcome="failed"} > 15
+          unless ignoring (outcome) (
+            19 * leasehold:queue_runs:increase5m{outcome="succeeded"}
+            > ignoring (outcome) leasehold:queue_runs:increase5m{outcome="failed"}
+          )
+          unless ignoring (outcome) (
+            10 * leasehold:queue_runs:increase5m{outcome="succeeded"}
+            >= on (queue) group_left max by (queue) (leasehold:queue_runs:increase5m{outcome="succeeded"})
+          )
+          and on (queue) (
+            leasehold:queue_runs:increase5m{outcome="succeeded"}
+            unless ignoring (outcome) (
+              leasehold:queue_runs:increase5m{outcome="failed"}
+              >= ignoring (outcome) leasehold:queue_runs:increase5m{outcome="succeeded"}
+            )
+          )
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} fails nearly all jobs of the queue {{ $labels.queue }}, while other workers succeed"
+          description: >
+            Stop this worker, because it uses up the attempts of healthy jobs. Its log names the cause, such as a full
+            disk. Then unblock the keys with `leasehold job-queue retry --all`.
 
       # A partition is called NAME.INDEXofCOUNT.SALT. A plain queue of that name counts too.
       - alert: LeaseholdQueueCountsDiffer

@@ -1,6 +1,6 @@
 //! Lasting failures of job queues. The suite `upgrade` stages those that need a real server.
 
-use leasehold::queue::Failure;
+use leasehold::queue::{Delivery, Failure};
 use leasehold::{JobQueue, QueueOptions};
 use leasehold_lua::queue::partitions;
 use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
@@ -162,5 +162,59 @@ fn hung_paused_and_retrying_jobs_alert_later() {
         stage.expect_never(".+");
         stage.record(2 * MINUTE).await;
         stage.expect_labels("QueueBacklogOld", "queue", &names);
+    });
+}
+
+#[test]
+#[ignore = "needs Prometheus"]
+fn broken_worker_warns_until_it_is_stopped() {
+    play(async |stage| {
+        let [healthy, broken] = [stage.start().await, stage.start().await];
+        let partitions = healthy.partitioned("videos", 2);
+        healthy.push_every(9 * SECOND, &partitions);
+        healthy.work(20 * SECOND, &partitions);
+        for queue in broken.partitioned("videos", 2) {
+            broken.spawn(
+                async move { queue.work(1, async |_| Err("the disk is full".into())).await },
+            );
+        }
+        stage.record(10 * MINUTE).await;
+        stage.expect_labels("QueueWorkerBroken", "instance", &[broken.process.name()]);
+        stage.expect_labels("QueueWorkerBroken", "queue", &["videos.of2"]);
+        stage.expect_never("critical");
+        broken.drain();
+        stage.record(6 * MINUTE).await;
+        stage.expect_labels("QueueWorkerBroken", "queue", &[]);
+    });
+}
+
+/// The key's job is retried with the default backoff or far more often. Or each of its many jobs becomes a dead letter.
+#[test]
+#[ignore = "needs Prometheus"]
+fn one_failing_key_blames_no_worker() {
+    play(async |stage| {
+        let services = [stage.start().await, stage.start().await];
+        for (name, options) in [
+            ("default", QueueOptions::default()),
+            ("eager", QueueOptions::default().attempts(2000).backoff(SECOND, SECOND)),
+            ("dead", QueueOptions::default().attempts(1).dead_letters()),
+        ] {
+            for service in &services {
+                let queue =
+                    JobQueue::with_options(&service.session, name, options.clone()).unwrap();
+                let handler = async |job: Delivery| {
+                    if job.key() == "acme" { Err("gone".into()) } else { Ok(()) }
+                };
+                service.spawn(async move { queue.on_error(|_| {}).work(4, handler).await });
+            }
+            let queue = services[0].queue(name);
+            services[0]
+                .every(5 * SECOND, queue.clone(), |it, _| async move { it.push("acme", "").await });
+            services[0].push_every(47 * SECOND, &[queue]);
+        }
+        for _ in 0..15 {
+            stage.record(MINUTE).await;
+            stage.expect_labels("QueueWorkerBroken", "queue", &[]);
+        }
     });
 }
