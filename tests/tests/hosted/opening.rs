@@ -5,7 +5,7 @@ use leasehold_multi_lock::{QuorumLock, QuorumOptions};
 use leasehold_tests::observe::{kill_connections, server_without};
 use leasehold_tests::proxy::Profile;
 use leasehold_tests::scenarios::Kind;
-use leasehold_tests::scene::{TIMEOUT, inboxes, session, session_with_timeout};
+use leasehold_tests::scene::{TIMEOUT, inboxes, run_command, session, session_with_timeout};
 use leasehold_tests::topology::Cluster;
 use leasehold_tests::units::SECOND;
 use leasehold_tests::{FaultProxy, Server, acl, eventually};
@@ -88,8 +88,13 @@ async fn quorum_lock_works_without_subscriptions() {
         sessions.push(session(&server.url()).await);
     }
     let options = QuorumOptions::default().node_timeout(3 * SECOND);
-    let lock = QuorumLock::with_options(&sessions, "a", options).unwrap();
-    assert_eq!(lock.acquire().await.unwrap().release().await.unwrap().released(), 3);
+    for _ in 0..2 {
+        run_command(&servers[0], &["FLUSHALL"]).await;
+        let lock = QuorumLock::with_options(&sessions, "a", options.clone()).unwrap();
+        assert_eq!(lock.acquire().await.unwrap().release().await.unwrap().released(), 3);
+        let has_mark = servers[0].keys().await.iter().any(|key| key.starts_with(b"lh1:mark:"));
+        assert!(has_mark, "each lock makes its own check");
+    }
 }
 
 #[tokio::test]

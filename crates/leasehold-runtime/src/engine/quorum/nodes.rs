@@ -237,9 +237,11 @@ impl Nodes {
         Ok(hold)
     }
 
-    /// `None` until the server's session is open.
+    /// `None` until the server's session is open. Also without Pub/Sub, where a check takes too long to run beside a vote.
     fn check_at(&self, node: &QuorumNode) -> Option<DistinctCheck> {
-        let connection = node.core().commands.connection_for(node.request.spec.key())?;
+        let (core, key) = (node.core(), node.request.spec.key());
+        let connection =
+            core.commands.connection_for(key).filter(|_| !core.topology.is_mute_at(key))?;
         let sessions = self.sessions().map(|session| session.core.identity.trace).collect();
         Some(DistinctCheck { connection, sessions })
     }
