@@ -18,8 +18,10 @@ use crate::run::{Figure, Group, Network, Run};
 use crate::table::Table;
 use crate::{Result, rounds};
 
-const TIME: &str = "Time for each operation, in µs";
+pub const TIME: &str = "Time for each operation, in µs";
 const CPU: &str = "CPU time of a server for each operation, in µs";
+
+pub const FROZEN: &str = "QuorumLock: a deposit, 1 task, a frozen server";
 
 const ROUNDS: usize = 11;
 const WINDOW: Duration = Duration::from_millis(400);
@@ -27,7 +29,7 @@ const WINDOW: Duration = Duration::from_millis(400);
 /// Times the runs that match the text.
 pub async fn measure(text: &str) -> Result<Table> {
     let loads: [fn(usize) -> Group; 4] = [batches, transfers, deposits, updates];
-    let plan = loads.into_iter().flat_map(|load| [load(1), load(10)]).collect();
+    let plan = loads.into_iter().flat_map(|load| [load(1), load(10)]).chain([frozen()]).collect();
     let mut table = rounds::measure(plan, text).await?;
     for section in [TIME, CPU] {
         table.add_ratio(section, TREE, BARE);
@@ -42,7 +44,9 @@ pub fn run<'a>(scenario: Scenario, lock: &str, load: &'a Load) -> LocalBoxFuture
     match scenario {
         Scenario::FanIn { waiters } => fan_in::run(load, waiters, is_ours).boxed_local(),
         Scenario::Transfers => accounts::transfers(load, is_ours).boxed_local(),
-        Scenario::Deposits => accounts::deposits(load, is_ours).boxed_local(),
+        Scenario::Deposits { has_frozen_server } => {
+            accounts::deposits(load, is_ours, has_frozen_server).boxed_local()
+        }
         Scenario::Readers => readers::run(load, is_ours).boxed_local(),
     }
 }
@@ -62,9 +66,16 @@ fn transfers(scale: usize) -> Group {
 
 fn deposits(scale: usize) -> Group {
     // With fewer accounts, this would mostly time the pauses between attempts.
-    let load = Load { names: 10_000, ..load(Scenario::Deposits, 8 * scale) };
+    let load =
+        Load { names: 10_000, ..load(Scenario::Deposits { has_frozen_server: false }, 8 * scale) };
     let name = format!("QuorumLock: a deposit, {} tasks", load.tasks);
     row(load, &name, time_each).at(Network::Independent).with_each(&[TREE, RSLOCK])
+}
+
+fn frozen() -> Group {
+    let load = Load { names: 10_000, ..load(Scenario::Deposits { has_frozen_server: true }, 1) };
+    let run = Run::new(load).rounds(5).row(TIME, FROZEN, time_each);
+    run.at(Network::Independent).with_each(&[TREE, RSLOCK])
 }
 
 fn updates(scale: usize) -> Group {

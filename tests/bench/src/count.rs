@@ -4,9 +4,11 @@
 //! Each load is counted in several slices, which leaves out the start. The median slice is the result, and its profile
 //! is kept.
 
+mod coordination;
 mod fleet;
 mod jobs;
 mod steps;
+pub mod waits;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,6 +22,7 @@ use crate::Result;
 use crate::build::{Build, LAST_RELEASE, TREE};
 use crate::server::{self, Server};
 use crate::table::Table;
+use coordination::Operation;
 use fleet::Case;
 use steps::{Kind, SLICES, Step};
 
@@ -30,6 +33,9 @@ pub const GROUPS: &str = "uncontended mutexes, groups of 16";
 pub const ONE_LIMIT: &str = "permits of one semaphore, groups of 16";
 pub const HAND_OVER: &str = "hand-over of a mutex, 1 waiter";
 pub const LONE_JOB: &str = "a job in an otherwise empty queue";
+pub const TWO_MEMBERS: &str = "a multi-lock, 2 free members";
+pub const MANY_MEMBERS: &str = "a multi-lock, 64 free members";
+pub const LATCH: &str = "one of 200 counts of a latch";
 
 pub const FLEET: &str = "Instructions of Redis for a call of a fleet";
 pub const MUTEX_TRY: &str = "refused try of a mutex";
@@ -50,10 +56,11 @@ enum Load {
     Jobs(usize),
     /// Jobs that find the queue empty and its worker idle.
     LoneJobs,
+    Coordination(Operation),
     Fleet(Case),
 }
 
-const LOADS: [(&str, Load); 30] = [
+const LOADS: [(&str, Load); 35] = [
     (GROUPS, Load::Locks(Kind::Mutex, Step::Group)),
     ("uncontended permits, groups of 16", Load::Locks(Kind::Permit, Step::Group)),
     ("uncontended read locks, groups of 16", Load::Locks(Kind::Read, Step::Group)),
@@ -75,6 +82,11 @@ const LOADS: [(&str, Load); 30] = [
     ("a job, one in each key", Load::Jobs(1)),
     ("a job, two in each key", Load::Jobs(2)),
     (LONE_JOB, Load::LoneJobs),
+    (TWO_MEMBERS, Load::Coordination(Operation::Free(2))),
+    (MANY_MEMBERS, Load::Coordination(Operation::Free(64))),
+    ("a multi-lock, 1 of 2 members busy", Load::Coordination(Operation::OneBusy(2))),
+    ("a multi-lock, 1 of 64 members busy", Load::Coordination(Operation::OneBusy(64))),
+    (LATCH, Load::Coordination(Operation::Count)),
     (MUTEX_TRY, Load::Fleet(Case::MutexTry)),
     (TRY, Load::Fleet(Case::Try)),
     (NO_WAITERS, Load::Fleet(Case::MaxWaiters(0))),
@@ -125,6 +137,9 @@ pub async fn measure(text: &str) -> Result<Table> {
         }
         table.add([CLIENT, row, "scripts sent"], ours.scripts);
     }
+    for row in waits::ROWS.into_iter().filter(|row| row.contains(text)) {
+        waits::measure(&mut table, row).await?;
+    }
     eprint!("\r\x1b[K");
     if table.cells.is_empty() {
         return Err(format!("no load has {text} in its name").into());
@@ -140,7 +155,7 @@ pub async fn measure(text: &str) -> Result<Table> {
     }
     eprintln!(
         "The profiles for callgrind_annotate are in {}.",
-        fs::canonicalize(PROFILES)?.display()
+        std::path::absolute(PROFILES)?.display()
     );
     Ok(table)
 }
@@ -152,6 +167,7 @@ pub async fn put_load(row: &str, url: &str) -> Result<()> {
         Load::Locks(kind, step) => steps::run(kind, step, url).await,
         Load::Jobs(in_each_key) => jobs::run(in_each_key, url).await,
         Load::LoneJobs => jobs::run_alone(url).await,
+        Load::Coordination(operation) => coordination::run(operation, url).await,
         Load::Fleet(case) => fleet::run(case, url).await,
     };
     println!("{scripts}");
@@ -197,6 +213,7 @@ async fn count(row: &str, load: Load, build: Build) -> Result<Counts> {
         Load::Locks(_, step) => step.locks(),
         Load::Jobs(_) => jobs::IN_SLICE,
         Load::LoneJobs => jobs::LONE_IN_SLICE,
+        Load::Coordination(operation) => operation.in_slice(),
         Load::Fleet(_) => fleet::IN_SLICE,
     };
     let counts = Counts {

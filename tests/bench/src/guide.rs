@@ -5,9 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::table::Table;
-use crate::{
-    COMMAND, COMPARE, DISTANT, JOBS, OVERLOAD, PARTITIONS, PARTS, QUARANTINE, QUEUE, SERVICE,
-};
+use crate::{COMMAND, COMPARE, COORDINATION, DISTANT, JOBS, PARTITIONS, PARTS, QUARANTINE, QUEUE};
 use crate::{Result, excerpts, limits, plots};
 
 /// The tables of a part end before this line.
@@ -18,11 +16,10 @@ const GUIDE: &str = "crates/leasehold/src/guide/measurements.md";
 type Excerpt = fn(&Table) -> Result<String>;
 
 /// Each part, a page that has a place for it, and the text for that place.
-const EXCERPTS: [(&str, &str, Excerpt); 9] = [
+const EXCERPTS: [(&str, &str, Excerpt); 8] = [
     (DISTANT, "README.md", excerpts::headlines),
     (COMPARE, GUIDE, excerpts::locks),
-    (OVERLOAD, GUIDE, excerpts::overload),
-    (SERVICE, GUIDE, excerpts::service),
+    (COORDINATION, "crates/leasehold/src/guide/topologies.md", excerpts::quorum_lock),
     (COMMAND, GUIDE, excerpts::command),
     (QUARANTINE, GUIDE, excerpts::quarantine),
     (JOBS, GUIDE, excerpts::jobs),

@@ -6,13 +6,14 @@
 use std::fmt;
 
 use crate::build::{LAST_RELEASE, TREE};
+use crate::count::waits;
 use crate::locks::{FORGETFUL, MUTEX, QUARANTINE};
 use crate::overload::load::Limiter;
 use crate::overload::load::Subject::{Semaphore, Tenants};
 use crate::overload::{self, Row, TENANTS_RATE};
 use crate::queue::{self, production};
 use crate::table::{Cell, Kind, Table, ratio, readable};
-use crate::{command, count, partitions, plan, quarantine, service};
+use crate::{command, count, fleet, partitions, plan, quarantine, service};
 use Bound::{AtLeast, AtMost};
 
 #[derive(Debug, Clone, Copy)]
@@ -94,6 +95,10 @@ fn target(cell: &Cell) -> Option<Bound> {
         (count::REDIS, count::ONE_LIMIT, TREE) => AtMost(100_000.0),
         (count::REDIS, count::HAND_OVER, TREE) => AtMost(430_000.0),
         (count::REDIS, count::LONE_JOB, TREE) => AtMost(940_000.0),
+        (count::REDIS, count::TWO_MEMBERS, TREE) => AtMost(340_000.0),
+        (count::REDIS, count::MANY_MEMBERS, TREE) => AtMost(6_200_000.0),
+        (count::REDIS, count::LATCH, TREE) => AtMost(290_000.0),
+        (waits::SECTION, waits::NEW_QUORUM_LOCK | waits::FROZEN, TREE) => AtMost(2.0),
         (count::REDIS, _, count::TOMBSTONE_COST) => AtMost(1.08),
         (count::FLEET, count::MUTEX_TRY, TREE) => AtMost(110_000.0),
         (count::FLEET, count::TRY | count::NO_WAITERS, TREE) => AtMost(150_000.0),
@@ -110,6 +115,9 @@ fn target(cell: &Cell) -> Option<Bound> {
 
         (overload::EXCESS, ..) => NEVER,
         (overload::NEIGHBOUR, row, _) if !slows_other_locks(row) => NEVER,
+
+        (fleet::SCRIPTS, _, fleet::LARGEST) => AtMost(1600.0),
+        (fleet::restart::SECTION, ..) => AtMost(70.0),
 
         (command::SECTION, command::LS_FIRST | command::TOP_FIRST, TREE) => AtMost(1000.0),
         (command::SECTION, command::TOP_SERVER, TREE) => AtMost(5.0),

@@ -65,7 +65,7 @@ pub struct Load {
 pub enum Scenario {
     FanIn { waiters: usize },
     Transfers,
-    Deposits,
+    Deposits { has_frozen_server: bool },
     Readers,
 }
 

@@ -57,9 +57,11 @@ pub const OURS: &[&str] = &[MUTEX, FAIR_LOCK, WRITE, PERMIT];
 pub const OTHER_PRIMITIVES: &[&str] = OURS.split_at(1).1;
 
 pub const RSLOCK: &str = "rslock";
-const REDLOCK: &str = "redlock";
-const REDIS_LOCK: &str = "redis-lock";
-const DISTRIBUTED_LOCK: &str = "distributed-lock-redis";
+/// With pauses of up to 10 ms between attempts, instead of 200 ms.
+pub const EAGER_RSLOCK: &str = "rslock, 10 ms";
+pub const REDLOCK: &str = "redlock";
+pub const REDIS_LOCK: &str = "redis-lock";
+pub const DISTRIBUTED_LOCK: &str = "distributed-lock-redis";
 /// The crates that Rust users would pick instead.
 pub const OTHERS: &[&str] = &[RSLOCK, REDLOCK, REDIS_LOCK, DISTRIBUTED_LOCK];
 /// The same without rslock. No ratio refers to them, so they need fewer rounds.
@@ -92,7 +94,8 @@ pub fn run<'a>(lock: &str, load: &'a Load) -> LocalBoxFuture<'a, Sample> {
         CANCELLING => load.run::<OurCancelledPermits>(),
         DROPPING => load.run::<OurDroppedPermits>(),
         WITH_LAYER | WITHOUT_LAYER => Box::pin(crate::service::http::run(load, lock == WITH_LAYER)),
-        RSLOCK => load.run::<Rslock>(),
+        RSLOCK => load.run::<Rslock<false>>(),
+        EAGER_RSLOCK => load.run::<Rslock<true>>(),
         REDLOCK => load.run::<others::Redlock>(),
         REDIS_LOCK => load.run::<others::RedisLock>(),
         DISTRIBUTED_LOCK => load.run::<others::DistributedLockRedis>(),
@@ -332,13 +335,17 @@ impl Lock for OurPassingMutex {
 
 // ---- rslock ----
 
-pub struct Rslock(rslock::LockManager, String);
+pub struct Rslock<const IS_EAGER: bool>(rslock::LockManager, String);
 
-impl Lock for Rslock {
+impl<const IS_EAGER: bool> Lock for Rslock<IS_EAGER> {
     type Client = rslock::LockManager;
 
     async fn connect(url: &str) -> Self::Client {
-        rslock::LockManager::from_clients(vec![client(url)])
+        let mut manager = rslock::LockManager::from_clients(vec![client(url)]);
+        if IS_EAGER {
+            manager.set_retry(3, Duration::from_millis(10)); // The count is its default.
+        }
+        manager
     }
 
     fn new(manager: &Self::Client, name: &str) -> Self {

@@ -7,6 +7,7 @@
 //! - `coordination.rs` times latches, multi-locks, quorum locks, and readers behind a writer.
 //! - `count.rs` counts instructions.
 //! - `overload.rs` offers more requests than a limit can serve.
+//! - `fleet.rs` counts what up to 1,000 sessions cost Redis, and restarts it under them.
 //! - `command.rs` measures the command, `quarantine.rs` that option, and `queue.rs` and `partitions.rs` the job queue.
 //!
 //! `limits.rs` says how fast leasehold has to be.
@@ -19,6 +20,7 @@ mod command;
 mod coordination;
 mod count;
 mod excerpts;
+mod fleet;
 mod guide;
 mod limits;
 mod load;
@@ -57,7 +59,8 @@ const QUARANTINE: &str = "quarantine";
 const JOBS: &str = "jobs";
 const QUEUE: &str = "queue";
 const PARTITIONS: &str = "partitions";
-const PARTS: [&str; 11] = [
+const FLEET: &str = "fleet";
+const PARTS: [&str; 12] = [
     COMPARE,
     DISTANT,
     COORDINATION,
@@ -68,6 +71,7 @@ const PARTS: [&str; 11] = [
     JOBS,
     QUEUE,
     PARTITIONS,
+    FLEET,
     COUNT,
 ];
 
@@ -114,6 +118,8 @@ async fn run(arguments: &[&str]) -> Result<()> {
         }
         (["--update"], "") => return guide::update(),
         (["load", lock], _) => return rounds::put_load(lock).await,
+        (["restart"], _) => return fleet::restart::put_load().await,
+        (["waits"], _) => return count::waits::put_load().await,
         (["offer"], _) => return overload::arrivals::put_load().await,
         (["count", row, url], _) => return count::put_load(row, url).await,
         ([option], _) => run_part(option.strip_prefix("--").ok_or(UNKNOWN_OPTION)?, text).await?,
@@ -153,6 +159,7 @@ async fn run_part(part: &str, text: &str) -> Result<bool> {
         (QUEUE, _) => queue::measure(text).await?,
         #[cfg(feature = "partitions")]
         (PARTITIONS, "") => partitions::loads::measure().await?,
+        (FLEET, _) => fleet::measure(text).await?,
         (COUNT, _) => count::measure(text).await?,
         _ => return Err(UNKNOWN_OPTION.into()),
     };

@@ -5,8 +5,8 @@ use std::time::Duration;
 use crate::build::{Build, LAST_RELEASE};
 use crate::load::{Load, Sample, Work};
 use crate::locks::{
-    BARE, FORGETFUL, MUTEX, OTHER_PRIMITIVES, OTHERS, OURS, PASSING, PERMITS, PYTHON, RARELY_TIMED,
-    READ, RSLOCK, UNSUBSCRIBED,
+    BARE, EAGER_RSLOCK, FORGETFUL, MUTEX, OTHER_PRIMITIVES, OTHERS, OURS, PASSING, PERMITS, PYTHON,
+    RARELY_TIMED, READ, RSLOCK, UNSUBSCRIBED,
 };
 use crate::run::Network::{self, Cluster, Distant, LargeListpacks, Loopback};
 use crate::run::{Figure, Group, MANY_ROUNDS, Run, SHORT_WINDOW};
@@ -30,6 +30,7 @@ pub const LISTPACK_BYTES: &str = "bytes for a held lock, with larger listpacks";
 pub const WAITER_BYTES: &str = "bytes for a waiter";
 pub const KEYS_LEFT: &str = "keys left";
 pub const BYTES_LEFT: &str = "bytes left for each name";
+pub const POLLING: &str = "per second, 8 idle waiters, 1 ms away";
 pub const LOST_LOCKS: &str = "lost locks";
 
 pub const FEW: &str = "1,000";
@@ -66,7 +67,7 @@ pub fn loopback() -> Vec<Group> {
 }
 
 pub fn distant() -> Vec<Group> {
-    timed(Distant)
+    [timed(Distant), vec![polling()]].concat()
 }
 
 fn timed(network: Network) -> Vec<Group> {
@@ -143,7 +144,9 @@ fn hand_over(network: Network) -> Group {
         |sample| hand_over_within(sample, 0.99),
     );
     let mut group = vec![run.with(MUTEX).in_build(Build::LastRelease)];
-    group.extend(run.with_each(&[&[MUTEX, BARE, UNSUBSCRIBED], OTHERS, &[PYTHON]].concat()));
+    group.extend(
+        run.with_each(&[&[MUTEX, BARE, UNSUBSCRIBED], OTHERS, &[EAGER_RSLOCK, PYTHON]].concat()),
+    );
     if network == Loopback {
         let run = base.row(PRIMITIVES, "median time of a hand-over, in ms", median_hand_over);
         group.extend(run.with_each(OTHER_PRIMITIVES));
@@ -155,7 +158,7 @@ fn busy_tasks(network: Network) -> Group {
     let run = busy_lock(network, 8, "8 tasks", "task", |sample| fairness(sample, 1));
     let repeated = run.clone().rounds(FEW_ROUNDS);
     let mut group = vec![repeated.with(MUTEX).in_build(Build::LastRelease)];
-    group.extend(repeated.with_each(&[MUTEX, RSLOCK, PASSING]));
+    group.extend(repeated.with_each(&[MUTEX, RSLOCK, EAGER_RSLOCK, PASSING]));
     group.extend(run.with_each(RARELY_TIMED));
     group
 }
@@ -188,10 +191,22 @@ fn commands() -> Group {
     let idle = Run::new(shared(101, Work::UntilTheEnd, 2 * SECOND)).row(
         COMMANDS,
         "per second, 100 idle waiters",
-        |sample| sample.during.commands / sample.window.as_secs_f64(),
+        commands_per_second,
     );
     let runs = [busy(1), busy(10), busy(100), busy(1000), idle];
     runs.map(|run| run.with_each(&[&[MUTEX], OTHERS].concat())).concat()
+}
+
+fn polling() -> Group {
+    Run::new(shared(9, Work::UntilTheEnd, 2 * SECOND))
+        .at(Distant)
+        .rounds(FEW_ROUNDS)
+        .row(COMMANDS, POLLING, commands_per_second)
+        .with_each(&[MUTEX, RSLOCK, EAGER_RSLOCK])
+}
+
+fn commands_per_second(sample: &Sample) -> f64 {
+    sample.during.commands / sample.window.as_secs_f64()
 }
 
 fn memory() -> Group {

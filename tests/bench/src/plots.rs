@@ -2,7 +2,9 @@
 
 use std::fmt::Write;
 
-use crate::locks::{BARE, MUTEX, OTHERS};
+use crate::locks::{
+    BARE, DISTRIBUTED_LOCK, EAGER_RSLOCK, MUTEX, OTHERS, PYTHON, REDIS_LOCK, REDLOCK, RSLOCK,
+};
 use crate::overload::load::{Limiter, Setting};
 use crate::overload::{RATES, Row, SERVED};
 use crate::plan::{COMMANDS, FREE, HAND_OVER, count};
@@ -86,6 +88,18 @@ fn name(lock: &'static str) -> &'static str {
     if lock == MUTEX { "leasehold" } else { lock }
 }
 
+/// A lock that polls mostly shows its pause between attempts.
+fn name_with_pause(lock: &'static str) -> &'static str {
+    match lock {
+        EAGER_RSLOCK => "rslock, pauses up to 10 ms",
+        RSLOCK => "rslock, default pauses",
+        REDLOCK => "redlock, default pauses",
+        REDIS_LOCK => "redis-lock, default pauses",
+        DISTRIBUTED_LOCK => "distributed-lock-redis, 50 ms",
+        _ => name(lock),
+    }
+}
+
 /// Each lock has the same colour and the same dashes in all line charts.
 fn class(lock: &str) -> &'static str {
     match OTHERS.iter().position(|other| *other == lock) {
@@ -101,10 +115,10 @@ fn hand_over(table: &Table) -> String {
         table.value(HAND_OVER, &format!("{row}, 1 ms away"), lock).unwrap_or(f64::NAN)
     };
     let slowest = OTHERS.iter().map(|lock| value("99th percentile", lock)).fold(100.0, f64::max);
-    let x = Axis { from: (1.0, 190.0), to: (slowest, 680.0) };
+    let x = Axis { from: (1.0, 260.0), to: (slowest, 720.0) };
     let mut svg = begin(
         "Time from a release until the next waiter has the lock",
-        "Dot: median. Bar: up to the 99th percentile. Redis is 1 ms away. The axis is logarithmic.",
+        "Dot and figure: median. Bar: up to the 99th percentile. Redis is 1 ms away. The axis is logarithmic.",
     );
     for tick in x.ticks() {
         line(&mut svg, "grid", &[(x.place(tick), 84.0), (x.place(tick), 268.0)]);
@@ -114,18 +128,18 @@ fn hand_over(table: &Table) -> String {
     line(&mut svg, "limit", &[(x.place(limit), 80.0), (x.place(limit), 268.0)]);
     let label = format!("a bare PUBLISH: {} ms", readable(limit));
     text(&mut svg, "", (x.place(limit) - 4.0, 68.0), &label);
-    let mut locks = [&[MUTEX], OTHERS].concat();
+    let mut locks = [&[MUTEX, EAGER_RSLOCK, PYTHON], OTHERS].concat();
+    locks.retain(|lock| !value("median", lock).is_nan()); // Python may be missing.
     locks.sort_by(|a, b| value("median", a).total_cmp(&value("median", b)));
-    for (lock, y) in locks.into_iter().zip((104..).step_by(36)) {
+    for (lock, y) in locks.into_iter().zip((96..).step_by(27)) {
         let (y, median, slow) =
             (f64::from(y), value("median", lock), value("99th percentile", lock));
         let class = if lock == MUTEX { "ours" } else { "" };
-        text(&mut svg, &format!("end {class}"), (176.0, y), name(lock));
+        text(&mut svg, &format!("end {class}"), (246.0, y), name_with_pause(lock));
         line(&mut svg, &format!("spread {class}"), &[(x.place(median), y), (x.place(slow), y)]);
         dot(&mut svg, class, (x.place(median), y));
-        // Above the dot, but clear of the dotted line.
         let label = format!("{} ms", readable(median));
-        text(&mut svg, class, (x.place(median) - 6.0, y - 14.0), &label);
+        text(&mut svg, class, (x.place(slow) + 10.0, y), &label);
     }
     svg + "</svg>\n"
 }

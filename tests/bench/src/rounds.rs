@@ -10,7 +10,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use crate::load::{Load, Sample};
-use crate::locks::{self, ETCD, OTHERS, PYTHON, UNSUBSCRIBED};
+use crate::locks::{self, EAGER_RSLOCK, ETCD, OTHERS, PYTHON, UNSUBSCRIBED};
 use crate::run::{Group, Network, Row, Run};
 use crate::server::{self, Server};
 use crate::table::{Failure, Table};
@@ -98,7 +98,8 @@ fn record(table: &mut Table, run: &Run, outcome: Result<Sample>) {
             section: run.rows[0].section.into(),
             what: format!("{} ({})", run.column, run.rows[0].name),
             why: error.to_string(),
-            is_ours: !OTHERS.contains(&run.lock) && ![PYTHON, ETCD].contains(&run.lock),
+            is_ours: !OTHERS.contains(&run.lock)
+                && ![EAGER_RSLOCK, PYTHON, ETCD].contains(&run.lock),
         });
     }
 }

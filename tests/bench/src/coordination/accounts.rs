@@ -12,6 +12,7 @@ use super::bare::Bare;
 use super::repeat::repeat;
 use crate::load::{Load, Sample};
 use crate::locks::{LEASE, client};
+use crate::server::connect;
 
 pub async fn transfers(load: &Load, is_ours: bool) -> Sample {
     let locks = match is_ours {
@@ -21,18 +22,28 @@ pub async fn transfers(load: &Load, is_ours: bool) -> Sample {
     run(load, &locks, &[-1, 1]).await
 }
 
-pub async fn deposits(load: &Load, is_ours: bool) -> Sample {
+pub async fn deposits(load: &Load, is_ours: bool, has_frozen_server: bool) -> Sample {
     let locks = if is_ours {
         let mut sessions = Vec::new();
         for url in &load.servers {
             sessions.push(Session::connect(url).await.expect("a server"));
         }
-        Locks::Quorum(sessions)
+        // The default of 50 ms is too short for servers that share their cores with many tasks.
+        let timeout = Duration::from_millis(if load.tasks == 1 { 50 } else { 1000 });
+        Locks::Quorum(sessions, QuorumOptions::default().node_timeout(timeout))
     } else {
         let clients = load.servers.iter().map(|url| client(url)).collect();
         Locks::Rslock(rslock::LockManager::from_clients(clients))
     };
-    run(load, &locks, &[1]).await
+    let mut last = connect(&load.servers[2]).await;
+    if has_frozen_server {
+        locks.hold(&["connects"], async {}.boxed_local()).await;
+        // This blocks each connection at its first write or script, but not the meter's.
+        cmd("CLIENT").arg(("PAUSE", 60_000, "WRITE")).exec_async(&mut last).await.expect("a reply");
+    }
+    let sample = run(load, &locks, &[1]).await;
+    cmd("CLIENT").arg("UNPAUSE").exec_async(&mut last).await.expect("a reply");
+    sample
 }
 
 /// Each operation adds these amounts to as many different accounts.
@@ -91,7 +102,7 @@ impl Bank {
 enum Locks {
     Multi(Session),
     Bare(Bare),
-    Quorum(Vec<Session>),
+    Quorum(Vec<Session>, QuorumOptions),
     Rslock(rslock::LockManager),
 }
 
@@ -107,11 +118,9 @@ impl Locks {
                 guard.release().await.expect("they are still held");
             }
             Self::Bare(bare) => bare.hold_all(names, work).await,
-            Self::Quorum(sessions) => {
-                // The default is too short for servers that share their cores with this load.
-                let options = QuorumOptions::default().node_timeout(Duration::from_secs(1));
-                let lock =
-                    QuorumLock::with_options(sessions, names[0], options).expect("a valid lock");
+            Self::Quorum(sessions, options) => {
+                let lock = QuorumLock::with_options(sessions, names[0], options.clone())
+                    .expect("a valid lock");
                 let guard = lock.acquire_within(LEASE).await.expect("a lock");
                 work.await;
                 guard.release().await.expect("it is still held");
