@@ -22,7 +22,7 @@ jobs:
           ".ci/run --soak scripts", ".ci/run --soak server", ".ci/run --soak topology",
           ".ci/run --soak compatibility", ".ci/run --soak releases", ".ci/run --soak platforms",
           "scripts/simulate --bugs"]'
-          || '[".ci/run --lints", ".ci/run --tests"]') }}
+          || '[".ci/run --lints", ".ci/run --tests", ".ci/run --soak builds"]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ matrix.command == 'scripts/simulate --bugs' && 360 || 60 }}
     env:

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use leasehold_leader::{Closed, Job, LockOptions, Schedule, TickError};
+use leasehold_tests::rounds;
 use leasehold_tests::scenarios::{Client, Kind, Rig};
 use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::task::JoinHandle;
@@ -137,7 +138,7 @@ fn each_tick_is_run_by_one_process() {
             let log = Log::new(Schedule::every(MINUTE), MS);
             let _processes = log.start(rig, 5).await;
             let first = server.time();
-            sleep(2 * HOUR + MINUTE / 2).await;
+            sleep(rounds(120) * MINUTE + MINUTE / 2).await;
             let last = server.time();
             let ticks = (1..).map(|minute| minute * MINUTE);
             let ticks = ticks.skip_while(|tick| *tick < first).take_while(|tick| *tick < last);
