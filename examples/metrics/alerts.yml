@@ -436,7 +436,7 @@ groups:
           summary: "{{ $labels.instance }} fails nearly all jobs of the queue {{ $labels.queue }}, while other workers succeed"
           description: >
             Stop this worker, because it uses up the attempts of healthy jobs. Its log names the cause, such as a full
-            disk. Then unblock the keys with `leasehold job-queue retry --all`.
+            disk. Then unblock the keys with `leasehold job-queue retry QUEUE --all`, in each partition.
 
       # A partition is called NAME.INDEXofCOUNT.SALT. A plain queue of that name counts too.
       - alert: LeaseholdQueueCountsDiffer

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use crate::Server;
+use crate::markdown::code_block;
 
 const PASSWORD: &str = "pass";
 
@@ -14,8 +15,8 @@ fn documented() -> impl Iterator<Item = &'static str> {
 /// The lines of the ACL rule in this version of the guide's page on operations.
 #[must_use]
 pub fn rule_in(page: &str) -> Vec<&str> {
-    let (_, rule) = page.split_once("ACL SETUSER app on >password ").expect("the rule");
-    rule.lines().take_while(|line| *line != "```").collect()
+    let start = "ACL SETUSER app on >password ";
+    code_block(page, start).split_once(start).expect("the rule").1.lines().collect()
 }
 
 /// The commands that the guide's rule allows: first those for all primitives, then those that only some need.

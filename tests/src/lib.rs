@@ -13,6 +13,7 @@
 //! - [`verbs`]: calls every method of every primitive, and records which calls were refused.
 //! - [`acl`]: Redis users with the documented rights, or fewer.
 //! - [`refused`]: code that must not compile.
+//! - [`markdown`]: the code blocks of the documentation.
 //! - [`observe`]: monitors commands, keys and connections of a server, and measures time.
 //! - [`history`]: checks that holds did not overlap and that their tokens grew.
 //! - [`units`]: `MS`, `SECOND` and so on.
@@ -29,6 +30,7 @@ pub mod fake;
 mod file_limit;
 pub mod history;
 pub mod job_queue;
+pub mod markdown;
 pub mod observe;
 pub mod order;
 mod poll;

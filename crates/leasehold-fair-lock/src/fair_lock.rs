@@ -69,8 +69,7 @@ pub type FairLockGuard = Guard<Held>;
 ///         }
 ///     });
 ///     let guard = request.acquire().await?;
-///     // … post it, with guard.fencing_token() …
-///     guard.release().await?;
+///     guard.while_held(async { /* post it, with guard.fencing_token() */ }).await?;
 ///     Ok(())
 /// }
 /// ```

@@ -79,8 +79,8 @@ impl Latch {
 ///     let deadline = Instant::now() + Duration::from_secs(300);
 ///     let arrival = loop {
 ///         match batch.arrive(shard).await {
-///             Err(LatchError::Backend { .. } | LatchError::Unknown { .. })
-///                 if Instant::now() < deadline => {}
+///             Err(LatchError::Backend { source, .. } | LatchError::Unknown { source, .. })
+///                 if source.is_retryable() && Instant::now() < deadline => {}
 ///             arrival => break arrival?,
 ///         }
 ///         sleep(Duration::from_secs(1)).await;

@@ -77,8 +77,8 @@ pub(crate) const MIN_WAIT: Duration = Duration::from_millis(1);
 ///     let deadline = Instant::now() + Duration::from_secs(300);
 ///     loop {
 ///         match call().await {
-///             Err(LatchError::Backend { .. } | LatchError::Unknown { .. })
-///                 if Instant::now() < deadline => {}
+///             Err(LatchError::Backend { source, .. } | LatchError::Unknown { source, .. })
+///                 if source.is_retryable() && Instant::now() < deadline => {}
 ///             result => return result,
 ///         }
 ///         sleep(Duration::from_secs(1)).await;

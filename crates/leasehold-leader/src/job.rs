@@ -60,19 +60,20 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 /// # Examples
 /// ```no_run
 /// # async fn send_reminders(_token: leasehold_leader::FencingToken) -> Result<(), String> { Ok(()) }
-/// # async fn run(session: leasehold_leader::Session) -> Result<(), Box<dyn std::error::Error>> {
 /// use std::time::Duration;
-/// use leasehold_leader::{Job, Schedule};
+/// use leasehold_leader::{Job, Schedule, Session};
 ///
-/// let hourly = Schedule::every(Duration::from_secs(3600));
-/// let job = Job::new(&session, "reminders", hourly)?.on_error(|error| eprintln!("reminders: {error}"));
-/// job.run(async |tick| {
-///     if let Err(error) = send_reminders(tick.fencing_token()).await {
-///         eprintln!("no reminders this time: {error}");
-///     }
-/// })
-/// .await?;
-/// # Ok(()) }
+/// async fn remind(session: &Session) -> Result<(), Box<dyn std::error::Error>> {
+///     let job = Job::new(session, "reminders", Schedule::every(Duration::from_secs(3600)))?
+///         .catch_up(Duration::from_secs(600))? // a restart on the hour skips no run
+///         .on_error(|error| eprintln!("reminders: {error}"));
+///     let reminding = job.run(async |tick| {
+///         if let Err(error) = send_reminders(tick.fencing_token()).await {
+///             eprintln!("no reminders this time: {error}");
+///         }
+///     });
+///     Ok(reminding.await?)
+/// }
 /// ```
 #[derive(Debug, Clone)]
 pub struct Job {

@@ -132,13 +132,23 @@ impl Role {
     /// second.
     ///
     /// ```no_run
-    /// # async fn run(role: leasehold_leader::Role) -> Result<(), Box<dyn std::error::Error>> {
-    /// let mut leader = role.leader().await?;
-    /// loop {
-    ///     println!("now leading: {leader:?}");
-    ///     leader = role.leader_other_than(leader.as_ref()).await?;
+    /// # use std::time::Duration;
+    /// # use leasehold_leader::{BackendError, Holder, Role};
+    /// # use tokio::time::sleep;
+    /// # fn show(_leader: Option<&Holder>) {}
+    /// async fn watch(role: &Role) -> Result<(), BackendError> {
+    ///     let mut leader = None;
+    ///     loop {
+    ///         match role.leader_other_than(leader.as_ref()).await {
+    ///             Ok(next) => {
+    ///                 show(next.as_ref());
+    ///                 leader = next;
+    ///             }
+    ///             Err(error) if error.is_retryable() => sleep(Duration::from_secs(1)).await,
+    ///             Err(error) => return Err(error),
+    ///         }
+    ///     }
     /// }
-    /// # }
     /// ```
     ///
     /// # Errors

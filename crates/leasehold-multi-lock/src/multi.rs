@@ -40,9 +40,6 @@ const MAX_MEMBERS: usize = 64;
 /// async fn transfer(from: impl Lockable, to: impl Lockable) -> Result<(), Box<dyn std::error::Error>> {
 ///     let guard = MultiLock::of(&from).and(&to).acquire().await?; // waits up to 5 s
 ///     guard.while_held(move_money(&guard)).await?; // stops if either lock is lost
-///     if let Err(error) = guard.release().await {
-///         eprintln!("{error}"); // the money has moved, so the caller must not retry
-///     }
 ///     Ok(())
 /// }
 ///

@@ -49,6 +49,8 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(50);
 /// Several machines start a nightly job, and one of them runs it. [`hold_at_least`](LockOptions::hold_at_least) keeps the
 /// others from repeating it. That time must exceed the wait plus the spread of their start times, and stay below the
 /// job's period. If the chosen machine crashes, the others still return `Ok`, so monitor the job's result.
+///
+/// A dropped guard is released in the background, so [shut the sessions down](Session::shutdown) before the process exits.
 /// ```no_run
 /// use std::time::Duration;
 ///
@@ -72,9 +74,6 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(50);
 ///         acquired => acquired?,
 ///     };
 ///     guard.while_held(clean_up()).await?;
-///     if let Err(error) = guard.release().await {
-///         eprintln!("{error}"); // the job is done all the same
-///     }
 ///     Ok(())
 /// }
 /// # async fn clean_up() {}
@@ -220,8 +219,10 @@ impl QuorumOptions {
     ///
     /// **A new lock can wait four times as long for a silent server.** Before it asks a server for the lock, it
     /// checks that no other session leads to the same server, which may need a new connection. That check gets four
-    /// node timeouts of its own. A `QuorumLock` and its clones repeat it only until it has succeeded, so reuse the
-    /// lock.
+    /// node timeouts of its own. A `QuorumLock` and its clones repeat it only until it has succeeded.
+    ///
+    /// On servers with Pub/Sub, other new locks of these sessions share that check for a second, and give its time to
+    /// their first vote. So if the timeout is too short, some acquires succeed, but their releases report errors.
     pub fn node_timeout(mut self, timeout: Duration) -> Self {
         self.node_timeout = Some(timeout);
         self

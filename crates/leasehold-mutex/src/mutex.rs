@@ -50,7 +50,7 @@ pub type PassingMutexGuard = PassingGuard<Held>;
 /// # Examples
 /// Send the invoices from one machine at a time, and stop if the lock is lost:
 /// ```no_run
-/// use leasehold_mutex::{FencingToken, Mutex, Session};
+/// use leasehold_mutex::{FencingToken, Mutex, ReleaseError, Session};
 ///
 /// async fn send_invoices(session: &Session) -> Result<(), Box<dyn std::error::Error>> {
 ///     let mutex = Mutex::new(session, "invoices")?;
@@ -58,11 +58,14 @@ pub type PassingMutexGuard = PassingGuard<Held>;
 ///         println!("another machine is sending the invoices");
 ///         return Ok(());
 ///     };
-///     match guard.while_held(send_all(guard.fencing_token())).await {
-///         Ok(count) => println!("{count} invoices sent"),
-///         Err(lost) => eprintln!("stopped: {lost}"),
+///     let count = guard.while_held(send_all(guard.fencing_token())).await?;
+///     println!("{count} invoices sent");
+///     // After a drop, the next try could still find the lock busy.
+///     match guard.release().await {
+///         Err(ReleaseError::Lost(lost)) => return Err(lost.into()),
+///         Err(unconfirmed) => eprintln!("{unconfirmed}"), // the work is done all the same
+///         Ok(()) => {}
 ///     }
-///     guard.release().await?;
 ///     Ok(())
 /// }
 /// # async fn send_all(_token: FencingToken) -> u32 { 17 }
@@ -189,8 +192,7 @@ impl Mutex {
     /// let for_another_task = counter.clone();
     ///
     /// let guard = counter.acquire().await?;
-    /// // A very short piece of work.
-    /// guard.release().await?;
+    /// guard.while_held(async { /* a very short piece of work */ }).await?;
     /// # drop(for_another_task);
     /// # Ok(()) }
     /// ```

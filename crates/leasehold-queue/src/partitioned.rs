@@ -18,16 +18,24 @@ use crate::worker::work;
 /// of a [`JobQueue`]. Options, limits, pauses and metrics apply to each partition. Cloning is cheap.
 ///
 /// # Examples
+/// This is a worker. Producers push as in the example of [`JobQueue`].
 /// ```no_run
 /// # async fn deliver(_: &str, _: &[u8]) -> std::io::Result<()> { Ok(()) }
-/// # async fn run(session: leasehold_queue::Session) -> Result<(), Box<dyn std::error::Error>> {
-/// use leasehold_queue::PartitionedQueue;
+/// use std::time::Duration;
 ///
-/// let queue = PartitionedQueue::new(&session, "webhooks", 12)?;
-/// queue.push("acme", "invoice 17 was paid").await?;
-/// println!("{:?}", queue.partition("acme").first_job("acme").await?);
-/// queue.work(256, async |job| Ok(deliver(job.key(), job.payload()).await?)).await?;
-/// # Ok(()) }
+/// use leasehold_queue::{PartitionedQueue, Session};
+///
+/// async fn serve_all(session: &Session, stop: impl Future) -> Result<(), Box<dyn std::error::Error>> {
+///     let queue = PartitionedQueue::new(session, "webhooks", 12)?.on_error(|error| eprintln!("{error}"));
+///     // Any number of processes can work. This one runs up to 256 jobs at a time.
+///     let work = queue.work(256, async |job| Ok(deliver(job.key(), job.payload()).await?));
+///     // Dropping `work` starts no more jobs, and the drain waits for those that are running.
+///     tokio::select! {
+///         ended = work => ended?,
+///         _ = stop => session.drain(Duration::from_secs(25)).await?,
+///     }
+///     Ok(())
+/// }
 /// ```
 #[derive(Debug, Clone)]
 pub struct PartitionedQueue {

@@ -50,13 +50,17 @@ impl JobQueue {
     /// Dropping the future leaves the repair unfinished, as an error does.
     ///
     /// # Examples
+    /// If this fails, the queue may stay paused, so call it again.
     /// ```no_run
-    /// # async fn run(queue: leasehold_queue::JobQueue) -> Result<(), Box<dyn std::error::Error>> {
-    /// queue.pause(std::time::Duration::from_secs(7 * 24 * 3600)).await?;
-    /// let restored = queue.repair(|event| eprintln!("{event:?}")).await?;
-    /// println!("{restored} jobs are back");
-    /// queue.resume().await?;
-    /// # Ok(()) }
+    /// # use std::time::Duration;
+    /// # use leasehold_queue::JobQueue;
+    /// async fn mend(queue: &JobQueue) -> Result<(), Box<dyn std::error::Error>> {
+    ///     queue.pause(Duration::from_secs(7 * 24 * 3600)).await?;
+    ///     let restored = queue.repair(|event| eprintln!("{event:?}")).await?;
+    ///     println!("{restored} jobs are back");
+    ///     queue.resume().await?;
+    ///     Ok(())
+    /// }
     /// ```
     pub async fn repair(
         &self,

@@ -66,24 +66,22 @@ pub type WriteGuard = Guard<Write>;
 ///     let prices = RwLock::new(session, "price list")?;
 ///
 ///     let reading = prices.read().acquire().await?;
-///     if are_current().await {
-///         reading.release().await?;
+///     if reading.while_held(are_current()).await? {
 ///         return Ok(());
 ///     }
 ///     let writing = match prices.try_upgrade(reading).await {
 ///         Ok(writing) => writing,
 ///         // Others are reading. Release the lock, and wait as a writer.
 ///         Err(UpgradeError::Refused(reading)) => {
-///             reading.release().await?;
+///             drop(reading);
 ///             prices.write().acquire().await?
 ///         }
 ///         Err(error) => return Err(error.into()),
 ///     };
 ///     // Check again, because another caller may have updated the prices while this one waited.
-///     if !are_current().await {
+///     if !writing.while_held(are_current()).await? {
 ///         writing.while_held(update(writing.fencing_token())).await?;
 ///     }
-///     writing.release().await?;
 ///     Ok(())
 /// }
 /// # async fn are_current() -> bool { true }

@@ -1,52 +1,39 @@
-//! The guide: how to choose, use and operate the locks. Each of the first four pages begins with a complete program.
+//! How to choose, use and operate the locks.
 //!
-//! # Start with your task
-//!
-//! * [Protect one record](leases): a mutex, and how to choose its options
-//! * [Limit concurrent requests](limits): one limit for all processes of a web service
-//! * [Run ordered jobs](job_queues): a webhook sender on a durable queue
-//! * [Run something once](leader): periodic jobs, leaders, migrations
-//!
-//! # Understand
-//!
-//! * [When to lock](when_to_lock): transactions, scripts, other lock services
-//! * [Concepts and defaults](concepts): the options of locks and sessions, with their flags
-//! * [Choosing a primitive](primitives): how to use each
-//! * [Loss and fencing](loss_and_fencing): when two holders are possible
-//!
-//! # Build
-//!
-//! * [Errors](errors): which to retry; starting while Redis is down
-//! * [Cancellation and shutdown](cancel_safety): dropped futures, SIGTERM
-//! * [Overload and hot keys](hot_keys): `max_waiters`, `fail_open`, contention
-//! * [Combining limits](recipes): tenants, limits from a table, GPUs, priorities
-//! * [Recipes for job queues](queue_recipes): an outbox, rate limits, giving up, batches
-//! * [Owners](owners): reentrant locks, moving a lock
-//! * [Runtimes and platforms](runtimes): synchronous code, Windows, Lambda, fork
-//! * [Unit tests without Redis](testing): an in-process server
-//! * [Coming from another library](migration): `SET NX`, rslock, Redisson, redlock
-//!
-//! # Deploy
-//!
-//! * [Server checklist](operations): persistence, sharing with a cache, permissions
-//! * [Large fleets](fleets): connections, TLS, thousands of periodic jobs
-//! * [A server for job queues](queue_servers): restarts, failovers, memory
-//! * [A queue over a whole cluster](queue_partitions): partitions, and changing their count
-//! * [Moving a job queue](queue_moves): resharding, stranded jobs, another server
-//! * [Addresses, TLS and credentials](tls): certificates, IAM tokens
-//! * [Cluster, Sentinel and failover](topologies): replicas, Redlock
-//! * [Quarantine](quarantine): one holder after a failover
-//! * [Hosted services](hosted): what works where, and which allow a quarantine
-//! * [Upgrades](upgrades): what stays compatible
-//!
-//! # Operate
-//!
-//! * [The command line](command_line): any program under a lock
-//! * [Health and readiness](health): outages, probes, slow name servers
-//! * [Metrics](metrics): Prometheus, alerts
-//! * [Troubleshooting](troubleshooting): lost locks, timeouts, no grants
-//! * [Repairing a job queue](queue_repair): why the backlog grows; listing, skipping and exporting jobs
-//! * [Measurements](measurements): speed, tested servers
+//! [cancel_safety]: cancel_safety
+//! [command_line]: command_line
+//! [concepts]: concepts
+//! [errors]: errors
+//! [fleets]: fleets
+//! [health]: health
+//! [hosted]: hosted
+//! [hot_keys]: hot_keys
+//! [job_queues]: job_queues
+//! [leader]: leader
+//! [leases]: leases
+//! [limits]: limits
+//! [loss_and_fencing]: loss_and_fencing
+//! [measurements]: measurements
+//! [metrics]: metrics
+//! [migration]: migration
+//! [operations]: operations
+//! [owners]: owners
+//! [primitives]: primitives
+//! [quarantine]: quarantine
+//! [queue_moves]: queue_moves
+//! [queue_partitions]: queue_partitions
+//! [queue_recipes]: queue_recipes
+//! [queue_repair]: queue_repair
+//! [queue_servers]: queue_servers
+//! [recipes]: recipes
+//! [runtimes]: runtimes
+//! [testing]: testing
+//! [tls]: tls
+//! [topologies]: topologies
+//! [troubleshooting]: troubleshooting
+//! [upgrades]: upgrades
+//! [when_to_lock]: when_to_lock
+#![doc = include_str!("guide/README.md")]
 
 /// Makes a module of each page.
 ///
@@ -92,6 +79,7 @@ macro_rules! pages {
         ///
         /// [finish-blocking-work]: cancel_safety#finish-blocking-work
         /// [what-a-drain-waits-for]: cancel_safety#what-a-drain-waits-for
+        /// [cancelled-work]: cancel_safety#your-work-can-be-cancelled-too
         /// [cron-job]: command_line#a-cron-job-on-several-machines
         /// [for-operators]: command_line#for-operators
         /// [options-of-a-lock]: concepts#options-of-a-lock
@@ -110,6 +98,7 @@ macro_rules! pages {
         /// [one-process-leads]: leader#one-process-leads
         /// [interrupted-ticks]: leader#when-something-goes-wrong
         /// [choosing-options]: leases#choosing-options
+        /// [explicit-release]: leases#release-explicitly
         /// [small-locks]: leases#lock-small-things-briefly
         /// [change-a-limit]: limits#change-a-limit
         /// [fail-open]: limits#when-redis-is-unreachable
@@ -140,10 +129,10 @@ macro_rules! pages {
         /// [keys-on-the-wrong-node]: queue_moves#keys-on-the-wrong-node
         /// [slot-migration]: queue_moves#to-another-master-of-a-cluster
         /// [operating-partitions]: queue_partitions#operating-it
-        /// [blocking-jobs]: queue_recipes#blocking-work
         /// [outbox]: queue_recipes#push-from-a-database-transaction
         /// [damage]: queue_repair#damage
         /// [eviction]: queue_repair#eviction
+        /// [broken-worker]: queue_repair#one-broken-worker
         /// [suspects]: queue_repair#suspects
         /// [the-backlog-grows]: queue_repair#the-backlog-grows
         /// [bursts]: queue_servers#bursts
@@ -165,6 +154,7 @@ macro_rules! pages {
         /// [waiting-for-replicas]: topologies#waiting-for-replicas
         /// [failover-losses]: topologies#what-a-failover-can-lose
         /// [a-lock-was-lost]: troubleshooting#a-lock-was-lost
+        /// [compile-errors]: troubleshooting#compile-errors
         /// [events-and-logs]: troubleshooting#events-and-logs
         /// [one-sql-transaction]: when_to_lock#one-sql-transaction
         #[cfg_attr(

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Instant;
 
-use leasehold::{AcquireError, LockOptions, Mutex, Session};
+use leasehold::{AcquireError, LockOptions, Mutex, ReleaseError, Session};
 use tokio::task::{JoinSet, yield_now};
 
 use crate::Failure;
@@ -164,7 +164,7 @@ impl Desk {
             // continues without it, to show that the fencing check protects the data anyway.
             let token = guard.fencing_token().as_i64();
             let sale = self.read_and_write(order, Some(token), freeze.take()).await;
-            if guard.release().await.is_err() {
+            if let Err(ReleaseError::Lost(_)) = guard.release().await {
                 Message::LockLost.send()?;
             }
             match sale? {

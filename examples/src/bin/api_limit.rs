@@ -61,9 +61,6 @@ async fn call_with_permit(permits: Semaphore, number: u32) -> Result<(), Error> 
     let permit = permits.acquire().await?; // waiters are served in order
     let answer = permit.while_held(call_api(number)).await?; // cancels the call if the permit is lost
     println!("{answer}");
-    if let Err(error) = permit.release().await {
-        eprintln!("{error}"); // the call is answered all the same
-    }
     Ok(())
 }
 

@@ -68,8 +68,7 @@ async fn keep_reading(
     let mut versions = Vec::new();
     for _ in 0..25 {
         let guard = lock.read().acquire().await?; // shared with other readers
-        versions.push(read_version(&mut store).await?);
-        guard.release().await?; // fails if the lock was lost, so that a writer may have interfered
+        versions.push(guard.while_held(read_version(&mut store)).await??);
     }
     versions.dedup();
     println!("reader {reader} saw the complete versions {versions:?}");
@@ -85,8 +84,8 @@ async fn replace(lock: &RwLock, store: &mut MultiplexedConnection) -> Result<(),
     }
     // Readers enter again, but no other writer can until the result is checked.
     let reading = lock.downgrade(writing).await?;
-    println!("version {} is published", read_version(store).await?);
-    Ok(reading.release().await?)
+    println!("version {} is published", reading.while_held(read_version(store)).await??);
+    Ok(())
 }
 
 /// Reads both parts, and fails if they don't belong together.

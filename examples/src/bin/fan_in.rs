@@ -53,10 +53,10 @@ async fn work(session: Session, batch: String, shard: u32) -> Result<(), Error> 
     let deadline = Instant::now() + Duration::from_secs(60);
     let arrival = loop {
         match imported.arrive(format!("shard-{shard}")).await {
-            Err(error @ (LatchError::Backend { .. } | LatchError::Unknown { .. }))
-                if Instant::now() < deadline =>
+            Err(LatchError::Backend { source, .. } | LatchError::Unknown { source, .. })
+                if source.is_retryable() && Instant::now() < deadline =>
             {
-                eprintln!("retrying the count of shard {shard}: {error}");
+                eprintln!("retrying the count of shard {shard}: {source}");
                 sleep(Duration::from_secs(1)).await;
             }
             arrival => break arrival?,

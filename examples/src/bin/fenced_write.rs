@@ -49,11 +49,9 @@ async fn main() -> Result<(), Error> {
 /// Adds to the balance, and returns the new one.
 async fn deposit(session: &Session, store: &mut Store, amount: i64) -> Result<i64, Error> {
     let guard = Mutex::new(session, ACCOUNT)?.acquire().await?; // waits up to 5 s
+    // This needs no `while_held`: the store refuses both calls once it has seen a newer token.
     let balance = store.read(guard.fencing_token()).await? + amount;
     store.write(balance, guard.fencing_token()).await?;
-    if let Err(error) = guard.release().await {
-        eprintln!("{error}"); // the store has accepted the deposit, so the caller must not retry
-    }
     Ok(balance)
 }
 

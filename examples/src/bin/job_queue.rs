@@ -89,11 +89,7 @@ async fn submit(
     tasks.spawn(async move {
         let guard = place.acquire().await?;
         guard.while_held(run(&job, guard.fencing_token())).await?; // cancels the job if the lock is lost
-        // This hands the lock to the next job.
-        if let Err(error) = guard.release().await {
-            eprintln!("{error}"); // the job is done all the same
-        }
-        Ok(())
+        Ok(()) // dropping the guard hands the lock to the next job
     });
     Ok(())
 }

@@ -25,7 +25,8 @@ async fn main() -> Result<(), Error> {
         let options = LockOptions::default().lease(Duration::from_secs(10));
         let role = Role::with_options(&session, "outbox", options)?
             .on_error(|error| eprintln!("outbox: {error}"));
-        if let Some(leader) = role.leader().await? {
+        // This is only for the log, so an outage must not end the process.
+        if let Ok(Some(leader)) = role.leader().await {
             println!("waiting behind {leader}");
         }
         // A signal drops the work. Then the session releases the role, before the process exits.

@@ -90,8 +90,7 @@ async fn buy_a_product(session: Session, round: u64) -> Result<(), Error> {
     let options = LockOptions::default().class("checkout").max_wait(100 * MS);
     let product = Mutex::with_options(&session, format!("product:{}", round % 3), options)?;
     let guard = product.acquire().await?;
-    work(round, 60 * MS).await;
-    Ok(guard.release().await?)
+    Ok(guard.while_held(work(round, 60 * MS)).await?)
 }
 
 async fn write_a_report(session: Session, round: u64) -> Result<(), Error> {
@@ -99,16 +98,14 @@ async fn write_a_report(session: Session, round: u64) -> Result<(), Error> {
         Semaphore::with_options(&session, "printers", 2, LockOptions::default().class("reports"))?
             .with_lowest_limit();
     let permit = printers.acquire().await?;
-    work(round, 400 * MS).await;
-    Ok(permit.release().await?)
+    Ok(permit.while_held(work(round, 400 * MS)).await?)
 }
 
 async fn read_the_catalogue(session: Session, round: u64) -> Result<(), Error> {
     let catalogue =
         RwLock::with_options(&session, "catalogue", LockOptions::default().class("catalogue"))?;
     let guard = catalogue.read().acquire().await?;
-    work(round, 50 * MS).await;
-    Ok(guard.release().await?)
+    Ok(guard.while_held(work(round, 50 * MS)).await?)
 }
 
 async fn update_the_catalogue(session: Session, round: u64) -> Result<(), Error> {
@@ -116,8 +113,7 @@ async fn update_the_catalogue(session: Session, round: u64) -> Result<(), Error>
     let catalogue =
         RwLock::with_options(&session, "catalogue", LockOptions::default().class("catalogue"))?;
     let guard = catalogue.write().acquire().await?;
-    work(round, 20 * MS).await;
-    Ok(guard.release().await?)
+    Ok(guard.while_held(work(round, 20 * MS)).await?)
 }
 
 /// Asks for permits faster than they are released, so the session throttles: most mails wait in the process, not in Redis.
@@ -129,8 +125,7 @@ async fn send_a_newsletter(session: Session, _: u64) -> Result<(), Error> {
         let acquire = relays.acquire();
         mails.spawn(async move {
             let permit = acquire.await?;
-            work(recipient, 50 * MS).await;
-            Ok(permit.release().await?)
+            Ok(permit.while_held(work(recipient, 50 * MS)).await?)
         });
         sleep(2 * MS).await;
     }

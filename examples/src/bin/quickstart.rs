@@ -23,8 +23,7 @@ async fn bill(session: Session) -> Result<(), Error> {
     let guard = mutex.acquire().await?; // waits up to 5 s; from now on, the session renews the lease
     let token = guard.fencing_token();
     guard.while_held(send_invoice(42, token)).await??; // cancels the work if the lock is lost
-    guard.release().await?; // fails if the lock was lost in the meantime
-    Ok(())
+    Ok(()) // dropping the guard releases the lock
 }
 
 async fn send_invoice(number: u64, token: FencingToken) -> Result<(), std::io::Error> {

@@ -81,7 +81,7 @@ async fn locked(
     } else {
         guard.while_held(work).await?;
     }
-    Ok(guard.release().await?)
+    Ok(())
 }
 
 /// The lock of the old code: a key with an expiry, whose value names its holder. rslock stores the same.

@@ -62,9 +62,6 @@ async fn transfer(
     // This stops the work if either lock is lost. To refuse the write of a frozen process too, let the store check
     // `guard.tokens()`, one for each account, as the example `fenced_write` does.
     let outcome = guard.while_held(move_money(&mut bank, from, to, amount)).await??;
-    if let Err(error) = guard.release().await {
-        eprintln!("{error}"); // the transfer is done, so the caller must not retry
-    }
     Ok(format!("{amount} from {from} to {to}: {outcome}"))
 }
 

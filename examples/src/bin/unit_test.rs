@@ -11,7 +11,7 @@
 //!
 //! Run the tests with `cargo test`; they need no Redis. Run the program with `REDIS_URL=redis://127.0.0.1/ cargo run`.
 
-use leasehold::{Mutex, Session};
+use leasehold::{Mutex, ReleaseError, Session};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -38,7 +38,12 @@ async fn clean_up(session: &Session, work: impl Future<Output = ()>) -> Result<O
         return Ok(Outcome::Skipped);
     };
     guard.while_held(work).await?;
-    guard.release().await?;
+    // After a drop, the next try could still find the lock busy.
+    match guard.release().await {
+        Err(ReleaseError::Lost(lost)) => return Err(lost.into()),
+        Err(unconfirmed) => eprintln!("{unconfirmed}"), // the work is done all the same
+        Ok(()) => {}
+    }
     Ok(Outcome::Done)
 }
 

@@ -136,7 +136,6 @@ async fn pay_once(app: App, order: u64) -> Result<&'static str, Error> {
         guard.while_held(charge(order)).await?;
         let () = redis.set(&key, true).await?;
     }
-    guard.release().await?;
     Ok(if is_paid { "already paid\n" } else { "charged\n" })
 }
 

@@ -4,6 +4,12 @@ use leasehold::queue::{Delivery, Failure};
 use leasehold::{JobQueue, Session};
 use tokio::signal::unix::{SignalKind, signal};
 
+#[derive(serde::Serialize, serde::Deserialize)]
+enum Event {
+    Created { invoice: u64 },
+    Paid { invoice: u64 },
+}
+
 #[tokio::main]
 pub(crate) async fn start() -> Result<(), Box<dyn std::error::Error>> {
     let mut terminated = signal(SignalKind::terminate())?;
@@ -11,8 +17,8 @@ pub(crate) async fn start() -> Result<(), Box<dyn std::error::Error>> {
     let queue = JobQueue::new(&session, "webhooks")?.on_error(|error| eprintln!("{error}"));
 
     // Any process can push. A web service would do it in its handlers.
-    queue.push("acme", r#"{"invoice": 17, "event": "created"}"#).await?;
-    queue.push("acme", r#"{"invoice": 17, "event": "paid"}"#).await?;
+    queue.push("acme", serde_json::to_vec(&Event::Created { invoice: 17 })?).await?;
+    queue.push("acme", serde_json::to_vec(&Event::Paid { invoice: 17 })?).await?;
 
     let client = reqwest::Client::builder()
         .no_proxy()
@@ -28,8 +34,13 @@ pub(crate) async fn start() -> Result<(), Box<dyn std::error::Error>> {
 }
 
 async fn deliver(client: &reqwest::Client, job: &Delivery) -> Result<(), Failure> {
+    // Retrying would not make the payload readable.
+    let text = match serde_json::from_slice(job.payload()).map_err(Failure::permanent)? {
+        Event::Created { invoice } => format!("invoice {invoice} was created"),
+        Event::Paid { invoice } => format!("invoice {invoice} was paid"),
+    };
     let receiver = crate::argument(2); // Look up the address of the customer `job.key()`.
-    let request = client.post(format!("{receiver}/{}", job.key())).body(job.payload().to_vec());
+    let request = client.post(format!("{receiver}/{}", job.key())).body(text);
     let id = format!("{}/{}", job.key(), job.id());
     let sent = request.header("idempotency-key", id).send().await;
     // Errors are logged and stored, and a URL may contain a secret.

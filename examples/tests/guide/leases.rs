@@ -23,7 +23,7 @@ async fn update_invoice(session: &Session, id: u64) -> Result<(), Error> {
     let mutex = Mutex::with_options(session, format!("invoice:{id}"), options)?;
     let guard = mutex.acquire().await?; // waits up to 5 s
     guard.while_held(recalculate(id, guard.fencing_token())).await??;
-    Ok(guard.release().await?)
+    Ok(()) // dropping the guard releases the lock
 }
 
 async fn recalculate(id: u64, token: FencingToken) -> std::io::Result<()> {

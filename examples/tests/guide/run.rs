@@ -11,6 +11,7 @@ mod leader;
 mod leases;
 mod limits;
 mod limits_blocking;
+mod readme;
 
 use std::path::Path;
 use std::time::Duration;
@@ -24,6 +25,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "leases" => leases::start(),
         "limits" => limits::start(),
         "limits_blocking" => limits_blocking::start(),
+        "readme" => readme::start(),
         page => Err(format!("the page {page} has no program").into()),
     }
 }

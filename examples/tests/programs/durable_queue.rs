@@ -99,7 +99,7 @@ async fn webhook_sender_survives_an_outage_and_drains() {
     server.restart(); // without its data
 
     let queue = JobQueue::new(&session(&server.url()).await, "webhooks").unwrap();
-    queue.push("other", "after the outage").await.unwrap();
+    queue.push("other", r#"{"Paid": {"invoice": 18}}"#).await.unwrap();
     let answer = timeout(TIMEOUT, requests.recv()).await.unwrap();
     sender.signal(Signal::TERM);
     assert_eq!(queue.status().await.unwrap().jobs, 1);

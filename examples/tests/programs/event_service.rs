@@ -90,3 +90,19 @@ async fn repeated_request_adds_one_job_after_an_outage() {
     service.line(r#"finished "acme" "3""#).await;
     assert_eq!(after(&service.stop(Signal::INT).await, "finished ").len(), 3);
 }
+
+#[tokio::test]
+async fn periodic_report_goes_on_in_the_next_process() {
+    let server = Server::start();
+    server.kill();
+    let (first, _) = start(&server).await;
+    server.restart();
+    assert_eq!(first.line("backlog: ").await, "0 events");
+    first.stop(Signal::TERM).await;
+
+    let queue = JobQueue::new(&session(&server.url()).await, "events").unwrap();
+    queue.push("acme", "no JSON").await.unwrap();
+    let (second, _) = start(&server).await;
+    second.line(r#"the key "acme" in "events" is blocked"#).await;
+    assert_eq!(second.line("backlog: ").await, "1 events");
+}

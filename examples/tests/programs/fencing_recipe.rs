@@ -4,12 +4,13 @@ use leasehold::redis::aio::MultiplexedConnection;
 use leasehold::redis::{AsyncTypedCommands, Script};
 use leasehold::{Mutex, MutexGuard};
 use leasehold_tests::Server;
+use leasehold_tests::markdown::code_blocks;
 use leasehold_tests::scene::session;
 
 const PAGE: &str = include_str!("../../../crates/leasehold/src/guide/loss_and_fencing.md");
 
 fn lua_block(index: usize) -> Script {
-    Script::new(PAGE.split("```lua\n").nth(index + 1).unwrap().split("```").next().unwrap())
+    Script::new(code_blocks(PAGE, "lua")[index])
 }
 
 struct Holder {

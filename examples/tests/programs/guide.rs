@@ -1,6 +1,7 @@
 //! The services of the guide, as whole processes that meet SIGTERM and outages.
 
 use leasehold::{Mutex, Semaphore};
+use leasehold_tests::markdown::code_block;
 use leasehold_tests::scene::{TIMEOUT, inboxes, keys_left, queued, session};
 use leasehold_tests::{Server, eventually};
 use rustix::process::Signal;
@@ -9,7 +10,7 @@ use tempfile::NamedTempFile;
 use crate::program::{Program, after, head, send, until_closed};
 
 /// The only differences between a page and the program that runs.
-const STAND_INS: [(&str, &str); 13] = [
+const STAND_INS: [(&str, &str); 14] = [
     ("async fn main", "pub(crate) async fn start"),
     ("fn main", "pub(crate) fn start"),
     ("\"redis://127.0.0.1/\"", "crate::url()"),
@@ -21,6 +22,7 @@ const STAND_INS: [(&str, &str); 13] = [
     ("from_secs(15)", "from_secs(crate::seconds())"),
     ("from_secs(3600)", "from_secs(1)"),
     ("tokio::time::sleep(Duration::from_secs(2))", "crate::cancellable_work()"),
+    ("tokio::time::sleep(std::time::Duration::from_secs(1))", "crate::cancellable_work()"),
     ("std::thread::sleep(Duration::from_secs(10))", "crate::work()"),
     ("async || \"done\\n\"", "crate::cancellable_work"),
 ];
@@ -29,13 +31,13 @@ const STAND_INS: [(&str, &str); 13] = [
 fn guide_shows_the_tested_programs() {
     let read = |path| std::fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR")));
     let without_spaces = |code: &str| code.split_whitespace().collect::<String>();
-    let last_programs =
+    let programs =
         ["cancel_safety", "errors", "job_queues", "leader", "leases"].map(|it| (it, it, "fn main"));
     let limits = [("limits", "limits", "fn service"), ("limits_blocking", "limits", "fn render")];
-    for (name, page, text) in last_programs.into_iter().chain(limits) {
+    let readme = [("readme", "../../../../README", "fn main")];
+    for (name, page, text) in programs.into_iter().chain(limits).chain(readme) {
         let page = read(format!("../crates/leasehold/src/guide/{page}.md")).unwrap();
-        let block = page.rsplit("```").find(|block| block.contains(text)).unwrap();
-        let mut code = block.strip_prefix("rust,no_run").unwrap().to_owned();
+        let mut code = code_block(&page, text).to_owned();
         for (published, stand_in) in STAND_INS {
             code = code.replace(published, stand_in);
         }
@@ -53,6 +55,32 @@ fn start(page: &str, server: &Server, seconds: &str) -> (Program, NamedTempFile)
 
 async fn export_lock(server: &Server) -> Mutex {
     Mutex::new(&session(&server.url()).await, "export").unwrap()
+}
+
+#[tokio::test]
+async fn readme_pays_although_redis_falls_silent() {
+    let server = Server::start();
+    for is_silent in [false, true] {
+        assert_eq!(keys_left(&server).await, [""; 0]);
+        let (program, work) = start("readme", &server, "0");
+        program.line("the work begins").await;
+        if is_silent {
+            server.freeze();
+        }
+        drop(work);
+        assert!(program.finish().await.contains("order 42 paid"));
+    }
+}
+
+#[tokio::test]
+async fn readme_reports_a_loss_and_does_not_pay() {
+    let server = Server::start();
+    let (program, _work) = start("readme", &server, "0");
+    program.line("the work begins").await;
+    let order = Mutex::new(&session(&server.url()).await, "order:42").unwrap();
+    order.force_release(|_| true).await.unwrap();
+    let (success, printed) = program.exit().await;
+    assert!(!success && printed.contains("lost") && !printed.contains("paid"), "{printed}");
 }
 
 #[tokio::test]

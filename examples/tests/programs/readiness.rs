@@ -3,6 +3,7 @@
 use axum::http::StatusCode;
 use axum::{Router, extract::State, routing::get};
 use leasehold::Session;
+use leasehold_tests::markdown::assert_published;
 use leasehold_tests::scene::{TIMEOUT, run_command};
 use leasehold_tests::{Server, acl, eventually};
 
@@ -21,9 +22,7 @@ async fn ready(State(session): State<Session>) -> (StatusCode, String) {
 
 #[test]
 fn guide_shows_the_tested_code() {
-    let page = include_str!("../../../crates/leasehold/src/guide/health.md");
-    let (_, code) = page.split("```").nth(1).unwrap().split_once("\n\n").unwrap();
-    assert!(include_str!("readiness.rs").contains(code));
+    assert_published("leasehold/src/guide/health.md", "fn probes", include_str!("readiness.rs"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -99,11 +99,29 @@ fn tests_named_by_any_page_exist() {
 }
 
 #[test]
-fn readme_lists_every_page_of_the_guide() {
-    let readme = read(&repository().join("README.md"));
+fn index_lists_every_page_of_the_guide() {
     let guide = repository().join("crates/leasehold/src/guide");
+    let index = read(&guide.join("README.md"));
     for page in files_below(&guide, "md").iter().filter(|page| page.parent() == Some(&*guide)) {
-        let name = page.file_name().expect("a name").to_string_lossy();
-        assert!(readme.contains(&format!("/guide/{name}) |")), "the README lacks {name}");
+        let name = page.file_stem().expect("a name").to_string_lossy();
+        assert!(
+            name == "README" || index.contains(&format!("][{name}]")),
+            "the index lacks {name}"
+        );
+    }
+}
+
+#[test]
+fn every_promise_has_a_test_outside_of_the_soak() {
+    let script = read(&repository().join("scripts/test"));
+    let lines = script.lines().skip_while(|line| *line != "soak_only=(").skip(1);
+    let skipped = Vec::from_iter(lines.take_while(|line| *line != ")").map(str::trim));
+    assert!(!skipped.is_empty());
+    let runs =
+        |test: &str| !test.starts_with("kernel::") && !skipped.iter().any(|it| test.contains(it));
+    let table = read(&repository().join("tests/PROMISES.md"));
+    for row in table.lines().filter(|line| line.starts_with("| ") && line.contains("::")) {
+        let tests = row.trim_matches('|').rsplit('|').next().expect("a cell");
+        assert!(tests.split('`').skip(1).step_by(2).any(runs), "only --soak tests {row}");
     }
 }

@@ -6,6 +6,7 @@
 mod admission;
 mod basics;
 mod blocked;
+mod cancelled_work;
 mod causes;
 mod configuration;
 mod connections;

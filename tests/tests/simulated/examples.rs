@@ -2,9 +2,12 @@
 //!
 //! Each module checks that its functions are the published text. Only the work that they call is its own.
 
+mod first_programs;
 mod latch;
+mod leader;
 mod multi_lock;
 mod mutex;
+mod queue;
 mod quorum_lock;
 mod rwlock;
 mod semaphore;
@@ -15,26 +18,13 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, LocalBoxFuture, join_all};
 use leasehold::Session;
-use leasehold_simulation::{Network, Process, Server, simulate};
+use leasehold_simulation::{Network, Process, Replicated, Server, simulate};
+use leasehold_tests::markdown::assert_published;
 use tokio::time::sleep;
 
 const CROWD: usize = 100;
 const OUTAGE: Duration = Duration::from_secs(10);
-
-/// Checks that `source` contains the example with this text in a file below `crates`. Ignores the example's imports,
-/// its hidden lines and its layout.
-fn assert_published(path: &str, text: &str, source: &str) {
-    let file = std::fs::read_to_string(format!("{}/../crates/{path}", env!("CARGO_MANIFEST_DIR")))
-        .unwrap();
-    let block = file.split("```").skip(1).step_by(2).find(|it| it.contains(text)).unwrap();
-    let without_layout = |code: &str| -> String {
-        let lines = code.lines().map(|it| it.trim_start_matches([' ', '/']));
-        let shown = lines.filter(|it| !it.starts_with("# ") && !it.starts_with("use "));
-        shown.flat_map(|it| it.split([' ', ','])).collect()
-    };
-    let (_language, code) = block.split_once('\n').unwrap();
-    assert!(without_layout(source).contains(&without_layout(code)), "{path}: {code}");
-}
+const WRONG_PASSWORD: &str = "-WRONGPASS invalid username-password pair";
 
 /// Three servers, and four sessions on the first one.
 struct Fleet {
@@ -63,6 +53,23 @@ fn run_with_fleet(scenario: Scenario) {
         fleet.process.run(scenario(&fleet)).await;
         fleet.servers.iter().for_each(Server::assert_faults_fired);
     });
+}
+
+/// Runs a scenario with a master, a replica and three sentinels.
+fn with_replica(scenario: impl AsyncFnOnce(&Replicated, &Session) + Send + 'static) {
+    simulate(1, move || async move {
+        let network = Network::new(1);
+        let group = Replicated::start(&network, 1, 2, 3);
+        let run = async { scenario(&group, &group.session(0).connect().await.unwrap()).await };
+        Process::new("test", &network).run(Box::pin(run)).await;
+    });
+}
+
+/// The master is down for ten seconds, and then becomes the replica.
+async fn fail_over(group: &Replicated) {
+    group.primary().restart(OUTAGE);
+    sleep(OUTAGE).await;
+    group.switch_over();
 }
 
 impl Fleet {

@@ -1,5 +1,6 @@
 //! The job queue. In these tests, a job's payload is its name.
 
+mod broken_worker;
 mod bursts;
 mod damage;
 mod failures;

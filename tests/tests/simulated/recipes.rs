@@ -14,6 +14,7 @@ use futures_util::future::join_all;
 use leasehold::{
     AcquireError, ConfigError, LockOptions, Lost, Mutex, MutexGuard, Permit, Semaphore, Session,
 };
+use leasehold_tests::markdown::code_blocks;
 use leasehold_tests::scenarios::{Client, Kind};
 use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::time::{Instant, sleep, timeout};
@@ -72,10 +73,6 @@ fn mutex(client: &Client, name: &str) -> Mutex {
     Mutex::with_options(client.session(), name, LockOptions::default().wait_forever()).unwrap()
 }
 
-fn code_blocks(page: &str) -> Vec<&str> {
-    page.split("```").skip(1).step_by(2).collect()
-}
-
 /// Checks that `source` contains the code of a block, from its first function on.
 fn assert_is_tested(block: &str, source: &str) {
     let start = ["\nfn ", "\nasync fn "].into_iter().filter_map(|it| block.find(it)).min();
@@ -84,7 +81,8 @@ fn assert_is_tested(block: &str, source: &str) {
 
 #[test]
 fn guide_shows_the_tested_code() {
-    let blocks = code_blocks(include_str!("../../../crates/leasehold/src/guide/recipes.md"));
+    let blocks =
+        code_blocks(include_str!("../../../crates/leasehold/src/guide/recipes.md"), "rust");
     assert_eq!(blocks.len(), 4);
     for block in blocks {
         assert_is_tested(

@@ -7,6 +7,7 @@ use leasehold_mutex::{
     Subject,
 };
 use leasehold_rwlock::RwLock;
+use leasehold_tests::markdown::code_block;
 use leasehold_tests::order::{acquire_in_a_burst, assert_keeps_order, patient_lock};
 use leasehold_tests::scene::{EventLog, TIMEOUT, inboxes, mutex, run_command};
 use leasehold_tests::topology::Cluster;
@@ -28,8 +29,8 @@ const ODD_NAMES: &str =
 /// The rule for `ACL SETUSER app` from the guide.
 fn documented_rule() -> Vec<&'static str> {
     let guide = include_str!("../../../crates/leasehold/src/guide/operations.md");
-    let (_, from) = guide.split_once("ACL SETUSER app ").expect("the rule");
-    let (rule, _) = from.split_once("```").expect("the end of the block");
+    let (_, rule) =
+        code_block(guide, "SETUSER app on").split_once("SETUSER app ").expect("the rule");
     assert!(guide.contains("A cluster also needs `+cluster|slots`"));
     rule.split_whitespace().collect()
 }

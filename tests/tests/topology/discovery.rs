@@ -1,6 +1,7 @@
 //! The credentials and rights with which a session learns other sentinels. The simulation has no users.
 
 use leasehold_mutex::{LockOptions, Session};
+use leasehold_tests::markdown::code_block;
 use leasehold_tests::scene::{EventLog, TIMEOUT, mutex, run_command};
 use leasehold_tests::topology::Sentinels;
 use leasehold_tests::{Server, acl, eventually};
@@ -70,11 +71,12 @@ async fn missing_right_to_discover_is_no_error() {
 #[tokio::test]
 async fn permissions_of_the_guide_are_enough() {
     let guide = include_str!("../../../crates/leasehold/src/guide/operations.md");
-    let rule = guide.split_once("ACL SETUSER watcher on >password").unwrap().1.split("```").next();
+    let (_, rule) =
+        code_block(guide, "SETUSER watcher").split_once("watcher on >password").unwrap();
     let all = Sentinels::start().await;
     let master = &all.servers()[0];
     for sentinel in all.sentinels() {
-        acl::user_with(sentinel, "watcher", rule.unwrap()).await;
+        acl::user_with(sentinel, "watcher", rule).await;
     }
     acl::user(master, "app", "").await;
     acl::change(master, "app", "+role").await;

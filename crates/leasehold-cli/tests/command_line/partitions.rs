@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures_util::future::{join_all, ready};
 use leasehold::queue::{Delivery, Failure};
 use leasehold::{JobQueue, PartitionedQueue, QueueOptions, Session};
-use leasehold_lua::queue::partitions::index_of;
 use leasehold_tests::eventually;
 use leasehold_tests::scene::run_command;
 use leasehold_tests::topology::Cluster;
@@ -123,7 +122,7 @@ async fn paused(queue: &PartitionedQueue) -> BTreeSet<usize> {
 
 #[tokio::test]
 #[ignore = "needs jq"]
-async fn change_of_count_goes_on_beside_failing_keys() {
+async fn change_of_count_waits_for_failing_keys() {
     let cluster = Cluster::start(3, 0).await;
     let (url, session) = (cluster.nodes()[0].url(), connect(&cluster).await);
     let options = QueueOptions::default().dead_letters();
@@ -134,7 +133,7 @@ async fn change_of_count_goes_on_beside_failing_keys() {
         let origin = "OLD=$(leasehold job-queue partitions webhooks 2)";
         sh(&url, &format!("{origin}\n{}", snippet("queue_partitions", mark))).await
     };
-    let keys @ [delayed, dead, unstarted] = ["acme", "dead", "-o'dd \\ \"kéy\"\n"];
+    let [delayed, dead, unstarted] = ["acme", "dead", "-o'dd \\ \"kéy\"\n"];
     let fail = async move |job: Delivery| match job.key() == dead {
         true => Err(Failure::permanent("gone")),
         false => Err(Failure::retry_after(Duration::MAX, "down")),
@@ -153,26 +152,22 @@ async fn change_of_count_goes_on_beside_failing_keys() {
     succeeds(&url, &snippet("queue_partitions", "7d")).await;
     assert_eq!(step("dead_letters").await.1, "false\n");
 
-    assert_eq!(step("waiting.txt").await.0, 0);
-    assert_eq!(paused(&new).await, keys.map(|key| index_of(key, 16)).into());
-    assert_eq!(paused(&new).await.len(), 3);
-
     for key in [delayed, unstarted] {
         old.partition(key).clear(key).await.unwrap();
     }
-    step("waiting.txt").await;
-    assert_eq!(paused(&new).await, [index_of(dead, 16)].into());
+    assert_eq!(step("dead_letters").await.1, "false\n");
+    assert_eq!(paused(&new).await.len(), 16);
 
     let last = format!("$(leasehold job-queue partitions webhooks 2 {dead})");
     succeeds(&url, &format!("leasehold --cluster job-queue delete {last} --dead")).await;
     let (_, out, said) = step("dead_letters").await;
-    assert!(out.starts_with("true\n") && said.matches("is not paused").count() == 15, "{said}");
+    assert!(out.starts_with("true\n"), "{said}");
     assert_eq!(paused(&new).await, [].into());
 }
 
 #[tokio::test]
 #[ignore = "needs jq"]
-async fn nothing_resumes_unless_all_old_keys_are_known() {
+async fn nothing_resumes_unless_all_old_queues_are_empty() {
     let cluster = Cluster::start(1, 0).await;
     let (node, session) = (&cluster.nodes()[0], connect(&cluster).await);
     let queue = |name| JobQueue::new(&session, name).unwrap();
@@ -185,7 +180,7 @@ async fn nothing_resumes_unless_all_old_keys_are_known() {
     succeeds(&node.url(), &snippet("queue_partitions", "7d")).await;
     let new = PartitionedQueue::new(&session, "webhooks", 16).unwrap();
     for old in ["", "large", "nul", "damaged", "unreadable\nempty"] {
-        let script = format!("OLD='{old}'\n{}", snippet("queue_partitions", "waiting.txt"));
+        let script = format!("OLD='{old}'\n{}", snippet("queue_partitions", "dead_letters"));
         assert_ne!(sh(&node.url(), &script).await.0, 0, "{old}");
         assert_eq!(paused(&new).await.len(), 16, "{old}");
     }

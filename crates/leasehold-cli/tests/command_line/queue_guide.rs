@@ -47,7 +47,7 @@ fn every_snippet_is_known_to_a_test() {
         ("job_queues", &[][..]),
         ("queue_recipes", &[]),
         ("queue_servers", &[]),
-        ("queue_partitions", &["10m", "7d", "dead_letters", "waiting.txt"]),
+        ("queue_partitions", &["10m", "7d", "dead_letters"]),
         ("queue_moves", &[FINISH, REOPEN, ABANDON, "--from", NAME_OWNER, CLOSE]),
         (
             "queue_repair",

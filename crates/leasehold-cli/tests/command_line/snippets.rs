@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use leasehold_tests::markdown::code_blocks;
 use tokio::process::Command;
 
 use crate::{PROGRAM, read};
@@ -13,8 +14,7 @@ pub(crate) fn page(name: &str) -> String {
 
 /// All shell snippets of a page.
 pub(crate) fn snippets(name: &str) -> Vec<String> {
-    let page = page(name);
-    page.split("```sh\n").skip(1).filter_map(|it| Some(it.split_once("```")?.0.into())).collect()
+    code_blocks(&page(name), "sh").into_iter().map(str::to_owned).collect()
 }
 
 /// The only snippet of a page that contains this text.

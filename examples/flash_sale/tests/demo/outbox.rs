@@ -2,6 +2,7 @@
 
 use leasehold::QueueOptions;
 use leasehold_tests::Server;
+use leasehold_tests::markdown::code_block;
 use leasehold_tests::scene::session;
 
 include!("../../../../tests/tests/simulated/job_queue/recipes/outbox.rs");
@@ -32,7 +33,7 @@ impl Database {
     /// The guide's statement that begins with this word.
     fn statement(&self, verb: &str) -> &'static str {
         let title = if matches!(self, Self::Sqlite(_)) { "-- SQLite" } else { "-- PostgreSQL" };
-        let block = PAGE.split_once(title).expect("a block").1;
+        let block = code_block(PAGE, title);
         block[block.find(verb).expect("a statement")..].split_once(';').expect("its end").0
     }
 

@@ -9,6 +9,7 @@ use leasehold_demo::orders::Order;
 use leasehold_demo::script::ScriptShop;
 use leasehold_demo::shop::{Sale, Shop};
 use leasehold_tests::Server;
+use leasehold_tests::markdown::code_blocks;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
@@ -192,8 +193,7 @@ const GUIDE: &str = include_str!("../../../../crates/leasehold/src/guide/when_to
 #[tokio::test(flavor = "multi_thread")]
 async fn sql_in_the_guide_never_oversells() {
     let books = Books::new();
-    let sql: Vec<_> =
-        GUIDE.split("```sql").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+    let sql = code_blocks(GUIDE, "sql");
     let [tables, order] = sql.as_slice() else { panic!("{sql:?}") };
     // Each statement gets a new connection, because a failed transaction stays open.
     let run = async |sql: &str| books.database().await.execute(sql).await;
@@ -206,9 +206,4 @@ async fn sql_in_the_guide_never_oversells() {
     let left = "SELECT quantity, (SELECT COUNT(*) FROM sale) FROM stock";
     assert_eq!(books.database().await.row((left, &[])).await.unwrap(), Some([0, 2]));
     books.database().await.remove().await.unwrap();
-}
-
-#[test]
-fn guide_shows_the_tested_script() {
-    assert!(GUIDE.contains(include_str!("../../src/sell.lua")));
 }

@@ -7,7 +7,10 @@ use leasehold::{Latch, LatchError, Session};
 use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
 use tokio::time::{Instant, sleep};
 
-use super::{CROWD, FINISHED, Fleet, OUTAGE, assert_published, at_once, with_fleet, work};
+use super::{
+    CROWD, FINISHED, Fleet, OUTAGE, WRONG_PASSWORD, assert_published, at_once, fail_over,
+    with_fleet, with_replica, work,
+};
 
 /// Every process begins with this. Each run needs its own name, such as "2024-05-17T09".
 async fn join(session: &Session, run: &str, shards: u32) -> Result<Latch, LatchError> {
@@ -26,8 +29,8 @@ async fn repeat<T, F: Future<Output = Result<T, LatchError>>>(call: impl Fn() ->
     let deadline = Instant::now() + Duration::from_secs(300);
     loop {
         match call().await {
-            Err(LatchError::Backend { .. } | LatchError::Unknown { .. })
-                if Instant::now() < deadline => {}
+            Err(LatchError::Backend { source, .. } | LatchError::Unknown { source, .. })
+                if source.is_retryable() && Instant::now() < deadline => {}
             result => return result,
         }
         sleep(Duration::from_secs(1)).await;
@@ -44,8 +47,8 @@ async fn finish(batch: &Latch, shard: &str) -> Result<(), LatchError> {
     let deadline = Instant::now() + Duration::from_secs(300);
     let arrival = loop {
         match batch.arrive(shard).await {
-            Err(LatchError::Backend { .. } | LatchError::Unknown { .. })
-                if Instant::now() < deadline => {}
+            Err(LatchError::Backend { source, .. } | LatchError::Unknown { source, .. })
+                if source.is_retryable() && Instant::now() < deadline => {}
             arrival => break arrival?,
         }
         sleep(Duration::from_secs(1)).await;
@@ -75,7 +78,6 @@ fn documentation_shows_the_tested_code() {
     let source = include_str!("latch.rs");
     assert_published("leasehold-latch/src/latch.rs", "fn report", source);
     assert_published("leasehold-latch/README.md", "fn report", source);
-    assert_published("leasehold/src/guide/primitives.md", "fn report", source);
     assert_published("leasehold-latch/src/arrival.rs", "fn finish", source);
     assert_published("leasehold-latch/src/arrival.rs", "fn meet", source);
 }
@@ -146,6 +148,41 @@ fn retries_end_at_a_mistake_or_the_deadline() {
         fleet.servers[0].restart(HOUR);
         assert!(both().await.iter().all(|it| matches!(it, LatchError::Backend { .. })));
         assert!(start.elapsed().abs_diff(5 * MINUTE) < 5 * SECOND);
+    });
+}
+
+#[test]
+fn wrong_password_is_not_retried() {
+    with_fleet(async |fleet| {
+        let (latch, start) = (join(fleet.session(0), "run", 2).await.unwrap(), Instant::now());
+        fleet.servers[0].answer_scripts(Some(WRONG_PASSWORD));
+        let (counted, finished) = tokio::join!(count(&latch, "a"), finish(&latch, "b"));
+        assert!(counted.is_err() && finished.is_err() && start.elapsed() < 5 * SECOND);
+    });
+}
+
+#[test]
+fn retries_outlast_every_refusal_of_a_failover() {
+    with_fleet(async |fleet| {
+        for code in ["READONLY", "LOADING", "MASTERDOWN", "NOREPLICAS", "CLUSTERDOWN", "TRYAGAIN"] {
+            let latch = join(fleet.session(0), code, 2).await.unwrap();
+            fleet.servers[0].answer_scripts(Some(&format!("-{code} not now")));
+            let (counted, finished, ()) =
+                tokio::join!(count(&latch, "a"), finish(&latch, "b"), async {
+                    sleep(2 * OUTAGE).await;
+                    fleet.servers[0].answer_scripts(None);
+                });
+            assert!(counted.is_ok() && finished.is_ok(), "{counted:?}, {finished:?}");
+        }
+    });
+}
+
+#[test]
+fn count_outlasts_a_failover() {
+    with_replica(async |group, session| {
+        let latch = join(session, "run", 2).await.unwrap();
+        sleep(SECOND).await;
+        assert_eq!(tokio::join!(biased; fail_over(group), count(&latch, "a")).1.unwrap(), 1);
     });
 }
 

@@ -17,9 +17,6 @@ async fn transfer(
 ) -> Result<(), Box<dyn std::error::Error>> {
     let guard = MultiLock::of(&from).and(&to).acquire().await?; // waits up to 5 s
     guard.while_held(move_money(&guard)).await?; // stops if either lock is lost
-    if let Err(error) = guard.release().await {
-        eprintln!("{error}"); // the money has moved, so the caller must not retry
-    }
     Ok(())
 }
 
@@ -34,9 +31,6 @@ async fn pay(session: &Session, from: u32, to: u32) -> Result<(), Box<dyn std::e
     let merchant = Mutex::new(session, format!("merchant:{to}"))?;
     let guard = MultiLock::of(&customer).and(&merchant).acquire().await?; // both, or none
     guard.while_held(charge()).await?;
-    if let Err(error) = guard.release().await {
-        eprintln!("{error}"); // the money has moved, so the caller must not retry
-    }
     Ok(())
 }
 

@@ -1,6 +1,9 @@
 //! The mutex and the fair lock.
 
-use leasehold::{FairLock, FencingToken, LockOptions, Mutex, Session};
+use leasehold::{
+    FairLock, FencingToken, LockOptions, Lost, Mutex, MutexGuard, ReleaseError, Session,
+};
+use leasehold_tests::markdown::assert_function_published;
 use leasehold_tests::units::{MINUTE, SECOND};
 use tokio::time::sleep;
 
@@ -12,11 +15,14 @@ async fn send_invoices(session: &Session) -> Result<(), Box<dyn std::error::Erro
         println!("another machine is sending the invoices");
         return Ok(());
     };
-    match guard.while_held(send_all(guard.fencing_token())).await {
-        Ok(count) => println!("{count} invoices sent"),
-        Err(lost) => eprintln!("stopped: {lost}"),
+    let count = guard.while_held(send_all(guard.fencing_token())).await?;
+    println!("{count} invoices sent");
+    // After a drop, the next try could still find the lock busy.
+    match guard.release().await {
+        Err(ReleaseError::Lost(lost)) => return Err(lost.into()),
+        Err(unconfirmed) => eprintln!("{unconfirmed}"), // the work is done all the same
+        Ok(()) => {}
     }
-    guard.release().await?;
     Ok(())
 }
 
@@ -36,8 +42,7 @@ async fn post_booking(session: &Session) -> Result<(), Box<dyn std::error::Error
         }
     });
     let guard = request.acquire().await?;
-    // … post it, with guard.fencing_token() …
-    guard.release().await?;
+    guard.while_held(async { /* post it, with guard.fencing_token() */ }).await?;
     Ok(())
 }
 
@@ -45,8 +50,14 @@ async fn bill(session: &Session, order: u64) -> Result<(), Box<dyn std::error::E
     let mutex = Mutex::new(session, format!("order:{order}"))?;
     let guard = mutex.acquire().await?; // waits up to 5 s
     guard.while_held(charge(order, guard.fencing_token())).await?; // stops when it is lost
-    if let Err(error) = guard.release().await {
-        eprintln!("{error}"); // the order is charged, so the caller must not retry
+    Ok(())
+}
+
+async fn release(guard: MutexGuard) -> Result<(), Lost> {
+    match guard.release().await {
+        Err(ReleaseError::Lost(lost)) => return Err(lost),
+        Err(unconfirmed) => eprintln!("{unconfirmed}"), // the session keeps trying
+        Ok(()) => {}
     }
     Ok(())
 }
@@ -60,8 +71,8 @@ fn documentation_shows_the_tested_code() {
     let source = include_str!("mutex.rs");
     assert_published("leasehold-mutex/src/mutex.rs", "fn send_invoices", source);
     assert_published("leasehold-fair-lock/src/fair_lock.rs", "fn post_booking", source);
-    let readme = include_str!("../../../../crates/leasehold-mutex/README.md");
-    assert!(source.contains(readme.split("\n\n").find(|it| it.contains("fn bill")).unwrap()));
+    assert_function_published("leasehold-mutex/README.md", "fn bill", source);
+    assert_published("leasehold/src/guide/leases.md", "fn release", source);
 }
 
 #[test]
@@ -86,6 +97,31 @@ fn one_caller_sends_the_invoices() {
 }
 
 #[test]
+fn loss_reaches_the_caller() {
+    with_fleet(async |fleet| {
+        let (sent, ()) = tokio::join!(send_invoices(fleet.session(0)), async {
+            sleep(SECOND).await;
+            fleet.servers[0].clear();
+        });
+        assert!(sent.unwrap_err().is::<Lost>());
+    });
+}
+
+#[test]
+fn explicit_release_fails_only_for_a_loss() {
+    with_fleet(async |fleet| {
+        let acquire =
+            async |name| Mutex::new(fleet.session(0), name).unwrap().acquire().await.unwrap();
+        let lost = acquire("lost").await;
+        fleet.servers[0].clear();
+        release(lost).await.unwrap_err();
+        let unconfirmed = acquire("unconfirmed").await;
+        fleet.servers[0].restart(10 * SECOND);
+        release(unconfirmed).await.unwrap();
+    });
+}
+
+#[test]
 fn bookings_wait_through_an_outage() {
     with_fleet(async |fleet| {
         let run = || at_once(CROWD, async |it| post_booking(fleet.session(it)).await.unwrap());
@@ -96,6 +132,7 @@ fn bookings_wait_through_an_outage() {
             fleet.outage_after(SECOND).await;
             drop(earlier);
         });
+        sleep(SECOND).await; // The last guard is released in the background.
         assert!(!lock.is_locked().await.unwrap());
     });
 }

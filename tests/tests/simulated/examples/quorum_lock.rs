@@ -27,9 +27,6 @@ async fn nightly(sessions: &[Session]) -> Result<(), Error> {
         acquired => acquired?,
     };
     guard.while_held(clean_up()).await?;
-    if let Err(error) = guard.release().await {
-        eprintln!("{error}"); // the job is done all the same
-    }
     Ok(())
 }
 

@@ -1,8 +1,10 @@
 //! A shared cache, and a herd of readers.
 
+use std::cell::Cell;
+
 use futures_util::FutureExt;
 use leasehold::rwlock::UpgradeError;
-use leasehold::{FencingToken, RwLock, Session};
+use leasehold::{AcquireError, FencingToken, RwLock, Session};
 use leasehold_tests::units::{MS, SECOND};
 use tokio::time::sleep;
 
@@ -12,24 +14,22 @@ async fn refresh_prices(session: &Session) -> Result<(), Box<dyn std::error::Err
     let prices = RwLock::new(session, "price list")?;
 
     let reading = prices.read().acquire().await?;
-    if are_current().await {
-        reading.release().await?;
+    if reading.while_held(are_current()).await? {
         return Ok(());
     }
     let writing = match prices.try_upgrade(reading).await {
         Ok(writing) => writing,
         // Others are reading. Release the lock, and wait as a writer.
         Err(UpgradeError::Refused(reading)) => {
-            reading.release().await?;
+            drop(reading);
             prices.write().acquire().await?
         }
         Err(error) => return Err(error.into()),
     };
     // Check again, because another caller may have updated the prices while this one waited.
-    if !are_current().await {
+    if !writing.while_held(are_current()).await? {
         writing.while_held(update(writing.fencing_token())).await?;
     }
-    writing.release().await?;
     Ok(())
 }
 
@@ -59,11 +59,17 @@ fn stale_prices_are_updated_once() {
 }
 
 #[test]
-fn refresh_fails_in_an_outage_and_recovers() {
+fn only_waiters_fail_in_an_outage() {
     with_fleet(async |fleet| {
-        let failing =
-            at_once(CROWD, async |it| assert!(refresh_prices(fleet.session(it)).await.is_err()));
+        let failed = Cell::new(0);
+        let failing = at_once(CROWD, async |it| {
+            if let Err(error) = refresh_prices(fleet.session(it)).await {
+                assert!(error.is::<AcquireError>(), "{error}");
+                failed.set(failed.get() + 1);
+            }
+        });
         tokio::join!(failing, fleet.outage_after(50 * MS));
+        assert_eq!(failed.get(), CROWD - 1);
         at_once(CROWD, async |it| refresh_prices(fleet.session(it)).await.unwrap()).await;
         assert_eq!(FINISHED.get(), 1);
     });

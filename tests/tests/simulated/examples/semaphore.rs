@@ -19,10 +19,7 @@ async fn convert(session: &Session, video: &str) -> Result<(), Box<dyn std::erro
         Semaphore::with_options(session, "conversions", 8, options)?.with_lowest_limit();
 
     match conversions.many(3)?.acquire().await {
-        Ok(permits) => {
-            permits.while_held(run_converter(video)).await?;
-            permits.release().await?;
-        }
+        Ok(permits) => permits.while_held(run_converter(video)).await?,
         Err(AcquireError::Saturated { retry_after, .. }) => {
             println!("100 videos are waiting, try again in {retry_after:?}");
         }

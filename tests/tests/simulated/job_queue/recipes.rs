@@ -3,7 +3,7 @@
 #[test]
 fn guide_shows_the_tested_recipes() {
     let page = include_str!("../../../../crates/leasehold/src/guide/queue_recipes.md");
-    let shown = Vec::from_iter(page.split("```").filter_map(|block| block.strip_prefix("rust\n")));
+    let shown = leasehold_tests::markdown::code_blocks(page, "rust");
     let tested = [
         include_str!("recipes/outbox.rs"),
         include_str!("recipes/limit.rs"),
@@ -84,6 +84,33 @@ mod limit {
         limited(&api_limit(session)?, call).await
     }
 
+    /// Every key always has a job. The time suffices for one turn of each, and a tenth more.
+    #[test]
+    fn every_busy_key_gets_its_turn() {
+        for (keys, workers) in [(100, 1), (100, 10), (2000, 3)] {
+            play(async move |scene| {
+                for key in (0..keys).flat_map(|key| [key; 3]) {
+                    scene.queue.push(&key.to_string(), "").await.unwrap();
+                }
+                let served = Arc::new(Mutex::new(std::collections::BTreeSet::new()));
+                for _ in 0..workers {
+                    let (limit, served) = (api_limit(&connect().await).unwrap(), served.clone());
+                    let handler = async move |job: Delivery| {
+                        let call = async {
+                            served.lock().unwrap().insert(job.key().to_owned());
+                            sleep(100 * MS).await;
+                            Ok(())
+                        };
+                        limited(&limit, call).await
+                    };
+                    scene.worker(SLOTS, handler).await;
+                }
+                sleep(keys * SECOND / 4 * 11 / 10).await;
+                assert_eq!((served.lock().unwrap().len(), scene.reported("")), (keys as usize, 0));
+            });
+        }
+    }
+
     #[test]
     fn shared_rate_uses_no_attempts() {
         play_with(QueueOptions::default().attempts(1), async |scene| {
@@ -103,12 +130,12 @@ mod limit {
                     limited(&limit, call).await
                 };
                 leasehold_runtime::engine::jobs::spawn(async move {
-                    queue.work(40, handler).await.unwrap()
+                    queue.work(SLOTS, handler).await.unwrap()
                 });
             }
             sleep(7500 * MS).await;
-            assert!(!scene.queue.failed_jobs(None).await.unwrap().jobs.is_empty());
             sessions[0].drain(SECOND).await.unwrap();
+            assert!(!scene.queue.failed_jobs(None).await.unwrap().jobs.is_empty());
             scene.server.restart(10 * SECOND);
             sleep(2 * MINUTE).await;
             scene.assert_empty();
@@ -233,7 +260,7 @@ mod until_empty {
     include!("recipes/until_empty.rs");
 
     pub(super) async fn wait(queue: &JobQueue) {
-        assert_eq!(until_empty(queue).await, 0);
+        assert_eq!(until_empty(queue).await.unwrap(), 0);
     }
 
     #[test]
@@ -242,14 +269,16 @@ mod until_empty {
             scene.push("a1! a2 b1… b2").await;
             tokio::select! {
                 _ = scene.queue.work(4, obey) => panic!("the session is open"),
-                blocked = until_empty(&scene.queue) => assert_eq!(blocked, 1),
+                blocked = until_empty(&scene.queue) => assert_eq!(blocked.unwrap(), 1),
             }
             assert_eq!(scene.queue.status().await.unwrap().jobs, 2);
             scene.server.restart(MINUTE);
-            assert_eq!(until_empty(&scene.queue).await, 1);
+            assert_eq!(until_empty(&scene.queue).await.unwrap(), 1);
             scene.push("c").await;
             scene.server.run(&["DEL", "lh1:queue:{q}:due"]);
             tokio::time::timeout(5 * SECOND, until_empty(&scene.queue)).await.unwrap_err();
+            scene.server.answer_scripts(Some("-NOPERM not for this user"));
+            until_empty(&scene.queue).await.unwrap_err();
         });
     }
 }

@@ -20,7 +20,7 @@ async fn back_off(vendor: &Semaphore, retry_after: Duration) -> Result<(), Pause
 fn method_shows_the_tested_code() {
     let source = include_str!("../../../../crates/leasehold-semaphore/src/semaphore/pause.rs");
     let page = source.replace("    /// ", "").replace("    ///", "");
-    assert_is_tested(code_blocks(&page)[0], include_str!("back_off.rs"));
+    assert_is_tested(code_blocks(&page, "")[0], include_str!("back_off.rs"));
 }
 
 #[test]

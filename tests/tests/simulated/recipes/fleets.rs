@@ -36,8 +36,11 @@ async fn fill(queue: &JobQueue, tenants: &[String], tick: Tick) {
     for tenant in tenants {
         while let Err(error) = queue.push_once(tenant, &id, "").await {
             eprintln!("{tenant}: {error}");
-            if !matches!(error, PushError::Backend { .. } | PushError::Unknown { .. }) {
-                break; // a full key must not hold up the others
+            match error {
+                PushError::Backend { source, .. }
+                | PushError::Unknown { source: Some(source), .. }
+                    if source.is_retryable() => {}
+                _ => break, // a full key must not hold up the others
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
@@ -46,7 +49,8 @@ async fn fill(queue: &JobQueue, tenants: &[String], tick: Tick) {
 
 #[test]
 fn guide_shows_the_tested_code() {
-    let blocks = code_blocks(include_str!("../../../../crates/leasehold/src/guide/fleets.md"));
+    let blocks =
+        code_blocks(include_str!("../../../../crates/leasehold/src/guide/fleets.md"), "rust");
     assert_eq!(blocks.len(), 2);
     blocks.iter().for_each(|block| assert_is_tested(block, include_str!("fleets.rs")));
 }

@@ -66,7 +66,7 @@ async fn start(replica: &Client, schema: &Schema) -> bool {
 fn guide_shows_the_tested_code() {
     let page = include_str!("../../../../crates/leasehold/src/guide/leader.md");
     let (_, section) = page.split_once("## Run a migration").unwrap();
-    assert_is_tested(code_blocks(section)[0], include_str!("migration.rs"));
+    assert_is_tested(code_blocks(section, "rust")[0], include_str!("migration.rs"));
 }
 
 #[test]
