@@ -24,6 +24,7 @@ const RUN: &str = r#"
     folder=$(mktemp -d) && cd "$folder" || exit
     "$@" >log & read -r _
     kill -KILL $! || cat log >&2
+    wait
     rm -r "$folder""#;
 
 /// Add a program and its arguments. It ends when the shell's value is dropped.

@@ -92,5 +92,7 @@ async fn start_server(port: u16) -> Result<Server> {
     let key = path::absolute(KEY)?.display().to_string();
     let files = ["--tls-cert-file", &certificate, "--tls-key-file", &key];
     let listener = ["--tls-port", &port.to_string(), "--tls-auth-clients", "no"];
-    Ok(Server::start(&[files, listener].concat()).await)
+    // Linux shares the CPU between process sessions first. Otherwise the server would be one thread among a thousand.
+    let own_session = Vec::from_iter(cfg!(target_os = "linux").then(|| "setsid".to_owned()));
+    Ok(Server::start_under(&own_session, &[files, listener].concat()).await)
 }
