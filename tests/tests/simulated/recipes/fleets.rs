@@ -31,6 +31,7 @@ async fn schedule<F: Future<Output = ()>>(
     Ok(())
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "this is the text of the guide")]
 async fn fill(queue: &JobQueue, tenants: &[String], tick: Tick) {
     let id = tick.time().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis().to_string();
     for tenant in tenants {
