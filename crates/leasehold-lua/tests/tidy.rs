@@ -32,11 +32,14 @@ fn code(source: &str) -> impl Iterator<Item = &str> {
     code.lines().map(|line| line.split("--").next().unwrap_or_default().trim())
 }
 
-/// `ended` is a list of keys that the release of a mutex collects.
+fn is_key(name: &str) -> bool {
+    KEYS.contains(&name.strip_prefix("lock.").or(name.strip_prefix("member.")).unwrap_or(name))
+}
+
+/// `ended` and `in_use` are lists of keys, which the release of a mutex and the acquire of a multi-lock collect.
 fn is_given(key: &str) -> bool {
-    let parts = ["keys[", "KEYS[", "unpack(keys", "unpack(ended"];
-    KEYS.contains(&key.strip_prefix("lock.").unwrap_or(key))
-        || parts.iter().any(|part| key.starts_with(part))
+    let parts = ["keys[", "KEYS[", "unpack(keys", "unpack(ended", "unpack(in_use"];
+    is_key(key) || parts.iter().any(|part| key.starts_with(part))
 }
 
 /// The keys that the commands of a line touch.
@@ -64,8 +67,8 @@ fn renames(line: &str) -> bool {
         return false;
     };
     let mut pairs = names.split(", ").zip(values.split(", ").chain(std::iter::repeat(values)));
-    let is_key = |name: &str| KEYS.contains(&name.strip_prefix("lock.").unwrap_or(name));
-    !values.starts_with("keys_of(") && pairs.any(|(name, value)| is_key(name) && !is_given(value))
+    let are_all_keys = values.starts_with("keys_of(") || values.starts_with("unpack(keys, ");
+    !are_all_keys && pairs.any(|(name, value)| is_key(name) && !is_given(value))
 }
 
 /// A cluster refuses a key that was not declared, and so do some other servers.
@@ -86,6 +89,7 @@ fn undeclared_keys_are_noticed() {
     }
     assert!(renames("local token = holds .. ':token'"));
     assert!(renames("lock.token, id = words[1], keys[1]"));
+    assert!(renames("member.token = id") && renames("local holds, queue = unpack(elements, 2, 3)"));
 }
 
 /// A name, and the place of `KEYS` or `ARGV` that it stands for.
@@ -102,8 +106,10 @@ fn slots(body: &str) -> (Vec<Slot<'_>>, Vec<Slot<'_>>) {
         // An open end is the whole array.
         (words.next().unwrap_or_default(), if slot.contains('…') { &slot[..4] } else { slot })
     });
-    let given = code(body)
-        .take_while(|line| line.is_empty() || line.contains("KEYS") || line.contains("ARGV"));
+    let reads_input = |line: &str| {
+        line.split_once(" = ").is_some_and(|(_, it)| it.contains("KEYS") || it.contains("ARGV"))
+    };
+    let given = code(body).take_while(|line| line.is_empty() || reads_input(line));
     let given = given.filter_map(|line| line.strip_prefix("local ")?.split_once(" = "));
     let pairs = given.flat_map(|(names, values)| {
         let slots = values
