@@ -95,7 +95,9 @@ impl<'a> FlashSale<'a> {
         }
         tokio::time::timeout(TIMEOUT, self.collect(crew, &workers, orders.len(), record))
             .await
-            .map_err(|_| format!("{}: not finished after {TIMEOUT:?}", scenario.title()))?
+            .map_err(|_| format!("{}: not finished after {TIMEOUT:?}", scenario.title()))??;
+        // Otherwise the workers of all turns would stay, and their pipes exceed a low limit of open files.
+        crew.stop().await
     }
 
     async fn collect(

@@ -18,6 +18,19 @@ fn assert_fails_with(output: &Output, words: &str) {
     assert!(!output.status.success() && has_words, "{output:?}");
 }
 
+#[test]
+fn flash_sale_needs_few_open_files() {
+    let server = Server::start();
+    let mut shell = Command::new("sh");
+    shell.args([
+        "-c",
+        r#"ulimit -n 128 && exec "$0" --orders 300"#,
+        env!("CARGO_BIN_EXE_flash_sale"),
+    ]);
+    let output = shell.env("REDIS_URL", server.url()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
 #[tokio::test]
 async fn small_flash_sale_oversells_only_without_protection() {
     let server = Server::start();
