@@ -1,4 +1,6 @@
-//! Counts the round trips and node timeouts of an acquire and its release. Each is so long that all other work takes less than one.
+//! Counts the round trips and node timeouts of an acquire and its release.
+//!
+//! A round trip or a timeout lasts 150 ms here, which dwarfs all other work. So the count is the total time divided by that.
 
 use std::time::{Duration, Instant};
 
