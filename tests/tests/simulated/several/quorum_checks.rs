@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use leasehold_multi_lock::{AcquireError, QuorumLock, QuorumOptions};
 use leasehold_tests::units::{MS, SECOND};
 use tokio::time::{Instant, sleep};
@@ -48,6 +49,32 @@ fn check_is_shared_for_a_second_and_only_for_a_first_vote() {
         assert_eq!(checks(servers, &reused).await, 0);
         for expected in [1, 0, 0] {
             assert_eq!(checks(servers, &new_lock(&client)).await, expected);
+        }
+    });
+}
+
+#[test]
+fn session_remembers_at_most_64_checks() {
+    with_servers(3, async |servers| {
+        let common = servers.client("test").await.sessions[0].clone();
+        let mut clients = Vec::new();
+        for _ in 0..65 {
+            let mut client = checked_client(servers).await;
+            client.sessions[0] = common.clone();
+            clients.push(client);
+        }
+        let (extra, remembered) = clients.split_last().unwrap();
+        let locks: Vec<_> = (remembered.iter().enumerate())
+            .map(|(number, it)| QuorumLock::new(&it.sessions, number.to_string()).unwrap())
+            .collect();
+        join_all(locks.iter().map(use_once)).await;
+
+        for (client, expected) in [(extra, 1), (extra, 1), (&clients[0], 0), (&clients[63], 0)] {
+            assert_eq!(checks(servers, &new_lock(client)).await, expected);
+        }
+        sleep(SECOND).await;
+        for expected in [1, 0] {
+            assert_eq!(checks(servers, &new_lock(extra)).await, expected);
         }
     });
 }
