@@ -17,8 +17,10 @@ pub(crate) async fn start() -> Result<(), Box<dyn std::error::Error>> {
     let queue = JobQueue::new(&session, "webhooks")?.on_error(|error| eprintln!("{error}"));
 
     // Any process can push. A web service would do it in its handlers.
-    queue.push("acme", serde_json::to_vec(&Event::Created { invoice: 17 })?).await?;
-    queue.push("acme", serde_json::to_vec(&Event::Paid { invoice: 17 })?).await?;
+    let created = serde_json::to_vec(&Event::Created { invoice: 17 })?;
+    queue.push_once("acme", "invoice-17-created", created).await?;
+    let paid = serde_json::to_vec(&Event::Paid { invoice: 17 })?;
+    queue.push_once("acme", "invoice-17-paid", paid).await?;
 
     let client = reqwest::Client::builder()
         .no_proxy()

@@ -76,6 +76,15 @@ async fn webhook_sender_retries_in_order() {
             && next.1.contains("paid")
             && next.0 != first.0
     );
+
+    // A second run repeats no event. It begins to work only after its pushes.
+    let queue = JobQueue::new(&session(&server.url()).await, "webhooks").unwrap();
+    queue.push("acme", r#"{"Paid": {"invoice": 18}}"#).await.unwrap();
+    let sender =
+        Program::start(env!("CARGO_BIN_EXE_guide"), &server, &["job_queues", &receiver, "25"]);
+    eventually(TIMEOUT, "an empty queue", async || queue.status().await.unwrap().jobs == 0).await;
+    sender.stop(Signal::TERM).await;
+    assert_eq!(requests.lock().unwrap().len(), 4);
 }
 
 #[tokio::test]
