@@ -155,3 +155,18 @@ fn new_locks_skip_a_frozen_server_until_it_is_back() {
         assert_eq!(new_lock(&client).acquire().await.unwrap().nodes_held(), 3);
     });
 }
+
+#[test]
+fn stalled_server_still_decides_between_busy_and_unreachable() {
+    with_servers(3, async |servers| {
+        let client = checked_client(servers).await;
+        let guard = new_lock(&servers.client("holder").await).acquire().await.unwrap();
+        servers.all[0].answer_scripts(Some("-ERR broken"));
+        servers.all[2].silence_process("test", 300 * MS);
+        new_lock(&client).try_acquire().await.unwrap_err();
+
+        assert!(new_lock(&client).try_acquire().await.unwrap().is_none());
+        servers.all[0].answer_scripts(None);
+        guard.release().await.unwrap();
+    });
+}

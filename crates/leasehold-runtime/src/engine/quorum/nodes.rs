@@ -362,7 +362,9 @@ impl Votes<'_> {
     fn are_decided(&self, open: usize) -> bool {
         let granted = self.granted();
         let majority = self.nodes.majority();
-        granted >= majority || granted + open < majority
+        let is_settled = |count: usize| count >= majority || count + open < majority;
+        // Without a grant, the number of answers still decides between "busy" and an error.
+        is_settled(granted) && is_settled(granted + self.busy)
     }
 
     fn verdict(self) -> Result<Option<Vec<Option<Hold>>>, AcquireError> {
