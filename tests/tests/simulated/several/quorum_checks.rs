@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use leasehold_multi_lock::{AcquireError, QuorumLock, QuorumOptions};
+use leasehold_mutex::Mutex;
 use leasehold_tests::units::{MS, SECOND};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Client, Servers, host, with_servers};
 
@@ -168,5 +169,24 @@ fn stalled_server_still_decides_between_busy_and_unreachable() {
         assert!(new_lock(&client).try_acquire().await.unwrap().is_none());
         servers.all[0].answer_scripts(None);
         guard.release().await.unwrap();
+    });
+}
+
+#[test]
+fn distant_server_votes_again_soon_after_a_cancelled_call() {
+    with_servers(3, async |servers| {
+        let client = checked_client(servers).await;
+        let distant = &servers.all[2];
+        distant.connections().into_iter().for_each(|id| distant.delay(id, 15 * MS));
+        let other = Mutex::new(&client.sessions[2], "other").unwrap();
+        timeout(3 * MS, other.is_locked()).await.unwrap_err();
+        sleep(2 * NODE_TIMEOUT).await;
+        use_once(&new_lock(&client)).await;
+
+        for _ in 0..5 {
+            sleep(400 * MS).await;
+            assert_eq!(new_lock(&client).acquire().await.unwrap().nodes_held(), 3);
+            client.sessions[2].health().unwrap();
+        }
     });
 }

@@ -63,9 +63,12 @@ impl QuorumNode {
 
     /// A new lock has made no call yet, but its session may have waited for a reply for longer than `timeout`.
     fn is_silent(&self, timeout: Duration) -> bool {
-        let topology = &self.core().topology;
         self.silent.load(Ordering::Relaxed)
-            || topology.health(&topology.master_of(self.request.spec.key())).silence() >= timeout
+            || self.core().topology.health(&self.master()).silence() >= timeout
+    }
+
+    fn master(&self) -> Address {
+        self.core().topology.master_of(self.request.spec.key())
     }
 }
 
@@ -181,6 +184,10 @@ impl Nodes {
             {
                 until = now().plus(now().since(began).max(Duration::from_millis(1)));
             }
+        }
+        // A cancelled call also makes a server look silent. A health check ends that, whereas skipped votes would not.
+        for node in open.into_iter().flatten() {
+            node.core().breakers.suspect(&node.core().breaker_of(&node.master()));
         }
         votes.verdict()
     }
