@@ -52,7 +52,7 @@ pub fn headlines(table: &Table) -> Result<String> {
 pub fn quorum_lock(table: &Table) -> Result<String> {
     let value = |row, column: &str| table.value(coordination::TIME, row, column).ok_or("no figure");
     Ok(format!(
-        "With three healthy servers on one machine, it takes {:.1} times as long as rslock. If one freezes under load, an acquire and its release take\n\
+        "With three healthy servers on one machine, it takes {:.1} times as long as rslock. If one freezes under load, an uncontended acquire and its release take\n\
          {} ms, and {} ms with rslock, which waits for its timeouts.\n",
         value("QuorumLock: a deposit, 8 tasks", &ratio(TREE, RSLOCK))?,
         readable(value(coordination::FROZEN, TREE)? / 1e3),
