@@ -55,7 +55,7 @@ fn play(count: u32, play: impl FnMut(u64, &[u64], Log) -> Outcome) {
     });
     if let Err(TestError::Fail(_, (seed, steps))) = &result {
         let repeated = (play.borrow_mut())(*seed, steps, Some(String::new()));
-        panic!("{}", repeated.expect_err("it failed before"));
+        panic!("seed {seed}, steps {steps:?}:\n{}", repeated.expect_err("it failed before"));
     }
     result.expect("the test ran");
 }
