@@ -96,7 +96,7 @@ fn play(twins: &mut [InMemory; 2], seed: u64, steps: &[u64]) -> Outcome {
         let holds = &*keys(SEMAPHORE).holds;
         let mut results = Vec::new();
         for server in &mut *twins {
-            server.set_time(now_us);
+            server.set_time_and_expire(now_us);
             // Earlier releases set a limit without its notes.
             match event {
                 0..4 => server.listen(inbox, is_on),

@@ -75,7 +75,7 @@ fn play(twins: &mut [InMemory; 2], steps: &[u64]) -> Outcome {
             [&lock.holds, &lock.queue, &lock.gone, &lock.token].get(random.usize(..80)).copied();
         let mut results = Vec::new();
         for server in &mut *twins {
-            server.set_time(now_us);
+            server.set_time_and_expire(now_us);
             if let Some(key) = foreign {
                 server.ask(cmd("SET").arg((&**key, "foreign")))?;
             }

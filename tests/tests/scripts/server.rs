@@ -138,6 +138,13 @@ pub(crate) enum Condition {
 }
 
 impl InMemory {
+    /// Expired keys that no script has touched would come back if the clock is set back later. Two servers whose scripts
+    /// read different keys would then differ, although they have written the same.
+    pub(crate) fn set_time_and_expire(&mut self, now_us: u64) {
+        self.set_time(now_us);
+        self.server.remove_expired();
+    }
+
     pub(crate) fn call_while(
         &mut self,
         condition: Option<Condition>,
