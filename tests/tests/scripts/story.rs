@@ -293,7 +293,7 @@ impl Story<'_> {
         &mut self,
         call: &Call,
         decode: fn(&Reply) -> Result<R, DecodeError>,
-        again: fn(&R) -> bool,
+        mut again: impl FnMut(&R) -> bool,
         rules: impl Fn(&mut Self) -> R,
     ) -> Outcome {
         let mut rounds = 1;

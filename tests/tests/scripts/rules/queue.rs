@@ -25,15 +25,30 @@ impl Lock {
 
     /// Extends the deadline of a waiter, because it has called.
     pub(super) fn refresh(&mut self, client: &Client) {
-        let alive_until_ms = self.now_ms() + WAIT_MS.max(self.absent_ms);
+        let alive_until_ms = self.keep_queue();
         let polling_ms = if self.polls { GRANT_MS } else { 0 };
         let expected_ms = polling_ms.max(self.absent_ms);
         let expected_until_ms = if expected_ms > 0 { self.now_ms() + expected_ms } else { 0 };
-        self.queue_until_ms = self.queue_until_ms.max(alive_until_ms);
-        self.timeouts_until_ms = self.timeouts_until_ms.max(alive_until_ms);
         let waiter = self.waiters.iter_mut().find(|one| one.client.number == client.number);
         let waiter = waiter.expect("it waits");
         (waiter.alive_until_ms, waiter.expected_until_ms) = (alive_until_ms, expected_until_ms);
+    }
+
+    /// Lets the queue last until the deadline of a waiter that calls now, and returns that deadline.
+    fn keep_queue(&mut self) -> u64 {
+        let alive_until_ms = self.now_ms() + WAIT_MS.max(self.absent_ms);
+        self.queue_until_ms = self.queue_until_ms.max(alive_until_ms);
+        self.timeouts_until_ms = self.timeouts_until_ms.max(alive_until_ms);
+        alive_until_ms
+    }
+
+    /// I18: a caller that re-enters has to queue until all expired holds are removed, which the model does at once. Like
+    /// any waiter, it takes a ticket and prolongs the queue.
+    pub(crate) fn note_wait_between_steps(&mut self, client: &Client, ticket: u64) {
+        if !self.waiters.is_empty() && self.position(client).is_none() {
+            self.last_ticket = self.last_ticket.max(ticket);
+            self.keep_queue();
+        }
     }
 
     /// Adds a waiter to the queue, at the place of its ticket. It goes to the end if it has no ticket, or one from the

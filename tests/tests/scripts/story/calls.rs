@@ -126,7 +126,17 @@ impl Story<'_> {
         let decode = |reply: &Reply| {
             Ok((AcquireReply::decode(reply)?, AcquireReply::differing_limit(reply)))
         };
-        self.ask(&call, decode, asks_again, |story| story.locks[at].acquire(&client, request))?;
+        let mut interim_ticket = None;
+        let again = |reply: &(AcquireReply, Option<u32>)| {
+            if let AcquireReply::Queued { ticket, again: true, .. } = reply.0 {
+                interim_ticket = Some(ticket);
+            }
+            asks_again(reply)
+        };
+        self.ask(&call, decode, again, |story| story.locks[at].acquire(&client, request))?;
+        if let Some(ticket) = interim_ticket {
+            self.locks[at].note_wait_between_steps(&client, ticket);
+        }
         self.settle_all(at)
     }
 
@@ -211,9 +221,10 @@ impl Story<'_> {
             if rounds == 0 {
                 return same(&found, &expected);
             }
-            for ((_, known), answer) in waiting.iter_mut().zip(&found.answers) {
+            for ((client, known), answer) in waiting.iter_mut().zip(&found.answers) {
                 if let CheckAnswer::Queued { ticket, .. } = answer {
                     *known = *ticket;
+                    self.locks[at].note_wait_between_steps(client, *ticket);
                 }
             }
         }

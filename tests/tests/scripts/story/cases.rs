@@ -68,6 +68,16 @@ pub(crate) const CASES: &[Case] = &[
         Acquire(reader(10, 1, 30)), Acquire(reader(11, 2, 30)), Acquire(writer(12, 1, 30)), Acquire(reader(13, 3, 30)),
         Acquire(reader(14, 1, 30)), Acquire(reader(15, 1, 30)), Release(reader(11, 2, 30), 0), Acquire(writer(12, 1, 30)),
     ]),
+    ("an acquire that re-enters after several steps prolongs the queue once", RWLOCK, true, &[
+        Acquire(reader(10, 1, 5)), Acquire(reader(11, 1, 30)), Acquire(writer(12, 2, 30)), Acquire(writer(13, 1, 3)),
+        Pass(9_000), Acquire(writer(14, 1, 30)),
+        Pass(9_000), Do(|story| queue_exists(story, true)), Pass(2_000), Do(|story| queue_exists(story, false)),
+    ]),
+    ("a check that re-enters after several steps prolongs the queue once", RWLOCK, true, &[
+        Acquire(reader(10, 1, 5)), Acquire(reader(11, 1, 30)), Acquire(writer(12, 2, 30)), Acquire(writer(13, 1, 3)),
+        Pass(9_000), Check(writer(14, 1, 30)),
+        Pass(9_000), Do(|story| queue_exists(story, true)), Pass(2_000), Do(|story| queue_exists(story, false)),
+    ]),
     ("a cool-down lasts as long as the longest", RWLOCK, false, &[
         Acquire(reader(10, 1, 30)), Acquire(writer(11, 1, 30)), Acquire(writer(12, 1, 30)),
         Release(writer(11, 1, 30), 7_000), Release(writer(12, 1, 30), 900), Inspect,
@@ -297,6 +307,12 @@ impl Story<'_> {
 
 fn group_of_four(story: &mut Story<'_>) -> Outcome {
     story.acquire_permits_together(&[10, 11, 12, 13].map(|number| permits(1, number, number, 30)))
+}
+
+fn queue_exists(story: &mut Story<'_>, expected: bool) -> Outcome {
+    let seen = story.server.ask(cmd("EXISTS").arg(&*keys(RWLOCK).queue))?;
+    story.data = seen.data;
+    same(&seen.reply, &redis::Value::Int(expected.into()))
 }
 
 fn limit_is(story: &mut Story<'_>, limit: u32) -> Outcome {
