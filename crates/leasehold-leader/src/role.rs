@@ -79,6 +79,8 @@ impl Role {
 
     /// Calls `report` with every error after which [`run`](Self::run) tries again, for example because the Redis user
     /// lacks a permission. Without it, such errors are only logged, and only with the feature `tracing`.
+    ///
+    /// An outage or a lost role is no such error. The session's `on_event` reports those.
     #[must_use]
     pub fn on_error(self, report: impl Fn(&(dyn Error + 'static)) + Send + Sync + 'static) -> Self {
         Self { candidate: self.candidate.on_error(report) }

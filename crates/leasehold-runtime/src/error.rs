@@ -56,7 +56,8 @@ pub enum ConnectError {
 #[non_exhaustive]
 pub enum AcquireError {
     /// The lock was busy for the whole wait, or the other members of a multi-lock have used up the time. Or the wait
-    /// ended behind a backlog of calls, while Redis was answering others.
+    /// ended behind a backlog of calls, while Redis was answering others. A waiter that was queued before an outage
+    /// also gets this error.
     #[error(
         "gave up waiting for \"{name}\" after {:?}{}",
         rounded(*.waited), details(*.option, *.position, .holder.as_deref(), *.held_by_this_session)

@@ -2,9 +2,11 @@
 
 use std::sync::{Arc, Mutex};
 
+use anyhow::Context;
 use axum::http::{HeaderMap, StatusCode};
 use axum::{Router, response::Redirect, routing::post};
 use leasehold::JobQueue;
+use leasehold::queue::{Delivery, Failure};
 use leasehold_tests::scene::{TIMEOUT, session};
 use leasehold_tests::{Server, eventually};
 use rustix::process::Signal;
@@ -128,4 +130,30 @@ async fn webhook_sender_takes_a_redirect_for_failure() {
     let sender =
         Program::start(env!("CARGO_BIN_EXE_guide"), &server, &["job_queues", &receiver, "25"]);
     eventually(TIMEOUT, "the job fails", async || sender.printed().contains("303 See Other")).await;
+}
+
+/// The advice of the guide's "Compile errors".
+#[tokio::test]
+async fn handler_classifies_an_error_of_anyhow() {
+    type Gone = std::num::ParseIntError;
+    fn handle(job: &Delivery) -> anyhow::Result<()> {
+        anyhow::ensure!(job.attempt() > 1, "not yet");
+        job.key().parse::<u8>().map(drop).context("no such customer")
+    }
+
+    let server = Server::start();
+    let queue = JobQueue::new(&session(&server.url()).await, "events").unwrap();
+    queue.push("gone", "").await.unwrap();
+    queue.push("7", "").await.unwrap();
+    let working = queue.work(2, async |job| {
+        handle(&job).map_err(|e| if e.is::<Gone>() { Failure::permanent(e) } else { e.into() })
+    });
+    let settled = eventually(TIMEOUT, "only the blocked job is left", async || {
+        let status = queue.status().await.unwrap();
+        (status.jobs, status.blocked_keys) == (1, 1)
+    });
+    tokio::select! {
+        ended = working => panic!("{ended:?}"),
+        _ = settled => {}
+    }
 }

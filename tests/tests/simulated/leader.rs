@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use leasehold_leader::{BackendErrorKind, Closed, LockOptions, Role};
+use leasehold_runtime::Event;
 use leasehold_tests::scenarios::{Client, Kind, Rig, eventually};
 use leasehold_tests::units::{MINUTE, SECOND};
 use tokio::sync::Notify;
@@ -178,6 +179,8 @@ fn process_that_lost_the_role_waits_for_it_again() {
         sleep(3 * LEASE).await;
         let all = terms.all();
         assert!(all.len() == 2 && all[0].until.expect("it stopped") < all[1].from, "{all:?}");
+        assert_eq!(first.client.reported(|it| matches!(it, Event::OutageStarted { .. })), 1);
+        assert_eq!(first.client.reported(|it| matches!(it, Event::Lost { .. })), 1);
         second.stop.notify_one();
         terms.reach(3).await;
         assert_eq!(terms.last().label, "first");

@@ -64,7 +64,10 @@ fn only_waiters_fail_in_an_outage() {
         let failed = Cell::new(0);
         let failing = at_once(CROWD, async |it| {
             if let Err(error) = refresh_prices(fleet.session(it)).await {
-                assert!(error.is::<AcquireError>(), "{error}");
+                assert!(
+                    matches!(error.downcast_ref(), Some(AcquireError::TimedOut { .. })),
+                    "{error}"
+                );
                 failed.set(failed.get() + 1);
             }
         });

@@ -100,3 +100,20 @@ fn worker_ends_with_its_session_during_an_outage() {
         tokio::time::timeout(10 * MS, worker.work).await.unwrap().unwrap();
     });
 }
+
+#[test]
+fn job_that_finishes_in_an_outage_fails_the_drain_and_runs_again() {
+    play(async |scene| {
+        scene.push("a1…").await;
+        let worker = scene.worker(1, obey).await;
+        assert_eq!(scene.begun_after(MINUTE - SECOND).await, "a1…");
+        scene.server.refuse_connections(MINUTE);
+        scene.server.cut_process(worker.process.name());
+        worker.session.drain(10 * SECOND).await.unwrap_err();
+        scene.kill(&worker);
+
+        sleep(MINUTE).await;
+        scene.worker(1, succeed).await;
+        assert_eq!(scene.begun_after(MINUTE).await, "a1…");
+    });
+}
