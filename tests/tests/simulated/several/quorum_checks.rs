@@ -158,6 +158,22 @@ fn new_locks_skip_a_frozen_server_until_it_is_back() {
 }
 
 #[test]
+fn idle_session_notices_a_frozen_server_and_its_return() {
+    with_servers(3, async |servers| {
+        let client = checked_client(servers).await;
+        let distant = &servers.all[2];
+        distant.connections().into_iter().for_each(|id| distant.delay(id, 15 * MS));
+        sleep(2 * SECOND).await;
+        distant.silence_process("test", SECOND);
+        assert!(use_once(&new_lock(&client)).await >= 4 * NODE_TIMEOUT);
+        sleep(400 * MS).await;
+        assert!(use_once(&new_lock(&client)).await < NODE_TIMEOUT / 2);
+        sleep(500 * MS).await;
+        assert_eq!(new_lock(&client).acquire().await.unwrap().nodes_held(), 3);
+    });
+}
+
+#[test]
 fn stalled_server_still_decides_between_busy_and_unreachable() {
     with_servers(3, async |servers| {
         let client = checked_client(servers).await;
@@ -173,16 +189,13 @@ fn stalled_server_still_decides_between_busy_and_unreachable() {
 }
 
 #[test]
-fn distant_server_votes_again_soon_after_a_cancelled_call() {
+fn distant_server_still_votes_after_a_cancelled_call() {
     with_servers(3, async |servers| {
         let client = checked_client(servers).await;
         let distant = &servers.all[2];
         distant.connections().into_iter().for_each(|id| distant.delay(id, 15 * MS));
         let other = Mutex::new(&client.sessions[2], "other").unwrap();
         timeout(3 * MS, other.is_locked()).await.unwrap_err();
-        sleep(2 * NODE_TIMEOUT).await;
-        use_once(&new_lock(&client)).await;
-
         for _ in 0..5 {
             sleep(400 * MS).await;
             assert_eq!(new_lock(&client).acquire().await.unwrap().nodes_held(), 3);

@@ -61,10 +61,21 @@ impl QuorumNode {
         &self.request.session.handle.core
     }
 
-    /// A new lock has made no call yet, but its session may have waited for a reply for longer than `timeout`.
+    /// A new lock has made no call yet, but its session may have waited for a reply for longer than `timeout`. That counts
+    /// only during a health check, because a cancelled call looks like an unanswered one.
     fn is_silent(&self, timeout: Duration) -> bool {
+        let (core, master) = (self.core(), self.master());
         self.silent.load(Ordering::Relaxed)
-            || self.core().topology.health(&self.master()).silence() >= timeout
+            || (core.topology.health(&master).silence() >= timeout
+                && core.breaker_of(&master).is_wanted())
+    }
+
+    /// After a call without a reply, a health check finds out for new locks how long the server stays silent.
+    fn record_outcome(&self, is_unreachable: bool) {
+        self.silent.store(is_unreachable, Ordering::Relaxed);
+        if is_unreachable {
+            self.core().breakers.suspect(&self.core().breaker_of(&self.master()));
+        }
     }
 
     fn master(&self) -> Address {
@@ -185,10 +196,6 @@ impl Nodes {
                 until = now().plus(now().since(began).max(Duration::from_millis(1)));
             }
         }
-        // A cancelled call also makes a server look silent. A health check ends that, whereas skipped votes would not.
-        for node in open.into_iter().flatten() {
-            node.core().breakers.suspect(&node.core().breaker_of(&node.master()));
-        }
         votes.verdict()
     }
 
@@ -205,7 +212,7 @@ impl Nodes {
             true => vote(timeout).await,
             false => Box::pin(self.with_check(at, timeout, vote)).await,
         };
-        node.silent.store(answer.as_ref().is_err_and(is_unreachable), Ordering::Relaxed);
+        node.record_outcome(answer.as_ref().is_err_and(is_unreachable));
         if answer.is_err() {
             // A shared check gives a vote more time, which it would only spend on retries here.
             node.core().distinct_checks.clear();
