@@ -193,6 +193,11 @@ impl CircuitBreaker {
         self.state.lock().idle_timeout
     }
 
+    /// Whether a call has failed, and the health check has not seen an answer since.
+    pub(crate) fn is_suspected(&self) -> bool {
+        self.state.lock().is_suspected
+    }
+
     /// Whether callers wait, or the server is suspected.
     pub(crate) fn is_wanted(&self) -> bool {
         let state = self.state.lock();

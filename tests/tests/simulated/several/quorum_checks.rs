@@ -1,12 +1,16 @@
 //! New quorum locks share the check that their servers are distinct.
 
+use std::convert::Infallible;
+use std::future::ready;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use leasehold_multi_lock::{AcquireError, QuorumLock, QuorumOptions};
 use leasehold_mutex::Mutex;
 use leasehold_tests::units::{MS, SECOND};
+use leasehold_tower::{PermitLayer, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
+use tower::{Layer, ServiceExt, service_fn};
 
 use super::{Client, Servers, host, with_servers};
 
@@ -194,12 +198,23 @@ fn distant_server_still_votes_after_a_cancelled_call() {
         let client = checked_client(servers).await;
         let distant = &servers.all[2];
         distant.connections().into_iter().for_each(|id| distant.delay(id, 15 * MS));
+        let semaphore = Semaphore::new(&client.sessions[2], "s", 1).unwrap();
+        let _permit = semaphore.acquire().await.unwrap();
         let other = Mutex::new(&client.sessions[2], "other").unwrap();
-        timeout(3 * MS, other.is_locked()).await.unwrap_err();
-        for _ in 0..5 {
-            sleep(400 * MS).await;
+        let cancel_and_acquire = async || {
+            sleep(100 * MS).await;
+            timeout(3 * MS, other.is_locked()).await.unwrap_err();
+            sleep(2 * NODE_TIMEOUT).await;
             assert_eq!(new_lock(&client).acquire().await.unwrap().nodes_held(), 3);
-            client.sessions[2].health().unwrap();
+        };
+        cancel_and_acquire().await;
+
+        // A fail-open waiter keeps a health check running, although nothing has failed.
+        let layer = PermitLayer::new(move |(): &()| semaphore.many(1)).fail_open();
+        let service = layer.layer(service_fn(|()| ready(Ok::<_, Infallible>(()))));
+        tokio::select! {
+            served = service.oneshot(()) => panic!("{served:?}"),
+            () = cancel_and_acquire() => {}
         }
     });
 }

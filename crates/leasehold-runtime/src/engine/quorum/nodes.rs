@@ -62,12 +62,12 @@ impl QuorumNode {
     }
 
     /// A new lock has made no call yet, but its session may have waited for a reply for longer than `timeout`. That counts
-    /// only during a health check, because a cancelled call looks like an unanswered one.
+    /// only after a failure, because a cancelled call looks like an unanswered one.
     fn is_silent(&self, timeout: Duration) -> bool {
         let (core, master) = (self.core(), self.master());
         self.silent.load(Ordering::Relaxed)
             || (core.topology.health(&master).silence() >= timeout
-                && core.breaker_of(&master).is_wanted())
+                && core.breaker_of(&master).is_suspected())
     }
 
     /// After a call without a reply, a health check finds out for new locks how long the server stays silent.
