@@ -53,9 +53,10 @@ fn play(count: u32, play: impl FnMut(u64, &[u64], Log) -> Outcome) {
     let result = TestRunner::new(config).run(&strategy, |(seed, steps)| {
         (play.borrow_mut())(seed, &steps, None).map_err(TestCaseError::fail)
     });
-    if let Err(TestError::Fail(_, (seed, steps))) = &result {
+    if let Err(TestError::Fail(reason, (seed, steps))) = &result {
         let repeated = (play.borrow_mut())(*seed, steps, Some(String::new()));
-        panic!("seed {seed}, steps {steps:?}:\n{}", repeated.expect_err("it failed before"));
+        let problem = repeated.err().unwrap_or_else(|| format!("did not recur: {reason}"));
+        panic!("seed {seed}, steps {steps:?}:\n{problem}");
     }
     result.expect("the test ran");
 }
