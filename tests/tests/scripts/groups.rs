@@ -33,6 +33,9 @@ const WITHOUT_SHORT_PATHS: &[(&str, &str)] = &[
 /// No run lasts longer, so that it doesn't matter when an idle semaphore expires.
 const LONGEST_US: u64 = 55_000_000;
 
+/// How many waiters of a full queue a script looks at.
+const SAMPLE_SIZE: usize = 16;
+
 #[test]
 fn groups_and_short_paths_leave_the_same_data_as_the_general_path() {
     for (text, _) in WITHOUT_SHORT_PATHS {
@@ -83,11 +86,20 @@ impl Twins {
                         server.ask(cmd("HDEL").arg(call.keys.iter().last()).arg(PAUSE_ID))?;
                     }
                 }
-                1..=8 => self.compare(&crowd.acquires())?,
+                1..=8 => {
+                    let calls = crowd.acquires(self.longest_queue(&crowd));
+                    self.compare(&calls)?;
+                }
                 _ => self.compare(&crowd.releases())?,
             }
         }
         Ok(())
+    }
+
+    fn longest_queue(&mut self, crowd: &Crowd) -> usize {
+        (0..crowd.locks)
+            .map(|lock| self.general.count_members(&crowd.keys(lock).queue))
+            .fold(0, usize::max)
     }
 
     fn compare(&mut self, calls: &[Call]) -> Outcome {
@@ -213,12 +225,14 @@ impl Crowd {
         semaphore::set_limit(&self.keys(lock), limit, terms_above(0))
     }
 
-    fn acquires(&mut self) -> Vec<Call> {
+    fn acquires(&mut self, longest_queue: usize) -> Vec<Call> {
         let lease_ms = [1_000, 30_000, 30_000][self.random.usize(0..3)];
         let mode = match self.random.u8(0..8) {
             0 => Mode::Try,
-            // With more waiters, the script would look at random ones.
-            1 if self.active.len() < 10 => Mode::Wait { max_waiters: Some(2) },
+            // With more waiters, each server would look at other random ones. Copies of ended calls can wait too.
+            1 if self.active.len() < 10 && longest_queue <= SAMPLE_SIZE => {
+                Mode::Wait { max_waiters: Some(2) }
+            }
             _ => Mode::Wait { max_waiters: None },
         };
         let limit = (self.verbs.kind == "semaphore").then(|| if self.one_in(8) { 4 } else { 3 });

@@ -145,6 +145,10 @@ impl InMemory {
         self.server.remove_expired();
     }
 
+    pub(crate) fn count_members(&mut self, zset: &[u8]) -> usize {
+        redis::from_redis_value(self.run(cmd("ZCARD").arg(zset)).remove(0)).expect("a count")
+    }
+
     pub(crate) fn call_while(
         &mut self,
         condition: Option<Condition>,
