@@ -51,8 +51,9 @@ impl Mode for Any {}
 /// can get the lock before this one notices. See [`FencingToken`] and [`quarantine`](crate::SessionBuilder::quarantine).
 ///
 /// # Dropping
-/// Dropping a guard releases the lock in the background. That never blocks or panics. A process that exits does not
-/// wait for it, so end with [`Session::shutdown`](crate::Session::shutdown).
+/// Dropping a guard releases the lock in the background. That never panics, and never waits for Redis. A process that exits
+/// does not wait either, so end with [`Session::shutdown`](crate::Session::shutdown). If the guard is all that is left of its
+/// session, dropping it waits up to 10 ms for events that are not yet reported.
 ///
 /// A forked process can only drop a guard that it has inherited. That releases nothing.
 #[must_use = "dropping the guard releases the lock"]

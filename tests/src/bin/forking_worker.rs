@@ -10,7 +10,8 @@ use std::time::Duration;
 use fork::Fork;
 use futures_util::FutureExt;
 use leasehold::{
-    JobQueue, Latch, MultiLock, Mutex, Owner, QuorumLock, QuorumOptions, ReleaseError, Session,
+    JobQueue, Latch, LockOptions, MultiLock, Mutex, Owner, QuorumLock, QuorumOptions, ReleaseError,
+    Session,
 };
 use leasehold_leader::Role;
 use leasehold_runtime::engine::{Lockable, acquire_or_bypass};
@@ -31,6 +32,7 @@ fn main() -> Outcome {
     match &**case {
         "compete" => compete(&parent, &sessions[0], &urls[0]),
         "call" => call(&parent, &sessions),
+        "stalled" => report_beside_a_stall(&parent, &urls[0]),
         _ => drop_everything(&parent, sessions),
     }
 }
@@ -129,6 +131,25 @@ fn drop_everything(parent: &Runtime, sessions: Vec<Session>) -> Outcome {
         majority.release().await?;
         Ok(())
     })
+}
+
+/// The parent's callback is blocked, with more events behind it. A child drops that session, and gets the events of its own.
+fn report_beside_a_stall(parent: &Runtime, url: &str) -> Outcome {
+    let lose = async |session: &Session, name| -> Outcome {
+        let options = LockOptions::default().fixed(Duration::from_secs(1));
+        Mutex::with_options(session, name, options)?.acquire().await?.lost().await;
+        Ok(())
+    };
+    let builder = Session::builder(url)?.on_event(|_| std::thread::sleep(2 * PATIENCE));
+    let stalled = parent.block_on(builder.connect())?;
+    let guard = parent.block_on(Mutex::new(&stalled, "kept")?.acquire())?;
+    parent.block_on(async { tokio::try_join!(lose(&stalled, "a"), lose(&stalled, "b")) })?;
+    let (guard, _stalled) = in_child((guard, stalled), async |inherited| {
+        drop(inherited);
+        let builder = Session::builder(url)?.on_event(|event| println!("{event}"));
+        builder.run(async |session| lose(&session, "of the child").await).await
+    });
+    Ok(parent.block_on(guard.release())?)
 }
 
 /// Forks. The child runs `work` with its copy of `inherited`, and the parent gets its own back when that has succeeded.

@@ -36,3 +36,9 @@ fn inherited_session_refuses_calls_with_the_remedy() {
 fn dropping_inherited_guards_neither_hangs_nor_releases() {
     assert_eq!(output_of("drop"), [""; 0]);
 }
+
+#[test]
+fn child_gets_its_events_while_the_parent_stalls() {
+    let events = output_of("stalled");
+    assert!(matches!(&events[..], [event] if event.contains("lock lost")), "{events:?}");
+}

@@ -24,6 +24,7 @@ mod rights;
 mod rollout;
 mod runtimes;
 mod scenarios;
+mod stalled_log;
 mod tls;
 mod tools;
 

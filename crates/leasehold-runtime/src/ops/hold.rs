@@ -19,7 +19,7 @@ use crate::state::{Cleanup, HoldState, Timer};
 
 /// The only value that owns a hold. The session renews it while it exists.
 ///
-/// Dropping it has the worker release the hold: that never blocks, never panics, and needs no runtime.
+/// Dropping it has the worker release the hold: that never waits for Redis, never panics, and needs no runtime.
 pub(crate) struct Hold {
     pub(crate) session: SessionHandle,
     pub(crate) state: Arc<HoldState>,
@@ -195,6 +195,8 @@ impl Drop for Borrowed {
 pub(crate) fn end_after_loss(holds: Vec<Hold>) {
     let is_drained = holds.iter().any(|hold| hold.session.core.acquisitions.is_drained());
     for hold in holds {
+        // The current task may have to cancel its work next, so it must not wait for the end of a span.
+        let _queueing = hold.session.core.events.reporter().enter();
         if is_drained {
             hold.state.lose(LostReason::Shutdown);
         }
