@@ -44,7 +44,7 @@ const DEFAULT_CONFIG: &str = r#"{
 #[serde(deny_unknown_fields)]
 struct Config {
     listen: String,
-    /// The session keeps one of these connections, however many requests wait for locks.
+    /// For the service's own commands. Requests that wait for a lock need none of these connections.
     pool_size: usize,
     order_lock: LockOptions,
     /// How long payments may take to finish after a signal. Default: 20.
@@ -79,7 +79,8 @@ async fn main() -> Result<(), Error> {
         tokio::time::sleep(Duration::from_secs(grace_seconds.unwrap_or(20))).await;
     };
 
-    let builder = Session::builder(&url)?.prefix("example:").commands(pool.clone());
+    // The session gets the pool's address, and opens connections of its own.
+    let builder = Session::builder(&url)?.prefix("example:");
     builder
         .run(async |session| {
             let (_in_use, mut unused) = mpsc::channel(1);

@@ -2,29 +2,27 @@
 
 mod credentials;
 mod lazy;
+mod shared;
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use deadpool_redis::{Config, Pool, Runtime};
-use leasehold::{
-    AcquireError, BackendErrorKind, Commands, ConnectError, Event, LockOptions, Mutex, Session,
-};
+use deadpool_redis::Pool;
+use leasehold::{BackendErrorKind, Commands, ConnectError, Event, LockOptions, Mutex, Session};
 use leasehold_tests::observe::{dropped_after, kill_connections, moment};
 use leasehold_tests::order::{acquire_in_a_burst, assert_keeps_order, patient_lock};
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{EventLog, TIMEOUT, run_command, session};
 use leasehold_tests::session_lock::Lock;
 use leasehold_tests::units::{MS, SECOND};
-use leasehold_tests::{ClosedPort, FaultProxy, Pick, Server, eventually, rounds};
+use leasehold_tests::{ClosedPort, FaultProxy, Pick, Server, Transport, eventually, rounds};
 use redis::AsyncCommands;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 fn pool_of(server: &Server, size: usize) -> Pool {
-    let builder = Config::from_url(server.url()).builder().expect("a pool");
-    builder.max_size(size).runtime(Runtime::Tokio1).build().expect("a pool")
+    Transport::pool(&server.url(), size)
 }
 
 /// A session that sends its commands over an existing connection or pool.
@@ -91,39 +89,40 @@ async fn calls_keep_their_order_on_every_connection() {
 
 #[tokio::test]
 async fn pool_without_a_connection_is_reported() {
-    let server = Server::start();
+    let (server, events) = (Server::start(), EventLog::default());
     let pool = pool_of(&server, 1);
+    let open = || {
+        let builder = events.record(Session::builder(server.url()).unwrap());
+        builder.connect_timeout(3 * SECOND).commands(pool.clone()).connect()
+    };
     let taken = pool.get().await.unwrap();
-    let refused = session_over(&server, pool.clone()).await.unwrap_err();
+    let refused = open().await.unwrap_err();
     let ConnectError::Connect(cause) = refused else { panic!("{refused:?}") };
     assert_eq!(cause.kind(), BackendErrorKind::Pool);
     assert!(cause.to_string().contains("all of its connections are in use"), "{cause}");
+    assert_eq!(events.all(), [Event::PoolExhausted { size: 1 }]);
     drop(taken);
-    let session = session_over(&server, pool.clone()).await.unwrap();
+    open().await.unwrap();
     pool.close();
-    kill_connections(&server, "normal").await;
-    let refused = lock(&session).acquire_within(3 * SECOND).await.unwrap_err();
-    let AcquireError::Backend { source: cause, .. } = refused else { panic!("{refused:?}") };
+    let refused = open().await.unwrap_err();
+    let ConnectError::Connect(cause) = refused else { panic!("{refused:?}") };
     assert_eq!(cause.kind(), BackendErrorKind::Pool);
 }
 
-/// Each session keeps a connection, and the service needs one too.
 #[tokio::test]
-async fn small_pool_is_reported_and_still_serves_others() {
+async fn smallest_pool_serves_sessions_and_its_service() {
     let server = Server::start();
-    for (size, reports) in [(1, 2), (2, 1), (3, 0)] {
-        let (pool, events) = (pool_of(&server, size), EventLog::default());
-        let mut sessions = Vec::new();
-        for _ in 0..2 {
-            let builder = events.record(Session::builder(server.url()).unwrap());
-            sessions.push(builder.commands(pool.clone()).connect().await.unwrap());
-        }
-        let _own = timeout(TIMEOUT, pool.get()).await.expect("a free place").unwrap();
-        for session in &sessions {
-            acquire_and_release(&lock(session)).await;
-        }
-        assert_eq!(events.count(|event| *event == Event::PoolExhausted { size }), reports);
+    let (pool, events) = (pool_of(&server, 1), EventLog::default());
+    let mut sessions = Vec::new();
+    for _ in 0..2 {
+        let builder = events.record(Session::builder(server.url()).unwrap());
+        sessions.push(builder.commands(pool.clone()).connect().await.unwrap());
     }
+    let _own = timeout(TIMEOUT, pool.get()).await.expect("a free place").unwrap();
+    for session in &sessions {
+        acquire_and_release(&lock(session)).await;
+    }
+    assert_eq!(events.all(), []);
 }
 
 /// Connections break because they are killed, or because the server restarts.

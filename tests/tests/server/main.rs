@@ -27,6 +27,7 @@ mod scenarios;
 mod stalled_log;
 mod tls;
 mod tools;
+mod transports;
 
 use leasehold::{Session, SessionBuilder};
 use leasehold_tests::units::{MS, SECOND};

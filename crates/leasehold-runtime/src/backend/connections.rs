@@ -3,8 +3,8 @@
 //! A connection is driven by the runtime that opened it: it stalls while that runtime is blocked, and ends with it.
 //! With one connection each, runtimes do not depend on each other, and a session outlives all of them.
 //!
-//! Connections are opened on demand, in a background task. A connection or pool that the user has supplied is the
-//! exception to the rule above: it serves all runtimes.
+//! Connections are opened on demand, in a background task. A connection that the user has supplied is the exception to
+//! the rule above: it serves all runtimes, until it is discarded.
 //!
 //! This module also tracks the signs of a dead connection, on which `node` acts. A connection is *silent* if a reply is
 //! overdue, *stale* if it gives no reply after an idle period, and *stalled* if a blocked thread keeps its tasks from
@@ -19,10 +19,9 @@ use rustc_hash::FxHashMap;
 use tokio::runtime;
 use tokio::sync::watch;
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
 
 use super::batching::{Batcher, SendPath};
-use super::commands::{Commands, Connection, Pool, check_out};
+use super::commands::Connection;
 use super::connect::{Connected, Timeouts, connect, not_connected_in_time};
 use super::endpoint::Endpoint;
 use super::failure::Failure;
@@ -50,8 +49,6 @@ const MAX_BLOCKED_THREAD_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Connections {
     server: Endpoint,
     health: Arc<ServerHealth>,
-    /// The user's pool, asked for connections in place of the server.
-    pool: Option<Pool>,
     timeouts: Timeouts,
     /// One script may run the calls of several locks.
     may_mix_locks: bool,
@@ -116,12 +113,10 @@ impl Connections {
     pub(super) fn new(
         server: Endpoint,
         health: Arc<ServerHealth>,
-        commands: Option<Commands>,
+        user_supplied: Option<Connection>,
         timeouts: Timeouts,
         may_mix_locks: bool,
     ) -> Arc<Self> {
-        let (user_supplied, pool) =
-            commands.map_or((None, None), |commands| (commands.connection, commands.pool));
         let user_supplied = user_supplied.map(|connection| {
             let (_, attempt) =
                 watch::channel(Some(Ok(OpenConnection::new(connection, Duration::ZERO))));
@@ -133,7 +128,7 @@ impl Connections {
             opened: FxHashMap::default(),
             blocked: Arc::default(),
         });
-        Arc::new(Self { server, health, pool, timeouts, may_mix_locks, table })
+        Arc::new(Self { server, health, timeouts, may_mix_locks, table })
     }
 
     /// Returns the connection of the calling runtime, and begins to open it if there is none.
@@ -147,14 +142,6 @@ impl Connections {
         let runtime = runtime::Handle::current().id();
         table.remove_ended();
         let ConnectionTable { opened, blocked, .. } = &mut *table;
-        // A pool's connection serves all runtimes, but only once it is open: the runtime that is opening it may never
-        // run again.
-        if self.pool.is_some()
-            && !opened.contains_key(&runtime)
-            && let Some(handle) = opened.values().find(|handle| handle.opened().is_some())
-        {
-            return handle.clone();
-        }
         let handle = opened.entry(runtime).or_insert_with(|| {
             let (outcome, attempt) = watch::channel(None);
             let connecting = crate::simulation::here(self.clone().connect(outcome));
@@ -242,13 +229,9 @@ impl Connections {
     async fn open(&self) -> Result<Connected<OpenConnection>, Failure> {
         let start = now();
         let within = self.timeouts.connect;
-        let (connection, revoked) = match &self.pool {
-            Some(pool) => (check_out(pool, within).await?, CancellationToken::new()),
-            None => {
-                let opened = connect(&self.server, within, AsyncConnectionConfig::new()).await?;
-                (Connection::Multiplexed(opened.connection), opened.revoked)
-            }
-        };
+        let Connected { connection, revoked } =
+            connect(&self.server, within, AsyncConnectionConfig::new()).await?;
+        let connection = Connection::Multiplexed(connection);
         let connecting_took = now().since(start);
         if let Some(identity) = &self.server.identity {
             let within = self.server.connect_timeout(within);

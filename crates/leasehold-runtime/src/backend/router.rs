@@ -33,6 +33,7 @@ use super::subscription::{Receive, Subscription, SubscriptionEvent};
 use super::topology::Topology;
 use crate::clock::{Moment, now};
 use crate::error::Cause;
+use crate::event::Events;
 use crate::mutex::Mutex;
 
 /// A call that is redirected more often than this is going in circles.
@@ -50,19 +51,23 @@ pub(crate) struct Router {
 type Nodes = FxHashMap<Address, (Arc<Node>, bool)>;
 
 impl Router {
-    /// `commands` replaces the session's own connection to a single server.
-    pub(crate) fn new(
-        topology: &Arc<Topology>,
-        commands: Option<Commands>,
-        timeouts: Timeouts,
-    ) -> Self {
-        let router = Self { topology: topology.clone(), timeouts, nodes: Arc::default() };
-        let server = topology.master_of(b"");
-        if let (Some(commands), Some(info)) = (commands, topology.connection_info(&server)) {
-            let node = Node::new(info, topology.health(&server), Some(commands), timeouts, false);
-            router.nodes.lock().insert(server, (node.into(), false));
-        }
-        router
+    pub(crate) fn new(topology: &Arc<Topology>, timeouts: Timeouts) -> Self {
+        Self { topology: topology.clone(), timeouts, nodes: Arc::default() }
+    }
+
+    /// Sends the calls for a single server over a connection of the user's, until that is discarded.
+    pub(crate) async fn use_connection(
+        &self,
+        commands: &Commands,
+        events: &Events,
+    ) -> Result<(), Failure> {
+        let server = self.topology.master_of(b"");
+        let info = self.topology.connection_info(&server).ok_or_else(unknown_master)?;
+        let connection = commands.connection(self.timeouts.connect, events).await?;
+        let health = self.topology.health(&server);
+        let node = Node::new(info, health, Some(connection), self.timeouts, false);
+        self.nodes.lock().insert(server, (node.into(), false));
+        Ok(())
     }
 
     /// Connects to a server, if there is no connection yet. Tries again after a timeout, which one lost packet can cause.

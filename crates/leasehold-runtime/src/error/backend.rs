@@ -13,7 +13,7 @@ use crate::escaped::Escaped;
 pub enum BackendErrorKind {
     /// No connection, or no reply in time.
     Unreachable,
-    /// The given connection pool is exhausted or closed.
+    /// The given connection pool was exhausted or closed while the session was opening.
     Pool,
     /// The server does not accept this user or password, or the provider of credentials gave none.
     Auth,

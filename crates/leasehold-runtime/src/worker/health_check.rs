@@ -141,7 +141,7 @@ impl HealthCheck<'_> {
             if self.breaker.is_down()
                 && !self.core.background.awaits_slow_handshakes(&self.breaker.server)
             {
-                let router = Router::new(&self.core.topology, None, timeouts);
+                let router = Router::new(&self.core.topology, timeouts);
                 drop(router.call(call, RECONNECT_INTERVAL).await);
             }
         }

@@ -15,9 +15,10 @@ mod probe;
 mod quarantine;
 mod replacement;
 mod run;
+pub(crate) mod user_connection;
 mod watchdog;
 
-pub(crate) use opening::{Start, check_commands};
+pub(crate) use opening::Start;
 pub(crate) use run::start;
 
 /// Tasks of the worker, which end with it. In a simulation they belong to the process that started them.

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use leasehold_lua::Reply;
 use tokio::sync::oneshot;
 
 use super::grants::Grants;
 use super::inboxes::{self, Opened};
-use crate::backend::Failure;
+use super::user_connection;
+use crate::backend::Commands;
 use crate::clock::{Backoff, now, sleep_until};
-use crate::error::{BackendError, BackendErrorKind, ConnectError};
+use crate::error::{BackendError, BackendErrorKind, Cause, ConnectError};
 use crate::event::Event;
 use crate::handle::Core;
 use crate::ops::check_fitness;
@@ -25,15 +25,15 @@ const SLOW_RECONNECT_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) enum Start {
     /// The caller waits for the outcome.
     Eager(oneshot::Sender<Result<(), ConnectError>>),
-    /// The session is in use already. `has_commands`: the user has given it a connection or a pool.
-    Lazy { has_commands: bool },
+    /// The session is in use already. It may have a connection or a pool of the user's.
+    Lazy(Option<Commands>),
 }
 
 /// Opens the session, and then keeps its inboxes (Pub/Sub subscriptions) open until this task is aborted.
 pub(super) async fn run(grants: Grants, start: Start) {
     let core = grants.core.clone();
     let (opened, ready) = match start {
-        Start::Lazy { has_commands } => (keep_trying(&grants, has_commands).await, None),
+        Start::Lazy(commands) => (keep_trying(&grants, commands).await, None),
         Start::Eager(ready) => match open_eagerly(&grants).await {
             Ok(opened) => (opened, Some(ready)),
             Err(error) => return drop(ready.send(Err(error))),
@@ -52,23 +52,32 @@ pub(super) async fn run(grants: Grants, start: Start) {
 
 /// Repeats an attempt that has timed out. TCP resends a lost SYN only after a second, the default connect timeout.
 async fn open_eagerly(grants: &Grants) -> Result<Opened, ConnectError> {
-    match attempt(grants, false).await {
+    match attempt(grants).await {
         Err(ConnectError::Connect(error)) if error.is_timeout() => {
             start_over(&grants.core);
             grants.core.background.disconnect_all();
-            attempt(grants, false).await
+            attempt(grants).await
         }
         outcome => outcome,
     }
 }
 
-async fn keep_trying(grants: &Grants, has_commands: bool) -> Opened {
+async fn keep_trying(grants: &Grants, mut commands: Option<Commands>) -> Opened {
     let core = &grants.core;
+    let has_commands = commands.is_some();
     let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
     let mut connected = now();
     loop {
         let next = now().plus(backoff.next_delay());
-        match attempt(grants, has_commands).await {
+        let opening = async {
+            let opened = attempt(grants).await?;
+            if has_commands {
+                install_once(core, &mut commands).await?;
+                user_connection::check(core).await?;
+            }
+            Ok(opened)
+        };
+        match opening.await {
             Ok(opened) => return opened,
             Err(error) => report(core, &error),
         }
@@ -85,6 +94,18 @@ async fn keep_trying(grants: &Grants, has_commands: bool) -> Opened {
     }
 }
 
+/// Does without a pool that has no connection to spare. Its users may be waiting for this session, so it might never have one.
+async fn install_once(core: &Core, commands: &mut Option<Commands>) -> Result<(), ConnectError> {
+    if let Some(commands) = commands
+        && let Err(failure) = user_connection::install(core, commands).await
+        && failure.cause != Cause::Exhausted
+    {
+        return Err(ConnectError::Connect(failure.error));
+    }
+    *commands = None;
+    Ok(())
+}
+
 /// Forgets the servers, because an operator may fix the problem by pointing the address at another one.
 fn start_over(core: &Core) {
     core.topology.forget();
@@ -94,35 +115,14 @@ fn start_over(core: &Core) {
     }
 }
 
-/// Makes one attempt to open the session, with all checks that must pass before a lock may be granted.
-async fn attempt(grants: &Grants, has_commands: bool) -> Result<Opened, ConnectError> {
+/// Makes one attempt to open the session, with the checks that its server must pass before a lock may be granted.
+async fn attempt(grants: &Grants) -> Result<Opened, ConnectError> {
     let core = &grants.core;
     #[cfg(feature = "token-based-authentication")]
     core.topology.access.first_credentials().await.map_err(ConnectError::Connect)?;
     let opened = inboxes::open(grants).await?;
     check_fitness(core).await.map_err(|failure| ConnectError::Connect(failure.error))?;
-    if has_commands {
-        check_commands(core).await?;
-    }
     Ok(opened)
-}
-
-/// Checks that the user's connection leads to the session's database. The caller of `connect` does this itself, so that
-/// the connection of a pool belongs to its runtime.
-pub(crate) async fn check_commands(core: &Core) -> Result<(), ConnectError> {
-    let is_same = leads_to_same_database(core).await;
-    let is_same = is_same.map_err(|failure| ConnectError::Connect(failure.error))?;
-    is_same.then_some(()).ok_or(ConnectError::OtherServer)
-}
-
-/// Whether one connection finds what the other has written: a key that expires within seconds.
-async fn leads_to_same_database(core: &Core) -> Result<bool, Failure> {
-    let key = [&core.identity.inbox, &b":mark"[..]].concat();
-    let server = core.topology.master_of(b"");
-    core.commands.command(&server, &[b"SET", &key, b"1", b"PX", b"5000"]).await?;
-    let found = core.background.command(&server, &[b"EXISTS", &key]).await?;
-    core.commands.command(&server, &[b"DEL", &key]).await?;
-    Ok(found == Reply::Int(1))
 }
 
 /// Stores the cause for calls to fail with, and emits an event if the cause is new. Outages are compared only by kind,
