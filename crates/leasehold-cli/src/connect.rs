@@ -9,8 +9,8 @@ mod tls;
 use std::time::Duration;
 
 use clap::Args;
-use clap::builder::FalseyValueParser;
 use leasehold::{ConfigError, Event, Server, Session, SessionBuilder};
+use leasehold_runtime::engine::prefix_warning;
 
 use self::mapping::Rule;
 use self::quarantine::Quarantine;
@@ -18,9 +18,12 @@ use self::tls::Tls;
 use crate::failure::{Failure, is_permanent};
 use crate::messages::say;
 use crate::times::{self, uptime};
+use crate::variables::{self, bare};
 
 /// The time between two attempts to connect.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
+
+const CLUSTER: &str = "LEASEHOLD_CLUSTER";
 
 /// Where Redis is. The same settings as those of the library's sessions.
 #[derive(Args)]
@@ -38,7 +41,7 @@ pub(crate) struct Connection {
     )]
     urls: Vec<String>,
     /// The addresses are nodes of a Redis Cluster
-    #[arg(long, env = "LEASEHOLD_CLUSTER", value_parser = FalseyValueParser::new(), global = true)]
+    #[arg(long, env = CLUSTER, value_parser = variables::switch, global = true)]
     cluster: bool,
     /// The addresses are sentinels, which watch the master of this name. If it needs a user, a password, a database or
     /// TLS: redis://user:password@NAME/db
@@ -104,6 +107,7 @@ impl Connection {
     }
 
     async fn open_with(&self, quarantine: Option<(u32, Duration)>) -> Result<Session, Failure> {
+        self.warn_of_mistakes();
         let end = uptime().saturating_add(self.wait_for_redis);
         let mut last_message = String::new();
         loop {
@@ -119,6 +123,14 @@ impl Connection {
                 say(format!("{failure}; still trying"));
             }
             tokio::time::sleep(RECONNECT_INTERVAL.min(left)).await;
+        }
+    }
+
+    fn warn_of_mistakes(&self) {
+        variables::warn_of_unknown_word(CLUSTER, "the addresses are nodes of a cluster");
+        variables::warn_of_unknown_word(tls::INSECURE, "certificates are not verified");
+        if let Some(warning) = prefix_warning(self.prefix.as_bytes()) {
+            say(warning);
         }
     }
 
@@ -151,7 +163,7 @@ impl Connection {
         let servers =
             urls.map(|url| url.parse().map_err(|error| invalid("--url or REDIS_URL", &error)));
         let mut servers = servers.collect::<Result<Vec<Server>, _>>()?;
-        let master = self.sentinel.as_deref().filter(|name| !name.trim().is_empty());
+        let master = self.sentinel.as_deref().filter(|name| !bare(name).is_empty());
         let master = master.map(Server::parse_master).transpose();
         let mut master = master.map_err(|error| invalid("--sentinel", &error))?;
         self.tls.apply(servers.iter_mut().chain(&mut master))?;
@@ -198,7 +210,8 @@ fn split(list: &str) -> Vec<&str> {
 
 /// Parses a duration. An empty value, which is common for environment variables, means zero.
 fn parse_or_zero(text: &str) -> Result<Duration, String> {
-    if text.trim().is_empty() { Ok(Duration::ZERO) } else { times::parse(text) }
+    let text = bare(text);
+    if text.is_empty() { Ok(Duration::ZERO) } else { times::parse(text) }
 }
 
 fn invalid(source: &str, error: &ConfigError) -> Failure {

@@ -7,7 +7,8 @@
 //! - `supervisor` runs a command for as long as a lock is held, with the help of `signals`.
 //! - `inventory` reads holders and waiters from Redis, and `report` prints them as JSON or, with `columns`, as tables.
 //!   `spelling` escapes names, and reads them back. `resharding` finds open slots and stray keys.
-//! - `connect` opens the session, `failure` has the exit codes, and `messages` writes to standard error.
+//! - `connect` opens the session, `variables` reads the environment, `failure` has the exit codes, and `messages` writes to
+//!   standard error.
 
 mod arguments;
 mod columns;
@@ -35,6 +36,7 @@ mod spelling;
 mod supervisor;
 mod times;
 mod top;
+mod variables;
 
 use std::process::ExitCode;
 

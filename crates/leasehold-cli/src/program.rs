@@ -6,6 +6,7 @@ use std::path::Path;
 use clap::Args;
 
 use crate::failure::Failure;
+use crate::variables;
 
 #[derive(Args)]
 pub(crate) struct Program {
@@ -23,7 +24,8 @@ impl Program {
         let Some(line) = &self.line else {
             return check(&self.command).map(|()| self.command.clone());
         };
-        let shell = std::env::var_os("SHELL").filter(|shell| !shell.is_empty());
+        let shell = std::env::var_os("SHELL").map(|shell| variables::path(shell).into_os_string());
+        let shell = shell.filter(|shell| !shell.is_empty());
         Ok(vec![shell.unwrap_or("/bin/sh".into()), "-c".into(), line.clone()])
     }
 }

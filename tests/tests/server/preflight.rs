@@ -22,6 +22,22 @@ fn assert_says(found: &Preflight, subject: Subject, severity: Severity, words: &
     assert!(findings.any(|it| it.severity == severity && it.text.contains(words)), "{found}");
 }
 
+#[tokio::test]
+async fn prefix_from_an_env_file_is_reported() {
+    let server = Server::start();
+    let with_prefix = async |prefix| {
+        let builder = Session::builder(server.url()).unwrap().connect_timeout(TIMEOUT);
+        builder.prefix(prefix).connect().await.unwrap().preflight().await.unwrap()
+    };
+    assert_says(
+        &with_prefix("app:\r").await,
+        Subject::Server,
+        Severity::Warning,
+        r"ends with '\r'",
+    );
+    assert!(worst(&with_prefix("app:").await, Subject::Server) < Severity::Warning);
+}
+
 /// Eviction is one of these settings.
 #[tokio::test]
 async fn settings_of_a_server_are_judged() {

@@ -3,6 +3,8 @@
 use std::net::Ipv6Addr;
 use std::str::FromStr;
 
+use crate::variables::bare;
+
 /// `FROM=TO`
 #[derive(Clone, Default)]
 pub(super) struct Rule {
@@ -40,7 +42,8 @@ impl FromStr for Rule {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        if text.trim().is_empty() {
+        let text = bare(text);
+        if text.is_empty() {
             return Ok(Self::default());
         }
         let rule = || {

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use crate::times;
+use crate::variables::bare;
 
 /// The number of servers and the longest lease. `None` for an empty value, which is common for environment variables.
 #[derive(Clone, Copy)]
@@ -16,7 +17,8 @@ impl FromStr for Quarantine {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if text.trim().is_empty() {
+        let text = bare(text);
+        if text.is_empty() {
             return Ok(Self(None));
         }
         let parts = text

@@ -3,25 +3,31 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use clap::builder::{FalseyValueParser, OsStringValueParser, TypedValueParser};
+use clap::builder::{OsStringValueParser, TypedValueParser};
 use leasehold::{ConfigError, Server};
 use redis::{Client, ClientTlsConfig, ConnectionAddr, IntoConnectionInfo, TlsCertificates};
 
 use crate::failure::{CONFIG, Failure};
+use crate::variables;
+
+pub(super) const INSECURE: &str = "LEASEHOLD_TLS_INSECURE";
+
+/// The shortest private keys have 32 bytes, which are this many characters in Base64.
+const MIN_KEY_LENGTH: usize = 43;
 
 #[derive(Args)]
 pub(super) struct Tls {
     /// Certificates to trust in place of those of the system, as a PEM file
-    #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_CA", value_parser = any_path(), global = true)]
+    #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_CA", hide_env_values = true, value_parser = any_path(), global = true)]
     tls_ca: Option<PathBuf>,
     /// Certificate to show to the server, as a PEM file
-    #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_CERT", value_parser = any_path(), global = true)]
+    #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_CERT", hide_env_values = true, value_parser = any_path(), global = true)]
     tls_cert: Option<PathBuf>,
     /// Key of that certificate, as a PEM file
-    #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_KEY", value_parser = any_path(), global = true)]
+    #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_KEY", hide_env_values = true, value_parser = any_path(), global = true)]
     tls_key: Option<PathBuf>,
     /// Accept any certificate, such as a self-signed one. Whoever can intercept the connection can then read the password
-    #[arg(long, env = "LEASEHOLD_TLS_INSECURE", value_parser = FalseyValueParser::new(), global = true)]
+    #[arg(long, env = INSECURE, value_parser = variables::switch, global = true)]
     tls_insecure: bool,
 }
 
@@ -90,29 +96,37 @@ impl Tls {
             "client_cert" => ("--tls-cert", &self.tls_cert),
             _ => ("--tls-key", &self.tls_key),
         };
-        let named = format!("{option} {}", file.clone().unwrap_or_default().display());
+        let named = with_path(option, &file.clone().unwrap_or_default());
         Failure::new(CONFIG, error.message_with(|_| &named))
     }
 }
 
 /// A path parser that, unlike clap's, accepts an empty value.
 fn any_path() -> impl TypedValueParser<Value = PathBuf> {
-    OsStringValueParser::new().map(PathBuf::from)
+    OsStringValueParser::new().map(variables::path)
 }
 
 /// Treats an empty path, which is common for environment variables, as not given.
 fn given(file: Option<&Path>) -> Option<&Path> {
-    file.filter(|file| !file.to_string_lossy().trim().is_empty())
+    file.filter(|file| !file.as_os_str().is_empty())
 }
 
 fn read(option: &str, file: &Path) -> Result<Vec<u8>, Failure> {
     std::fs::read(file).map_err(|error| {
         // I19: the user may have passed a private key instead of its path, so don't print it.
+        let is_path =
+            file.as_os_str().len() < MIN_KEY_LENGTH || file.parent().is_some_and(Path::is_dir);
         let text = if file.to_string_lossy().contains("-----BEGIN") {
             format!("{option} takes the name of a file, not its contents")
+        } else if is_path {
+            format!("cannot read {}: {error}", with_path(option, file))
         } else {
-            format!("cannot read {}: {error}", file.display())
+            format!("cannot read the file of {option}, whose name is not repeated because it may be a key: {error}")
         };
         Failure::new(CONFIG, text)
     })
+}
+
+fn with_path(option: &str, file: &Path) -> String {
+    format!("{option} {}", file.to_string_lossy().escape_debug())
 }

@@ -25,6 +25,7 @@ mod signals;
 mod snippets;
 mod supervision;
 mod terminal;
+mod variables;
 mod without_proc;
 
 use std::process::{Command, Output};

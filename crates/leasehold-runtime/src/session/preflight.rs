@@ -25,6 +25,7 @@ use crate::backend::Address;
 use crate::error::BackendError;
 use crate::escaped::Escaped;
 use crate::handle::Core;
+use crate::prefix::prefix_warning;
 
 /// Checks every master. Starts over once if there is a problem and a cluster has lost a master meanwhile: a node that has
 /// given its last slot away may be a replica by now, or shut down.
@@ -45,7 +46,7 @@ pub(super) async fn run(core: &Core) -> Result<Preflight, BackendError> {
 
 /// If there are several masters, a finding about one of them begins with its address.
 async fn check_all(core: &Core, masters: &[Address]) -> Result<Preflight, BackendError> {
-    let mut findings = Vec::from_iter(coverage(core));
+    let mut findings = Vec::from_iter(coverage(core).into_iter().chain(prefix(core)));
     for master in masters {
         let found = match Box::pin(check(Examined { core, server: master })).await {
             Err(error) if masters.len() > 1 && error.is_transient() => {
@@ -74,6 +75,11 @@ fn coverage(core: &Core) -> Option<Finding> {
             "no master serves {count} of the slots, so their locks and job queues do not work"
         ),
     })
+}
+
+fn prefix(core: &Core) -> Option<Finding> {
+    let text = prefix_warning(&core.settings.prefix)?;
+    Some(Finding { subject: Subject::Server, severity: Severity::Warning, text })
 }
 
 /// Runs all checks on one master.

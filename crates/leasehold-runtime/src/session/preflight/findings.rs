@@ -6,7 +6,7 @@ use std::fmt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Subject {
-    /// Server and version, and whether every slot of a cluster has a master.
+    /// Server and version, whether every slot of a cluster has a master, and stray characters in the prefix.
     Server,
     /// Master or replica, and whether the address leads to only one master.
     Role,
