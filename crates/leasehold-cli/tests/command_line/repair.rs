@@ -1,5 +1,7 @@
 //! `leasehold job-queue repair` on one server.
 
+mod room;
+
 use std::process::Stdio;
 
 use leasehold::{JobQueue, QueueOptions};

@@ -30,8 +30,9 @@ impl Repair<'_> {
         needs("wait", self.wait_for_replicas(0).await)?;
 
         let (strays, bytes) = needs("hscan", self.list_strays(node).await)?;
-        if !strays.0.is_empty() {
-            room::check(self.queue, Incoming { jobs: strays.0.len() as u64, bytes }).await?;
+        if let Some(longest_key) = strays.0.keys().map(|(key, _)| key.len() as u64).max() {
+            let incoming = Incoming { jobs: strays.0.len() as u64, bytes, longest_key };
+            room::check(self.queue, incoming).await?;
         }
         let all = Vec::from_iter(strays.0.values().copied());
         let copied = self.copy(node, strays).await?;

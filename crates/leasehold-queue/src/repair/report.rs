@@ -67,7 +67,8 @@ pub enum RepairError {
     /// The server has an `allkeys` policy, and so little room that the repair could make it evict the jobs. Nothing has
     /// changed.
     ///
-    /// A damaged queue needs 2 MB, and 500 bytes for each stored job. Free memory counts as room, and so does all data
+    /// A damaged queue needs 4 MB. Each stored job adds 800 bytes, and eight times the length of the longest key in a
+    /// sample. That is twice what a repair can take. Free memory counts as room, and so does all data
     /// other than the queue's jobs. The check is skipped if the server refuses `INFO` or `MEMORY USAGE`. Under
     /// `allkeys-random`, any eviction can hit the jobs, however much other data there is.
     #[error(
