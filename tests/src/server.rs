@@ -316,10 +316,20 @@ impl ServerBuilder {
     }
 }
 
+/// Whether the servers are Valkey 9 or later.
+pub(crate) fn is_valkey_9() -> bool {
+    let binary = server_binary();
+    version_line(&binary).starts_with("Valkey") && major_version(&binary) >= 9
+}
+
+fn version_line(server: &Path) -> String {
+    let output = Command::new(server).arg("--version").output().expect("a server");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
 /// Reads the major version from a line such as `Redis server v=7.0.15 sha=…`.
 fn major_version(server: &Path) -> u32 {
-    let output = Command::new(server).arg("--version").output().expect("a server");
-    let line = String::from_utf8_lossy(&output.stdout);
+    let line = version_line(server);
     let version = line.split_once("v=").and_then(|(_, version)| version.split('.').next());
     version.and_then(|major| major.parse().ok()).expect("a version")
 }

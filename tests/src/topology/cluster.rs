@@ -1,10 +1,12 @@
 //! A Redis Cluster.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use redis::aio::MultiplexedConnection;
 
 use super::{NODE_TIMEOUT, TIMEOUT, ask, run_command, start_together, wait_for_replicas};
+use crate::server::is_valkey_9;
 use crate::{Authority, FaultProxy, Server, ServerBuilder, eventually};
 
 /// How many slots there are.
@@ -50,6 +52,13 @@ impl Cluster {
         }
         cluster.wait_until_stable().await;
         cluster
+    }
+
+    /// How many databases a cluster has. Only Valkey 9 and later allow several.
+    #[must_use]
+    pub fn databases() -> u32 {
+        static DATABASES: LazyLock<u32> = LazyLock::new(|| if is_valkey_9() { 4 } else { 1 });
+        *DATABASES
     }
 
     /// All nodes, masters and replicas.
@@ -213,7 +222,11 @@ impl Cluster {
 
 fn node() -> ServerBuilder {
     let timeout = NODE_TIMEOUT.as_millis().to_string();
-    Server::builder()
+    let builder = match Cluster::databases() {
+        1 => Server::builder(),
+        databases => Server::builder().arg("--cluster-databases", &databases.to_string()),
+    };
+    builder
         .arg("--cluster-enabled", "yes")
         .arg("--cluster-node-timeout", &timeout)
         .arg("--repl-diskless-sync-delay", "0")

@@ -133,6 +133,47 @@ async fn move_is_finished_after_its_target_fails() {
     scene.assert_runs(&[0, 1]).await;
 }
 
+/// On Valkey 9, database 0 has no key of the slot. Other servers have only that database.
+#[tokio::test]
+#[ignore = "needs redis-cli"]
+async fn slot_is_moved_in_every_database() {
+    let scene = Scene::start(0).await;
+    scene.tolerate_stalls();
+    let last = Cluster::databases() - 1;
+    let databases = if last == 0 { vec![0] } else { vec![1, last] };
+    let mut queues = Vec::new();
+    for database in &databases {
+        let builder = Session::cluster_builder([format!("{}{database}", scene.owner().url())]);
+        let session = Box::pin(builder.unwrap().connect()).await.unwrap();
+        let queue = JobQueue::new(&session, "webhooks").unwrap();
+        queue.push("key", "job").await.unwrap();
+        queues.push(queue);
+    }
+    scene.cluster.begin_move(MAIN.as_bytes(), scene.other).await;
+    let mut source = scene.owner().client().get_connection().unwrap();
+    let port = scene.other().addr().port();
+    let mut half_move = redis::pipe();
+    half_move.cmd("SELECT").arg(last);
+    half_move.cmd("MIGRATE").arg(("127.0.0.1", port, format!("{MAIN}:jobs"), last, 5000));
+    half_move.exec(&mut source).unwrap();
+
+    assert_ne!(scene.try_guide(CLOSE, "").await.0, 0, "the target has a key");
+    scene.follow_guide(REOPEN).await;
+    // Without either command, the loop can't know whether the other databases are empty.
+    for command in ["info", "select"].iter().take(databases.len()) {
+        ask::<()>(scene.owner(), ("ACL", "SETUSER", "default", format!("-{command}")));
+        let (code, said) = scene.try_guide(FINISH, "").await;
+        assert!(code != 0 && said.contains("may still have keys"), "{command}: {said}");
+        ask::<()>(scene.owner(), ("ACL", "SETUSER", "default", "+@all"));
+    }
+    scene.follow_guide(FINISH).await;
+    scene.cluster.wait_until_stable().await;
+    for queue in queues {
+        let status = queue.status().await.unwrap();
+        assert!(status.jobs == 1 && !status.is_damaged, "{status:?}");
+    }
+}
+
 /// After a timeout of `MIGRATE`, both nodes have a key.
 #[tokio::test]
 #[ignore = "needs redis-cli"]
