@@ -45,6 +45,9 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(50);
 ///
 /// Keep the servers equally near. A distant server slows every attempt, so it costs a busy lock more than a dead one.
 ///
+/// If a server has stopped answering, the [shutdown](Session::shutdown) of its session can take all its time and fail, because
+/// it can't take back a vote.
+///
 /// # Examples
 /// Several machines start a nightly job, and one of them runs it. [`hold_at_least`](LockOptions::hold_at_least) keeps the
 /// others from repeating it. That time must exceed the wait plus the spread of their start times, and stay below the

@@ -9,7 +9,7 @@
 //!
 //! Only scripts count, because a server that is out of service still answers some plain commands.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::runtime;
@@ -32,6 +32,8 @@ pub(crate) struct ServerHealth {
     answered: AtomicMoment,
     /// When the server last ran a call successfully.
     served: AtomicMoment,
+    /// How long the latest successful call took, in microseconds.
+    round_trip_us: AtomicU64,
     /// The server's latest slot map belonged to another cluster.
     is_foreign: AtomicBool,
     /// When the oldest call known to be unanswered was sent, or [`Moment::NEVER`]. Every answer resets this.
@@ -59,6 +61,7 @@ impl ServerHealth {
             answered: AtomicMoment::new(Moment::FIRST),
             asked: AtomicMoment::new(if is_unknown { Moment::FIRST } else { Moment::NEVER }),
             served: AtomicMoment::new(Moment::FIRST),
+            round_trip_us: 0.into(),
             is_foreign: false.into(),
             behind_until: AtomicMoment::new(Moment::FIRST),
             is_near: false.into(),
@@ -78,6 +81,11 @@ impl ServerHealth {
     /// When the server last ran a script successfully.
     pub(crate) fn last_success(&self) -> Moment {
         self.served.get()
+    }
+
+    /// How long the latest successful call took.
+    pub(crate) fn last_round_trip(&self) -> Duration {
+        Duration::from_micros(self.round_trip_us.load(Ordering::Relaxed))
     }
 
     /// Whether the server has run a script since `moment`, and belongs to the session's cluster.
@@ -163,7 +171,10 @@ impl ServerHealth {
 
     /// Records the round trip of a successful call.
     pub(super) fn note_round_trip(&self, asked: Moment, at: Moment) {
-        if !self.has_short_round_trip() && at.since(asked) <= MAX_NEARBY_LATENCY {
+        let took = at.since(asked);
+        self.round_trip_us
+            .store(took.as_micros().try_into().unwrap_or(u64::MAX), Ordering::Relaxed);
+        if !self.has_short_round_trip() && took <= MAX_NEARBY_LATENCY {
             self.has_short_round_trip.store(true, Ordering::Relaxed);
         }
     }

@@ -218,3 +218,40 @@ fn distant_server_still_votes_after_a_cancelled_call() {
         }
     });
 }
+
+/// The round trip to the last server takes twice `lag`.
+fn move_away(servers: &Servers, lag: Duration) {
+    let distant = &servers.all[2];
+    distant.connections().into_iter().for_each(|id| distant.delay(id, lag));
+}
+
+#[test]
+fn reused_lock_waits_for_a_server_that_is_back() {
+    with_servers(3, async |servers| {
+        let lock = new_lock(&servers.client("test").await);
+        use_once(&lock).await;
+        move_away(servers, 15 * MS);
+        servers.all[2].silence_process("test", 80 * MS);
+        assert!(use_once(&lock).await >= NODE_TIMEOUT);
+        sleep(SECOND).await;
+        for _ in 0..5 {
+            let guard = lock.acquire().await.unwrap();
+            assert_eq!(guard.nodes_held(), 3);
+            guard.release().await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn server_that_is_always_late_slows_one_attempt() {
+    with_servers(3, async |servers| {
+        let lock = new_lock(&servers.client("test").await);
+        use_once(&lock).await;
+        move_away(servers, 35 * MS);
+        assert!(use_once(&lock).await >= NODE_TIMEOUT);
+        for _ in 0..10 {
+            sleep(200 * MS).await;
+            assert!(use_once(&lock).await < NODE_TIMEOUT / 2);
+        }
+    });
+}

@@ -17,7 +17,7 @@ use leasehold_lua::{Reply, multi};
 use tokio::time::timeout;
 
 use crate::backend::{Address, Failure};
-use crate::clock::{Moment, now};
+use crate::clock::{AtomicMoment, Moment, now};
 use crate::config_error::ConfigError;
 use crate::engine::acquire_all::is_unreachable;
 use crate::engine::request::Request;
@@ -51,9 +51,9 @@ struct QuorumNode {
     has_shared_check: AtomicBool,
     /// The server has shown that it is a different one than the others.
     distinct: AtomicBool,
-    /// The last call got no reply or found no inbox, so an acquire waits only briefly for the inbox, or for a vote that
-    /// cannot change the outcome.
-    silent: AtomicBool,
+    /// When the last call got no reply or found no inbox; [`Moment::NEVER`] if it has succeeded. After a failure, an acquire
+    /// waits only briefly for the inbox, or for a vote that cannot change the outcome.
+    failed_at: AtomicMoment,
 }
 
 impl QuorumNode {
@@ -65,14 +65,28 @@ impl QuorumNode {
     /// only after a failure, because a cancelled call looks like an unanswered one.
     fn is_silent(&self, timeout: Duration) -> bool {
         let (core, master) = (self.core(), self.master());
-        self.silent.load(Ordering::Relaxed)
+        (self.has_failed() && !self.has_recovered(timeout))
             || (core.topology.health(&master).silence() >= timeout
                 && core.breaker_of(&master).is_suspected())
     }
 
+    fn has_failed(&self) -> bool {
+        self.failed_at.get() != Moment::NEVER
+    }
+
+    /// A skipped vote never finishes, so the session's other calls have to show that the server is back. Late answers don't
+    /// count, or every attempt would wait for a server that is always late.
+    fn has_recovered(&self, timeout: Duration) -> bool {
+        let (core, key) = (self.core(), self.request.spec.key());
+        let health = core.topology.health(&self.master());
+        health.has_served_since(self.failed_at.get())
+            && health.last_round_trip() < timeout
+            && (core.inboxes.is_up_for(key) || core.topology.is_mute_at(key))
+    }
+
     /// After a call without a reply, a health check finds out for new locks how long the server stays silent.
     fn record_outcome(&self, is_unreachable: bool) {
-        self.silent.store(is_unreachable, Ordering::Relaxed);
+        self.failed_at.set(if is_unreachable { now() } else { Moment::NEVER });
         if is_unreachable {
             self.core().breakers.suspect(&self.core().breaker_of(&self.master()));
         }
@@ -124,7 +138,7 @@ impl Nodes {
                 request,
                 has_shared_check: false.into(),
                 distinct: false.into(),
-                silent: false.into(),
+                failed_at: AtomicMoment::new(Moment::NEVER),
             })
         };
         let nodes = sessions.iter().map(node).collect::<Result<_, ConfigError>>()?;
@@ -271,10 +285,9 @@ impl Nodes {
         let mut served = served.unwrap_or_else(|_| Err(BackendError::timed_out()));
         // Without our own inbox, the reply says nothing. The session is opening it again. Only the first attempt that
         // finds it missing waits long, because a split vote keeps its grants meanwhile.
-        let was_silent = node.silent.load(Ordering::Relaxed);
-        let until = if was_silent { until.min(now().plus(within)) } else { until };
+        let until = if node.has_failed() { until.min(now().plus(within)) } else { until };
         while served.as_ref().is_ok_and(Vec::is_empty) {
-            node.silent.store(true, Ordering::Relaxed); // A majority need not wait for that.
+            node.failed_at.set(now()); // A majority need not wait for that.
             let again = Box::pin(async {
                 check_room(core).await?;
                 resubscribed.as_mut().await;
