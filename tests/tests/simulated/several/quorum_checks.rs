@@ -255,3 +255,22 @@ fn server_that_is_always_late_slows_one_attempt() {
         }
     });
 }
+
+/// Whichever connection carries the votes, the others show a healthy server.
+#[test]
+fn half_dead_server_slows_few_attempts() {
+    for connection in 0..3 {
+        with_servers(3, async move |servers| {
+            let lock = new_lock(&servers.client("test").await);
+            use_once(&lock).await;
+            let server = &servers.all[2];
+            server.delay(server.connections()[connection], 35 * MS);
+            let mut slow = 0;
+            for _ in 0..100 {
+                sleep(300 * MS).await;
+                slow += u32::from(use_once(&lock).await >= NODE_TIMEOUT);
+            }
+            assert!(slow <= 7, "{slow} slow attempts with connection {connection}");
+        });
+    }
+}

@@ -7,7 +7,7 @@
 use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{join, try_join_all};
@@ -54,6 +54,8 @@ struct QuorumNode {
     /// When the last call got no reply or found no inbox; [`Moment::NEVER`] if it has succeeded. After a failure, an acquire
     /// waits only briefly for the inbox, or for a vote that cannot change the outcome.
     failed_at: AtomicMoment,
+    /// How many calls in a row have failed although the server was answering others.
+    relapses: AtomicU32,
 }
 
 impl QuorumNode {
@@ -75,17 +77,26 @@ impl QuorumNode {
     }
 
     /// A skipped vote never finishes, so the session's other calls have to show that the server is back. Late answers don't
-    /// count, or every attempt would wait for a server that is always late.
+    /// count, or every attempt would wait for a server that is always late. A half-dead server answers only some
+    /// calls, so each relapse doubles a backoff, from a second to about a minute.
     fn has_recovered(&self, timeout: Duration) -> bool {
         let (core, key) = (self.core(), self.request.spec.key());
         let health = core.topology.health(&self.master());
-        health.has_served_since(self.failed_at.get())
+        let backoff = Duration::from_secs((1 << self.relapses.load(Ordering::Relaxed).min(7)) / 2);
+        self.failed_at.get().plus(backoff).passed()
+            && health.has_served_since(self.failed_at.get())
             && health.last_round_trip() < timeout
             && (core.inboxes.is_up_for(key) || core.topology.is_mute_at(key))
     }
 
     /// After a call without a reply, a health check finds out for new locks how long the server stays silent.
     fn record_outcome(&self, is_unreachable: bool) {
+        let health = self.core().topology.health(&self.master());
+        if !is_unreachable {
+            self.relapses.store(0, Ordering::Relaxed);
+        } else if health.has_served_since(self.failed_at.get()) {
+            self.relapses.fetch_add(1, Ordering::Relaxed);
+        }
         self.failed_at.set(if is_unreachable { now() } else { Moment::NEVER });
         if is_unreachable {
             self.core().breakers.suspect(&self.core().breaker_of(&self.master()));
@@ -139,6 +150,7 @@ impl Nodes {
                 has_shared_check: false.into(),
                 distinct: false.into(),
                 failed_at: AtomicMoment::new(Moment::NEVER),
+                relapses: AtomicU32::new(0),
             })
         };
         let nodes = sessions.iter().map(node).collect::<Result<_, ConfigError>>()?;
