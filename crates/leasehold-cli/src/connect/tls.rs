@@ -114,8 +114,9 @@ fn given(file: Option<&Path>) -> Option<&Path> {
 fn read(option: &str, file: &Path) -> Result<Vec<u8>, Failure> {
     std::fs::read(file).map_err(|error| {
         // I19: the user may have passed a private key instead of its path, so don't print it.
-        let is_path =
-            file.as_os_str().len() < MIN_KEY_LENGTH || file.parent().is_some_and(Path::is_dir);
+        let is_path = file.as_os_str().len() < MIN_KEY_LENGTH
+            || file.extension().is_some_and(|it| it.len() <= 4)
+            || file.parent().is_some_and(Path::is_dir);
         let text = if file.to_string_lossy().contains("-----BEGIN") {
             format!("{option} takes the name of a file, not its contents")
         } else if is_path {

@@ -128,10 +128,25 @@ fn key_in_place_of_a_path_is_never_shown() {
 }
 
 #[test]
+fn key_in_place_of_the_system_roots_is_never_shown() {
+    let server = Server::builder().tls(&Authority::new()).start();
+    let secret = "c2VjcmV0/c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0c2";
+    let pem = format!("-----BEGIN PRIVATE KEY-----\n{secret}\n-----END PRIVATE KEY-----");
+    for variable in ["SSL_CERT_FILE", "SSL_CERT_DIR"] {
+        for key in [&*pem, secret] {
+            let (code, _, said) = run(leasehold(&server.url(), &["ls"]).env(variable, key));
+            assert!(code == 69 && !said.contains("c2VjcmV0"), "{said}");
+        }
+    }
+}
+
+#[test]
 fn missing_file_is_named_without_control_characters() {
     let (server, folder) = (Server::start(), tempfile::tempdir().unwrap());
     let long = format!("{}/{}.pem", folder.path().display(), "authority".repeat(5));
-    for (path, shown) in [("tls\r/ca.pem", r"tls\r/ca.pem"), (&long, &long)] {
+    let unmounted = "/var/run/secrets/redis-client-tls/current/ca.crt";
+    for (path, shown) in [("tls\r/ca.pem", r"tls\r/ca.pem"), (&long, &long), (unmounted, unmounted)]
+    {
         let (code, _, said) = run(leasehold(&server.url(), &["ls"]).env("LEASEHOLD_TLS_CA", path));
         assert!(code == 78 && said.contains(&format!("--tls-ca {shown}:")), "{said}");
     }

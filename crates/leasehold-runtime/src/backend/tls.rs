@@ -18,6 +18,7 @@ pub(super) fn unusable_setting(error: &RedisError) -> Option<String> {
         ("TLS parameters", "rustls does not support the client's key or certificate"),
     ];
     if has_unreadable_root(error) {
+        let error = without_key(error.to_string());
         return Some(format!(
             "the system's root certificates cannot be loaded ({error}); repair them, or set SSL_CERT_FILE to a \
              readable file and unset SSL_CERT_DIR"
@@ -27,6 +28,22 @@ pub(super) fn unusable_setting(error: &RedisError) -> Option<String> {
     match look_up(&FLAWS, &text) {
         Some(flaw) => Some(format!("the client's certificate {flaw}; {}", recipe("client"))),
         None => look_up(&CAUSES, &text).map(str::to_owned),
+    }
+}
+
+/// I19: the error quotes a path, in whose place the user may have given a private key.
+fn without_key(error: String) -> String {
+    /// The shortest keys have 32 bytes, and base64 has no dot.
+    const MIN_KEY_LENGTH: usize = 43;
+    let Some((cause, quoted)) = error.split_once(" at '") else { return error };
+    let path = std::path::Path::new(quoted.rsplit_once('\'').map_or(quoted, |(path, _)| path));
+    let has_extension = path.extension().is_some_and(|it| it.len() <= 4);
+    let is_path =
+        path.as_os_str().len() < MIN_KEY_LENGTH || has_extension || path.symlink_metadata().is_ok();
+    if is_path {
+        error
+    } else {
+        format!("{cause}; the path is not repeated because it may be a key")
     }
 }
 
