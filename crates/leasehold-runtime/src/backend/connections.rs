@@ -110,16 +110,16 @@ struct Silence {
 }
 
 impl Connections {
+    /// A user's connection comes with the time that it took to get it, which hints at the server's distance.
     pub(super) fn new(
         server: Endpoint,
         health: Arc<ServerHealth>,
-        user_supplied: Option<Connection>,
+        user_supplied: Option<(Connection, Duration)>,
         timeouts: Timeouts,
         may_mix_locks: bool,
     ) -> Arc<Self> {
-        let user_supplied = user_supplied.map(|connection| {
-            let (_, attempt) =
-                watch::channel(Some(Ok(OpenConnection::new(connection, Duration::ZERO))));
+        let user_supplied = user_supplied.map(|(connection, took)| {
+            let (_, attempt) = watch::channel(Some(Ok(OpenConnection::new(connection, took))));
             let batcher = Batcher::new(may_mix_locks, timeouts.response, health.clone());
             ConnectionHandle::new(attempt, batcher, Arc::default())
         });

@@ -63,9 +63,11 @@ impl Router {
     ) -> Result<(), Failure> {
         let server = self.topology.master_of(b"");
         let info = self.topology.connection_info(&server).ok_or_else(unknown_master)?;
+        let asked = now();
         let connection = commands.connection(self.timeouts.connect, events).await?;
         let health = self.topology.health(&server);
-        let node = Node::new(info, health, Some(connection), self.timeouts, false);
+        let node =
+            Node::new(info, health, Some((connection, now().since(asked))), self.timeouts, false);
         self.nodes.lock().insert(server, (node.into(), false));
         Ok(())
     }
