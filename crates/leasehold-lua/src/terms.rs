@@ -102,7 +102,7 @@ impl Word for Mode {
 }
 
 /// How much of an object an acquisition takes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Share {
     /// All of it: nobody else holds.
     Exclusive,

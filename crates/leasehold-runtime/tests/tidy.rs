@@ -18,8 +18,9 @@ const LAYERS: [&str; 11] = [
     "backend",
 ];
 
-/// The one import that runs upwards. A session owns its queued acquires, and these refer to the session.
-const EXCEPTION: (&str, &str) = ("handle::core", "ops::Admission");
+/// The imports that run upwards. A session owns its queued acquires and its pools, and these refer to the session.
+const EXCEPTIONS: [(&str, &str); 2] =
+    [("handle::core", "ops::Admission"), ("handle::core", "ops::PermitPools")];
 
 type Module = Vec<String>;
 type Imports = BTreeMap<Module, BTreeSet<Module>>;
@@ -55,7 +56,7 @@ fn imports_in(folder: &str) -> Imports {
         .iter()
         .map(|(module, (is_folder, text))| {
             let mut paths = imported(module, *is_folder, text);
-            paths.retain(|path| (&*module.join("::"), &*path.join("::")) != EXCEPTION);
+            paths.retain(|path| !EXCEPTIONS.contains(&(&*module.join("::"), &*path.join("::"))));
             let found = paths.iter().map(|path| owner(path, &files));
             (module.clone(), found.filter(|found| found != module).collect())
         })

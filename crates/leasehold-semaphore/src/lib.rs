@@ -2,5 +2,6 @@
 
 mod semaphore;
 
+pub use leasehold_runtime::engine::PassingPermit;
 pub use leasehold_runtime::exports::*;
-pub use semaphore::{LimitError, PauseError, Permit, Permits, Semaphore, Usage};
+pub use semaphore::{LimitError, PassingSemaphore, PauseError, Permit, Permits, Semaphore, Usage};

@@ -35,7 +35,9 @@ pub use leasehold_queue::{self as queue, JobQueue, PartitionedQueue, QueueOption
 #[cfg(feature = "rwlock")]
 pub use leasehold_rwlock::{self as rwlock, ReadGuard, RwLock, WriteGuard};
 #[cfg(feature = "semaphore")]
-pub use leasehold_semaphore::{self as semaphore, Permit, Semaphore};
+pub use leasehold_semaphore::{
+    self as semaphore, PassingPermit, PassingSemaphore, Permit, Semaphore,
+};
 #[cfg(feature = "http")]
 pub use leasehold_tower::HttpPermitLayer;
 #[cfg(feature = "tower")]

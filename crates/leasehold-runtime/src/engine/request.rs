@@ -205,7 +205,7 @@ impl<M: Mode> Request<M> {
         self.finish(Acquiring::begin(&self.spec), None, wait, uuid).await
     }
 
-    async fn finish(
+    pub(super) async fn finish(
         &self,
         acquiring: Acquiring,
         entered: Option<Entered>,
@@ -275,7 +275,7 @@ impl<M: Mode> Request<M> {
         }
     }
 
-    fn is_plain(&self, uuid: Option<Uuid>) -> bool {
+    pub(super) fn is_plain(&self, uuid: Option<Uuid>) -> bool {
         uuid.is_none() && self.owner.is_none() && self.position.is_none()
     }
 }

@@ -25,7 +25,7 @@ pub(crate) struct Hold {
     pub(crate) state: Arc<HoldState>,
     /// How long after the end of its wait the grant was found. The steps that follow have that much less time.
     pub(crate) overdue: Duration,
-    /// The hold is in a guard, so somebody relies on it.
+    /// The hold is or was in a guard, so somebody has relied on it.
     guarded: bool,
     finished: bool,
 }
@@ -90,9 +90,9 @@ impl Hold {
 
     /// Marks the hold as owned by a guard. From now on a loss is reported, and `hold_at_least` and `hold_at_most`
     /// count. This can be well after the grant, if the acquire waited for other members of a multi-lock, for replicas,
-    /// or to be polled.
+    /// or to be polled. A permit that is passed on is handed out once for each request.
     pub(crate) fn hand_out(mut self) -> Self {
-        if !std::mem::replace(&mut self.guarded, true) {
+        if !std::mem::replace(&mut self.guarded, true) || !self.state.has_guard() {
             let plan = &self.state.plan;
             let now = now();
             if self.session.core.has_quarantine() && !self.state.is_admitted() {

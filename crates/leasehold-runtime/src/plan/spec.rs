@@ -5,6 +5,7 @@
 //! of it, read access, or a number of permits.
 
 use std::fmt;
+use std::hash::Hash;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -25,6 +26,8 @@ pub struct Spec {
     pub(crate) limit: Option<u32>,
     /// Whether a different limit on the server was already reported.
     limit_reported: Arc<AtomicBool>,
+    /// A pool acquires this for other requests. Metrics count only those.
+    pub(crate) is_for_asks: bool,
 }
 
 impl Spec {
@@ -51,6 +54,7 @@ impl Spec {
             share: Share::Exclusive,
             limit: None,
             limit_reported: Arc::default(),
+            is_for_asks: false,
         })
     }
 
@@ -74,6 +78,11 @@ impl Spec {
     pub fn with_verbs(&self, verbs: &'static Verbs) -> Self {
         assert_eq!(verbs.kind, self.verbs.kind, "the verbs of another kind");
         Self { verbs, ..self.clone() }
+    }
+
+    /// The same for the asks of a pool of permits.
+    pub(crate) fn for_asks(&self) -> Self {
+        Self { is_for_asks: true, ..self.clone() }
     }
 
     /// The name, as the user gave it.
@@ -106,6 +115,29 @@ impl Spec {
     pub(crate) fn key(&self) -> &Arc<[u8]> {
         &self.keys.holds
     }
+
+    /// The values that have to be equal for one acquire of a lock to use the grant of another. The options are listed in
+    /// full, so that a new option forces a decision here.
+    pub(crate) fn terms_of_grant(&self) -> impl Eq + Hash {
+        let Self { verbs, share, limit, options, .. } = self;
+        // Each waiter enforces its own `max_wait` and `keep_turn`, which Redis never sees. Only operators see the label.
+        let LockOptions {
+            max_wait: _,
+            keep_turn: _,
+            given: _,
+            label: _,
+            lease,
+            renewed,
+            hold_at_most,
+            hold_at_least,
+            max_waiters,
+            class,
+            replicas,
+            absence,
+        } = options;
+        let request = (std::ptr::from_ref(*verbs), share, limit, max_waiters, absence);
+        (request, (lease, renewed, hold_at_most, hold_at_least, class, replicas))
+    }
 }
 
 impl fmt::Debug for Spec {
@@ -136,29 +168,11 @@ impl CoalescingKey {
         !self.queues || self.spec.options.max_waiters.is_some()
     }
 
-    /// The values that have to be equal. The options are listed in full, so that a new option forces a decision here.
+    /// The values that have to be equal.
     fn parts(&self) -> impl PartialEq {
-        let Spec { verbs, share, limit, options, .. } = &*self.spec;
-        // Each waiter enforces its own `max_wait` and `keep_turn`, which Redis never sees.
-        let LockOptions {
-            max_wait: _,
-            keep_turn: _,
-            given: _,
-            lease,
-            renewed,
-            hold_at_most,
-            hold_at_least,
-            max_waiters,
-            label,
-            class,
-            replicas,
-            absence,
-        } = options;
         // A queue entry stores the label, so sharing an entry requires equal labels. Sharing a refusal does not.
-        let label = (!self.may_be_refused()).then_some(label);
-        let request = (std::ptr::from_ref(*verbs), share, limit, self.queues, max_waiters, absence);
-        let hold = (lease, renewed, hold_at_most, hold_at_least, label, class, replicas);
-        (request, hold)
+        let label = (!self.may_be_refused()).then_some(&self.spec.options.label);
+        (self.queues, self.spec.terms_of_grant(), label)
     }
 }
 

@@ -9,7 +9,7 @@ use http::StatusCode;
 use http::header::CONTENT_LENGTH;
 use http::response::Parts;
 use http_body::{Body, Frame, SizeHint};
-use leasehold_semaphore::Permit;
+use leasehold_semaphore::PassingPermit;
 use pin_project_lite::pin_project;
 
 use crate::layer::{PendingRelease, release};
@@ -25,7 +25,7 @@ pin_project! {
     pub struct PermitBody<B> {
         #[pin]
         inner: Option<B>,
-        permit: Option<Permit>,
+        permit: Option<PassingPermit>,
         // How much of the announced length is still to come from `inner`.
         bytes_left: Option<u64>,
         // The body yields nothing until this has resolved.
@@ -39,7 +39,7 @@ impl<B: Body> PermitBody<B> {
     pub(super) fn served(
         head: &Parts,
         inner: B,
-        permit: Option<Permit>,
+        permit: Option<PassingPermit>,
         holds_permit: bool,
     ) -> Self {
         let announced = || head.headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok();

@@ -1,0 +1,111 @@
+//! The task that gets one permit from Redis for a pool.
+//!
+//! It runs on the session's thread, but calls Redis as a user does. So admission control bounds the asks in flight, and
+//! they have a connection of their own, on which no renewal waits behind them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::pool::{Pool, weight_of};
+use super::state::PooledPermit;
+use crate::clock::{now, sleep_until};
+use crate::error::AcquireError;
+use crate::ops::acquire::acquire;
+use crate::ops::admission::enter;
+use crate::ops::wait::{MIN_WAIT, Wait};
+use crate::plan::{Acquisition, LazyPlan, Plan};
+use crate::telemetry::Acquiring;
+
+/// An ask for one permit leaves the queue in Redis if no request has come for this long.
+const UNWANTED_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Counts as one of a pool's asks until it is dropped.
+struct Ask {
+    pool: Arc<Pool>,
+    /// Whether the waiters can rely on further asks. If not, as after a refusal or a shutdown, they take the plain path.
+    /// There each of them learns the error for itself.
+    keeps_waiters: bool,
+}
+
+impl Pool {
+    /// Starts an ask that has been counted already.
+    pub(super) fn start_ask(self: &Arc<Self>) {
+        self.spawn(Ask { pool: self.clone(), keeps_waiters: false }.run());
+    }
+}
+
+impl Ask {
+    async fn run(mut self) {
+        self.keeps_waiters = tokio::select! {
+            biased;
+            asked = self.get_permit() => asked.is_ok(),
+            () = self.until_unwanted() => true,
+        };
+    }
+
+    /// Adds a permit to the pool. It is no error if Redis doesn't answer, because the next ask tries again.
+    async fn get_permit(&self) -> Result<(), AcquireError> {
+        let pool = &self.pool;
+        let Pool { session, spec, .. } = &**pool;
+        let plan = || {
+            let acquisition = Acquisition::new(None, &session.core.identity, spec, None);
+            LazyPlan::from(Arc::new(Plan { spec: spec.clone(), acquisition }))
+        };
+        let acquiring = Acquiring::begin(spec);
+        let wait = Wait::queued(session.core.settings.timeouts.response);
+        pool.state.lock().asked.get_or_insert(wait.began);
+        let entered = match Box::pin(enter(session, plan(), wait, &acquiring)).await {
+            Err(AcquireError::Backend { source, .. }) if wait.until.passed() => {
+                pool.update(|state| {
+                    state.max_asks = 1;
+                    state.failure = Some(source).filter(|it| !it.is_timeout());
+                });
+                return Ok(());
+            }
+            entered => entered?,
+        };
+        let turn_end = now().plus(pool.turn);
+        let is_granted = entered.as_ref().is_some_and(|it| it.grant.is_some());
+        pool.update(|state| {
+            state.max_asks = if is_granted { state.max_asks.max(state.asks + 1) } else { 1 };
+            (state.asked, state.failure) = (None, None);
+        });
+        let wait = Wait::queued(Duration::MAX);
+        if let Some(hold) = Box::pin(acquire(session, plan, wait, entered, &acquiring)).await? {
+            pool.update(|state| {
+                state.heard = Some(now());
+                state.sighting = None;
+                state.add(PooledPermit { hold, turn_end });
+            });
+        }
+        Ok(())
+    }
+
+    /// Resolves when the pool has had no waiter for a while.
+    async fn until_unwanted(&self) {
+        let Pool { spec, state, turn, .. } = &*self.pool;
+        // An ask for several permits keeps smaller requests from the free ones.
+        let patience =
+            if weight_of(spec) > 1 { (*turn).max(MIN_WAIT * 10) } else { UNWANTED_TIMEOUT };
+        loop {
+            let tickets = state.lock().tickets;
+            sleep_until(now().plus(patience)).await;
+            let state = state.lock();
+            if state.tickets == tickets && state.waiters.is_empty() {
+                return;
+            }
+        }
+    }
+}
+
+impl Drop for Ask {
+    fn drop(&mut self) {
+        self.pool.update(|state| {
+            state.asks -= 1;
+            if !self.keeps_waiters {
+                state.max_asks = 1;
+                state.waiters.clear();
+            }
+        });
+    }
+}
