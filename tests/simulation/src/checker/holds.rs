@@ -70,7 +70,9 @@ impl Checker {
         let limit = {
             let state = self.state.lock();
             grants.retain(|(label, _), _| !state.may_overlap(label));
-            let limits = grants.values().filter_map(|grant| state.limits.get(&grant.owner));
+            let limits = grants.values().filter_map(|grant| {
+                state.limits.get(&grant.owner).or(state.limits_by_label.get(&grant.label))
+            });
             limits.max().copied().unwrap_or_default()
         };
         let parts: Vec<_> = grants.values().map(|grant| (&*grant.owner, grant.share)).collect();

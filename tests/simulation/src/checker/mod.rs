@@ -69,6 +69,8 @@ struct State {
     is_upset: bool,
     /// For each owner, the limit of the semaphore when it got its permits.
     limits: BTreeMap<String, u32>,
+    /// The highest of those limits for each label. Tasks that pass permits don't know their owners.
+    limits_by_label: BTreeMap<String, u32>,
     numbers: limit::Numbers,
     tokens: tokens::Tokens,
     arrivals: Arrivals,
@@ -160,6 +162,8 @@ impl State {
             let is_first = before.holds.iter().all(|(_, other)| other.owner != hold.owner);
             if is_first {
                 self.limits.insert(hold.owner.clone(), lock.limit);
+                let highest = self.limits_by_label.entry(label.clone()).or_default();
+                *highest = lock.limit.max(*highest);
             }
             // An owner that acquires the lock again keeps its token, but an upgrade makes a new one.
             if is_first || before.holds.iter().all(|(_, other)| other.share != hold.share) {

@@ -88,6 +88,7 @@ impl Checker {
         for (label, hold) in &lock.holds {
             mark("a former primary had a hold");
             state.limits.entry(hold.owner.clone()).or_insert(lock.limit);
+            state.limits_by_label.entry(label.clone()).or_insert(lock.limit);
             state.excuses.forgotten.insert(label.clone());
             state.tokens.deposed.insert(label.clone());
         }

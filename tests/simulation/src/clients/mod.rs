@@ -16,6 +16,7 @@ mod multi_lock;
 mod neighbour;
 mod new_locks;
 mod passing;
+mod passing_permits;
 mod quorum_lock;
 mod request;
 mod rwlock;

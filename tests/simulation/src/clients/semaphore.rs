@@ -11,8 +11,11 @@ use crate::log::log;
 
 impl Client {
     pub(super) async fn use_semaphore(&mut self) {
-        let request = self.draw_request();
         let number = self.own_limit();
+        if self.one_in(8) {
+            return Box::pin(self.pass_permits(number)).await;
+        }
+        let request = self.draw_request();
         let semaphore = self.semaphore(&request, number);
         if self.one_in(20) {
             return self.change_limit(&semaphore).await;
@@ -76,7 +79,7 @@ impl Client {
         (!process.is_multiple_of(4)).then_some(2 + (process + self.attempts / 15) % 4)
     }
 
-    fn semaphore(&self, request: &Request, number: Option<u32>) -> Semaphore {
+    pub(super) fn semaphore(&self, request: &Request, number: Option<u32>) -> Semaphore {
         let (limit, options) = (number.unwrap_or(3), request.options.clone());
         let semaphore = Semaphore::with_options(&self.sessions[0], LOCK, limit, options);
         let semaphore = semaphore.expect("legal options");
