@@ -38,6 +38,11 @@ fn dropping_inherited_guards_neither_hangs_nor_releases() {
 }
 
 #[test]
+fn dropping_inherited_passing_permits_neither_hangs_nor_releases() {
+    assert_eq!(output_of("permits"), [""; 0]);
+}
+
+#[test]
 fn child_gets_its_events_while_the_parent_stalls() {
     let events = output_of("stalled");
     assert!(matches!(&events[..], [event] if event.contains("lock lost")), "{events:?}");

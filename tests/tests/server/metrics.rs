@@ -368,3 +368,35 @@ async fn job_queue_counts_pushes_runs_and_its_backlog() {
     tokio::spawn(async move { queue.work(1, handler).await });
     eventually(TIMEOUT, "the damage shows", async || value("damaged") == 1.0).await;
 }
+
+/// There are more names than calls that admission control lets through at once, so it throttles the asks.
+#[tokio::test]
+async fn passing_permits_count_requests_and_no_asks() {
+    let (server, class) = (Server::start(), "passing permits");
+    let session = recorded_session(&server).await;
+    let semaphore = |name: u32| {
+        let semaphore = Semaphore::with_options(&session, name.to_string(), 1, options(class));
+        semaphore.unwrap().passing(100 * MS)
+    };
+    let throttled = || sum("leasehold_throttled", &[("class", class)]);
+    let permits = join_all((0..500).map(|name| semaphore(name).acquire_within(TIMEOUT))).await;
+    assert_eq!((acquires(class, "acquired"), held(class)), (500.0, 500.0));
+    let is_throttled = |line: &str| line.starts_with("leasehold_throttled") && line.contains(class);
+    assert!(!rendered().lines().any(is_throttled));
+
+    let patient = tokio::spawn(semaphore(0).acquire_within(TIMEOUT));
+    semaphore(0).acquire_within(100 * MS).await.unwrap_err();
+    let held_back = tokio::spawn(semaphore(0).acquire_within(TIMEOUT));
+    eventually(TIMEOUT, "both wait", async || waiting(class) == 2.0).await;
+    assert_eq!(throttled(), 1.0);
+    drop(permits);
+    drop(patient.await.unwrap().unwrap());
+    drop(held_back.await.unwrap().unwrap());
+    for _ in 0..100 {
+        drop(semaphore(1).acquire().await.unwrap());
+    }
+    assert_eq!((held(class), waiting(class), throttled()), (0.0, 0.0, 0.0));
+    assert_eq!((acquires(class, "acquired"), acquires(class, "timed_out")), (602.0, 1.0));
+    assert_eq!(sum("leasehold_acquires_total", &[("class", class)]), 603.0);
+    assert_eq!(sum("leasehold_hold_seconds_count", &[("class", class)]), 602.0);
+}

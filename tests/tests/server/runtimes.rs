@@ -1,11 +1,13 @@
 //! One session with many runtimes, some of which are blocked, idle or ended, and calls without any runtime.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use leasehold::{
     AcquireError, AdoptError, Any, BackendErrorKind, ConnectError, ExtendError, Guard, Latch,
     LockOptions, Mutex, Session,
 };
+use leasehold_simulation::drop_after;
 use leasehold_tests::observe::{PttlSampler, connections, dropped_after};
 use leasehold_tests::scenarios::Kind;
 use leasehold_tests::scene::{TIMEOUT, hash_of, keys_left, session, session_with_timeout};
@@ -14,6 +16,7 @@ use leasehold_tests::units::{MS, SECOND};
 use leasehold_tests::{FaultProxy, Pick, Server, eventually};
 use leasehold_tower::{PermitLayer, Semaphore};
 use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinSet;
 use tower::{BoxError, Layer, ServiceExt, service_fn};
 
 fn current_thread() -> Runtime {
@@ -380,4 +383,55 @@ fn permit_is_released_beside_an_idle_runtime() {
     idle.block_on(service.oneshot(())).unwrap();
     let is_free = async || semaphore.usage().await.unwrap().used == 0;
     current_thread().block_on(eventually(TIMEOUT, "the worker releases it", is_free));
+}
+
+/// The lease is far longer than the test waits.
+#[test]
+fn blocked_or_ended_runtime_strands_no_passing_permit() {
+    let (server, observer) = (Server::start(), current_thread());
+    let session = observer.block_on(session(&server.url()));
+    let options = LockOptions::default().lease(600 * SECOND).wait_forever();
+    let semaphore = Semaphore::with_options(&session, "a", 1, options).unwrap();
+    for (waiters, ends) in [(0, false), (0, true), (1000, false), (1000, true)] {
+        let (runtime, passing) = (current_thread(), semaphore.passing(100 * MS));
+        runtime.block_on(async {
+            let _permit = passing.acquire().await.unwrap();
+            for _ in 0..waiters {
+                tokio::spawn(passing.acquire());
+            }
+            tokio::time::sleep(10 * MS).await;
+        });
+        let _blocked = (!ends).then_some(runtime);
+        for _ in 0..3 {
+            let permit = observer.block_on(semaphore.acquire_within(TIMEOUT)).unwrap();
+            observer.block_on(permit.release()).unwrap();
+        }
+    }
+}
+
+/// A third of the acquires are dropped after a few polls.
+#[test]
+fn threads_race_for_passing_permits() {
+    let server = Server::start();
+    multi_thread(4).block_on(async {
+        let sessions = [session(&server.url()).await, session(&server.url()).await];
+        let (running, mut tasks) = (Arc::new(AtomicU32::new(0)), JoinSet::new());
+        for session in sessions.iter().cycle().take(32) {
+            let semaphore = Semaphore::new(session, "a", 3).unwrap().passing(10 * MS);
+            let running = running.clone();
+            tasks.spawn(async move {
+                for round in 0..600 {
+                    let polls = if round % 3 == 0 { round % 4 + 1 } else { u32::MAX };
+                    let acquired = drop_after(polls, semaphore.acquire_within(TIMEOUT)).await;
+                    let Some(_permit) = acquired.transpose().unwrap() else { continue };
+                    assert!(running.fetch_add(1, Ordering::SeqCst) < 3);
+                    tokio::task::yield_now().await;
+                    running.fetch_sub(1, Ordering::SeqCst);
+                }
+            });
+        }
+        tasks.join_all().await;
+        let is_done = async || sessions.iter().all(|it| it.statistics().tracked == 0);
+        eventually(TIMEOUT, "nothing is left", is_done).await;
+    });
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold_mutex::{AcquireError, Mutex, Session, Severity, Subject};
+use leasehold_semaphore::Semaphore;
 use leasehold_simulation::{Address, Network, Process, Replicated, Server, simulate};
 use leasehold_tests::units::{HOUR, MS, SECOND};
 use tokio::time::{Instant, sleep};
@@ -260,5 +261,21 @@ fn server_that_stops_sending_messages_may_be_a_proxy() {
         let ((), refused) = tokio::join!(losing, refused);
         assert!(refused.to_string().contains("so a proxy may hide several servers"), "{refused}");
         scene.lock("a").acquire_within(HOUR).await.unwrap().release().await.unwrap();
+    });
+}
+
+#[test]
+fn passing_permits_wait_for_a_quarantine() {
+    with_group(LEASE, async |scene| {
+        let semaphore = Semaphore::new(&scene.session, "a", 1).unwrap().passing(100 * MS);
+        drop(semaphore.acquire().await.unwrap());
+        let start = Instant::now();
+        let held = semaphore.acquire().await.unwrap();
+        assert_eq!(start.elapsed(), Duration::ZERO, "it was passed on");
+        scene.group.primary().clear();
+        let refused = semaphore.acquire_within(SECOND).await.unwrap_err();
+        assert!(matches!(refused, AcquireError::Quarantined { .. }), "{refused}");
+        let next = semaphore.acquire_within(2 * LEASE).await.unwrap();
+        assert!(next.is_held() && !held.is_held() && start.elapsed() >= LEASE);
     });
 }

@@ -1,6 +1,7 @@
 //! Semaphores: the number of held permits, their holders, and the order of the waiters (I14).
 
 mod limit;
+mod passing;
 mod pause;
 mod rollout;
 

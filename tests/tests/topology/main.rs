@@ -23,6 +23,7 @@ mod hand_over;
 mod job_queue;
 mod lazy;
 mod load;
+mod passing;
 mod preflight;
 mod primitives;
 mod quarantine;

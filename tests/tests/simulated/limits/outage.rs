@@ -31,8 +31,18 @@ fn request_with(
     options: LockOptions,
     silence: Option<Duration>,
 ) -> BoxFuture<'static, Result<Duration, BoxError>> {
+    request_passing(client, options, silence, Duration::ZERO)
+}
+
+/// The same with a turn.
+fn request_passing(
+    client: Client,
+    options: LockOptions,
+    silence: Option<Duration>,
+    turn: Duration,
+) -> BoxFuture<'static, Result<Duration, BoxError>> {
     let (semaphore, start) = (semaphore(&client, options), Instant::now());
-    let layer = PermitLayer::new(move |(): &()| semaphore.many(1));
+    let layer = PermitLayer::new(move |(): &()| semaphore.many(1)).passing(turn);
     let layer = match silence {
         Some(silence) => layer.fail_open_after(silence),
         None => layer.fail_open(),
@@ -332,6 +342,37 @@ fn stated_silence_applies_before_a_lazy_session_is_open() {
             assert!(first.abs_diff(expected) < 100 * MS, "{outage:?}: {first:?}");
             heal(rig);
             sleep(MINUTE).await;
+        }
+    });
+}
+
+/// The semaphore is busy when the outage begins, so an ask of the passing layer is queued.
+#[test]
+fn passing_layer_fails_open_like_a_plain_one() {
+    play(Kind::AllPermits, async |rig| {
+        for (outage, silence) in OUTAGES.iter().flat_map(|it| [(it, None), (it, Some(2 * SECOND))])
+        {
+            let mut refusing = Vec::new();
+            for turn in [Duration::ZERO, 100 * MS] {
+                let (client, other) = (rig.client().await, rig.client().await);
+                let request = || request_passing(client.clone(), brief(), silence, turn);
+                let held = other.run(semaphore(&other, brief()).acquire()).await.unwrap();
+                request().await.unwrap_err();
+                let (recognised, start) = (outage.begin(rig, &client), Instant::now());
+                while request().await.is_err() {}
+                refusing.push(start.elapsed());
+                sleep(recognised).await;
+                assert_eq!(request().await.unwrap(), Duration::ZERO);
+                heal(rig);
+                sleep(3 * SECOND).await;
+                drop(held);
+                sleep(MINUTE).await;
+                let _held = other.run(semaphore(&other, brief()).acquire()).await.unwrap();
+                request().await.unwrap_err();
+                sleep(3 * SECOND).await;
+            }
+            let apart = refusing[0].abs_diff(refusing[1]);
+            assert!(apart <= 250 * MS, "{outage:?}, {silence:?}: {refusing:?}");
         }
     });
 }

@@ -6,6 +6,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use http::header::RETRY_AFTER;
 use http::{HeaderMap, Response};
@@ -54,13 +55,22 @@ struct Gateway {
     options: LockOptions,
     holds_for_body: bool,
     has_all_options: bool,
+    turn: Duration,
 }
 
 impl Gateway {
     fn new(client: Client) -> Self {
         let options = LockOptions::default().max_wait(200 * MS).lease(3 * SECOND);
         let (holds_for_body, has_all_options) = (true, false);
-        Self { client, name: "secret", weight: 1, options, holds_for_body, has_all_options }
+        Self {
+            client,
+            name: "secret",
+            weight: 1,
+            options,
+            holds_for_body,
+            has_all_options,
+            turn: Duration::ZERO,
+        }
     }
 
     /// Sends a request, which the inner service answers with this body.
@@ -70,7 +80,7 @@ impl Gateway {
             Semaphore::with_options(client.session(), name, 1, options.clone())?.many(weight)
         });
         let layer = if self.has_all_options { layer.fail_open().reserve_nothing() } else { layer };
-        let layer = layer.for_http();
+        let layer = layer.passing(self.turn).for_http();
         let layer = if self.holds_for_body { layer.hold_until_body_ends() } else { layer };
         let service = layer.layer(service_fn(async |body| Ok::<_, ()>(Response::new(body))));
         self.client.run(service.oneshot(body)).await.unwrap()
@@ -235,5 +245,27 @@ fn options_combine() {
         let open = gateway.get(stream().1).await;
         assert_eq!((open.status().as_u16(), gateway.status().await), (200, 503));
         assert_eq!(next(&mut unlimited).await.unwrap().unwrap().into_data().unwrap(), "text");
+    });
+}
+
+#[test]
+fn passing_layer_counts_streams_cancels_nothing_and_reports_a_pause() {
+    play(Kind::AllPermits, async |rig| {
+        let gateway = Gateway { turn: 100 * MS, ..Gateway::new(rig.client().await) };
+        let semaphore = Semaphore::new(gateway.client.session(), gateway.name, 1).unwrap();
+        let (frames, body) = stream();
+        let mut body = gateway.get(body).await.into_body();
+        assert_eq!(gateway.status().await, 503);
+        semaphore.force_release(|_| true).await.unwrap();
+        sleep(2 * SECOND).await;
+        frames.send(Ok(Frame::data("goes on".into()))).unwrap();
+        assert!(next(&mut body).await.unwrap().is_ok());
+        drop(frames);
+        assert!(next(&mut body).await.is_none());
+        assert_eq!(gateway.status().await, 200);
+        semaphore.pause(MINUTE).await.unwrap();
+        sleep(100 * MS).await;
+        assert_eq!(gateway.refusal().await.1, Some(60));
+        semaphore.resume().await.unwrap();
     });
 }

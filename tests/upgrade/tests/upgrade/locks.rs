@@ -57,6 +57,21 @@ async fn tasks_of_both_versions_take_turns() {
     .await;
 }
 
+#[tokio::test]
+async fn passing_permits_take_turns_with_plain_ones() {
+    both_ways(async |fleet| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let (mut plain, mut passing) = (fleet.a("permits").await, fleet.current("permits").await);
+        plain.hold("acquire permits").await;
+        passing.send(&format!("contend passing-permits {}", file.path().display()));
+        plain.run("release").await;
+        plain.run(&format!("contend permits {}", file.path().display())).await;
+        assert_eq!(passing.answer().await, "ok");
+        check_turns("permits", file.path());
+    })
+    .await;
+}
+
 /// A client keeps no tokens for names that contain `forgetful`, except that of 9957db0, which can't do that.
 #[tokio::test]
 async fn tokens_grow_beside_a_process_that_keeps_none() {

@@ -156,6 +156,8 @@ async fn operate(kinds: Arc<Kinds>, words: &[&str]) -> Result<String> {
                 .to_string()
         }
         ["cancel"] => kinds.fair.cancel(|_| true).await?.len().to_string(),
+        #[cfg(feature = "passing-permits")]
+        ["contend", "passing-permits", file] => pass_permits(&kinds.semaphore, file).await?,
         ["contend", kind, file] => contend(kinds, kind, file).await?,
         ["set-limit", limit] => {
             kinds.semaphore.set_limit(limit.parse()?).await.map(|()| "ok")?.into()
@@ -193,6 +195,28 @@ async fn contend(kinds: Arc<Kinds>, kind: &str, file: &str) -> Result<String> {
                 tokio::time::sleep(std::time::Duration::from_millis(1)).await;
                 file.write_all(format!("end {token}\n").as_bytes())?;
                 release(hold).await?;
+            }
+            Ok(())
+        });
+    }
+    tasks.join_all().await.into_iter().collect::<Result<()>>()?;
+    Ok("ok".into())
+}
+
+/// The same with all permits of the semaphore, which the tasks pass on for a short turn.
+#[cfg(feature = "passing-permits")]
+async fn pass_permits(semaphore: &Semaphore, file: &str) -> Result<String> {
+    const MS: std::time::Duration = std::time::Duration::from_millis(1);
+    let mut tasks = JoinSet::<Result<()>>::new();
+    for task in 0..4 {
+        let permits = semaphore.passing(10 * MS).many(LIMIT)?;
+        let mut file = std::fs::File::options().append(true).open(file)?;
+        tasks.spawn(async move {
+            for _ in 0..25 {
+                let _permits = permits.acquire().await?;
+                file.write_all(format!("begin {task}\n").as_bytes())?;
+                tokio::time::sleep(MS).await;
+                file.write_all(format!("end {task}\n").as_bytes())?;
             }
             Ok(())
         });
