@@ -12,6 +12,7 @@ use crate::overload::load::Limiter;
 use crate::overload::load::Subject::{Semaphore, Tenants};
 use crate::overload::{self, Row, TENANTS_RATE};
 use crate::queue::{self, production};
+use crate::service::limit::{PASSING, PLAIN};
 use crate::table::{Cell, Kind, Table, ratio, readable};
 use crate::{command, count, fleet, partitions, plan, quarantine, service};
 use Bound::{AtLeast, AtMost};
@@ -113,7 +114,12 @@ fn target(cell: &Cell) -> Option<Bound> {
         // Redis keeps some scripts and statistics, however many names there were.
         (plan::LEFT, plan::BYTES_LEFT, FORGETFUL) => AtMost(1.0),
 
-        (overload::EXCESS, ..) => NEVER,
+        (overload::EXCESS | overload::LOST, ..) => NEVER,
+        (overload::SHARE_OF_TOKIO, row, column) => return passing_under_overload(row, column),
+        (service::WITH_ROOM, service::LOOP, _) if divides(PLAIN, PASSING) => AtLeast(50.0),
+        (service::WITH_ROOM, service::SHORT_REQUESTS, PASSING) => AtMost(0.1),
+        (service::WITH_ROOM, service::LONG_REQUESTS, PASSING) => AtMost(0.55),
+        (service::WITH_ROOM, service::QUIET, _) if divides(PLAIN, PASSING) => AtLeast(1.0 / 1.25),
         (overload::NEIGHBOUR, row, _) if !slows_other_locks(row) => NEVER,
 
         (fleet::SCRIPTS, _, fleet::LARGEST) => AtMost(1600.0),
@@ -148,6 +154,15 @@ fn target(cell: &Cell) -> Option<Bound> {
         }
         _ => return None,
     })
+}
+
+fn passing_under_overload(row: &str, column: &str) -> Option<Bound> {
+    let passing = Limiter::Passing.name();
+    if row == Row::distant(Tenants, TENANTS_RATE).name() {
+        return (column == ratio(passing, Limiter::MaxWait.name())).then_some(AtLeast(1.0));
+    }
+    let is_near_tenants = row == Row::near(Tenants, TENANTS_RATE).name();
+    (column == passing).then_some(AtLeast(if is_near_tenants { 0.95 } else { 0.9 }))
 }
 
 fn beside_groupmq(row: &str) -> Option<Bound> {

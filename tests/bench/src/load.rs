@@ -49,6 +49,8 @@ pub struct Load {
     /// How many locks the tasks share.
     pub names: usize,
     pub work: Work,
+    /// Requests per second, for the loads of `service/limit.rs`.
+    pub rate: u32,
     /// How many more tasks hold the first lock throughout.
     pub holders: usize,
     /// How long this is measured, after all tasks have had time to begin.
@@ -90,7 +92,7 @@ pub struct Sample {
     pub acquired: Vec<u32>,
     /// From the call of `release` until another task had the lock, with [`Work::InTurn`].
     pub hand_overs: Vec<Duration>,
-    /// Of HTTP requests.
+    /// Of HTTP requests, or of the waits for a limit.
     pub latencies: Vec<Duration>,
     pub longest_wait: Duration,
     /// How long all tasks together have held their locks, with [`Work::For`].

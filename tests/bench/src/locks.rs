@@ -21,6 +21,7 @@ use redis::{AsyncConnectionConfig, Client, IntoConnectionInfo, PushInfo, PushKin
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use crate::load::{LOST, Load, Lock, Sample, Work};
+use crate::service::limit;
 
 /// `SET NX PX` and compare-and-delete, or where a lock is handed over, `PUBLISH`.
 pub const BARE: &str = "bare commands";
@@ -71,7 +72,7 @@ pub const ETCD: &str = "etcd";
 pub const PYTHON: &str = "python-redis-lock";
 
 /// Puts this load on the lock with this name.
-pub fn run<'a>(lock: &str, load: &'a Load) -> LocalBoxFuture<'a, Sample> {
+pub fn run<'a>(lock: &'a str, load: &'a Load) -> LocalBoxFuture<'a, Sample> {
     if let Some(scenario) = load.scenario {
         return crate::coordination::run(scenario, lock, load);
     }
@@ -99,6 +100,7 @@ pub fn run<'a>(lock: &str, load: &'a Load) -> LocalBoxFuture<'a, Sample> {
         REDLOCK => load.run::<others::Redlock>(),
         REDIS_LOCK => load.run::<others::RedisLock>(),
         DISTRIBUTED_LOCK => load.run::<others::DistributedLockRedis>(),
+        _ if limit::LIMITERS.contains(&lock) => Box::pin(limit::run(lock, load)),
         _ => panic!("there is no lock {lock}"),
     }
 }

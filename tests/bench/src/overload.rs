@@ -4,6 +4,7 @@
 //! as they do in a real service. tokio's semaphore shows the most that a limit can serve, so each row has a run of it.
 
 pub mod arrivals;
+pub mod bare;
 mod clients;
 pub mod load;
 
@@ -19,12 +20,14 @@ use load::{Limiter, Load, Sample, Setting, Subject};
 
 pub const SERVED: &str = "Overload: requests served per second";
 pub const SHARE_OF_RELEASE: &str = "The same, as a share of what the last version serves";
+pub const SHARE_OF_TOKIO: &str = "Limits, as a share of what tokio's semaphore serves";
 /// Only the shares are shown.
 const SERVED_BY_RELEASE: &str = "Requests served per second by the last version";
 const WARM_UP: &str = "The first two seconds of the rows that count from the third";
 pub const EXCESS: &str = "Requests that ran above the limit";
 const REDIS: &str = "CPU time of Redis, in cores";
 pub const NEIGHBOUR: &str = "Failed acquires of the uncontended mutex";
+pub const LOST: &str = "Losses of a mutex with a lease of 3 s on the same session";
 const LONGEST_WAIT: &str = "The longest acquire of an uncontended mutex on the same session, in ms";
 const OUTAGES: &str = "Requests that failed as if Redis were unreachable";
 const VERSIONS: &str = "Two versions share the semaphore: requests served per second";
@@ -121,8 +124,8 @@ impl Run {
         format!("{}, {}{build}", self.row(), self.limiter.name())
     }
 
-    /// In how many rounds it takes part. tokio's semaphore hardly varies, and no limit applies to the speed of rslock or
-    /// of two versions.
+    /// In how many rounds it takes part. tokio's semaphore hardly varies, and no limit applies to the speed of the
+    /// rivals or of two versions.
     fn rounds(self) -> usize {
         if !self.limiter.is_ours() || self.builds.len() > 1 {
             1
@@ -184,7 +187,8 @@ fn select(texts: &str) -> Vec<Run> {
 }
 
 fn plan() -> Vec<Run> {
-    use Limiter::{Dropped, FailOpen, FailOpenUnbounded, MaxWait, MaxWaiters, Rslock, Tokio};
+    use Limiter::{Bare, Dropped, FailOpen, FailOpenUnbounded, MaxWait, MaxWaiters};
+    use Limiter::{Passing, Rslock, Tokio};
     use Subject::{Mutex, Semaphore, Tenants};
     let plotted = &[Tokio, MaxWait][..];
     let modes = &[Tokio, MaxWait, Dropped, MaxWaiters, FailOpen][..];
@@ -216,6 +220,13 @@ fn plan() -> Vec<Run> {
             if limiter.is_ours() {
                 plan.push(Run { row, limiter, builds: &[Build::LastRelease] });
             }
+        }
+        if row.subject != Mutex && !matches!(row.setting, Setting::Deadlines | Setting::Labels) {
+            plan.extend([Passing, Bare].map(|limiter| Run {
+                row,
+                limiter,
+                builds: &[Build::Tree],
+            }));
         }
     }
     for row in [twice, ten_times].map(|rate| Row::near(Semaphore, rate)) {
@@ -273,6 +284,12 @@ fn record(table: &mut Table, run: Run, Outcome { samples, counted, redis }: &Out
         return;
     }
     table.add([SERVED, &row, column], served);
+    if matches!(run.limiter, Limiter::MaxWait | Limiter::Passing | Limiter::Bare)
+        && run.row.subject != Subject::Mutex
+        && let Some(best) = table.value(SERVED, &row, Limiter::Tokio.name())
+    {
+        table.add([SHARE_OF_TOKIO, &row, column], served / best);
+    }
     if run.limiter != Limiter::Tokio {
         table.add([REDIS, &row, column], *redis);
     }
@@ -281,6 +298,7 @@ fn record(table: &mut Table, run: Run, Outcome { samples, counted, redis }: &Out
     }
     table.add_incidents([OUTAGES, &row, column], sample.outages.into());
     table.add_incidents([NEIGHBOUR, &row, column], sample.neighbour.failures.into());
+    table.add_incidents([LOST, &row, column], u8::from(sample.neighbour.has_lost).into());
     table.add([LONGEST_WAIT, &row, column], plan::ms(sample.neighbour.longest_wait));
     let warm_up = sample.began..counted.start;
     if !warm_up.is_empty() {
@@ -297,7 +315,8 @@ fn add_shares(table: &mut Table) {
         table.divide(place(SHARE_OF_RELEASE), place(SERVED), place(SERVED_BY_RELEASE));
     }
     table.cells.retain(|cell| cell.section != SERVED_BY_RELEASE);
-    let first = [SERVED, SHARE_OF_RELEASE];
+    table.add_ratio(SHARE_OF_TOKIO, Limiter::Passing.name(), Limiter::MaxWait.name());
+    let first = [SERVED, SHARE_OF_TOKIO, SHARE_OF_RELEASE];
     table.cells.sort_by_key(|cell| {
         (cell.kind != Kind::Incidents, first.map(|section| cell.section != section))
     });

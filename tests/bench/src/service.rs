@@ -1,6 +1,7 @@
 //! What services do: they share one name, cancel acquires, drop guards, and serve HTTP.
 
 pub mod http;
+pub mod limit;
 
 use std::time::Duration;
 
@@ -10,18 +11,23 @@ use crate::locks::{
     CANCELLING, DROPPING, MUTEX, PERMITS, POOL, POOL_LIMIT, WITH_LAYER, WITHOUT_LAYER,
 };
 use crate::plan::{acquired, ms, per_second};
-use crate::run::{Group, MANY_ROUNDS, Network, Run, SHORT_WINDOW};
+use crate::run::{Figure, Group, MANY_ROUNDS, Network, Run, SHORT_WINDOW};
 use crate::table::{Table, quantile};
 use crate::{Result, rounds};
 
 pub const RATES: &str = "Shared locks: acquired per second";
 pub const LATENCY: &str = "Latency of an axum service, in ms";
+pub const WITH_ROOM: &str = "A limit with room";
 const LISTPACK_COST: &str = "What larger listpacks cost";
 
 pub const LONE_DROPS: &str = "dropped guards, 1 task";
 pub const MEDIAN: &str = "HTTP, median";
 pub const TAIL: &str = "HTTP, 99th percentile";
 pub const ADDED: &str = "added by leasehold";
+pub const LOOP: &str = "acquire and release in a loop, in µs";
+pub const SHORT_REQUESTS: &str = "1,000 requests a second that end at once: scripts for each";
+pub const LONG_REQUESTS: &str = "the same with requests of 20 ms";
+pub const QUIET: &str = "10 requests a second, 1 ms away: median wait in ms";
 
 const DEFAULTS: &str = "default settings";
 const LISTPACKS: &str = "larger listpacks";
@@ -32,7 +38,9 @@ const MS: Duration = Duration::from_millis(1);
 
 /// Times the runs that match the text.
 pub async fn measure(text: &str) -> Result<Table> {
-    let mut table = rounds::measure([rates(), vec![latency()], listpacks()].concat(), text).await?;
+    let plan = [rates(), vec![latency()], with_room(), listpacks()].concat();
+    let mut table = rounds::measure(plan, text).await?;
+    table.add_ratio(WITH_ROOM, limit::PLAIN, limit::PASSING);
     table.add_ratio(RATES, TREE, LAST_RELEASE);
     table.add_ratio(LATENCY, TREE, LAST_RELEASE);
     table.add_ratio(LISTPACK_COST, LISTPACKS, DEFAULTS);
@@ -78,10 +86,29 @@ fn permits_in_use(sample: &Sample) -> f64 {
     100.0 * sample.held.div_duration_f64(sample.window * POOL_LIMIT)
 }
 
+/// The latency that this share of the requests has kept, in ms.
+fn within(sample: &Sample, share: f64) -> f64 {
+    quantile(&sample.latencies.iter().copied().map(ms).collect::<Vec<_>>(), share)
+}
+
+fn with_room() -> Vec<Group> {
+    let run =
+        |rate, work, window| Run::new(Load { rate, work, window, ..Load::default() }).rounds(5);
+    let scripts: Figure = |sample| sample.during.commands / acquired(sample);
+    let runs = [
+        run(0, Work::Nothing, 300 * MS).row(WITH_ROOM, LOOP, |sample| 1e6 / per_second(sample)),
+        run(1000, Work::Nothing, 1000 * MS).row(WITH_ROOM, SHORT_REQUESTS, scripts),
+        run(1000, Work::For(20 * MS), 1000 * MS).row(WITH_ROOM, LONG_REQUESTS, scripts),
+        run(10, Work::For(20 * MS), 2000 * MS).at(Network::Distant).row(
+            WITH_ROOM,
+            QUIET,
+            |sample| within(sample, 0.5),
+        ),
+    ];
+    runs.map(|run| run.with_each(limit::LIMITERS)).into()
+}
+
 fn latency() -> Group {
-    fn within(sample: &Sample, share: f64) -> f64 {
-        quantile(&sample.latencies.iter().copied().map(ms).collect::<Vec<_>>(), share)
-    }
     let run = Run::new(Load { window: 1000 * MS, ..Load::default() })
         .rounds(ROUNDS)
         .row(LATENCY, MEDIAN, |sample| within(sample, 0.5))

@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use leasehold::Session;
+use leasehold::{LockOptions, Session};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::sleep;
 
@@ -29,6 +29,14 @@ pub async fn put_load() -> Result<()> {
     let (locks, work) = if load.subject == Subject::Tenants { (1000, 500) } else { (1, 20) };
     let service = Service { locks, work: Duration::from_millis(work) };
     let (clients, session) = clients::connect(&load, service).await?;
+    let options = LockOptions::default().lease(Duration::from_secs(3));
+    let held = match &session {
+        Some(session) => {
+            let name = format!("held by {}", std::process::id());
+            Some(leasehold::Mutex::with_options(session, name, options)?.acquire().await?)
+        }
+        None => None,
+    };
     let neighbour = session.map(|session| tokio::spawn(neighbour(session, load.window)));
 
     // All requests are offered. If this process falls behind, the window gets longer.
@@ -49,10 +57,11 @@ pub async fn put_load() -> Result<()> {
         (admitted.clone(), now())
     };
     let outages = OUTAGES.load(Ordering::Relaxed);
-    let neighbour = match neighbour {
+    let mut neighbour = match neighbour {
         Some(task) => task.await?,
         None => Neighbour::default(),
     };
+    neighbour.has_lost = held.is_some_and(|guard| !guard.is_held());
     println!("{}", serde_json::to_string(&Sample { began, ended, admitted, outages, neighbour })?);
     std::process::exit(0)
 }

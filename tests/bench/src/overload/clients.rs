@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use leasehold::{AcquireError, LimitError, LockOptions, Mutex, PermitLayer, Semaphore, Session};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use tower::{Layer, ServiceExt, service_fn};
 
 use super::arrivals::{Service, count_outage};
+use super::bare::BareSemaphore;
 use super::load::{Limiter, Load, Setting, Subject};
 use crate::{Result, locks};
 
@@ -38,6 +40,9 @@ pub async fn connect(load: &Load, service: Service) -> Result<(Vec<Client>, Opti
         Limiter::Tokio => return Ok((vec![local(load, service)], None)),
         Limiter::Rslock => {
             return Ok(((0..count).map(|_| rslock(load, service)).collect(), None));
+        }
+        Limiter::Bare => {
+            return Ok((join_all((0..count).map(|_| bare(load, service))).await, None));
         }
         _ => {}
     }
@@ -97,6 +102,11 @@ async fn layer(load: &Load, session: &Session, service: Service) -> Result<Clien
         true => layer.fail_open_after(Duration::from_secs(2)),
         false => layer,
     };
+    #[cfg(feature = "passing")]
+    let layer = match limiter {
+        Limiter::Passing => layer.passing(crate::service::limit::TURN),
+        _ => layer,
+    };
     let limited = layer.layer(service_fn(move |request: Request| async move {
         if let Some(admitted) = request.admitted {
             admitted.notify_one();
@@ -155,6 +165,16 @@ fn local(load: &Load, service: Service) -> Client {
                 service.serve(lock).await;
             }
         });
+    })
+}
+
+async fn bare(load: &Load, service: Service) -> Client {
+    let semaphore = BareSemaphore::connect(&load.url, load.subject.limit()).await;
+    Box::new(move |lock| {
+        let semaphore = semaphore.clone();
+        tokio::spawn(
+            async move { semaphore.run(&format!("tenant:{lock}"), service.serve(lock)).await },
+        );
     })
 }
 

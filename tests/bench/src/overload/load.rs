@@ -59,8 +59,12 @@ pub enum Limiter {
     FailOpenUnbounded,
     /// It only tries, with a `max_wait` of zero.
     Try,
+    /// `max_wait` and `passing`.
+    Passing,
     /// Only for a limit of one.
     Rslock,
+    /// Two scripts on a sorted set.
+    Bare,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -88,6 +92,8 @@ pub struct Admitted {
 pub struct Neighbour {
     pub failures: u32,
     pub longest_wait: Duration,
+    /// Whether another mutex, which was held throughout with a lease of 3 s, was lost.
+    pub has_lost: bool,
 }
 
 impl Subject {
@@ -107,13 +113,14 @@ impl Subject {
 
 impl Limiter {
     /// The modes of leasehold.
-    pub const OURS: [Self; 6] = [
+    pub const OURS: [Self; 7] = [
         Self::MaxWait,
         Self::Dropped,
         Self::MaxWaiters,
         Self::FailOpen,
         Self::FailOpenUnbounded,
         Self::Try,
+        Self::Passing,
     ];
 
     pub fn name(self) -> &'static str {
@@ -125,7 +132,9 @@ impl Limiter {
             Self::FailOpen => "fail_open_after",
             Self::FailOpenUnbounded => "unbounded fail_open_after",
             Self::Try => "only tries",
+            Self::Passing => "passing",
             Self::Rslock => "rslock",
+            Self::Bare => "two scripts",
         }
     }
 
