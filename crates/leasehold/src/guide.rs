@@ -114,6 +114,7 @@ macro_rules! pages {
         /// [lock-metrics]: metrics#locks-and-sessions
         /// [lock-memory]: operations#memory
         /// [larger-listpacks]: operations#larger-listpacks
+        /// [pass-permits-on]: limits#pass-permits-on
         /// [permissions]: operations#permissions
         /// [permissions-for-repairs]: operations#permissions-for-repairs
         /// [server-settings]: operations#server-settings

@@ -79,6 +79,7 @@ fn service(session: &Session) -> Router {
         Semaphore::with_options(&session, name, 4, options.clone())?.with_lowest_limit().many(1)
     });
     let limit = limit
+        .passing(Duration::from_millis(100)) // pass permits from request to request, without asking Redis
         .fail_open_after(Duration::from_secs(2)) // without Redis, serve all requests instead of none
         .for_http() // refuse with 503 and Retry-After
         .hold_until_body_ends(); // streams count too

@@ -11,7 +11,7 @@ use fork::Fork;
 use futures_util::FutureExt;
 use leasehold::{
     JobQueue, Latch, LockOptions, MultiLock, Mutex, Owner, QuorumLock, QuorumOptions, ReleaseError,
-    Session,
+    Semaphore, Session,
 };
 use leasehold_leader::Role;
 use leasehold_runtime::engine::{Lockable, acquire_or_bypass};
@@ -32,6 +32,7 @@ fn main() -> Outcome {
     match &**case {
         "compete" => compete(&parent, &sessions[0], &urls[0]),
         "call" => call(&parent, &sessions),
+        "permits" => drop_passing_permits(&parent, &sessions[0]),
         "stalled" => report_beside_a_stall(&parent, &urls[0]),
         _ => drop_everything(&parent, sessions),
     }
@@ -130,6 +131,31 @@ fn drop_everything(parent: &Runtime, sessions: Vec<Session>) -> Outcome {
         multi.release().await?;
         majority.release().await?;
         Ok(())
+    })
+}
+
+/// Children drop a passing permit and a waiter, while a thread of the parent keeps using their pool.
+fn drop_passing_permits(parent: &Runtime, session: &Session) -> Outcome {
+    let semaphore = Semaphore::new(session, "permits", 1)?;
+    let passing = semaphore.passing(Duration::MAX);
+    let permit = parent.block_on(passing.acquire())?;
+    let mut waiter = Box::pin(passing.acquire_within(PATIENCE));
+    assert!(parent.block_on(async { (&mut waiter).now_or_never() }).is_none());
+    let (busy, own) = (passing.clone(), runtime());
+    keep_busy(move || own.block_on(async { busy.acquire().now_or_never().is_none() }));
+    let mut all = (permit, waiter);
+    for _ in 0..30 {
+        all = in_child(all, async |all| {
+            drop(all);
+            assert!(passing.acquire().await.is_err() && passing.try_acquire().await.is_err());
+            Ok(())
+        });
+    }
+    let (permit, waiter) = all;
+    parent.block_on(async {
+        assert!(semaphore.usage().await?.used == 1 && permit.is_held());
+        permit.release().await?;
+        Ok(waiter.await?.release().await?)
     })
 }
 
