@@ -45,7 +45,7 @@ promises! {
     NoIdleTask, 24_000: "no task of a passing mutex overlooks a free lock",
     LowestLimit, 22_000: "the lowest number is the limit",
     Pause, 500: "a paused semaphore grants nothing",
-    Turn, 1: "a permit is passed on only during its turn",
+    Turn, 900: "a permit is passed on only during its turn",
     FirstRun, 1_100: "a tick has one first run",
     CompletedTick, 1_100: "a completed tick is not repeated",
     JobOrder, 7_500: "a key's jobs run in order",

@@ -409,6 +409,30 @@ fn blocked_or_ended_runtime_strands_no_passing_permit() {
     }
 }
 
+/// The asks need a connection on the session's runtime, which the server refuses at first.
+#[tokio::test]
+async fn passing_requests_use_their_own_connection_while_the_server_is_full() {
+    let server = Server::start();
+    let semaphore = Semaphore::new(&session(&server.url()).await, "a", 3).unwrap();
+    semaphore.acquire().await.unwrap().release().await.unwrap();
+    let mut operator = server.connection().await;
+    let mut allow = async |clients: u32| {
+        let mut command = redis::cmd("CONFIG");
+        command.arg("SET").arg("maxclients").arg(clients).exec_async(&mut operator).await.unwrap();
+    };
+    allow(1).await;
+    let passing = semaphore.passing(500 * MS);
+    for _ in 0..20 {
+        passing.acquire_within(3 * TIMEOUT).await.unwrap().release().await.unwrap();
+    }
+    allow(100).await;
+    let is_passed_on = async || {
+        passing.acquire_within(TIMEOUT).await.unwrap().release().await.unwrap();
+        semaphore.usage().await.unwrap().used > 0
+    };
+    eventually(TIMEOUT, "permits are passed on again", is_passed_on).await;
+}
+
 /// A third of the acquires are dropped after a few polls.
 #[test]
 fn threads_race_for_passing_permits() {

@@ -23,7 +23,8 @@ impl Semaphore {
     ///   can exceed the limit for a turn.**
     /// * Other users can wait one turn longer, and an idle permit can make their tries fail. Beside hundreds of overloaded
     ///   processes, a quiet one gets far less. The guide's page *Limit concurrent requests* has the rule.
-    /// * Requests that outlast the turn gain little.
+    /// * Beside a busy process without `passing`, this one can get a smaller share, and a much smaller one under overload.
+    /// * Requests that outlast the turn gain little, and names that never repeat get slower. A burst can wait a few round trips.
     /// * [`usage`](Self::usage) counts idle permits as used, and a waiting process as about one waiter.
     /// * The session opens one more connection to each master.
     ///
@@ -32,15 +33,15 @@ impl Semaphore {
     ///
     /// | Option | Effect |
     /// |---|---|
-    /// | `lease`, `class`, `wait_replicas`, [`with_lowest_limit`](Self::with_lowest_limit) | must be equal too |
+    /// | `lease`, `class`, [`with_lowest_limit`](Self::with_lowest_limit) | must be equal too |
     /// | `hold_at_most`, `hold_forever` | must be equal too; it counts for each request anew |
     /// | `max_wait`, `wait_forever` | may differ; each request has its own wait |
     /// | `label` | may differ; operators see the label of an earlier request |
-    /// | `hold_at_least`, `fixed`, `max_waiters`, a wait of zero | nothing is passed |
+    /// | `hold_at_least`, `fixed`, `max_waiters`, `wait_replicas`, a wait of zero | nothing is passed |
     /// | [`by`](Request::by) or [`with_position`](Request::with_position), in a tower layer | nothing is passed |
     ///
-    /// If nothing is passed, a request asks Redis as it does without this method. So a rate limit stays in force. The same
-    /// goes for further semaphores while a session is passing the permits of 4,096.
+    /// If nothing is passed, a request asks Redis as it does without this method. So a rate limit stays in force.
+    /// A session passes permits for at most 4,096 kinds of request at a time. Further ones ask Redis too.
     ///
     /// # Examples
     /// ```no_run

@@ -110,7 +110,7 @@ impl Client {
         log!(self.world, "{owner}: has released its permits: {released:?}");
     }
 
-    /// Checks that a permit is passed on only during its turn, and never if it is a rate limit or has a fixed lease.
+    /// Checks that a permit is passed on only during its turn, and only if its options allow that.
     fn check_turn(&self, group: &Group, owner: &str, permit: &PassingPermit) {
         let Group { shared, turn, first_uses, .. } = group;
         let description = format!("{permit:?}");
@@ -118,7 +118,7 @@ impl Client {
             first_uses.lock().insert(description, Instant::now());
             return;
         };
-        let may_pass = !shared.is_fixed && shared.at_least.is_zero();
+        let may_pass = !shared.is_fixed && shared.at_least.is_zero() && !shared.waits_for_replicas;
         let turn = (*turn).min(shared.lease.min(Duration::from_secs(2)) / 4);
         let age = first.elapsed();
         self.world

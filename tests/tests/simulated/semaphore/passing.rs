@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use leasehold_semaphore::{LockOptions, LostReason, PassingSemaphore, Semaphore};
 use leasehold_tests::scenarios::{Client, Kind, Rig};
 use leasehold_tests::units::{MINUTE, MS, SECOND};
@@ -134,6 +135,48 @@ fn try_takes_an_idle_permit_or_asks_redis() {
         assert!(idle.is_held() && asked.is_held());
         client.run(asked.release()).await.unwrap();
         assert_eq!(used(&client).await, 1);
+    });
+}
+
+/// The plain process has a place in Redis for each waiter. With a single ask, the other would wait fourteen times as long.
+#[test]
+fn passing_process_does_not_starve_beside_a_plain_one() {
+    play(Kind::AllPermits, async |rig| {
+        for (workers, work) in [(60, 200 * MS), (30, 200 * MS), (60, 20 * MS), (150, 20 * MS)] {
+            let (served, mut tasks) = (Arc::new([const { AtomicU32::new(0) }; 2]), Vec::new());
+            for (number, turn) in [Duration::ZERO, TURN].into_iter().enumerate() {
+                let client = rig.client().await;
+                for _ in 0..workers {
+                    let (semaphore, served) = (plain(&client, 20).passing(turn), served.clone());
+                    tasks.push(spawn(&client, async move {
+                        loop {
+                            let _permit = semaphore.acquire_within(5 * SECOND).await.unwrap();
+                            sleep(work).await;
+                            served[number].fetch_add(1, Ordering::Relaxed);
+                        }
+                    }));
+                }
+            }
+            sleep(500 * work).await;
+            assert!(!tasks.iter().any(JoinHandle::is_finished), "a request has timed out");
+            stop(&tasks);
+            let time_for_request =
+                |it: &AtomicU32| 500 * work * workers / it.load(Ordering::Relaxed);
+            let [plain, passing] = served.each_ref().map(time_for_request);
+            assert!(passing < 3 * plain + TURN && plain < passing + TURN, "{plain:?}, {passing:?}");
+            sleep(3 * SECOND).await;
+        }
+    });
+}
+
+#[test]
+fn burst_is_served_by_a_distant_server() {
+    play(Kind::AllPermits, async |rig| {
+        let client = rig.client().await;
+        drop(client.run(plain(&client, 1000).acquire()).await.unwrap());
+        rig.simulation().0.set_round_trip(50 * MS);
+        let burst = (0..200).map(|_| spawn(&client, passing(&client, 1000).acquire()));
+        assert!(join_all(burst).await.iter().all(|it| matches!(it, Ok(Ok(_)))));
     });
 }
 

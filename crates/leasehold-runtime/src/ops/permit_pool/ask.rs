@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::pool::{Pool, weight_of};
 use super::state::PooledPermit;
 use crate::clock::{now, sleep_until};
-use crate::error::AcquireError;
+use crate::error::{AcquireError, BackendError};
 use crate::ops::acquire::acquire;
 use crate::ops::admission::enter;
 use crate::ops::wait::{MIN_WAIT, Wait};
@@ -43,7 +43,7 @@ impl Ask {
         };
     }
 
-    /// Adds a permit to the pool. It is no error if Redis doesn't answer, because the next ask tries again.
+    /// Adds a permit to the pool, unless Redis doesn't answer and another ask keeps trying.
     async fn get_permit(&self) -> Result<(), AcquireError> {
         let pool = &self.pool;
         let Pool { session, spec, .. } = &**pool;
@@ -52,33 +52,41 @@ impl Ask {
             LazyPlan::from(Arc::new(Plan { spec: spec.clone(), acquisition }))
         };
         let acquiring = Acquiring::begin(spec);
-        let wait = Wait::queued(session.core.settings.timeouts.response);
-        pool.state.lock().asked.get_or_insert(wait.began);
-        let entered = match Box::pin(enter(session, plan(), wait, &acquiring)).await {
-            Err(AcquireError::Backend { source, .. }) if wait.until.passed() => {
-                pool.update(|state| {
-                    state.max_asks = 1;
-                    state.failure = Some(source).filter(|it| !it.is_timeout());
-                });
-                return Ok(());
+        let entered = loop {
+            let wait = Wait::queued(session.core.settings.timeouts.response);
+            pool.state.lock().asked.get_or_insert(wait.began);
+            match Box::pin(enter(session, plan(), wait, &acquiring)).await {
+                Err(AcquireError::Backend { source, .. }) if wait.until.passed() => {
+                    if !self.goes_on_after(&source) {
+                        return Ok(());
+                    }
+                }
+                entered => break entered?,
             }
-            entered => entered?,
         };
-        let turn_end = now().plus(pool.turn);
         let is_granted = entered.as_ref().is_some_and(|it| it.grant.is_some());
-        pool.update(|state| {
-            state.max_asks = if is_granted { state.max_asks.max(state.asks + 1) } else { 1 };
-            (state.asked, state.failure) = (None, None);
-        });
+        let ahead = entered.as_ref().map_or(0, |it| it.position);
+        pool.update(|state| state.answered(is_granted));
         let wait = Wait::queued(Duration::MAX);
         if let Some(hold) = Box::pin(acquire(session, plan, wait, entered, &acquiring)).await? {
-            pool.update(|state| {
-                state.heard = Some(now());
-                state.sighting = None;
-                state.add(PooledPermit { hold, turn_end });
-            });
+            let permit = PooledPermit { hold, turn_end: wait.began.plus(pool.turn) };
+            let waited = now().since(wait.began).max(pool.turn);
+            pool.update(|state| state.granted(permit, ahead, waited));
         }
         Ok(())
+    }
+
+    /// Records that a call has failed until its deadline. Only the last ask of a pool tries again.
+    fn goes_on_after(&self, error: &BackendError) -> bool {
+        self.pool.update(|state| {
+            state.max_asks = 1;
+            // A timeout may be a backlog, to which the plain path would only add.
+            state.is_failing = !error.is_timeout();
+            if state.is_failing {
+                state.waiters.clear();
+            }
+            state.asks == 1
+        })
     }
 
     /// Resolves when the pool has had no waiter for a while.
@@ -102,6 +110,7 @@ impl Drop for Ask {
     fn drop(&mut self) {
         self.pool.update(|state| {
             state.asks -= 1;
+            state.is_failing &= state.asks > 0;
             if !self.keeps_waiters {
                 state.max_asks = 1;
                 state.waiters.clear();

@@ -5,8 +5,8 @@
 //!
 //! 1. A permit is passed on only during its *turn*, which includes the ask's wait in Redis. So one turn after a waiter has
 //!    joined the queue there, each permit and each ask ahead of it serves at most one more request.
-//! 2. Once Redis has queued an ask, a pool sends only one at a time. Asks belong to no request, so a request that gives up
-//!    has nothing to cancel.
+//! 2. Once Redis has queued an ask, a pool sends only one at a time, unless that would starve it (`State::granted`). Asks
+//!    belong to no request, so a request that gives up has nothing to cancel.
 //! 3. A permit that nobody wants stays for a tenth of a turn, but only if Redis had permits to spare.
 //! 4. Whatever a pool cannot serve takes the *plain path*: the request calls Redis itself.
 //!
@@ -84,15 +84,15 @@ impl PermitPools {
 /// Whether one permit may serve several such requests. The options are listed in full, so that a new one forces a decision.
 fn may_share(spec: &Spec) -> bool {
     let LockOptions {
-        // These count from each grant, or are enforced by Redis for each call.
+        // These count from each grant, or can refuse each single request.
         renewed,
         hold_at_least,
         max_waiters,
+        replicas,
         // These are part of the key.
         lease: _,
         hold_at_most: _,
         class: _,
-        replicas: _,
         // These may differ between the requests of a pool.
         max_wait: _,
         label: _,
@@ -102,7 +102,7 @@ fn may_share(spec: &Spec) -> bool {
         keep_turn: _,
     } = &spec.options;
     let is_permit = matches!(spec.share(), Share::Weight(_));
-    is_permit && *renewed && hold_at_least.is_zero() && max_waiters.is_none()
+    is_permit && *renewed && hold_at_least.is_zero() && max_waiters.is_none() && replicas.is_none()
 }
 
 /// Requests with equal keys share a pool.

@@ -1,6 +1,7 @@
 //! The requests' side of a pool: waiting for a permit, and passing it on.
 
 use std::mem::{replace, take};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +19,9 @@ use crate::ops::wait::{MIN_WAIT, Wait};
 use crate::plan::Spec;
 use crate::telemetry::GaugeGuard;
 
-/// A new pool sends at most this many asks before Redis has answered one.
-const MAX_INITIAL_ASKS: u32 = 8;
+/// Before Redis has answered, a pool asks for up to a third of the limit, within these bounds. With more, processes that
+/// start together would fill the queue. With fewer, a burst would need many round trips.
+const INITIAL_ASKS: RangeInclusive<u32> = 8..=128;
 
 /// The permits and the waiters of equal requests in one session.
 pub(crate) struct Pool {
@@ -36,11 +38,12 @@ impl Pool {
     pub(super) fn new(session: &SessionHandle, Key { spec, turn }: &Key) -> Self {
         // The configured limit is only a hint, because Redis may have another one.
         let fitting = spec.limit.unwrap_or_default() / weight_of(spec).max(1);
+        let asks = (fitting / 3).clamp(*INITIAL_ASKS.start(), *INITIAL_ASKS.end());
         Self {
             session: session.clone(),
             spec: Arc::new(spec.for_asks()),
             turn: *turn,
-            state: Mutex::new(State::new(fitting.clamp(2, MAX_INITIAL_ASKS) as usize)),
+            state: Mutex::new(State::new(asks.min(fitting.max(2)) as usize)),
             inspected: Notify::new(),
         }
     }
@@ -57,15 +60,18 @@ impl Pool {
         spec: &Spec,
         wait: Wait,
     ) -> Result<Option<PooledPermit>, AcquireError> {
-        let (number, is_overloaded) = self.update(|state| {
+        let (number, is_overloaded, is_failing) = self.update(|state| {
             state.tickets += 1;
-            (state.tickets, state.is_overloaded())
+            (state.tickets, state.is_overloaded(), state.is_failing)
         });
+        if is_failing {
+            return Ok(None);
+        }
         let ticket = Ticket { pool: self, number };
         let throttled = is_overloaded.then(|| GaugeGuard::throttled(spec));
         while !wait.until.passed() {
             let (wake, woken) = oneshot::channel();
-            let waiter = Waiter { deadline: wait.until, wake };
+            let waiter = Waiter { wait, wake };
             let mut permit = self.update(|state| state.join(number, waiter));
             let mut may_stay = true;
             if permit.is_none() {

@@ -74,7 +74,6 @@ impl Pool {
         known_refusal(core, self.spec.name()).unwrap_or_else(|| {
             let cause = core.topology.opening.error();
             let cause = cause.or_else(|| health(core, &self.spec).last_failure());
-            let cause = cause.or_else(|| self.state.lock().failure.clone());
             unanswered(core, &self.spec, wait, cause.unwrap_or_else(BackendError::timed_out))
         })
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use leasehold_tests::scenarios::{Client, Kind, Rig};
 use leasehold_tests::units::{MS, SECOND};
 use tokio::task::JoinHandle;
@@ -20,58 +21,53 @@ fn request(client: &Client, turn: Duration, random: &mut fastrand::Rng) -> JoinH
     })
 }
 
-/// The crowd gets five times the requests that the limit can serve. Returns the share of its requests that a quiet neighbour
-/// has served, without and with `passing`.
-async fn served(rig: &Rig, processes: usize, turn: Duration) -> [f64; 2] {
+/// The crowd gets five times the requests that the limit can serve. Five quiet processes each get ten a second, at random
+/// times. Returns the share of theirs that is served.
+async fn served(rig: &Rig, processes: usize, [turn, own_turn]: [Duration; 2]) -> f64 {
     let (mut crowd, mut random) = (Vec::new(), fastrand::Rng::with_seed(1));
-    for _ in 0..processes + 10 {
+    for _ in 0..processes + 5 {
         crowd.push(rig.client().await);
     }
-    let neighbours = crowd.split_off(processes);
-    let mut requests = [Vec::new(), Vec::new()];
-    for ms in 0..5000 {
+    let quiet = crowd.split_off(processes);
+    let mut requests = Vec::new();
+    for _ in 0..4000 {
         for _ in 0..5 {
             request(&crowd[random.usize(..processes)], turn, &mut random);
         }
-        if ms >= 1000 && ms % 20 == 0 {
-            let number = ms / 20 % 10;
-            let turn = [Duration::ZERO, turn][number % 2];
-            requests[number % 2].push(request(&neighbours[number], turn, &mut random));
+        if random.u32(..20) == 0 {
+            requests.push(request(&quiet[random.usize(..5)], own_turn, &mut random));
         }
         sleep(MS).await;
     }
     sleep(SECOND).await;
-    for client in crowd.iter().chain(&neighbours) {
+    for client in crowd.iter().chain(&quiet) {
         client.run(client.session().shutdown(SECOND)).await.unwrap();
     }
-    let mut shares = [0.0; 2];
-    for (share, requests) in shares.iter_mut().zip(requests) {
-        for request in requests {
-            *share += f64::from(u8::from(request.await.unwrap())) / 100.0;
-        }
-    }
-    shares
+    let results = join_all(requests).await;
+    results.iter().filter(|it| matches!(it, Ok(true))).count() as f64 / results.len() as f64
 }
 
-fn assert_share(processes: usize, least: f64) {
+/// Checks what a quiet process gets without and with `passing`, as a share of what it gets beside plain users.
+fn assert_shares(processes: usize, least: [f64; 2]) {
     play(Kind::AllPermits, async move |rig| {
         rig.simulation().1.set_cost(MS / 10);
-        let [one, other] = served(rig, processes, Duration::ZERO).await;
-        let beside_plain = f64::midpoint(one, other);
-        let beside_passing = served(rig, processes, TURN).await;
-        println!("{processes}: {beside_plain:.2} beside plain users, and {beside_passing:.2?}");
-        assert!(beside_passing.iter().all(|share| *share >= least * beside_plain));
+        let beside_plain = served(rig, processes, [Duration::ZERO; 2]).await;
+        for (own_turn, least) in [Duration::ZERO, TURN].into_iter().zip(least) {
+            let share = served(rig, processes, [TURN, own_turn]).await / beside_plain;
+            println!("{processes} processes, own turn {own_turn:?}: {share:.2}");
+            assert!(share >= least);
+        }
     });
 }
 
 #[test]
 fn quiet_neighbour_is_served_beside_64_processes() {
-    assert_share(64, 0.9);
+    assert_shares(64, [0.9, 0.9]);
 }
 
 #[test]
 fn quiet_neighbour_gets_less_beside_more_processes() {
-    for (processes, least) in [(100, 0.9), (150, 0.9), (200, 0.1)] {
-        assert_share(processes, least);
+    for (processes, least) in [(100, [0.9, 0.7]), (150, [0.9, 0.5]), (200, [0.05, 0.3])] {
+        assert_shares(processes, least);
     }
 }

@@ -85,7 +85,7 @@ fn request_for_replicas_gets_no_unconfirmed_permit() {
         drop(client.run(passing(&client, 9).acquire()).await.unwrap());
         let options = options().wait_replicas(1, 20 * MS);
         let confirmed = Semaphore::with_options(client.session(), "a", 9, options).unwrap();
-        let error = client.run(confirmed.passing(TURN).acquire()).await.unwrap_err();
+        let error = client.run(confirmed.passing(TURN).acquire_within(10 * MS)).await.unwrap_err();
         assert!(error.to_string().contains("replicas"), "{error}");
     });
 }
