@@ -423,7 +423,7 @@ async fn passing_requests_use_their_own_connection_while_the_server_is_full() {
     allow(1).await;
     let passing = semaphore.passing(500 * MS);
     for _ in 0..20 {
-        passing.acquire_within(3 * TIMEOUT).await.unwrap().release().await.unwrap();
+        passing.acquire_within(TIMEOUT / 4).await.unwrap().release().await.unwrap();
     }
     allow(100).await;
     let is_passed_on = async || {

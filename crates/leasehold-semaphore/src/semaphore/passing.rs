@@ -23,8 +23,10 @@ impl Semaphore {
     ///   can exceed the limit for a turn.**
     /// * Other users can wait one turn longer, and an idle permit can make their tries fail. Beside hundreds of overloaded
     ///   processes, a quiet one gets far less. The guide's page *Limit concurrent requests* has the rule.
-    /// * Beside a busy process without `passing`, this one can get a smaller share, and a much smaller one under overload.
-    /// * Requests that outlast the turn gain little, and names that never repeat get slower. A burst can wait a few round trips.
+    /// * While the semaphore is full, a busy process without `passing` gets most of its permits, and requests of this process
+    ///   can time out. So turn it on in all busy processes together.
+    /// * Requests that outlast the turn gain little, and one that has its semaphore to itself is a little slower. A burst can
+    ///   wait a few round trips.
     /// * [`usage`](Self::usage) counts idle permits as used, and a waiting process as about one waiter.
     /// * The session opens one more connection to each master.
     ///
@@ -41,7 +43,7 @@ impl Semaphore {
     /// | [`by`](Request::by) or [`with_position`](Request::with_position), in a tower layer | nothing is passed |
     ///
     /// If nothing is passed, a request asks Redis as it does without this method. So a rate limit stays in force.
-    /// A session passes permits for at most 4,096 kinds of request at a time. Further ones ask Redis too.
+    /// A session passes permits for at most 4,096 combinations of name and options at a time. Further ones ask Redis too.
     ///
     /// # Examples
     /// ```no_run

@@ -138,34 +138,29 @@ fn try_takes_an_idle_permit_or_asks_redis() {
     });
 }
 
-/// The plain process has a place in Redis for each waiter. With a single ask, the other would wait fourteen times as long.
+/// Nobody gives up, so the backlog lasts.
 #[test]
-fn passing_process_does_not_starve_beside_a_plain_one() {
+fn each_busy_process_keeps_one_place() {
     play(Kind::AllPermits, async |rig| {
-        for (workers, work) in [(60, 200 * MS), (30, 200 * MS), (60, 20 * MS), (150, 20 * MS)] {
-            let (served, mut tasks) = (Arc::new([const { AtomicU32::new(0) }; 2]), Vec::new());
-            for (number, turn) in [Duration::ZERO, TURN].into_iter().enumerate() {
-                let client = rig.client().await;
-                for _ in 0..workers {
-                    let (semaphore, served) = (plain(&client, 20).passing(turn), served.clone());
-                    tasks.push(spawn(&client, async move {
-                        loop {
-                            let _permit = semaphore.acquire_within(5 * SECOND).await.unwrap();
-                            sleep(work).await;
-                            served[number].fetch_add(1, Ordering::Relaxed);
-                        }
-                    }));
-                }
+        let (observer, mut tasks) = (rig.client().await, Vec::new());
+        for _ in 0..8 {
+            let client = rig.client().await;
+            for _ in 0..100 {
+                let semaphore = passing(&client, 20);
+                tasks.push(spawn(&client, async move {
+                    loop {
+                        let _permit = semaphore.acquire_within(MINUTE).await.unwrap();
+                        sleep(20 * MS).await;
+                    }
+                }));
             }
-            sleep(500 * work).await;
-            assert!(!tasks.iter().any(JoinHandle::is_finished), "a request has timed out");
-            stop(&tasks);
-            let time_for_request =
-                |it: &AtomicU32| 500 * work * workers / it.load(Ordering::Relaxed);
-            let [plain, passing] = served.each_ref().map(time_for_request);
-            assert!(passing < 3 * plain + TURN && plain < passing + TURN, "{plain:?}, {passing:?}");
-            sleep(3 * SECOND).await;
         }
+        for _ in 0..5 {
+            sleep(SECOND).await;
+            let usage = observer.run(plain(&observer, 20).usage()).await.unwrap();
+            assert!(usage.used == 20 && usage.waiting <= 8, "{usage:?}");
+        }
+        stop(&tasks);
     });
 }
 

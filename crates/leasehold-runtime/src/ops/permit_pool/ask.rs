@@ -3,15 +3,17 @@
 //! It runs on the session's thread, but calls Redis as a user does. So admission control bounds the asks in flight, and
 //! they have a connection of their own, on which no renewal waits behind them.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::pool::{Pool, weight_of};
 use super::state::PooledPermit;
-use crate::clock::{now, sleep_until};
-use crate::error::{AcquireError, BackendError};
+use crate::clock::{Backoff, now, sleep_until};
+use crate::error::AcquireError;
 use crate::ops::acquire::acquire;
 use crate::ops::admission::enter;
+use crate::ops::timeout_error::health;
 use crate::ops::wait::{MIN_WAIT, Wait};
 use crate::plan::{Acquisition, LazyPlan, Plan};
 use crate::telemetry::Acquiring;
@@ -43,7 +45,7 @@ impl Ask {
         };
     }
 
-    /// Adds a permit to the pool, unless Redis doesn't answer and another ask keeps trying.
+    /// Adds a permit to the pool. It is no error if Redis doesn't answer, because the next ask tries again.
     async fn get_permit(&self) -> Result<(), AcquireError> {
         let pool = &self.pool;
         let Pool { session, spec, .. } = &**pool;
@@ -52,41 +54,48 @@ impl Ask {
             LazyPlan::from(Arc::new(Plan { spec: spec.clone(), acquisition }))
         };
         let acquiring = Acquiring::begin(spec);
-        let entered = loop {
-            let wait = Wait::queued(session.core.settings.timeouts.response);
-            pool.state.lock().asked.get_or_insert(wait.began);
-            match Box::pin(enter(session, plan(), wait, &acquiring)).await {
-                Err(AcquireError::Backend { source, .. }) if wait.until.passed() => {
-                    if !self.goes_on_after(&source) {
-                        return Ok(());
-                    }
-                }
-                entered => break entered?,
-            }
+        let wait = Wait::queued(session.core.settings.timeouts.response);
+        pool.state.lock().asked.get_or_insert(wait.began);
+        let entered = tokio::select! {
+            biased;
+            entered = Box::pin(enter(session, plan(), wait, &acquiring)) => entered,
+            never = self.watch_for_failure() => match never {},
         };
+        if matches!(entered, Err(AcquireError::Backend { .. })) && wait.until.passed() {
+            pool.update(|state| state.max_asks = 1);
+            return Ok(());
+        }
+        let entered = entered?;
+        let turn_end = now().plus(pool.turn);
         let is_granted = entered.as_ref().is_some_and(|it| it.grant.is_some());
-        let ahead = entered.as_ref().map_or(0, |it| it.position);
-        pool.update(|state| state.answered(is_granted));
+        pool.update(|state| {
+            state.max_asks = if is_granted { state.max_asks.max(state.asks + 1) } else { 1 };
+            (state.asked, state.is_failing) = (None, false);
+        });
         let wait = Wait::queued(Duration::MAX);
         if let Some(hold) = Box::pin(acquire(session, plan, wait, entered, &acquiring)).await? {
-            let permit = PooledPermit { hold, turn_end: wait.began.plus(pool.turn) };
-            let waited = now().since(wait.began).max(pool.turn);
-            pool.update(|state| state.granted(permit, ahead, waited));
+            pool.update(|state| {
+                (state.heard, state.sighting) = (Some(now()), None);
+                state.add(PooledPermit { hold, turn_end });
+            });
         }
         Ok(())
     }
 
-    /// Records that a call has failed until its deadline. Only the last ask of a pool tries again.
-    fn goes_on_after(&self, error: &BackendError) -> bool {
-        self.pool.update(|state| {
-            state.max_asks = 1;
-            // A timeout may be a backlog, to which the plain path would only add.
-            state.is_failing = !error.is_timeout();
-            if state.is_failing {
-                state.waiters.clear();
+    /// Sends the requests to the plain path if calls fail while this ask is retrying. Their own connection may still work, and
+    /// they notice the end of an outage sooner. A timeout doesn't count, because it may be a backlog.
+    async fn watch_for_failure(&self) -> Infallible {
+        let Pool { session, spec, .. } = &*self.pool;
+        let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+        loop {
+            sleep_until(now().plus(backoff.next_delay())).await;
+            if health(&session.core, spec).last_failure().is_some() {
+                self.pool.update(|state| {
+                    state.is_failing = true;
+                    state.waiters.clear();
+                });
             }
-            state.asks == 1
-        })
+        }
     }
 
     /// Resolves when the pool has had no waiter for a while.

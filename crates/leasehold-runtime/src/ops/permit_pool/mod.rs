@@ -5,8 +5,9 @@
 //!
 //! 1. A permit is passed on only during its *turn*, which includes the ask's wait in Redis. So one turn after a waiter has
 //!    joined the queue there, each permit and each ask ahead of it serves at most one more request.
-//! 2. Once Redis has queued an ask, a pool sends only one at a time, unless that would starve it (`State::granted`). Asks
-//!    belong to no request, so a request that gives up has nothing to cancel.
+//! 2. Once Redis has queued an ask, a pool sends only one at a time. That puts it behind plain processes, which have a place
+//!    for each waiter. But it can't tell those from other pools, and pools that outbid each other would spend every turn in
+//!    the queue. Asks belong to no request, so a request that gives up has nothing to cancel.
 //! 3. A permit that nobody wants stays for a tenth of a turn, but only if Redis had permits to spare.
 //! 4. Whatever a pool cannot serve takes the *plain path*: the request calls Redis itself.
 //!

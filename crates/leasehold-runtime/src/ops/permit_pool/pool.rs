@@ -71,7 +71,7 @@ impl Pool {
         let throttled = is_overloaded.then(|| GaugeGuard::throttled(spec));
         while !wait.until.passed() {
             let (wake, woken) = oneshot::channel();
-            let waiter = Waiter { wait, wake };
+            let waiter = Waiter { deadline: wait.until, wake };
             let mut permit = self.update(|state| state.join(number, waiter));
             let mut may_stay = true;
             if permit.is_none() {

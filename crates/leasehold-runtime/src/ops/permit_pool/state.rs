@@ -8,7 +8,6 @@ use tokio::sync::oneshot;
 use crate::clock::{Moment, now};
 use crate::holder::Sighting;
 use crate::ops::hold::Hold;
-use crate::ops::wait::Wait;
 
 /// If a woken waiter has not run for this long, a request that is running may take its permit.
 const OVERTAKE_AFTER: Duration = Duration::from_millis(2);
@@ -33,7 +32,7 @@ struct Unused {
 }
 
 pub(super) struct Waiter {
-    pub(super) wait: Wait,
+    pub(super) deadline: Moment,
     /// Sends the time of an offer. Dropping it sends the waiter to the plain path, unless its time is up.
     pub(super) wake: oneshot::Sender<Moment>,
 }
@@ -51,9 +50,8 @@ pub(super) struct State {
     /// Permits to release once the mutex is unlocked, because that can run the user's event callback.
     pub(super) ended: Vec<PooledPermit>,
     pub(super) asks: usize,
+    /// One while the semaphore is busy. It doubles with each round trip in which Redis grants all asks at once.
     pub(super) max_asks: usize,
-    /// Redis has queued the latest ask, so other processes may be waiting too.
-    is_busy: bool,
     /// Since when Redis has owed the pool an answer without giving any.
     pub(super) asked: Option<Moment>,
     /// An ask keeps failing, perhaps only on its own connection. Requests take the plain path meanwhile.
@@ -112,42 +110,17 @@ impl State {
         let since = now();
         while let Some((ticket, waiter)) = self.waiters.pop_first() {
             // A waiter in a blocked runtime can't time out by itself.
-            if since <= waiter.wait.until && waiter.wake.send(since).is_ok() {
+            if since <= waiter.deadline && waiter.wake.send(since).is_ok() {
                 self.offers.insert(ticket, Unused { permit, since });
                 return;
             }
         }
-        if self.is_busy || since >= permit.turn_end {
+        let is_busy = self.max_asks == 1;
+        if is_busy || since >= permit.turn_end {
             self.ended.push(permit);
         } else {
             self.idle.push(Unused { permit, since });
         }
-    }
-
-    /// Redis has answered an ask. While it grants them at once, their number doubles with each round trip.
-    pub(super) fn answered(&mut self, is_granted: bool) {
-        if is_granted {
-            self.max_asks = self.max_asks.max(self.asks + 1);
-        } else if !self.is_busy {
-            self.max_asks = 1;
-        }
-        (self.is_busy, self.is_failing, self.asked) = (!is_granted, false, None);
-    }
-
-    /// Adds the permit of an ask that had `ahead` others before it in Redis. It has `waited` there, counted as at least a turn.
-    ///
-    /// A plain process has a place there for each waiter, so beside it a pool with a single ask would starve. A pool therefore
-    /// takes more places, up to a third of the queue, while its oldest waiter has waited twice as long as that.
-    /// Once waiters give up, more places would only lengthen the queue for everybody.
-    pub(super) fn granted(&mut self, permit: PooledPermit, ahead: u64, waited: Duration) {
-        if self.is_busy {
-            let oldest = self.waiters.first_key_value().map(|(_, it)| now().since(it.wait.began));
-            let is_starving = oldest > Some(waited * 2) && ahead > 3 * self.asks as u64;
-            let needs_more = is_starving && !self.are_giving_up();
-            self.max_asks = if needs_more { self.max_asks + 1 } else { (self.max_asks - 1).max(1) };
-        }
-        (self.heard, self.sighting) = (Some(now()), None);
-        self.add(permit);
     }
 
     /// Ends the permits that have been idle for `linger`, or that their waiters have not collected.
@@ -169,10 +142,7 @@ impl State {
 
     /// Whether waiters are giving up, and a new one would have no ask in Redis.
     pub(super) fn is_overloaded(&self) -> bool {
-        self.waiters.len() >= self.max_asks && self.are_giving_up()
-    }
-
-    fn are_giving_up(&self) -> bool {
-        self.gave_up.is_some_and(|at| !at.plus(OVERLOAD_MEMORY).passed())
+        self.waiters.len() >= self.max_asks
+            && self.gave_up.is_some_and(|at| !at.plus(OVERLOAD_MEMORY).passed())
     }
 }
