@@ -102,6 +102,7 @@ macro_rules! pages {
         /// [small-locks]: leases#lock-small-things-briefly
         /// [change-a-limit]: limits#change-a-limit
         /// [fail-open]: limits#when-redis-is-unreachable
+        /// [pass-permits-on]: limits#pass-permits-on
         /// [lock-loss]: loss_and_fencing#how-a-lock-is-lost
         /// [fencing-check]: loss_and_fencing#the-fencing-check
         /// [two-holders]: loss_and_fencing#when-two-workers-can-hold-one-lock
@@ -114,7 +115,6 @@ macro_rules! pages {
         /// [lock-metrics]: metrics#locks-and-sessions
         /// [lock-memory]: operations#memory
         /// [larger-listpacks]: operations#larger-listpacks
-        /// [pass-permits-on]: limits#pass-permits-on
         /// [permissions]: operations#permissions
         /// [permissions-for-repairs]: operations#permissions-for-repairs
         /// [server-settings]: operations#server-settings
