@@ -67,8 +67,8 @@ fn readme_scripts_run_with_a_stand_in_for_cargo() {
 
 /// Runs a scenario of this suite in another process, under this `ulimit`.
 fn scenario_under(limit: &str) -> (String, Option<i32>) {
-    let script =
-        format!("ulimit {limit} && \"$0\" --test-threads=2 waiters_acquire_in_order_of_arrival");
+    let test = "scenarios::waiting::waiters_acquire_in_order_of_arrival";
+    let script = format!("ulimit {limit} && \"$0\" --test-threads=2 {test}");
     run(Command::new("sh").args(["-c", &script]).arg(std::env::current_exe().expect("a path")))
 }
 
