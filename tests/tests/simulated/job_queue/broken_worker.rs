@@ -59,9 +59,11 @@ fn each_precaution_blocks_no_key() {
             let broken = work_beside(scene, rest, failure).await;
             assert!(scene.reported("the disk is full") > 0);
             assert_eq!(scene.queue.status().await.unwrap().blocked_keys, 0);
-            // The last job can keep returning to the broken worker.
+            // The last jobs can keep returning to the broken worker. How many depends on the random part of the backoff.
             broken.session.drain(2 * JOB_TIME).await.unwrap();
-            sleep(5 * JOB_TIME).await;
+            let left = u32::try_from(scene.queue.status().await.unwrap().jobs).unwrap();
+            // Their backoff has to end, and a worker may need its next look to notice that. Then four slots share them.
+            sleep(2 * SECOND + left.div_ceil(4) * JOB_TIME).await;
             scene.assert_empty();
         });
     }
