@@ -146,3 +146,40 @@ fn unusable_address_asks_for_no_feature_that_is_on() {
         );
     }
 }
+
+#[tokio::test]
+async fn user_who_may_not_select_lacks_a_permission() {
+    let server = Server::start();
+    let rule = ["ACL", "SETUSER", "app", "on", ">hush", "~*", "&*", "+@all", "-select"];
+    run_command(&server, &rule).await;
+    let failed = Session::connect(&format!("redis://app:hush@{}/1", server.addr())).await;
+    let Err(ConnectError::Connect(error) | ConnectError::Inbox(error)) = failed else {
+        panic!("{failed:?}")
+    };
+    assert_eq!(error.kind(), BackendErrorKind::NoPermission, "{error}");
+    assert!(error.to_string().contains("'select'"), "{error}");
+}
+
+#[tokio::test]
+async fn acquire_that_selects_its_database_outlasts_a_long_script() {
+    let server = Server::builder().arg("--lua-time-limit", "10").start();
+    let session = Session::connect(&(server.url() + "1")).await.unwrap();
+    let mutex = leasehold::Mutex::new(&session, "order").unwrap();
+    let mut other = server.client().get_connection().unwrap();
+    let mut commands = redis::pipe();
+    commands
+        .cmd("CLIENT")
+        .arg(&["KILL", "TYPE", "normal"])
+        .cmd("EVAL")
+        .arg("while true do end")
+        .arg(0);
+    other.send_packed_command(&commands.get_packed_pipeline()).unwrap();
+    let is_busy = async || redis::cmd("PING").exec(&mut server.client()).is_err();
+    leasehold_tests::eventually(TIMEOUT, "the script runs", is_busy).await;
+    let end_script = async {
+        tokio::time::sleep(SECOND).await;
+        redis::cmd("SCRIPT").arg("KILL").exec(&mut server.client()).unwrap();
+    };
+    let (acquired, ()) = tokio::join!(mutex.acquire_within(TIMEOUT), end_script);
+    acquired.unwrap().release().await.unwrap();
+}

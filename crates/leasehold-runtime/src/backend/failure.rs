@@ -132,6 +132,10 @@ impl Failure {
             // The server's text may repeat the arguments of `HELLO`, which contain the password.
             return Self::unsupported("RESP3").because(Cause::NoResp3);
         }
+        if let Some(text) = with_lost_code(&error) {
+            let error = BackendError::new(kind_of(&text), text).with_source(error);
+            return Self::new(error).because(Cause::Refusal);
+        }
         Self { may_have_run: false, ..Self::from(error) }
     }
 
@@ -229,6 +233,18 @@ impl From<RedisError> for Failure {
     }
 }
 
+/// redis-rs gives every refusal of `SELECT` the code `ERR`. Returns the server's text with the code that it had.
+fn with_lost_code(error: &RedisError) -> Option<String> {
+    const CODES: [(&str, &str); 3] = [
+        ("no permissions to", "NOPERM"),
+        ("is busy running", "BUSY"),
+        ("authentication required", "NOAUTH"),
+    ];
+    let detail = error.detail().filter(|_| error.code() == Some("ERR"))?;
+    let (_, code) = CODES.iter().find(|(phrase, _)| detail.to_lowercase().contains(phrase))?;
+    Some(format!("{code} {detail}"))
+}
+
 /// Whether this is the answer to `HELLO 3` of a server that speaks only RESP2.
 fn refuses_resp3(error: &RedisError) -> bool {
     let names_hello = error.detail().is_some_and(|it| it.to_lowercase().contains("hello"));
@@ -298,7 +314,7 @@ fn kind_of(text: &str) -> Kind {
         ("CROSSSLOT", Kind::CrossSlot),
     ];
     // Errors without a code of their own.
-    const PHRASES: [(&str, Kind); 8] = [
+    const PHRASES: [(&str, Kind); 9] = [
         ("hash to the same slot", Kind::CrossSlot),
         ("wait cannot be used with replica", Kind::ReadOnly),
         ("executing the script can't", Kind::NoPermission),
@@ -307,6 +323,8 @@ fn kind_of(text: &str) -> Kind {
         ("unknown redis command", Kind::Unsupported),
         ("unsupported command", Kind::Unsupported),
         ("not allowed from script", Kind::Unsupported),
+        // Valkey without its Lua module.
+        ("could not find scripting engine", Kind::Unsupported),
     ];
     let lower = text.to_lowercase();
     let by_phrase = PHRASES.iter().find(|(phrase, _)| lower.contains(phrase));
@@ -388,6 +406,28 @@ mod tests {
                 "{text}"
             );
         }
+    }
+
+    #[test]
+    fn refusal_of_select_keeps_its_code() {
+        for (text, kind, transient) in [
+            ("User app has no permissions to run the 'select' command", Kind::NoPermission, false),
+            ("No permissions to access database", Kind::NoPermission, false),
+            ("Redis is busy running a script. You can only call SCRIPT KILL", Kind::Server, true),
+            ("Valkey is busy running a module command.", Kind::Server, true),
+            ("Authentication required.", Kind::Auth, false),
+            ("DB index is out of range", Kind::Server, false),
+        ] {
+            let code = redis::ServerErrorKind::ResponseError.into();
+            let refusal = (code, "Redis server refused to switch database", text.to_owned());
+            let failure = Failure::connecting(refusal.into());
+            assert_eq!((failure.error.kind(), failure.is_transient()), (kind, transient), "{text}");
+        }
+    }
+
+    #[test]
+    fn server_without_lua_is_unsupported() {
+        assert_eq!(kind_of("ERR Could not find scripting engine 'lua'"), Kind::Unsupported);
     }
 
     #[test]
