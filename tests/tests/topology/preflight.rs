@@ -181,3 +181,18 @@ async fn slots_without_a_master_are_a_warning() {
     let report = session.preflight().await.unwrap();
     assert_eq!(report.worst(), Severity::Note, "{report}");
 }
+
+#[tokio::test]
+async fn memory_of_tokens_is_unknown_unless_the_sample_has_all_keys() {
+    let cluster = Cluster::start(1, 0).await;
+    let session = session(&cluster).await;
+    let memory = async || {
+        let findings = session.preflight().await.unwrap().findings;
+        findings.into_iter().find(|it| it.subject == Subject::Memory).unwrap()
+    };
+    assert_eq!(memory().await.severity, Severity::Good);
+    let fill = "for n = 1, 20000 do redis.call('SET', KEYS[1] .. n, 1) end";
+    run_command(&cluster.nodes()[0], &["EVAL", fill, "1", "{other}"]).await;
+    let finding = memory().await;
+    assert!(finding.severity == Severity::Note && finding.text.contains("unknown"), "{finding:?}");
+}
