@@ -4,6 +4,8 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use crate::escaped::Escaped;
+
 /// A name, an option or another setting is not valid. Nothing was sent.
 #[derive(Clone, Eq, thiserror::Error)]
 #[error("{}", self.message_with(|name| name))]
@@ -68,7 +70,7 @@ impl ConfigError {
     pub fn message_with<N: fmt::Display>(&self, rename: impl Fn(&'static str) -> N) -> String {
         let parts = self.message.iter().map(|part| match part {
             Part::Setting(name) => rename(name).to_string(),
-            Part::Text(text) => text.clone(),
+            Part::Text(text) => Escaped(text).to_string(),
         });
         parts.collect()
     }

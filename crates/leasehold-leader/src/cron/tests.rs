@@ -160,3 +160,9 @@ fn clock_changes_differ_from_unix_as_documented() {
     assert_eq!(next(list, autumn), ["28 00:30", "28 03:30", "28 05:30"]);
     assert_eq!(next("0,30 2 * * *", spring), ["25 01:00", "26 00:00", "26 00:30"]);
 }
+
+#[test]
+fn error_repeats_no_control_character() {
+    let error = Schedule::cron("0 9 * * *\x1b[2J").unwrap_err();
+    assert!(!error.to_string().contains('\x1b'), "{error:?}");
+}
