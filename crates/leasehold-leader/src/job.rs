@@ -111,7 +111,10 @@ impl Job {
     ) -> Result<Self, ConfigError> {
         let name = name.into();
         schedule.validate()?;
-        Name::new(latch_name(&name, u64::MAX)).validate()?;
+        let bytes = name.as_bytes().len();
+        if bytes == 0 || Name::new(latch_name(&name, u64::MAX)).validate().is_err() {
+            return Err(ConfigError::new("name", "1 to 491 bytes", format!("{bytes} bytes")));
+        }
         let candidate = Candidate::new(session, name.clone(), options.hold_at_most(RUN_TIMEOUT))?;
         let ledger = Ledger { session: session.clone(), name, schedule };
         Ok(Self { candidate, ledger, catch_up: Duration::ZERO, time_limit: Duration::MAX })

@@ -279,6 +279,19 @@ fn tick_is_not_repeated_before_a_distant_next_one() {
 }
 
 #[test]
+fn refusal_of_a_name_states_its_own_length_and_limit() {
+    leasehold_tests::scenarios::simulated(&[Kind::Mutex], async |rig| {
+        let client = rig.client().await;
+        let job = |bytes| Job::new(client.session(), "x".repeat(bytes), Schedule::every(HOUR));
+        job(491).unwrap();
+        for bytes in [0, 492] {
+            let expected = format!("name must be 1 to 491 bytes, not {bytes} bytes");
+            assert_eq!(job(bytes).unwrap_err().to_string(), expected);
+        }
+    });
+}
+
+#[test]
 fn job_ends_at_a_shutdown_between_ticks() {
     leasehold_tests::scenarios::simulated(&[Kind::Mutex], async |rig| {
         let client = rig.client().await;
