@@ -17,7 +17,9 @@ pub enum LatchError {
     /// The latch expired before it opened: nobody counted down for as long as
     /// [`expires_after`](crate::LatchOptions::expires_after) allows, or Redis lost its keys. Whether the work is done
     /// is unknown.
-    #[error("the latch \"{name}\" expired before it opened (expires_after)")]
+    #[error(
+        "the latch \"{name}\" expired before it opened (expires_after), or redis lost its keys"
+    )]
     Expired {
         /// The latch.
         name: Name,
@@ -29,9 +31,10 @@ pub enum LatchError {
         name: Name,
     },
     /// Whether the generation of an [`Arrival`](crate::Arrival) has opened is unknown, because the latch has expired
-    /// or [no longer remembers it](crate::Arrival#how-long-the-outcome-is-known).
+    /// or [no longer remembers it](crate::Arrival#how-long-the-outcome-is-known), or because Redis lost its keys.
     #[error(
-        "the latch \"{name}\" has expired (expires_after) or was armed again, and has no record of whether it opened"
+        "the latch \"{name}\" has no record of whether it opened: it has expired (expires_after) or was armed again, \
+         or redis lost its keys"
     )]
     Forgotten {
         /// The latch.

@@ -92,7 +92,7 @@ mod tests {
         assert_eq!(wait(None, 0, State::NotArmed), error("is not armed"));
         assert_eq!(
             wait(Some(7), 0, State::NotArmed),
-            error("expired before it opened (expires_after)")
+            error("expired before it opened (expires_after), or redis lost its keys")
         );
     }
 
