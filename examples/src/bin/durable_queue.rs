@@ -62,8 +62,10 @@ async fn work(session: &Session, queue: &JobQueue, slots: usize) -> Result<(), E
 async fn run(job: Delivery) -> Result<(), Failure> {
     // Retrying would not make the job readable.
     let millis = String::from_utf8_lossy(job.payload()).parse().map_err(Failure::permanent)?;
-    println!("started {} {} under token {}", job.key(), job.id(), job.fencing_token());
+    // Keys and ids often come from users, so keep their control characters out of the log.
+    let (key, id) = (job.key().escape_debug(), job.id().escape_debug());
+    println!("started {key} {id} under token {}", job.fencing_token());
     tokio::time::sleep(Duration::from_millis(millis)).await;
-    println!("finished {} {}", job.key(), job.id());
+    println!("finished {key} {id}");
     Ok(())
 }

@@ -17,6 +17,7 @@
 //! curl -Zs -X POST 'http://127.0.0.1:8080/orders/42/pay?[1-5]'
 //! ```
 
+use std::io::Read;
 use std::time::Duration;
 
 use axum::Router;
@@ -33,6 +34,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
+
+const MAX_CONFIG_BYTES: u64 = 1 << 20;
 
 const DEFAULT_CONFIG: &str = r#"{
     "listen": "127.0.0.1:8080",
@@ -108,8 +111,17 @@ fn read_config() -> Result<Config, Error> {
     let Some(path) = std::env::args().nth(1) else {
         return Ok(serde_json::from_str(DEFAULT_CONFIG)?);
     };
-    let text = std::fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
-    Ok(serde_json::from_str(&text).map_err(|error| format!("{path}: {error}"))?)
+    Ok(read_file(&path).map_err(|error| format!("{path}: {error}"))?)
+}
+
+fn read_file(path: &str) -> Result<Config, Error> {
+    let mut text = String::new();
+    std::fs::File::open(path)?.take(MAX_CONFIG_BYTES + 1).read_to_string(&mut text)?;
+    if text.len() as u64 > MAX_CONFIG_BYTES {
+        return Err("the file has more than 1 MiB".into());
+    }
+    // Some editors begin a file with a byte order mark.
+    Ok(serde_json::from_str(text.trim_start_matches('\u{feff}'))?)
 }
 
 async fn pay(State(app): State<App>, Path(order): Path<u64>) -> (StatusCode, &'static str) {

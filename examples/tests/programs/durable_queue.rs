@@ -157,3 +157,12 @@ async fn handler_classifies_an_error_of_anyhow() {
         _ = settled => {}
     }
 }
+
+#[tokio::test]
+async fn keys_reach_the_log_without_control_characters() {
+    let server = Server::start();
+    start(&server, "submit a\nforged 1\x1b 0").finish().await;
+    let worker = start(&server, "work 4");
+    worker.line("finished ").await;
+    assert_eq!(after(&worker.stop(Signal::TERM).await, "finished "), [r"a\nforged 1\u{1b}"]);
+}

@@ -84,6 +84,21 @@ async fn web_service_follows_its_configuration() {
 }
 
 #[tokio::test]
+async fn web_service_reads_a_marked_file_and_refuses_a_huge_one() {
+    let server = Server::start();
+    let file = NamedTempFile::new().unwrap();
+    let start = || {
+        Program::start(env!("CARGO_BIN_EXE_web_service"), &server, &[file.path().to_str().unwrap()])
+    };
+    let config = r#"{ "listen": "127.0.0.1:0", "pool_size": 2, "order_lock": {} }"#;
+    std::fs::write(&file, format!("\u{feff}{config}\r\n")).unwrap();
+    start().line("listening on ").await;
+    file.as_file().set_len(2 << 20).unwrap();
+    let (success, printed) = start().exit().await;
+    assert!(!success && printed.contains("more than 1 MiB"), "{printed}");
+}
+
+#[tokio::test]
 async fn web_service_finishes_a_payment_whose_client_has_left() {
     let server = Server::start();
     let (service, _file) = web_service(&server, "{}");
