@@ -90,3 +90,41 @@ pub(crate) enum Verb {
         command: Option<String>,
     },
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::{Arg, Command, CommandFactory};
+
+    use super::*;
+
+    /// Includes the defaults that only a help text names, unless they are descriptions.
+    fn defaults(argument: &Arg) -> Vec<String> {
+        let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
+        let named = help.split("[default: ").skip(1).filter_map(|it| it.split([']', ',']).next());
+        let declared = argument.get_default_values().iter().filter_map(|it| it.to_str());
+        named.filter(|it| !it.contains(' ')).chain(declared).map(String::from).collect()
+    }
+
+    #[test]
+    fn every_default_is_accepted_as_a_value() {
+        let mut commands = vec![Arguments::command()];
+        let mut checked = 0;
+        while let Some(command) = commands.pop() {
+            for argument in command.get_arguments() {
+                let alone = Arg::new("value").value_parser(argument.get_value_parser().clone());
+                for value in defaults(argument) {
+                    let parsed = Command::new("x").arg(&alone).try_get_matches_from(["x", &value]);
+                    assert!(
+                        parsed.is_ok(),
+                        "{} {}: {value}",
+                        command.get_name(),
+                        argument.get_id()
+                    );
+                    checked += 1;
+                }
+            }
+            commands.extend(command.get_subcommands().cloned());
+        }
+        assert!(checked > 30, "only {checked} defaults");
+    }
+}

@@ -41,7 +41,7 @@ pub(crate) struct Connection {
     )]
     urls: Vec<String>,
     /// The addresses are nodes of a Redis Cluster
-    #[arg(long, env = CLUSTER, value_parser = variables::switch, global = true)]
+    #[arg(long, env = CLUSTER, hide_env_values = true, value_parser = variables::switch, global = true)]
     cluster: bool,
     /// The addresses are sentinels, which watch the master of this name. If it needs a user, a password, a database or
     /// TLS: redis://user:password@NAME/db
@@ -57,6 +57,7 @@ pub(crate) struct Connection {
     #[arg(
         long,
         env = "LEASEHOLD_PREFIX",
+        hide_env_values = true,
         default_value = "",
         hide_default_value = true,
         global = true
@@ -68,13 +69,20 @@ pub(crate) struct Connection {
         long = "map-address",
         value_name = "FROM=TO",
         env = "LEASEHOLD_MAP_ADDRESS",
+        hide_env_values = true,
         value_delimiter = ',',
         global = true
     )]
     mappings: Vec<Rule>,
     /// Allow no second holder after a failover, a restart or an eviction: the number of servers (the master and all
     /// replicas) and the longest lease, such as 3,15s. Every process needs the same numbers
-    #[arg(long, value_name = "SERVERS,TIME", env = "LEASEHOLD_QUARANTINE", global = true)]
+    #[arg(
+        long,
+        value_name = "SERVERS,TIME",
+        env = "LEASEHOLD_QUARANTINE",
+        hide_env_values = true,
+        global = true
+    )]
     quarantine: Option<Quarantine>,
     /// How long one attempt to connect may take
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = times::parse, global = true)]
@@ -85,6 +93,7 @@ pub(crate) struct Connection {
         long,
         value_name = "TIME",
         env = "LEASEHOLD_WAIT_FOR_REDIS",
+        hide_env_values = true,
         default_value = "0s",
         value_parser = parse_or_zero,
         global = true

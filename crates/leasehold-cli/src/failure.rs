@@ -1,8 +1,10 @@
 //! [`Failure`], the error type of all subcommands: maps the library's errors to an exit code and a message.
 
 use std::error::Error;
+use std::ffi::OsStr;
 use std::fmt;
 use std::io::{self, IsTerminal};
+use std::path::Path;
 use std::sync::Arc;
 
 use leasehold::latch::LatchError;
@@ -12,6 +14,7 @@ use rustls::CertificateError::{BadSignature, NotValidForNameContext, UnknownIssu
 use rustls::Error::{AlertReceived, InvalidCertificate};
 
 use crate::messages::say;
+use crate::spelling::printable;
 
 /// The arguments are wrong. Nothing was sent.
 pub(crate) const USAGE: u8 = 64;
@@ -34,6 +37,10 @@ const NOT_FOUND: u8 = 127;
 
 /// The error that `lib/pause.lua` raises in every script that stores a limit.
 const LIMIT_DURING_PAUSE: &str = "the limit of a paused semaphore must be below 500000000";
+
+/// The system reports this as "No such file".
+const MISSING_INTERPRETER: &str = "the file exists, but its interpreter does not; check its #! line, which must not \
+    end with a carriage return (CRLF)";
 
 /// The reason why this program ends without the exit status of a command.
 #[derive(Debug)]
@@ -78,9 +85,13 @@ impl Failure {
     }
 
     /// The command was not started.
-    pub(crate) fn of_start(command: &str, error: &io::Error) -> Self {
+    pub(crate) fn of_start(command: &OsStr, error: &io::Error) -> Self {
         let code = if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
-        Self::new(code, format!("cannot run {command}: {error}"))
+        let cause = match code == NOT_FOUND && is_program(command) {
+            true => MISSING_INTERPRETER.into(),
+            false => error.to_string(),
+        };
+        Self::new(code, format!("cannot run {}: {cause}", printable(&command.to_string_lossy())))
     }
 
     /// A signal ended this program before it had started a command.
@@ -112,6 +123,15 @@ impl Failure {
         }
         self.code
     }
+}
+
+/// Whether `command` names a file, by its path or in `PATH`.
+fn is_program(command: &OsStr) -> bool {
+    if command.as_encoded_bytes().contains(&b'/') {
+        return Path::new(command).is_file();
+    }
+    let folders = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&folders).any(|folder| folder.join(command).is_file())
 }
 
 /// Whether a Redis error persists until an operator changes a Redis user, a key, an address or a flag.
@@ -236,10 +256,8 @@ impl From<LatchError> for Failure {
             LatchError::Backend { .. } | LatchError::Unknown { .. } => UNAVAILABLE,
             LatchError::Config(error) => return error.clone().into(),
             LatchError::Expired { name } => {
-                return Self::new(
-                    BUSY,
-                    format!("the latch \"{name}\" expired before it opened (--expires)"),
-                );
+                let causes = "expired before it opened (--expires), or redis lost its keys";
+                return Self::new(BUSY, format!("the latch \"{name}\" {causes}"));
             }
             _ => BUSY,
         };

@@ -96,7 +96,7 @@ pub(crate) struct Common {
 #[derive(Args)]
 struct Wait {
     /// How long to wait for the lock. In every TIME, a number without a unit is seconds [default: forever]
-    #[arg(short, long, visible_alias = "timeout", value_name = "TIME", value_parser = times::parse)]
+    #[arg(short, long, visible_alias = "timeout", value_name = "TIME", value_parser = times::parse_limit)]
     wait: Option<Duration>,
     /// Do not wait
     #[arg(short, long, aliases = ["nb", "nonblocking"], conflicts_with = "wait")]
@@ -163,7 +163,8 @@ async fn once(
         LockedCommand::new(connection, common, wait.at_least, SignalPolicy::ExitOnFatal)?;
     let session = locked.supervisor.wait_for(connection.open_for_locks()).await?;
     let acquirer = locked.acquirer(&session, wanted)?;
-    let limit = if wait.nonblock { Some(Duration::ZERO) } else { wait.wait };
+    let limit =
+        if wait.nonblock { Some(Duration::ZERO) } else { wait.wait.filter(|it| *it != FOREVER) };
     let ended = locked.run(acquirer.within(limit), &acquirer).await;
     let ended = ended.map_err(|failure| failure.with_busy_code(wait.conflict_exit_code));
     finish(&session, ended, wait.lost_exit_code).await

@@ -22,7 +22,7 @@ use leasehold_lua::queue::partitions::read_name;
 use self::target::Target;
 use crate::connect::Connection;
 use crate::failure::Failure;
-use crate::messages::say;
+use crate::messages::{CHECK_THE_NAME, say};
 use crate::release::NOTHING_DONE;
 use crate::report::Output;
 use crate::times;
@@ -107,7 +107,7 @@ async fn pause(queue: &JobQueue, target: &Target, duration: Duration) -> Result<
     let status = queue.status().await?;
     if status.jobs == 0 && !status.is_damaged && read_name(&target.queue).is_none() {
         say(format!(
-            "{:?} is paused, but has no jobs; check its name, and if it is partitioned, pause each name that \
+            "{:?} is paused, but has no jobs; {CHECK_THE_NAME}, and if it is partitioned, pause each name that \
              `job-queue partitions` prints",
             target.queue
         ));

@@ -18,7 +18,7 @@ use crate::failure::Failure;
 use crate::messages::say;
 use crate::pattern::name_in;
 use crate::release::NOTHING_DONE;
-use crate::report::{Output, table};
+use crate::report::{Output, full_name, table};
 use crate::times::short;
 
 /// A tick is overdue after this delay. Any live process of the job would have recorded the following tick much sooner.
@@ -127,7 +127,7 @@ async fn status(session: &Session, name: &Name) -> Result<Option<Status>, Failur
 
 impl Status {
     fn row(&self) -> [String; 5] {
-        let name = self.group.iter().chain([&self.name]).cloned().collect::<Vec<_>>().join("/");
+        let name = full_name(self.group.as_deref(), &self.name);
         let overdue = if self.overdue { " (overdue)" } else { "" };
         let next = self.next_ms.map_or("never".into(), |ms| utc(ms) + overdue);
         let Some(last) = &self.last else {

@@ -10,11 +10,11 @@ use leasehold::{Latch as Handle, LatchError, LatchOptions, Name};
 
 use crate::connect::Connection;
 use crate::failure::Failure;
-use crate::messages::say;
+use crate::messages::{CHECK_THE_NAME, say};
 use crate::pattern::name;
 use crate::program;
 use crate::supervisor::{DEFAULT_GRACE, End, Setup, SignalPolicy, Supervisor};
-use crate::times;
+use crate::times::{self, FOREVER};
 
 #[derive(Subcommand)]
 pub(crate) enum Latch {
@@ -51,7 +51,7 @@ pub(crate) enum Latch {
         /// Name of the latch
         name: OsString,
         /// How long to wait [default: forever]
-        #[arg(short, long, alias = "timeout", value_name = "TIME", value_parser = times::parse)]
+        #[arg(short, long, alias = "timeout", value_name = "TIME", value_parser = times::parse_limit)]
         wait: Option<Duration>,
         /// The command and its arguments
         #[arg(trailing_var_arg = true)]
@@ -90,7 +90,7 @@ pub(crate) async fn run(connection: &Connection, latch: Latch) -> Result<u8, Fai
             let session = supervisor.wait_for(connection.open()).await?;
             let latch = Handle::with_options(&session, name, options)?;
             let opening = async {
-                match wait {
+                match wait.filter(|it| *it != FOREVER) {
                     Some(wait) => latch.wait_within(wait).await,
                     None => latch.wait().await,
                 }
@@ -101,7 +101,9 @@ pub(crate) async fn run(connection: &Connection, latch: Latch) -> Result<u8, Fai
         Latch::Reset { name: given } => {
             let name = name(&given)?;
             let session = connection.open().await?;
-            Handle::new(&session, name)?.reset().await?;
+            if !Handle::new(&session, &name)?.reset().await? {
+                say(format!("the latch \"{name}\" was not armed; {CHECK_THE_NAME}"));
+            }
             Ok(0)
         }
     }

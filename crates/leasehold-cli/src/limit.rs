@@ -8,7 +8,7 @@ use crate::connect::Connection;
 use crate::failure::Failure;
 use crate::inventory::named;
 use crate::kind::Kind;
-use crate::messages::say;
+use crate::messages::{CHECK_THE_NAME, say};
 use crate::pattern::FullName;
 use crate::release::NOTHING_DONE;
 use crate::report::{Locks, Output, table};
@@ -48,6 +48,10 @@ pub(crate) async fn run(connection: &Connection, it: Limit) -> Result<u8, Failur
     let limit = locks.first().and_then(|semaphore| semaphore.limit);
     if limit.is_none() {
         say(format!("\"{name}\" has no limit at the moment; its next use sets one"));
+    } else if before.is_none() && it.limit.is_some() {
+        say(format!(
+            "\"{name}\" has this limit, but no semaphore of that name was in use; {CHECK_THE_NAME}"
+        ));
     } else if it.reset && it.limit.is_none() && limit == before {
         say(
             "the limit is the same as before; if the services want another one, name it with --reset",

@@ -40,11 +40,16 @@ mod variables;
 
 use std::process::ExitCode;
 
-use clap::error::ContextKind;
+use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser};
 
 use crate::arguments::{Arguments, Verb};
 use crate::failure::{Failure, USAGE};
+use crate::spelling::printable;
+
+/// The parts of clap's errors that repeat an argument.
+const USER_INPUT: [ContextKind; 3] =
+    [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand];
 
 /// Runs on a single-threaded runtime. The watchdog renews leases on the session's own thread.
 #[tokio::main(flavor = "current_thread")]
@@ -55,7 +60,8 @@ async fn main() -> ExitCode {
     let code = match Arguments::try_parse() {
         Ok(arguments) => run(arguments).await.unwrap_or_else(|failure| failure.report()),
         Err(error) if may_quote_a_password(&error) => Failure::misplaced_address().report(),
-        Err(error) => {
+        Err(mut error) => {
+            escape_arguments(&mut error);
             drop(error.print()); // There is nowhere to report a failed write.
             if error.use_stderr() { USAGE } else { 0 }
         }
@@ -67,15 +73,22 @@ async fn main() -> ExitCode {
 
 /// Whether clap's error quotes an argument that looks like part of an address or a key, and must not be printed (I19).
 fn may_quote_a_password(error: &clap::Error) -> bool {
-    error.context().any(|(kind, value)| {
-        let is_input = matches!(
-            kind,
-            ContextKind::InvalidArg | ContextKind::InvalidValue | ContextKind::InvalidSubcommand
-        );
+    USER_INPUT.iter().filter_map(|kind| error.get(*kind)).any(|value| {
         let value = value.to_string().to_lowercase();
-        is_input
-            && ["://", "@", "pass=", "password=", "-----begin"].iter().any(|it| value.contains(it))
+        ["://", "@", "pass=", "password=", "-----begin"].iter().any(|it| value.contains(it))
     })
+}
+
+fn escape_arguments(error: &mut clap::Error) {
+    for kind in USER_INPUT {
+        if let Some(ContextValue::String(text)) = error.get(kind)
+            && let shown = printable(text)
+            && shown != *text
+        {
+            error.insert(kind, ContextValue::String(shown));
+            error.remove(ContextKind::Suggested); // It repeats the argument.
+        }
+    }
 }
 
 /// Returns the exit code.

@@ -9,6 +9,11 @@ use std::sync::OnceLock;
 use std::sync::mpsc::{SyncSender, channel, sync_channel};
 use std::time::Duration;
 
+use crate::spelling::printable;
+
+/// Ends a warning that a command has found nothing under the name that it was given.
+pub(crate) const CHECK_THE_NAME: &str = "check its name and --prefix";
+
 /// Further messages are dropped while this many are waiting to be written.
 const MAX_QUEUED_MESSAGES: usize = 256;
 
@@ -20,8 +25,11 @@ type Task = Box<dyn FnOnce() + Send>;
 static WRITER: OnceLock<SyncSender<Task>> = OnceLock::new();
 
 /// Queues one line for standard error, without blocking.
+///
+/// It escapes all control characters but line feeds, which a [quoted](crate::spelling::quoted) name may need.
 pub(crate) fn say(text: impl Display) {
-    let line = format!("leasehold: {text}\n");
+    let parts = Vec::from_iter(text.to_string().split('\n').map(printable));
+    let line = format!("leasehold: {}\n", parts.join("\n"));
     let writer = WRITER.get_or_init(|| {
         let (writer, tasks) = sync_channel::<Task>(MAX_QUEUED_MESSAGES);
         let work = move || {

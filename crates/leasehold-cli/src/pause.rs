@@ -10,7 +10,7 @@ use crate::connect::Connection;
 use crate::failure::{CONFIG, Failure};
 use crate::inventory::named;
 use crate::kind::Kind;
-use crate::messages::say;
+use crate::messages::{CHECK_THE_NAME, say};
 use crate::pattern::FullName;
 use crate::release::NOTHING_DONE;
 use crate::report::{Lock, Locks, Output, SUMMARY, table};
@@ -46,7 +46,9 @@ pub(crate) async fn pause(connection: &Connection, it: Pause) -> Result<u8, Fail
     semaphore.pause(it.duration).await.map_err(failure)?;
     let locks = read(&session, &name).await?;
     if locks.iter().all(|semaphore| semaphore.limit.is_none()) {
-        say(format!("\"{name}\" is paused, but no semaphore of that name was in use"));
+        say(format!(
+            "\"{name}\" is paused, but no semaphore of that name was in use; {CHECK_THE_NAME}"
+        ));
     }
     print(&it.output, locks)
 }

@@ -12,7 +12,7 @@ use crate::kind::Kind;
 use crate::messages::say;
 use crate::pattern::FullName;
 use crate::report::{Holder, Lock, Locks, Output, Waiter, table};
-use crate::show::{Named, suggest_group};
+use crate::show::{Named, suggest_name};
 
 /// The exit code if there was nothing to show, end or change.
 pub(crate) const NOTHING_DONE: u8 = 1;
@@ -69,7 +69,7 @@ pub(crate) async fn force(connection: &Connection, force: ForceRelease) -> Resul
     }
     if locks.is_empty() {
         say("nobody holds it like that (any more)");
-        suggest_group(&session, &name).await;
+        suggest_name(&session, &name).await;
     }
     let code = if locks.is_empty() { NOTHING_DONE } else { 0 };
     force.output.print(Locks { locks }, |ended| {

@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::kind::Kind;
+use crate::spelling::{printable, with_outer_spaces};
 use crate::times::{millis, short};
 
 #[derive(Args)]
@@ -121,7 +122,7 @@ pub(crate) fn table<const COLUMNS: usize>(
 ) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(header);
-    table.add_rows(rows.into_iter().map(|row| row.map(|cell| plain(&cell))));
+    table.add_rows(rows.into_iter().map(|row| row.map(|cell| printable(&cell))));
     if table.is_empty() {
         return String::new();
     }
@@ -162,10 +163,8 @@ impl Lock {
             || self.resumes_in_ms.is_some()
     }
 
-    /// The name, as `group/name` if it is in a group, without control characters.
     pub(crate) fn title(&self) -> String {
-        let group = self.group.iter().map(|group| format!("{group}/"));
-        plain(&group.chain([self.name.clone()]).collect::<String>())
+        full_name(self.group.as_deref(), &self.name)
     }
 
     /// The lock as a row of a table. [`SUMMARY`] has the titles of the columns.
@@ -313,17 +312,19 @@ fn share(kind: Kind, exclusive: bool, permits: u32) -> String {
 
 fn title(label: &str, host: &str, pid: u32) -> String {
     let label = if label.is_empty() { String::new() } else { format!("{label} on ") };
-    plain(&format!("{label}{host}, pid {pid}"))
+    printable(&format!("{label}{host}, pid {pid}"))
 }
 
-/// Replaces control characters. The text comes from other processes, and must not send commands to the terminal.
-fn plain(text: &str) -> String {
-    text.chars().map(|it| if is_control(it) { '\u{fffd}' } else { it }).collect()
+/// A name as tables show it: `group/name` if it is in a group.
+pub(crate) fn full_name(group: Option<&str>, name: &str) -> String {
+    let parts = Vec::from_iter(group.into_iter().chain([name]).map(with_outer_spaces));
+    printable(&parts.join("/"))
 }
 
-/// Like `char::is_control`, but includes Unicode line separators and bidirectional overrides.
+/// Like `char::is_control`, but includes Unicode line separators, and what changes the direction of text.
 fn is_control(it: char) -> bool {
-    it.is_control() || matches!(it, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    it.is_control()
+        || matches!(it, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Serializes to JSON with all control characters escaped. JSON itself requires that only below U+0020.
@@ -345,9 +346,9 @@ mod tests {
 
     #[test]
     fn control_characters_never_reach_the_terminal() {
-        assert_eq!(title("a\x1b[2J", "b\n", 7), "a\u{fffd}[2J on b\u{fffd}, pid 7");
-        assert_eq!(Lock::new(Kind::Mutex, &Name::in_group("g", "a\rb")).title(), "g/a\u{fffd}b");
-        assert_eq!(table(["A"], [["a\x1b\u{202e}".to_owned()]]), "A\na\u{fffd}\u{fffd}");
-        assert_eq!(json(&"ü\x1b\u{9b}\u{202e}").unwrap(), r#""ü\u001b\u009b\u202e""#);
+        assert_eq!(title("a\x1b[2J", "b\n", 7), r"a\u{1b}[2J on b\n, pid 7");
+        assert_eq!(Lock::new(Kind::Mutex, &Name::in_group("g", "a\rb")).title(), r"g/a\rb");
+        assert_eq!(table(["A"], [["a\x1b\u{202e}".to_owned()]]), "A\na\\u{1b}\\u{202e}");
+        assert_eq!(json(&"ü\x1b\u{9b}\u{200f}\u{202e}").unwrap(), r#""ü\u001b\u009b\u200f\u202e""#);
     }
 }

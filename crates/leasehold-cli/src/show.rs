@@ -60,7 +60,7 @@ async fn find(connection: &Connection, it: &Show) -> Result<Locks, Failure> {
     let session = connection.open().await?;
     let mut locks = named(&session, it.lock.kind, &name).await?;
     if locks.is_empty() {
-        suggest_group(&session, &name).await;
+        suggest_name(&session, &name).await;
     }
     if it.all {
         for lock in &mut locks {
@@ -70,37 +70,44 @@ async fn find(connection: &Connection, it: &Show) -> Result<Locks, Failure> {
     Ok(Locks { locks })
 }
 
-/// Says what to type if a name that is not in use was pasted: `ls` prints `group/name`, and `job-queue` escapes keys.
-pub(crate) async fn suggest_group(session: &Session, given: &Name) {
+/// Says what to type if a name that is not in use was pasted: tables escape it, and print its group before a slash.
+pub(crate) async fn suggest_name(session: &Session, given: &Name) {
     let name = String::from_utf8_lossy(given.as_bytes());
     let group = given.group().map(String::from_utf8_lossy);
     if name.contains(char::REPLACEMENT_CHARACTER) {
-        return say(
-            "tables hide unprintable characters; `ls -o json` shows the name and its --group",
-        );
+        return say("tables hide the bytes of a name that are not UTF-8, so it cannot be pasted");
     }
-    let splits: Vec<_> = match &group {
-        Some(group) => vec![(&**group, &*name)],
-        None => name
-            .match_indices('/')
-            .map(|(at, _)| (&name[..at], &name[at + 1..]))
-            .take(MAX_SLASHES)
-            .collect(),
-    };
-    for (group, name) in splits {
-        for name in [name.to_owned()].into_iter().chain(unescaped(name)) {
-            let other = Name::in_group(group, &name);
-            if other != *given
-                && named(session, None, &other).await.is_ok_and(|locks| !locks.is_empty())
-            {
-                say(format!(
-                    "a lock in a group has a name like that; type --group={} -- {}",
-                    quoted(group),
-                    quoted(&name)
-                ));
+    let mut readings = vec![(group.as_deref(), &*name)];
+    if group.is_none() {
+        let slashes = name.match_indices('/').take(MAX_SLASHES);
+        readings.extend(slashes.map(|(at, _)| (Some(&name[..at]), &name[at + 1..])));
+    }
+    for (group, name) in readings {
+        let groups = group.map_or(vec![None], |group| spellings(group).map(Some).collect());
+        for group in &groups {
+            for name in spellings(name) {
+                suggest_if_in_use(session, given, group.as_deref(), &name).await;
             }
         }
     }
+}
+
+fn spellings(text: &str) -> impl Iterator<Item = String> {
+    [text.to_owned()].into_iter().chain(unescaped(text))
+}
+
+async fn suggest_if_in_use(session: &Session, given: &Name, group: Option<&str>, name: &str) {
+    let other = group.map_or_else(|| Name::new(name), |group| Name::in_group(group, name));
+    if other == *given || !named(session, None, &other).await.is_ok_and(|locks| !locks.is_empty()) {
+        return;
+    }
+    let name = quoted(name);
+    say(match group.map(quoted) {
+        Some(group) => {
+            format!("a lock in a group has a name like that; type --group={group} -- {name}")
+        }
+        None => format!("a lock has a name like that; type -- {name}"),
+    });
 }
 
 fn details(lock: &Lock) -> String {

@@ -1,4 +1,35 @@
-//! How tables spell the names and payloads of job queues, and what an operator has to type for such a name.
+//! How tables and messages spell other people's text, and what an operator has to type for such a name.
+
+/// Escapes the characters that a terminal would obey or hide. Everything else stays, even backslashes.
+pub(crate) fn printable(text: &str) -> String {
+    let mut shown = String::new();
+    for next in text.chars() {
+        if is_unprintable(next) {
+            shown.extend(next.escape_debug());
+        } else {
+            shown.push(next);
+        }
+    }
+    shown
+}
+
+fn is_unprintable(it: char) -> bool {
+    // Behind a letter, `escape_debug` leaves combining marks alone.
+    it.is_control() || (!it.is_ascii() && format!("a{it}").escape_debug().count() > 2)
+}
+
+/// Escapes the spaces around a name, which would disappear between the columns of a table.
+pub(crate) fn with_outer_spaces(name: &str) -> String {
+    let rest = name.trim_start_matches(' ');
+    let core = rest.trim_end_matches(' ');
+    let spaces = |count| r"\u{20}".repeat(count);
+    spaces(name.len() - rest.len()) + core + &spaces(rest.len() - core.len())
+}
+
+/// The name of a job queue, or a job's key or id, as tables show it.
+pub(crate) fn escaped_name(name: &str) -> String {
+    with_outer_spaces(&escaped(name))
+}
 
 /// Escapes backslashes, unprintable characters and bytes that are not UTF-8, as a Rust literal would. Quotes stay.
 pub(crate) fn escaped(bytes: impl AsRef<[u8]>) -> String {
@@ -35,7 +66,7 @@ pub(crate) fn unescaped(text: &str) -> Option<String> {
             other => other,
         });
     }
-    (name != text && escaped(&name) == text).then_some(name)
+    (name != text && escaped_name(&name) == text).then_some(name)
 }
 
 /// The name as one word for any POSIX shell. dash lacks `$'…'`, so `printf` spells what a terminal must not get.
@@ -61,12 +92,23 @@ mod tests {
 
     #[test]
     fn printed_name_is_read_back() {
-        for name in [r"CORP\ann", "a\n\t\r\0", "Zürich\x1b[2J", "'\u{301}\u{202e}", r"\u{41}"] {
-            assert_eq!(unescaped(&escaped(name)).as_deref(), Some(name));
+        for name in
+            [r"CORP\ann", "a\n\t\r\0", "Zürich\x1b[2J", "'\u{301}\u{202e}", r"\u{41}", " a b ", " "]
+        {
+            assert_eq!(unescaped(&escaped_name(name)).as_deref(), Some(name));
         }
         for text in ["plain", r"CORP\ann", r"a\", r"\u{41}", r"\u{d800}", r"\u"] {
             assert_eq!(unescaped(text), None, "{text}");
         }
+    }
+
+    #[test]
+    fn only_what_cannot_be_seen_is_escaped() {
+        let ordinary = "o'brien \"CORP\\jobs\" Zu\u{308}rich नमस्ते 日本🔒";
+        assert_eq!(printable(ordinary), ordinary);
+        let hidden = "\r\x1b\u{9b}\u{a0}\u{61c}\u{200b}\u{200e}\u{200f}\u{202e}\u{feff}";
+        assert_eq!(printable(hidden), hidden.escape_default().to_string());
+        assert_eq!(with_outer_spaces(" a b  "), r"\u{20}a b\u{20}\u{20}");
     }
 
     #[test]

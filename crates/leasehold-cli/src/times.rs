@@ -5,6 +5,7 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::messages::say;
+use crate::spelling::printable;
 
 /// No limit.
 pub(crate) const FOREVER: Duration = Duration::MAX;
@@ -17,6 +18,7 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     }
     let duration = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     if text.contains('M') {
+        let text = printable(text);
         say(format!("the M in {text} means months; for minutes, write {}", text.replace('M', "m")));
     }
     Ok(duration)

@@ -17,17 +17,17 @@ const MIN_KEY_LENGTH: usize = 43;
 
 #[derive(Args)]
 pub(super) struct Tls {
-    /// Certificates to trust in place of those of the system, as a PEM file
+    /// Certificates to trust in place of those of the system, as a PEM file of up to 16 MiB
     #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_CA", hide_env_values = true, value_parser = any_path(), global = true)]
     tls_ca: Option<PathBuf>,
-    /// Certificate to show to the server, as a PEM file
+    /// Certificate to show to the server, as a PEM file of up to 16 MiB
     #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_CERT", hide_env_values = true, value_parser = any_path(), global = true)]
     tls_cert: Option<PathBuf>,
-    /// Key of that certificate, as a PEM file
+    /// Key of that certificate, as a PEM file of up to 16 MiB
     #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_KEY", hide_env_values = true, value_parser = any_path(), global = true)]
     tls_key: Option<PathBuf>,
     /// Accept any certificate, such as a self-signed one. Whoever can intercept the connection can then read the password
-    #[arg(long, env = INSECURE, value_parser = variables::switch, global = true)]
+    #[arg(long, env = INSECURE, hide_env_values = true, value_parser = variables::switch, global = true)]
     tls_insecure: bool,
 }
 
@@ -112,7 +112,7 @@ fn given(file: Option<&Path>) -> Option<&Path> {
 }
 
 fn read(option: &str, file: &Path) -> Result<Vec<u8>, Failure> {
-    std::fs::read(file).map_err(|error| {
+    read_small_file(file).map_err(|error| {
         // I19: the user may have passed a private key instead of its path, so don't print it.
         let is_path = file.as_os_str().len() < MIN_KEY_LENGTH
             || file.extension().is_some_and(|it| it.len() <= 4)
@@ -126,6 +126,19 @@ fn read(option: &str, file: &Path) -> Result<Vec<u8>, Failure> {
         };
         Failure::new(CONFIG, text)
     })
+}
+
+/// Stops early at a wrong file, which may be endless.
+fn read_small_file(path: &Path) -> std::io::Result<Vec<u8>> {
+    use std::io::{Error, Read};
+
+    const MAX_BYTES: u64 = 16 << 20;
+    let mut contents = Vec::new();
+    std::fs::File::open(path)?.take(MAX_BYTES + 1).read_to_end(&mut contents)?;
+    if contents.len() as u64 > MAX_BYTES {
+        return Err(Error::other("it has more than 16 MiB, which is too much for certificates"));
+    }
+    Ok(contents)
 }
 
 fn with_path(option: &str, file: &Path) -> String {

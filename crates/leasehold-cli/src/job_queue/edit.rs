@@ -6,11 +6,11 @@ use leasehold::queue::{JobState, StoredJob};
 use leasehold::{BackendError, JobQueue, Session};
 
 use super::list::first_job;
-use super::pages::{List, Pages};
+use super::pages::{List, Pages, failed_first_job};
 use super::target::{Target, suggest_spelling};
 use crate::failure::Failure;
 use crate::messages::say;
-use crate::spelling::{escaped, quoted};
+use crate::spelling::{escaped_name, quoted, unescaped};
 
 const NO_FAILED_JOB: &str = "no failed job matches, or it is running again";
 
@@ -104,7 +104,6 @@ impl Delete {
                 .print_changed(queue, "deleted", deleted, "no dead letter matches")
                 .await;
         };
-        // If a dead letter was pushed again, the newer job is the one that holds up the key.
         let is_deleted = match find_failed(queue, key, self.id.as_deref()).await?.last() {
             Some(job) => queue.delete(job).await?,
             None => false,
@@ -155,7 +154,7 @@ async fn release_suspect(
     id: Option<&str>,
 ) -> Result<bool, BackendError> {
     match first_job(queue, key).await? {
-        Some(job) if id.is_none_or(|id| job.id == id || escaped(&job.id) == id) => {
+        Some(job) if id.is_none_or(|id| job.id == id || escaped_name(&job.id) == id) => {
             queue.release_suspect(&job).await
         }
         Some(_) | None => Ok(false),
@@ -196,11 +195,24 @@ async fn find_failed(
     key: &str,
     id: Option<&str>,
 ) -> Result<Vec<StoredJob>, BackendError> {
-    let matches = |its_key: &str, its_id: &str| its_key == key && id.is_none_or(|id| its_id == id);
-    let failed = || Pages::of(queue, List::Failed);
-    let exact = failed().find(|job| matches(&job.key, &job.id)).await?;
-    if !exact.is_empty() {
+    let exact = find_exactly(queue, key, id).await?;
+    let (other_key, other_id) = (unescaped(key), id.and_then(unescaped));
+    if !exact.is_empty() || (other_key.is_none() && other_id.is_none()) {
         return Ok(exact);
     }
-    failed().find(|job| matches(&escaped(&job.key), &escaped(&job.id))).await
+    find_exactly(queue, other_key.as_deref().unwrap_or(key), other_id.as_deref().or(id)).await
+}
+
+/// If a dead letter was pushed again, its id means the newer job, which holds up the key.
+async fn find_exactly(
+    queue: &JobQueue,
+    key: &str,
+    id: Option<&str>,
+) -> Result<Vec<StoredJob>, BackendError> {
+    if let Some(id) = id
+        && let Some(first) = failed_first_job(queue, key).await?.filter(|job| job.id == id)
+    {
+        return Ok(vec![first]);
+    }
+    Pages::of(queue, List::FailedOf(key)).find(|job| id.is_none_or(|id| job.id == id)).await
 }

@@ -9,7 +9,7 @@ use leasehold::{BackendError, JobQueue, Session};
 
 use super::pages::{List, Pages};
 use super::printer::Printer;
-use super::rows::{JobRow, state_name};
+use super::rows::{Listed, state_name};
 use super::target::Target;
 use crate::failure::Failure;
 use crate::messages::say;
@@ -101,16 +101,14 @@ impl KeyJobs {
 impl Failed {
     pub(super) async fn run(self, session: &Session) -> Result<u8, Failure> {
         let mut found = Found::begin(&self.listing, session).await?;
-        let matches = |job: &StoredJob, key: Option<&str>| {
-            key.is_none_or(|key| job.key == key)
-                && (self.state.is_empty()
-                    || self.state.iter().any(|it| it == state_name(job.state)))
+        let matches = |job: &StoredJob| {
+            self.state.is_empty() || self.state.iter().any(|it| it == state_name(job.state))
         };
-        found.add_list(List::Failed, |job| matches(job, self.key.as_deref())).await?;
+        found.add_list(self.key.as_deref().map_or(List::Failed, List::FailedOf), matches).await?;
         if found.count == 0
             && let Some(key) = self.key.as_deref().and_then(unescaped)
         {
-            found.add_list(List::Failed, |job| matches(job, Some(&key))).await?;
+            found.add_list(List::FailedOf(&key), matches).await?;
         }
         found.finish().await
     }
@@ -159,7 +157,7 @@ impl<'a> Found<'a> {
     async fn add(&mut self, jobs: Vec<StoredJob>) -> Result<(), Failure> {
         let room = self.limit.saturating_sub(self.count);
         self.count += jobs.len();
-        let rows = stream::iter(jobs).take(room).map(|job| row_of(&self.queue, job));
+        let rows = stream::iter(jobs).take(room).map(|job| listed(&self.queue, job));
         // Printing can block, which would let calls in flight time out.
         let rows: Vec<_> = rows.buffered(MAX_CALLS_IN_FLIGHT).collect().await;
         rows.into_iter().try_for_each(|row| self.printer.add(row))
@@ -188,9 +186,9 @@ async fn limit_of_all(queue: &JobQueue) -> Result<usize, BackendError> {
     Ok(usize::try_from(ample).ok().filter(|_| !status.is_damaged).unwrap_or(usize::MAX))
 }
 
-async fn row_of(queue: &JobQueue, job: StoredJob) -> JobRow {
+async fn listed(queue: &JobQueue, job: StoredJob) -> Listed {
     let is_abandoned = job.state == JobState::Running && is_abandoned(queue, &job).await;
-    JobRow::of(job, is_abandoned)
+    Listed { job, is_abandoned }
 }
 
 /// Whether nobody holds the lock of a running job. A user who may not read the lock still gets the listing.
@@ -237,7 +235,7 @@ async fn largest_keys(
     {
         left = left.saturating_sub(page.len() as u64);
         jobs.extend(page);
-        if jobs.len() / 2 > count {
+        if jobs.len() > count.saturating_add(count / 8) {
             keep_largest(&mut jobs);
         }
     }

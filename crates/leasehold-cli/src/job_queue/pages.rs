@@ -1,6 +1,6 @@
 //! Reads a list of jobs page by page.
 
-use leasehold::queue::{Cursor, StoredJob};
+use leasehold::queue::{Cursor, Page, StoredJob};
 use leasehold::{BackendError, JobQueue};
 
 /// More of a payload than a table shows.
@@ -10,6 +10,7 @@ const PREVIEW_BYTES: usize = 256;
 pub(super) enum List<'a> {
     First,
     Failed,
+    FailedOf(&'a str),
     Key(&'a str),
 }
 
@@ -36,19 +37,31 @@ impl<'a> Pages<'a> {
             return Ok(None);
         }
         let after = self.after.take();
-        let mut page = match self.list {
-            List::First => self.queue.first_jobs(after).await?,
-            List::Failed => self.queue.failed_jobs(after).await?,
-            List::Key(key) => self.queue.jobs(key, after).await?,
+        let parts = |page: Page| (page.jobs, page.next);
+        let (mut jobs, next) = match self.list {
+            List::First => parts(self.queue.first_jobs(after).await?),
+            List::Failed => parts(self.queue.failed_jobs(after).await?),
+            List::Key(key) => parts(self.queue.jobs(key, after).await?),
+            // Of a key's jobs, only the first can have failed. But its dead letters have no index.
+            List::FailedOf(key)
+                if after.is_none() && !may_have_dead_letters(self.queue).await? =>
+            {
+                (Vec::from_iter(failed_first_job(self.queue, key).await?), None)
+            }
+            List::FailedOf(key) => {
+                let (mut jobs, next) = parts(self.queue.failed_jobs(after).await?);
+                jobs.retain(|job| job.key == key);
+                (jobs, next)
+            }
         };
-        self.has_ended = page.next.is_none();
-        self.after = page.next;
+        self.has_ended = next.is_none();
+        self.after = next;
         if !self.has_whole_payloads {
-            for job in &mut page.jobs {
+            for job in &mut jobs {
                 job.payload = job.payload.iter().copied().take(PREVIEW_BYTES).collect();
             }
         }
-        Ok(Some(page.jobs))
+        Ok(Some(jobs))
     }
 
     /// All jobs that match.
@@ -62,4 +75,17 @@ impl<'a> Pages<'a> {
         }
         Ok(jobs)
     }
+}
+
+pub(super) async fn failed_first_job(
+    queue: &JobQueue,
+    key: &str,
+) -> Result<Option<StoredJob>, BackendError> {
+    Ok(queue.first_job(key).await?.filter(|job| job.error.is_some()))
+}
+
+/// A damaged queue may have lost their count.
+async fn may_have_dead_letters(queue: &JobQueue) -> Result<bool, BackendError> {
+    let status = queue.status().await?;
+    Ok(status.dead_letters > 0 || status.is_damaged)
 }

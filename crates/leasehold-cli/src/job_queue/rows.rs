@@ -6,7 +6,7 @@ use serde::Serialize;
 use unicode_truncate::UnicodeTruncateStr;
 
 use crate::report::table;
-use crate::spelling::escaped;
+use crate::spelling::{escaped, escaped_name};
 use crate::times::{millis, short};
 
 /// JSON has the whole payload.
@@ -40,6 +40,12 @@ pub(super) struct QueueRow {
 pub(super) struct Jobs {
     pub(super) jobs: Vec<JobRow>,
     pub(super) more: bool,
+}
+
+/// A job that is yet to be printed. Its [`JobRow`] takes several times as much memory.
+pub(super) struct Listed {
+    pub(super) job: StoredJob,
+    pub(super) is_abandoned: bool,
 }
 
 #[derive(Serialize)]
@@ -91,7 +97,7 @@ impl Queues {
                 .map(|ms| ms.map(short).unwrap_or_default());
             let damaged = if it.damaged { "yes" } else { "" }.into();
             [
-                escaped(&it.name),
+                escaped_name(&it.name),
                 jobs,
                 bytes,
                 keys,
@@ -120,7 +126,7 @@ impl Queues {
 }
 
 impl JobRow {
-    pub(super) fn of(job: StoredJob, abandoned: bool) -> Self {
+    pub(super) fn of(Listed { job, is_abandoned: abandoned }: Listed) -> Self {
         let state = state_name(job.state);
         let retry_in_ms =
             if let JobState::Delayed(delay) = job.state { Some(millis(delay)) } else { None };
@@ -150,9 +156,9 @@ impl Jobs {
         let row = |it: &JobRow| {
             let (start, _) = it.payload.unicode_truncate(MAX_PAYLOAD_WIDTH);
             [
-                escaped(&it.key),
+                escaped_name(&it.key),
                 it.key_jobs.to_string(),
-                escaped(&it.id),
+                escaped_name(&it.id),
                 short(it.age_ms),
                 match it.retry_in_ms {
                     Some(ms) => format!("retry in {}", short(ms)),

@@ -87,7 +87,7 @@ impl Family {
             Some(Report::NotStarted { os_error }) => {
                 let error = os_error
                     .map_or(io::ErrorKind::InvalidInput.into(), io::Error::from_raw_os_error);
-                let program = command.first().map(|it| it.to_string_lossy()).unwrap_or_default();
+                let program = command.first().cloned().unwrap_or_default();
                 return Err(Failure::of_start(&program, &error));
             }
             // The warden was killed, perhaps after it had started the command.

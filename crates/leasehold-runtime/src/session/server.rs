@@ -36,7 +36,7 @@ use crate::error::ConnectError;
 /// | `db`, `database` | Refused if it differs from the path. Earlier versions ignore it, so old and new processes would lock in different databases. For a Unix socket, `db` chooses the database. |
 /// | `password`, `pass`, `username`, `user` | Used. Refused if the address has another one, or a user without a password. |
 /// | `ssl`, `tls` | Refused if it contradicts `redis://` or `rediss://`. |
-/// | `ssl_ca_certs`, `ssl_certfile`, `ssl_keyfile` | These PEM files are read together with the address, and used. |
+/// | `ssl_ca_certs`, `ssl_certfile`, `ssl_keyfile` | These PEM files, of up to 16 MiB each, are read together with the address, and used. |
 /// | `ssl_cert_reqs`, `skip_verify` and the like | Accepted with `rediss://`, but they never turn verification off. |
 /// | others that begin with `ssl` or `tls` | Refused, unless they are empty, turned off or a timeout. |
 ///
