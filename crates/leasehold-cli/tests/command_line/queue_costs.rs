@@ -25,9 +25,8 @@ async fn with_failed_keys(options: QueueOptions, count: usize) -> Server {
 }
 
 async fn bytes_sent(server: &Server) -> usize {
-    let info: redis::InfoDict =
-        redis::cmd("INFO").query_async(&mut server.connection().await).await.unwrap();
-    info.get("total_net_output_bytes").unwrap()
+    let info = redis::cmd("INFO").query_async(&mut server.connection().await).await;
+    info.ok().and_then(|it: redis::InfoDict| it.get("total_net_output_bytes")).expect("a count")
 }
 
 #[tokio::test]
@@ -65,12 +64,12 @@ async fn dead_letters_of_one_key_are_found_on_any_page() {
 fn peak_bytes(server: &Server, limit: &str) -> usize {
     let mut command =
         leasehold(&server.url(), &["job-queue", "keys", "q", "-o", "json", "--limit", limit]);
-    let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
-    child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-    let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap();
-    assert!(child.wait_with_output().unwrap().status.success());
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-    1024 * line.trim_end_matches("kB").trim().parse::<usize>().unwrap()
+    let mut child = command.stdout(Stdio::piped()).spawn().expect("the program");
+    child.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("some output");
+    let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).expect("it runs");
+    assert!(child.wait_with_output().is_ok_and(|it| it.status.success()));
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("the peak");
+    1024 * line.trim_end_matches("kB").trim().parse::<usize>().expect("a number")
 }
 
 #[tokio::test]
