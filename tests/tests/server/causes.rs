@@ -152,12 +152,8 @@ async fn user_who_may_not_select_lacks_a_permission() {
     let server = Server::start();
     let rule = ["ACL", "SETUSER", "app", "on", ">hush", "~*", "&*", "+@all", "-select"];
     run_command(&server, &rule).await;
-    let failed = Session::connect(&format!("redis://app:hush@{}/1", server.addr())).await;
-    let Err(ConnectError::Connect(error) | ConnectError::Inbox(error)) = failed else {
-        panic!("{failed:?}")
-    };
-    assert_eq!(error.kind(), BackendErrorKind::NoPermission, "{error}");
-    assert!(error.to_string().contains("'select'"), "{error}");
+    let builder = Session::builder(format!("redis://app:hush@{}/1", server.addr()));
+    assert_cause(builder, BackendErrorKind::NoPermission, "'select'").await;
 }
 
 #[tokio::test]

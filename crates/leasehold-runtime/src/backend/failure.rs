@@ -134,7 +134,7 @@ impl Failure {
         }
         if let Some(text) = with_lost_code(&error) {
             let error = BackendError::new(kind_of(&text), text).with_source(error);
-            return Self::new(error).because(Cause::Refusal);
+            return Self::new(error).because(Cause::Select);
         }
         Self { may_have_run: false, ..Self::from(error) }
     }
@@ -156,7 +156,7 @@ impl Failure {
     }
 
     pub(crate) fn is_refusal(&self) -> bool {
-        matches!(self.cause, Cause::Refusal | Cause::Misdirected)
+        matches!(self.cause, Cause::Refusal | Cause::Select | Cause::Misdirected)
     }
 
     pub(crate) fn has_timed_out(&self) -> bool {

@@ -75,6 +75,8 @@ impl fmt::Display for BackendErrorKind {
 pub(crate) enum Cause {
     /// The server has replied with an error. The script has not run, unless it hit the error halfway.
     Refusal,
+    /// A refusal of the `SELECT` that a new connection begins with.
+    Select,
     /// A refusal with a `MOVED` that the session cannot follow.
     Misdirected,
     /// No connection or no reply came in time.

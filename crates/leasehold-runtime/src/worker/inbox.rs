@@ -26,7 +26,7 @@ use super::grants::Grants;
 use super::probe::{probe, publish_by_script};
 use crate::backend::{Address, Failure, Subscription, SubscriptionEvent};
 use crate::clock::{Backoff, Moment, now, sleep_until};
-use crate::error::{BackendErrorKind, ConnectError};
+use crate::error::{BackendErrorKind, Cause, ConnectError};
 use crate::event::Event;
 use crate::handle::Core;
 use crate::random::random;
@@ -120,7 +120,7 @@ pub(super) async fn open(grants: &Grants, server: &Address) -> Result<Inbox, Fai
 
 /// The error for a session that could not be opened.
 pub(super) fn refusal(failure: Failure) -> ConnectError {
-    if failure.error.kind() == BackendErrorKind::NoPermission {
+    if failure.error.kind() == BackendErrorKind::NoPermission && failure.cause != Cause::Select {
         return ConnectError::Inbox(failure.error);
     }
     ConnectError::Connect(failure.error)
