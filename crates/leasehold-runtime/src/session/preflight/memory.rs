@@ -13,7 +13,6 @@ use super::settings::Info;
 use crate::error::BackendError;
 
 /// The `COUNT` of the scan. `SCAN` returns keys in the order of their hashes, so its first step is a fair sample.
-/// That is not true of newer clusters, which scan one hash slot after another.
 const SAMPLE_SIZE: &[u8] = b"1000";
 
 /// The memory overhead of a key with an integer value and an expiry, excluding the key's name.
@@ -27,8 +26,11 @@ pub(super) async fn tokens(
     examined: Examined<'_>,
     info: &Info,
 ) -> Result<Assessment, BackendError> {
-    let Estimate { count, bytes, is_exact } = match estimate(examined).await {
-        Ok(estimate) => estimate,
+    let (count, bytes) = match estimate(examined).await {
+        Ok(Some(estimate)) => estimate,
+        Ok(None) => {
+            return Ok(unknown("a cluster's SCAN gives no fair sample of the fencing tokens"));
+        }
         Err(error) => {
             return Ok(unknown(format_args!("SCAN or DBSIZE fails: {}", refusal(error)?)));
         }
@@ -38,8 +40,6 @@ pub(super) async fn tokens(
         None => info.number("used_memory").map(|used| (used / 4).max(MIN_REPORTED_BYTES)),
     };
     let found = format!("about {count} fencing tokens take {} kB", bytes / 1000);
-    let is_cluster =
-        examined.core.topology.is_cluster() || info.number("cluster_enabled") == Some(1);
     Ok(match threshold {
         None if bytes >= MIN_REPORTED_BYTES => {
             unknown(format_args!("{found}, but INFO does not say of how much"))
@@ -48,31 +48,29 @@ pub(super) async fn tokens(
             let remedy = "set a shorter fence_memory, or zero if you don't use the tokens";
             (Warning, format!("{found}, a quarter of the server's memory or more: {remedy}"))
         }
-        Some(_) | None if is_cluster && !is_exact => unknown(
-            "in a cluster, a sample of the keys can miss the fencing tokens of a job queue or a group",
-        ),
         Some(_) | None => (Good, found),
     })
 }
 
 /// How many tokens the server has, with any prefix, and how many bytes they take.
-struct Estimate {
-    count: u64,
-    bytes: u64,
-    /// The sample has all keys.
-    is_exact: bool,
-}
-
-async fn estimate(examined: Examined<'_>) -> Result<Estimate, BackendError> {
+///
+/// `None` if the sample is in the order of its hash slots, as in newer clusters. All tokens of a job queue or a group have one
+/// hash slot, so such a sample can contain none of them, or nothing else.
+async fn estimate(examined: Examined<'_>) -> Result<Option<(u64, u64)>, BackendError> {
     let scanned = examined.command(&[b"SCAN", b"0", b"COUNT", SAMPLE_SIZE]).await?;
     let size = examined.command(&[b"DBSIZE"]).await?;
     let unreadable = || BackendError::unexpected("the reply has an unknown layout");
     let (Reply::List(parts), Reply::Int(all)) = (scanned, size) else { return Err(unreadable()) };
     let [cursor, Reply::List(sample)] = &*parts else { return Err(unreadable()) };
+    let topology = &examined.core.topology;
+    let slot_of = |key: &Reply| if let Reply::Bytes(key) = key { topology.slot_of(key) } else { 0 };
+    let has_all_keys = *cursor == Reply::Bytes(b"0".into());
+    if topology.is_cluster() && !has_all_keys && sample.is_sorted_by_key(slot_of) {
+        return Ok(None);
+    }
     let sizes: Vec<_> = sample.iter().filter_map(size_of_token).collect();
     let scaled = |found: u64| found.saturating_mul(all.unsigned_abs()) / sample.len().max(1) as u64;
-    let is_exact = *cursor == Reply::Bytes(b"0".into());
-    Ok(Estimate { count: scaled(sizes.len() as u64), bytes: scaled(sizes.iter().sum()), is_exact })
+    Ok(Some((scaled(sizes.len() as u64), scaled(sizes.iter().sum()))))
 }
 
 fn size_of_token(key: &Reply) -> Option<u64> {
