@@ -54,18 +54,26 @@ impl Ask {
             LazyPlan::from(Arc::new(Plan { spec: spec.clone(), acquisition }))
         };
         let acquiring = Acquiring::begin(spec);
-        let wait = Wait::queued(session.core.settings.timeouts.response);
-        pool.state.lock().asked.get_or_insert(wait.began);
-        let entered = tokio::select! {
-            biased;
-            entered = Box::pin(enter(session, plan(), wait, &acquiring)) => entered,
-            never = self.watch_for_failure() => match never {},
+        let entered = loop {
+            let wait = Wait::queued(session.core.settings.timeouts.response);
+            pool.state.lock().asked.get_or_insert(wait.began);
+            let entered = tokio::select! {
+                biased;
+                entered = Box::pin(enter(session, plan(), wait, &acquiring)) => entered,
+                never = self.watch_for_failure() => match never {},
+            };
+            if !matches!(entered, Err(AcquireError::Backend { .. })) || !wait.until.passed() {
+                break entered?;
+            }
+            // The last ask of a failing pool goes on, so that requests stay on the plain path.
+            let goes_on = pool.update(|state| {
+                state.max_asks = 1;
+                state.is_failing && state.asks == 1
+            });
+            if !goes_on {
+                return Ok(());
+            }
         };
-        if matches!(entered, Err(AcquireError::Backend { .. })) && wait.until.passed() {
-            pool.update(|state| state.max_asks = 1);
-            return Ok(());
-        }
-        let entered = entered?;
         let turn_end = now().plus(pool.turn);
         let is_granted = entered.as_ref().is_some_and(|it| it.grant.is_some());
         pool.update(|state| {
