@@ -39,8 +39,8 @@ const NOT_FOUND: u8 = 127;
 const LIMIT_DURING_PAUSE: &str = "the limit of a paused semaphore must be below 500000000";
 
 /// The system reports this as "No such file".
-const MISSING_INTERPRETER: &str = "the file exists, but its interpreter does not; check its #! line, which must not \
-    end with a carriage return (CRLF)";
+const MISSING_INTERPRETER: &str = "the file exists, but its interpreter does not; if it is a script, check its #! line, \
+    which must not end with a carriage return (CRLF); otherwise it was built for another system";
 
 /// The reason why this program ends without the exit status of a command.
 #[derive(Debug)]
@@ -130,7 +130,7 @@ fn is_program(command: &OsStr) -> bool {
     if command.as_encoded_bytes().contains(&b'/') {
         return Path::new(command).is_file();
     }
-    let folders = std::env::var_os("PATH").unwrap_or_default();
+    let Some(folders) = std::env::var_os("PATH") else { return false };
     std::env::split_paths(&folders).any(|folder| folder.join(command).is_file())
 }
 

@@ -8,10 +8,11 @@ use crate::connect::Connection;
 use crate::failure::Failure;
 use crate::inventory::named;
 use crate::kind::Kind;
-use crate::messages::{CHECK_THE_NAME, say};
+use crate::messages::say;
 use crate::pattern::FullName;
 use crate::release::NOTHING_DONE;
 use crate::report::{Locks, Output, table};
+use crate::show::{suggest_name, warn_if_unused};
 use crate::times::short;
 
 #[derive(Args)]
@@ -35,7 +36,8 @@ pub(crate) async fn run(connection: &Connection, it: Limit) -> Result<u8, Failur
     let name = it.semaphore.read()?;
     let session = connection.open().await?;
     let read = async || named(&session, Some(Kind::Semaphore), &name).await;
-    let before = read().await?.first().and_then(|semaphore| semaphore.limit);
+    let stored = read().await?.pop();
+    let before = stored.as_ref().and_then(|semaphore| semaphore.limit);
     let semaphore = |limit| Semaphore::new(&session, name.clone(), limit);
     match (it.limit, before) {
         (Some(limit), _) | (None, Some(limit)) if it.reset => {
@@ -48,11 +50,10 @@ pub(crate) async fn run(connection: &Connection, it: Limit) -> Result<u8, Failur
     let limit = locks.first().and_then(|semaphore| semaphore.limit);
     if limit.is_none() {
         say(format!("\"{name}\" has no limit at the moment; its next use sets one"));
-    } else if before.is_none() && it.limit.is_some() {
-        say(format!(
-            "\"{name}\" has this limit, but no semaphore of that name was in use; {CHECK_THE_NAME}"
-        ));
-    } else if it.reset && it.limit.is_none() && limit == before {
+        suggest_name(&session, &name).await;
+    } else if it.limit.is_some() {
+        warn_if_unused(&session, &name, stored.as_ref(), "has this limit").await;
+    } else if it.reset && limit == before {
         say(
             "the limit is the same as before; if the services want another one, name it with --reset",
         );

@@ -10,10 +10,11 @@ use crate::connect::Connection;
 use crate::failure::{CONFIG, Failure};
 use crate::inventory::named;
 use crate::kind::Kind;
-use crate::messages::{CHECK_THE_NAME, say};
+use crate::messages::say;
 use crate::pattern::FullName;
 use crate::release::NOTHING_DONE;
 use crate::report::{Lock, Locks, Output, SUMMARY, table};
+use crate::show::{suggest_name, warn_if_unused};
 use crate::times;
 
 /// `Semaphore::new` needs a limit, but neither subcommand writes it to Redis.
@@ -45,11 +46,7 @@ pub(crate) async fn pause(connection: &Connection, it: Pause) -> Result<u8, Fail
     let semaphore = Semaphore::new(&session, name.clone(), UNUSED_LIMIT)?;
     semaphore.pause(it.duration).await.map_err(failure)?;
     let locks = read(&session, &name).await?;
-    if locks.iter().all(|semaphore| semaphore.limit.is_none()) {
-        say(format!(
-            "\"{name}\" is paused, but no semaphore of that name was in use; {CHECK_THE_NAME}"
-        ));
-    }
+    warn_if_unused(&session, &name, locks.first(), "is paused").await;
     print(&it.output, locks)
 }
 
@@ -63,6 +60,7 @@ pub(crate) async fn resume(connection: &Connection, it: Resume) -> Result<u8, Fa
         semaphore.resume().await?;
     } else {
         say(format!("\"{name}\" is not paused"));
+        suggest_name(&session, &name).await;
     }
     print(&it.output, read(&session, &name).await?)?;
     Ok(if is_paused { 0 } else { NOTHING_DONE })

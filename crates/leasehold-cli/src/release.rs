@@ -83,7 +83,8 @@ pub(crate) async fn force(connection: &Connection, force: ForceRelease) -> Resul
 /// Removes waiters, and prints them.
 pub(crate) async fn cancel(connection: &Connection, cancel: Cancel) -> Result<u8, Failure> {
     let name = cancel.lock.read()?;
-    let lock = FairLock::new(&connection.open().await?, name.clone())?;
+    let session = connection.open().await?;
+    let lock = FairLock::new(&session, name.clone())?;
     let is_meant = |waiter: &leasehold::Waiter| {
         cancel.trace.as_ref().is_none_or(|trace| *trace == waiter.trace.to_string())
             && cancel.label.as_ref().is_none_or(|label| *label == waiter.label)
@@ -93,6 +94,7 @@ pub(crate) async fn cancel(connection: &Connection, cancel: Cancel) -> Result<u8
         say(format!(
             "no such waiter of the fair lock \"{name}\"; other kinds cannot cancel a wait"
         ));
+        suggest_name(&session, &name).await;
         (NOTHING_DONE, Vec::new())
     } else {
         let waiting = lock.queue().await?.length;

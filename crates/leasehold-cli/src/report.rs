@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::kind::Kind;
-use crate::spelling::{printable, with_outer_spaces};
+use crate::spelling::{printable, shown_name};
 use crate::times::{millis, short};
 
 #[derive(Args)]
@@ -317,8 +317,7 @@ fn title(label: &str, host: &str, pid: u32) -> String {
 
 /// A name as tables show it: `group/name` if it is in a group.
 pub(crate) fn full_name(group: Option<&str>, name: &str) -> String {
-    let parts = Vec::from_iter(group.into_iter().chain([name]).map(with_outer_spaces));
-    printable(&parts.join("/"))
+    Vec::from_iter(group.into_iter().chain([name]).map(shown_name)).join("/")
 }
 
 /// Like `char::is_control`, but includes Unicode line separators, and what changes the direction of text.

@@ -7,7 +7,7 @@ use crate::connect::Connection;
 use crate::failure::Failure;
 use crate::inventory::{complete, named};
 use crate::kind::Kind;
-use crate::messages::say;
+use crate::messages::{CHECK_THE_NAME, say};
 use crate::pattern::FullName;
 use crate::report::{Lock, Locks, Output, SUMMARY, table};
 use crate::spelling::{quoted, unescaped};
@@ -68,6 +68,23 @@ async fn find(connection: &Connection, it: &Show) -> Result<Locks, Failure> {
         }
     }
     Ok(Locks { locks })
+}
+
+/// Warns after a change of a semaphore whose name may be wrong. `before` is what was stored for it.
+pub(crate) async fn warn_if_unused(
+    session: &Session,
+    name: &Name,
+    before: Option<&Lock>,
+    change: &str,
+) {
+    let doubt = match before.filter(|it| it.limit.is_some()) {
+        Some(it) if !it.holders.is_empty() || it.waiting > 0 => return,
+        // An earlier command with the same mistake may have stored the limit.
+        Some(_) => "nobody holds or waits for it at the moment; if that is unexpected,",
+        None => "no semaphore of that name was in use;",
+    };
+    say(format!("\"{name}\" {change}, but {doubt} {CHECK_THE_NAME}"));
+    suggest_name(session, name).await;
 }
 
 /// Says what to type if a name that is not in use was pasted: tables escape it, and print its group before a slash.

@@ -2,24 +2,35 @@
 
 /// Escapes the characters that a terminal would obey or hide. Everything else stays, even backslashes.
 pub(crate) fn printable(text: &str) -> String {
+    let chars = Vec::from_iter(text.chars());
     let mut shown = String::new();
-    for next in text.chars() {
-        if is_unprintable(next) {
-            shown.extend(next.escape_debug());
+    for (at, &it) in chars.iter().enumerate() {
+        let before = at.checked_sub(1).map_or(' ', |at| chars[at]);
+        if is_hidden(before, it, chars.get(at + 1).copied().unwrap_or(' ')) {
+            shown.extend(it.escape_default());
         } else {
-            shown.push(next);
+            shown.push(it);
         }
     }
     shown
 }
 
-fn is_unprintable(it: char) -> bool {
-    // Behind a letter, `escape_debug` leaves combining marks alone.
-    it.is_control() || (!it.is_ascii() && format!("a{it}").escape_debug().count() > 2)
+fn is_hidden(before: char, it: char, after: char) -> bool {
+    match it {
+        ' '..='~' => false,
+        // Joiners and the wide space belong to the spelling of some languages, and of emoji.
+        '\u{200c}' | '\u{200d}' | '\u{3000}' => before.is_ascii() || after.is_ascii(),
+        // Variation selectors.
+        '\u{fe00}'..='\u{fe0f}' => before.is_ascii_alphabetic(),
+        // Fillers, which count as letters or marks.
+        '\u{34f}' | '\u{115f}' | '\u{1160}' | '\u{3164}' | '\u{ffa0}' => true,
+        // Behind a letter, `escape_debug` leaves combining marks alone.
+        _ => format!("a{it}").escape_debug().count() > 2,
+    }
 }
 
 /// Escapes the spaces around a name, which would disappear between the columns of a table.
-pub(crate) fn with_outer_spaces(name: &str) -> String {
+fn with_outer_spaces(name: &str) -> String {
     let rest = name.trim_start_matches(' ');
     let core = rest.trim_end_matches(' ');
     let spaces = |count| r"\u{20}".repeat(count);
@@ -28,7 +39,12 @@ pub(crate) fn with_outer_spaces(name: &str) -> String {
 
 /// The name of a job queue, or a job's key or id, as tables show it.
 pub(crate) fn escaped_name(name: &str) -> String {
-    with_outer_spaces(&escaped(name))
+    printable(&with_outer_spaces(&escaped(name)))
+}
+
+/// The name of a lock as tables show it. It is escaped only if it hides something, so that others can be pasted.
+pub(crate) fn shown_name(name: &str) -> String {
+    if printable(&with_outer_spaces(name)) == name { name.into() } else { escaped_name(name) }
 }
 
 /// Escapes backslashes, unprintable characters and bytes that are not UTF-8, as a Rust literal would. Quotes stay.
@@ -74,7 +90,7 @@ pub(crate) fn quoted(name: &str) -> String {
     if name.contains('\0') {
         return "'(no shell can pass its NUL byte, so use the Rust API)'".into();
     }
-    if escaped(name) == name.replace('\\', r"\\") {
+    if printable(&escaped(name)) == name.replace('\\', r"\\") {
         return format!("'{}'", name.replace('\'', r"'\''"));
     }
     let spell = |byte: u8| match byte.is_ascii_alphanumeric() {
@@ -104,11 +120,12 @@ mod tests {
 
     #[test]
     fn only_what_cannot_be_seen_is_escaped() {
-        let ordinary = "o'brien \"CORP\\jobs\" Zu\u{308}rich नमस्ते 日本🔒";
+        let ordinary = "o'brien \"CORP\\jobs\" Zu\u{308}rich नमस्ते 日本🔒 کتاب\u{200c}ها 👩\u{200d}💻 ❤\u{fe0f} 山田\u{3000}太郎";
         assert_eq!(printable(ordinary), ordinary);
-        let hidden = "\r\x1b\u{9b}\u{a0}\u{61c}\u{200b}\u{200e}\u{200f}\u{202e}\u{feff}";
+        let hidden = "\r\x1b\u{9b}\u{a0}\u{61c}\u{200b}\u{200e}\u{200f}\u{202e}\u{feff}\u{3164}a\u{fe0f}\u{200d}";
         assert_eq!(printable(hidden), hidden.escape_default().to_string());
-        assert_eq!(with_outer_spaces(" a b  "), r"\u{20}a b\u{20}\u{20}");
+        assert_eq!(shown_name(ordinary), ordinary);
+        assert_eq!(shown_name(r" a\b  "), r"\u{20}a\\b\u{20}\u{20}");
     }
 
     #[test]

@@ -104,8 +104,14 @@ impl Delete {
                 .print_changed(queue, "deleted", deleted, "no dead letter matches")
                 .await;
         };
-        let is_deleted = match find_failed(queue, key, self.id.as_deref()).await?.last() {
-            Some(job) => queue.delete(job).await?,
+        // If a dead letter was pushed again, the newer job is the one that holds up the key.
+        let id = self.id.as_deref();
+        let job = match failed_first_job(queue, key).await?.filter(|job| Some(&*job.id) == id) {
+            Some(first) => Some(first),
+            None => find_failed(queue, key, id).await?.pop(),
+        };
+        let is_deleted = match job {
+            Some(job) => queue.delete(&job).await?,
             None => false,
         };
         let why_none = format!("{NO_FAILED_JOB}; `skip` deletes any first job");
@@ -203,16 +209,10 @@ async fn find_failed(
     find_exactly(queue, other_key.as_deref().unwrap_or(key), other_id.as_deref().or(id)).await
 }
 
-/// If a dead letter was pushed again, its id means the newer job, which holds up the key.
 async fn find_exactly(
     queue: &JobQueue,
     key: &str,
     id: Option<&str>,
 ) -> Result<Vec<StoredJob>, BackendError> {
-    if let Some(id) = id
-        && let Some(first) = failed_first_job(queue, key).await?.filter(|job| job.id == id)
-    {
-        return Ok(vec![first]);
-    }
     Pages::of(queue, List::FailedOf(key)).find(|job| id.is_none_or(|id| job.id == id)).await
 }

@@ -38,6 +38,26 @@ async fn change_of_an_unknown_name_gets_a_warning() {
 }
 
 #[test]
+fn repeated_typo_gets_a_warning_too() {
+    let server = Server::start();
+    for line in ["limit gpo 2", "limit gpo 3", "pause gpo 1m"] {
+        let (code, _, said) = ended(&server, &words(line));
+        assert!(code == 0 && said.contains("check its name"), "{line}: {said}");
+    }
+}
+
+#[tokio::test]
+async fn change_of_a_pasted_name_gets_its_spelling() {
+    let server = Server::start();
+    let session = session(&server.url()).await;
+    let _permit = Semaphore::new(&session, "gpu ", 4).unwrap().acquire().await.unwrap();
+    for line in ["resume NAME", "limit NAME", "limit NAME 2", "pause NAME 1s"] {
+        let (_, _, said) = ended(&server, &words(&line.replace("NAME", r"gpu\u{20}")));
+        assert!(said.contains("type -- 'gpu '"), "{line}: {said}");
+    }
+}
+
+#[test]
 fn forever_is_a_wait() {
     let server = Server::start();
     ended(&server, &words("latch arm open 0 --allow-empty"));
@@ -103,6 +123,7 @@ async fn lock_tables_show_hidden_characters_of_names() {
     let session = session(&server.url()).await;
     for (name, shown) in [
         (Name::new("acme "), r"acme\u{20}"),
+        (Name::new("CORP\\jobs\r"), r"CORP\\jobs\r"),
         (Name::new("order\u{200f}:17"), r"order\u{200f}:17"),
         (Name::in_group(" shop", "a\u{200b}"), r"\u{20}shop/a\u{200b}"),
     ] {

@@ -60,6 +60,13 @@ async fn dead_letters_of_one_key_are_found_on_any_page() {
     }
 }
 
+#[tokio::test]
+async fn retry_finds_a_dead_letter_with_the_id_of_a_blocked_job() {
+    let server = with_failed_keys(QueueOptions::default().dead_letters(), 1).await;
+    fail(&server, QueueOptions::default(), &["0"], b"").await;
+    assert_eq!(run(&server, "retry q 0 1"), (0, "retried 2 jobs\n".into()));
+}
+
 /// The peak memory of a listing that has begun to print. The full pipe keeps it from ending.
 fn peak_bytes(server: &Server, limit: &str) -> usize {
     let mut command =
