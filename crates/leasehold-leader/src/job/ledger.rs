@@ -94,7 +94,7 @@ impl Ledger {
     async fn permit(&self, holds_lock: bool) -> impl Send + use<> {
         let call = job::read(self.object());
         let key = call.keys.iter().next().unwrap_or_default();
-        Box::pin(engine::job_permit(&self.session, key, holds_lock)).await
+        Box::pin(engine::periodic_job_permit(&self.session, key, holds_lock)).await
     }
 
     async fn latch(&self, tick_ms: u64) -> Result<LookReply, BackendError> {

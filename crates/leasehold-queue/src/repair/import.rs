@@ -8,7 +8,7 @@ use leasehold_lua::Reply;
 use leasehold_lua::queue::numbers;
 use leasehold_lua::queue::repair::{JobPage, START, Stray, stray, values};
 use leasehold_runtime::BackendError;
-use leasehold_runtime::engine::jobs;
+use leasehold_runtime::engine::job_queue;
 use leasehold_runtime::engine::masters::{Master, pattern_for};
 
 use super::inventory::{Identity, Inventory, identity_of};
@@ -107,7 +107,8 @@ impl Repair<'_> {
     async fn wait_for_replicas(&mut self, count: u32) -> Result<(), RepairError> {
         let replicas = (count, MAX_REPLICA_WAIT);
         let session = &self.queue.shared.session;
-        let asking = jobs::ask_confirmed(session, replicas, Duration::MAX, self.steps.totals(None));
+        let asking =
+            job_queue::ask_confirmed(session, replicas, Duration::MAX, self.steps.totals(None));
         let answer = Box::pin(asking).await?;
         check_refusal(&answer.reply)?;
         answer.unconfirmed.map_or(Ok(()), |error| Err(error.into()))

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use leasehold_lua::queue::Outcome;
-use leasehold_runtime::engine::jobs;
+use leasehold_runtime::engine::job_queue;
 use tokio::time::sleep;
 
 use super::shared::{Worker, now};
@@ -96,7 +96,7 @@ async fn call_handler(
     let limit = shared.options.time_limit;
     let stopped = tokio::select! {
         biased;
-        () = jobs::interrupted(worker.session()) => None,
+        () = job_queue::interrupted(worker.session()) => None,
         reason = hold.guard.lost() => {
             let queue = shared.name.clone();
             worker.queue.report(&WorkError::Lost { queue, key: hold.key.clone(), id: id.into(), reason });

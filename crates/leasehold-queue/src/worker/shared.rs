@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use leasehold_runtime::engine::{self, jobs};
+use leasehold_runtime::engine::{self, job_queue};
 use leasehold_runtime::{BackendError, Session};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
@@ -78,7 +78,7 @@ impl Worker {
     }
 
     pub(super) fn is_session_closed(&self) -> bool {
-        jobs::is_closed(self.session())
+        job_queue::is_closed(self.session())
     }
 
     pub(super) fn may_start_jobs(&self) -> bool {

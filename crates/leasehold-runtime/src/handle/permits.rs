@@ -71,7 +71,7 @@ impl CallPermits {
     ///
     /// A job that holds its lock overtakes most others. While it waits, every other process keeps checking that lock, and a
     /// crash would repeat a run that has already ended.
-    pub(crate) async fn for_job(&self, key: &[u8], holds_lock: bool) -> [CallPermit; 2] {
+    pub(crate) async fn for_periodic_job(&self, key: &[u8], holds_lock: bool) -> [CallPermit; 2] {
         let master = self.topology.master_of(key);
         // With the full concurrency, a busy worker claims the grants of their locks too late. Only a distant server needs it.
         let count = if self.topology.health(&master).has_short_round_trip() { 4 } else { 1 };

@@ -1,4 +1,4 @@
-//! The part of a session that only job queues use. They reach it through `engine/jobs.rs`.
+//! The part of a session that only job queues use. They reach it through `engine/job_queue.rs`.
 
 use std::sync::Arc;
 

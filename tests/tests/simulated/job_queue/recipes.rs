@@ -129,7 +129,7 @@ mod limit {
                     };
                     limited(&limit, call).await
                 };
-                leasehold_runtime::engine::jobs::spawn(async move {
+                leasehold_runtime::engine::job_queue::spawn(async move {
                     queue.work(SLOTS, handler).await.unwrap()
                 });
             }
