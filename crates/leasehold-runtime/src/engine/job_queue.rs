@@ -1,7 +1,7 @@
 //! What `leasehold-queue` needs from its session.
 
 mod calls;
-mod line_task;
+mod send_task;
 
 use std::sync::Arc;
 

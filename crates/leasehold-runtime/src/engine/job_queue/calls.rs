@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use leasehold_lua::Call;
 use tokio::sync::oneshot;
 
-use super::line_task;
+use super::send_task;
 use crate::clock::{Moment, now};
 use crate::engine::topic::{AskError, check_may_ask};
 use crate::error::{BackendError, BackendErrorKind};
@@ -53,10 +53,10 @@ pub async fn push(
     }
     let (caller, result) = oneshot::channel();
     let dispatch = Box::new(send_later(session, call(), replicas, caller));
-    let (_ticket, new_line) =
+    let (_ticket, new_queue) =
         window.enqueue(bytes, core.queues.pushes.delay_drain(), is_draining, dispatch);
-    if let Some(line) = new_line {
-        line_task::spawn(line, replicas.is_some());
+    if let Some(send_queue) = new_queue {
+        send_task::spawn(send_queue, replicas.is_some());
     }
     // Only the end of its runtime drops the task.
     let dropped = |_| Err(AskError::Failed { error: BackendError::timed_out(), doubtful: true });
@@ -88,7 +88,7 @@ pub async fn ask_confirmed(
     Ok(answer)
 }
 
-/// Returns what the line's task calls when the wait is over.
+/// Returns what the send queue's task calls when the wait is over.
 fn send_later(
     session: SessionHandle,
     call: Call,

@@ -1,4 +1,4 @@
-//! The task that sends a line's waiting pushes, and polls those in flight.
+//! The task that sends a send queue's waiting pushes, and polls those in flight.
 //!
 //! It runs on their callers' runtime, so its pushes follow the earlier ones on the same connection.
 
@@ -7,14 +7,14 @@ use futures_util::future::poll_immediate;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::timeout;
 
-use crate::state::{LineReceiver, LineStep};
+use crate::state::{SendQueueReceiver, SendStep};
 use crate::tokio_quirks::{spawn_for_others, unconstrained, yield_to_ready_tasks};
 
 /// The task sends this much before it lets the connection and the callers run. If the runtime rests while its caller handles
 /// each result, that leaves few pushes in flight to time out. Less would slow the bursts of a busy runtime.
 const BYTES_PER_YIELD: usize = 2 * 1024 * 1024;
 
-/// Direct pushes reach about this many in one round of the scheduler. After a stall, a slower line would never catch up with a
+/// Direct pushes reach about this many in one round of the scheduler. After a stall, a slower send queue would never catch up with a
 /// load that they can carry.
 const PUSHES_PER_YIELD: usize = 256;
 
@@ -22,29 +22,29 @@ const PUSHES_PER_YIELD: usize = 256;
 /// can make far more of them in a round.
 const CONFIRMED_PUSHES_PER_YIELD: usize = 2048;
 
-pub(super) fn spawn(line: LineReceiver, has_replicas: bool) {
+pub(super) fn spawn(send_queue: SendQueueReceiver, has_replicas: bool) {
     let pushes_per_yield = if has_replicas { CONFIRMED_PUSHES_PER_YIELD } else { PUSHES_PER_YIELD };
     // It yields by itself. A task that tokio's budget has suspended would stall if a caller then blocked the thread.
-    spawn_for_others(unconstrained(run(line, pushes_per_yield)));
+    spawn_for_others(unconstrained(run(send_queue, pushes_per_yield)));
 }
 
-async fn run(mut line: LineReceiver, pushes_per_yield: usize) {
+async fn run(mut send_queue: SendQueueReceiver, pushes_per_yield: usize) {
     let mut in_flight = FuturesUnordered::new();
     let mut weight = 0;
-    while let Some(step) = line.next_step(in_flight.is_empty()) {
+    while let Some(step) = send_queue.next_step(in_flight.is_empty()) {
         match step {
-            LineStep::Send(push, permit) => {
+            SendStep::Send(push, permit) => {
                 weight += push.bytes.max(BYTES_PER_YIELD / pushes_per_yield);
                 in_flight.extend((push.dispatch)(Ok(permit)));
                 // If callers keep giving up, there is always room and more to send.
                 poll_immediate(in_flight.next()).await;
             }
-            LineStep::Overdue(number, error) => {
+            SendStep::Overdue(number, error) => {
                 if poll_immediate(in_flight.next()).await.flatten().is_none() {
-                    line.fail(number, error);
+                    send_queue.fail(number, error);
                 }
             }
-            LineStep::Sleep { longest, woken } => tokio::select! {
+            SendStep::Sleep { longest, woken } => tokio::select! {
                 biased;
                 Some(()) = in_flight.next() => {}
                 _ = timeout(longest, woken) => {}
