@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-use crate::mutex::Mutex;
+use crate::sync::Mutex;
 
 pub(crate) struct PruningMap<K, V>(Mutex<FxHashMap<K, Arc<V>>>);
 

@@ -15,7 +15,7 @@ use redis::{ConnectionInfo, ProtocolVersion};
 use super::address::Address;
 use super::failure::Failure;
 use crate::error::{BackendError, BackendErrorKind, Cause};
-use crate::mutex::Mutex;
+use crate::sync::Mutex;
 
 /// A server counts as able to do everything until it has shown otherwise.
 #[derive(Default)]

@@ -27,7 +27,7 @@ use super::endpoint::Endpoint;
 use super::failure::Failure;
 use super::health::ServerHealth;
 use crate::clock::{Moment, now};
-use crate::mutex::Mutex;
+use crate::sync::Mutex;
 use crate::tokio_quirks::{ThreadProgress, busy_threads, sleep_in_steps};
 
 /// A connection that has not replied to a call for this long is presumed dead, because the client library does not

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::address::Address;
 use crate::clock::{AtomicMoment, Moment, now};
-use crate::mutex::Mutex;
+use crate::sync::Mutex;
 
 /// Enough for one range per cluster slot.
 const MAX_RANGES: usize = 16_384;

@@ -18,7 +18,7 @@ use super::address::Address;
 use super::failure::Failure;
 use crate::clock::{AtomicMoment, Moment, now};
 use crate::error::BackendError;
-use crate::mutex::Mutex;
+use crate::sync::Mutex;
 
 /// After concurrent calls have taken longer than this, the server counts as behind for this long.
 pub(crate) const MAX_HEALTHY_LATENCY: Duration = Duration::from_millis(250);

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::failure::Failure;
 use crate::clock::{Moment, now};
 use crate::error::BackendError;
-use crate::mutex::Mutex;
+use crate::sync::Mutex;
 
 /// The outcome of the attempts to open a session. A session that is open stays open.
 pub(crate) struct Opening {

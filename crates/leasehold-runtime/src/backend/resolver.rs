@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::{Moment, now};
-use crate::mutex::Mutex;
+use crate::sync::Mutex;
 
 /// A lookup is slow after this long, or after a quarter of the connect timeout if that is shorter.
 const SLOW_LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);

@@ -14,7 +14,7 @@ use std::collections::{HashMap, HashSet};
 
 use super::address::Address;
 use super::slots::{ClusterNode, NodeId};
-use crate::mutex::Mutex;
+use crate::sync::Mutex;
 
 /// What the session keeps of the last accepted slot map.
 #[derive(Default)]

@@ -34,7 +34,7 @@ use super::topology::Topology;
 use crate::clock::{Moment, now};
 use crate::error::Cause;
 use crate::event::Events;
-use crate::mutex::Mutex;
+use crate::sync::Mutex;
 
 /// A call that is redirected more often than this is going in circles.
 const MAX_REDIRECTS: usize = 4;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::address::Address;
 use crate::clock::{Moment, now};
-use crate::mutex::Mutex;
+use crate::sync::Mutex;
 
 /// Until a series has lasted this long, attempts stay short, because a lock with the default lease can still be saved.
 const EXTEND_AFTER: Duration = Duration::from_secs(20);

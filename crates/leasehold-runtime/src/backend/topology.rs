@@ -33,8 +33,8 @@ use super::sources::Sources;
 use super::tls;
 use crate::clock::{Moment, now};
 use crate::error::{BackendError, BackendErrorKind, ConnectError};
-use crate::mutex::Mutex;
 use crate::pruning_map::PruningMap;
+use crate::sync::Mutex;
 
 const SLOTS: u16 = 16_384;
 

@@ -16,7 +16,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::budget::MAX_OVERTIME;
+use super::multi::MAX_OVERTIME;
 use super::request::Request;
 use crate::clock::{Moment, now, sleep_until};
 use crate::error::{AcquireError, BackendError, Lost, ReleaseError};

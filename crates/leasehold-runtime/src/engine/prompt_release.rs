@@ -15,9 +15,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::guard::{Guard, Mode};
 use crate::handle::Task;
-use crate::mutex::Mutex;
 use crate::ops::{MIN_WAIT, check_runtime};
 use crate::options::LockOptions;
+use crate::sync::Mutex;
 use crate::tokio_quirks::{for_others, spawn_for_others, unconstrained};
 
 /// A response waits at most this long for the release of its permit.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::backend::ConnectionId;
 use crate::clock::{Moment, now};
-use crate::mutex::Mutex;
+use crate::sync::Mutex;
 
 /// Another session may have moved to this server, or subscribed only after the check. So a result lasts only this long.
 const LIFETIME: Duration = Duration::from_secs(1);

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use crate::backend::{Address, Topology};
-use crate::mutex::Mutex;
 use crate::pruning_map::PruningMap;
 use crate::state::{Expectation, InboxTable};
+use crate::sync::Mutex;
 
 /// From which masters messages arrive, and the reasons to test that again.
 pub(crate) struct InboxState {

@@ -19,12 +19,12 @@ use uuid::Uuid;
 use super::spec::Spec;
 use crate::clock::Moment;
 use crate::holder::Trace;
-use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::options::{LockOptions, whole_ms};
 use crate::owner::Owner;
 use crate::position::PositionSender;
 use crate::random::uuid_and_number;
+use crate::sync::Mutex;
 
 /// Identifies a session to the scripts and to operators.
 pub(crate) struct Identity {

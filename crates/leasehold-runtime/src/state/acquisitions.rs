@@ -36,8 +36,8 @@ use super::schedule::{Schedule, Timer};
 use crate::clock::{Backoff, Moment, now};
 use crate::error::AcquireError;
 use crate::event::Events;
-use crate::mutex::Mutex;
 use crate::plan::{Calls, Plan};
+use crate::sync::Mutex;
 
 /// The worker's decision about a waiting acquisition.
 pub(crate) enum Outcome {

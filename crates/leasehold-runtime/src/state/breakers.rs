@@ -23,9 +23,9 @@ use crate::backend::{Address, ServerHealth};
 use crate::clock::{Moment, now};
 use crate::error::BackendError;
 use crate::event::REPORT_INTERVAL;
-use crate::mutex::Mutex;
 use crate::plan::Spec;
 use crate::pruning_map::PruningMap;
+use crate::sync::Mutex;
 
 /// The longest silence before a health check sends a probe, and how long probes must fail before the breaker opens.
 pub(crate) const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(1);

@@ -18,8 +18,8 @@ use super::hold_state::HoldState;
 use crate::backend::{Failure, Router};
 use crate::clock::{Moment, now};
 use crate::error::{BackendError, BackendErrorKind, after_quarantine};
-use crate::mutex::Mutex;
 use crate::options::Quarantine;
+use crate::sync::Mutex;
 
 pub(crate) struct Gate {
     pub(crate) quarantine: Quarantine,

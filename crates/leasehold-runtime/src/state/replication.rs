@@ -13,8 +13,8 @@ use tokio::sync::oneshot;
 use super::hold_state::HoldState;
 use crate::backend::{Address, Failure, Router};
 use crate::clock::Moment;
-use crate::mutex::Mutex;
 use crate::options::Replicas;
+use crate::sync::Mutex;
 
 /// Requests of the type `R`, by server and options.
 pub(crate) struct Replication<R>(Mutex<WaitersByServer<R>>);

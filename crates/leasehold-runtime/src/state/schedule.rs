@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 use super::hold_state::HoldState;
 use crate::clock::{Backoff, Moment, now, sleep_towards};
-use crate::mutex::{Mutex, MutexGuard};
+use crate::sync::{Mutex, MutexGuard};
 
 /// What the worker does when the timer is due. It recurs until it is removed.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]

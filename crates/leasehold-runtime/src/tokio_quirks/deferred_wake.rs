@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_util::task::AtomicWaker;
 
-use crate::mutex::Mutex;
+use crate::sync::Mutex;
 
 /// No other thread can steal a task that has yielded. So if the next task blocks this thread, a timer ends the wait.
 const YIELD_TIMEOUT: Duration = Duration::from_millis(2);

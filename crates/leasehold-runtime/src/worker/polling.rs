@@ -10,7 +10,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use crate::clock::{Moment, jittered, now};
-use crate::mutex::Mutex;
+use crate::sync::Mutex;
 
 /// The poll interval of the first waiter when the queue has just moved. Each waiter ahead adds as much again.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(5);

@@ -8,7 +8,7 @@ use std::task::{Poll, Waker};
 use leasehold_lua::Call;
 
 use super::batch::QueuedCall;
-use crate::mutex::Mutex;
+use crate::sync::Mutex;
 
 /// Like a channel, but its only receiver can wait for several calls without being woken by each of them.
 #[derive(Default)]

@@ -26,9 +26,9 @@ use crate::engine::request::Request;
 use crate::error::AcquireError;
 use crate::guard::{Exclusive, Guard};
 use crate::handle::{Core, Task};
-use crate::mutex::Mutex;
 use crate::ops::{Caller, Hold, Wait};
 use crate::position::Position;
+use crate::sync::Mutex;
 
 /// How often the lock is passed on in one turn, at most. `lib/token.lua` reserves a token for each time.
 const MAX_PASSES: u64 = 63;

@@ -12,9 +12,9 @@ use super::nodes::{Nodes, majority_until};
 use crate::clock::{Backoff, Moment, now};
 use crate::error::LostReason;
 use crate::handle::{SessionHandle, Task};
-use crate::mutex::Mutex;
 use crate::ops::{Hold, end_after_loss};
 use crate::state::HoldState;
+use crate::sync::Mutex;
 use crate::token::FencingToken;
 
 /// The holds of one acquisition of a quorum lock.

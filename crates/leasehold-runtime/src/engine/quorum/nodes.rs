@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use crate::backend::{Address, Failure};
 use crate::clock::{AtomicMoment, Moment, now};
 use crate::config_error::ConfigError;
-use crate::engine::acquire_all::is_unreachable;
+use crate::engine::multi::is_unreachable;
 use crate::engine::request::Request;
 use crate::error::{AcquireError, BackendError, Cause};
 use crate::guard::Any;

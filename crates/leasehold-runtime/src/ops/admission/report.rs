@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::clock::{Moment, now, sleep_until};
 use crate::event::{Event, REPORT_INTERVAL};
 use crate::handle::{SessionHandle, Task};
-use crate::mutex::Mutex;
 use crate::plan::Spec;
+use crate::sync::Mutex;
 use crate::telemetry::GaugeGuard;
 
 /// When the current episode of throttling ends, unless another acquire is throttled. `None` between episodes.

@@ -33,9 +33,9 @@ pub(crate) use self::state::PooledPermit;
 use self::timeout::InspectionBudget;
 use super::retry::check_runtime;
 use crate::handle::SessionHandle;
-use crate::mutex::Mutex;
 use crate::options::LockOptions;
 use crate::plan::Spec;
+use crate::sync::Mutex;
 
 /// Requests that would need another pool take the plain path. That bounds the memory, and also the work of the session's
 /// thread, which has to renew leases too.

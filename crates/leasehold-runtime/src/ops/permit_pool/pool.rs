@@ -13,10 +13,10 @@ use super::state::{COLLECT_TIMEOUT, PooledPermit, State, Waiter};
 use crate::clock::{Moment, now, sleep_until};
 use crate::error::AcquireError;
 use crate::handle::{SessionHandle, Task};
-use crate::mutex::Mutex;
 use crate::ops::hold::Hold;
 use crate::ops::wait::{MIN_WAIT, Wait};
 use crate::plan::Spec;
+use crate::sync::Mutex;
 use crate::telemetry::GaugeGuard;
 
 /// Before Redis has answered, a pool asks for up to a third of the limit, within these bounds. With more, processes that

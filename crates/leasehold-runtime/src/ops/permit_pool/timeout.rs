@@ -15,11 +15,11 @@ use super::pool::Pool;
 use crate::clock::{Moment, now};
 use crate::error::{AcquireError, BackendError};
 use crate::holder::{Holder, Sighting};
-use crate::mutex::Mutex;
 use crate::ops::quarantine::known_refusal;
 use crate::ops::retry::{Caller, send_while};
 use crate::ops::timeout_error::{health, unanswered};
 use crate::ops::wait::{Wait, leave_timeout};
+use crate::sync::Mutex;
 
 /// On average, a session inspects at most one semaphore in this time. Other timeouts name no holder.
 const INSPECTION_INTERVAL: Duration = Duration::from_millis(50);

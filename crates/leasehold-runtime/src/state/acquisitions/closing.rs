@@ -12,9 +12,9 @@ use uuid::Uuid;
 
 use super::{AcquisitionPhase, AcquisitionTable, Acquisitions, Cleanup, Outcome, Tracked};
 use crate::error::{AcquireError, LostReason};
-use crate::mutex::MutexGuard;
 use crate::plan::{Calls, Plan};
 use crate::state::schedule::Timer;
+use crate::sync::MutexGuard;
 
 /// An acquisition that has ended in this process, and has yet to end on the server.
 type PendingCleanup = (Arc<Plan>, Calls, Cleanup);

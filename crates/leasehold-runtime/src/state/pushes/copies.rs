@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use leasehold_lua::{Call, Words};
 
-use crate::mutex::Mutex;
+use crate::sync::Mutex;
 
 #[derive(Default)]
 pub(crate) struct Copies {

@@ -13,7 +13,7 @@ use super::progress::Progress;
 use super::room::Room;
 use crate::clock::{Moment, now};
 use crate::error::{BackendError, BackendErrorKind};
-use crate::mutex::Mutex;
+use crate::sync::Mutex;
 use crate::tokio_quirks::{is_for_others, vacate_lifo_slot};
 
 /// A drain waits until this is dropped, or until its deadline.

@@ -10,7 +10,7 @@ use crate::clock::Moment;
 use crate::ops::{CONFIRM_TIMEOUT, MIN_WAIT};
 
 /// When a wait is over, the members that are left have this long together.
-pub(super) const MAX_OVERTIME: Duration = Duration::from_millis(200);
+pub(crate) const MAX_OVERTIME: Duration = Duration::from_millis(200);
 
 pub(super) struct Budget {
     until: Moment,

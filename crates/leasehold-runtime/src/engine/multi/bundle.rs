@@ -11,10 +11,10 @@ use crate::clock::Moment;
 use crate::error::{AcquireError, ExtendError, Lost, ReleaseError};
 use crate::guard::LostFuture;
 use crate::handle::SessionHandle;
-use crate::mutex::Mutex;
 use crate::name::Name;
 use crate::ops::{self, Hold};
 use crate::state::HoldState;
+use crate::sync::Mutex;
 use crate::token::FencingToken;
 
 /// Several holds that are lost together: if one is lost, the others are released at once. Dropping it releases all.

@@ -18,9 +18,9 @@ use tokio::time::timeout;
 
 use super::budget::{Allowance, Budget, UNLIMITED};
 use super::bundle::Bundle;
-use super::request::Request;
 use crate::clock::{Moment, now, sleep_until};
 use crate::config_error::ConfigError;
+use crate::engine::request::Request;
 use crate::error::{AcquireError, BackendErrorKind};
 use crate::guard::{Any, LostFuture, Mode};
 use crate::handle::SessionHandle;
@@ -270,7 +270,7 @@ async fn bundle(holds: Vec<Hold>, allowance: Allowance) -> Result<Bundle, Acquir
     Bundle::new(holds)
 }
 
-pub(super) fn is_unreachable(error: &AcquireError) -> bool {
+pub(crate) fn is_unreachable(error: &AcquireError) -> bool {
     let AcquireError::Backend { source, .. } = error else { return false };
     source.kind() == BackendErrorKind::Unreachable
 }
