@@ -122,7 +122,9 @@ async fn semaphore(a: &Session, b: &Session) {
 async fn latch(a: &Session, b: &Session) {
     let [one, other] = [a, b].map(|it| Latch::new(it, "latch").unwrap());
     one.arm(1).await.unwrap();
-    tokio::try_join!(one.wait_within(PATIENCE), other.count_down_as("job")).unwrap();
+    let mut waiting = std::pin::pin!(one.wait_within(PATIENCE));
+    timeout(300 * MS, &mut waiting).await.expect_err("the latch is closed");
+    tokio::try_join!(waiting, other.count_down_as("job")).unwrap();
 }
 
 async fn multi_lock(a: &Session, b: &Session) {
