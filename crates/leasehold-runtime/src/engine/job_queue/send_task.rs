@@ -14,8 +14,8 @@ use crate::tokio_quirks::{spawn_for_others, unconstrained, yield_to_ready_tasks}
 /// each result, that leaves few pushes in flight to time out. Less would slow the bursts of a busy runtime.
 const BYTES_PER_YIELD: usize = 2 * 1024 * 1024;
 
-/// Direct pushes reach about this many in one round of the scheduler. After a stall, a slower send queue would never catch up with a
-/// load that they can carry.
+/// Direct pushes reach about this many in one round of the scheduler. After a stall, a slower send queue would never catch
+/// up with a load that they can carry.
 const PUSHES_PER_YIELD: usize = 256;
 
 /// The session's thread sends the pushes that wait for replicas. They don't time out while this runtime rests, and callers

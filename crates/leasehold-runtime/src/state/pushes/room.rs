@@ -1,4 +1,4 @@
-//! Divides a window's room among its send queues: in order of arrival, except that a send queue which has its whole share is skipped.
+//! Divides a window's room among its send queues: in order of arrival, except that one which has its whole share is skipped.
 
 use std::collections::BTreeMap;
 use std::hash::Hash;

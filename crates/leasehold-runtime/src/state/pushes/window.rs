@@ -89,7 +89,7 @@ impl PushWindow {
         Some(PushPermit { ticket, deadline: now().plus(self.call_time), found_window_full: false })
     }
 
-    /// Adds a push to the calling runtime's send queue. If that send queue is new, the caller has to start a task for its receiver.
+    /// Adds a push to the calling runtime's send queue. If that is new, the caller has to start a task for its receiver.
     ///
     /// A push that finds room during a drain does not delay it, or a steady stream would make it last until its deadline.
     pub(crate) fn enqueue(
@@ -250,8 +250,9 @@ impl Drop for SendQueueReceiver {
     }
 }
 
-/// A push's place in its window. Its caller and its send queue's task each have a ticket, and **dropping either gives it up**. So an
-/// answered push frees its room even if nobody polls it, and a dropped one even if its runtime never runs again.
+/// A push's place in its window. Its caller and its send queue's task each have a ticket, and **dropping either gives it
+/// up**. So an answered push frees its room even if nobody polls it, and a dropped one even if its runtime never
+/// runs again.
 pub(crate) struct PushTicket {
     window: Arc<PushWindow>,
     send_queue: SendQueueId,
