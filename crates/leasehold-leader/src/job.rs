@@ -27,6 +27,11 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 /// A *tick* is a time at which the [`Schedule`] is due. Start the same job in every process. At each tick, one of them
 /// runs it, and the others find it done, however short the run was.
 ///
+/// A name stands for one periodic job with one schedule. If you use a name twice, say every 2 seconds and every 6 seconds,
+/// the two silently take ticks from each other. The same happens if two services choose the same name, so give each
+/// service a prefix for its names, as in `billing:cleanup`. To keep two periodic jobs from overlapping, give them
+/// different names, and acquire a mutex with a third name inside both. The guide's page *Run something once* has the code.
+///
 /// # Guarantees
 /// * At most one run of each tick is completed. Ticks follow the clock of the Redis server, so the clocks of the
 ///   processes do not matter.

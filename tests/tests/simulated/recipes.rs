@@ -1,6 +1,7 @@
 //! The recipes that the guide and the API documentation show as functions. The suite `programs` runs whole programs.
 
 mod back_off;
+mod exclusive_jobs;
 mod fleets;
 mod migration;
 mod table;
