@@ -180,8 +180,12 @@ impl Job {
     /// returns `Ok`.
     ///
     /// # Panics
-    /// If `work` does. That tick is not repeated, so the job goes on in the other processes. With `panic = "abort"`, a
-    /// panic is a crash like any other, and each repeat can end another process.
+    /// If `work` does. A panic that unwinds is recorded before it reaches the caller. So that tick is not repeated, and the
+    /// other processes run the later ones.
+    ///
+    /// With `panic = "abort"`, the process dies as in a crash, and records nothing. The next process repeats the tick when
+    /// the lease has ended, so one tick can end up to ten processes. To prevent that, return at once if the tick
+    /// [is a repeat](Tick::is_repeat).
     ///
     /// # Cancel safety
     /// Dropping the future drops the work. Then another process starts the tick again, at once. If the work had just
