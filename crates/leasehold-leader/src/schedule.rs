@@ -52,6 +52,8 @@ impl Schedule {
     ///
     /// * It has five fields (minute, hour, day of the month, month, day of the week), six, which begin with the second,
     ///   or seven, which also end with the year.
+    /// * Every space starts a new field, so check for stray ones. `* /5 * * * *` has six fields, and means every second
+    ///   of every fifth minute: 720 ticks an hour, where `*/5 * * * *` has 12.
     /// * A field is `*`, a number or an English name (`JAN`, `MON`), a range (`1-5`), a step (`*/5`, `0/5`, `10-30/5`),
     ///   or a list of these. In a day field, `?` is the same as `*`.
     /// * **Weekdays count from Sunday as 0**, and 7 is Sunday too. Quartz counts from 1, so use
