@@ -202,6 +202,38 @@ async fn commands_of_the_guide_find_a_key_and_pause_all_partitions() {
     }
 }
 
+/// A command that got another spelling would succeed, because any name is a valid, empty queue.
+#[tokio::test]
+#[ignore = "needs jq"]
+async fn commands_keep_backslashes_quotes_and_spaces_in_names() {
+    let cluster = Cluster::start(1, 0).await;
+    let (url, session) = (cluster.nodes()[0].url(), connect(&cluster).await);
+    let page = page("queue_partitions");
+    for name in [r"CORP\jobs", r#" o'dd  "jobs" \n"#] {
+        let quoted = format!("'{}'", name.replace('\'', r"'\''"));
+        let rename = |script: &str| script.replace("webhooks", &quoted);
+        let step = |mark: &str| rename(&snippet("queue_partitions", mark));
+        let new = PartitionedQueue::new(&session, name, 16).unwrap();
+        for origin in page.split('`').filter(|it| it.starts_with("OLD=")).map(&rename) {
+            let names = succeeds(&url, &format!("{origin}; printf '%s' \"$OLD\"")).await;
+            assert!(names.lines().all(|it| it.starts_with(name)), "{names}");
+            let old = JobQueue::new(&session, names.lines().last().unwrap()).unwrap();
+            old.push("acme", "").await.unwrap();
+            succeeds(&url, &step("7d")).await;
+            let third = format!("{origin}\n{}", step("dead_letters"));
+            assert_eq!(sh(&url, &third).await.1, "false\n", "{origin}");
+            assert_eq!(paused(&new).await.len(), 16, "{origin}");
+            old.clear("acme").await.unwrap();
+            succeeds(&url, &third).await;
+            assert!(paused(&new).await.is_empty(), "{origin}");
+        }
+        let queue = PartitionedQueue::new(&session, name, 12).unwrap();
+        queue.push("acme", "paid").await.unwrap();
+        assert!(succeeds(&url, &step("10m")).await.contains("paid"), "{name}");
+        assert_eq!(paused(&queue).await.len(), 12, "{name}");
+    }
+}
+
 #[tokio::test]
 #[ignore = "needs redis-cli"]
 async fn cluster_grows_to_four_masters_under_traffic() {
