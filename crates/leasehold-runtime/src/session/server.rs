@@ -72,6 +72,10 @@ impl Server {
     /// This accepts what editors and environment variables make of PEM: byte order marks, UTF-16, indented lines, and
     /// `\n` in place of line breaks.
     ///
+    /// rustls refuses some certificates that OpenSSL accepts, even if you trust them: those of X.509 version 1, those
+    /// without a `subjectAltName`, and those marked `CA:TRUE`. A plain `openssl req -x509` creates such a certificate. The
+    /// error of `connect` then names the flaw, and shows a command that creates a valid one.
+    ///
     /// # Errors
     /// [`ConfigError`] if the address is not valid or does not use TLS, if there is no certificate or key where one is
     /// expected, or if the key is encrypted. Its [`setting`](ConfigError::setting) is `"address"`, `"root_cert"`,
