@@ -2,6 +2,10 @@
 //!
 //! Simulated time is cheap, but calls are not. So the server is some dozen times slower than a real one, and rates and
 //! holds are scaled to match.
+//!
+//! One to four clients get 300 to 2,000 requests a second, for 1, 5 or 100 locks. Half of the runs have faults. Each client also
+//! has a waiter without a time limit, and uses a free lock beside a single overloaded one. Half of the clients shut down in the
+//! middle of the load.
 
 use std::time::Duration;
 

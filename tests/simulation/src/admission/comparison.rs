@@ -1,4 +1,16 @@
 //! Compares what one group of callers gets in runs and in their controls.
+//!
+//! A group has three bounds:
+//!
+//! - A lock without a holder or waiter is never refused, and never fails or times out. One such request is a failure.
+//! - The group is served at least 0.95 as often as in the control. If its waiters can only fail by a timeout, a miss is a failure
+//!   at once. For other callers, it is one at five standard deviations below the control.
+//! - Its median try takes at most one more round trip plus 3 ms. If batches exceed the congestion window, a faster release may
+//!   make up for a slower try. A miss is a failure after three rounds and 200 tries.
+//!
+//! The bounds have no tolerance, but in a small group, chance alone can break one. So the workload is repeated with other
+//! arrivals and the counts are pooled, until the group either meets the bound or misses it beyond doubt. After 200 rounds, any
+//! miss is a failure.
 
 use std::ops::Range;
 use std::time::Duration;

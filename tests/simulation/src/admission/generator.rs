@@ -1,4 +1,11 @@
 //! Draws a workload from a seed. Rates and waits follow the capacity of each lock, so that most workloads are healthy.
+//!
+//! A workload has 1 to 64 sessions. Its round trip is 0 to 100 ms, and may change after a second. Two kinds of group are special:
+//!
+//! - Every tenth seed has an *impatient* group, whose waits are too short for the queue, beside jobs that wait long enough. That
+//!   group is only a load for the others, so the bounds don't apply to it.
+//! - Every twentieth seed has a *distant* group instead. Its semaphore is free, but round trips vary between 0.4 and 1.6 times
+//!   its wait. So those waits may use all their time in a healthy workload.
 
 use std::ops::Range;
 use std::time::Duration;

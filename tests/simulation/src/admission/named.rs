@@ -1,4 +1,4 @@
-//! Ordinary programs that admission control can easily harm.
+//! Ordinary programs that admission control can easily harm. `scripts/simulate --admission --workload NAME` runs one.
 
 use std::time::Duration;
 

@@ -1,4 +1,9 @@
 //! Checks the two properties, no harm and recovery, for one workload.
+//!
+//! - *No harm*: each group of callers meets the bounds of `comparison.rs`, measured over 4 s.
+//! - *Recovery*: after a peak or a stall of the server, each group meets them again, measured over 2 s. That has to happen
+//!   within three of the workload's longest waits, but at least 3 s, after the control is healthy again. About half of the
+//!   workloads check this.
 
 use std::fmt;
 use std::ops::Range;

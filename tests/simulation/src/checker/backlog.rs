@@ -1,5 +1,20 @@
 //! The work of a server does not grow with the offered load: a session has few unanswered acquires, and few places in the
 //! queue of an overloaded lock.
+//!
+//! These excuses apply to the checks of overloaded runs, here and in `service.rs` and `sharing.rs`:
+//!
+//! - A lock may be hardly used, have many places or calls, starve a waiter, or serve equal waiters out of order while the server
+//!   is full, during a quarantine, and until 12 s after any fault that may make waiters look absent.
+//! - Once a call has waited for 100 ms, a fair lock may be hardly used, and dropped guards may be released late, until the
+//!   requests have ended.
+//! - A batch of calls may keep the server silent for half of a wait. The waits that end before its next reply may fail, or
+//!   bypass the lock.
+//! - A connection may be replaced during such a batch, or because it broke while it was idle. The requests that its process
+//!   began before need not keep the order of calls or of equal waiters.
+//! - `enqueue` may fail if the backlog outlasts it. So may a try, if several locks or a read-write lock are overloaded.
+//! - With a quarantine, equal readers and permits may get their guards out of order, by at most the longest delay of a call.
+//! - If the backlog reaches a third of a quarantine's short lease, holds may be lost, locks hardly used, and free locks not
+//!   confirmed, for the rest of the run.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

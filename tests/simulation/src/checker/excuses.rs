@@ -1,5 +1,34 @@
 //! What faults excuse. Each excuse names the requests that its fault has reached, and ends with them or at a known time.
 //! `upset.rs` adds the excuses of faults that change the data.
+//!
+//! An *outage* is the failure of a connection, a client or the server. It excuses only requests of the clients that it
+//! reached, and only those that began up to 3 s after its end. For these, it excuses:
+//!
+//! - failed and late calls, their order, and lost holds, until the request ends;
+//! - that the session does not undo the request, until 3 s after the outage. That limit does not apply if the outage went on
+//!   for 2 s after the request gave up;
+//! - that a waiter overlooks a free lock, until 12 s after the outage;
+//! - that a session still reports a quarantine that is over, until one quarantine after the outage.
+//!
+//! Other faults excuse less:
+//!
+//! - Any fault that may make waiters look absent excuses that they move back in the queue, and that a hand-over stops in a
+//!   queue of 32 or more. That lasts until 12 s after the fault.
+//! - An acquisition may come back after its end, and then stay or pass others, if its client was cut off. That means a silence
+//!   of 29 s or more, suspends that delay a slow packet by a minute, two primaries, or an address that leads to the wrong
+//!   server. It applies to the requests that began before the fault ended, until they have expired.
+//! - At a new master of a fair lock, an absent waiter may stay first in the queue, until 15 s after the latest outage.
+//! - Requests that began before their session had connected need not keep the order of calls or of equal waiters. While
+//!   sentinels or other nodes fail, and for 3 s afterwards, they may also find no master or be kept out of the queue.
+//! - If the server forgets its scripts, the requests that began before a script was back may arrive out of order.
+//! - If the clock is set back, the existing holds and waiters may stay for that much longer.
+//! - A task that is not polled may overlook a free lock, until its request ends.
+//! - A process that dies may leave its holds and waiters at the server, until they expire.
+//! - The acquires of a session that drains may fail with `Closed`.
+//! - A full server may refuse calls for lack of memory, until it has room again.
+//! - Without the right to `PUBSUB`, a quorum lock may be refused. That fault lasts for the rest of the run.
+//!
+//! `backlog.rs` lists the excuses of overloaded runs, and `job_queue.rs` those of a job queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,5 +1,7 @@
 //! With a quarantine, neither lost data nor a second primary excuses an overlap (I24). Only a new history begins one, and
 //! it lasts no longer than the longest lease.
+//!
+//! Only a forced release, an adoption and a clock that is set forward still excuse an overlap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,6 +1,16 @@
 //! An *upset* is a fault that changes the data behind the back of the scripts: a key is lost, a promoted replica lacks
 //! writes, or the clock is set. One rule covers all of them. The checker compares what the server stores before and
 //! after, and excuses only the holds, waiters, tokens, numbers and ticks that differ.
+//!
+//! - A hold that was lost or shortened, or that is at a former primary, may overlap with others until its request ends. Its
+//!   token and the result of its release are excused too.
+//! - If a tombstone or a release was lost, that acquisition may come back, until it has expired.
+//! - If the last token was lost, readers may get none, and writers a smaller one while the clock is set back. That lasts until
+//!   a higher token is stored.
+//! - If a semaphore has lost the numbers of processes, its limit may be higher, until each number is sent again.
+//! - A tick may run once more if its latch was lost, or if the clock was set back to a minute before it.
+//! - If a key of a latch was lost, the arrivals and waits that are under way may have another outcome.
+//! - A new history excuses one new quarantine at that server, until its marker is old enough.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

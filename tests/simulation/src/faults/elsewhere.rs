@@ -1,5 +1,8 @@
 //! Faults of servers that do not have the lock: other shards, and sentinels. They excuse nothing, unless clients need
 //! those servers to find the lock: because it has just moved, or because their session has not connected yet.
+//!
+//! So while the lock's own server is healthy, calls have to succeed, renewed holds have to last, and dropped guards have to be
+//! released at once.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
 //! Replicas that lag or attach again, and failovers.
+//!
+//! Runs with a quarantine have more failovers that lose data or leave two primaries. Their replicas also leave links that
+//! are dead on the replica's side only, which `INFO` lists and `WAIT` counts. Two thirds of the failovers of five servers,
+//! and a third of those of three, split the clients between both primaries (see `draw_partition`).
 
 use std::time::Duration;
 
