@@ -115,6 +115,10 @@ impl Mutex {
     ///
     /// # Cancel safety
     /// Dropping the future gives up the place in the queue. A lock that was granted in that moment is released.
+    ///
+    /// If you keep the future, keep polling it. A waiter that is not polled for a
+    /// [`grant_lease`](crate::SessionBuilder::grant_lease) when its turn comes goes to the back of the queue. If the call
+    /// has found the lock free and is not polled again, it can block the lock for a whole lease.
     pub fn acquire(&self) -> impl Future<Output = Result<MutexGuard, AcquireError>> + Send + use<> {
         self.request.acquire()
     }
@@ -131,7 +135,8 @@ impl Mutex {
     }
 
     /// Acquires the lock if it is free and nobody waits for it. Otherwise returns `None`. One round trip, and a second
-    /// one if the reply is lost. Fails at once while the session knows that Redis is down.
+    /// one if the reply is lost. In an outage, it retries for up to twice the
+    /// [`response_timeout`](crate::SessionBuilder::response_timeout), or fails at once if the session knows that Redis is down.
     /// **Unlike in tokio, busy is `Ok(None)` and not an error**, so write `if let Some(guard) = ….await?`, never `if let Ok(…)`.
     ///
     /// # Errors
