@@ -183,6 +183,22 @@ impl LockOptions {
     }
 
     /// How long `acquire` waits. Default: 5 s.
+    ///
+    /// # Under overload
+    /// When waiters begin to give up, the session *throttles* them: it keeps only a few places in the queue in Redis, and
+    /// the other waiters wait inside the process. Waiters with different values of this option can share those places.
+    /// Renewals and releases are not throttled.
+    ///
+    /// * Throughput dips at first, because the session reacts only when waiters give up. After the peak, it takes a few
+    ///   times `max_wait` to return to normal.
+    /// * The order between processes is looser, because a throttled waiter joins the queue in Redis late. A process with
+    ///   twice the requests doesn't necessarily get twice the grants.
+    /// * Callers with a long wait don't starve. Prefer this option to wrapping the call in a `timeout`: the session can't
+    ///   see that timeout, and takes longer to tell long waits from short ones.
+    /// * Other locks suffer too. Beside a heavy overload, even acquiring a free mutex can fail with a wait of 200 ms.
+    /// * Replies can come so late that callers fail as if Redis were unreachable, even with only four sessions.
+    /// * Give each request its own task, as axum does, instead of running thousands of acquires in one `join_all`. The
+    ///   calls of one task keep their order, so the first release would wait behind all of those acquires.
     pub fn max_wait(mut self, wait: Duration) -> Self {
         self.max_wait = Some(wait);
         self
@@ -208,6 +224,18 @@ impl LockOptions {
     ///   out if dozens of processes or more share the lock**: their refusals can saturate Redis.
     ///
     /// The guide's page *Overload and hot keys* compares the cases.
+    ///
+    /// # What refusals cost
+    /// With dozens of processes, nearly every refusal is a script call. Each rate below takes up to half of a 2 GHz core of
+    /// the Redis server, and all locks on that server share this budget:
+    ///
+    /// | Refusal | Each second | With `with_lowest_limit` |
+    /// |---|--:|--:|
+    /// | a semaphore's `try_acquire`, `max_wait` of zero or `max_waiters(0)`, while nobody waits | 6,000 | 3,000 |
+    /// | the same while others wait, or a caller beyond `max_waiters(50)` | 1,200 | 1,000 |
+    /// | a mutex's `try_acquire`, while nobody waits | 3,000 | |
+    ///
+    /// These are estimates from `INFO cpu` on Redis 7.0 and 8.8, so watch your own server's CPU time.
     pub fn max_waiters(mut self, most: u32) -> Self {
         self.max_waiters = Some(most);
         self
