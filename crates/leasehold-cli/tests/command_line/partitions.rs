@@ -214,7 +214,7 @@ async fn commands_keep_backslashes_quotes_and_spaces_in_names() {
         let rename = |script: &str| script.replace("webhooks", &quoted);
         let step = |mark: &str| rename(&snippet("queue_partitions", mark));
         let new = PartitionedQueue::new(&session, name, 16).unwrap();
-        for origin in page.split('`').filter(|it| it.starts_with("OLD=")).map(&rename) {
+        for origin in page.split('`').filter(|it| it.starts_with("OLD=")).map(rename) {
             let names = succeeds(&url, &format!("{origin}; printf '%s' \"$OLD\"")).await;
             assert!(names.lines().all(|it| it.starts_with(name)), "{names}");
             let old = JobQueue::new(&session, names.lines().last().unwrap()).unwrap();

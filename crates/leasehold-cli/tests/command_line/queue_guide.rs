@@ -9,7 +9,6 @@ use leasehold_tests::scene::{run_command, session};
 use leasehold_tests::{Server, eventually};
 use serde_json::Value;
 
-use crate::resharding::{ABANDON, CLOSE, FINISH, NAME_OWNER, REOPEN};
 use crate::running::PATIENCE;
 use crate::snippets::{page, sh, snippet, snippets, succeeds};
 
@@ -48,7 +47,7 @@ fn every_snippet_is_known_to_a_test() {
         ("queue_recipes", &[]),
         ("queue_servers", &[]),
         ("queue_partitions", &["10m", "7d", "dead_letters"]),
-        ("queue_moves", &[FINISH, REOPEN, ABANDON, "--from", NAME_OWNER, CLOSE]),
+        ("queue_moves", &[]),
         (
             "queue_repair",
             &[

@@ -15,17 +15,27 @@ use redis::{FromRedisValue, ToRedisArgs};
 use serde_json::{Value, json};
 
 use crate::running::PATIENCE;
-use crate::snippets::{page, sh, snippet, succeeds};
+use crate::snippets::{page, sh, succeeds};
 
 const MAIN: &str = "lh1:queue:{webhooks}";
 const KEYS: u32 = 60;
 
-/// Each of these identifies a snippet of the guide.
-pub(crate) const FINISH: &str = "MIGRATE";
-pub(crate) const REOPEN: &str = "IMPORTING";
-pub(crate) const ABANDON: &str = r#""$SOURCE" CLUSTER SETSLOT "$SLOT" STABLE"#;
-pub(crate) const NAME_OWNER: &str = "$OWNER";
-pub(crate) const CLOSE: &str = "--cluster check";
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/move_queue.sh");
+
+/// The steps of the script, as its usage and the guide show them.
+const FINISH: &str = "finish HASH_SLOT SOURCE TARGET";
+const REOPEN: &str = "reopen HASH_SLOT SOURCE TARGET";
+const ABANDON: &str = "abandon HASH_SLOT SOURCE";
+const FETCH: &str = "fetch QUEUE NODE";
+const SET_OWNER: &str = "set-owner HASH_SLOT NODE OWNER";
+const CLOSE: &str = "close HASH_SLOT NODE";
+
+/// The shell command for a step. Each argument comes from the variable of its name.
+fn call(step: &str) -> String {
+    let (verb, names) = step.split_once(' ').expect("arguments");
+    let arguments = Vec::from_iter(names.split(' ').map(|name| format!("\"${name}\"")));
+    format!("'{SCRIPT}' {verb} {}", arguments.join(" "))
+}
 
 pub(crate) fn ask<T: FromRedisValue>(server: &Server, words: impl ToRedisArgs) -> T {
     redis::Cmd::new().arg(words).query(&mut server.client()).expect("a reply")
@@ -124,7 +134,8 @@ impl Scene {
 
     fn with_variables(&self, script: &str) -> String {
         let (source, target) = (self.owner().addr(), self.other().addr());
-        format!("SLOT={} SOURCE={source} TARGET={target} NODE={target}\n{script}", self.slot)
+        let nodes = format!("SOURCE={source} TARGET={target} NODE={target}");
+        format!("QUEUE=webhooks HASH_SLOT={} {nodes}\n{script}", self.slot)
     }
 
     async fn leasehold(&self, arguments: &str) -> (i32, String, String) {
@@ -132,8 +143,8 @@ impl Scene {
         sh(&self.owner().url(), &script).await
     }
 
-    async fn follow_guide(&self, text: &str) -> String {
-        succeeds(&self.owner().url(), &self.with_variables(&snippet("queue_moves", text))).await
+    async fn follow_guide(&self, step: &str) -> String {
+        succeeds(&self.owner().url(), &self.with_variables(&call(step))).await
     }
 }
 
@@ -179,9 +190,9 @@ async fn stranded_queue_is_named_and_runs_once() {
         );
         assert!(code == 0 && found["queues"][0]["damaged"] == true && said.contains("--from"));
     }
-    assert!(scene.follow_guide("--from").await.contains("brought back 300 jobs"));
+    assert!(scene.follow_guide(FETCH).await.contains("brought back 300 jobs"));
     scene.assert_runs(&[0, 1, 2, 3, 4]).await;
-    assert!(scene.follow_guide("--from").await.contains("brought back 0 jobs"));
+    assert!(scene.follow_guide(FETCH).await.contains("brought back 0 jobs"));
     scene.follow_guide(CLOSE).await;
     succeeds("", &fix).await;
     scene.assert_runs(&[]).await;
@@ -207,8 +218,8 @@ async fn jobs_are_fetched_from_a_former_owner() {
     scene.cluster.wait_until_stable().await;
     let (_, out, _) = scene.leasehold("doctor").await;
     assert!(out.contains("has keys on") && !out.contains("is migrating"), "{out}");
-    for step in ["--from", CLOSE] {
-        let script = format!("NODE=$SOURCE\n{}", snippet("queue_moves", step));
+    for step in [FETCH, CLOSE] {
+        let script = format!("NODE=$SOURCE\n{}", call(step));
         succeeds(&scene.owner().url(), &scene.with_variables(&script)).await;
     }
     scene.work();
@@ -222,7 +233,7 @@ async fn pushes_to_an_outdated_owner_overwrite_no_fetched_job() {
     scene.push(0..2).await;
     scene.fail_over_without(2..40).await;
     scene.push(40..41).await;
-    tokio::join!(scene.push(41..90), scene.follow_guide("--from"));
+    tokio::join!(scene.push(41..90), scene.follow_guide(FETCH));
     scene.work();
     scene.assert_runs(&Vec::from_iter(0..90)).await;
 }
@@ -240,7 +251,7 @@ async fn newer_stray_jobs_stay_behind_those_of_a_plain_repair() {
         if loses_ages {
             ask::<()>(scene.owner(), ("DEL", format!("{MAIN}:oldest")));
         }
-        scene.follow_guide("--from").await;
+        scene.follow_guide(FETCH).await;
         scene.work();
         scene.assert_runs(&[0, 1, 2, 3]).await;
     }
@@ -257,7 +268,7 @@ async fn any_keys_may_be_on_the_wrong_node() {
         scene.push(first..first + 2).await;
         scene.strand(&Vec::from_iter(suffixes)).await;
         scene.push(first + 2..first + 3).await;
-        scene.follow_guide("--from").await;
+        scene.follow_guide(FETCH).await;
         assert_eq!(scene.stray_keys(), 0);
         scene.assert_runs(&[first, first + 1, first + 2]).await;
     }
@@ -307,7 +318,7 @@ async fn stray_keys_stay_until_the_owner_and_its_replica_have_all() {
     fails_with("0 of 1").await;
     replica.thaw();
     assert_eq!(scene.queue.status().await.unwrap().jobs, 300, "the repeat has to skip these");
-    scene.follow_guide("--from").await;
+    scene.follow_guide(FETCH).await;
     scene.work();
     scene.assert_runs(&[0, 1, 2, 3, 4]).await;
 }

@@ -1,4 +1,4 @@
-//! The guide's rescues after a failover or a timeout, and with the wrong nodes.
+//! The rescues of `examples/move_queue.sh` after a failover or a timeout, and with the wrong nodes or arguments.
 
 use super::*;
 
@@ -44,11 +44,11 @@ impl Scene {
         }
     }
 
-    /// Runs a snippet, which may fail, and returns its exit code and its errors.
-    async fn try_guide(&self, mark: &str, variables: &str) -> (i32, String) {
-        let script = format!("{REQUIRE_ADDRESS}\n{variables}\n{}", snippet("queue_moves", mark));
+    /// Runs a step, which may fail, and returns its exit code and its errors.
+    async fn try_guide(&self, step: &str, variables: &str) -> (i32, String) {
+        let script = format!("{REQUIRE_ADDRESS}\n{variables}\n{}", call(step));
         let (code, _, said) = sh(&self.owner().url(), &self.with_variables(&script)).await;
-        assert!(!said.contains("without an address"), "{mark} with {variables}");
+        assert!(!said.contains("without an address"), "{step} with {variables}");
         (code, said)
     }
 
@@ -71,20 +71,76 @@ impl Scene {
     }
 
     /// A node deletes its keys only when it hears that another has taken their slot. So this also checks each slot map.
-    async fn assert_mistakes_are_harmless(&self, mark: &str, right: &[(&str, usize)]) {
+    async fn assert_mistakes_are_harmless(&self, step: &str, right: &[(&str, usize)]) {
         let owner = id_of(self.owner());
         let count = |node| ask::<u32>(node, ("CLUSTER", "COUNTKEYSINSLOT", self.slot));
         let before = Vec::from_iter(self.cluster.nodes().iter().map(count));
         for variables in self.mistakes(right) {
-            let (code, _) = self.try_guide(mark, &variables).await;
+            let (code, _) = self.try_guide(step, &variables).await;
             // These two have nothing to do on a third node.
-            assert!(code != 0 || [NAME_OWNER, CLOSE].contains(&mark), "{mark} with {variables}");
+            assert!(code != 0 || [SET_OWNER, CLOSE].contains(&step), "{step} with {variables}");
             for (node, keys) in self.cluster.nodes().iter().zip(&before) {
-                assert_eq!(count(node), *keys, "{mark} with {variables}");
-                assert!(line_about(node, &owner).contains(" 0-16383"), "{mark} with {variables}");
+                assert_eq!(count(node), *keys, "{step} with {variables}");
+                assert!(line_about(node, &owner).contains(" 0-16383"), "{step} with {variables}");
             }
         }
     }
+}
+
+/// A new step fails this test until it has one of its own.
+#[tokio::test]
+async fn usage_and_guide_show_the_tested_steps() {
+    let usage = succeeds("", &format!("'{SCRIPT}' --help")).await;
+    let shown = usage.lines().filter_map(|line| line.strip_prefix("  ")?.split("  ").next());
+    let shown = Vec::from_iter(shown.filter(|it| it.starts_with(char::is_lowercase)));
+    assert_eq!(shown, [FINISH, REOPEN, ABANDON, FETCH, SET_OWNER, CLOSE]);
+    let page = page("queue_moves");
+    for step in shown {
+        assert!(page.contains(&format!("`move_queue.sh {step}`")), "{step}");
+    }
+}
+
+#[tokio::test]
+async fn wrong_arguments_are_refused_before_any_call() {
+    for (arguments, cause) in [
+        ("", "a step is missing"),
+        ("fix", "no such step"),
+        ("finish 1 a:1", "TARGET is missing"),
+        ("abandon '' a:1", "HASH_SLOT is missing"),
+        ("close 16384 a:1", "HASH_SLOT must be"),
+        ("close a:1 1", "HASH_SLOT must be"),
+        ("close 1 a", "NODE must be"),
+        ("close 1 redis://:secret@a:1", "NODE must be"),
+        ("close 1 a:1 a:2", "too many"),
+        ("fetch webhooks a:1", "REDIS_URL"),
+    ] {
+        // With this path, the script finds no program that could reach a server.
+        let (code, _, said) = sh("", &format!("PATH=$PWD '{SCRIPT}' {arguments}")).await;
+        assert!(code == 64 && said.lines().count() == 1, "{arguments}: {said}");
+        assert!(said.contains(cause) && !said.contains("secret"), "{arguments}: {said}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs redis-cli"]
+async fn source_logs_in_at_the_target() {
+    const PASSWORD: &str = r#"1%s "o\n"#;
+    let scene = Scene::start(0).await;
+    scene.tolerate_stalls();
+    scene.push(0..2).await;
+    scene.half_move(&[]).await;
+    let login = format!("export REDISCLI_AUTH='{PASSWORD}'");
+    let (code, said) = scene.try_guide(FINISH, &login).await;
+    assert!(code != 0 && scene.stray_keys() == 1, "the nodes need no password: {said}");
+    for node in scene.cluster.nodes() {
+        ask::<()>(node, ("ACL", "SETUSER", "mover", "on", format!(">{PASSWORD}"), "~*", "+@all"));
+    }
+    // `MIGRATE` sends this command.
+    ask::<()>(scene.other(), ("ACL", "SETUSER", "default", "-restore-asking"));
+    let (code, said) = scene.try_guide(FINISH, &format!("{login} REDISCLI_USER=mover")).await;
+    assert_eq!(code, 0, "{said}");
+    scene.work();
+    scene.assert_runs(&[0, 1]).await;
 }
 
 #[tokio::test]
@@ -98,18 +154,18 @@ async fn wrong_swapped_or_unset_nodes_delete_no_key() {
     scene.half_move(&[":jobs"]).await;
     let both = [("SOURCE", 0), ("TARGET", 1)];
     // The second loop finds that the mistyped target is importing the slot.
-    for mark in [FINISH, REOPEN, FINISH] {
-        scene.assert_mistakes_are_harmless(mark, &both).await;
+    for step in [FINISH, REOPEN, FINISH] {
+        scene.assert_mistakes_are_harmless(step, &both).await;
     }
     scene.assert_mistakes_are_harmless(ABANDON, &[("SOURCE", 0)]).await;
     scene.follow_guide(ABANDON).await;
     assert_ne!(scene.try_guide(FINISH, "").await.0, 0, "the move is over");
-    scene.assert_mistakes_are_harmless(NAME_OWNER, &[("NODE", 1), ("OWNER", 0)]).await;
-    for mark in [CLOSE, "--from"] {
-        scene.assert_mistakes_are_harmless(mark, &[("NODE", 1)]).await;
+    scene.assert_mistakes_are_harmless(SET_OWNER, &[("NODE", 1), ("OWNER", 0)]).await;
+    for step in [CLOSE, FETCH] {
+        scene.assert_mistakes_are_harmless(step, &[("NODE", 1)]).await;
     }
     assert_ne!(scene.try_guide(CLOSE, "").await.0, 0, "the node has keys");
-    scene.follow_guide("--from").await;
+    scene.follow_guide(FETCH).await;
     scene.work();
     scene.assert_runs(&[0, 1]).await;
 }
@@ -126,8 +182,8 @@ async fn move_is_finished_after_its_target_fails() {
     scene.half_move(&[":jobs"]).await;
     fail_over(scene.other(), replica, scene.owner()).await;
     scene.other = heir;
-    for mark in [REOPEN, REOPEN, FINISH] {
-        scene.follow_guide(mark).await;
+    for step in [REOPEN, REOPEN, FINISH] {
+        scene.follow_guide(step).await;
     }
     scene.work();
     scene.assert_runs(&[0, 1]).await;
@@ -186,8 +242,8 @@ async fn move_is_abandoned_after_a_timeout() {
     ask::<()>(scene.owner(), ("MIGRATE", "127.0.0.1", port, MAIN, 0, 5000, "COPY"));
     let (code, said) = scene.try_guide(FINISH, "").await;
     assert!(code != 0 && said.contains("BUSYKEY"), "{said}");
-    for mark in [ABANDON, "--from", CLOSE] {
-        scene.follow_guide(mark).await;
+    for step in [ABANDON, FETCH, CLOSE] {
+        scene.follow_guide(step).await;
     }
     scene.work();
     scene.assert_runs(&[0, 1]).await;
@@ -207,12 +263,12 @@ async fn jobs_are_fetched_after_the_source_fails() {
     // Valkey follows the failover by itself.
     if !line_about(scene.other(), &id_of(heir)).contains(" 0-16383") {
         eventually(PATIENCE, "the node gives up", async || !is_up(scene.other())).await;
-        let (code, said) = scene.try_guide("--from", &variables).await;
+        let (code, said) = scene.try_guide(FETCH, &variables).await;
         assert!(code == 69 && said.contains("has missed a failover"), "{said}");
     }
-    assert_eq!(scene.try_guide(NAME_OWNER, &variables).await, (0, String::new()));
+    assert_eq!(scene.try_guide(SET_OWNER, &variables).await, (0, String::new()));
     eventually(PATIENCE, "the node works", async || is_up(scene.other())).await;
-    let (code, said) = scene.try_guide("--from", &variables).await;
+    let (code, said) = scene.try_guide(FETCH, &variables).await;
     assert_eq!(code, 0, "{said}");
     scene.work();
     scene.assert_runs(&[0, 1]).await;
@@ -246,8 +302,8 @@ async fn owner_needs_room_for_the_fetched_jobs() {
     scene.strand(&LASTING_KEYS).await;
     ask::<()>(scene.owner(), ("CONFIG", "SET", "maxmemory-policy", "allkeys-lru"));
     ask::<()>(scene.owner(), ("CONFIG", "SET", "maxmemory", "12mb"));
-    let (code, said) = scene.try_guide("--from", "").await;
+    let (code, said) = scene.try_guide(FETCH, "").await;
     assert!(code == 1 && said.contains("little room"), "{said}");
     ask::<()>(scene.owner(), ("CONFIG", "SET", "maxmemory", "48mb"));
-    assert!(scene.follow_guide("--from").await.contains("brought back 12 jobs"));
+    assert!(scene.follow_guide(FETCH).await.contains("brought back 12 jobs"));
 }
