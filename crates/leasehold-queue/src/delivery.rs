@@ -25,7 +25,7 @@ type BoxError = Box<dyn Error + Send + Sync>;
 
 /// One run of a job.
 ///
-/// **The key's lock and the worker's slot stay taken until this value is dropped**, even after the handler has returned or
+/// The key's lock and the worker's slot stay taken until this value is dropped, even after the handler has returned or
 /// has reached its time limit. So move it into work that can't be cancelled:
 ///
 /// ```no_run
@@ -36,7 +36,7 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// ```
 ///
 /// If such work outlasts a drain or a shutdown, that call fails. The job is put back, and its lock is no longer renewed.
-/// End the process before the lease does, or the job runs twice at once.
+/// End the process before the lease ends, or **the job runs twice at once**.
 pub struct Delivery {
     pub(crate) job: Claimed,
     pub(crate) clock: ServerClock,
@@ -93,7 +93,7 @@ impl Delivery {
     }
 
     /// The token of the key's lock. Store it with your data, and let the database reject smaller ones: see
-    /// [`FencingToken`]. **Accept an equal one**, because the jobs of one turn share their token.
+    /// [`FencingToken`]. Accept an equal one, because consecutive jobs of a key can share their token.
     pub fn fencing_token(&self) -> FencingToken {
         self.hold.guard.fencing_token()
     }

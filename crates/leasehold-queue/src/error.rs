@@ -33,8 +33,8 @@ pub enum PushError {
         queue: Name,
         /// The job's key.
         key: String,
-        /// The job would have used the last tenth of the backlog. That is closed to a key that is blocked, or whose first
-        /// job has used five attempts.
+        /// The job would have made the queue more than 90% full. The queue then refuses jobs for a key that is blocked, or
+        /// whose first job has used five attempts.
         is_failing: bool,
     },
     /// The queue has reached its [`max_backlog`](crate::QueueOptions::max_backlog).
@@ -63,7 +63,7 @@ pub enum PushError {
     Unknown {
         /// The queue.
         queue: Name,
-        /// The last error; `None` if the last attempt found the queue or the key full.
+        /// The last error; `None` if one attempt got no reply, and the next found the queue or the key full.
         source: Option<BackendError>,
     },
     /// The session is shut down. Nothing was sent.
@@ -114,7 +114,7 @@ pub enum WorkError {
         /// The time until its next run.
         retry_in: Duration,
     },
-    /// A job has failed permanently. **No job of its key runs until an operator retries or deletes it.**
+    /// A job has failed permanently. No job of its key runs until an operator retries or deletes it.
     #[error(
         "the key {key:?} in \"{queue}\" is blocked until its job {id:?} is retried or deleted: {error:?}"
     )]

@@ -104,7 +104,7 @@ impl JobQueue {
     /// Forgets the crashes of a [suspect](StoredJob::is_suspect), so that it runs beside other suspects again. Do this if you
     /// know that it has not caused them. One round trip.
     ///
-    /// Returns `false` if the job is gone, or is no suspect.
+    /// Returns `false` if the job is gone, or is not a suspect.
     ///
     /// # Errors
     /// [`BackendError`] if Redis is unreachable, or refuses the call.

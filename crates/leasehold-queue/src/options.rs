@@ -71,7 +71,7 @@ impl QueueOptions {
         Self { time_limit, ..self }
     }
 
-    /// Sets a job aside after a permanent failure, instead of blocking its key. **Later jobs then overtake it.**
+    /// Sets a job aside after a permanent failure, instead of blocking its key. Later jobs then overtake it.
     ///
     /// Dead letters stay until an operator retries or deletes them. They may take a tenth of
     /// [`max_backlog`](Self::max_backlog), in addition to it. Beyond that, a permanent failure blocks its key after all.
@@ -79,15 +79,15 @@ impl QueueOptions {
         Self { has_dead_letters: true, ..self }
     }
 
-    /// How long after its first push [`push_once`](crate::JobQueue::push_once) skips an id, 1 ms to 7 days. The default is
+    /// For how long after its first push [`push_once`](crate::JobQueue::push_once) skips an id, 1 ms to 7 days. The default is
     /// 1 hour.
     pub fn remember_ids(self, remember_ids: Duration) -> Self {
         Self { remember_ids, ..self }
     }
 
     /// How many bytes of jobs the queue accepts, at least 10,000. One key may have a tenth of them. The default is 256 MB.
-    /// The last tenth is closed to keys that are blocked, or whose first job has used five attempts. It stays open to keys
-    /// that are throttled with [`retry_after`](crate::Failure::retry_after), and to keys that you have just retried.
+    /// Once the queue is 90% full, it refuses jobs for keys that are blocked, or whose first job has used five attempts. That
+    /// doesn't affect keys that are throttled with [`retry_after`](crate::Failure::retry_after), or that you have just retried.
     ///
     /// A job counts with its key, id and payload, plus 128 bytes. Redis needs more memory than that, above all for keys with
     /// a single job.
@@ -106,13 +106,13 @@ impl QueueOptions {
         Self { lease: Some(lease), ..self }
     }
 
-    /// Lets no push succeed, and no handler start, until `count` replicas have the state that Redis has replied from. The
-    /// default is 0, which waits for none.
+    /// Makes each push and the start of each job wait until `count` replicas have caught up with the master. The default is 0,
+    /// which waits for none.
     ///
     /// A failover then loses no job whose push has succeeded, and starts no job again after a later one of its key. That
-    /// needs **this option in every process, and a new master that was among the confirming replicas** and has kept its
+    /// needs this option in every process, and a new master that was among the confirming replicas and has kept its
     /// data. With a `count` above 1, a replica that reconnects during the wait can be counted twice. Unless you wait for all
-    /// replicas, jobs can be lost while a replaced master lives on beside some of them.
+    /// replicas, **jobs can be lost** while a replaced master lives on beside some of them.
     ///
     /// The replicas have `within` to answer: 1 ms to half the lease, or 100 ms if it is `None`. While too few do, pushes
     /// fail with [`Unknown`](crate::PushError::Unknown), although their jobs are usually stored. Running jobs finish, and

@@ -114,7 +114,7 @@ impl PartitionedQueue {
         self.partition(key).push(key, payload).await
     }
 
-    /// Adds a job to the end of `key`, unless that key has recently got one with this `id`. One round trip.
+    /// Adds a job to the end of `key`, unless that key has recently received one with this `id`. One round trip.
     ///
     /// # Errors
     /// As for [`JobQueue::push_once`].
@@ -134,7 +134,8 @@ impl PartitionedQueue {
     /// [`JobQueue::work`].
     ///
     /// Any partition can use all slots. If several have jobs, they take turns for the slots that become free. A partition
-    /// whose calls fail gives its slots back, so the others go on. Use at least as many slots as partitions.
+    /// whose calls fail gives its slots back, so the others go on. Use at least as many slots as partitions. If a master stops
+    /// answering or lacks its replicas, the whole worker can stall for a few seconds until those calls have failed.
     ///
     /// Because the turns go to partitions, a key gets fewer of them if its partition has many busy keys.
     ///
@@ -145,7 +146,7 @@ impl PartitionedQueue {
     /// [`ConfigError`] if `slots` is not 1 to 1,000,000.
     ///
     /// # Cancel safety
-    /// Dropping the future starts no more jobs. **Running jobs go on**, so you can drain the session after a `select!`.
+    /// Dropping the future starts no more jobs. Running jobs go on, so you can drain the session after a `select!`.
     pub async fn work<F>(
         &self,
         slots: usize,

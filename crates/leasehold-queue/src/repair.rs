@@ -21,16 +21,16 @@ impl JobQueue {
     /// Rebuilds the queue from its stored jobs, and returns how many it has brought back. Use it after an eviction or a
     /// partial copy, even if [`Status::is_damaged`](crate::Status::is_damaged) shows nothing.
     ///
-    /// **[Pause](Self::pause) the queue first.** Once the repair has moved a job, the pause lasts for seven days, so
+    /// [Pause](Self::pause) the queue first. Once the repair has moved a job, the pause lasts for seven days, so
     /// [resume](Self::resume) the queue after a success.
     ///
-    /// Producers can go on, **except after keys were copied or restored from different moments**. Each push can then
-    /// overwrite a stored job, so stop them until the repair has ended.
+    /// Producers can go on, except after keys were copied or restored from different moments. **Each push can then
+    /// overwrite a stored job**, so stop them until the repair has ended.
     ///
     /// Stranded jobs go in front of their key's other jobs, in the order of their pushes. No job that could still run is
     /// deleted, and a healthy queue stays as it is. The repair needs the permission `+hscan`. It takes a few round trips
     /// for every hundred jobs, and calls `report` as it goes. Before it puts jobs in front of a running one, it waits up to
-    /// a minute for that run.
+    /// a minute for that run. It ignores `max_backlog`, and keeps the keys of the jobs in memory, but not their payloads.
     ///
     /// It works on a full server that evicts nothing. **Under an `allkeys` policy, end the evictions first**, or the repair's
     /// own writes can evict all jobs. [`RepairError::NoRoom`] doesn't always prevent that.
@@ -43,7 +43,7 @@ impl JobQueue {
     /// then, the queue counts as damaged.
     ///
     /// # Errors
-    /// After any [`RepairError`], **repeat the repair before you resume the queue.** Half a repair would run a key's jobs out
+    /// After any [`RepairError`], repeat the repair before you resume the queue. Half a repair would run a key's jobs out
     /// of order.
     ///
     /// # Cancel safety

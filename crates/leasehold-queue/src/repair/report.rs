@@ -26,7 +26,7 @@ pub enum RepairEvent<'a> {
 
 const REPEAT: &str = "repeat the repair before you resume the queue";
 
-/// A repair has not finished. **Repeat it before you resume the queue.**
+/// A repair has not finished. Repeat it before you resume the queue.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum RepairError {
@@ -70,7 +70,8 @@ pub enum RepairError {
     /// A damaged queue needs 4 MB. Each stored job adds 800 bytes, and eight times the length of the longest key in a
     /// sample. That is twice what a repair can take. Free memory counts as room, and so does all data
     /// other than the queue's jobs. The check is skipped if the server refuses `INFO` or `MEMORY USAGE`. Under
-    /// `allkeys-random`, any eviction can hit the jobs, however much other data there is.
+    /// `allkeys-random`, any eviction can hit the jobs, however much other data there is. The whole `repl-backlog-size`
+    /// counts as used.
     #[error(
         "redis has so little room that a repair could evict all jobs, so nothing has changed; set maxmemory-policy to noeviction or raise maxmemory, and {REPEAT}"
     )]
