@@ -10,6 +10,7 @@ use leasehold::{LockOptions, Mutex, Session};
 
 use crate::Result;
 use crate::build::{LAST_RELEASE, TREE};
+use crate::selection::Selection;
 use crate::server::{Meter, Server, busy_machine};
 use crate::table::Table;
 
@@ -26,12 +27,13 @@ const TOP_ROUNDS: usize = 3;
 /// How long `top` runs, unless it has shown no row by then.
 const WATCH: Duration = Duration::from_secs(20);
 
-pub async fn measure() -> Result<Table> {
+pub async fn measure(selection: Selection<'_>) -> Result<Table> {
     let mut table = Table::new(format!("{}.", busy_machine()?));
     let server = Server::start(&[]).await;
     hold_locks(&server.url()).await?;
     let mut meter = Meter::connect(&[server.url()], &[]).await;
-    let mut programs = [(TREE, program("tree")?), (LAST_RELEASE, program("release")?)];
+    let mut programs = vec![(TREE, program("tree")?), (LAST_RELEASE, program("release")?)];
+    programs.retain(|(column, _)| !selection.skips([SECTION, LS_SERVER, column]));
     for round in 1..=LS_ROUNDS {
         for &(column, ref program) in &programs {
             eprintln!("round {round} of {LS_ROUNDS}: the command, {column}");

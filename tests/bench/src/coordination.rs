@@ -1,4 +1,20 @@
 //! Times the latch, the multi-lock, the quorum lock, and readers behind a writer, each beside what one would use instead.
+//!
+//! Each load runs at a usual size and at ten times that, and its tasks are futures on one thread. A run fails if its check
+//! does:
+//!
+//! - Every waiter of a latch returns, and none before the last job. Each job creates its own `Latch`, as a separate process
+//!   would. The waiters share a session, and therefore their calls.
+//! - After the transfers and the deposits, every balance is right. Both quorum locks keep their default pauses between
+//!   attempts, and our `node_timeout` is 1 s. Beside a frozen server, which `CLIENT PAUSE` blocks, both keep their default
+//!   timeouts, and the first operation after the freeze is left out.
+//! - All readers hold the lock together, and none beside the writer.
+//!
+//! The CPU time covers the whole operation, and is averaged over the quorum lock's servers.
+//!
+//! The latch is furthest from its bare commands, and the cause is in Redis. A new `Latch` first asks for the generation, so
+//! that a repeated call can't count in a later one; jobs that share a `Latch` with the caller of `arm` skip that script. A
+//! count checks the generation, restarts two expiries, and looks for ids of old generations. And counts are not batched.
 
 mod accounts;
 mod bare;
@@ -15,22 +31,23 @@ use crate::load::{Load, Sample, Scenario};
 use crate::locks::{BARE, RSLOCK};
 use crate::plan::{acquired, median_hand_over, ms, server_us};
 use crate::run::{Figure, Group, Network, Run};
+use crate::selection::Selection;
 use crate::table::Table;
 use crate::{Result, rounds};
 
 pub const TIME: &str = "Time for each operation, in µs";
-const CPU: &str = "CPU time of a server for each operation, in µs";
+pub const CPU: &str = "CPU time of a server for each operation, in µs";
 
 pub const FROZEN: &str = "QuorumLock: a deposit, 1 task, a frozen server";
 
 const ROUNDS: usize = 11;
 const WINDOW: Duration = Duration::from_millis(400);
 
-/// Times the runs that match the text.
-pub async fn measure(text: &str) -> Result<Table> {
+/// Times the selected runs.
+pub async fn measure(selection: Selection<'_>) -> Result<Table> {
     let loads: [fn(usize) -> Group; 4] = [batches, transfers, deposits, updates];
     let plan = loads.into_iter().flat_map(|load| [load(1), load(10)]).chain([frozen()]).collect();
-    let mut table = rounds::measure(plan, text).await?;
+    let mut table = rounds::measure(plan, selection).await?;
     for section in [TIME, CPU] {
         table.add_ratio(section, TREE, BARE);
         table.add_ratio(section, TREE, RSLOCK);

@@ -3,6 +3,21 @@
 //!
 //! Each load is counted in several slices, which leaves out the start. The median slice is the result, and its profile
 //! is kept.
+//!
+//! The counts repeat within about 2 %, so they show changes that are too small to time. They leave out the kernel, the periodic
+//! work of Redis, and all time spent waiting. They depend on the instruction set and on the build of Redis.
+//!
+//! - A lock is acquired and released *alone*, or 16 at once in *groups*. *Beside a tombstone*, an earlier acquire of the same
+//!   lock was cancelled.
+//! - A *hand-over* is a release to the first waiter, and a new waiter that joins the queue. Waiters also ask Redis once a
+//!   second, so an overloaded machine can add about 3 %.
+//! - A *job* is its push and all that a worker with one slot does for it: the pick, the key's lock, the claim and the finish.
+//!   Two jobs of one key share all but the push and the finish. In an *otherwise empty queue*, each job is pushed 100 ms after
+//!   the last, so it also has to wake the worker. That worker has 16 slots, because with one each job would cost an extra pick.
+//!   The load usually ends before the ids of its pushes expire, so the count leaves out their removal.
+//! - A free permit of a *fleet* is only the acquire. The `ZCARD` semaphore is a script without a queue.
+//! - A *multi-lock* consists of mutexes. Another session hands its busy member over, and that session's calls count too.
+//! - Each *count of a latch* creates its own `Latch`.
 
 mod coordination;
 mod fleet;

@@ -1,4 +1,7 @@
 //! Counts the scripts that fleets of 10 to 1,000 sessions make Redis run. Each session stands for one process.
+//!
+//! The guide's figure for periodic jobs is not measured here. It is from three sessions that each had the same 5,000 periodic
+//! jobs, all due at one tick, on about one core of a 2 GHz Xeon, with Redis 7.0 on the same machine.
 
 pub mod restart;
 
@@ -13,6 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{interval, sleep};
 
 use crate::Result;
+use crate::selection::Selection;
 use crate::server::{self, Meter, Server};
 use crate::table::Table;
 
@@ -49,12 +53,16 @@ enum Load {
     Queue,
 }
 
-/// Measures the rows that match the text.
-pub async fn measure(text: &str) -> Result<Table> {
+/// Measures the selected rows.
+pub async fn measure(selection: Selection<'_>) -> Result<Table> {
+    let text = selection.text();
     let mut table = Table::new(server::busy_machine()? + ".");
     let matches = |row: &str| text.split('|').any(|part| row.contains(part));
     for (row, load) in LOADS.into_iter().filter(|(row, _)| matches(row)) {
         for (column, size) in SIZES {
+            if selection.skips([SCRIPTS, row, column]) {
+                continue;
+            }
             eprintln!("{row}, {column}");
             let [scripts, served] = rates(load, size).await?;
             table.add([SCRIPTS, row, column], scripts);
@@ -63,8 +71,8 @@ pub async fn measure(text: &str) -> Result<Table> {
             }
         }
     }
-    if matches(restart::ROW) {
-        table.add([restart::SECTION, restart::ROW, LARGEST], restart::seconds()?);
+    for settings in restart::Settings::ALL.into_iter().filter(|it| matches(it.row())) {
+        table.add([restart::SECTION, settings.row(), LARGEST], restart::seconds(settings)?);
     }
     if table.cells.is_empty() { Err(format!("no row contains {text:?}").into()) } else { Ok(table) }
 }

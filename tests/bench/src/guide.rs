@@ -1,72 +1,125 @@
-//! Writes the results into the documentation: all tables into the benchmark's README, and the main figures into the
-//! guide and the project's README.
+//! Writes the results into the documentation: the tables of `published.rs`, the missed limits, and the plots.
 
+use std::collections::HashMap;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::Path;
 
-use crate::table::Table;
-use crate::{COMMAND, COMPARE, COORDINATION, DISTANT, JOBS, PARTITIONS, PARTS, QUARANTINE, QUEUE};
-use crate::{Result, excerpts, limits, plots};
+use crate::published::{EXCERPTS, Excerpt, Line, MEASUREMENTS};
+use crate::table::{Table, describe_incidents};
+use crate::{PARTS, Result, limits, plots};
 
-/// The tables of a part end before this line.
+/// A block of a page ends before this line.
 const END: &str = "<!-- End of the measurements -->\n";
 
-const GUIDE: &str = "crates/leasehold/src/guide/measurements.md";
+/// The saved results of each part that has any.
+type Results = HashMap<&'static str, Table>;
 
-type Excerpt = fn(&Table) -> Result<String>;
-
-/// Each part, a page that has a place for it, and the text for that place.
-const EXCERPTS: [(&str, &str, Excerpt); 8] = [
-    (DISTANT, "README.md", excerpts::headlines),
-    (COMPARE, GUIDE, excerpts::locks),
-    (COORDINATION, "crates/leasehold/src/guide/topologies.md", excerpts::quorum_lock),
-    (COMMAND, GUIDE, excerpts::command),
-    (QUARANTINE, GUIDE, excerpts::quarantine),
-    (JOBS, GUIDE, excerpts::jobs),
-    (QUEUE, GUIDE, excerpts::queue),
-    (PARTITIONS, GUIDE, excerpts::partitions),
-];
-
-/// Writes the last complete results of each part. A part that has none keeps its tables.
+/// Writes the saved results. A table stays as it is unless all its parts have some.
 pub fn update() -> Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let folder = root.join("crates/leasehold/src/guide/plots");
-    let mut updated = false;
-    for part in PARTS {
-        let Ok(json) = fs::read(format!("{part}.json")) else {
-            eprintln!("There is no {part}.json, so these tables stay as they are.");
-            continue;
-        };
-        let table: Table = serde_json::from_slice(&json)
-            .map_err(|error| format!("{part}.json: {error}; measure again"))?;
-        write_tables(&root.join("tests/bench/README.md"), part, &with_missed_limits(&table))?;
-        for (_, page, excerpt) in EXCERPTS.into_iter().filter(|excerpt| excerpt.0 == part) {
-            write_tables(&root.join(page), part, &excerpt(&table)?)?;
+    let results = read_results()?;
+    for excerpt in &*EXCERPTS {
+        match excerpt.parts.iter().find(|part| !results.contains_key(**part)) {
+            Some(part) => {
+                eprintln!("There is no {part}.json, so {:?} stays as it is.", excerpt.name)
+            }
+            None => {
+                let text = render(excerpt, &results)?;
+                replace_block(&root.join(excerpt.page), excerpt.name, |_| text)?;
+            }
         }
-        for (name, svg) in plots::draw(part, &table) {
-            fs::write(folder.join(format!("{name}.svg")), svg)?;
-        }
-        updated = true;
     }
-    if !updated {
-        return Err("there are no results; run scripts/bench first".into());
+    replace_block(&root.join(MEASUREMENTS), "missed limits", |old| missed_limits(old, &results))?;
+    let folder = root.join("crates/leasehold/src/guide/plots");
+    for (name, svg) in results.iter().flat_map(|(part, table)| plots::draw(part, table)) {
+        fs::write(folder.join(format!("{name}.svg")), svg)?;
     }
     embed_plots(&folder)
 }
 
-fn with_missed_limits(table: &Table) -> String {
-    let missed = limits::check(table).into_iter().filter(|verdict| !verdict.is_met);
-    let missed: String = missed.map(|verdict| format!("- {verdict}\n")).collect();
-    if missed.is_empty() { table.to_string() } else { format!("{table}\n{missed}") }
+fn read_results() -> Result<Results> {
+    let mut results = Results::new();
+    for part in PARTS {
+        let json = match fs::read(format!("{part}.json")) {
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            json => json?,
+        };
+        let table = serde_json::from_slice(&json);
+        results
+            .insert(part, table.map_err(|error| format!("{part}.json: {error}; measure again"))?);
+    }
+    if results.is_empty() {
+        return Err("there are no results; run scripts/bench --published first".into());
+    }
+    Ok(results)
 }
 
-fn write_tables(page: &Path, part: &str, table: &str) -> Result<()> {
-    let begin = format!("<!-- Written by scripts/bench --update from {part}.json -->\n");
+/// The table as Markdown, with its incidents and its caption.
+fn render(excerpt: &Excerpt, results: &Results) -> Result<String> {
+    let tables: Vec<_> = excerpt.parts.iter().map(|part| &results[part]).collect();
+    let rule = "--:|".repeat(excerpt.header.len() - 1);
+    let mut text = format!("| {} |\n|---|{rule}\n", excerpt.header.join(" | "));
+    for line in &excerpt.lines {
+        text += &render_line(line, &tables)?;
+    }
+    for section in excerpt.incidents {
+        let cells = tables.iter().flat_map(|table| &table.cells);
+        let cells: Vec<_> = cells.filter(|cell| cell.section == *section).collect();
+        text += &format!("\n{section}: {}\n", describe_incidents(&cells));
+    }
+    let mut captions: Vec<_> = tables.into_iter().map(caption).collect();
+    captions.dedup();
+    Ok(format!("{text}\n{}\n", captions.join(" ")))
+}
+
+/// A cell that was not measured gets a dash.
+fn render_line(Line { title, places }: &Line, tables: &[&Table]) -> Result<String> {
+    let find = |place: &[String; 3]| {
+        tables.iter().find_map(|table| table.cell(place.each_ref().map(String::as_str)))
+    };
+    if places.iter().all(|place| find(place).is_none()) {
+        return Err(format!("the results have no figure for {title:?}; measure again").into());
+    }
+    let figure = |place| find(place).map_or("–".into(), ToString::to_string);
+    let figures: Vec<_> = places.iter().map(figure).collect();
+    Ok(format!("| {title} | {} |\n", figures.join(" | ")))
+}
+
+/// What was measured, and where.
+fn caption(table: &Table) -> String {
+    let machine = table.machine.split(", load average").next().unwrap_or_default();
+    format!("Version {} with {}.", table.versions.tree, machine.trim_end_matches('.'))
+}
+
+/// A list with a line for each miss. A part without results keeps its old lines.
+fn missed_limits(old: &str, results: &Results) -> String {
+    let mut list = String::new();
+    for part in PARTS {
+        let start = format!("- `--{part}`");
+        match results.get(part) {
+            Some(table) => {
+                for missed in limits::check(table).iter().filter(|verdict| !verdict.is_met) {
+                    list += &format!(
+                        "{start}, version {}: {}\n",
+                        table.versions.tree, missed.published
+                    );
+                }
+            }
+            None => list.extend(old.split_inclusive('\n').filter(|line| line.starts_with(&start))),
+        }
+    }
+    if list.is_empty() { "The measured loads have met their limits.\n".into() } else { list }
+}
+
+/// Replaces the text of a block with what `write` makes of it.
+fn replace_block(page: &Path, name: &str, write: impl FnOnce(&str) -> String) -> Result<()> {
+    let begin = format!("<!-- Written by scripts/bench --update: {name} -->\n");
     let text = fs::read_to_string(page)?;
-    let missing = || format!("{} has no place for {part}.json", page.display());
+    let missing = || format!("{} has no block for {name:?}", page.display());
     let (before, rest) = text.split_once(&begin).ok_or_else(missing)?;
-    let (_, after) = rest.split_once(END).ok_or("the place for tables has no end")?;
-    Ok(fs::write(page, format!("{before}{begin}\n{table}\n{END}{after}"))?)
+    let (old, after) = rest.split_once(END).ok_or_else(missing)?;
+    Ok(fs::write(page, format!("{before}{begin}\n{}\n{END}{after}", write(old)))?)
 }
 
 /// rustdoc copies no files, so it gets the plots as definitions of links.

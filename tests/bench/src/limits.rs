@@ -33,16 +33,24 @@ const SAME_MEAN: Bound = AtLeast(0.95);
 
 const NEVER: Bound = AtMost(0.0);
 
+const REGRESSION: &str = "worse than its limit allows, compared with the previous version";
+
 #[derive(Debug)]
 pub struct Verdict {
     pub is_met: bool,
     text: String,
+    /// How the documentation words a miss. It shows no figure of the last version.
+    pub published: String,
 }
 
 /// Checks every limit whose figure was measured.
 pub fn check(table: &Table) -> Vec<Verdict> {
     let failures = table.failures.iter().filter(|failure| failure.is_ours);
-    let failures = failures.map(|failure| Verdict { is_met: false, text: failure.to_string() });
+    let failures = failures.map(|failure| Verdict {
+        is_met: false,
+        text: failure.to_string(),
+        published: failure.to_string(),
+    });
     table
         .cells
         .iter()
@@ -57,8 +65,12 @@ fn judge(cell: &Cell) -> Option<Verdict> {
     let bound = beside_the_last_version(cell).or_else(|| target(cell))?;
     let is_met = bound.allows(cell.value());
     let text = format!("{}: {} ({}): {cell}; {bound}", cell.section, cell.row, cell.column);
+    let published = match beside_the_last_version(cell) {
+        Some(_) => format!("{}: {} ({}): {REGRESSION}", cell.section, cell.row, cell.column),
+        None => text.clone(),
+    };
     // The results say in one sentence that there were no incidents.
-    (!is_met || cell.kind != Kind::Incidents).then_some(Verdict { is_met, text })
+    (!is_met || cell.kind != Kind::Incidents).then_some(Verdict { is_met, text, published })
 }
 
 fn beside_the_last_version(cell: &Cell) -> Option<Bound> {
@@ -189,6 +201,7 @@ fn mean_under_overload(
     (shares.len() > 1).then(|| Verdict {
         is_met: bound.allows(mean),
         text: format!("served / {LAST_RELEASE}, mean of {title}: {mean:.3}; {bound}"),
+        published: format!("{}, mean of {title}: {REGRESSION}", overload::SERVED),
     })
 }
 

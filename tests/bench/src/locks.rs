@@ -2,8 +2,6 @@
 //!
 //! Every connection that can be configured here sends without delay (TCP_NODELAY). Every lease lasts 30 seconds.
 
-#[cfg(feature = "etcd")]
-pub mod etcd;
 mod others;
 mod replicated;
 
@@ -39,7 +37,7 @@ pub const REPLICAS: &str = "wait_replicas(1)";
 pub const QUARANTINE: &str = "quarantine";
 pub const FAIR_LOCK: &str = "FairLock";
 pub const READ: &str = "RwLock, reading";
-const WRITE: &str = "RwLock";
+pub const WRITE: &str = "RwLock";
 pub const PERMIT: &str = "Semaphore";
 /// A semaphore with [`POOL_LIMIT`] permits.
 pub const POOL: &str = "Semaphore (32)";
@@ -67,7 +65,6 @@ pub const DISTRIBUTED_LOCK: &str = "distributed-lock-redis";
 pub const OTHERS: &[&str] = &[RSLOCK, REDLOCK, REDIS_LOCK, DISTRIBUTED_LOCK];
 /// The same without rslock. No ratio refers to them, so they need fewer rounds.
 pub const RARELY_TIMED: &[&str] = OTHERS.split_at(1).1;
-pub const ETCD: &str = "etcd";
 /// A library whose waiters don't poll either. See `python.rs`.
 pub const PYTHON: &str = "python-redis-lock";
 
@@ -84,8 +81,6 @@ pub fn run<'a>(lock: &'a str, load: &'a Load) -> LocalBoxFuture<'a, Sample> {
         PASSING => load.run::<OurPassingMutex>(),
         REPLICAS => load.run::<replicated::Replicated<false, 1>>(),
         QUARANTINE => load.run::<replicated::Replicated<true, 0>>(),
-        #[cfg(feature = "etcd")]
-        ETCD => load.run::<etcd::Etcd>(),
         FAIR_LOCK => load.run::<OurFairLock>(),
         READ => load.run::<OurReadLock>(),
         WRITE => load.run::<OurWriteLock>(),

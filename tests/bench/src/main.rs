@@ -1,5 +1,5 @@
 //! Compares the locks of leasehold with bare commands, with other crates and with the last version. `scripts/bench`
-//! runs it, and the README has the method and the figures.
+//! runs it. The guide's page of measurements has the figures, and the method of each published load.
 //!
 //! Each load belongs to one part:
 //!
@@ -10,7 +10,7 @@
 //! - `fleet.rs` counts what up to 1,000 sessions cost Redis, and restarts it under them.
 //! - `command.rs` measures the command, `quarantine.rs` that option, and `queue.rs` and `partitions.rs` the job queue.
 //!
-//! `limits.rs` says how fast leasehold has to be.
+//! `limits.rs` says how fast leasehold has to be, and `published.rs` which figures the documentation shows.
 //!
 //! This process starts the servers, and another copy of itself for each load. To compare one more crate, implement
 //! `Lock` for it in `locks/others.rs`, and add its name in `locks.rs`.
@@ -19,7 +19,6 @@ mod build;
 mod command;
 mod coordination;
 mod count;
-mod excerpts;
 mod fleet;
 mod guide;
 mod limits;
@@ -29,11 +28,13 @@ mod overload;
 mod partitions;
 mod plan;
 mod plots;
+mod published;
 mod python;
 mod quarantine;
 mod queue;
 mod rounds;
 mod run;
+mod selection;
 mod server;
 mod service;
 mod table;
@@ -41,13 +42,15 @@ mod table;
 use std::error::Error;
 use std::fs;
 use std::process::ExitCode;
+use std::time::Instant;
 
 use tokio::runtime::Builder;
 
 use crate::build::Build;
+use crate::selection::Selection;
 use crate::table::Table;
 
-/// The names of the parts. Each one keeps its last complete results as `NAME.json` in the working directory.
+/// The names of the parts. Each one keeps its last results as `NAME.json` in the working directory.
 const COMPARE: &str = "compare";
 const DISTANT: &str = "distant";
 const COORDINATION: &str = "coordination";
@@ -102,11 +105,15 @@ async fn run(arguments: &[&str]) -> Result<()> {
         [options @ .., "--only", text] | ["--only", text, options @ ..] => (options, *text),
         _ => (arguments, ""),
     };
-    let uncontended = async |builds| plan::measure(plan::uncontended(builds), text).await;
+    let selection = if text.is_empty() { Selection::All } else { Selection::Only(text) };
+    let uncontended = async |builds| plan::measure(plan::uncontended(builds), selection).await;
     let has_passed = match (options, text) {
-        ([], "") => everything().await,
+        ([], "") => run_parts(&PARTS, selection).await,
+        (["--published", options @ ..], "") => {
+            run_parts(&published_parts(options)?, Selection::Published).await
+        }
         ([] | ["--quick"], _) => {
-            let table = plan::measure(plan::one_round(), text).await?;
+            let table = plan::measure(plan::one_round(), selection).await?;
             if !report(&table) {
                 println!("A single round can miss a limit by chance. Run --compare or --distant.");
             }
@@ -118,48 +125,75 @@ async fn run(arguments: &[&str]) -> Result<()> {
         }
         (["--update"], "") => return guide::update(),
         (["load", lock], _) => return rounds::put_load(lock).await,
-        (["restart"], _) => return fleet::restart::put_load().await,
+        (["restart", row], _) => return fleet::restart::put_load(row).await,
         (["waits"], _) => return count::waits::put_load().await,
         (["offer"], _) => return overload::arrivals::put_load().await,
         (["count", row, url], _) => return count::put_load(row, url).await,
-        ([option], _) => run_part(option.strip_prefix("--").ok_or(UNKNOWN_OPTION)?, text).await?,
+        ([option], _) => {
+            run_part(option.strip_prefix("--").ok_or(UNKNOWN_OPTION)?, selection).await?
+        }
         _ => return Err(UNKNOWN_OPTION.into()),
     };
     if has_passed { Ok(()) } else { Err("a limit is missed, or a load has failed".into()) }
 }
 
-/// Returns whether all parts have run, and met their limits.
-async fn everything() -> bool {
+/// The parts that these options name, or without options all that have published figures.
+fn published_parts(options: &[&str]) -> Result<Vec<&'static str>> {
+    let is_published = |part: &&str| published::EXCERPTS.iter().any(|it| it.parts.contains(part));
+    let all: Vec<_> = PARTS.into_iter().filter(is_published).collect();
+    if options.is_empty() {
+        return Ok(all);
+    }
+    let find = |option: &&str| {
+        let part = all.iter().find(|part| option.strip_prefix("--") == Some(**part));
+        part.copied().ok_or_else(|| format!("{option} is no part with published figures").into())
+    };
+    options.iter().map(find).collect()
+}
+
+/// Returns whether all these parts have run, and met their limits. Ends with a line about each.
+async fn run_parts(parts: &[&str], selection: Selection<'_>) -> bool {
     let mut has_passed = true;
-    for part in PARTS {
+    let mut summary = String::new();
+    for &part in parts {
         if part == COUNT && !count::has_valgrind() {
             eprintln!("The instruction counts are skipped: valgrind is missing.");
-        } else {
-            // The other parts are still worth their time.
-            let outcome = run_part(part, "").await;
-            has_passed &=
-                outcome.inspect_err(|error| eprintln!("bench: {part}: {error}")).unwrap_or(false);
+            continue;
         }
+        let began = Instant::now();
+        // After a failure, the other parts are still worth their time.
+        let outcome = run_part(part, selection).await;
+        has_passed &= matches!(outcome, Ok(true));
+        let verdict = match outcome {
+            Ok(true) => "its limits are met".into(),
+            Ok(false) => "a limit is MISSED".into(),
+            Err(error) => format!("FAILED, and nothing is saved: {error}"),
+        };
+        let line =
+            format!("--{part}, {:.1} minutes: {verdict}\n", began.elapsed().as_secs_f64() / 60.0);
+        eprint!("{line}");
+        summary += &line;
     }
+    print!("### Parts\n\n{summary}");
     has_passed
 }
 
-/// Returns whether the part's limits are met. Saves its results, unless a text has selected only some.
-async fn run_part(part: &str, text: &str) -> Result<bool> {
+/// Returns whether the part's limits are met. Saves its results, unless `--only` has selected some.
+async fn run_part(part: &str, selection: Selection<'_>) -> Result<bool> {
+    let text = selection.text();
     let table = match (part, text) {
-        (COMPARE, _) => plan::measure(plan::loopback(), text).await?,
-        (DISTANT, _) => plan::measure(plan::distant(), text).await?,
-        (COORDINATION, _) => coordination::measure(text).await?,
-        (SERVICE, _) => service::measure(text).await?,
-        (OVERLOAD, "") => overload::measure(text, overload::ROUNDS).await?,
-        (OVERLOAD, _) => overload::measure(text, 1).await?,
-        (COMMAND, "") => command::measure().await?,
-        (QUARANTINE, _) => quarantine::measure(text).await?,
-        (JOBS, "") => queue::measure_loopback().await?,
-        (QUEUE, _) => queue::measure(text).await?,
+        (COMPARE, _) => plan::measure(plan::loopback(), selection).await?,
+        (DISTANT, _) => plan::measure(plan::distant(), selection).await?,
+        (COORDINATION, _) => coordination::measure(selection).await?,
+        (SERVICE, _) => service::measure(selection).await?,
+        (OVERLOAD, _) => overload::measure(selection).await?,
+        (COMMAND, "") => command::measure(selection).await?,
+        (QUARANTINE, _) => quarantine::measure(selection).await?,
+        (JOBS, "") => queue::measure_loopback(selection).await?,
+        (QUEUE, _) => queue::measure(selection).await?,
         #[cfg(feature = "partitions")]
-        (PARTITIONS, "") => partitions::loads::measure().await?,
-        (FLEET, _) => fleet::measure(text).await?,
+        (PARTITIONS, "") => partitions::loads::measure(selection).await?,
+        (FLEET, _) => fleet::measure(selection).await?,
         (COUNT, _) => count::measure(text).await?,
         _ => return Err(UNKNOWN_OPTION.into()),
     };

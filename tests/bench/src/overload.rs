@@ -2,6 +2,20 @@
 //!
 //! The other loads wait for their answers, so they slow down with the lock. Here the requests arrive at a fixed rate,
 //! as they do in a real service. tokio's semaphore shows the most that a limit can serve, so each row has a run of it.
+//!
+//! Each run has a new process. Each mode of leasehold but `passing` runs with the working tree and with the last version, one
+//! right after the other. In the rows with "two versions", a process of each gets half of the requests; throttled processes
+//! need not get equal shares of the grants. Each process records when its requests run, which gives the most at once.
+//!
+//! The fleets and the rows with deadlines or labels show where admission control settles, so their served requests count
+//! from the third second on. In the first two, `fail_open_after` may exceed the limit. All other figures cover the whole run.
+//!
+//! With `max_wait` and `dropped`, the heaviest loads serve little just after the first waiters give up, because those have to
+//! leave the queue. With several sessions, one of them may then get no reply for half of its wait, and take that for an outage.
+//!
+//! With 64 or 200 sessions and `max_waiters`, refusals keep Redis nearly saturated, because each asks for the subscribers of up
+//! to 16 other sessions. On slow cores, replies then come so late that plain `fail_open` would lift the limit, even without
+//! `max_waiters`. A stronger backoff would throttle a healthy service on a noisy network.
 
 pub mod arrivals;
 pub mod bare;
@@ -13,6 +27,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::build::{Build, LAST_RELEASE, TREE};
+use crate::selection::Selection;
 use crate::server::{Meter, Server, busy_machine};
 use crate::table::{Failure, Kind, Table, readable};
 use crate::{Result, plan, rounds};
@@ -23,13 +38,14 @@ pub const SHARE_OF_RELEASE: &str = "The same, as a share of what the last versio
 pub const SHARE_OF_TOKIO: &str = "Limits, as a share of what tokio's semaphore serves";
 /// Only the shares are shown.
 const SERVED_BY_RELEASE: &str = "Requests served per second by the last version";
-const WARM_UP: &str = "The first two seconds of the rows that count from the third";
+pub const WARM_UP_RATE: &str = "served per second";
+pub const WARM_UP: &str = "The first two seconds of the rows that count from the third";
 pub const EXCESS: &str = "Requests that ran above the limit";
-const REDIS: &str = "CPU time of Redis, in cores";
+pub const REDIS: &str = "CPU time of Redis, in cores";
 pub const NEIGHBOUR: &str = "Failed acquires of the uncontended mutex";
 pub const LOST: &str = "Losses of a mutex with a lease of 3 s on the same session";
 const LONGEST_WAIT: &str = "The longest acquire of an uncontended mutex on the same session, in ms";
-const OUTAGES: &str = "Requests that failed as if Redis were unreachable";
+pub const OUTAGES: &str = "Requests that failed as if Redis were unreachable";
 const VERSIONS: &str = "Two versions share the semaphore: requests served per second";
 
 /// Requests per second: about 0.5, 2, 10 and 50 times what the semaphore can serve.
@@ -39,7 +55,7 @@ pub const RATES: [u32; 4] = [500, 2_000, 10_000, 50_000];
 pub const TENANTS_RATE: u32 = 20_000;
 
 /// The rounds of a complete run.
-pub const ROUNDS: usize = 5;
+const ROUNDS: usize = 5;
 
 /// Many sessions share one limit.
 pub const FLEETS: [Row; 2] =
@@ -137,9 +153,17 @@ impl Run {
     }
 }
 
-/// Runs the loads that the text selects, and prints each result. Every other round goes backwards.
-pub async fn measure(text: &str, rounds: usize) -> Result<Table> {
+/// Runs the selected loads, and prints each result. Every other round goes backwards. `--only` gets a single round.
+pub async fn measure(selection: Selection<'_>) -> Result<Table> {
+    let text = selection.text();
+    let rounds = if text.is_empty() { ROUNDS } else { 1 };
     let mut plan = select(text);
+    if selection == Selection::Published {
+        plan.retain(|run| {
+            run.builds == [Build::Tree]
+                && !selection.skips([SERVED, &run.row(), run.limiter.name()])
+        });
+    }
     if plan.is_empty() {
         return Err(format!("no load has {text} in its name").into());
     }
@@ -302,7 +326,7 @@ fn record(table: &mut Table, run: Run, Outcome { samples, counted, redis }: &Out
     table.add([LONGEST_WAIT, &row, column], plan::ms(sample.neighbour.longest_wait));
     let warm_up = sample.began..counted.start;
     if !warm_up.is_empty() {
-        table.add([WARM_UP, &run.name(), "served per second"], sample.per_second(&warm_up));
+        table.add([WARM_UP, &run.name(), WARM_UP_RATE], sample.per_second(&warm_up));
         table.add([WARM_UP, &run.name(), "most at once"], load::most_at_once(samples, &warm_up));
     }
 }

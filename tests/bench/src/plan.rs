@@ -1,4 +1,15 @@
 //! What is timed beside the last version, bare commands and other libraries.
+//!
+//! An uncontended load runs for 200 ms in each round, and a busy one for a second or two. The other primitives, the cluster
+//! and `fence_memory` take turns with the `Mutex` that has the same load, so their figures can be compared with its own.
+//!
+//! The ratio to rslock depends on the machine and on its other load. With 64 tasks, rslock makes a system call for each
+//! command, and spends most of its CPU time in the kernel. leasehold sends a batch of calls with one system call, but its
+//! scripts take Redis longer, and its threads share the tables of a session. Each id takes a system call too, so that forked
+//! processes and cloned machines never share ids.
+//!
+//! To see what released names leave behind, 64 tasks acquire and release each name once. Two seconds later, the load reads
+//! the number of keys and the growth of `used_memory`, which includes the scripts and statistics of Redis.
 
 use std::time::Duration;
 
@@ -10,6 +21,7 @@ use crate::locks::{
 };
 use crate::run::Network::{self, Cluster, Distant, LargeListpacks, Loopback};
 use crate::run::{Figure, Group, MANY_ROUNDS, Run, SHORT_WINDOW};
+use crate::selection::Selection;
 use crate::table::{Table, quantile};
 use crate::{Result, rounds};
 
@@ -24,13 +36,14 @@ pub const LEFT: &str = "What released names leave in Redis";
 pub const LEASES: &str = "100,000 locks, held by one process for 30 s";
 pub const GROWTH: &str = "How cost grows: time of the scripts for each lock, in µs";
 
-const SERVER_TIME: &str = "µs of CPU time for an uncontended lock, 64 tasks";
+pub const SERVER_TIME: &str = "µs of CPU time for an uncontended lock, 64 tasks";
 pub const HELD_BYTES: &str = "bytes for a held lock";
 pub const LISTPACK_BYTES: &str = "bytes for a held lock, with larger listpacks";
 pub const WAITER_BYTES: &str = "bytes for a waiter";
 pub const KEYS_LEFT: &str = "keys left";
 pub const BYTES_LEFT: &str = "bytes left for each name";
 pub const POLLING: &str = "per second, 8 idle waiters, 1 ms away";
+pub const RENEWALS: &str = "CPU time of Redis, in % of a core";
 pub const LOST_LOCKS: &str = "lost locks";
 
 pub const FEW: &str = "1,000";
@@ -41,14 +54,14 @@ const SOME_ROUNDS: usize = 15;
 /// For long runs, and for the libraries that no ratio refers to.
 const FEW_ROUNDS: usize = 5;
 
-const TASKS: [usize; 4] = [1, 2, 8, 64];
+pub const TASKS: [usize; 4] = [1, 2, 8, 64];
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Times the runs that match the text.
-pub async fn measure(plan: Vec<Group>, text: &str) -> Result<Table> {
-    let mut table = rounds::measure(plan, text).await?;
+/// Times the selected runs.
+pub async fn measure(plan: Vec<Group>, selection: Selection<'_>) -> Result<Table> {
+    let mut table = rounds::measure(plan, selection).await?;
     for (section, other) in [(FREE, RSLOCK), (HAND_OVER, BARE), (BUSY, RSLOCK)] {
         table.add_ratio(section, MUTEX, LAST_RELEASE);
         table.add_ratio(section, MUTEX, other);
@@ -115,7 +128,12 @@ fn free_locks(tasks: usize, network: Network, builds: &[Build]) -> Group {
     let mut group = in_each_build(run.with(MUTEX));
     group.extend([run.with(RSLOCK), run.with(BARE).rounds(SOME_ROUNDS)]);
     group.extend(run.rounds(FEW_ROUNDS).with_each(RARELY_TIMED));
-    if network == Distant || ![1, 64].contains(&tasks) {
+    if ![1, 64].contains(&tasks) {
+        return group;
+    }
+    if network == Distant {
+        // Its pauses don't matter here, but the README's table has a column for it.
+        group.push(base().row(FREE, &name, per_second).with(EAGER_RSLOCK));
         return group;
     }
 
@@ -238,9 +256,7 @@ fn leases() -> Group {
         .row(LEASES, "CPU time of the process, in % of a core", |sample| {
             percent(sample, sample.cpu)
         })
-        .row(LEASES, "CPU time of Redis, in % of a core", |sample| {
-            percent(sample, sample.during.cpu)
-        })
+        .row(LEASES, RENEWALS, |sample| percent(sample, sample.during.cpu))
         .with_each(&[MUTEX])
 }
 

@@ -38,13 +38,35 @@ text.d, circle.d { fill: #1b9aaa } path.d { stroke: #1b9aaa }
 /// The plots, in the order of the guide.
 pub const NAMES: [&str; 4] = ["hand_over", "commands", "free_locks", "overload"];
 
+/// The rows of the plot of commands begin with this.
+const PER_LOCK: &str = "per acquired lock, ";
+
+/// The class, the name and the source of each curve.
+const OVERLOAD_CURVES: [(&str, &str, Limiter, Setting); 3] = [
+    ("limit", "tokio, in one process", Limiter::Tokio, Setting::Near),
+    ("a", "leasehold, 1 ms away", Limiter::MaxWait, Setting::Distant),
+    ("ours", "leasehold, no delay", Limiter::MaxWait, Setting::Near),
+];
+
+/// Whether the plot of commands or of overload shows this cell. The other plots only repeat published tables.
+pub fn shows([section, row, column]: [&str; 3]) -> bool {
+    match section {
+        COMMANDS => row.starts_with(PER_LOCK),
+        SERVED => OVERLOAD_CURVES.iter().any(|&(_, _, limiter, setting)| {
+            limiter.name() == column
+                && RATES.iter().any(|rate| Row::semaphore(*rate, setting).name() == row)
+        }),
+        _ => false,
+    }
+}
+
 /// The name and the SVG of each plot of a part.
 pub fn draw(part: &str, table: &Table) -> Vec<(&'static str, String)> {
     let commands = LineChart {
         title: "Commands sent to Redis for each acquired lock",
         subtitle: "Each task holds the lock for 5 ms. No network delay. Both axes are logarithmic.",
         section: COMMANDS,
-        rows: "per acquired lock, ",
+        rows: PER_LOCK,
         sizes: &[1, 10, 100, 1000],
         unit: "waiter",
     };
@@ -146,11 +168,6 @@ fn hand_over(table: &Table) -> String {
 
 /// Served against offered requests, with `max_wait`.
 fn overload(table: &Table) -> String {
-    let lines = [
-        ("limit", "tokio, in one process", Limiter::Tokio, Setting::Near),
-        ("a", "leasehold, 1 ms away", Limiter::MaxWait, Setting::Distant),
-        ("ours", "leasehold, no delay", Limiter::MaxWait, Setting::Near),
-    ];
     let x = Axis { from: (RATES[0].into(), 80.0), to: (RATES[RATES.len() - 1].into(), 520.0) };
     // 20 requests of 20 ms cannot be more than 1,000 a second. A limit that is exceeded leaves the picture.
     let y = |served: f64| 262.0 - 186.0 * served / 1000.0;
@@ -171,7 +188,7 @@ fn overload(table: &Table) -> String {
         };
         Curve { class, name, points: RATES.into_iter().filter_map(point).collect() }
     };
-    curves(&mut svg, &lines.map(curve), |(rate, served)| (x.place(rate), y(served)));
+    curves(&mut svg, &OVERLOAD_CURVES.map(curve), |(rate, served)| (x.place(rate), y(served)));
     svg + "</svg>\n"
 }
 

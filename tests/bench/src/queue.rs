@@ -12,6 +12,7 @@ use self::process::{Process, install_groupmq};
 use crate::Result;
 use crate::build::{LAST_RELEASE, TREE};
 use crate::command::peak_memory;
+use crate::selection::Selection;
 use crate::server::{Meter, Server, busy_machine};
 use crate::table::{Table, quantile, ratio};
 
@@ -47,7 +48,7 @@ const DISTANCE: Duration = Duration::from_millis(1);
 const IDLE_TIME: Duration = Duration::from_secs(15);
 
 /// Measures the queue beside its last version and GroupMQ. `BENCH_JOBS_SECONDS` leaves out the rounds that would end later.
-pub async fn measure_loopback() -> Result<Table> {
+pub async fn measure_loopback(selection: Selection<'_>) -> Result<Table> {
     let budget = match std::env::var("BENCH_JOBS_SECONDS") {
         Ok(text) => Duration::from_secs(
             text.parse().map_err(|_| "BENCH_JOBS_SECONDS must be a whole number")?,
@@ -55,22 +56,26 @@ pub async fn measure_loopback() -> Result<Table> {
         Err(_) => Duration::MAX,
     };
     let mut table = Table::new(format!("{}.", busy_machine()?));
-    compare(&mut table, NEAR, NEAR_ROUNDS, budget).await?;
+    compare(&mut table, NEAR, NEAR_ROUNDS, budget, selection).await?;
     Ok(table)
 }
 
-/// Measures the other tables whose titles contain `only`.
-pub async fn measure(only: &str) -> Result<Table> {
+/// Measures the other tables. The text of `--only` selects them by their titles.
+pub async fn measure(selection: Selection<'_>) -> Result<Table> {
+    let only = selection.text();
     let mut table = Table::new(format!("{}.", busy_machine()?));
     let selects = |section: &str| {
-        let is_selected = section.contains(only);
+        let is_selected = match selection {
+            Selection::Published => [FAR, BACKLOG].contains(&section),
+            _ => section.contains(only),
+        };
         if is_selected {
             eprintln!("{section}");
         }
         is_selected
     };
     if selects(FAR) {
-        compare(&mut table, FAR, FAR_ROUNDS, Duration::MAX).await?;
+        compare(&mut table, FAR, FAR_ROUNDS, Duration::MAX, selection).await?;
     }
     if selects(production::BURSTS) {
         production::measure_bursts(&mut table).await?;
@@ -82,7 +87,7 @@ pub async fn measure(only: &str) -> Result<Table> {
         production::measure_fleet(&mut table).await?;
     }
     if selects(BACKLOG) {
-        measure_backlogs(&mut table).await?;
+        measure_backlogs(&mut table, selection).await?;
     }
     if table.cells.is_empty() {
         return Err(format!("no table has {only} in its title").into());
@@ -96,8 +101,10 @@ async fn compare(
     section: &'static str,
     rounds: usize,
     budget: Duration,
+    selection: Selection<'_>,
 ) -> Result<()> {
     let mut libraries = vec![OURS, LAST_RELEASE];
+    libraries.retain(|library| !selection.skips([section, MANY_KEYS, library]));
     match install_groupmq() {
         Ok(()) => libraries.push(GROUPMQ),
         Err(error) => eprintln!("GroupMQ is skipped: {error}"),
@@ -111,6 +118,9 @@ async fn compare(
             queues.push(Queue::start(section, library).await);
         }
         for load in loads(section, round) {
+            if selection.skips([section, load.row(), OURS]) {
+                continue;
+            }
             for queue in &queues {
                 queue.measure(table, load).await?;
             }
@@ -129,12 +139,16 @@ async fn compare(
     Ok(())
 }
 
-async fn measure_backlogs(table: &mut Table) -> Result<()> {
+async fn measure_backlogs(table: &mut Table, selection: Selection<'_>) -> Result<()> {
     let mut backlogs = [(SMALL, 100_000), (LARGE, 1_000_000)];
-    for distance in [None; BACKLOG_ROUNDS].into_iter().chain([Some(DISTANCE)]) {
+    let drains = !selection.skips([BACKLOG, RATE, LARGE]);
+    for distance in [None; BACKLOG_ROUNDS].into_iter().chain(drains.then_some(Some(DISTANCE))) {
         for (column, jobs) in backlogs {
             eprintln!("a backlog of {column}");
-            measure_backlog(table, column, jobs, distance).await?;
+            let server = move_backlog(table, column, jobs).await?;
+            if drains {
+                drain_backlog(table, column, jobs, &server, distance).await?;
+            }
         }
         backlogs.reverse();
     }
@@ -153,6 +167,16 @@ async fn measure_backlogs(table: &mut Table) -> Result<()> {
 enum Load {
     Backlog { row: &'static str, jobs: usize, keys: usize, bytes: usize },
     LoneJobs { counts_idle_scripts: bool },
+}
+
+impl Load {
+    /// The first row that it fills.
+    fn row(self) -> &'static str {
+        match self {
+            Self::Backlog { row, .. } => row,
+            Self::LoneJobs { .. } => DELAY,
+        }
+    }
 }
 
 fn loads(section: &str, round: usize) -> [Load; 5] {
@@ -219,17 +243,23 @@ impl Queue {
     }
 }
 
-async fn measure_backlog(
-    table: &mut Table,
-    column: &str,
-    jobs: usize,
-    distance: Option<Duration>,
-) -> Result<()> {
+/// Pushes a backlog with ten jobs in each key, and moves it to the server that this returns.
+async fn move_backlog(table: &mut Table, column: &str, jobs: usize) -> Result<Server> {
     let source = Server::start(&[]).await;
     let server = Server::start(&[]).await;
     Process::push(OURS, &source.url(), jobs, jobs / 10, 0).await?;
     table.add([BACKLOG, MOVE, column], move_keys(&source, &server).await?.as_secs_f64() * 1000.0);
-    drop(source);
+    Ok(server)
+}
+
+/// The memory is the peak resident set, which only Linux reports.
+async fn drain_backlog(
+    table: &mut Table,
+    column: &str,
+    jobs: usize,
+    server: &Server,
+    distance: Option<Duration>,
+) -> Result<()> {
     let (url, suffix) =
         distance.map_or((server.url(), ""), |it| (server.behind(it), ", 1 ms away"));
     let mut worker = Process::work(OURS, &url, jobs).await?;

@@ -10,8 +10,9 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use crate::load::{Load, Sample};
-use crate::locks::{self, EAGER_RSLOCK, ETCD, OTHERS, PYTHON, UNSUBSCRIBED};
+use crate::locks::{self, EAGER_RSLOCK, OTHERS, PYTHON, UNSUBSCRIBED};
 use crate::run::{Group, Network, Row, Run};
+use crate::selection::Selection;
 use crate::server::{self, Server};
 use crate::table::{Failure, Table};
 use crate::{Result, python};
@@ -26,12 +27,12 @@ const LARGE_LISTPACKS: &[&str] =
 /// What the process of a load prints: its sample, or why it has none.
 type Outcome = std::result::Result<Sample, String>;
 
-/// Measures the runs that match the text.
+/// Measures the selected runs.
 ///
 /// Each group finishes all its rounds before the next begins. A machine can be slow for a second after a nearly idle
 /// load, which would distort a short run of another group.
-pub async fn measure(mut plan: Vec<Group>, text: &str) -> Result<Table> {
-    plan.iter_mut().for_each(|group| group.retain(|run| run.matches(text)));
+pub async fn measure(mut plan: Vec<Group>, selection: Selection<'_>) -> Result<Table> {
+    plan.iter_mut().for_each(|group| group.retain(|run| run.is_selected(selection)));
     if plan.iter().all(Vec::is_empty) {
         return Err("no table, lock or load has this text in its name".into());
     }
@@ -98,8 +99,7 @@ fn record(table: &mut Table, run: &Run, outcome: Result<Sample>) {
             section: run.rows[0].section.into(),
             what: format!("{} ({})", run.column, run.rows[0].name),
             why: error.to_string(),
-            is_ours: !OTHERS.contains(&run.lock)
-                && ![EAGER_RSLOCK, PYTHON, ETCD].contains(&run.lock),
+            is_ours: !OTHERS.contains(&run.lock) && ![EAGER_RSLOCK, PYTHON].contains(&run.lock),
         });
     }
 }
@@ -162,7 +162,6 @@ impl Servers {
         }
         let urls: Vec<_> = servers.iter().map(Server::url).collect();
         let url = match run.network {
-            _ if run.lock == ETCD => run.load.url.clone(),
             Network::Distant => one.distant.clone(),
             _ => urls.join(","),
         };

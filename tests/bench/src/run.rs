@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::build::Build;
 use crate::load::{Load, Sample};
+use crate::selection::Selection;
 
 /// The speed of a machine changes from second to second, so a rate is timed briefly and often.
 pub const SHORT_WINDOW: Duration = Duration::from_millis(200);
@@ -90,10 +91,14 @@ impl Run {
         Self { build, column: build.name(), ..self }
     }
 
-    /// Whether the text is part of the name of its lock, a row or a section.
-    pub fn matches(&self, text: &str) -> bool {
-        let names = |row: &Row| row.section.contains(text) || row.name.contains(text);
-        self.lock.contains(text) || self.rows.iter().any(names)
+    /// The text of `--only` can be part of the name of its lock, a row or a section.
+    pub fn is_selected(&self, selection: Selection<'_>) -> bool {
+        let text = selection.text();
+        let is_named =
+            |row: &Row| [self.lock, row.section, &row.name].iter().any(|name| name.contains(text));
+        self.rows
+            .iter()
+            .any(|row| is_named(row) && !selection.skips([row.section, &row.name, self.column]))
     }
 
     /// Spreads the run's rounds evenly over those of its group. The first round is 0, and has all runs.

@@ -28,7 +28,7 @@ const RUN: &str = r#"
     rm -r "$folder""#;
 
 /// Add a program and its arguments. It ends when the shell's value is dropped.
-pub fn in_own_folder() -> Command {
+fn in_own_folder() -> Command {
     let mut shell = Command::new("sh");
     shell.args(["-c", RUN, "sh"]).stdin(Stdio::piped());
     shell

@@ -1,4 +1,17 @@
 //! What services do: they share one name, cancel acquires, drop guards, and serve HTTP.
+//!
+//! Except in the row of busy mutexes, all tasks of a rate share one semaphore:
+//!
+//! | Row | Load |
+//! |---|---|
+//! | with room | nobody has to wait |
+//! | 1 % cancelled | every hundredth acquire is dropped after its first poll, which leaves a tombstone |
+//! | full | 32 permits are held for a sleep of 1 ms. tokio rounds that up, so the share in use comes from measured times |
+//! | dropped guards | the session releases them in the background, as it does for the tower layer |
+//! | 32 busy mutexes | each has two tasks, which release it at once |
+//!
+//! The axum service gets 1,000 requests a second over TCP, from a thread of the same process. Its handler does nothing, and
+//! its layer has a limit of 100. The added latency is the median of the differences within each round.
 
 pub mod http;
 pub mod limit;
@@ -12,13 +25,14 @@ use crate::locks::{
 };
 use crate::plan::{acquired, ms, per_second};
 use crate::run::{Figure, Group, MANY_ROUNDS, Network, Run, SHORT_WINDOW};
+use crate::selection::Selection;
 use crate::table::{Table, quantile};
 use crate::{Result, rounds};
 
 pub const RATES: &str = "Shared locks: acquired per second";
 pub const LATENCY: &str = "Latency of an axum service, in ms";
 pub const WITH_ROOM: &str = "A limit with room";
-const LISTPACK_COST: &str = "What larger listpacks cost";
+pub const LISTPACK_COST: &str = "What larger listpacks cost";
 
 pub const LONE_DROPS: &str = "dropped guards, 1 task";
 pub const MEDIAN: &str = "HTTP, median";
@@ -29,17 +43,17 @@ pub const SHORT_REQUESTS: &str = "1,000 requests a second that end at once: scri
 pub const LONG_REQUESTS: &str = "the same with requests of 20 ms";
 pub const QUIET: &str = "10 requests a second, 1 ms away: median wait in ms";
 
-const DEFAULTS: &str = "default settings";
-const LISTPACKS: &str = "larger listpacks";
+pub const DEFAULTS: &str = "default settings";
+pub const LISTPACKS: &str = "larger listpacks";
 
 /// For the figures without a limit.
 const ROUNDS: usize = 21;
 const MS: Duration = Duration::from_millis(1);
 
-/// Times the runs that match the text.
-pub async fn measure(text: &str) -> Result<Table> {
+/// Times the selected runs.
+pub async fn measure(selection: Selection<'_>) -> Result<Table> {
     let plan = [rates(), vec![latency()], with_room(), listpacks()].concat();
-    let mut table = rounds::measure(plan, text).await?;
+    let mut table = rounds::measure(plan, selection).await?;
     table.add_ratio(WITH_ROOM, limit::PLAIN, limit::PASSING);
     table.add_ratio(RATES, TREE, LAST_RELEASE);
     table.add_ratio(LATENCY, TREE, LAST_RELEASE);
@@ -116,10 +130,14 @@ fn latency() -> Group {
     [vec![run.with(WITHOUT_LAYER)], in_both_builds(run.with(WITH_LAYER))].concat()
 }
 
+pub fn beside_holders(holders: usize) -> String {
+    format!("µs in scripts for a permit, beside {holders} others")
+}
+
 /// One task is timed, while the others keep their permits.
 fn listpacks() -> Vec<Group> {
     let group = |holders| {
-        let row = format!("µs in scripts for a permit, beside {holders} others");
+        let row = beside_holders(holders);
         let run =
             Run::new(Load { tasks: 1, names: 1, holders, window: SHORT_WINDOW, ..Load::default() })
                 .rounds(ROUNDS)

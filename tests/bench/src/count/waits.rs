@@ -1,6 +1,8 @@
 //! Counts the round trips and node timeouts of an acquire and its release.
 //!
 //! A round trip or a timeout lasts 150 ms here, which dwarfs all other work. So the count is the total time divided by that.
+//!
+//! On a busy machine, a long series can count one too many.
 
 use std::time::{Duration, Instant};
 

@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use std::{env, path};
 
 use leasehold::{Event, Role, Session};
-use tokio::time::sleep;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
 
 use crate::Result;
 use crate::server::Server;
 
 pub const SECTION: &str = "Seconds until all sessions are back";
-pub const ROW: &str = "a restart with TLS";
 
 const SESSIONS: u32 = 1000;
 const DOWNTIME: Duration = Duration::from_millis(200);
@@ -27,11 +27,42 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 const CERTIFICATE: &str = "fleet-certificate.pem";
 const KEY: &str = "fleet-key.pem";
 
+/// What the guide's page on fleets recommends.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Settings {
+    /// Default options, and an RSA-2048 certificate.
+    Default,
+    /// The advice of the guide: a longer `connect_timeout`, `connect_lazy`, and an ECDSA certificate.
+    Recommended,
+}
+
+impl Settings {
+    pub const ALL: [Self; 2] = [Self::Default, Self::Recommended];
+
+    pub fn row(self) -> &'static str {
+        match self {
+            Self::Default => "a restart with TLS, default options",
+            Self::Recommended => "a restart with TLS, recommended settings",
+        }
+    }
+
+    /// The arguments with which openssl creates the server's key.
+    fn new_key(self) -> &'static [&'static str] {
+        match self {
+            Self::Default => &["-newkey", "rsa:2048"],
+            Self::Recommended => &["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"],
+        }
+    }
+}
+
 /// Runs the load in a process that trusts only a new certificate. NaN if the fleet has not recovered.
-pub fn seconds() -> Result<f64> {
-    eprintln!("{ROW}");
+pub fn seconds(settings: Settings) -> Result<f64> {
+    eprintln!("{}", settings.row());
     let created = Command::new("openssl")
-        .args(["req", "-x509", "-nodes", "-newkey", "rsa:2048", "-subj", "/CN=fleet"])
+        .args(["req", "-x509", "-nodes", "-subj", "/CN=fleet"])
+        .args(settings.new_key())
         .args(["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"])
         .args(["-keyout", KEY, "-out", CERTIFICATE])
         .output()
@@ -40,28 +71,21 @@ pub fn seconds() -> Result<f64> {
         return Err(String::from_utf8_lossy(&created.stderr).into());
     }
     let mut load = Command::new(env::current_exe()?);
-    load.arg("restart").env("SSL_CERT_FILE", CERTIFICATE).env_remove("SSL_CERT_DIR");
+    load.args(["restart", settings.row()])
+        .env("SSL_CERT_FILE", CERTIFICATE)
+        .env_remove("SSL_CERT_DIR");
     let printed = load.stderr(Stdio::inherit()).output()?.stdout;
     Ok(String::from_utf8(printed)?.trim().parse().unwrap_or(f64::NAN))
 }
 
 /// Prints the seconds from the server's return until every session has its subscription again.
-pub async fn put_load() -> Result<()> {
+pub async fn put_load(row: &str) -> Result<()> {
+    let settings = Settings::ALL.into_iter().find(|it| it.row() == row).ok_or("no such row")?;
     let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
     let server = start_server(port).await?;
     let cut_off = Arc::new(AtomicI32::new(0));
     for _ in 0..SESSIONS {
-        let cut_off = cut_off.clone();
-        let builder =
-            Session::builder(format!("rediss://127.0.0.1:{port}/"))?.on_event(move |event| {
-                let change = match event {
-                    Event::InboxDown => 1,
-                    Event::InboxUp => -1,
-                    _ => 0,
-                };
-                cut_off.fetch_add(change, Ordering::Relaxed);
-            });
-        let role = Role::new(&builder.connect().await?, "role")?;
+        let role = Role::new(&connect(port, settings, cut_off.clone()).await?, "role")?;
         tokio::spawn(async move { role.run(|_| pending::<()>()).await });
     }
     sleep(SETTLE_TIME).await;
@@ -85,6 +109,29 @@ pub async fn put_load() -> Result<()> {
     }
     println!("{}", outage.as_secs_f64());
     Ok(())
+}
+
+/// Returns a connected session, which counts itself in `cut_off` while it lacks its subscription.
+async fn connect(port: u16, settings: Settings, cut_off: Arc<AtomicI32>) -> Result<Session> {
+    let connected = Arc::new(Notify::new());
+    let on_connected = connected.clone();
+    let builder = Session::builder(format!("rediss://127.0.0.1:{port}/"))?.on_event(move |event| {
+        if matches!(event, Event::Connected { .. }) {
+            on_connected.notify_one();
+        }
+        let change = match event {
+            Event::InboxDown => 1,
+            Event::InboxUp => -1,
+            _ => 0,
+        };
+        cut_off.fetch_add(change, Ordering::Relaxed);
+    });
+    if settings == Settings::Default {
+        return Ok(builder.connect().await?);
+    }
+    let session = builder.connect_timeout(CONNECT_TIMEOUT).connect_lazy()?;
+    timeout(CONNECT_TIMEOUT, connected.notified()).await?;
+    Ok(session)
 }
 
 async fn start_server(port: u16) -> Result<Server> {

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::*;
 use crate::Result;
+use crate::selection::Selection;
 use crate::server::{Meter, Server, Usage, busy_machine};
 use crate::table::{Table, quantile, ratio};
 
@@ -18,7 +19,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const ROUNDS: usize = 3;
 const COLUMNS: [(&str, usize); 2] = [(ONE, 1), (TWELVE, 12)];
 
-pub async fn measure() -> Result<Table> {
+pub async fn measure(selection: Selection<'_>) -> Result<Table> {
     let mut table = Table::new(format!("{}.", busy_machine()?));
     let three = Server::cluster(3).await;
     let four = Server::cluster(4).await;
@@ -30,7 +31,9 @@ pub async fn measure() -> Result<Table> {
             add(CPU, cpu.iter().sum::<f64>() * 1e6 / jobs);
             add(CEILING, jobs / quantile(&cpu, 1.0));
             add(SHARE_OF_THREE, busiest(&masters));
-            add(SHARE_OF_FOUR, busiest(&full_speed(&four, count).await?.1));
+            if !selection.skips([SECTION, SHARE_OF_FOUR, column]) {
+                add(SHARE_OF_FOUR, busiest(&full_speed(&four, count).await?.1));
+            }
         }
     }
     for (column, count) in COLUMNS {
@@ -42,13 +45,15 @@ pub async fn measure() -> Result<Table> {
         let cpu: Duration = masters.iter().map(|it| it.cpu).sum();
         table.add([SECTION, IDLE_CPU, column], cpu.as_secs_f64() / 15.0 * 100.0);
     }
-    // These loads mostly sleep, so both run at the same time.
     drop(four);
-    let other = Server::cluster(3).await;
-    let (one, twelve) = tokio::try_join!(waits(&three, 1), waits(&other, 12))?;
-    for (column, waits) in [(ONE, one), (TWELVE, twelve)] {
-        table.add([SECTION, MEDIAN_WAIT, column], quantile(&waits, 0.5));
-        table.add([SECTION, LONG_WAIT, column], quantile(&waits, 0.99));
+    if !selection.skips([SECTION, LONG_WAIT, ONE]) {
+        // These loads mostly sleep, so both run at the same time.
+        let other = Server::cluster(3).await;
+        let (one, twelve) = tokio::try_join!(waits(&three, 1), waits(&other, 12))?;
+        for (column, waits) in [(ONE, one), (TWELVE, twelve)] {
+            table.add([SECTION, MEDIAN_WAIT, column], quantile(&waits, 0.5));
+            table.add([SECTION, LONG_WAIT, column], quantile(&waits, 0.99));
+        }
     }
     for row in [CPU, CEILING, LONG_WAIT] {
         table.divide(

@@ -1,4 +1,7 @@
 //! Measures the job queue in the shapes of production: bursts of pushes, a fleet of workers, and replicas.
+//!
+//! A burst begins all its pushes at once, each in its own task. With replicas, both columns use the same three servers, and
+//! `wait_replicas` waits for one replica. `workers.rs` describes the loads of a fleet.
 
 use std::time::Duration;
 
