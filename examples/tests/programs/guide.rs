@@ -42,7 +42,13 @@ fn guide_shows_the_tested_programs() {
             code = code.replace(published, stand_in);
         }
         let tested = read(format!("tests/guide/{name}.rs")).unwrap();
-        assert_eq!(without_spaces(&code), without_spaces(&tested), "{name}");
+        if name == "limits_blocking" {
+            // The page shows only the handler.
+            let handler = &code[code.find(text).unwrap()..];
+            assert!(without_spaces(&tested).contains(&without_spaces(handler)), "{name}");
+        } else {
+            assert_eq!(without_spaces(&code), without_spaces(&tested), "{name}");
+        }
     }
 }
 

@@ -77,7 +77,7 @@ async fn half_moved() {
     let url = format!("cluster+{}", cluster.urls()[0]);
     let mut stage = Stage::with(CURRENT, url, &["produce 3", "work 1"]).await;
     cluster.begin_move(MAIN.as_bytes(), 1 - cluster.master_of(MAIN.as_bytes()).await).await;
-    stage.expect(&["PushesFail"], "a half-moved slot").await;
+    stage.expect(&["PushesFail"], "a half-moved hash slot").await;
 }
 
 /// The worker is slow, so there is a backlog.
