@@ -185,7 +185,7 @@ impl Job {
     ///
     /// With `panic = "abort"`, the process dies as in a crash, and records nothing. The next process repeats the tick when
     /// the lease has ended, so one tick can end up to ten processes. To prevent that, return at once if the tick
-    /// [is a repeat](Tick::is_repeat).
+    /// [is a repeat](Tick::is_repeat). Then a run that a deployment has interrupted is not finished either.
     ///
     /// # Cancel safety
     /// Dropping the future drops the work. Then another process starts the tick again, at once. If the work had just

@@ -14,7 +14,10 @@ use crate::spelling::{escaped_name, quoted, unescaped};
 
 const NO_FAILED_JOB: &str = "no failed job matches, or it is running again";
 
+const SEARCH: &str = "If the queue has dead letters, finding those of one key means reading all failed jobs.";
+
 #[derive(Args)]
+#[command(after_help = SEARCH)]
 pub(crate) struct Retry {
     #[command(flatten)]
     target: Target,
@@ -32,6 +35,7 @@ pub(crate) struct Retry {
 }
 
 #[derive(Args)]
+#[command(after_help = SEARCH)]
 pub(crate) struct Delete {
     #[command(flatten)]
     target: Target,
