@@ -90,7 +90,6 @@ macro_rules! pages {
         /// [outages]: health#what-counts-as-an-outage
         /// [recognise-an-overload]: hot_keys#recognise-an-overload
         /// [serve-more-callers]: hot_keys#serve-more-callers
-        /// [what-refusals-cost]: hot_keys#what-refusals-cost
         /// [max-waiters]: hot_keys#when-to-bound-the-queue
         /// [which-options-to-set]: hot_keys#which-options-to-set
         /// [how-many-slots]: job_queues#how-many-slots
@@ -137,14 +136,12 @@ macro_rules! pages {
         /// [suspects]: queue_repair#suspects
         /// [the-backlog-grows]: queue_repair#the-backlog-grows
         /// [bursts]: queue_servers#bursts
-        /// [replica-count]: queue_servers#how-many-replicas-to-wait-for
         /// [queue-memory]: queue_servers#memory
         /// [missing-replicas]: queue_servers#missing-replicas
         /// [surviving-a-failover]: queue_servers#surviving-a-failover
         /// [limits-from-a-table]: recipes#limits-that-come-from-a-table
         /// [forks-and-clones]: runtimes#forks-and-clones
         /// [retries-of-a-job]: testing#retries-of-a-job
-        /// [addresses]: tls#addresses
         /// [credentials-that-rotate]: tls#credentials-that-rotate
         /// [tls-setup]: tls#tls
         /// [planned-failover]: topologies#a-planned-failover-under-sentinel
@@ -182,50 +179,51 @@ macro_rules! pages {
 
 pages! {
     leases
-    // Its example needs a web server, so `examples` tests it.
-    #[cfg(not(doctest))]
-    limits
-    #[cfg(not(doctest))] // like `limits`
-    job_queues
-    leader
-
     when_to_lock
-    concepts
     primitives
     loss_and_fencing
-
+    concepts
     errors
     cancel_safety
-    hot_keys
-    recipes
-    queue_moves
-    queue_partitions
-    queue_recipes
     owners
     runtimes
     testing
     migration
 
-    operations
-    fleets
+    // Its example needs a web server, so `examples` tests it.
+    #[cfg(not(doctest))]
+    limits
+    hot_keys
+    recipes
+
+    #[cfg(not(doctest))] // like `limits`
+    job_queues
+    queue_recipes
     queue_servers
+    queue_repair
+    queue_partitions
+    queue_moves
+
+    leader
+
+    operations
     tls
     topologies
     quarantine
     hosted
+    fleets
     upgrades
-
-    #[doc = include_str!("guide/plots/top.md")] // its picture, like the plots below
-    command_line
-    #[cfg(not(doctest))] // like `limits`
-    metrics
-    #[cfg(not(doctest))] // like `limits`
-    health
-    troubleshooting
-    queue_repair
     // Its plots: rustdoc copies no files, so these definitions contain them.
     #[doc = include_str!("guide/plots/embedded.md")]
     measurements
+
+    #[doc = include_str!("guide/plots/top.md")] // its picture, like the plots above
+    command_line
+    #[cfg(not(doctest))] // like `limits`
+    health
+    #[cfg(not(doctest))] // like `limits`
+    metrics
+    troubleshooting
 }
 
 /// This is part of [When to lock](when_to_lock#a-lock), in the section "A lock".
