@@ -14,7 +14,8 @@ use crate::spelling::{escaped_name, quoted, unescaped};
 
 const NO_FAILED_JOB: &str = "no failed job matches, or it is running again";
 
-const SEARCH: &str = "If the queue has dead letters, finding those of one key means reading all failed jobs.";
+const SEARCH: &str =
+    "If the queue has dead letters, finding those of one key means reading all failed jobs.";
 
 #[derive(Args)]
 #[command(after_help = SEARCH)]
