@@ -175,6 +175,8 @@ impl Job {
     /// thousands are due together, any job can start seconds late, and its ticks in that time get one run together. Don't
     /// block a task that runs many jobs, because their calls keep counting towards that limit.
     ///
+    /// Each session has its own limit. So if hundreds of periodic jobs are due together, give an urgent one its own session.
+    ///
     /// # Errors
     /// [`Closed`] if the session was drained or shut down. That drops the work, and then releases the lock. It never
     /// returns `Ok`.

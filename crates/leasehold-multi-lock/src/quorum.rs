@@ -224,6 +224,10 @@ impl QuorumOptions {
     /// checks that no other session leads to the same server, which may need a new connection. That check gets four
     /// node timeouts of its own. A `QuorumLock` and its clones repeat it only until it has succeeded.
     ///
+    /// Once a session has noticed that its server is silent, an attempt waits for that server only if its vote decides the
+    /// result. It does wait for a deciding vote, so an acquire can report an outage up to four node timeouts later than the
+    /// other servers have replied or failed.
+    ///
     /// On servers with Pub/Sub, other new locks of these sessions share that check for a second, and give its time to
     /// their first vote. So if the timeout is too short, some acquires succeed, but their releases report errors.
     pub fn node_timeout(mut self, timeout: Duration) -> Self {
