@@ -8,6 +8,10 @@
 //! - [`is_behind`](ServerHealth::is_behind): whether a recent batch of calls was slow.
 //!
 //! Only scripts count, because a server that is out of service still answers some plain commands.
+//!
+//! The reply to any script ends the silence, unless it says `LOADING`, `CLUSTERDOWN` or `MASTERDOWN`. The silence decides
+//! whether an acquire without a reply has merely timed out (`ops/timeout_error.rs`), whether a request may go on without its
+//! lock (`engine/fail_open.rs`), and whether a master counts as down (`worker/health_check.rs`).
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;

@@ -3,6 +3,10 @@
 //! A connection can look dead long before a call times out. Resending at once on a new connection saves that time. All
 //! scripts are idempotent, but a duplicate does not always learn what the original did: a repeated release, for
 //! example, may find nothing to release (I7). So most calls keep waiting for their first reply.
+//!
+//! When a connection is replaced, Redis may get an acquire on both the old and the new one. The first reply wins, the lease
+//! counts from when the winning call was sent (I2), and the other call counts as lost (I9). Checks, confirmations and the
+//! waits of latches may be resent early too.
 
 use leasehold_lua::Script;
 

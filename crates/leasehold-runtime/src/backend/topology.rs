@@ -6,6 +6,9 @@
 //!
 //! The topology also decides which locks may share a script call. A proxy may hide several shards behind one address
 //! and route a script by its first key, so combining the wrong keys could create one lock on two shards (I1).
+//!
+//! A server without RESP3 or without messages may be such a proxy. There, and on a server that has refused a script with
+//! keys of several hash slots, locks with different hash tags never share a call.
 
 mod learning;
 

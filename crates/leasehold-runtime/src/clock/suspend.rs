@@ -10,6 +10,8 @@
 //! * The missed time never decreases, so the local clock stays monotonic.
 //! * A thread that is preempted between reading the two clocks never causes a false suspend.
 //! * The baseline only decreases, and no faster than the clocks can drift apart.
+//!
+//! Timers don't go on during a suspend, so a session that holds or waits reads the clock at least once a second.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};

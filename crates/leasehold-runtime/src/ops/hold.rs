@@ -6,6 +6,11 @@
 //!
 //! Renewals stop before the release is sent (I3). With a quarantine, a hold that is handed out without having passed
 //! the quarantine's check, the *gate*, is lost from the start (I24).
+//!
+//! A holder that crashes sends no release. So once the caller has the guard, every renewal asks for the rest of
+//! `hold_at_least` if that is longer than the lease, and the first one is sent at once. A fixed lease gets one such renewal.
+//! After a hand-over, the first renewal is also sent at once if `hold_at_least` outlasts the grant lease. The acquire and the
+//! guard's deadline still use the lease, because I9 and I24 depend on it.
 
 use std::sync::Arc;
 use std::time::Duration;

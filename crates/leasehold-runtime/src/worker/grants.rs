@@ -6,6 +6,9 @@
 //! - If at least a third of the grant lease is known to be left, the waiter gets the hold at once.
 //! - Otherwise the grant's first renewal, its *claim*, comes before the waiter gets it.
 //! - If the grant has expired, the waiter has *missed* it, and goes to the tail of the queue or fails.
+//!
+//! What is left of a grant lease follows from the server's time in an earlier reply. It counts as unknown if that reply is
+//! older than 10 s, or if the grant seems newer than its message, which means that the server's clock was set forward.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -12,6 +12,9 @@
 //! A full server may refuse subscriptions. A new session counts it as mute, because it cannot rule out a proxy that hides
 //! shards (I1). To an open session the inbox is merely down: with a quarantine, a mute server would cost it its holds.
 //! The tests of a full server don't back off, because it may have room at any moment.
+//!
+//! While its inbox is down, a session checks its first 16 waiters every 10 to 200 ms. At a mute server, it polls for locks and
+//! latches at the pace that `polling.rs` sets, and tests the server again at least once a minute.
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;

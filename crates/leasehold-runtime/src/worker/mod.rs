@@ -1,5 +1,32 @@
 //! The worker: the background thread of a session. It receives messages, checks on waiters, runs the watchdog that
 //! renews leases, and cleans up, whatever the runtimes of the user are doing. `run.rs` has its event loop.
+//!
+//! # Tasks
+//!
+//! A session has three connections to each master: *commands* for the user's calls, *background* for the worker's, and the
+//! *inbox* for messages. These are the main tasks on the worker's thread. Paths begin at the crate's `src`.
+//!
+//! | Task | Trigger | Connection | File |
+//! |---|---|---|---|
+//! | open the session | the start; with `connect_lazy`, until it succeeds | each one that it checks | `worker/opening.rs` |
+//! | renew holds | `Timer::Renew`, after a third of the lease | background | `worker/watchdog.rs` |
+//! | check waiters | `Timer::Check` every `check_every`, and `Timer::CheckAll` for a long queue; far more often without Pub/Sub | background | `worker/checks.rs`, `worker/polling.rs` |
+//! | poll a topic | `Timer::Look`, while a task waits for a latch or a job | background | `worker/looks.rs` |
+//! | claim a grant | it may be about to expire | background | `worker/grants.rs` |
+//! | clean up | a guard or an acquire is dropped, or a hold is lost | background | `worker/cleanup.rs` |
+//! | look up the masters | an interval, or a sign that they have changed | background, sentinels | `worker/inboxes.rs` |
+//! | probe an inbox, and reopen it | every 15 s, or when messages seem to be missing | background, inbox | `worker/inbox.rs` |
+//! | probe an idle master | 16 s without a script; every second during a lockout | background | `worker/outages.rs` |
+//! | probe a suspected master | a call has failed as in an outage, or a fail-open caller waits | background; new ones while it is down | `worker/health_check.rs` |
+//! | probe a cluster that may be replaced | every second after trouble, until a master runs a script | background | `worker/replacement.rs` |
+//! | confirm holds | each grant and renewal under a quarantine | the quarantine's | `worker/quarantine.rs` |
+//! | read the quarantine's marker | a reconnect, or a third of its lease without a read | the quarantine's | `worker/quarantine.rs` |
+//! | wait for replicas | a hold or a job queue's call has `wait_replicas` | one for each setting | `ops/replicate_holds.rs`, `ops/replicate_calls.rs` |
+//! | acquire a passed lock | tasks wait for it, and the process doesn't hold it | background | `engine/passing/process.rs` |
+//! | ask for a permit, or inspect its semaphore | requests wait in a pool, or time out there | commands | `ops/permit_pool/ask.rs`, `ops/permit_pool/timeout.rs` |
+//! | release unused permits | a pool has some | background | `ops/permit_pool/pool.rs` |
+//! | restore a quorum lock | a server lacks its hold | commands | `engine/quorum/majority.rs` |
+//! | report | an outage, throttling, or warnings that were held back | none | `worker/outages.rs`, `ops/admission/report.rs`, `telemetry/warnings.rs` |
 
 mod checks;
 mod cleanup;

@@ -9,6 +9,11 @@
 //! - I3: a hold whose release has begun is left out of its batch.
 //! - I18: batches are bounded, so no call blocks the server for long.
 //! - I24: with a quarantine, renewals go through `quarantine.rs`, which has a majority of the servers confirm them.
+//!
+//! While a cluster moves a hash slot, it refuses a call with several keys if one is missing, and `:gone` usually is. Other
+//! calls wait until the move has ended, but renewals can't. So the watchdog renews each hold alone, and names only the keys of
+//! the hold. If that is refused too, the holds and `:notes` are at different nodes, and it names only the key with the holds.
+//! The hold then lasts, but its note may expire, and with it re-entry and adoption.
 
 use std::collections::HashMap;
 use std::slice;

@@ -7,6 +7,8 @@
 //!   come over one connection, because a sentinel that restarts from a stale template may get its old id and peers.
 //! - A new group: most sentinels of the voter's own group agree, at least two, and no sentinel watches the session's
 //!   master any more. Otherwise a load balancer or a partition may just hide the sentinels that are right.
+//!
+//! Both proofs need the permissions with which a session discovers sentinels.
 
 use std::collections::HashSet;
 

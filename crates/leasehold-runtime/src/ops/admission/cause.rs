@@ -2,6 +2,8 @@
 //!
 //! Redis names a holder only to a waiter that leaves its queue, and under overload most waiters never get there. So a
 //! lock's local queue remembers the latest such holder, and the waiters that were waiting at that moment report it too.
+//!
+//! The same goes for a semaphore's pause. The session forgets a pause when it ends, or at the next grant.
 
 use std::sync::Arc;
 use std::time::Duration;

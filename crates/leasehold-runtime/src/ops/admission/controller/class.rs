@@ -9,6 +9,14 @@
 //!
 //! A call answers only acquires that began before it was sent. Waiters and calls are numbered by one counter, so
 //! comparing their numbers decides that. `throttle.rs` limits the calls and places.
+//!
+//! Two acquires are interchangeable, or *equal*, if they have the same lock, share, limit, mode and options, and neither has
+//! an owner, a position or a chosen id. `max_wait` does not count, but a try never equals a wait. Labels don't count for
+//! acquires that may be refused: tries, and those with `max_waiters`. Unequal acquires of different tasks may overtake each
+//! other.
+//!
+//! The waiters of a fair lock, or of a lock with `max_waiters`, always take places of their own. The grant of a shared place
+//! may have its full lease, so the worker releases it if its waiter has not collected it within a grant lease.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::iter::once;
