@@ -3,6 +3,14 @@
 #
 # An error stays in a window of five minutes for that long. So `for: 8m` means that errors have recurred for three minutes.
 #
+# A lasting failure alerts within 15 minutes, provided that calls are at most four minutes apart. Hung, paused and retrying
+# jobs of a queue alert after 30 minutes. One outage of up to a minute raises no critical alert unless it loses a lock, but
+# two within five minutes can.
+#
+# If a queue gets few pushes, put its name into quiet_queues.yml. Otherwise no alert notices that it has no worker.
+# If you write your own standby loop, use `try_acquire`. An acquire that keeps timing out or being dropped raises
+# LeaseholdCallersGiveUp. If you run periodic jobs, also read the comment of LeaseholdLongWaits.
+#
 # These outcomes need no rule of their own:
 #
 #   acquires  acquired     success

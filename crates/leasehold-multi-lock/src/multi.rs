@@ -83,8 +83,12 @@ const MAX_MEMBERS: usize = 64;
 /// ```
 ///
 /// # Speed
-/// If all members are free and share a session (in a cluster: a slot), one round trip acquires them. Otherwise they are
-/// acquired one after the other, and the first ones are held while the call waits for the next.
+/// If all members are free and share a session (in a cluster: a hash slot), one round trip acquires them. Otherwise they
+/// are acquired one after the other, and the first ones are held while the call waits for the next.
+///
+/// # Metrics
+/// A call counts once for each member, even if only one is busy. If it fails at the tenth member, it also counts nine as
+/// `acquired`, so its share of failures looks too small.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct MultiLock {

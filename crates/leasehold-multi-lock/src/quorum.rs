@@ -48,6 +48,8 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(50);
 /// If a server has stopped answering, the [shutdown](Session::shutdown) of its session can take all its time and fail, because
 /// it can't take back a vote.
 ///
+/// The metrics count the attempts at each server, so the lock's own timeout never counts as `timed_out`.
+///
 /// # Examples
 /// Several machines start a nightly job, and one of them runs it. [`hold_at_least`](LockOptions::hold_at_least) keeps the
 /// others from repeating it. That time must exceed the wait plus the spread of their start times, and stay below the
@@ -224,12 +226,12 @@ impl QuorumOptions {
     /// checks that no other session leads to the same server, which may need a new connection. That check gets four
     /// node timeouts of its own. A `QuorumLock` and its clones repeat it only until it has succeeded.
     ///
-    /// Once a session has noticed that its server is silent, an attempt waits for that server only if its vote decides the
-    /// result. It does wait for a deciding vote, so an acquire can report an outage up to four node timeouts later than the
-    /// other servers have replied or failed.
-    ///
     /// On servers with Pub/Sub, other new locks of these sessions share that check for a second, and give its time to
     /// their first vote. So if the timeout is too short, some acquires succeed, but their releases report errors.
+    ///
+    /// Once a session has noticed that its server is silent, an attempt waits for that server only if its vote decides the
+    /// result. A deciding vote gets all its time, even after other servers have failed. So an acquire can report an outage up
+    /// to four node timeouts after the first failure.
     pub fn node_timeout(mut self, timeout: Duration) -> Self {
         self.node_timeout = Some(timeout);
         self

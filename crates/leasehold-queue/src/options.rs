@@ -113,6 +113,8 @@ impl QueueOptions {
     /// needs this option in every process, and a new master that was among the confirming replicas and has kept its
     /// data. With a `count` above 1, a replica that reconnects during the wait can be counted twice. Unless you wait for all
     /// replicas, **jobs can be lost** while a replaced master lives on beside some of them.
+    /// Evictions, migrations of hash slots and operators' calls are not covered, and a run at an isolated master can still
+    /// overlap later jobs.
     ///
     /// The replicas have `within` to answer: 1 ms to half the lease, or 100 ms if it is `None`. While too few do, pushes
     /// fail with [`Unknown`](crate::PushError::Unknown), although their jobs are usually stored. Running jobs finish, and

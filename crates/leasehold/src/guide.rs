@@ -135,7 +135,6 @@ macro_rules! pages {
         /// [broken-worker]: queue_repair#one-broken-worker
         /// [suspects]: queue_repair#suspects
         /// [the-backlog-grows]: queue_repair#the-backlog-grows
-        /// [bursts]: queue_servers#bursts
         /// [queue-memory]: queue_servers#memory
         /// [missing-replicas]: queue_servers#missing-replicas
         /// [surviving-a-failover]: queue_servers#surviving-a-failover
