@@ -11,18 +11,23 @@ use super::resp::{command_of, words};
 pub enum Profile {
     /// One address for several shards. It refuses a script with keys of several slots, and has no `WAIT`. Its `INFO`
     /// says little.
+    /// It imitates Redis Cloud and Azure Managed Redis.
     EnforcedSlots,
     /// A cluster that shows itself as one node, and whose Pub/Sub is sharded. Clients can publish. A script sees the
     /// subscribers, but cannot publish to a channel outside its slot.
+    /// It imitates ElastiCache Serverless.
     ShardedMessages,
     /// One address for two shards. The scripts of one see no subscribers.
+    /// It imitates Redis Cloud and Upstash.
     HiddenSubscribers,
     /// Clients and scripts are refused all of Pub/Sub.
+    /// It imitates Dragonfly in cluster mode.
     NoPubSub,
     /// `HELLO` is an unknown command.
     Resp2,
     /// A proxy that speaks only RESP2, and forwards only commands with keys. It sends a script to the shard of its
     /// first key, whatever the other keys are.
+    /// It imitates Envoy.
     Partitioning,
     /// The same shards behind an address that lacks nothing, so no client can tell. Locks do not work there.
     SilentShards,

@@ -4,6 +4,11 @@
 //! - *Recovery*: after a peak or a stall of the server, each group meets them again, measured over 2 s. That has to happen
 //!   within three of the workload's longest waits, but at least 3 s, after the control is healthy again. About half of the
 //!   workloads check this.
+//!
+//! Seed 9400644 is known to violate "No harm". In it, four callers try a busy lock just as their session starts 800 other
+//! acquires. Their median try takes 27 ms, against 8 ms in the control. The first 200 acquires fill the fast path, and the
+//! locks' local queues then take turns with one call each. So three of the tries are sent behind the 600 later acquires,
+//! which take the server 18 ms.
 
 use std::fmt;
 use std::ops::Range;

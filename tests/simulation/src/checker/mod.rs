@@ -1,5 +1,8 @@
 //! Checks the promises that leasehold makes to its users. Each file has the checks of a few promises; `excuses.rs` and
 //! `upset.rs` have the exceptions that faults excuse.
+//!
+//! A multi-lock also times out if its wait ends while the call for a free member is on its way. So the checker notices a wrong
+//! "busy" only if the wait was over before that call.
 
 mod absence;
 mod backlog;

@@ -19,10 +19,18 @@ pub enum Topology {
     /// Three independent servers, for the quorum lock.
     Quorum,
     /// A cluster of three shards, and a fourth node that has no slots at first.
+    ///
+    /// Its faults: a hash slot moves key by key, and nodes learn of that late. Other shards freeze or die. Nodes move to new
+    /// addresses, and another cluster may reuse the old ones.
     Cluster,
     /// A primary, two or four replicas and three sentinels.
+    ///
+    /// Its faults: replicas lag, and one is promoted while the former primary goes on. Sentinels freeze, die, move, are
+    /// replaced, or name the wrong server.
     Sentinel,
     /// A primary and its replicas behind one address, as managed services have them.
+    ///
+    /// It has the same lags and failovers. The address follows late, and open connections stay with the former primary.
     Managed,
 }
 

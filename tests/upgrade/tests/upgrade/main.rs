@@ -1,4 +1,12 @@
 //! Processes of a release and of the working tree share one real server. `tests/upgrade/README.md` explains how.
+//!
+//! `limits` and one test of `arrivals` are about what 9957db0 lacks, so they run only beside that version. Likewise, one test
+//! of `marker_fields` runs only beside d29e679, and two of `pauses` only beside the versions without pauses. These tests and
+//! `first_release` are marked `#[ignore]`, and run with `scripts/test --soak`. A last release that has introduced no format
+//! gets the same tests as the latest one that has. All clients share the build of their dependencies.
+//!
+//! `standstills` tests the alerts for job queues, also on the metrics of releases since 92bc753. It needs
+//! `scripts/with-prometheus`, and the command `leasehold` from `cargo test --workspace --no-run`.
 
 mod arrivals;
 mod first_release;

@@ -1,4 +1,8 @@
 //! Compares the listings of the working tree with those of the last release, and with the listed additions.
+//!
+//! `additions.txt` has one line for each declaration. It leaves out what follows from one, such as the implementations of
+//! `Send` and `Sync`. A line ends with `(all features)` if its item needs a feature, and with `(hidden)` if it is
+//! `#[doc(hidden)]`.
 
 use std::path::Path;
 
