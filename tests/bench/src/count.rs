@@ -9,8 +9,8 @@
 //!
 //! - A lock is acquired and released *alone*, or 16 at once in *groups*. *Beside a tombstone*, an earlier acquire of the same
 //!   lock was cancelled.
-//! - A *hand-over* is a release to the first waiter, and a new waiter that joins the queue. Waiters also ask Redis once a
-//!   second, so an overloaded machine can add about 3 %.
+//! - A *hand-over* is a release to the first waiter, and a new waiter that joins the queue. In a group, 16 permits of one
+//!   semaphore are handed over at once. Waiters also ask Redis once a second, so an overloaded machine can add about 3 %.
 //! - A *job* is its push and all that a worker with one slot does for it: the pick, the key's lock, the claim and the finish.
 //!   Two jobs of one key share all but the push and the finish. In an *otherwise empty queue*, each job is pushed 100 ms after
 //!   the last, so it also has to wake the worker. That worker has 16 slots, because with one each job would cost an extra pick.

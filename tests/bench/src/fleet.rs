@@ -1,4 +1,5 @@
 //! Counts the scripts that fleets of 10 to 1,000 sessions make Redis run. Each session stands for one process.
+//! The times of holds and jobs vary by half.
 //!
 //! The guide's figure for periodic jobs is not measured here. It is from three sessions that each had the same 5,000 periodic
 //! jobs, all due at one tick, on about one core of a 2 GHz Xeon, with Redis 7.0 on the same machine.
@@ -46,10 +47,15 @@ const WINDOW: Duration = Duration::from_secs(15);
 #[derive(Clone, Copy, PartialEq)]
 enum Load {
     Idle,
+    /// The sessions share 100 requests a second, which hold one of 50 permits for 200 ms.
     Limit,
+    /// All keep waiting for one of 50 permits with a `hold_at_least` of 1 s.
     RateLimit,
+    /// All keep waiting for it, and hold it for 50 ms.
     Mutex,
+    /// One leads, and the others stand by.
     Role,
+    /// All have a worker with 16 slots, and share 20 jobs a second, which take 50 ms.
     Queue,
 }
 

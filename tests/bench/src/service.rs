@@ -11,7 +11,8 @@
 //! | 32 busy mutexes | each has two tasks, which release it at once |
 //!
 //! The axum service gets 1,000 requests a second over TCP, from a thread of the same process. Its handler does nothing, and
-//! its layer has a limit of 100. The added latency is the median of the differences within each round.
+//! its layer has a limit of 100 with `with_lowest_limit`. The added latency is the median of the differences within
+//! each round.
 
 pub mod http;
 pub mod limit;

@@ -90,7 +90,8 @@ async fn idle(servers: &[Server], count: usize) -> Result<Vec<Usage>> {
     fleet.stop().await
 }
 
-/// 28 jobs a second of 3 to 9 s keep 70 % of the slots busy. They arrive at random times, each for a key of its own.
+/// For two minutes, 28 jobs a second of 3 to 9 s keep five workers with 48 slots each 70 % busy. They arrive at random
+/// times, each for a key of its own.
 async fn waits(servers: &[Server], count: usize) -> Result<Vec<f64>> {
     let mut fleet = Fleet::start(servers, count, 5, 48).await?;
     let mut random = fastrand::Rng::with_seed(1);

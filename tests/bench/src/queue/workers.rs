@@ -53,7 +53,8 @@ pub async fn compute(queue: &JobQueue) {
     arrive(queue, 20, 20, 0).await;
 }
 
-/// The guide's webhook sender with a twentieth of its times. The receivers of this many keys hang.
+/// The guide's webhook sender with a twentieth of its times. The receivers of this many keys hang for 500 ms.
+/// One worker with 256 slots gets 200 jobs a second, of which the healthy ones take 10 ms.
 pub async fn sender(queue: &JobQueue, hanging: usize) {
     let handler = async |job: Delivery| {
         if job.key().starts_with(FAILING) {
