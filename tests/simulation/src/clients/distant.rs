@@ -1,5 +1,6 @@
 //! A client that is far away from the servers, and whose timeouts allow for that. Its replies take seconds, so the calls
 //! of its session overlap and wait for their turns. It uses a mutex of its own, in the slot of the checked lock.
+//! So its delays excuse nothing.
 
 use std::time::Duration;
 
