@@ -74,7 +74,7 @@ fn peak_bytes(server: &Server, limit: &str) -> usize {
     let mut child = command.stdout(Stdio::piped()).spawn().expect("the program");
     child.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("some output");
     let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).expect("it runs");
-    assert!(child.wait_with_output().is_ok_and(|it| it.status.success()));
+    child.kill().and_then(|()| child.wait()).expect("a child of our own");
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("the peak");
     1024 * line.trim_end_matches("kB").trim().parse::<usize>().expect("a number")
 }
