@@ -150,7 +150,7 @@ impl<M: Mode> Guard<M> {
     /// * [`Backend`](ReleaseError::Backend): it is not released yet.
     ///
     /// # Cancel safety
-    /// Dropping the future still releases the lock.
+    /// Dropping the future still releases the lock, but you don't learn of a loss from it.
     pub async fn release(self) -> Result<(), ReleaseError> {
         ops::release(self.hold).await
     }

@@ -26,8 +26,9 @@ impl Name {
         Self { group: None, name: name.as_ref().into() }
     }
 
-    /// A name in a group. All names of a group share a cluster slot, so one call can acquire several of them. Keep
-    /// groups small: one server handles all the load of a group.
+    /// A name in a group. All names of a group share a hash slot, so one call can acquire several of them. Keep
+    /// groups small: one master handles all the load of a group, and its failure affects all of its locks. On a single
+    /// server, groups make no difference to the load or the number of calls.
     pub fn in_group(group: impl AsRef<[u8]>, name: impl AsRef<[u8]>) -> Self {
         Self { group: Some(group.as_ref().into()), name: name.as_ref().into() }
     }
