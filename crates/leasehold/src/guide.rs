@@ -125,7 +125,7 @@ macro_rules! pages {
         /// [fair-order]: primitives#when-the-order-changes
         /// [quarantine-needs]: quarantine#what-it-needs
         /// [why-nothing-is-granted]: quarantine#why-nothing-is-granted
-        /// [a-half-moved-slot]: queue_moves#a-half-moved-slot
+        /// [a-half-moved-hash-slot]: queue_moves#a-half-moved-hash-slot
         /// [keys-on-the-wrong-node]: queue_moves#keys-on-the-wrong-node
         /// [slot-migration]: queue_moves#to-another-master-of-a-cluster
         /// [operating-partitions]: queue_partitions#operating-it

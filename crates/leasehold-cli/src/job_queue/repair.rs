@@ -25,7 +25,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 #[command(
-    after_help = "Pause the queue first; producers can go on. Once a job has moved, the pause lasts for seven days.\n\
+    after_help = "Pause the queue first. Producers can go on, unless its keys were copied or restored from different moments.\n\
+    Once a job has moved, the pause lasts for seven days.\n\
     Resume the queue only after a repair has succeeded, or jobs can run out of order.\n\n\
     Exit codes: 0 repaired or healthy, 1 it needs a step from you, 64 wrong arguments, 69 unfinished because of Redis,\n\
     75 another repair or a job is still running"

@@ -1,4 +1,4 @@
-//! Shutdown hooks for the roles and jobs of `leasehold-leader`, whose work must stop before their lock is released.
+//! Shutdown hooks for roles, periodic jobs and a queue's workers, whose work must stop before their lock is released.
 
 use crate::guard::{Guard, Mode};
 use crate::handle::Task;

@@ -1,8 +1,8 @@
 //! A job queue's option `wait_replicas`: sends a call, and confirms that replicas have the state behind its reply (I28).
 //!
 //! The worker sends all calls that wait for a master as one pipeline: each queue's calls and a *touch*, and then `WAIT`.
-//! The touch is a write that changes nothing. Newer servers wait only for a connection's last write, and the duplicate of
-//! a call writes nothing.
+//! The touch is a write that changes nothing. Redis 7.2 and Valkey wait only for a connection's last write, and the
+//! duplicate of a call writes nothing.
 //!
 //! A retry repeats the call too. A `WAIT` alone could succeed on a new master that has never seen the call.
 
