@@ -116,7 +116,7 @@ async fn connect(port: u16, settings: Settings, cut_off: Arc<AtomicI32>) -> Resu
     let connected = Arc::new(Notify::new());
     let on_connected = connected.clone();
     let builder = Session::builder(format!("rediss://127.0.0.1:{port}/"))?.on_event(move |event| {
-        if matches!(event, Event::Connected { .. }) {
+        if matches!(event, Event::Connected) {
             on_connected.notify_one();
         }
         let change = match event {
