@@ -409,7 +409,7 @@ fn blocked_or_ended_runtime_strands_no_passing_permit() {
     }
 }
 
-/// The asks need a connection on the session's runtime, which the server refuses at first.
+/// The asks need a connection on the session's runtime. The server refuses it for longer than the response timeout.
 #[tokio::test]
 async fn passing_requests_use_their_own_connection_while_the_server_is_full() {
     let server = Server::start();
@@ -422,8 +422,9 @@ async fn passing_requests_use_their_own_connection_while_the_server_is_full() {
     };
     allow(1).await;
     let passing = semaphore.passing(500 * MS);
-    for _ in 0..20 {
+    for _ in 0..60 {
         passing.acquire_within(TIMEOUT / 4).await.unwrap().release().await.unwrap();
+        tokio::time::sleep(TIMEOUT / 100).await;
     }
     allow(100).await;
     let is_passed_on = async || {
