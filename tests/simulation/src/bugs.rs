@@ -1,5 +1,14 @@
 //! Deliberate bugs in the scripts, which show whether the simulation catches them. The folder `bugs/` has those in the
 //! clients.
+//!
+//! A bug in a script is an entry in this file: a text, and its replacement when the server loads the script.
+//!
+//! A bug in a client is a patch, which `scripts/simulate --bugs` applies to a copy of the sources. To add one:
+//!
+//! 1. Make the mistake, and save the output of `git diff` in `bugs/`. Then undo the mistake.
+//! 2. Above the diff, write a sentence that describes the bug, and a line that names the primitive to test:
+//!    `Primitive: Mutex`, or `Primitive: Mutex, Cluster` if the bug needs that topology. Append `, Quarantine` or
+//!    `, Overload` to either if it needs such a run.
 
 use leasehold_lua::scripts;
 

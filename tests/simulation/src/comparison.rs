@@ -1,4 +1,7 @@
 //! Runs the same seeds in two builds of the simulation, and compares their traces line by line.
+//!
+//! `scripts/simulate --same-as COMMIT` needs Linux, and a commit that has `--trace`. Afterwards,
+//! `scripts/simulate --trace S` prints the whole trace of a seed, and `target/same-as/HASH --trace S` that of the commit.
 
 use std::collections::BTreeMap;
 use std::fmt;

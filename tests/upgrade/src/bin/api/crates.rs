@@ -1,4 +1,13 @@
 //! Lists the published crates of a workspace: their items, features and public dependencies.
+//!
+//! The items come from rustdoc's JSON. That changes between versions, so this needs Rust 1.93 or newer.
+//!
+//! # Limits
+//!
+//! - The listing ignores the modules in a type's path, so it would miss a change between two types of one crate that have
+//!   the same name.
+//! - It doesn't show the values of constants and defaults, nor which feature an item needs. Other tests use them.
+//! - rustdoc doesn't show whether the future of an `async fn` is `Send`. Only the tests that spawn it notice a change.
 
 use std::path::Path;
 use std::process::Command;
