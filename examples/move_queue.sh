@@ -60,7 +60,13 @@ finish() {
   move_keys
   is_empty "$source" && is_moving &&
     at "$target" CLUSTER SETSLOT "$slot" NODE "$target_id" &&
-    at "$source" CLUSTER SETSLOT "$slot" NODE "$target_id"
+    { at "$source" CLUSTER SETSLOT "$slot" NODE "$target_id" || follows_target; }
+}
+
+# A source that has lost its last hash slot becomes a replica of the target, and then refuses SETSLOT.
+follows_target() {
+  at "$source" CLUSTER NODES | grep -q "myself,slave[^ ]* $target_id " &&
+    echo "the move is complete: $source had no other hash slot, and is now a replica of $target"
 }
 
 # Only the right node has keys of the hash slot, but Redis may hide them until that node imports it. So a wrong node is

@@ -87,6 +87,22 @@ impl Scene {
     }
 }
 
+/// The second move leaves its source without a hash slot, which turns it into a replica.
+#[tokio::test]
+#[ignore = "needs redis-cli"]
+async fn last_hash_slot_of_a_master_can_be_finished() {
+    let scene = Scene::start(0).await;
+    scene.push(0..2).await;
+    scene.half_move(&[":jobs"]).await;
+    scene.follow_guide(FINISH).await;
+    scene.cluster.begin_move(MAIN.as_bytes(), 0).await;
+    let back = format!("SOURCE={} TARGET={}", scene.other().addr(), scene.owner().addr());
+    let (code, said) = scene.try_guide(FINISH, &back).await;
+    assert_eq!(code, 0, "{said}");
+    scene.work();
+    scene.assert_runs(&[0, 1]).await;
+}
+
 /// A new step fails this test until it has one of its own.
 #[tokio::test]
 async fn usage_and_guide_show_the_tested_steps() {
