@@ -113,7 +113,7 @@ pub(super) async fn ask(session: &SessionHandle, plan: &Arc<Plan>, wait: Wait) -
             }
             core.inboxes.expect_message(plan.spec.key());
             let check_at = now().plus(first_check(core, plan, check_ms));
-            let place = QueuePlace::new(ticket, position, now_us, plan.absent_ms(core.terms()));
+            let place = QueuePlace::new(ticket, now_us, check_ms, plan.absent_ms(core.terms()));
             if !core.acquisitions.queued(plan.uuid(), place, check_at) {
                 return Err(AcquireError::Closed { name });
             }

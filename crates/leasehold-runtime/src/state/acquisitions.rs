@@ -100,8 +100,8 @@ impl Tracked {
 pub(crate) struct QueuePlace {
     /// The number by which Redis sorts the queue. With 0, the next check puts the waiter at the tail.
     pub(crate) ticket: u64,
-    /// How many waiters are ahead.
-    pub(crate) position: u64,
+    /// The server's time at which the lock's first hold ends, or of the next regular check if that is sooner.
+    pub(crate) first_end_ms: u64,
     /// The server's time until which a fair lock has promised to wait for this waiter if it is absent, or else 0.
     pub(crate) promised_ms: u64,
     /// When the reply arrived. `None` if no check may skip the waiter, because it lacks a place or must renew a
@@ -111,9 +111,10 @@ pub(crate) struct QueuePlace {
 
 impl QueuePlace {
     /// The place reported by a call that ran at `now_us`, and asked the lock to wait `absent_ms` for absent waiters.
-    pub(crate) fn new(ticket: u64, position: u64, now_us: u64, absent_ms: u64) -> Self {
+    pub(crate) fn new(ticket: u64, now_us: u64, check_ms: u64, absent_ms: u64) -> Self {
         let promised_ms = if absent_ms == 0 { 0 } else { now_us / 1000 + absent_ms };
-        Self { ticket, position, promised_ms, heard: (absent_ms == 0).then(now) }
+        let first_end_ms = now_us / 1000 + check_ms;
+        Self { ticket, first_end_ms, promised_ms, heard: (absent_ms == 0).then(now) }
     }
 
     /// Sorts like the queue, so the tail comes last.
