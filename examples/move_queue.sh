@@ -66,7 +66,7 @@ finish() {
 # A source that has lost its last hash slot becomes a replica of the target, and then refuses SETSLOT.
 follows_target() {
   at "$source" CLUSTER NODES | grep -q "myself,slave[^ ]* $target_id " &&
-    echo "the move is complete: $source had no other hash slot, and is now a replica of $target"
+    echo "the move is complete despite that error: $source had no other hash slot, and is now a replica of $target"
 }
 
 # Only the right node has keys of the hash slot, but Redis may hide them until that node imports it. So a wrong node is

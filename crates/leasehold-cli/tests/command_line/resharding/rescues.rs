@@ -99,6 +99,8 @@ async fn last_hash_slot_of_a_master_can_be_finished() {
     let back = format!("SOURCE={} TARGET={}", scene.other().addr(), scene.owner().addr());
     let (code, said) = scene.try_guide(FINISH, &back).await;
     assert_eq!(code, 0, "{said}");
+    let is_replica = async || line_about(scene.other(), &id_of(scene.other())).contains("slave");
+    eventually(PATIENCE, "the source is a replica", is_replica).await;
     scene.work();
     scene.assert_runs(&[0, 1]).await;
 }
