@@ -1,4 +1,4 @@
-//! Rebuilds a damaged queue from its stored jobs. `PROTOCOL.md` in `leasehold-lua` explains the steps.
+//! Rebuilds a damaged queue from its stored jobs. `PROTOCOL.md` in `leasehold-lua` has the outline.
 //!
 //! `steps.rs` holds the lock and sends the calls. `inventory.rs` sorts the stranded jobs, `rebuild.rs` brings them back, and
 //! `import.rs` first fetches them from another node. `room.rs` checks the server's memory.
