@@ -151,10 +151,11 @@ impl Process {
             {
                 return Ok(self);
             }
-            let ended = self.server.try_wait().expect("a child process").is_some();
-            if ended || begin.elapsed() > START_TIMEOUT {
+            let status = self.server.try_wait().expect("a child process");
+            if status.is_some() || begin.elapsed() > START_TIMEOUT {
+                let state = status.map_or("it is still running".to_owned(), |it| it.to_string());
                 let text = std::fs::read_to_string(log).unwrap_or_default();
-                return Err(format!("the server did not start:\n{text}"));
+                return Err(format!("the server did not start ({state}):\n{text}"));
             }
             std::thread::sleep(Duration::from_millis(2));
         }
