@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use leasehold::{AcquireError, LockOptions, Semaphore, Session};
 use leasehold_tests::observe::Monitor;
 use leasehold_tests::scenarios::Kind;
-use leasehold_tests::scene::{TIMEOUT, run_command};
+use leasehold_tests::scene::{TIMEOUT, keys, run_command};
 use leasehold_tests::session_lock::Lock;
 use leasehold_tests::{Server, eventually};
 use redis::AsyncCommands;
@@ -47,11 +47,12 @@ struct Work {
 }
 
 impl Work {
-    /// Leaves out checks and renewals, because their number depends on how long the test takes.
+    /// Leaves out checks, renewals and heartbeats, because their number depends on how long the test takes.
     async fn recorded(monitor: &Monitor, server: &Server) -> Self {
         let scripts = leasehold_lua::scripts().into_iter();
         let periodic: Vec<_> = scripts
             .filter(|script| ["check", "renew"].iter().any(|verb| script.name().ends_with(verb)))
+            .chain([leasehold_lua::trial::probe(&keys("any"), b"", "").script])
             .map(|script| redis::Script::new(script.source()).get_hash().to_owned())
             .collect();
         let (mut work, mut counts) = (Self::default(), false);
