@@ -10,7 +10,7 @@ use leasehold_simulation::{
     Primitive, SCRIPT_BUGS, SEEDS_PER_OVERLOAD, SEEDS_PER_QUARANTINE, ScriptBug, Topology, run_with,
 };
 
-/// The number of seeds to try for each bug. They take one to three minutes on two cores.
+/// The number of seeds to try for each bug. On two cores, all of them can take an hour.
 const SEEDS: u64 = 2000;
 
 fn main() -> ExitCode {
