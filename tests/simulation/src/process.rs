@@ -70,12 +70,12 @@ impl Process {
 
     /// Runs a future in this process, but in another thread than the user's runtime. A session has to be opened like
     /// this, so that its worker goes on while the runtime is [blocked](Self::block_runtime).
-    pub(crate) async fn run_in_thread<F: Future>(&self, future: F) -> F::Output {
+    pub async fn run_in_thread<F: Future>(&self, future: F) -> F::Output {
         simulation::run(self.0.clone(), future).await
     }
 
     /// Stops the tasks of the user's runtime for a while, as blocking code does.
-    pub(crate) fn block_runtime(&self, span: Duration) {
+    pub fn block_runtime(&self, span: Duration) {
         self.0.freezer.lock().is_blocked = true;
         let process = self.0.clone();
         drop(tokio::spawn(async move {

@@ -230,8 +230,12 @@ impl Rig {
         };
         let builder = builder.expect("an address").on_event(record);
         let builder = self.transport.apply(builder.connect_timeout(TIMEOUT / 2), &url).await;
-        let session =
-            run_in(process.as_ref(), Box::pin(connect(builder))).await.expect("a session");
+        let connecting = Box::pin(connect(builder));
+        let session = match &process {
+            Some(process) => process.run_in_thread(connecting).await,
+            None => connecting.await,
+        };
+        let session = session.expect("a session");
         let client = Client(Arc::new(Inner { kind: self.kind, session, events, process }));
         self.clients.lock().expect("no panic inside").push(client.clone());
         client
@@ -386,7 +390,10 @@ impl Client {
 
     /// Runs a future in this process.
     pub async fn run<F: Future>(&self, future: F) -> F::Output {
-        run_in(self.0.process.as_ref(), future).await
+        match &self.0.process {
+            Some(process) => process.run(future).await,
+            None => future.await,
+        }
     }
 
     /// The simulated process.
@@ -411,13 +418,6 @@ impl Client {
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Client").field("process", &self.0.process).finish_non_exhaustive()
-    }
-}
-
-async fn run_in<F: Future>(process: Option<&Process>, future: F) -> F::Output {
-    match process {
-        Some(process) => process.run(future).await,
-        None => future.await,
     }
 }
 
