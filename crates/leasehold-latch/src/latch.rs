@@ -37,7 +37,7 @@ pub(crate) const MIN_WAIT: Duration = Duration::from_millis(1);
 /// * Each call counts once, even if it has to be sent again. With [`count_down_as`](Self::count_down_as), each job
 ///   counts once, even if it runs again.
 /// * When the latch opens or is reset, one message per process wakes all waiters. If the message is lost, they find out
-///   within a second.
+///   within a second, or [a few seconds](crate::SessionBuilder::check_every) if Redis is slow.
 /// * You can drop the future of a wait at any time.
 ///
 /// # Not guaranteed
@@ -313,7 +313,7 @@ impl Latch {
     }
 
     /// Repeats the call while there are `more` processes to notify, because each call notifies only a limited number.
-    /// Ignores errors: the latch has already changed, and processes that get no message find out within a second.
+    /// Ignores errors: the latch has already changed, and processes that get no message find out at their next poll.
     async fn notify_others(&self, call: &Call, mut reply: Reply, more: impl Fn(&Reply) -> bool) {
         while more(&reply) {
             let Ok(answer) = self.line.ask(call).await else { return };

@@ -56,6 +56,10 @@ impl Topic for LatchTopic {
         scripts::wait(&self.keys, listener.uuid, listener.inbox, terms.wait_ms, terms.check_ms)
     }
 
+    fn has_routine_polls(&self) -> bool {
+        true
+    }
+
     fn leave(&self, listener: Listener<'_>) -> Call {
         scripts::leave(&self.keys, listener.uuid, listener.inbox)
     }

@@ -40,6 +40,7 @@ mod recipes;
 mod recovery;
 mod refusals;
 mod renewal;
+mod routine_checks;
 mod rwlock;
 mod scenarios;
 mod semaphore;

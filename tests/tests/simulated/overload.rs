@@ -1,5 +1,6 @@
 //! More acquires come than a lock or its server can serve, and none waits for the answer to an earlier one.
 
+mod busy_names;
 mod causes;
 mod dispatcher;
 mod fleet;

@@ -19,6 +19,7 @@ use std::time::Duration;
 use tokio::runtime;
 
 use super::address::Address;
+use super::backlog::BacklogDetector;
 use super::failure::Failure;
 use crate::clock::{AtomicMoment, Moment, now};
 use crate::error::BackendError;
@@ -30,7 +31,7 @@ pub(crate) const MAX_HEALTHY_LATENCY: Duration = Duration::from_millis(250);
 /// A server is near if it has ever answered this fast.
 const MAX_NEARBY_LATENCY: Duration = Duration::from_millis(10);
 
-/// The outcomes of recent calls to one server. Every call updates them, so only a failure takes a lock.
+/// The outcomes of recent calls to one server. Every call updates them, so only a failure or a check takes a lock.
 pub(crate) struct ServerHealth {
     /// When the server last ran a call, or refused it for a reason that is no outage.
     answered: AtomicMoment,
@@ -48,6 +49,7 @@ pub(crate) struct ServerHealth {
     behind_until: AtomicMoment,
     is_near: AtomicBool,
     has_short_round_trip: AtomicBool,
+    backlog: Mutex<BacklogDetector>,
     /// The latest transient error other than a timeout, and when it occurred.
     failure: Mutex<Option<(Moment, BackendError)>>,
     /// When the server last turned a call away with a [lockout](BackendError::is_lockout), and its error.
@@ -70,6 +72,7 @@ impl ServerHealth {
             behind_until: AtomicMoment::new(Moment::FIRST),
             is_near: false.into(),
             has_short_round_trip: false.into(),
+            backlog: Mutex::new(BacklogDetector::new()),
             refuses: is_unknown.into(),
             failure: Mutex::default(),
             rejection: Mutex::default(),
@@ -134,6 +137,16 @@ impl ServerHealth {
     /// known before the session's first burst.
     pub(crate) fn has_short_round_trip(&self) -> bool {
         self.has_short_round_trip.load(Ordering::Relaxed)
+    }
+
+    /// Whether a routine check may be sent now. A nearby server with a backlog gets only a few (`backlog.rs`).
+    pub(crate) fn admit_routine_check(&self, urgency: f64) -> bool {
+        !self.has_short_round_trip() || self.backlog.lock().admit(now(), urgency)
+    }
+
+    /// Records the reply to a check, which had waited for a permit from `began` until it was `sent`.
+    pub(crate) fn note_check(&self, began: Moment, sent: Moment) {
+        self.backlog.lock().record(began, sent, now());
     }
 
     /// The latest transient error, unless the server has answered since. Otherwise the calling runtime's failure to

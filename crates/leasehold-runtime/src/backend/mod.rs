@@ -23,6 +23,7 @@
 
 mod abilities;
 mod address;
+mod backlog;
 mod batching;
 mod commands;
 mod connect;

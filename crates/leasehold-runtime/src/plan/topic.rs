@@ -40,6 +40,12 @@ pub trait Topic: fmt::Debug + Send + Sync + 'static {
     fn outcomes(&self, _reply: &Reply) -> Result<Vec<News>, DecodeError> {
         Ok(Vec::new())
     }
+
+    /// Whether a message normally ends the waits, so that repeated looks may give way while the server has a backlog.
+    #[doc(hidden)]
+    fn has_routine_polls(&self) -> bool {
+        false
+    }
 }
 
 /// The registration of a session at a topic.

@@ -16,6 +16,7 @@
 //! leaves the queue may say that it holds. A grant is given back only if Redis has confirmed the end of its waiter: see
 //! `finished`.
 
+mod checks;
 mod closing;
 mod finished;
 
@@ -33,7 +34,7 @@ use self::finished::Finished;
 pub(crate) use self::finished::FinishedWaiter;
 use super::hold_state::HoldState;
 use super::schedule::{Schedule, Timer};
-use crate::clock::{Backoff, Moment, now};
+use crate::clock::{Backoff, Moment, Sample, now};
 use crate::error::AcquireError;
 use crate::event::Events;
 use crate::plan::{Calls, Plan};
@@ -82,6 +83,8 @@ struct Tracked {
     /// The latest time for the first check, as set by a reminder: a message that says when the current hold ends. The
     /// reminder may arrive before the reply to the acquire.
     check_by: Moment,
+    /// Something has happened since the last check was sent, so the next one must not give way.
+    needs_check: bool,
     /// The acquisition's sequence number among this session's waiters for the lock, while it is queued.
     number: Option<u64>,
     has_queued: bool,
@@ -104,17 +107,18 @@ pub(crate) struct QueuePlace {
     pub(crate) first_end_ms: u64,
     /// The server's time until which a fair lock has promised to wait for this waiter if it is absent, or else 0.
     pub(crate) promised_ms: u64,
-    /// When the reply arrived. `None` if no check may skip the waiter, because it lacks a place or must renew a
-    /// promise.
-    pub(crate) heard: Option<Moment>,
+    /// When the call was sent. A busy caller may read its reply much later. `None` if no check may skip the waiter, because
+    /// it lacks a place or must renew a promise.
+    confirmed: Option<Moment>,
 }
 
 impl QueuePlace {
-    /// The place reported by a call that ran at `now_us`, and asked the lock to wait `absent_ms` for absent waiters.
-    pub(crate) fn new(ticket: u64, now_us: u64, check_ms: u64, absent_ms: u64) -> Self {
-        let promised_ms = if absent_ms == 0 { 0 } else { now_us / 1000 + absent_ms };
-        let first_end_ms = now_us / 1000 + check_ms;
-        Self { ticket, first_end_ms, promised_ms, heard: (absent_ms == 0).then(now) }
+    /// The place reported by a call that ran at `time`, and asked the lock to wait `absent_ms` for absent waiters.
+    pub(crate) fn new(ticket: u64, time: Sample, check_ms: u64, absent_ms: u64) -> Self {
+        let now_ms = time.server_us / 1000;
+        let promised_ms = if absent_ms == 0 { 0 } else { now_ms + absent_ms };
+        let confirmed = (absent_ms == 0).then_some(time.sent);
+        Self { ticket, first_end_ms: now_ms + check_ms, promised_ms, confirmed }
     }
 
     /// Sorts like the queue, so the tail comes last.
@@ -198,6 +202,7 @@ impl Acquisitions {
             is_spared: false,
             place: QueuePlace::default(),
             check_by: Moment::NEVER,
+            needs_check: false,
             number: None,
             has_queued: false,
             pushed_us: None,
@@ -245,22 +250,6 @@ impl Acquisitions {
         waiters.next += 1;
         self.schedule.add(Timer::Check(key.clone()), check_at.min(tracked.check_by), backoff);
         true
-    }
-
-    /// Schedules checks of all waiters for a lock. The regular check covers only the front waiters.
-    pub(crate) fn check_all(&self, key: &Arc<[u8]>) {
-        let timer = Timer::CheckAll(key.clone());
-        if !self.schedule.has(&timer) {
-            self.schedule.add(timer, now(), backoff);
-        }
-    }
-
-    /// Brings the waiter's next check forward to `end`, when the hold that it waits for ends.
-    pub(crate) fn check_by(&self, uuid: Uuid, end: Moment) {
-        if let Some(tracked) = self.table.lock().tracked.get_mut(&uuid) {
-            tracked.check_by = tracked.check_by.min(end);
-            self.schedule.bring_forward(&Timer::Check(tracked.plan.spec.key().clone()), end);
-        }
     }
 
     /// The plan of an acquisition that can still be granted.
@@ -416,51 +405,6 @@ impl Acquisitions {
         let count =
             self.table.lock().waiters_by_lock.get(key).map_or(0, |waiters| waiters.members.len());
         count.try_into().unwrap_or(u32::MAX)
-    }
-
-    /// Returns the acquisitions that still wait, and counts the check that is about to be sent as in flight for each.
-    ///
-    /// Skips waiters whose place was confirmed less than `min_age` ago, but never the first waiter.
-    pub(crate) fn begin_check(
-        &self,
-        plans: &[Arc<Plan>],
-        min_age: Duration,
-    ) -> Vec<(Arc<Plan>, QueuePlace)> {
-        let mut table = self.table.lock();
-        let at = now();
-        let mut waiting = Vec::with_capacity(plans.len());
-        for plan in plans {
-            let tracked = table.tracked.get_mut(&plan.uuid());
-            let still_waits =
-                |tracked: &&mut Tracked| matches!(tracked.phase, AcquisitionPhase::Waiting(_));
-            let is_due = |tracked: &&mut Tracked| {
-                waiting.is_empty() || tracked.place.heard.is_none_or(|it| at.since(it) >= min_age)
-            };
-            if let Some(tracked) = tracked.filter(still_waits).filter(is_due) {
-                tracked.in_flight += 1;
-                waiting.push((plan.clone(), tracked.place));
-            }
-        }
-        waiting
-    }
-
-    /// Stores the place reported by a check that was sent with the ticket `asked`, unless the ticket has changed since.
-    pub(crate) fn placed(&self, uuid: Uuid, asked: u64, place: QueuePlace) {
-        let mut table = self.table.lock();
-        if table.tracked.get(&uuid).is_some_and(|it| it.place.ticket == asked) {
-            table.move_to(uuid, place);
-        }
-    }
-
-    /// Makes the next check put a waiter that missed its grant at the tail. Returns whether the waiter had a place to
-    /// lose.
-    #[must_use]
-    pub(crate) fn to_tail(&self, uuid: Uuid) -> bool {
-        let mut table = self.table.lock();
-        let has_place = |it: &Tracked| it.number.is_some() && it.place.ticket != 0;
-        let had_place = table.tracked.get(&uuid).is_some_and(has_place);
-        table.move_to(uuid, QueuePlace::default());
-        had_place
     }
 
     fn remove_waiter(&self, table: &mut AcquisitionTable, uuid: Uuid) {

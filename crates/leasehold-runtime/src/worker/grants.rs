@@ -45,6 +45,11 @@ impl Grants {
         drop(self.tasks.send(task)); // If the worker has stopped, everything has ended.
     }
 
+    /// Whether the waiters for this key can count on a message.
+    pub(super) fn gets_messages(&self, key: &[u8]) -> bool {
+        self.core.inboxes.is_up_for(key) && !self.pace.polls(key)
+    }
+
     /// A message arrived. This runs in the driver of the connection, so it must not wait.
     pub(super) fn receive(&self, push: Push) {
         let (Push::Granted { uuid, .. }
@@ -198,6 +203,7 @@ impl Grants {
     }
 
     fn check_now(&self, plan: &Plan) {
+        self.core.acquisitions.require_check(plan.uuid());
         for timer in [Timer::Check, Timer::CheckAll] {
             self.core.schedule.bring_forward(&timer(plan.spec.key().clone()), now());
         }

@@ -2,12 +2,15 @@
 //!
 //! One poll (a `Look`) serves all tasks of the session that wait for the topic. It registers the session for the
 //! topic's message, and reads the state in case that message is lost (I11). `state/topics.rs` keeps the waiting tasks.
+//!
+//! While the server has a backlog, the poll of a latch may give way (`routine.rs`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::checks::check_delay;
 use super::grants::Grants;
+use super::routine::postpone_poll;
 use crate::backend::Failure;
 use crate::clock::now;
 use crate::handle::{Core, Task};
@@ -18,15 +21,25 @@ use crate::state::{Registration, Run};
 /// Polls a topic once, and schedules the next poll.
 pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
     let core = &grants.core;
+    if let Some(next) = postpone_poll(&grants, &key) {
+        return run.next_at(next);
+    }
     let Some(due) = core.topics.begin_poll(&key, run) else { return };
     let topic = &due.registration.topic;
-    let call = topic.look(listener(core, &due.registration), core.terms());
+    let terms = core.terms();
+    let call = topic.look(listener(core, &due.registration), terms);
     core.counters.looks.fetch_add(1, Ordering::Relaxed);
+    let began = now();
     let _permit = core.permits.for_call(&key).await;
+    let sent = now();
     let reply = core.background.call(&call, core.settings.timeouts.response).await;
     let read = |reply| topic.read(&reply).and_then(|look| Ok((look, topic.outcomes(&reply)?)));
     let unused = match reply.and_then(|reply| read(reply).map_err(Failure::unreadable)) {
         Ok((look, outcomes)) => {
+            core.topology.health(&core.topology.master_of(&key)).note_check(began, sent);
+            if look.check_ms < terms.check_ms {
+                core.topics.require_poll(&key); // The topic is about to expire.
+            }
             let usual = now().plus(check_delay(core, look.check_ms));
             let next = match core.topology.is_mute_at(&key) {
                 true => Some(grants.pace.polled(&key, None, usual)),

@@ -10,7 +10,7 @@
 //! |---|---|---|---|
 //! | open the session | the start; with `connect_lazy`, until it succeeds | each one that it checks | `worker/opening.rs` |
 //! | renew holds | `Timer::Renew`, after a third of the lease | background | `worker/watchdog.rs` |
-//! | check waiters | `Timer::Check` every `check_every`, and `Timer::CheckAll` for a long queue; far more often without Pub/Sub | background | `worker/checks.rs`, `worker/polling.rs` |
+//! | check waiters | `Timer::Check` every `check_every`, and `Timer::CheckAll` for a long queue; far more often without Pub/Sub, and less often during a backlog | background | `worker/checks.rs`, `worker/polling.rs`, `worker/routine.rs` |
 //! | poll a topic | `Timer::Look`, while a task waits for a latch or a job | background | `worker/looks.rs` |
 //! | claim a grant | it may be about to expire | background | `worker/grants.rs` |
 //! | clean up | a guard or an acquire is dropped, or a hold is lost | background | `worker/cleanup.rs` |
@@ -41,6 +41,7 @@ mod polling;
 mod probe;
 mod quarantine;
 mod replacement;
+mod routine;
 mod run;
 pub(crate) mod user_connection;
 mod watchdog;
