@@ -10,7 +10,7 @@ use crate::count::waits;
 use crate::locks::{FORGETFUL, MUTEX, QUARANTINE};
 use crate::overload::load::Limiter;
 use crate::overload::load::Subject::{Semaphore, Tenants};
-use crate::overload::{self, Row, TENANTS_RATE};
+use crate::overload::{self, Row, TENANTS_RATE, busy_names};
 use crate::queue::{self, production};
 use crate::service::limit::{PASSING, PLAIN};
 use crate::table::{Cell, Kind, Table, ratio, readable};
@@ -126,7 +126,9 @@ fn target(cell: &Cell) -> Option<Bound> {
         // Redis keeps some scripts and statistics, however many names there were.
         (plan::LEFT, plan::BYTES_LEFT, FORGETFUL) => AtMost(1.0),
 
-        (overload::EXCESS | overload::LOST, ..) => NEVER,
+        (overload::EXCESS | overload::LOST | busy_names::LOST, ..) => NEVER,
+        (busy_names::SHARE, _, busy_names::MEAN) => AtLeast(0.8),
+        (busy_names::SHARE, _, busy_names::WORST) => AtLeast(0.5),
         (overload::SHARE_OF_TOKIO, row, column) => return passing_under_overload(row, column),
         (service::WITH_ROOM, service::LOOP, _) if divides(PLAIN, PASSING) => AtLeast(50.0),
         (service::WITH_ROOM, service::SHORT_REQUESTS, PASSING) => AtMost(0.1),
@@ -218,7 +220,7 @@ fn lacks_cpu_time(cell: &Cell) -> bool {
 
 /// Many locks or many sessions can saturate Redis itself, and the heaviest row leaves the proxy no CPU time.
 fn slows_other_locks(row: &str) -> bool {
-    row.starts_with(Tenants.name())
+    row.starts_with(&Tenants.name())
         || overload::FLEETS.iter().any(|fleet| fleet.name() == row)
         || row == Row::distant(Semaphore, 50_000).name()
 }

@@ -3,7 +3,7 @@
 //! The other loads wait for their answers, so they slow down with the lock. Here the requests arrive at a fixed rate,
 //! as they do in a real service. tokio's semaphore shows the most that a limit can serve, so each row has a run of it.
 //!
-//! Each run has a new process. Each mode of leasehold but `passing` runs with the working tree and with the last version, one
+//! Each run has a new process. Each mode of leasehold runs with the working tree and with the last version, one
 //! right after the other. In the rows with "two versions", a process of each gets half of the requests; throttled processes
 //! need not get equal shares of the grants. Each process records when its requests run, which gives the most at once.
 //!
@@ -19,6 +19,7 @@
 
 pub mod arrivals;
 pub mod bare;
+pub mod busy_names;
 mod clients;
 pub mod load;
 
@@ -47,6 +48,8 @@ pub const LOST: &str = "Losses of a mutex with a lease of 3 s on the same sessio
 const LONGEST_WAIT: &str = "The longest acquire of an uncontended mutex on the same session, in ms";
 pub const OUTAGES: &str = "Requests that failed as if Redis were unreachable";
 const VERSIONS: &str = "Two versions share the semaphore: requests served per second";
+
+const BAD_SECONDS: &str = "BENCH_OVERLOAD_SECONDS has to be a whole number";
 
 /// Requests per second: about 0.5, 2, 10 and 50 times what the semaphore can serve.
 pub const RATES: [u32; 4] = [500, 2_000, 10_000, 50_000];
@@ -113,6 +116,7 @@ impl Row {
     /// The start of a run that is reported separately.
     fn warm_up(self) -> Option<Duration> {
         match self.setting {
+            _ if self.subject.has_busy_names() => Some(busy_names::WARM_UP),
             Setting::Near | Setting::Distant => None,
             Setting::Fleet(_) | Setting::Deadlines | Setting::Labels => {
                 Some(Duration::from_secs(2))
@@ -123,6 +127,7 @@ impl Row {
     /// How long requests arrive. Heavy loads serve little at their start, which would dominate a short run.
     fn window(self) -> Duration {
         match self.warm_up() {
+            _ if self.subject.has_busy_names() => busy_names::WINDOW,
             Some(warm_up) => warm_up + Duration::from_secs(3),
             None if self.rate <= 2_000 => Duration::from_secs(2),
             None => Duration::from_secs(4),
@@ -141,9 +146,9 @@ impl Run {
     }
 
     /// In how many rounds it takes part. tokio's semaphore hardly varies, and no limit applies to the speed of the
-    /// rivals or of two versions.
+    /// rivals or of two versions. A run with busy names is long enough by itself.
     fn rounds(self) -> usize {
-        if !self.limiter.is_ours() || self.builds.len() > 1 {
+        if !self.limiter.is_ours() || self.builds.len() > 1 || self.row.subject.has_busy_names() {
             1
         } else if self.row.is_heavy() {
             ROUNDS
@@ -160,8 +165,9 @@ pub async fn measure(selection: Selection<'_>) -> Result<Table> {
     let mut plan = select(text);
     if selection == Selection::Published {
         plan.retain(|run| {
-            run.builds == [Build::Tree]
-                && !selection.skips([SERVED, &run.row(), run.limiter.name()])
+            let is_shown = run.row.subject.has_busy_names()
+                || !selection.skips([SERVED, &run.row(), run.limiter.name()]);
+            run.builds == [Build::Tree] && is_shown
         });
     }
     if plan.is_empty() {
@@ -179,6 +185,8 @@ pub async fn measure(selection: Selection<'_>) -> Result<Table> {
             match offer(run, &server, url).await {
                 Ok(outcome) => {
                     eprintln!("{outcome}");
+                    let has_busy_names = run.row.subject.has_busy_names();
+                    let record = if has_busy_names { busy_names::record } else { record };
                     record(&mut table, run, &outcome);
                 }
                 Err(error) => {
@@ -246,16 +254,15 @@ fn plan() -> Vec<Run> {
             }
         }
         if row.subject != Mutex && !matches!(row.setting, Setting::Deadlines | Setting::Labels) {
-            plan.extend([Passing, Bare].map(|limiter| Run {
-                row,
-                limiter,
-                builds: &[Build::Tree],
-            }));
+            plan.push(Run { row, limiter: Passing, builds: &[Build::Tree] });
+            plan.push(Run { row, limiter: Passing, builds: &[Build::LastRelease] });
+            plan.push(Run { row, limiter: Bare, builds: &[Build::Tree] });
         }
     }
     for row in [twice, ten_times].map(|rate| Row::near(Semaphore, rate)) {
         plan.push(Run { row, limiter: MaxWait, builds: &[Build::Tree, Build::LastRelease] });
     }
+    plan.extend(busy_names::runs());
     plan
 }
 
@@ -273,7 +280,11 @@ struct Outcome {
 async fn offer(run: Run, server: &Server, url: String) -> Result<Outcome> {
     let Run { row: row @ Row { subject, rate, setting }, limiter, builds } = run;
     let rate = rate / builds.len() as u32;
-    let load = Load { subject, limiter, rate, setting, window: row.window(), url };
+    let window = match std::env::var("BENCH_OVERLOAD_SECONDS") {
+        Ok(seconds) => Duration::from_secs(seconds.parse().map_err(|_| BAD_SECONDS)?),
+        Err(_) => row.window(),
+    };
+    let load = Load { subject, limiter, rate, setting, window, url };
     let commands = builds.iter().map(|build| build.command(&["offer"]));
     let commands = commands.collect::<Result<_>>()?;
 

@@ -16,7 +16,7 @@ use crate::overload::load::Limiter::{
     self, Bare, Dropped, FailOpen, MaxWait, Passing, Rslock, Tokio,
 };
 use crate::overload::load::Subject::{Mutex, Semaphore, Tenants};
-use crate::overload::{self, FLEETS, SERVED, TENANTS_RATE};
+use crate::overload::{self, FLEETS, SERVED, TENANTS_RATE, busy_names};
 use crate::plan::{self, BUSY, COMMANDS, COST, FREE, HAND_OVER, POLLING};
 use crate::queue::{self, GROUPMQ};
 use crate::service::{self, limit};
@@ -40,6 +40,7 @@ pub static EXCERPTS: LazyLock<Vec<Excerpt>> = LazyLock::new(|| {
         limit_with_room(),
         overload(),
         cost_of_overload(),
+        many_busy_names(),
         job_queue(),
         moved_queue(),
         partitions(),
@@ -294,6 +295,17 @@ fn cost_of_overload() -> Excerpt {
         table.rows(overload::REDIS, &[&row.name()]);
     }
     table.incidents = &[overload::EXCESS, overload::OUTAGES, overload::NEIGHBOUR];
+    table
+}
+
+fn many_busy_names() -> Excerpt {
+    use busy_names::{LOST, MEAN, REDIS, ROWS, SHARE, WORST};
+    let mut table =
+        Excerpt::new("busy names", &[OVERLOAD], "Share of the capacity", &[MEAN, WORST, REDIS]);
+    for (row, limiter) in ROWS {
+        table.rows(SHARE, &[&busy_names::title(row, limiter)]);
+    }
+    table.incidents = &[LOST];
     table
 }
 

@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use leasehold::{LockOptions, Session};
+use leasehold::{Event, LockOptions, Session};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::sleep;
 
@@ -14,21 +14,17 @@ use crate::Result;
 
 static ADMITTED: Mutex<Vec<Admitted>> = Mutex::new(Vec::new());
 static OUTAGES: AtomicU32 = AtomicU32::new(0);
+static LOSSES: AtomicU32 = AtomicU32::new(0);
 
 /// The work behind the limit. It records when each request runs.
 #[derive(Debug, Clone, Copy)]
-pub struct Service {
-    /// How many locks the requests are spread over.
-    pub locks: usize,
-    work: Duration,
-}
+pub struct Service(Subject);
 
 /// Runs a load in this process. Requests are still running and waiting when the process ends.
 pub async fn put_load() -> Result<()> {
     let load: Load = serde_json::from_reader(std::io::stdin())?;
-    let (locks, work) = if load.subject == Subject::Tenants { (1000, 500) } else { (1, 20) };
-    let service = Service { locks, work: Duration::from_millis(work) };
-    let (clients, session) = clients::connect(&load, service).await?;
+    let locks = load.subject.locks() as usize;
+    let (clients, session) = clients::connect(&load, Service(load.subject)).await?;
     let options = LockOptions::default().lease(Duration::from_secs(3));
     let held = match &session {
         Some(session) => {
@@ -48,7 +44,8 @@ pub async fn put_load() -> Result<()> {
         for number in sent..due {
             // The locks take turns, and so do the clients of each lock.
             let (pass, lock) = (number / locks, number % locks);
-            clients[(pass + lock) % clients.len()](lock);
+            let client = &clients[(pass + lock) % clients.len()];
+            client(if load.subject.has_busy_names() { fastrand::usize(..locks) } else { lock });
         }
         sent = due;
     }
@@ -57,12 +54,14 @@ pub async fn put_load() -> Result<()> {
         (admitted.clone(), now())
     };
     let outages = OUTAGES.load(Ordering::Relaxed);
+    let losses = LOSSES.load(Ordering::Relaxed);
     let mut neighbour = match neighbour {
         Some(task) => task.await?,
         None => Neighbour::default(),
     };
     neighbour.has_lost = held.is_some_and(|guard| !guard.is_held());
-    println!("{}", serde_json::to_string(&Sample { began, ended, admitted, outages, neighbour })?);
+    let sample = Sample { began, ended, admitted, outages, losses, neighbour };
+    println!("{}", serde_json::to_string(&sample)?);
     std::process::exit(0)
 }
 
@@ -73,13 +72,17 @@ impl Service {
             admitted.push(Admitted { lock, began: now(), ended: None });
             admitted.len() - 1
         };
-        sleep(self.work).await;
+        sleep(self.0.work()).await;
         ADMITTED.lock().expect("no panic")[index].ended = Some(now());
     }
 }
 
 pub fn count_outage() {
     OUTAGES.fetch_add(1, Ordering::Relaxed);
+}
+
+pub fn count_loss(event: &Event) {
+    LOSSES.fetch_add(matches!(event, Event::Lost { .. }).into(), Ordering::Relaxed);
 }
 
 /// Acquires and releases an uncontended mutex, again and again.

@@ -6,14 +6,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use leasehold::{AcquireError, LimitError, LockOptions, Mutex, PermitLayer, Semaphore, Session};
+use leasehold::{
+    AcquireError, ConfigError, FairLock, LimitError, LockOptions, Mutex, PermitLayer, RwLock,
+    Semaphore, Session,
+};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use tower::{Layer, ServiceExt, service_fn};
 
-use super::arrivals::{Service, count_outage};
+use super::arrivals::{Service, count_loss, count_outage};
 use super::bare::BareSemaphore;
-use super::load::{Limiter, Load, Setting, Subject};
+use super::load::{Limiter, Load, LockKind, Setting, Subject};
 use crate::{Result, locks};
 
 /// How long a request waits for the limiter.
@@ -48,10 +51,27 @@ pub async fn connect(load: &Load, service: Service) -> Result<(Vec<Client>, Opti
     }
     let (mut clients, mut first) = (Vec::new(), None);
     for _ in 0..count {
-        let session = Session::connect(&load.url).await?;
+        let session = Session::builder(&*load.url)?.on_event(count_loss).connect().await?;
         clients.push(match load.subject {
             Subject::Mutex => mutex(load, &session, service).await?,
-            Subject::Semaphore | Subject::Tenants => layer(load, &session, service).await?,
+            Subject::BusyNames(LockKind::Mutex, _) => {
+                named_locks(&session, service, |session, name| {
+                    Ok(Mutex::new(session, name)?.acquire())
+                })
+            }
+            Subject::BusyNames(LockKind::FairLock, _) => {
+                named_locks(&session, service, |session, name| {
+                    Ok(FairLock::new(session, name)?.acquire())
+                })
+            }
+            Subject::BusyNames(LockKind::Writer, _) => {
+                named_locks(&session, service, |session, name| {
+                    Ok(RwLock::new(session, name)?.write().acquire())
+                })
+            }
+            Subject::Semaphore | Subject::Tenants | Subject::BusyNames(LockKind::Semaphore, _) => {
+                layer(load, &session, service).await?
+            }
         });
         first.get_or_insert(session);
     }
@@ -61,7 +81,7 @@ pub async fn connect(load: &Load, service: Service) -> Result<(Vec<Client>, Opti
 fn options(limiter: Limiter) -> LockOptions {
     let options = LockOptions::default();
     match limiter {
-        Limiter::Dropped => options,
+        Limiter::Defaults | Limiter::Dropped => options,
         Limiter::Try => options.max_wait(Duration::ZERO),
         Limiter::MaxWaiters | Limiter::FailOpen => options.max_wait(WAIT).max_waiters(50),
         _ => options.max_wait(WAIT),
@@ -94,7 +114,9 @@ async fn layer(load: &Load, session: &Session, service: Service) -> Result<Clien
     create(format!("process {}", std::process::id()))?.acquire().await?.release().await?;
     let shared = create("reports".into())?;
     let layer = PermitLayer::new(move |request: &Request| match (subject, setting) {
-        (Subject::Tenants, _) => create(format!("tenant:{}", request.lock))?.many(1),
+        (Subject::Tenants | Subject::BusyNames(..), _) => {
+            create(format!("tenant:{}", request.lock))?.many(1)
+        }
         (_, Setting::Deadlines | Setting::Labels) => create("reports".into())?.many(1),
         _ => shared.many(1),
     });
@@ -156,9 +178,31 @@ async fn mutex(load: &Load, session: &Session, service: Service) -> Result<Clien
     }))
 }
 
+/// Each request creates the lock of its name, and starts to `acquire` it.
+fn named_locks<
+    G: Send,
+    F: Future<Output = std::result::Result<G, AcquireError>> + Send + 'static,
+>(
+    session: &Session,
+    service: Service,
+    acquire: fn(&Session, String) -> std::result::Result<F, ConfigError>,
+) -> Client {
+    let session = session.clone();
+    Box::new(move |lock| {
+        let acquiring = acquire(&session, format!("account:{lock}")).expect("a valid lock");
+        tokio::spawn(async move {
+            match acquiring.await {
+                Ok(_guard) => service.serve(lock).await,
+                Err(AcquireError::TimedOut { .. }) => {}
+                Err(_) => count_outage(),
+            }
+        });
+    })
+}
+
 fn local(load: &Load, service: Service) -> Client {
     let create = |_| tokio::sync::Semaphore::new(load.subject.limit() as usize);
-    let semaphores: &[_] = Vec::leak((0..service.locks).map(create).collect());
+    let semaphores: &[_] = Vec::leak((0..load.subject.locks()).map(create).collect());
     Box::new(move |lock| {
         tokio::spawn(async move {
             if let Ok(_permit) = timeout(WAIT, semaphores[lock].acquire()).await {

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::table::readable;
+
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Load {
     pub subject: Subject,
@@ -26,6 +28,17 @@ pub enum Subject {
     Mutex,
     /// 1,000 semaphores with one permit each, for requests of 500 ms.
     Tenants,
+    /// This many locks with one holder each. Each request picks one at random, and takes 250 to 750 ms.
+    BusyNames(LockKind, u32),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LockKind {
+    Mutex,
+    FairLock,
+    /// The write side of a read-write lock.
+    Writer,
+    Semaphore,
 }
 
 /// Where the requests come from, and how they differ.
@@ -43,10 +56,12 @@ pub enum Setting {
     Labels,
 }
 
-/// What enforces the limit. With each of them, a request waits for at most 200 ms.
+/// What enforces the limit. A request waits for at most 200 ms, except with `Defaults`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Limiter {
     Tokio,
+    /// leasehold without any option, so a request waits for up to 5 s.
+    Defaults,
     /// leasehold with `max_wait`.
     MaxWait,
     /// The caller drops the future when its time is up, as an outer timeout does.
@@ -75,6 +90,8 @@ pub struct Sample {
     pub admitted: Vec<Admitted>,
     /// How many requests failed for another reason than a busy lock.
     pub outages: u32,
+    /// How many locks the sessions have reported as lost.
+    pub losses: u32,
     pub neighbour: Neighbour,
 }
 
@@ -97,12 +114,39 @@ pub struct Neighbour {
 }
 
 impl Subject {
-    pub fn name(self) -> &'static str {
+    pub fn name(self) -> String {
+        let plural = match self {
+            Self::Semaphore => return "semaphore".into(),
+            Self::Mutex => return "mutex".into(),
+            Self::Tenants => "tenants",
+            Self::BusyNames(LockKind::Mutex, _) => "busy mutexes",
+            Self::BusyNames(LockKind::FairLock, _) => "busy fair locks",
+            Self::BusyNames(LockKind::Writer, _) => "busy read-write locks",
+            Self::BusyNames(LockKind::Semaphore, _) => "busy semaphores",
+        };
+        format!("{} {plural}", readable(self.locks().into()))
+    }
+
+    /// How many locks the requests are spread over.
+    pub fn locks(self) -> u32 {
         match self {
-            Self::Semaphore => "semaphore",
-            Self::Mutex => "mutex",
-            Self::Tenants => "1,000 tenants",
+            Self::Semaphore | Self::Mutex => 1,
+            Self::Tenants => 1000,
+            Self::BusyNames(_, count) => count,
         }
+    }
+
+    pub fn has_busy_names(self) -> bool {
+        matches!(self, Self::BusyNames(..))
+    }
+
+    /// How long the next request holds its lock.
+    pub fn work(self) -> Duration {
+        Duration::from_millis(match self {
+            Self::Semaphore | Self::Mutex => 20,
+            Self::Tenants => 500,
+            Self::BusyNames(..) => fastrand::u64(250..=750),
+        })
     }
 
     /// How many requests each lock admits at once.
@@ -113,7 +157,8 @@ impl Subject {
 
 impl Limiter {
     /// The modes of leasehold.
-    pub const OURS: [Self; 7] = [
+    pub const OURS: [Self; 8] = [
+        Self::Defaults,
         Self::MaxWait,
         Self::Dropped,
         Self::MaxWaiters,
@@ -126,6 +171,7 @@ impl Limiter {
     pub fn name(self) -> &'static str {
         match self {
             Self::Tokio => "tokio",
+            Self::Defaults => "default options",
             Self::MaxWait => "max_wait",
             Self::Dropped => "dropped",
             Self::MaxWaiters => "max_waiters",
