@@ -6,10 +6,12 @@ mod heartbeats;
 mod latches;
 mod scene;
 
+use std::time::Duration;
+
 use leasehold_runtime::LockOptions;
 use leasehold_tests::scenarios::{Kind, simulated};
-use leasehold_tests::units::{MS, SECOND};
-use tokio::time::sleep;
+use leasehold_tests::units::SECOND;
+use tokio::time::{Instant, sleep};
 
 use self::scene::{CROWD, ON_TIME, Scene, Trouble, in_each_trouble};
 
@@ -59,10 +61,14 @@ fn releases_hand_over_while_checks_give_way() {
 fn lost_message_delays_a_waiter_by_six_seconds_at_most() {
     simulated(&[Kind::Mutex], async |rig| {
         let scene = Scene::crowded(rig, rig.client().await, Trouble::SlowServer).await;
-        let (hold, waiting) = scene.queue_up("lost", LockOptions::default()).await;
-        rig.lose_message(&scene.client);
-        hold.release().await;
-        sleep(6 * SECOND + 100 * MS).await;
-        assert!(waiting.is_finished());
+        let mut latest = Duration::ZERO;
+        for name in ["a", "b", "c"] {
+            let (hold, waiting) = scene.queue_up(name, LockOptions::default()).await;
+            rig.lose_message(&scene.client);
+            hold.release().await;
+            let released = Instant::now();
+            latest = latest.max(waiting.await.unwrap().1 - released);
+        }
+        assert!(latest > 2 * SECOND && latest < 6 * SECOND, "{latest:?}");
     });
 }

@@ -1,15 +1,12 @@
 //! Detects a server's backlog from the latency of checks, so that routine checks can give way (`worker/routine.rs`).
 //!
-//! A slow reply alone shows no backlog, because the server may have moved further away. So the signal is the *queueing
+//! A long round trip alone shows no backlog, because the server may have moved further away. So the signal is the *queueing
 //! delay*: how much longer a check takes than the shortest recent round trip. The worker times the checks, so a busy caller
 //! doesn't count.
-//!
-//! A slow reply stops all routine checks, except for a few probes. While the replies to those are fast, the checks resume
-//! gradually, the most urgent ones first. A slow server may need seconds to check every waiter once, so it must not spend
-//! that time on waiters that it has just checked.
 
 use std::time::Duration;
 
+use super::health::MAX_NEARBY_LATENCY;
 use crate::clock::Moment;
 
 /// A reply with a longer queueing delay is slow.
@@ -18,20 +15,25 @@ const MAX_QUEUEING_DELAY: Duration = Duration::from_millis(25);
 /// How long the shortest round trip is remembered. A server that moves away seems to have a backlog for this long.
 const ROUND_TRIP_WINDOW: Duration = Duration::from_secs(1);
 
-/// All checks have resumed when no reply has been slow for this long. One fast reply is not enough, because a fleet of
-/// sessions would resume its checks before the releases have caught up.
-const RECOVERY_TIME: Duration = Duration::from_millis(500);
+/// A server has moved away if no reply has shown it to be near for this long. A longer way has more jitter, so its replies may
+/// then take another round trip. At a nearby server, that allowance would grow with the backlog, and hide it.
+const NEARBY_WINDOW: Duration = Duration::from_secs(10);
 
-/// A probe is sent once in this interval, or after each fast reply.
+/// A backlog is over when no reply has been slow for this long. One fast reply is not enough, because a fleet of sessions
+/// would resume its checks before the releases have caught up.
+const RECOVERY_TIME: Duration = Duration::from_millis(250);
+
+/// During a backlog, one routine check per interval is sent as a probe.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What one session's checks show about one server.
 pub(super) struct BacklogDetector {
     min_round_trip: Duration,
     min_expires: Moment,
+    near_until: Moment,
     last_slow_reply: Moment,
-    /// A less urgent check gives way. Only a reply changes this, so a silent server doesn't seem to recover.
-    min_urgency: f64,
+    /// Only a reply changes this, so a silent server doesn't seem to recover.
+    has_backlog: bool,
     next_probe: Moment,
 }
 
@@ -40,8 +42,9 @@ impl BacklogDetector {
         Self {
             min_round_trip: Duration::ZERO,
             min_expires: Moment::FIRST,
+            near_until: Moment::FIRST,
             last_slow_reply: Moment::FIRST,
-            min_urgency: 0.0,
+            has_backlog: false,
             next_probe: Moment::FIRST,
         }
     }
@@ -54,19 +57,22 @@ impl BacklogDetector {
             self.min_round_trip = round_trip;
             self.min_expires = answered.plus(ROUND_TRIP_WINDOW);
         }
-        if answered.since(began) > self.min_round_trip + MAX_QUEUEING_DELAY {
+        if round_trip <= MAX_NEARBY_LATENCY {
+            self.near_until = answered.plus(NEARBY_WINDOW);
+        }
+        let jitter = if answered < self.near_until { Duration::ZERO } else { self.min_round_trip };
+        if answered.since(began) > self.min_round_trip + jitter + MAX_QUEUEING_DELAY {
             self.last_slow_reply = answered;
         } else {
+            // Leave no capacity unused: a slow server may need seconds to check every waiter once.
             self.next_probe = answered;
         }
-        self.min_urgency =
-            1.0 - answered.since(self.last_slow_reply).div_duration_f64(RECOVERY_TIME);
+        self.has_backlog = answered.since(self.last_slow_reply) < RECOVERY_TIME;
     }
 
-    /// Whether a routine check may be sent at `at`. If so, the caller has to send it. Its `urgency` grows from 0 after the
-    /// previous check to 1 when it can't give way any longer.
-    pub(super) fn admit(&mut self, at: Moment, urgency: f64) -> bool {
-        if urgency < self.min_urgency && at < self.next_probe {
+    /// Whether a routine check may be sent at `at`. If so, the caller has to send it.
+    pub(super) fn admit(&mut self, at: Moment) -> bool {
+        if self.has_backlog && at < self.next_probe {
             return false;
         }
         self.next_probe = at.plus(PROBE_INTERVAL);
@@ -91,7 +97,7 @@ mod tests {
             let sent = answered.minus(Duration::from_millis(round_trip));
             detector.record(sent.minus(Duration::from_millis(queued)), sent, answered);
             for _ in 0..10 {
-                admitted += u64::from(detector.admit(answered, 0.0));
+                admitted += u64::from(detector.admit(answered));
             }
         }
         admitted
@@ -102,18 +108,8 @@ mod tests {
         let detector = &mut BacklogDetector::new();
         assert_eq!(run(detector, 0..1000, 0, 1), 10_000);
         assert_eq!(run(detector, 1000..1500, 0, 40), 5);
-        assert_eq!(run(detector, 1500..1999, 0, 1), 499, "one for each fast reply");
-        assert_eq!(run(detector, 1999..2999, 0, 1), 10_000);
-    }
-
-    #[test]
-    fn urgent_checks_resume_first() {
-        let detector = &mut BacklogDetector::new();
-        run(detector, 0..100, 0, 1);
-        run(detector, 100..200, 0, 40);
-        run(detector, 200..450, 0, 1);
-        assert!(detector.admit(at(450), 0.6));
-        assert!(!detector.admit(at(450), 0.4));
+        assert_eq!(run(detector, 1500..1749, 0, 1), 249, "one for each fast reply");
+        assert_eq!(run(detector, 1749..2749, 0, 1), 10_000);
     }
 
     #[test]
@@ -127,7 +123,17 @@ mod tests {
     }
 
     #[test]
+    fn jitter_of_a_distant_server_is_no_backlog() {
+        let detector = &mut BacklogDetector::new();
+        run(detector, 0..1, 0, 1);
+        for ms in 1..15_000 {
+            let admitted = run(detector, ms..ms + 1, 0, 30 + ms * 7 % 41);
+            assert!(admitted == 10 || ms < 10_250, "at {ms} ms");
+        }
+    }
+
+    #[test]
     fn wait_for_permits_reveals_a_steady_backlog() {
-        assert_eq!(run(&mut BacklogDetector::new(), 0..10_000, 40, 100), 100);
+        assert_eq!(run(&mut BacklogDetector::new(), 0..10_000, 200, 100), 100);
     }
 }

@@ -29,7 +29,7 @@ use crate::sync::Mutex;
 pub(crate) const MAX_HEALTHY_LATENCY: Duration = Duration::from_millis(250);
 
 /// A server is near if it has ever answered this fast.
-const MAX_NEARBY_LATENCY: Duration = Duration::from_millis(10);
+pub(super) const MAX_NEARBY_LATENCY: Duration = Duration::from_millis(10);
 
 /// The outcomes of recent calls to one server. Every call updates them, so only a failure or a check takes a lock.
 pub(crate) struct ServerHealth {
@@ -140,8 +140,8 @@ impl ServerHealth {
     }
 
     /// Whether a routine check may be sent now. A nearby server with a backlog gets only a few (`backlog.rs`).
-    pub(crate) fn admit_routine_check(&self, urgency: f64) -> bool {
-        !self.has_short_round_trip() || self.backlog.lock().admit(now(), urgency)
+    pub(crate) fn admit_routine_check(&self) -> bool {
+        !self.has_short_round_trip() || self.backlog.lock().admit(now())
     }
 
     /// Records the reply to a check, which had waited for a permit from `began` until it was `sent`.

@@ -113,12 +113,9 @@ pub(super) async fn ask(session: &SessionHandle, plan: &Arc<Plan>, wait: Wait) -
             }
             core.inboxes.expect_message(plan.spec.key());
             let check_at = now().plus(first_check(core, plan, check_ms));
-            let terms = core.terms();
-            if check_ms < terms.check_ms {
-                core.acquisitions.require_check(plan.uuid()); // I25: a hold is about to end.
-            }
             let time = Sample { sent: answer.sent, server_us: now_us };
-            let place = QueuePlace::new(ticket, time, check_ms, plan.absent_ms(terms));
+            let place =
+                QueuePlace::new(ticket, position, time, check_ms, plan.absent_ms(core.terms()));
             if !core.acquisitions.queued(plan.uuid(), place, check_at) {
                 return Err(AcquireError::Closed { name });
             }

@@ -40,12 +40,6 @@ pub trait Topic: fmt::Debug + Send + Sync + 'static {
     fn outcomes(&self, _reply: &Reply) -> Result<Vec<News>, DecodeError> {
         Ok(Vec::new())
     }
-
-    /// Whether a message normally ends the waits, so that repeated looks may give way while the server has a backlog.
-    #[doc(hidden)]
-    fn has_routine_polls(&self) -> bool {
-        false
-    }
 }
 
 /// The registration of a session at a topic.
@@ -81,7 +75,7 @@ pub const ONGOING: u64 = 0;
 pub struct Look {
     /// The state of the present round.
     pub news: News,
-    /// How soon to look again, in milliseconds.
+    /// How soon to look again at the latest, in milliseconds. The session also looks at its regular interval.
     pub check_ms: u64,
 }
 

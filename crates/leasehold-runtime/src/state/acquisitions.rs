@@ -108,16 +108,22 @@ pub(crate) struct QueuePlace {
     /// The server's time until which a fair lock has promised to wait for this waiter if it is absent, or else 0.
     pub(crate) promised_ms: u64,
     /// When the call was sent. A busy caller may read its reply much later. `None` if no check may skip the waiter, because
-    /// it lacks a place or must renew a promise.
+    /// it is first (I25), lacks a place or must renew a promise.
     confirmed: Option<Moment>,
 }
 
 impl QueuePlace {
     /// The place reported by a call that ran at `time`, and asked the lock to wait `absent_ms` for absent waiters.
-    pub(crate) fn new(ticket: u64, time: Sample, check_ms: u64, absent_ms: u64) -> Self {
+    pub(crate) fn new(
+        ticket: u64,
+        position: u64,
+        time: Sample,
+        check_ms: u64,
+        absent_ms: u64,
+    ) -> Self {
         let now_ms = time.server_us / 1000;
         let promised_ms = if absent_ms == 0 { 0 } else { now_ms + absent_ms };
-        let confirmed = (absent_ms == 0).then_some(time.sent);
+        let confirmed = (position > 0 && absent_ms == 0).then_some(time.sent);
         Self { ticket, first_end_ms: now_ms + check_ms, promised_ms, confirmed }
     }
 

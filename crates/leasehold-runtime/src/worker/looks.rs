@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use super::checks::check_delay;
 use super::grants::Grants;
-use super::routine::postpone_poll;
+use super::routine::{can_wait, postpone_poll};
 use crate::backend::Failure;
 use crate::clock::now;
 use crate::handle::{Core, Task};
@@ -37,10 +37,10 @@ pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
     let unused = match reply.and_then(|reply| read(reply).map_err(Failure::unreadable)) {
         Ok((look, outcomes)) => {
             core.topology.health(&core.topology.master_of(&key)).note_check(began, sent);
-            if look.check_ms < terms.check_ms {
-                core.topics.require_poll(&key); // The topic is about to expire.
+            if !can_wait(look) {
+                core.topics.require_poll(&key);
             }
-            let usual = now().plus(check_delay(core, look.check_ms));
+            let usual = now().plus(check_delay(core, look.check_ms.min(terms.check_ms)));
             let next = match core.topology.is_mute_at(&key) {
                 true => Some(grants.pace.polled(&key, None, usual)),
                 false => core.inboxes.is_up_for(&key).then_some(usual),

@@ -5,15 +5,16 @@
 //! waiters' heartbeat allows. It only sets their timers again, so no queue of checks builds up.
 //!
 //! That applies only to *routine* checks, which are unlikely to find anything. A check with a cause, such as a reminder, a
-//! failure or a new subscription, is always sent. The tables of waiters record those causes. The poll of a latch counts as a
-//! check here.
+//! failure or a new subscription, is always sent. So are the checks of a waiter that knows that it is first, because it watches
+//! for the end of a lease or pause (I25). Few waiters of a busy lock ever learn that they are first, so that costs little.
+//! The tables of waiters record the causes. The poll of a latch counts as a check here.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::grants::Grants;
 use crate::clock::{Moment, jittered, now};
-use crate::plan::Plan;
+use crate::plan::{Look, Plan};
 
 /// A session that waits for at most this many locks, as for roles and periodic jobs, checks all of them on time. Topics
 /// count separately. With a higher number, 64 sessions on 500 busy names begin to collapse.
@@ -39,13 +40,19 @@ pub(super) fn postpone_check(grants: &Grants, key: &[u8], plans: &[Arc<Plan>]) -
     postpone(grants, key, acquisitions.oldest_confirmation(plans)?)
 }
 
-/// The same for the poll of a topic. Those of job queues never give way, because only a poll finds a job that has become due.
+/// The same for the poll of a topic.
 pub(super) fn postpone_poll(grants: &Grants, key: &[u8]) -> Option<Moment> {
     let topics = &grants.core.topics;
     if topics.count_awaited() <= MAX_NAMES_ALWAYS_CHECKED {
         return None;
     }
     postpone(grants, key, topics.last_confirmation(key)?)
+}
+
+/// Whether the poll after this reply is routine: the topic won't change by itself while that poll gives way. So a latch can't
+/// open and then expire unnoticed. A job queue always asks for its next poll within a second.
+pub(super) fn can_wait(look: Look) -> bool {
+    Duration::from_millis(look.check_ms) > MAX_UNCHECKED + MIN_HEARTBEAT_MARGIN
 }
 
 fn postpone(grants: &Grants, key: &[u8], confirmed: Moment) -> Option<Moment> {
@@ -56,9 +63,7 @@ fn postpone(grants: &Grants, key: &[u8], confirmed: Moment) -> Option<Moment> {
     if latest.passed() || !grants.gets_messages(key) {
         return None;
     }
-    let urgency = now().since(confirmed).div_duration_f64(max_age);
-    let is_admitted =
-        core.topology.health(&core.topology.master_of(key)).admit_routine_check(urgency);
+    let is_admitted = core.topology.health(&core.topology.master_of(key)).admit_routine_check();
     (!is_admitted).then(|| now().plus(jittered(core.settings.check_every)).min(latest))
 }
 

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use leasehold_mutex::Mutex;
 use leasehold_runtime::LockOptions;
 use leasehold_simulation::{Replicated, Server};
+use leasehold_testing::{Bytes, Value};
 use leasehold_tests::scenarios::{Kind, Rig};
 use leasehold_tests::units::{HOUR, MS, SECOND};
 use tokio::task::JoinSet;
@@ -18,9 +19,20 @@ use crate::maintenance::play;
 /// The longest pause after a failed check.
 const BACKOFF: Duration = Duration::from_millis(200);
 
-fn count_queues(server: &Server) -> u32 {
+/// Each queue, with its waiters and their tickets.
+fn queues(server: &Server) -> Vec<(Bytes, Value)> {
     let queues = server.snapshot().into_iter().filter(|(key, _)| key.0.ends_with(b":queue"));
-    queues.count().try_into().unwrap()
+    queues.map(|(key, item)| (key, item.value)).collect()
+}
+
+/// Deletes the queues of the crowd, and returns them.
+fn lose_queues(server: &Server) -> Vec<(Bytes, Value)> {
+    let lost = queues(server);
+    assert_eq!(lost.len(), CROWD as usize);
+    for (key, _) in &lost {
+        server.remove(key);
+    }
+    lost
 }
 
 /// Scripts fail during this time.
@@ -95,16 +107,16 @@ fn failed_claim_brings_a_check() {
     });
 }
 
-/// The waiters find their locks free, because the server has lost the holds.
+/// The server has kept the holds, but lost the queues.
 #[test]
-fn waiters_return_at_once_after_a_restart() {
+fn waiters_regain_their_places_at_once_after_a_restart() {
     in_each_trouble(Kind::Mutex, async |rig, trouble| {
-        let scene = Scene::crowded(rig, rig.client().await, trouble).await;
+        let _scene = Scene::crowded(rig, rig.client().await, trouble).await;
         let (_, server) = rig.simulation();
         server.restart(100 * MS);
-        server.clear();
+        let before = lose_queues(server);
         sleep(100 * MS + BACKOFF + 2 * ON_TIME).await;
-        assert_eq!(scene.client.session().statistics().tracked, 0, "all have had their lock");
+        assert_eq!(queues(server), before);
     });
 }
 
@@ -117,20 +129,21 @@ fn waiters_regain_their_places_at_once_after_a_failover() {
         let session = group.session(1).connect().await.unwrap();
         let lock = |session, number| Mutex::new(session, format!("{number}")).unwrap();
         let _guards = join_all((0..CROWD).map(|number| lock(&holder, number).acquire())).await;
-        sleep(100 * MS).await;
         let replica = group.replicas().remove(0);
-        let waits = (0..CROWD).map(|number| lock(&session, number).acquire_within(HOUR));
+        let wait = async |session, delay| {
+            sleep(delay).await;
+            join_all((0..CROWD).map(|number| lock(session, number).acquire_within(HOUR))).await
+        };
         let _slow: [JoinSet<()>; 2] = [&group.primary(), &replica].map(slow_down);
         let failover = async {
             sleep(2 * SECOND).await;
             group.switch_over();
-            let lost = replica.snapshot().into_keys().filter(|key| key.0.ends_with(b":queue"));
-            lost.for_each(|key| replica.remove(&key));
+            let before = lose_queues(&replica);
             sleep(BACKOFF + 2 * ON_TIME).await;
-            assert_eq!(count_queues(&replica), CROWD);
+            assert_eq!(queues(&replica), before);
         };
         tokio::select! {
-            _ = join_all(waits) => panic!("the locks stay held"),
+            _ = join(wait(&holder, Duration::ZERO), wait(&session, ON_TIME)) => panic!("the locks stay held"),
             () = failover => {}
         }
     });

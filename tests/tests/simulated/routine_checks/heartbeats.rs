@@ -46,7 +46,7 @@ fn no_waiter_misses_its_heartbeat_with_any_deadline() {
             let client = rig.client_with(|builder| builder.waiter_deadline(deadline)).await;
             let _scene = Scene::crowded(rig, client, trouble).await;
             let span = deadline.min(10 * SECOND);
-            assert_present(rig.simulation().1, CROWD, span, span / 10).await;
+            assert_present(rig.simulation().1, 2 * CROWD, span, span / 10).await;
         });
     }
 }
@@ -56,11 +56,13 @@ fn no_waiter_misses_its_heartbeat_with_any_deadline() {
 #[test]
 fn no_waiter_misses_its_heartbeat_when_checks_become_slow() {
     simulated(&[Kind::FairLock], async |rig| {
-        let _scene = Scene::new(rig, rig.client().await, Trouble::None, 1400).await;
+        let scene = Scene::new(rig, rig.client().await, Trouble::None, 1400).await;
+        scene.holder.process().freeze(); // Its waiters keep their places, and cost nothing.
         let (_, server) = rig.simulation();
         server.set_cost(5 * MS);
-        assert_present(server, 1400, 15 * SECOND, 500 * MS).await;
+        assert_present(server, 2800, 15 * SECOND, 500 * MS).await;
         server.set_cost(Duration::ZERO);
+        scene.holder.process().thaw();
     });
 }
 

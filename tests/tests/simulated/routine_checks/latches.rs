@@ -1,7 +1,7 @@
 //! The polls of latches follow the same rule as checks. Those of job queues don't.
 
 use futures_util::future::join_all;
-use leasehold_latch::Latch;
+use leasehold_latch::{Latch, LatchOptions};
 use leasehold_queue::{Delivery, PartitionedQueue};
 use leasehold_tests::scenarios::{Client, Kind, Rig};
 use leasehold_tests::units::{HOUR, MS, SECOND};
@@ -26,8 +26,16 @@ fn wait(client: &Client, number: u32) -> JoinHandle<()> {
 impl Batches {
     /// The client waits for `count` latches.
     async fn start(rig: &Rig, trouble: Trouble, count: u32) -> Self {
+        Self::with_options(rig, trouble, count, LatchOptions::default()).await
+    }
+
+    /// The holder arms them with these options.
+    async fn with_options(rig: &Rig, trouble: Trouble, count: u32, options: LatchOptions) -> Self {
         let scene = Scene::new(rig, rig.client().await, trouble, 0).await;
-        let latch = |number| Latch::new(scene.holder.session(), format!("{number}")).unwrap();
+        let latch = |number| {
+            Latch::with_options(scene.holder.session(), format!("{number}"), options.clone())
+                .unwrap()
+        };
         let latches: Vec<_> = (0..count).map(latch).collect();
         scene.holder.run(join_all(latches.iter().map(async |it| it.arm(1).await.unwrap()))).await;
         let waiters = (0..count).map(|number| wait(&scene.client, number)).collect();
@@ -100,6 +108,18 @@ fn new_subscription_brings_a_poll() {
             .for_each(|id| server.cut(id));
         sleep(10 * MS + ON_TIME).await;
         assert!(client.session().statistics().looks - before >= u64::from(CROWD));
+        batches.finish(rig).await;
+    });
+}
+
+/// If these polls gave way, the latches could open and expire between two of them.
+#[test]
+fn short_lived_latches_are_polled_on_time() {
+    in_each_trouble(Kind::Mutex, async |rig, trouble| {
+        let options = LatchOptions::default().expires_after(7 * SECOND);
+        let batches = Batches::with_options(rig, trouble, CROWD, options).await;
+        let looks = looks_in_three_seconds(&batches.scene.client).await;
+        assert!(looks >= 3 * u64::from(CROWD), "{looks} polls");
         batches.finish(rig).await;
     });
 }

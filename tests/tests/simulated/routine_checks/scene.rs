@@ -10,10 +10,10 @@ use leasehold_tests::scenarios::waiting::waiter;
 use leasehold_tests::scenarios::{Client, Hold, Kind, Lock, Rig, simulated};
 use leasehold_tests::units::{HOUR, MS, SECOND};
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// A session that waits for this many names lets its checks give way.
-pub(super) const CROWD: u32 = 100;
+pub(super) const CROWD: u32 = 64;
 
 /// The most that any trouble adds to a check, its reply and the wake-up of the waiter.
 pub(super) const ON_TIME: Duration = Duration::from_millis(300);
@@ -85,19 +85,23 @@ pub(super) struct Scene {
 }
 
 impl Scene {
-    /// The client waits for [`CROWD`] names that stay held, and has had time to notice the trouble.
+    /// The client waits for [`CROWD`] names that stay held, and has had time to notice the trouble. The holder waits for
+    /// them too, because the checks of a first waiter never give way.
     pub(super) async fn crowded(rig: &Rig, client: Client, trouble: Trouble) -> Self {
         Self::new(rig, client, trouble, CROWD).await
     }
 
     /// The same with any number of names.
     pub(super) async fn new(rig: &Rig, client: Client, trouble: Trouble, names: u32) -> Self {
-        let holder = rig.client().await;
+        let holder = rig.client_with(|builder| builder.waiter_deadline(HOUR)).await;
         let (mut waiters, mut holds) = (JoinSet::new(), Vec::new());
         for name in (0..names).map(|number| format!("crowd {number}")) {
             holds.push(holder.lock_with(&name, LockOptions::default().fixed(HOUR)).acquire().await);
-            let lock = client.lock_with(&name, LockOptions::default());
-            waiters.spawn(async move { drop(lock.acquire_within(HOUR).await) });
+            for client in [&holder, &client] {
+                let lock = client.lock_with(&name, LockOptions::default());
+                waiters.spawn(async move { drop(lock.acquire_within(HOUR).await) });
+                sleep(2 * MS).await;
+            }
         }
         client.lock().acquire().await.release().await; // The server is near.
         let slow_server = Mutex::new(trouble.start(rig, &client));
@@ -114,19 +118,36 @@ impl Scene {
         self.client.lock_with(name, LockOptions::default())
     }
 
-    /// The holder acquires a lock with these options, and the client begins to wait for it.
+    /// Lets `lock` wait behind a waiter that soon gives up. So it is first when this returns, but doesn't know that.
+    pub(super) async fn move_up(&self, name: &str, lock: &Lock) -> JoinHandle<(Hold, Instant)> {
+        let ahead = self.holder.lock_with(name, LockOptions::default());
+        let behind = async {
+            sleep(100 * MS).await;
+            waiter(lock)
+        };
+        let (ahead, waiting) = tokio::join!(ahead.acquire_within(400 * MS), behind);
+        assert!(ahead.is_err());
+        waiting
+    }
+
+    /// The holder acquires a lock with these options, and the client moves up in its queue.
     pub(super) async fn queue_up(
         &self,
         name: &str,
         options: LockOptions,
     ) -> (Hold, JoinHandle<(Hold, Instant)>) {
         let hold = self.holder.lock_with(name, options).acquire().await;
-        let waiting = waiter(&self.lock(name));
-        sleep(ON_TIME).await;
-        (hold, waiting)
+        (hold, self.move_up(name, &self.lock(name)).await)
     }
 
-    /// The client waits for `count` locks whose holder never releases them. Returns the longest delay after a lease.
+    /// The holder acquires a lock, and never releases it. Returns the end of its lease.
+    pub(super) async fn abandon(&self, name: &str, lease: Duration) -> Instant {
+        let holder = self.holder.lock_with(name, LockOptions::default().fixed(lease));
+        drop(holder.acquire().await.detach());
+        Instant::now() + lease
+    }
+
+    /// The client moves up in the queues of `count` abandoned locks. Returns the longest delay after a lease.
     pub(super) async fn take_overs(
         &self,
         count: u32,
@@ -134,11 +155,8 @@ impl Scene {
         lock: impl Fn(&str) -> Lock,
     ) -> Duration {
         longest_of(count, async |name| {
-            let holder = self.holder.lock_with(name, LockOptions::default().fixed(lease));
-            drop(holder.acquire().await.detach());
-            let end = Instant::now() + lease;
-            lock(name).acquire().await;
-            end.elapsed()
+            let end = self.abandon(name, lease).await;
+            self.move_up(name, &lock(name)).await.await.unwrap().1 - end
         })
         .await
     }
@@ -152,8 +170,9 @@ impl Scene {
     ) -> Duration {
         longest_of(20, async |name| {
             let hold = self.holder.lock_with(name, options.clone()).acquire().await;
-            let (end, waiting) = (Instant::now() + 2500 * MS, waiter(&lock(name)));
-            sleep(2500 * MS).await;
+            let end = Instant::now() + 2500 * MS;
+            let waiting = self.move_up(name, &lock(name)).await;
+            sleep_until(end).await;
             hold.release().await;
             waiting.await.unwrap().1 - end
         })
