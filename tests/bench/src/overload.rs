@@ -49,8 +49,6 @@ const LONGEST_WAIT: &str = "The longest acquire of an uncontended mutex on the s
 pub const OUTAGES: &str = "Requests that failed as if Redis were unreachable";
 const VERSIONS: &str = "Two versions share the semaphore: requests served per second";
 
-const BAD_SECONDS: &str = "BENCH_OVERLOAD_SECONDS has to be a whole number";
-
 /// Requests per second: about 0.5, 2, 10 and 50 times what the semaphore can serve.
 pub const RATES: [u32; 4] = [500, 2_000, 10_000, 50_000];
 
@@ -170,6 +168,10 @@ pub async fn measure(selection: Selection<'_>) -> Result<Table> {
             run.builds == [Build::Tree] && is_shown
         });
     }
+    let window = chosen_window(selection)?;
+    if window.is_some() {
+        plan.retain(|run| run.builds == [Build::Tree] && run.limiter.is_ours());
+    }
     if plan.is_empty() {
         return Err(format!("no load has {text} in its name").into());
     }
@@ -182,7 +184,7 @@ pub async fn measure(selection: Selection<'_>) -> Result<Table> {
             eprint!("round {round} of {rounds}: {}: ", run.name());
             let is_distant = run.row.setting == Setting::Distant;
             let url = if is_distant { distant.clone() } else { server.url() };
-            match offer(run, &server, url).await {
+            match offer(run, window.unwrap_or(run.row.window()), &server, url).await {
                 Ok(outcome) => {
                     eprintln!("{outcome}");
                     let has_busy_names = run.row.subject.has_busy_names();
@@ -207,6 +209,15 @@ pub async fn measure(selection: Selection<'_>) -> Result<Table> {
     }
     add_shares(&mut table);
     Ok(table)
+}
+
+/// The length of each run, if the user looks for a slow decline. Such figures must not be saved, so that needs `--only`.
+fn chosen_window(selection: Selection<'_>) -> Result<Option<Duration>> {
+    let Ok(seconds) = std::env::var("BENCH_OVERLOAD_SECONDS") else { return Ok(None) };
+    match (seconds.parse(), selection) {
+        (Ok(seconds @ 5..), Selection::Only(_)) => Ok(Some(Duration::from_secs(seconds))),
+        _ => Err("BENCH_OVERLOAD_SECONDS needs --only, and a whole number of at least 5".into()),
+    }
 }
 
 /// The runs whose names contain one of the texts that `|` separates, and tokio's semaphore in their rows.
@@ -277,13 +288,9 @@ struct Outcome {
 }
 
 /// Starts a process for each build.
-async fn offer(run: Run, server: &Server, url: String) -> Result<Outcome> {
+async fn offer(run: Run, window: Duration, server: &Server, url: String) -> Result<Outcome> {
     let Run { row: row @ Row { subject, rate, setting }, limiter, builds } = run;
     let rate = rate / builds.len() as u32;
-    let window = match std::env::var("BENCH_OVERLOAD_SECONDS") {
-        Ok(seconds) => Duration::from_secs(seconds.parse().map_err(|_| BAD_SECONDS)?),
-        Err(_) => row.window(),
-    };
     let load = Load { subject, limiter, rate, setting, window, url };
     let commands = builds.iter().map(|build| build.command(&["offer"]));
     let commands = commands.collect::<Result<_>>()?;

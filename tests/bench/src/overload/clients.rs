@@ -25,6 +25,8 @@ pub const WAIT: Duration = Duration::from_millis(200);
 /// Spawns a task for a request to the lock with this number.
 type Client = Box<dyn Fn(usize)>;
 
+type Configured<T> = std::result::Result<T, ConfigError>;
+
 /// A request that passes the tower layer.
 struct Request {
     lock: usize,
@@ -54,24 +56,8 @@ pub async fn connect(load: &Load, service: Service) -> Result<(Vec<Client>, Opti
         let session = Session::builder(&*load.url)?.on_event(count_loss).connect().await?;
         clients.push(match load.subject {
             Subject::Mutex => mutex(load, &session, service).await?,
-            Subject::BusyNames(LockKind::Mutex, _) => {
-                named_locks(&session, service, |session, name| {
-                    Ok(Mutex::new(session, name)?.acquire())
-                })
-            }
-            Subject::BusyNames(LockKind::FairLock, _) => {
-                named_locks(&session, service, |session, name| {
-                    Ok(FairLock::new(session, name)?.acquire())
-                })
-            }
-            Subject::BusyNames(LockKind::Writer, _) => {
-                named_locks(&session, service, |session, name| {
-                    Ok(RwLock::new(session, name)?.write().acquire())
-                })
-            }
-            Subject::Semaphore | Subject::Tenants | Subject::BusyNames(LockKind::Semaphore, _) => {
-                layer(load, &session, service).await?
-            }
+            Subject::Semaphore | Subject::Tenants => layer(load, &session, service).await?,
+            Subject::BusyNames(kind, _) => busy_names(kind, load.limiter, &session, service),
         });
         first.get_or_insert(session);
     }
@@ -114,9 +100,7 @@ async fn layer(load: &Load, session: &Session, service: Service) -> Result<Clien
     create(format!("process {}", std::process::id()))?.acquire().await?.release().await?;
     let shared = create("reports".into())?;
     let layer = PermitLayer::new(move |request: &Request| match (subject, setting) {
-        (Subject::Tenants | Subject::BusyNames(..), _) => {
-            create(format!("tenant:{}", request.lock))?.many(1)
-        }
+        (Subject::Tenants, _) => create(format!("tenant:{}", request.lock))?.many(1),
         (_, Setting::Deadlines | Setting::Labels) => create("reports".into())?.many(1),
         _ => shared.many(1),
     });
@@ -178,6 +162,34 @@ async fn mutex(load: &Load, session: &Session, service: Service) -> Result<Clien
     }))
 }
 
+fn busy_names(kind: LockKind, limiter: Limiter, session: &Session, service: Service) -> Client {
+    fn semaphore(session: &Session, name: String, limiter: Limiter) -> Configured<Semaphore> {
+        Semaphore::with_options(session, name, 1, options(limiter))
+            .map(Semaphore::with_lowest_limit)
+    }
+    match (kind, limiter) {
+        (LockKind::Mutex, _) => {
+            named_locks(session, service, |session, name| Ok(Mutex::new(session, name)?.acquire()))
+        }
+        (LockKind::FairLock, _) => named_locks(session, service, |session, name| {
+            Ok(FairLock::new(session, name)?.acquire())
+        }),
+        (LockKind::Writer, _) => named_locks(session, service, |session, name| {
+            Ok(RwLock::new(session, name)?.write().acquire())
+        }),
+        #[cfg(feature = "passing")]
+        (LockKind::Semaphore, Limiter::Passing) => {
+            named_locks(session, service, |session, name| {
+                let semaphore = semaphore(session, name, Limiter::Passing)?;
+                Ok(semaphore.passing(crate::service::limit::TURN).acquire())
+            })
+        }
+        (LockKind::Semaphore, _) => named_locks(session, service, |session, name| {
+            Ok(semaphore(session, name, Limiter::Defaults)?.acquire())
+        }),
+    }
+}
+
 /// Each request creates the lock of its name, and starts to `acquire` it.
 fn named_locks<
     G: Send,
@@ -185,7 +197,7 @@ fn named_locks<
 >(
     session: &Session,
     service: Service,
-    acquire: fn(&Session, String) -> std::result::Result<F, ConfigError>,
+    acquire: fn(&Session, String) -> Configured<F>,
 ) -> Client {
     let session = session.clone();
     Box::new(move |lock| {
