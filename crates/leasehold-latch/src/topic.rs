@@ -12,9 +12,6 @@ use crate::error::LatchError;
 /// Part of the keys, so a latch and another primitive with the same name are independent.
 const KIND: &str = "latch";
 
-/// A poll learns of an expiry that is at most this far away. The runtime skips no polls of a latch that expires soon.
-const LOOKAHEAD_MS: u64 = 60_000;
-
 #[derive(Debug)]
 pub(crate) struct LatchTopic {
     pub(crate) name: Name,
@@ -56,7 +53,11 @@ impl Topic for LatchTopic {
     }
 
     fn look(&self, listener: Listener<'_>, terms: Terms) -> Call {
-        scripts::wait(&self.keys, listener.uuid, listener.inbox, terms.wait_ms, LOOKAHEAD_MS)
+        scripts::wait(&self.keys, listener.uuid, listener.inbox, terms.wait_ms, terms.check_ms)
+    }
+
+    fn has_routine_polls(&self) -> bool {
+        true
     }
 
     fn leave(&self, listener: Listener<'_>) -> Call {

@@ -12,11 +12,13 @@ use crate::clock::Moment;
 /// A reply with a longer queueing delay is slow.
 const MAX_QUEUEING_DELAY: Duration = Duration::from_millis(25);
 
-/// How long the shortest round trip is remembered. A server that moves away seems to have a backlog for this long.
+/// How long the shortest round trip is remembered. A server that moves away seems to have a backlog for this long, or
+/// for [`NEARBY_WINDOW`] if its latency varies.
 const ROUND_TRIP_WINDOW: Duration = Duration::from_secs(1);
 
-/// A server has moved away if no reply has shown it to be near for this long. A longer way has more jitter, so its replies may
-/// then take another round trip. At a nearby server, that allowance would grow with the backlog, and hide it.
+/// A server has moved away if no reply has shown it to be near for this long. A distant server has more jitter, so its
+/// replies may take one extra round trip before they count as slow. At a nearby server, that allowance would grow with the
+/// backlog, and hide it.
 const NEARBY_WINDOW: Duration = Duration::from_secs(10);
 
 /// A backlog is over when no reply has been slow for this long. One fast reply is not enough, because a fleet of sessions
@@ -53,12 +55,13 @@ impl BacklogDetector {
     /// reveals a backlog that is so steady that all round trips are equally long.
     pub(super) fn record(&mut self, began: Moment, sent: Moment, answered: Moment) {
         let round_trip = answered.since(sent);
+        // The first check may meet a backlog, so it says nothing about the distance.
+        if round_trip <= MAX_NEARBY_LATENCY || self.near_until == Moment::FIRST {
+            self.near_until = answered.plus(NEARBY_WINDOW);
+        }
         if round_trip <= self.min_round_trip || answered >= self.min_expires {
             self.min_round_trip = round_trip;
             self.min_expires = answered.plus(ROUND_TRIP_WINDOW);
-        }
-        if round_trip <= MAX_NEARBY_LATENCY {
-            self.near_until = answered.plus(NEARBY_WINDOW);
         }
         let jitter = if answered < self.near_until { Duration::ZERO } else { self.min_round_trip };
         if answered.since(began) > self.min_round_trip + jitter + MAX_QUEUEING_DELAY {

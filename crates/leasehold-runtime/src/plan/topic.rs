@@ -40,6 +40,13 @@ pub trait Topic: fmt::Debug + Send + Sync + 'static {
     fn outcomes(&self, _reply: &Reply) -> Result<Vec<News>, DecodeError> {
         Ok(Vec::new())
     }
+
+    /// Whether looks may give way while the server has a backlog. If so, the reply to a look has to repeat the `check_ms` of
+    /// its terms, unless the topic expires sooner.
+    #[doc(hidden)]
+    fn has_routine_polls(&self) -> bool {
+        false
+    }
 }
 
 /// The registration of a session at a topic.
@@ -75,7 +82,7 @@ pub const ONGOING: u64 = 0;
 pub struct Look {
     /// The state of the present round.
     pub news: News,
-    /// How soon to look again at the latest, in milliseconds. The session also looks at its regular interval.
+    /// How soon to look again, in milliseconds.
     pub check_ms: u64,
 }
 

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use super::checks::check_delay;
 use super::grants::Grants;
-use super::routine::{can_wait, postpone_poll};
+use super::routine::{EXPIRY_LOOKAHEAD_MS, postpone_poll};
 use crate::backend::Failure;
 use crate::clock::now;
 use crate::handle::{Core, Task};
@@ -26,7 +26,12 @@ pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
     }
     let Some(due) = core.topics.begin_poll(&key, run) else { return };
     let topic = &due.registration.topic;
-    let terms = core.terms();
+    let is_routine = topic.has_routine_polls();
+    let mut terms = core.terms();
+    let regular_ms = terms.check_ms;
+    if is_routine {
+        terms.check_ms = EXPIRY_LOOKAHEAD_MS;
+    }
     let call = topic.look(listener(core, &due.registration), terms);
     core.counters.looks.fetch_add(1, Ordering::Relaxed);
     let began = now();
@@ -37,10 +42,11 @@ pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
     let unused = match reply.and_then(|reply| read(reply).map_err(Failure::unreadable)) {
         Ok((look, outcomes)) => {
             core.topology.health(&core.topology.master_of(&key)).note_check(began, sent);
-            if !can_wait(look) {
+            if !is_routine || look.check_ms < EXPIRY_LOOKAHEAD_MS {
                 core.topics.require_poll(&key);
             }
-            let usual = now().plus(check_delay(core, look.check_ms.min(terms.check_ms)));
+            let check_ms = if is_routine { look.check_ms.min(regular_ms) } else { look.check_ms };
+            let usual = now().plus(check_delay(core, check_ms));
             let next = match core.topology.is_mute_at(&key) {
                 true => Some(grants.pace.polled(&key, None, usual)),
                 false => core.inboxes.is_up_for(&key).then_some(usual),

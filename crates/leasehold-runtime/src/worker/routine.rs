@@ -6,7 +6,7 @@
 //!
 //! That applies only to *routine* checks, which are unlikely to find anything. A check with a cause, such as a reminder, a
 //! failure or a new subscription, is always sent. So are the checks of a waiter that knows that it is first, because it watches
-//! for the end of a lease or pause (I25). Few waiters of a busy lock ever learn that they are first, so that costs little.
+//! for the end of a lease or pause (I25). With short holds, few waiters of a busy lock ever learn that they are first.
 //! The tables of waiters record the causes. The poll of a latch counts as a check here.
 
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use super::grants::Grants;
 use crate::clock::{Moment, jittered, now};
-use crate::plan::{Look, Plan};
+use crate::plan::Plan;
 
 /// A session that waits for at most this many locks, as for roles and periodic jobs, checks all of them on time. Topics
 /// count separately. With a higher number, 64 sessions on 500 busy names begin to collapse.
@@ -29,6 +29,9 @@ const MIN_HEARTBEAT_MARGIN: Duration = Duration::from_secs(4);
 
 /// Users choose such a short lease for a quick take-over.
 const MAX_SHORT_LEASE: Duration = Duration::from_secs(2);
+
+/// The poll of a topic that expires this soon doesn't give way. Otherwise a latch could open and then expire unnoticed.
+pub(super) const EXPIRY_LOOKAHEAD_MS: u64 = 10_000;
 
 /// Decides whether the check of these waiters gives way. If so, returns when to decide again.
 pub(super) fn postpone_check(grants: &Grants, key: &[u8], plans: &[Arc<Plan>]) -> Option<Moment> {
@@ -47,12 +50,6 @@ pub(super) fn postpone_poll(grants: &Grants, key: &[u8]) -> Option<Moment> {
         return None;
     }
     postpone(grants, key, topics.last_confirmation(key)?)
-}
-
-/// Whether the poll after this reply is routine: the topic won't change by itself while that poll gives way. So a latch can't
-/// open and then expire unnoticed. A job queue always asks for its next poll within a second.
-pub(super) fn can_wait(look: Look) -> bool {
-    Duration::from_millis(look.check_ms) > MAX_UNCHECKED + MIN_HEARTBEAT_MARGIN
 }
 
 fn postpone(grants: &Grants, key: &[u8], confirmed: Moment) -> Option<Moment> {

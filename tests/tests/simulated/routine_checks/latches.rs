@@ -124,17 +124,19 @@ fn short_lived_latches_are_polled_on_time() {
     });
 }
 
-/// Only a poll finds a job whose backoff has ended. Each follows a second after the previous reply.
+/// Only a poll finds a job whose backoff has ended. Each follows a second after the previous reply, whatever
+/// `check_every` is.
 #[test]
 fn idle_worker_polls_all_partitions_on_time() {
     in_each_trouble(Kind::Mutex, async |rig, trouble| {
-        let scene = Scene::new(rig, rig.client().await, trouble, 0).await;
+        let client = rig.client_with(|builder| builder.check_every(100 * MS)).await;
+        let scene = Scene::new(rig, client, trouble, 0).await;
         let queue = PartitionedQueue::new(scene.client.session(), "q", 64).unwrap();
         let worker =
             spawn(&scene.client, async move { queue.work(1, async |_: Delivery| Ok(())).await });
         sleep(2 * SECOND).await;
         let looks = looks_in_three_seconds(&scene.client).await;
-        assert!(looks >= 2 * 64, "{looks} polls");
+        assert!((2 * 64..=4 * 64).contains(&looks), "{looks} polls");
         worker.abort();
     });
 }
