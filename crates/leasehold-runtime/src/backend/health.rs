@@ -52,6 +52,8 @@ pub(crate) struct ServerHealth {
     backlog: Mutex<BacklogDetector>,
     /// The latest transient error other than a timeout, and when it occurred.
     failure: Mutex<Option<(Moment, BackendError)>>,
+    /// No call has succeeded since that error. Their times can be equal, so those don't show the order.
+    is_failing: AtomicBool,
     /// When the server last turned a call away with a [lockout](BackendError::is_lockout), and its error.
     rejection: Mutex<Option<(Moment, BackendError)>>,
     /// The error of the latest attempt to connect, if transient and not a timeout, and the runtime that made the
@@ -75,6 +77,7 @@ impl ServerHealth {
             backlog: Mutex::new(BacklogDetector::new()),
             refuses: is_unknown.into(),
             failure: Mutex::default(),
+            is_failing: false.into(),
             rejection: Mutex::default(),
             connect_failure: Mutex::default(),
         }
@@ -153,7 +156,8 @@ impl ServerHealth {
     /// connect, if any, which answers on other connections must not hide.
     pub(crate) fn last_failure(&self) -> Option<BackendError> {
         let failure = self.failure.lock();
-        let latest = failure.as_ref().filter(|(at, _)| *at >= self.answered.get());
+        let is_failing = self.is_failing.load(Ordering::Relaxed);
+        let latest = failure.as_ref().filter(|(at, _)| is_failing && *at >= self.answered.get());
         latest.map(|(_, error)| error.clone()).or_else(|| {
             let (runtime, error) = self.connect_failure.lock().clone()?;
             (runtime == runtime::Handle::try_current().ok()?.id()).then_some(error)
@@ -200,12 +204,14 @@ impl ServerHealth {
     pub(super) fn ended(&self, asked: Moment, at: Moment, failure: Option<&Failure>) {
         if let Some(failure) = failure.filter(|it| it.is_transient() && !it.has_timed_out()) {
             *self.failure.lock() = Some((at, failure.error.clone()));
+            self.is_failing.store(true, Ordering::Relaxed);
         }
         if let Some(failure) = failure.filter(|it| it.error.is_lockout()) {
             *self.rejection.lock() = Some((at, failure.error.clone()));
         }
         if failure.is_none() {
             self.served.set(at);
+            self.is_failing.store(false, Ordering::Relaxed);
         }
         match failure {
             Some(failure) if failure.error.is_outage() || !failure.is_refusal() => {
@@ -220,5 +226,22 @@ impl ServerHealth {
                 self.refuses.store(false, Ordering::Relaxed);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn later_of_two_outcomes_at_one_moment_counts() {
+        let health = ServerHealth::new(&Address::default());
+        let failure = Failure::no_master("the connection broke");
+        let at = now();
+        health.ended(at, at, Some(&failure));
+        health.ended(at, at, None);
+        assert!(health.last_failure().is_none());
+        health.ended(at, at, Some(&failure));
+        assert!(health.last_failure().is_some());
     }
 }
