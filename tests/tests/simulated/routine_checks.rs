@@ -56,13 +56,13 @@ fn releases_hand_over_while_checks_give_way() {
     });
 }
 
-/// By then the grant has expired, so the check finds the lock free.
+/// By then the grant has expired, so the check finds the lock free. Among fewer names, a probe would often find it first.
 #[test]
 fn lost_message_delays_a_waiter_by_six_seconds_at_most() {
     simulated(&[Kind::Mutex], async |rig| {
-        let scene = Scene::crowded(rig, rig.client().await, Trouble::SlowServer).await;
+        let scene = Scene::new(rig, rig.client().await, Trouble::SlowServer, 300).await;
         let mut latest = Duration::ZERO;
-        for name in ["a", "b", "c"] {
+        for name in ["a", "b", "c", "d", "e"] {
             let (hold, waiting) = scene.queue_up(name, LockOptions::default()).await;
             rig.lose_message(&scene.client);
             hold.release().await;
