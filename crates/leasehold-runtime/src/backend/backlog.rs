@@ -6,8 +6,10 @@
 
 use std::time::Duration;
 
-use super::health::MAX_NEARBY_LATENCY;
 use crate::clock::Moment;
+
+/// A reply within this time shows that the server is near.
+pub(super) const MAX_NEARBY_LATENCY: Duration = Duration::from_millis(10);
 
 /// A reply with a longer queueing delay is slow.
 const MAX_QUEUEING_DELAY: Duration = Duration::from_millis(25);
