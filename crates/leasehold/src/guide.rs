@@ -106,6 +106,7 @@ macro_rules! pages {
         /// [fencing-check]: loss_and_fencing#the-fencing-check
         /// [two-holders]: loss_and_fencing#when-two-workers-can-hold-one-lock
         /// [measured-queues]: measurements#job-queues
+        /// [measured-names]: measurements#many-busy-names
         /// [measured-overload]: measurements#overload
         /// [measured-partitions]: measurements#partitions
         /// [measured-speed]: measurements#speed
