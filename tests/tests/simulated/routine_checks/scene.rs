@@ -121,12 +121,10 @@ impl Scene {
     /// Lets `lock` wait behind a waiter that soon gives up. So it is first when this returns, but doesn't know that.
     pub(super) async fn move_up(&self, name: &str, lock: &Lock) -> JoinHandle<(Hold, Instant)> {
         let ahead = self.holder.lock_with(name, LockOptions::default());
-        let behind = async {
-            sleep(100 * MS).await;
-            waiter(lock)
-        };
-        let (ahead, waiting) = tokio::join!(ahead.acquire_within(400 * MS), behind);
-        assert!(ahead.is_err());
+        let leaving = tokio::spawn(async move { ahead.acquire_within(400 * MS).await.is_err() });
+        sleep(100 * MS).await;
+        let waiting = waiter(lock);
+        assert!(leaving.await.unwrap());
         waiting
     }
 
