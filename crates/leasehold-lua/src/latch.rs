@@ -77,6 +77,8 @@ fn listener(uuid: &str, inbox: &[u8]) -> Vec<u8> {
 }
 
 /// Asks for the state, and registers for a message while the latch is armed. A repeat is a sign of life.
+///
+/// The reply repeats `check_ms`, or has the time until the latch expires if that is shorter.
 pub fn wait(keys: &LatchKeys, uuid: &str, inbox: &[u8], wait_ms: u64, check_ms: u64) -> Call {
     let args = Words::new().with(&*listener(uuid, inbox)).with(wait_ms).with(check_ms);
     Call { script: &WAIT, keys: keys.all(), args }

@@ -44,8 +44,8 @@ async fn fail_scripts(rig: &Rig, from: Instant, until: Instant) {
     server.answer_scripts(None);
 }
 
-/// The holder acquires ten locks with these options, and releases them after the client has queued. `meanwhile` runs from
-/// then on, and is told when the holds began. Returns how long after that beginning the client has all locks.
+/// The holder acquires ten locks with these options, and releases them after the client has queued. `meanwhile` runs beside
+/// the releases, and gets the time when the holds began. Returns how long after that time the client has all ten locks.
 async fn time_grants(
     scene: &Scene,
     options: LockOptions,
