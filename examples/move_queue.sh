@@ -21,7 +21,7 @@ usage: move_queue.sh STEP ARGUMENTS
   close HASH_SLOT NODE              end the import at NODE if none of its databases has keys in the hash slot, and
                                     check the whole cluster
 
-Give each node as host:port, and QUEUE without the escapes of leasehold's tables.
+Each node must be a master, given as host:port. Give QUEUE without the escapes of leasehold's tables.
 "Moving a job queue" in the guide says when to run which step. If a step fails, remove the cause and run it again.
 
 fetch runs leasehold. It removes the keys of the queue and of its locks from NODE only after all jobs have reached the owner
@@ -87,9 +87,13 @@ abandon() {
 # After a failure the queue stays paused, because half a repair would run jobs out of order.
 fetch() {
   [ -n "${REDIS_URL:-}" ] || refuse "fetch needs the address of a node in REDIS_URL"
-  leasehold --cluster job-queue pause -- "$queue" 7d &&
-    leasehold --cluster job-queue repair --from "$node" -- "$queue" &&
-    leasehold --cluster job-queue resume -- "$queue"
+  leasehold --cluster job-queue pause -- "$queue" 7d || return
+  leasehold --cluster job-queue repair --from "$node" -- "$queue" &&
+    leasehold --cluster job-queue resume -- "$queue" && return
+  code=$?
+  fail "the queue is still paused, for seven days. Remove the cause or correct NODE, and run fetch again. If no node has \
+stray jobs, run 'leasehold --cluster job-queue resume QUEUE' instead"
+  return "$code"
 }
 
 set_owner() {
@@ -107,10 +111,13 @@ close() {
 
 # Stops at the first error. Never add REPLACE: if both nodes have a key, that can delete the backlog.
 move_keys() {
+  # At the source, the address in TARGET may lead elsewhere, as `localhost` does.
+  announced=$(at "$source" CLUSTER NODES | sed -n "s/^$target_id \([^@]*\)@.*/\1/p")
+  is_address "$announced" || fail "$source knows no address of $target" || return
   for db in $(databases "$source"); do
     while keys=$(next_keys "$db") && [ -n "$keys" ]; do
-      reply=$(printf 'MIGRATE %s %s "" %s 60000 %s KEYS %s\n' "${target%:*}" "${target##*:}" "$db" "$login" "$keys" |
-        at "$source" -n "$db")
+      reply=$(printf 'MIGRATE %s %s "" %s 60000 %s KEYS %s\n' "${announced%:*}" "${announced##*:}" "$db" "$login" \
+        "$keys" | at "$source" -n "$db")
       case $reply in OK | NOKEY) ;; *) fail "$reply" || return ;; esac
     done
   done
@@ -140,15 +147,20 @@ quote() {
   printf '"%s"' "$(printf '%s' "$1" | od -An -v -tx1 | tr -d ' \n' | sed 's/../\\x&/g')"
 }
 
-# Also sets `target_id`.
+# Also sets `target_id`. A restarted source can be empty, and may not have heard of its failover yet. Until it has met the
+# other nodes, it reports the cluster as down.
 is_moving() {
+  at "$source" CLUSTER INFO | grep -q cluster_state:ok || fail "$source is unreachable, or says that the cluster is down" || return
+  is_leaving || return
   target_id=$(at "$target" CLUSTER MYID) &&
     at "$source" CLUSTER NODES | grep -qF "[$slot->-$target_id]" &&
     at "$target" CLUSTER NODES | grep -qF "[$slot-<-" && return
   fail "the hash slot $slot is not moving from $source to $target"
 }
 
+# A former owner can still list the move, and so do the replicas of the source on Valkey, even while they are empty.
 is_leaving() {
+  owns_slot "$source" || fail "$source does not own the hash slot $slot; after a failover, name the new master" || return
   at "$source" CLUSTER NODES | grep -qF "[$slot->-" || fail "the hash slot $slot is not leaving $source"
 }
 

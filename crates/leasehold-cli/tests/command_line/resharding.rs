@@ -218,6 +218,8 @@ async fn jobs_are_fetched_from_a_former_owner() {
     scene.cluster.wait_until_stable().await;
     let (_, out, _) = scene.leasehold("doctor").await;
     assert!(out.contains("has keys on") && !out.contains("is migrating"), "{out}");
+    let (code, _, said) = sh(&scene.owner().url(), &scene.with_variables(&call(ABANDON))).await;
+    assert!(code == 1 && said.contains("does not own"), "that would hide the jobs: {said}");
     for step in [FETCH, CLOSE] {
         let script = format!("NODE=$SOURCE\n{}", call(step));
         succeeds(&scene.owner().url(), &scene.with_variables(&script)).await;

@@ -207,6 +207,71 @@ async fn move_is_finished_after_its_target_fails() {
     scene.assert_runs(&[0, 1]).await;
 }
 
+/// On Valkey, the former source still lists the move when it returns as an empty replica.
+#[tokio::test]
+#[ignore = "needs redis-cli"]
+async fn former_source_hands_nothing_over() {
+    let scene = Scene::start(1).await;
+    scene.push(0..2).await;
+    scene.half_move(&[":due"]).await;
+    let (source, heir) = (scene.owner(), &scene.cluster.nodes()[1]);
+    ask::<()>(heir, ("CONFIG", "SET", "repl-diskless-sync-delay", 600));
+    ask::<()>(source, ("CLUSTER", "SAVECONFIG"));
+    fail_over(source, heir, scene.other()).await;
+    let keys = || ask::<u32>(heir, ("CLUSTER", "COUNTKEYSINSLOT", scene.slot));
+    let before = keys();
+    source.restart();
+    let is_replica = async || line_about(source, &id_of(source)).contains("slave");
+    eventually(PATIENCE, "the source is a replica", is_replica).await;
+    let is_up = async || ask::<String>(source, ("CLUSTER", "INFO")).contains("cluster_state:ok");
+    eventually(PATIENCE, "it has met the other nodes", is_up).await;
+    for step in [FINISH, REOPEN, ABANDON] {
+        let (code, said) = scene.try_guide(step, "").await;
+        assert!(code == 1 && said.contains("name the new master"), "{step}: {said}");
+    }
+    assert!(before > 0 && keys() == before);
+    assert!(line_about(heir, &id_of(heir)).contains(" 0-16383"));
+}
+
+/// A restarted master is in this state until it has met the other nodes, which may have replaced it.
+#[tokio::test]
+#[ignore = "needs redis-cli"]
+async fn source_that_sees_the_cluster_down_hands_nothing_over() {
+    let scene = Scene::start(0).await;
+    scene.cluster.begin_move(MAIN.as_bytes(), scene.other).await;
+    let is_up = || ask::<String>(scene.owner(), ("CLUSTER", "INFO")).contains("cluster_state:ok");
+    ask::<()>(scene.owner(), ("CLUSTER", "DELSLOTS", 0));
+    eventually(PATIENCE, "the cluster is down", async || !is_up()).await;
+    let (code, said) = scene.try_guide(FINISH, "").await;
+    assert!(code == 1 && said.contains("cluster is down"), "{said}");
+    ask::<()>(scene.owner(), ("CLUSTER", "ADDSLOTS", 0));
+    eventually(PATIENCE, "the cluster is up", async || is_up()).await;
+    scene.follow_guide(FINISH).await;
+}
+
+/// As with `localhost` or a tunnel, only the operator's `redis-cli` reaches the target at the given address.
+#[tokio::test]
+#[ignore = "needs redis-cli"]
+async fn source_sends_the_keys_to_the_announced_address() {
+    let scene = Scene::start(0).await;
+    scene.push(0..2).await;
+    scene.half_move(&[":jobs"]).await;
+    let alias = leasehold_tests::ClosedPort::reserve();
+    let (given, real) = (alias.addr().port(), scene.other().addr().port());
+    let view = format!(
+        r#"mkdir view && cat >view/redis-cli <<END
+#!/bin/sh
+[ "\$5" != {given} ] || {{ shift 5 && set -- -e -h 127.0.0.1 -p {real} "\$@"; }}
+exec '$PWD/redis-cli' "\$@"
+END
+chmod +x view/redis-cli && PATH=$PWD/view:$PATH TARGET=127.0.0.1:{given}"#
+    );
+    let (code, said) = scene.try_guide(FINISH, &view).await;
+    assert_eq!(code, 0, "{said}");
+    scene.work();
+    scene.assert_runs(&[0, 1]).await;
+}
+
 /// On Valkey 9, database 0 has no key of the slot. Other servers have only that database.
 #[tokio::test]
 #[ignore = "needs redis-cli"]
@@ -322,6 +387,7 @@ async fn owner_needs_room_for_the_fetched_jobs() {
     ask::<()>(scene.owner(), ("CONFIG", "SET", "maxmemory", "12mb"));
     let (code, said) = scene.try_guide(FETCH, "").await;
     assert!(code == 1 && said.contains("little room"), "{said}");
+    assert!(said.contains("still paused") && said.contains("run fetch again"), "{said}");
     ask::<()>(scene.owner(), ("CONFIG", "SET", "maxmemory", "48mb"));
     assert!(scene.follow_guide(FETCH).await.contains("brought back 12 jobs"));
 }
