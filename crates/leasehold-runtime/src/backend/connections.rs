@@ -157,6 +157,10 @@ impl Connections {
         handle.clone()
     }
 
+    pub(super) fn has_user_supplied(&self) -> bool {
+        self.table.lock().user_supplied.is_some()
+    }
+
     /// Discards a connection, so that the next call opens a new one. Calls in flight may still get their replies.
     pub(super) fn close(&self, useless: &ConnectionHandle) {
         let is_useless = |handle: &ConnectionHandle| Arc::ptr_eq(&handle.shared, &useless.shared);

@@ -72,6 +72,11 @@ impl Router {
         Ok(())
     }
 
+    /// Whether the calls for this server still use the connection of [`use_connection`](Self::use_connection).
+    pub(crate) fn has_user_supplied(&self, server: &Address) -> bool {
+        self.nodes.lock().get(server).is_some_and(|(node, _)| node.has_user_supplied())
+    }
+
     /// Connects to a server, if there is no connection yet. Tries again after a timeout, which one lost packet can cause.
     pub(crate) async fn connect(&self, server: &Address) -> Result<(), Failure> {
         let connect = || self.at(server, |node| async move { node.connect().await });

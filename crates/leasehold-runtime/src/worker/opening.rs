@@ -6,10 +6,10 @@ use tokio::sync::oneshot;
 
 use super::grants::Grants;
 use super::inboxes::{self, Opened};
-use super::user_connection;
+use super::user_connection::LazyCheck;
 use crate::backend::Commands;
 use crate::clock::{Backoff, now, sleep_until};
-use crate::error::{BackendError, BackendErrorKind, Cause, ConnectError};
+use crate::error::{BackendError, BackendErrorKind, ConnectError};
 use crate::event::Event;
 use crate::handle::Core;
 use crate::ops::check_fitness;
@@ -62,18 +62,17 @@ async fn open_eagerly(grants: &Grants) -> Result<Opened, ConnectError> {
     }
 }
 
-async fn keep_trying(grants: &Grants, mut commands: Option<Commands>) -> Opened {
+async fn keep_trying(grants: &Grants, commands: Option<Commands>) -> Opened {
     let core = &grants.core;
-    let has_commands = commands.is_some();
+    let mut user_connection = commands.map(LazyCheck::new);
     let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
     let mut connected = now();
     loop {
         let next = now().plus(backoff.next_delay());
         let opening = async {
             let opened = attempt(grants).await?;
-            if has_commands {
-                install_once(core, &mut commands).await?;
-                user_connection::check(core).await?;
+            if let Some(user_connection) = &mut user_connection {
+                user_connection.run(core).await?;
             }
             Ok(opened)
         };
@@ -92,18 +91,6 @@ async fn keep_trying(grants: &Grants, mut commands: Option<Commands>) -> Opened 
         }
         sleep_until(next).await;
     }
-}
-
-/// Does without a pool that has no connection to spare. Its users may be waiting for this session, so it might never have one.
-async fn install_once(core: &Core, commands: &mut Option<Commands>) -> Result<(), ConnectError> {
-    if let Some(commands) = commands
-        && let Err(failure) = user_connection::install(core, commands).await
-        && failure.cause != Cause::Exhausted
-    {
-        return Err(ConnectError::Connect(failure.error));
-    }
-    *commands = None;
-    Ok(())
 }
 
 /// Forgets the servers, because an operator may fix the problem by pointing the address at another one.

@@ -3,11 +3,53 @@
 //! A session uses only that one connection of the user's. Nothing would check a second one, which the user may have
 //! switched to another database (I1). So once the first is discarded, the session opens its own.
 
+use std::time::Duration;
+
 use leasehold_lua::{Reply, trial};
 
 use crate::backend::{Commands, Failure, twice};
-use crate::error::ConnectError;
+use crate::clock::{Backoff, Moment, now};
+use crate::error::{Cause, ConnectError};
 use crate::handle::Core;
+
+/// Installs and checks the user's connection for a lazy session, which may need many attempts.
+pub(super) struct LazyCheck {
+    commands: Commands,
+    /// Each installation uses up a connection of a pool. In between, the attempts check the previous one again.
+    backoff: Backoff,
+    next_install: Moment,
+    was_refused: bool,
+}
+
+impl LazyCheck {
+    pub(super) fn new(commands: Commands) -> Self {
+        let backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+        Self { commands, backoff, next_install: Moment::FIRST, was_refused: false }
+    }
+
+    /// After a refusal, only a connection of the user's can pass. The session's own always would, because it is compared with
+    /// the same database.
+    pub(super) async fn run(&mut self, core: &Core) -> Result<(), ConnectError> {
+        let checked = self.install_and_check(core).await;
+        let has_passed =
+            checked.is_ok() && core.commands.has_user_supplied(&core.topology.master_of(b""));
+        self.was_refused |= matches!(checked, Err(ConnectError::OtherServer));
+        if self.was_refused && !has_passed { Err(ConnectError::OtherServer) } else { checked }
+    }
+
+    /// Does without a pool that has no connection to spare. Its users may be waiting for this session, so it might never have one.
+    async fn install_and_check(&mut self, core: &Core) -> Result<(), ConnectError> {
+        if self.next_install.passed() {
+            if let Err(failure) = install(core, &self.commands).await
+                && failure.cause != Cause::Exhausted
+            {
+                return Err(ConnectError::Connect(failure.error));
+            }
+            self.next_install = now().plus(self.backoff.next_delay());
+        }
+        check(core).await
+    }
+}
 
 /// Makes the session's calls use a connection of `commands`. No call may run until [`check`] has passed.
 pub(crate) async fn install(core: &Core, commands: &Commands) -> Result<(), Failure> {
