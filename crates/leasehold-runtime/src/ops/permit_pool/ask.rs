@@ -13,8 +13,8 @@ use crate::clock::{Backoff, now, sleep_until};
 use crate::error::AcquireError;
 use crate::ops::acquire::acquire;
 use crate::ops::admission::enter;
-use crate::ops::timeout_error::health;
-use crate::ops::wait::{MIN_WAIT, Wait};
+use crate::ops::timeout_error::{classify_error, health};
+use crate::ops::wait::{MIN_WAIT, Wait, leave_timeout};
 use crate::plan::{Acquisition, LazyPlan, Plan};
 use crate::telemetry::Acquiring;
 
@@ -34,6 +34,28 @@ impl Pool {
     pub(super) fn start_ask(self: &Arc<Self>) {
         self.spawn(Ask { pool: self.clone(), keeps_waiters: false }.run());
     }
+
+    /// Tries once for a request that was polled too late for its offer, which doesn't mean that the semaphore is busy. Its wait
+    /// may be over, so this takes only as long as a plain waiter may take to leave the queue.
+    pub(super) async fn try_late(&self, wait: Wait) -> Result<Option<PooledPermit>, AcquireError> {
+        let Self { session, spec, turn, .. } = self;
+        let once = Wait::once(leave_timeout(&session.core));
+        match acquire(session, || self.plan(), once, None, &Acquiring::begin(spec)).await {
+            Ok(hold) => {
+                Ok(hold.map(|hold| PooledPermit { hold, turn_end: once.began.plus(*turn) }))
+            }
+            Err(error) if wait.until.passed() => {
+                Err(classify_error(&session.core, spec, wait, error))
+            }
+            // The plain path has the rest of the wait, and finds the error again if it lasts.
+            Err(_) => Ok(None),
+        }
+    }
+
+    fn plan(&self) -> LazyPlan {
+        let acquisition = Acquisition::new(None, &self.session.core.identity, &self.spec, None);
+        LazyPlan::from(Arc::new(Plan { spec: self.spec.clone(), acquisition }))
+    }
 }
 
 impl Ask {
@@ -49,10 +71,7 @@ impl Ask {
     async fn get_permit(&self) -> Result<(), AcquireError> {
         let pool = &self.pool;
         let Pool { session, spec, .. } = &**pool;
-        let plan = || {
-            let acquisition = Acquisition::new(None, &session.core.identity, spec, None);
-            LazyPlan::from(Arc::new(Plan { spec: spec.clone(), acquisition }))
-        };
+        let plan = || pool.plan();
         let acquiring = Acquiring::begin(spec);
         let entered = loop {
             let wait = Wait::queued(session.core.settings.timeouts.response);

@@ -69,27 +69,33 @@ impl Pool {
         }
         let ticket = Ticket { pool: self, number };
         let throttled = is_overloaded.then(|| GaugeGuard::throttled(spec));
-        while !wait.until.passed() {
+        // A request that has yielded to its runtime can be late even for its first chance.
+        let mut is_late = wait.until.passed();
+        while !is_late && !wait.until.passed() {
             let (wake, woken) = oneshot::channel();
             let waiter = Waiter { deadline: wait.until, wake };
             let mut permit = self.update(|state| state.join(number, waiter));
-            let mut may_stay = true;
             if permit.is_none() {
                 let offered = tokio::select! {
                     biased;
                     offered = woken => offered.ok(),
                     () = sleep_until(wait.until) => None,
                 };
-                may_stay = offered.is_some_and(|at| now().since(at) < COLLECT_TIMEOUT);
                 permit = self.update(|state| state.leave(number));
+                if offered.is_none() && permit.is_none() {
+                    break;
+                }
+                is_late = offered.is_some_and(|at| at.plus(COLLECT_TIMEOUT).passed());
             }
-            let permit = permit.filter(is_usable);
-            if permit.is_some() || (!may_stay && !wait.until.passed()) {
-                return Ok(permit);
+            if let Some(permit) = permit.filter(is_usable) {
+                return Ok(Some(permit));
             }
         }
         drop((ticket, throttled));
-        Err(Box::pin(self.explain_timeout(wait)).await)
+        if is_late && let Some(permit) = Box::pin(self.try_late(wait)).await? {
+            return Ok(Some(permit));
+        }
+        if wait.until.passed() { Err(Box::pin(self.explain_timeout(wait)).await) } else { Ok(None) }
     }
 
     /// Whether a permit may serve another request. Near the end of its lease, it would be lost during that request.
