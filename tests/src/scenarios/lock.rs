@@ -1,5 +1,6 @@
 //! One type for all kinds of locks, so that a scenario is written only once.
 
+use std::future::pending;
 use std::time::Duration;
 
 use leasehold_fair_lock::FairLock;
@@ -10,7 +11,7 @@ use leasehold_runtime::{
     LostReason, Mode, Owner, Queue, ReleaseError,
 };
 use leasehold_rwlock::RwLock;
-use leasehold_semaphore::Semaphore;
+use leasehold_semaphore::{PassingPermit, PassingSemaphore, Semaphore};
 
 use super::Client;
 
@@ -62,9 +63,15 @@ enum Object {
 #[derive(Debug)]
 pub struct Hold {
     client: Client,
-    guard: Guard<Any>,
+    guard: AnyGuard,
     /// The fencing token. Readers have the last writer's token, and permits have none.
     pub token: Option<FencingToken>,
+}
+
+#[derive(Debug)]
+enum AnyGuard {
+    Plain(Guard<Any>),
+    Passing(PassingPermit),
 }
 
 /// Calls the same method on every kind of lock.
@@ -143,17 +150,34 @@ impl Lock {
     }
 
     fn hold(&self, (token, guard): (Option<FencingToken>, Guard<Any>)) -> Hold {
-        Hold { client: self.client.clone(), guard, token }
+        Hold { client: self.client.clone(), guard: AnyGuard::Plain(guard), token }
+    }
+
+    fn passing(&self) -> Option<PassingSemaphore> {
+        let Object::Permits(semaphore, permits) = &self.object else { return None };
+        Some(semaphore.passing(self.client.0.turn?).many(*permits).expect("legal"))
+    }
+
+    fn passing_hold(&self, permit: PassingPermit) -> Hold {
+        Hold { client: self.client.clone(), guard: AnyGuard::Passing(permit), token: None }
     }
 
     /// Acquires the lock if it is free.
     pub async fn try_acquire(&self) -> Result<Option<Hold>, AcquireError> {
+        if let Some(semaphore) = self.passing() {
+            let permit = self.client.run(Box::pin(semaphore.try_acquire())).await?;
+            return Ok(permit.map(|permit| self.passing_hold(permit)));
+        }
         let acquiring = async { each!(self, lock => lock.try_acquire().await) };
         Ok(self.client.run(acquiring).await?.map(|acquired| self.hold(acquired)))
     }
 
     /// Acquires the lock, waiting up to `wait`.
     pub async fn acquire_within(&self, wait: Duration) -> Result<Hold, AcquireError> {
+        if let Some(semaphore) = self.passing() {
+            let permit = self.client.run(Box::pin(semaphore.acquire_within(wait))).await?;
+            return Ok(self.passing_hold(permit));
+        }
         let acquiring = async { each!(self, lock => lock.acquire_within(wait).await.map(Some)) };
         let acquired = self.client.run(acquiring).await?;
         Ok(self.hold(acquired.expect("it was acquired")))
@@ -214,9 +238,17 @@ fn any<M: Mode>(guard: Guard<M>) -> (Option<FencingToken>, Guard<Any>) {
 }
 
 impl Hold {
+    fn plain(&self) -> &Guard<Any> {
+        let AnyGuard::Plain(guard) = &self.guard else { panic!("a passing permit lacks this") };
+        guard
+    }
+
     /// Releases the lock and returns the result.
     pub async fn try_release(self) -> Result<(), ReleaseError> {
-        self.client.run(self.guard.release()).await
+        match self.guard {
+            AnyGuard::Plain(guard) => self.client.run(guard.release()).await,
+            AnyGuard::Passing(permit) => self.client.run(Box::pin(permit.release())).await,
+        }
     }
 
     /// Releases the lock. The test fails if it was lost before.
@@ -226,46 +258,61 @@ impl Hold {
 
     /// Waits until the lock is lost.
     pub async fn lost(&self) -> LostReason {
-        self.client.run(self.guard.lost()).await
+        match &self.guard {
+            AnyGuard::Plain(guard) => self.client.run(guard.lost()).await,
+            AnyGuard::Passing(_) => self.while_held(pending::<()>()).await.unwrap_err().reason,
+        }
     }
 
     /// Runs `work`, and cancels it if the lock is lost.
     pub async fn while_held<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
-        self.client.run(self.guard.while_held(work)).await
+        match &self.guard {
+            AnyGuard::Plain(guard) => self.client.run(guard.while_held(work)).await,
+            AnyGuard::Passing(permit) => self.client.run(permit.while_held(work)).await,
+        }
     }
 
     /// How long the lock is still held for certain.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        self.guard.remaining()
+        self.plain().remaining()
     }
 
     /// Extends the lease, so that it lasts at least this long from now.
     pub async fn extend(&self, by: Duration) -> Result<(), ExtendError> {
-        self.client.run(self.guard.extend(by)).await
+        self.client.run(self.plain().extend(by)).await
     }
 
     /// Gives the guard up without releasing the lock. Another client can adopt it.
     #[must_use]
     pub fn detach(self) -> Owner {
-        self.guard.detach()
+        let AnyGuard::Plain(guard) = self.guard else { panic!("a passing permit lacks this") };
+        guard.detach()
     }
 
     /// Whether the lock is still held.
     #[must_use]
     pub fn is_held(&self) -> bool {
-        self.guard.is_held()
+        match &self.guard {
+            AnyGuard::Plain(guard) => guard.is_held(),
+            AnyGuard::Passing(permit) => permit.is_held(),
+        }
     }
 
     /// The owner of the lock.
     #[must_use]
     pub fn owner(&self) -> &Owner {
-        self.guard.owner()
+        self.plain().owner()
     }
 
     /// A name for this hold in logs and lists. The server knows it too.
     #[must_use]
     pub fn trace(&self) -> String {
-        self.guard.trace().to_string()
+        let AnyGuard::Passing(permit) = &self.guard else {
+            return self.plain().trace().to_string();
+        };
+        // It shows its trace only there.
+        let shown = format!("{permit:?}");
+        shown.split("Trace(").nth(1).and_then(|it| it.split(')').next()).unwrap().to_owned()
     }
 }

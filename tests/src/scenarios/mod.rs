@@ -18,4 +18,6 @@ pub mod waiting;
 const LEASE: std::time::Duration = std::time::Duration::from_secs(4);
 
 pub use lock::{Hold, Kind, Lock};
-pub use rig::{Client, Rig, eventually, on_redis, on_redis_over, on_service, simulated};
+pub use rig::{
+    Client, Rig, eventually, on_redis, on_redis_over, on_service, simulated, simulated_passing,
+};

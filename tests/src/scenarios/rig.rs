@@ -22,6 +22,8 @@ const NAME: &str = "lock";
 #[derive(Debug)]
 pub struct Rig {
     kind: Kind,
+    /// Clients pass their permits on for this turn, if there is one.
+    turn: Option<Duration>,
     /// Clients reach a real server through this proxy, if there is one.
     service: Option<(Profile, FaultProxy)>,
     /// Or through this one, under `scripts/servers haproxy`.
@@ -44,6 +46,7 @@ pub struct Client(pub(super) Arc<Inner>);
 
 pub(super) struct Inner {
     kind: Kind,
+    pub(super) turn: Option<Duration>,
     session: Session,
     events: Arc<Mutex<Vec<Event>>>,
     process: Option<Process>,
@@ -61,17 +64,28 @@ fn boxed(scenario: impl AsyncFn(&Rig) + Copy + Send + Sync + 'static) -> Scenari
 /// # Panics
 /// If the scenario fails, injects a fault that never fires, or leaves keys or subscriptions on the server.
 pub fn simulated(kinds: &[Kind], scenario: impl AsyncFn(&Rig) + Copy + Send + Sync + 'static) {
-    run_simulated(kinds, &boxed(scenario));
+    run_simulated(kinds, None, &boxed(scenario));
 }
 
-fn run_simulated(kinds: &[Kind], scenario: &Scenario) {
+/// The same for semaphores with `passing`.
+///
+/// # Panics
+/// As [`simulated`].
+pub fn simulated_passing(
+    turn: Duration,
+    scenario: impl AsyncFn(&Rig) + Copy + Send + Sync + 'static,
+) {
+    run_simulated(&[Kind::OnePermit, Kind::AllPermits], Some(turn), &boxed(scenario));
+}
+
+fn run_simulated(kinds: &[Kind], turn: Option<Duration>, scenario: &Scenario) {
     for kind in kinds {
         println!("{kind:?}");
         let (kind, scenario) = (*kind, Arc::clone(scenario));
         simulate(1, move || async move {
             let network = Network::new(1);
             let server = network.add_server("server", 1);
-            let rig = Rig::new(kind, AnyServer::Simulated(network, server));
+            let rig = Rig { turn, ..Rig::new(kind, AnyServer::Simulated(network, server)) };
             timeout(LONGEST, rig.run(&scenario)).await.expect("it ends within weeks");
         });
     }
@@ -159,6 +173,7 @@ impl Rig {
     fn new(kind: Kind, server: AnyServer) -> Self {
         Self {
             kind,
+            turn: None,
             service: None,
             haproxy: None,
             transport: Transport::Own,
@@ -236,7 +251,8 @@ impl Rig {
             None => connecting.await,
         };
         let session = session.expect("a session");
-        let client = Client(Arc::new(Inner { kind: self.kind, session, events, process }));
+        let client =
+            Client(Arc::new(Inner { kind: self.kind, turn: self.turn, session, events, process }));
         self.clients.lock().expect("no panic inside").push(client.clone());
         client
     }

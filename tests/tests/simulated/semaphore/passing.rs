@@ -2,7 +2,9 @@
 
 mod endings;
 mod errors;
+mod late;
 mod neighbours;
+mod scenarios;
 mod sharing;
 
 use std::sync::Arc;
