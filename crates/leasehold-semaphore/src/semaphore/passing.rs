@@ -18,13 +18,19 @@ impl Semaphore {
     /// of the semaphore. A turn of zero passes nothing. A turn is capped at a quarter of the lease or of the session's
     /// [`grant_lease`](crate::SessionBuilder::grant_lease), whichever is shorter: 500 ms by default.
     ///
+    /// # When to use it
+    /// `passing` is for replicas with similar loads. A full semaphore is shared equally between the processes that pass permits,
+    /// whatever they need, and a busy process without `passing` gets more than they do.
+    ///
+    /// * Roll it out while the limit has room.
+    /// * Leave it off in a process that needs more than an equal share, such as a service beside several workers.
+    /// * With dozens of busy processes, it saves few calls.
+    ///
     /// # Prices
     /// * A pause or a lower limit takes effect up to one turn later. **After a data loss or a forced release, new requests
     ///   can exceed the limit for a turn.**
     /// * Other users can wait one turn longer, and an idle permit can make their tries fail. Beside hundreds of overloaded
     ///   processes, a quiet one gets far less. The guide's page *Limit concurrent requests* has the rule.
-    /// * While the semaphore is full, a busy process without `passing` gets most of its permits, and requests of this process
-    ///   can time out. So turn it on in all busy processes together.
     /// * Requests that outlast the turn gain little, and one that has its semaphore to itself is a little slower. A burst can
     ///   wait a few round trips.
     /// * [`usage`](Self::usage) counts idle permits as used, and a waiting process as about one waiter.
