@@ -8,20 +8,16 @@ use std::time::Duration;
 
 use crate::clock::Moment;
 
-/// A reply within this time shows that the server is near.
-pub(super) const MAX_NEARBY_LATENCY: Duration = Duration::from_millis(10);
-
 /// A reply with a longer queueing delay is slow.
 const MAX_QUEUEING_DELAY: Duration = Duration::from_millis(25);
 
 /// How long the shortest round trip is remembered. A server that moves away seems to have a backlog for this long, or
-/// for [`NEARBY_WINDOW`] if its latency varies.
+/// for up to two [`DISTANCE_PERIOD`]s if its latency varies.
 const ROUND_TRIP_WINDOW: Duration = Duration::from_secs(1);
 
-/// A server has moved away if no reply has shown it to be near for this long. A distant server has more jitter, so its
-/// replies may take one extra round trip before they count as slow. At a nearby server, that allowance would grow with the
-/// backlog, and hide it.
-const NEARBY_WINDOW: Duration = Duration::from_secs(10);
+/// A distant server has more jitter, so a reply may take one extra round trip before it counts as slow. That is the shortest
+/// round trip of this period and the previous one. A more recent one would grow with a backlog, and hide it.
+const DISTANCE_PERIOD: Duration = Duration::from_secs(5);
 
 /// A backlog is over when no reply has been slow for this long. One fast reply is not enough, because a fleet of sessions
 /// would resume its checks before the releases have caught up.
@@ -34,7 +30,9 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct BacklogDetector {
     min_round_trip: Duration,
     min_expires: Moment,
-    near_until: Moment,
+    /// The shortest round trips of the previous and the current [`DISTANCE_PERIOD`].
+    distances: [Duration; 2],
+    period_ends: Moment,
     last_slow_reply: Moment,
     /// Only a reply changes this, so a silent server doesn't seem to recover.
     has_backlog: bool,
@@ -46,7 +44,8 @@ impl BacklogDetector {
         Self {
             min_round_trip: Duration::ZERO,
             min_expires: Moment::FIRST,
-            near_until: Moment::FIRST,
+            distances: [Duration::ZERO; 2],
+            period_ends: Moment::FIRST,
             last_slow_reply: Moment::FIRST,
             has_backlog: false,
             next_probe: Moment::FIRST,
@@ -57,15 +56,17 @@ impl BacklogDetector {
     /// reveals a backlog that is so steady that all round trips are equally long.
     pub(super) fn record(&mut self, began: Moment, sent: Moment, answered: Moment) {
         let round_trip = answered.since(sent);
-        // The first check may meet a backlog, so it says nothing about the distance.
-        if round_trip <= MAX_NEARBY_LATENCY || self.near_until == Moment::FIRST {
-            self.near_until = answered.plus(NEARBY_WINDOW);
+        let [previous, current] = &mut self.distances;
+        if answered >= self.period_ends {
+            (*previous, *current) = (*current, round_trip);
+            self.period_ends = answered.plus(DISTANCE_PERIOD);
         }
+        *current = round_trip.min(*current);
+        let jitter = *previous.min(current);
         if round_trip <= self.min_round_trip || answered >= self.min_expires {
             self.min_round_trip = round_trip;
             self.min_expires = answered.plus(ROUND_TRIP_WINDOW);
         }
-        let jitter = if answered < self.near_until { Duration::ZERO } else { self.min_round_trip };
         if answered.since(began) > self.min_round_trip + jitter + MAX_QUEUEING_DELAY {
             self.last_slow_reply = answered;
         } else {
@@ -135,6 +136,16 @@ mod tests {
             let admitted = run(detector, ms..ms + 1, 0, 30 + ms * 7 % 41);
             assert!(admitted == 10 || ms < 10_250, "at {ms} ms");
         }
+    }
+
+    /// Under a lasting overload, even the fastest replies take over 10 ms.
+    #[test]
+    fn backlog_does_not_pass_for_jitter() {
+        let detector = &mut BacklogDetector::new();
+        run(detector, 0..1, 0, 1);
+        run(detector, 1..15_000, 0, 15);
+        run(detector, 15_000..17_000, 0, 100);
+        assert!(run(detector, 17_000..17_005, 0, 180) <= 1);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::runtime;
 
 use super::address::Address;
-use super::backlog::{BacklogDetector, MAX_NEARBY_LATENCY};
+use super::backlog::BacklogDetector;
 use super::failure::Failure;
 use crate::clock::{AtomicMoment, Moment, now};
 use crate::error::BackendError;
@@ -27,6 +27,9 @@ use crate::sync::Mutex;
 
 /// After concurrent calls have taken longer than this, the server counts as behind for this long.
 pub(crate) const MAX_HEALTHY_LATENCY: Duration = Duration::from_millis(250);
+
+/// A server is near if it has ever answered this fast.
+const MAX_NEARBY_LATENCY: Duration = Duration::from_millis(10);
 
 /// The outcomes of recent calls to one server. Every call updates them, so only a failure or a check takes a lock.
 pub(crate) struct ServerHealth {
