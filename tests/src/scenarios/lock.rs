@@ -251,9 +251,13 @@ impl Hold {
         }
     }
 
-    /// Releases the lock. The test fails if it was lost before.
+    /// Releases the lock. The test fails if it was lost before. With `passing`, this also waits while the permit may be idle.
     pub async fn release(self) {
+        let turn = self.client.0.turn;
         self.try_release().await.expect("it was held until its release");
+        if let Some(turn) = turn {
+            tokio::time::sleep(turn / 5).await;
+        }
     }
 
     /// Waits until the lock is lost.

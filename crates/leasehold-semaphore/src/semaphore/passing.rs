@@ -33,7 +33,10 @@ impl Semaphore {
     ///   processes, a quiet one gets far less. The guide's page *Limit concurrent requests* has the rule.
     /// * Requests that outlast the turn gain little, and one that has its semaphore to itself is a little slower. A burst can
     ///   wait a few round trips.
-    /// * [`usage`](Self::usage) counts idle permits as used, and a waiting process as about one waiter.
+    /// * Requests are served in order of arrival only within a process, and a request that is slow to wake up can be overtaken once.
+    /// * A permit that nobody wants stays idle for a tenth of a turn. A request can get it even if Redis has just gone down.
+    /// * [`usage`](Self::usage) and the other listings count idle permits as held, and a waiting process as about one waiter. That
+    ///   place can stay for two seconds after the last request has given up.
     /// * The session opens one more connection to each master.
     ///
     /// # Which requests share permits
