@@ -1,6 +1,7 @@
 //! The tower layer: requests hold permits while they are served.
 
 mod backlog;
+mod optional;
 mod outage;
 mod readiness;
 mod responses;

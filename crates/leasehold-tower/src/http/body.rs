@@ -12,7 +12,7 @@ use http_body::{Body, Frame, SizeHint};
 use leasehold_semaphore::PassingPermit;
 use pin_project_lite::pin_project;
 
-use crate::layer::{PendingRelease, release};
+use crate::service::{PendingRelease, release};
 
 /// Buffered data is copied on its way back into a `B::Data`. Small pieces keep a slow client from holding a large copy.
 const MAX_PIECE_LEN: usize = 64 * 1024;

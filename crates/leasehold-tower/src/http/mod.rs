@@ -1,4 +1,4 @@
-//! The layer for HTTP, and its service.
+//! The layer for HTTP and gRPC, and its service.
 
 mod body;
 mod refusal;
@@ -15,7 +15,9 @@ use leasehold_semaphore::Permits;
 use tower_layer::Layer;
 use tower_service::Service;
 
-use crate::layer::{Failure, PermitLayer, PermitService};
+use self::refusal::Protocol;
+use crate::layer::{OptionalPermits, PermitLayer};
+use crate::service::{Call, Failure, PermitService};
 
 impl<F> PermitLayer<F> {
     /// Answers a request that gets no permit with an HTTP response instead of an error: under overload, 503 with
@@ -24,11 +26,23 @@ impl<F> PermitLayer<F> {
     /// Set the other options first. [`HttpPermitLayer`] lists the responses.
     #[must_use]
     pub fn for_http(self) -> HttpPermitLayer<F> {
-        HttpPermitLayer { layer: self, holds_for_body: false }
+        let options = ResponseOptions { protocol: Protocol::Http, holds_for_body: false };
+        HttpPermitLayer { layer: self, options }
+    }
+
+    /// Like [`for_http`](Self::for_http), but refuses with a gRPC status: under overload, `UNAVAILABLE`. The result fits tonic's
+    /// `Server::layer` as it is. Needs the feature `http`.
+    ///
+    /// Create the layer with [`optional`](PermitLayer::optional), so that health checks need no permit. Streamed responses count
+    /// only with [`hold_until_body_ends`](HttpPermitLayer::hold_until_body_ends).
+    #[must_use]
+    pub fn for_grpc(self) -> HttpPermitLayer<F> {
+        let options = ResponseOptions { protocol: Protocol::Grpc, holds_for_body: false };
+        HttpPermitLayer { layer: self, options }
     }
 }
 
-/// A [`PermitLayer`] that refuses requests with HTTP responses. [`PermitLayer::for_http`] creates it.
+/// A [`PermitLayer`] that refuses requests with responses. [`PermitLayer::for_http`] and [`PermitLayer::for_grpc`] create it.
 ///
 /// It adds no errors of its own, and passes on those of the inner service with their type.
 ///
@@ -41,7 +55,10 @@ impl<F> PermitLayer<F> {
 /// | an option, a weight or the limit is not valid, or the weight exceeds the limit | 500 | |
 /// | Redis needs another setup: a permission is missing, say, or the password is wrong | 500 | |
 ///
-/// The body is one line of text, without names, addresses or replies of Redis. The layer logs no refusals. The whole
+/// With `for_grpc`, the status is `UNAVAILABLE` in place of 503, `INVALID_ARGUMENT` in place of 400, and `INTERNAL` in place of
+/// 500. Such a response has only trailers, and no `Retry-After`.
+///
+/// The body or message is one line of text, without names, addresses or replies of Redis. The layer logs no refusals. The whole
 /// error is in the response's extensions, as an `Arc<`[`LimitError`](crate::LimitError)`>`, so an outer layer can log
 /// it or answer differently.
 ///
@@ -61,17 +78,25 @@ impl<F> PermitLayer<F> {
 /// ```no_run
 /// # use std::time::Duration;
 /// # use http::Request;
-/// # use leasehold_tower::{PermitLayer, Semaphore};
-/// # fn layer(downloads: Semaphore) {
+/// # use leasehold_tower::{LockOptions, PermitLayer, Semaphore, Session};
+/// # fn layer(session: &Session) -> Result<(), leasehold_tower::ConfigError> {
+/// let options = LockOptions::default().max_wait(Duration::from_millis(200));
+/// let downloads = Semaphore::with_options(session, "downloads", 20, options)?;
 /// let layer = PermitLayer::new(move |_: &Request<String>| downloads.many(1))
 ///     .fail_open_after(Duration::from_secs(2))
 ///     .for_http()
 ///     .hold_until_body_ends();
-/// # }
+/// # Ok(()) }
 /// ```
 #[derive(Clone)]
 pub struct HttpPermitLayer<F> {
     layer: PermitLayer<F>,
+    options: ResponseOptions,
+}
+
+#[derive(Clone, Copy)]
+struct ResponseOptions {
+    protocol: Protocol,
     holds_for_body: bool,
 }
 
@@ -91,7 +116,7 @@ impl<F> HttpPermitLayer<F> {
     /// outer layer's permit then lasts for the whole download.
     #[must_use]
     pub fn hold_until_body_ends(self) -> Self {
-        Self { holds_for_body: true, ..self }
+        Self { options: ResponseOptions { holds_for_body: true, ..self.options }, ..self }
     }
 }
 
@@ -99,7 +124,7 @@ impl<S, F: Clone> Layer<S> for HttpPermitLayer<F> {
     type Service = HttpPermitService<S, F>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        HttpPermitService { service: self.layer.layer(inner), holds_for_body: self.holds_for_body }
+        HttpPermitService { service: self.layer.layer(inner), options: self.options }
     }
 }
 
@@ -107,7 +132,7 @@ impl<S, F: Clone> Layer<S> for HttpPermitLayer<F> {
 #[derive(Clone)]
 pub struct HttpPermitService<S, F> {
     service: PermitService<S, F>,
-    holds_for_body: bool,
+    options: ResponseOptions,
 }
 
 impl<R, S, F, B> Service<R> for HttpPermitService<S, F>
@@ -126,25 +151,52 @@ where
     }
 
     fn call(&mut self, request: R) -> Self::Future {
-        let (call, holds_for_body) = (self.service.begin(request), self.holds_for_body);
-        Box::pin(async move {
-            // A body need not be `Send`, so only a response without one can await the release here.
-            let (head, release) = match call.serve().await {
-                Ok((response, permit)) => {
-                    let (head, body) = response.into_parts();
-                    let mut body = PermitBody::served(&head, body, permit, holds_for_body);
-                    match body.take_release_if_empty(&head) {
-                        Some(release) => (head, release),
-                        None => return Ok(Response::from_parts(head, body)),
-                    }
-                }
-                Err(Failure::Limit(error)) => return Ok(refusal::response(error)),
-                Err(Failure::Inner(error)) => return Err(error),
-            };
-            release.await;
-            Ok(Response::from_parts(head, PermitBody::empty()))
-        })
+        let (call, options) = (self.service.begin(request), self.options);
+        Box::pin(async move { respond(call, options).await })
     }
+}
+
+impl<R, S, F, B> Service<R> for HttpPermitService<S, OptionalPermits<F>>
+where
+    R: Send + 'static,
+    S: Service<R, Response = Response<B>, Future: Send> + Clone + Send + 'static,
+    F: Fn(&R) -> Result<Option<Request<Permits>>, ConfigError>,
+    B: Body,
+{
+    type Response = Response<PermitBody<B>>;
+    type Error = S::Error;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, S::Error>> + Send>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.service.poll_inner(context)
+    }
+
+    fn call(&mut self, request: R) -> Self::Future {
+        let (call, options) = (self.service.begin(request), self.options);
+        Box::pin(async move { respond(call, options).await })
+    }
+}
+
+/// Its callers wrap it in a block, because its own future would need `B: 'static`.
+async fn respond<R, S: Service<R, Response = Response<B>>, B: Body>(
+    call: Call<S, R>,
+    options: ResponseOptions,
+) -> Result<Response<PermitBody<B>>, S::Error> {
+    // A body need not be `Send`, so only a response without one can await the release here.
+    let (head, release) = match call.serve().await {
+        Ok((response, permit)) => {
+            let (head, body) = response.into_parts();
+            let mut body = PermitBody::served(&head, body, permit, options.holds_for_body);
+            match body.take_release_if_empty(&head) {
+                Some(release) => (head, release),
+                None => return Ok(Response::from_parts(head, body)),
+            }
+        }
+        Err(Failure::Limit(error)) => return Ok(refusal::response(options.protocol, error)),
+        Err(Failure::Inner(error)) => return Err(error),
+    };
+    release.await;
+    Ok(Response::from_parts(head, PermitBody::empty()))
 }
 
 impl<F> fmt::Debug for HttpPermitLayer<F> {

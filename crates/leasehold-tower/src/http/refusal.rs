@@ -11,17 +11,63 @@ use leasehold_runtime::AcquireError;
 use super::PermitBody;
 use crate::LimitError;
 
-pub(super) fn response<B: Body>(error: LimitError) -> Response<PermitBody<B>> {
-    let (status, text) = describe(&error);
+/// How a refusal is written.
+#[derive(Clone, Copy)]
+pub(super) enum Protocol {
+    Http,
+    Grpc,
+}
+
+pub(super) fn response<B: Body>(protocol: Protocol, error: LimitError) -> Response<PermitBody<B>> {
+    let mut response = match protocol {
+        Protocol::Http => http_response(&error),
+        Protocol::Grpc => grpc_response(&error),
+    };
+    response.extensions_mut().insert(Arc::new(error));
+    response
+}
+
+fn http_response<B: Body>(error: &LimitError) -> Response<PermitBody<B>> {
+    let (status, text) = describe(error);
     let mut response = Response::new(PermitBody::refused(text + "\n"));
     *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     if status == StatusCode::SERVICE_UNAVAILABLE {
-        headers.insert(RETRY_AFTER, seconds_until_retry(&error).into());
+        headers.insert(RETRY_AFTER, seconds_until_retry(error).into());
     }
-    response.extensions_mut().insert(Arc::new(error));
     response
+}
+
+/// gRPC's "Trailers-Only": the HTTP status is 200, and the head with the gRPC status ends the stream.
+fn grpc_response<B: Body>(error: &LimitError) -> Response<PermitBody<B>> {
+    const INVALID_ARGUMENT: u16 = 3;
+    const INTERNAL: u16 = 13;
+    const UNAVAILABLE: u16 = 14;
+
+    let (status, text) = describe(error);
+    let code = match status {
+        StatusCode::SERVICE_UNAVAILABLE => UNAVAILABLE,
+        StatusCode::BAD_REQUEST => INVALID_ARGUMENT,
+        _ => INTERNAL,
+    };
+    let mut response = Response::new(PermitBody::empty());
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    headers.insert("grpc-status", code.into());
+    if let Ok(message) = HeaderValue::try_from(percent_encode(&text)) {
+        headers.insert("grpc-message", message);
+    }
+    response
+}
+
+/// In `grpc-message`, only printable ASCII other than `%` stands for itself.
+fn percent_encode(text: &str) -> String {
+    let encode = |byte: u8| match byte {
+        b' '..=b'~' if byte != b'%' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    text.bytes().map(encode).collect()
 }
 
 /// Strangers read the text, so it contains neither the semaphore's name nor anything that Redis has said.
@@ -56,4 +102,12 @@ fn seconds_until_retry(error: &LimitError) -> u64 {
         LimitError::Failed(_) => Duration::ZERO,
     };
     wait.as_secs().saturating_add(u64::from(wait.subsec_nanos() > 0)).max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn message_is_percent_encoded() {
+        assert_eq!(super::percent_encode("a ~5%, 1µs\n\x7f"), "a ~5%25, 1%C2%B5s%0A%7F");
+    }
 }

@@ -1,5 +1,6 @@
 //! `for_http`: refusals as responses, and permits that last as long as a body.
 
+mod grpc;
 mod sequential;
 
 use std::future::poll_fn;
@@ -55,6 +56,7 @@ struct Gateway {
     options: LockOptions,
     holds_for_body: bool,
     has_all_options: bool,
+    is_grpc: bool,
     turn: Duration,
 }
 
@@ -69,6 +71,7 @@ impl Gateway {
             options,
             holds_for_body,
             has_all_options,
+            is_grpc: false,
             turn: Duration::ZERO,
         }
     }
@@ -80,7 +83,8 @@ impl Gateway {
             Semaphore::with_options(client.session(), name, 1, options.clone())?.many(weight)
         });
         let layer = if self.has_all_options { layer.fail_open().reserve_nothing() } else { layer };
-        let layer = layer.passing(self.turn).for_http();
+        let layer = layer.passing(self.turn);
+        let layer = if self.is_grpc { layer.for_grpc() } else { layer.for_http() };
         let layer = if self.holds_for_body { layer.hold_until_body_ends() } else { layer };
         let service = layer.layer(service_fn(async |body| Ok::<_, ()>(Response::new(body))));
         self.client.run(service.oneshot(body)).await.unwrap()
