@@ -131,6 +131,7 @@ macro_rules! pages {
         /// [slot-migration]: queue_moves#to-another-master-of-a-cluster
         /// [operating-partitions]: queue_partitions#operating-it
         /// [outbox]: queue_recipes#push-from-a-database-transaction
+        /// [timers]: queue_recipes#a-reminder
         /// [damage]: queue_repair#damage
         /// [eviction]: queue_repair#eviction
         /// [broken-worker]: queue_repair#one-broken-worker

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use leasehold_tests::{Server, eventually, free_port};
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::process::Command;
 
 use crate::program::Program;
@@ -46,6 +46,44 @@ async fn alert_rules_pass_their_tests() {
     promtool(&["check", "config", "prometheus.yml"]).await;
     promtool(&["check", "rules", "alerts.yml", "quiet_queues.yml"]).await;
     promtool(&["test", "rules", "alerts_test.yml"]).await;
+}
+
+/// The timers of three days are healthy, until they are half an hour overdue. Other queues keep their threshold.
+#[tokio::test]
+#[ignore = "needs Prometheus"]
+async fn adjusted_alert_spares_waiting_timers() {
+    let page = include_str!("../../../crates/leasehold/src/guide/queue_recipes.md");
+    let adjusted = leasehold_tests::markdown::code_blocks(page, "promql")[0].replace('\n', " ");
+    let original = "max by (job, queue) (leasehold_queue_oldest_age_seconds) > 1800";
+    let rules = std::fs::read_to_string(files().join("alerts.yml")).unwrap();
+    assert!(rules.contains(original));
+    let series = |queue, values| {
+        let series = format!(r#"leasehold_queue_oldest_age_seconds{{job="a", queue="{queue}"}}"#);
+        json!({"series": series, "values": values})
+    };
+    let firing = |time, queues: &[&str]| {
+        let sample = |queue| json!({"labels": format!(r#"{{queue="{queue}"}}"#), "value": 1});
+        json!({
+            "expr": r#"count by (queue) (ALERTS{alertname="LeaseholdQueueBacklogOld"})"#,
+            "eval_time": time,
+            "exp_samples": Vec::from_iter(queues.iter().map(sample)),
+        })
+    };
+    let test = json!({"rule_files": ["alerts.yml"], "tests": [{
+        "interval": "1m",
+        "input_series": [series("reminders", "258000+60x60 0x5"), series("webhooks", "0+60x60 0x5")],
+        "promql_expr_test": [
+            firing("20m", &[]),
+            firing("45m", &["webhooks"]),
+            firing("55m", &["reminders", "webhooks"]),
+            firing("65m", &[]),
+        ],
+    }]});
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("test.yml");
+    std::fs::write(folder.path().join("alerts.yml"), rules.replace(original, &adjusted)).unwrap();
+    std::fs::write(&path, test.to_string()).unwrap();
+    promtool(&["test", "rules", path.to_str().unwrap()]).await;
 }
 
 #[tokio::test]

@@ -13,6 +13,7 @@ mod repair;
 mod replicas;
 mod stalls;
 mod stopping;
+mod timers;
 mod working;
 
 use std::sync::{Arc, Mutex};

@@ -5,7 +5,7 @@ mod rescues;
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::join_all;
-use leasehold::queue::Delivery;
+use leasehold::queue::{Delivery, JobState, StoredJob};
 use leasehold::{JobQueue, Session};
 use leasehold_tests::job_queue::LASTING_KEYS;
 use leasehold_tests::topology::Cluster;
@@ -226,6 +226,31 @@ async fn jobs_are_fetched_from_a_former_owner() {
     }
     scene.work();
     scene.assert_runs(&[0, 1, 2, 3, 4]).await;
+}
+
+/// `fetch` copies no delays, so each timer runs once more, and its handler postpones it again.
+#[tokio::test]
+async fn stranded_timers_are_fetched_and_postponed_again() {
+    let scene = Scene::start(0).await;
+    scene.push(0..1).await;
+    let postpone_all = async || {
+        let postpone = async |_| Err(leasehold::queue::Failure::not_yet(HOUR));
+        let is_delayed = |job: &StoredJob| matches!(job.state, JobState::Delayed(_));
+        let all_wait = async || {
+            let page = scene.queue.first_jobs(None).await;
+            page.is_ok_and(|it| it.jobs.into_iter().filter(is_delayed).count() == KEYS as usize)
+        };
+        tokio::select! {
+            _ = scene.queue.work(16, postpone) => panic!("the session is open"),
+            _ = eventually(PATIENCE, "all jobs wait", all_wait) => {}
+        }
+    };
+    postpone_all().await;
+    scene.strand(&LASTING_KEYS).await;
+    assert!(scene.follow_guide(FETCH).await.contains("brought back 60 jobs"));
+    postpone_all().await;
+    assert_eq!(scene.queue.failed_jobs(None).await.unwrap().jobs, []);
+    assert!(scene.leasehold("job-queue keys webhooks").await.1.contains("retry in"));
 }
 
 /// The owner is a promoted replica that lacks the last pushes, so it gives their numbers to new jobs.

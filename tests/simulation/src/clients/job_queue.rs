@@ -195,6 +195,7 @@ async fn run(
                 sleep(span / 4).await;
                 drop(job);
             })),
+            2 if span.as_millis().is_multiple_of(2) => return Err(Failure::not_yet(span / 4)),
             2 => return Err(Failure::retry_after(span / 4, "later")),
             _ => {
                 world.checker.job_fails(&label);

@@ -9,6 +9,9 @@ fn guide_shows_the_tested_recipes() {
         include_str!("recipes/limit.rs"),
         include_str!("recipes/give_up.rs"),
         include_str!("recipes/until_empty.rs"),
+        include_str!("recipes/reminder.rs"),
+        include_str!("recipes/burst.rs"),
+        include_str!("recipes/result.rs"),
     ];
     assert_eq!(shown, tested);
 }

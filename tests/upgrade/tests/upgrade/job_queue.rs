@@ -2,6 +2,7 @@
 
 mod partitions;
 mod repair;
+mod timers;
 mod wake_ups;
 
 use std::collections::BTreeSet;
