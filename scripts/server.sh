@@ -45,15 +45,18 @@ stop_server() {
 # Runs the command in the background, because bash handles signals only after a command in the foreground has ended.
 # Background commands normally ignore INT and have no input, so the trap and the redirection below restore both.
 run_command() {
-  local status
+  local status is_interrupted=''
+  command_pid=''
+  # These come first, because the command can run, and cause a signal, before this script continues.
+  trap 'forward TERM' TERM HUP
+  # A terminal already sends INT to the command.
+  trap '[[ -t 0 && $command_pid ]] || forward INT' INT
   (
     trap - INT QUIT EXIT
     exec "$@"
   ) <&0 &
   command_pid=$!
-  trap 'kill -TERM "$command_pid" 2>/dev/null || true' TERM HUP
-  # A terminal already sends INT to the command.
-  trap '[[ -t 0 ]] || kill -INT "$command_pid" 2>/dev/null || true' INT
+  [[ -z $is_interrupted ]] || forward TERM
   # `wait` also returns when this script gets a signal, while the command may still run. But it must not be called after
   # the command has ended: if a signal arrived in the same moment, bash has missed the end, and would wait forever.
   while
@@ -62,4 +65,9 @@ run_command() {
     kill -0 "$command_pid" 2>/dev/null
   do :; done
   exit "$status"
+}
+
+# forward SIGNAL: sends it to the command, or leaves a note if that has no process ID yet.
+forward() {
+  if [[ $command_pid ]]; then kill -"$1" "$command_pid" 2>/dev/null || true; else is_interrupted=1; fi
 }
