@@ -39,12 +39,13 @@ async fn main() {
     }
 }
 
-/// It prints the ticks that it begins, and writes those that it completes to the file.
+/// It writes the ticks that it completes to the file, and those that it begins to one with the extension `begun`.
 async fn serve(session: &Session, options: LockOptions, file: &Path) {
     let schedule = Schedule::every(Duration::from_secs(1));
     let job = Job::with_options(session, "service", schedule, options).expect("legal options");
     let mut terminated = signal(SignalKind::terminate()).expect("a signal");
     let work = async |tick: Tick| {
+        run(&file.with_extension("begun"), tick.time());
         println!("{}", if tick.is_repeat() { "repeat" } else { "first" });
         tokio::time::sleep(Duration::from_millis(200)).await;
         run(file, tick.time());

@@ -48,9 +48,10 @@ async fn each_tick_is_run_once_by_all_processes_together() {
     assert!(lock.values().any(|runs| *runs > 1), "{lock:?}");
 }
 
-/// Each process is stopped while it runs a tick, or just when it completes one.
+/// Each process is stopped while it runs a tick, or just when it completes one. A busy machine can stretch a run over several
+/// ticks, which then get one run together. So only `simulated::jobs::deployments` checks that no tick is skipped.
 #[tokio::test]
-async fn deployment_loses_no_tick_and_completes_none_twice() {
+async fn deployment_completes_each_begun_tick_once() {
     let (server, folder) = (Server::start(), tempfile::tempdir().expect("a folder"));
     let file = folder.path().join("ticks");
     let start = async || {
@@ -60,11 +61,11 @@ async fn deployment_loses_no_tick_and_completes_none_twice() {
         assert_eq!(worker.receive().await, "serving");
         worker
     };
-    let completed = || -> Vec<u64> {
-        let lines = std::fs::read_to_string(&file).unwrap_or_default();
+    let read = |file: &Path| -> Vec<u64> {
+        let lines = std::fs::read_to_string(file).unwrap_or_default();
         lines.lines().map(|line| line.parse().expect("a tick")).collect()
     };
-    let (mut workers, mut repeats) = (vec![start().await, start().await, start().await], 0);
+    let mut workers = vec![start().await, start().await, start().await];
     for after in [0, 100, 199, 200, 201, 202] {
         let runner = loop {
             let (said, runner, _) =
@@ -72,17 +73,17 @@ async fn deployment_loses_no_tick_and_completes_none_twice() {
             if said == "first" {
                 break runner;
             }
-            repeats += 1;
         };
         tokio::time::sleep(after * MS).await;
         assert!(workers.swap_remove(runner).terminate().success());
         workers.push(start().await);
     }
-    let before = completed().len();
-    eventually(30 * SECOND, "two more ticks", async || completed().len() >= before + 2).await;
-    let ticks = completed();
-    assert!(ticks.windows(2).all(|pair| pair[0] + 1 == pair[1]), "{ticks:?}");
-    assert!(ticks.len() >= 6 && repeats > 0, "{} ticks, {repeats} repeats", ticks.len());
+    let mut begun = read(&file.with_extension("begun"));
+    begun.dedup();
+    eventually(30 * SECOND, "a later tick", async || read(&file).last() > begun.last()).await;
+    let completed = read(&file);
+    assert!(begun.len() >= 6 && completed.starts_with(&begun), "{begun:?}, {completed:?}");
+    assert!(completed.windows(2).all(|pair| pair[0] < pair[1]), "{completed:?}");
 }
 
 /// Only real threads let a shutdown begin within one step of the work.

@@ -75,6 +75,38 @@ fn completed_run_is_recorded_however_its_process_ends() {
     });
 }
 
+/// Of three processes, the one that runs a tick is replaced: during its run, or around its end.
+#[test]
+fn rolling_deployment_loses_no_tick_and_completes_none_twice() {
+    play(async |rig| {
+        let (log, mut processes) = (Log::new(Schedule::every(SECOND), 200 * MS), Vec::new());
+        let start = async |number| {
+            let client = rig.client().await;
+            (log.start_in(rig, &client, number), client)
+        };
+        for number in 0..3 {
+            processes.push(start(number).await);
+        }
+        for after in [0, 100].into_iter().chain(190..210) {
+            let before = log.runs().len();
+            let runner = loop {
+                match log.runs()[before..].iter().find(|run| !run.is_repeat) {
+                    Some(run) => break run.process,
+                    None => sleep(MS).await,
+                }
+            };
+            sleep(after * MS).await;
+            processes[runner].0.abort();
+            shut_down(&processes[runner].1).await;
+            processes.push(start(processes.len()).await);
+        }
+        sleep(2 * SECOND).await;
+        let done = log.done();
+        assert!(done.len() > 22 && done.windows(2).all(|it| it[0] + SECOND == it[1]), "{done:?}");
+        assert!((1..22).contains(&log.reports().len()), "some were interrupted, and some were not");
+    });
+}
+
 #[test]
 fn missed_tick_runs_only_with_the_option_and_within_its_deadline() {
     for (catches_up, gap, runs) in
