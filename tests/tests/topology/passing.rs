@@ -1,7 +1,8 @@
 //! Passing permits keep their limit in a cluster and under Sentinel, also after a failover.
 
-use std::sync::Arc;
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use leasehold_semaphore::{LockOptions, Name, Semaphore};
@@ -23,16 +24,22 @@ struct Counts {
     most: AtomicU32,
     /// For each session.
     served: [AtomicU32; 3],
+    /// The requests that got a permit which an earlier one had used.
+    passed: AtomicU32,
+    /// A permit shows its trace only in its debug output.
+    permits: Mutex<HashSet<String>>,
 }
 
 impl Counts {
-    /// Waits until every session has served some requests, and returns the most that ran at once meanwhile.
+    /// Waits until every session has served some requests and a permit was passed. Returns the most that ran at once meanwhile.
     async fn most_at_once(&self) -> u32 {
-        for count in self.served.iter().chain([&self.most]) {
+        for count in self.served.iter().chain([&self.most, &self.passed]) {
             count.store(0, Ordering::SeqCst);
         }
         let are_served = async || self.served.iter().all(|it| it.load(Ordering::SeqCst) >= 30);
         eventually(3 * TIMEOUT, "all sessions are served", are_served).await;
+        eventually(TIMEOUT, "a permit is passed", async || self.passed.load(Ordering::SeqCst) > 0)
+            .await;
         self.most.load(Ordering::SeqCst)
     }
 }
@@ -49,7 +56,9 @@ async fn keep_the_limit(topology: &Topology) {
             let (semaphore, counts) = (semaphore.clone(), counts.clone());
             tasks.spawn(async move {
                 loop {
-                    let Ok(_permit) = semaphore.acquire().await else { continue };
+                    let Ok(permit) = semaphore.acquire().await else { continue };
+                    let is_new = counts.permits.lock().unwrap().insert(format!("{permit:?}"));
+                    counts.passed.fetch_add(u32::from(!is_new), Ordering::SeqCst);
                     let running = counts.running.fetch_add(1, Ordering::SeqCst) + 1;
                     counts.most.fetch_max(running, Ordering::SeqCst);
                     sleep(2 * MS).await;

@@ -83,5 +83,5 @@ fn peak_bytes(server: &Server, limit: &str) -> usize {
 async fn listing_keeps_one_copy_of_each_payload() {
     let server = with_failed_keys(QueueOptions::default(), 100).await;
     let more = peak_bytes(&server, "100").saturating_sub(peak_bytes(&server, "1"));
-    assert!(more < 3 * 100 * PAYLOAD_BYTES, "{more} bytes");
+    assert!(more < 2 * 99 * PAYLOAD_BYTES, "{more} bytes");
 }

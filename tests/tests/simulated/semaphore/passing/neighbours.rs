@@ -67,7 +67,7 @@ fn quiet_neighbour_is_served_beside_64_processes() {
 
 #[test]
 fn quiet_neighbour_gets_less_beside_more_processes() {
-    for (processes, least) in [(100, [0.9, 0.7]), (150, [0.9, 0.5]), (200, [0.05, 0.3])] {
+    for (processes, least) in [(100, [0.9, 0.7]), (150, [0.9, 0.5]), (200, [0.25, 0.4])] {
         assert_shares(processes, least);
     }
 }
