@@ -24,6 +24,9 @@ const DOWNTIME: Duration = Duration::from_millis(200);
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// This variable names the core that is left to Redis. On a shared core, it would be one thread among a thousand.
+const SERVER_CORE: &str = "BENCH_SERVER_CORE";
+
 const CERTIFICATE: &str = "fleet-certificate.pem";
 const KEY: &str = "fleet-key.pem";
 
@@ -70,12 +73,37 @@ pub fn seconds(settings: Settings) -> Result<f64> {
     if !created.status.success() {
         return Err(String::from_utf8_lossy(&created.stderr).into());
     }
-    let mut load = Command::new(env::current_exe()?);
+    let mut load = match allowed_cores().as_deref() {
+        Some([server, clients @ ..]) if !clients.is_empty() => {
+            let mut pinned = Command::new("taskset");
+            pinned
+                .args(["-c", &clients.join(",")])
+                .arg(env::current_exe()?)
+                .env(SERVER_CORE, server);
+            pinned
+        }
+        _ => {
+            eprintln!("Without Linux and two cores, the clients can starve Redis.");
+            Command::new(env::current_exe()?)
+        }
+    };
     load.args(["restart", settings.row()])
         .env("SSL_CERT_FILE", CERTIFICATE)
         .env_remove("SSL_CERT_DIR");
     let printed = load.stderr(Stdio::inherit()).output()?.stdout;
     Ok(String::from_utf8(printed)?.trim().parse().unwrap_or(f64::NAN))
+}
+
+/// The numbers of the cores that this process may use. Only Linux says that.
+fn allowed_cores() -> Option<Vec<String>> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"))?;
+    let mut cores = Vec::new();
+    for range in list.trim().split(',') {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        cores.extend((first.parse::<u32>().ok()?..=last.parse().ok()?).map(|it| it.to_string()));
+    }
+    Some(cores)
 }
 
 /// Prints the seconds from the server's return until every session has its subscription again.
@@ -139,7 +167,7 @@ async fn start_server(port: u16) -> Result<Server> {
     let key = path::absolute(KEY)?.display().to_string();
     let files = ["--tls-cert-file", &certificate, "--tls-key-file", &key];
     let listener = ["--tls-port", &port.to_string(), "--tls-auth-clients", "no"];
-    // Linux shares the CPU between process sessions first. Otherwise the server would be one thread among a thousand.
-    let own_session = Vec::from_iter(cfg!(target_os = "linux").then(|| "setsid".to_owned()));
-    Ok(Server::start_under(&own_session, &[files, listener].concat()).await)
+    let pinned =
+        env::var(SERVER_CORE).map_or(Vec::new(), |core| vec!["taskset".into(), "-c".into(), core]);
+    Ok(Server::start_under(&pinned, &[files, listener].concat()).await)
 }
