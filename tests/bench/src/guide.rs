@@ -1,12 +1,12 @@
 //! Writes the results into the documentation: the tables of `published.rs`, the missed limits, and the plots.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
 use crate::published::{EXCERPTS, Excerpt, Line, MEASUREMENTS};
-use crate::table::{Table, describe_incidents};
+use crate::table::{Cell, Table};
 use crate::{PARTS, Result, limits, plots};
 
 /// A block of a page ends before this line.
@@ -63,14 +63,38 @@ fn render(excerpt: &Excerpt, results: &Results) -> Result<String> {
     for line in &excerpt.lines {
         text += &render_line(line, &tables)?;
     }
-    for section in excerpt.incidents {
-        let cells = tables.iter().flat_map(|table| &table.cells);
-        let cells: Vec<_> = cells.filter(|cell| cell.section == *section).collect();
-        text += &format!("\n{section}: {}\n", describe_incidents(&cells));
-    }
+    text += &render_incidents(excerpt.incidents, &tables);
     let mut captions: Vec<_> = tables.into_iter().map(caption).collect();
     captions.dedup();
     Ok(format!("{text}\n{}\n", captions.join(" ")))
+}
+
+/// One table for the sections that have incidents, and a sentence for each of the others.
+fn render_incidents(sections: &[&str], tables: &[&Table]) -> String {
+    let incidents = |section: &str| {
+        let cells = tables.iter().flat_map(|table| &table.cells);
+        Vec::from_iter(cells.filter(|cell| cell.section == section && cell.value() > 0.0))
+    };
+    let (clean, affected): (Vec<&str>, Vec<&str>) =
+        sections.iter().partition(|section| incidents(section).is_empty());
+    let mut text: String = clean.iter().map(|it| format!("\n{it}: none in any run.\n")).collect();
+    if affected.is_empty() {
+        return text;
+    }
+    let rule = "--:|".repeat(affected.len());
+    text += &format!("\n| Runs with incidents | {} |\n|---|{rule}\n", affected.join(" | "));
+    let run_of = |cell: &Cell| format!("{}, {}", cell.row, cell.column);
+    let columns = Vec::from_iter(affected.into_iter().map(incidents));
+    let mut seen = HashSet::new();
+    for run in
+        columns.iter().flatten().map(|cell| run_of(cell)).filter(|it| seen.insert(it.clone()))
+    {
+        let count = |cells: &Vec<&Cell>| {
+            cells.iter().find(|cell| run_of(cell) == run).map_or("0".into(), ToString::to_string)
+        };
+        text += &format!("| {run} | {} |\n", Vec::from_iter(columns.iter().map(count)).join(" | "));
+    }
+    text
 }
 
 /// A cell that was not measured gets a dash.
@@ -92,24 +116,25 @@ fn caption(table: &Table) -> String {
     format!("Version {} with {}.", table.versions.tree, machine.trim_end_matches('.'))
 }
 
-/// A list with a line for each miss. A part without results keeps its old lines.
+/// A table with a line for each miss. A part without results keeps its old lines.
 fn missed_limits(old: &str, results: &Results) -> String {
     let mut list = String::new();
     for part in PARTS {
-        let start = format!("- `--{part}`");
+        let start = format!("| `--{part}`");
         match results.get(part) {
             Some(table) => {
                 for missed in limits::check(table).iter().filter(|verdict| !verdict.is_met) {
-                    list += &format!(
-                        "{start}, version {}: {}\n",
-                        table.versions.tree, missed.published
-                    );
+                    let columns = missed.published.join(" | ");
+                    list += &format!("{start} | {} | {columns} |\n", table.versions.tree);
                 }
             }
             None => list.extend(old.split_inclusive('\n').filter(|line| line.starts_with(&start))),
         }
     }
-    if list.is_empty() { "The measured loads have met their limits.\n".into() } else { list }
+    if list.is_empty() {
+        return "The measured loads have met their limits.\n".into();
+    }
+    format!("| Part | Version | Figure | Measured | Limit |\n|---|---|---|--:|--:|\n{list}")
 }
 
 /// Replaces the text of a block with what `write` makes of it.

@@ -33,14 +33,14 @@ const SAME_MEAN: Bound = AtLeast(0.95);
 
 const NEVER: Bound = AtMost(0.0);
 
-const REGRESSION: &str = "worse than its limit allows, compared with the previous version";
+const REGRESSION: &str = "worse than the previous version";
 
 #[derive(Debug)]
 pub struct Verdict {
     pub is_met: bool,
     text: String,
-    /// How the documentation words a miss. It shows no figure of the last version.
-    pub published: String,
+    /// How the documentation shows a miss: the figure, its value and its limit. It shows no value of the last version.
+    pub published: [String; 3],
 }
 
 /// Checks every limit whose figure was measured.
@@ -49,7 +49,7 @@ pub fn check(table: &Table) -> Vec<Verdict> {
     let failures = failures.map(|failure| Verdict {
         is_met: false,
         text: failure.to_string(),
-        published: failure.to_string(),
+        published: [failure.to_string(), "no figure".into(), "–".into()],
     });
     table
         .cells
@@ -64,11 +64,10 @@ pub fn check(table: &Table) -> Vec<Verdict> {
 fn judge(cell: &Cell) -> Option<Verdict> {
     let bound = beside_the_last_version(cell).or_else(|| target(cell))?;
     let is_met = bound.allows(cell.value());
-    let text = format!("{}: {} ({}): {cell}; {bound}", cell.section, cell.row, cell.column);
-    let published = match beside_the_last_version(cell) {
-        Some(_) => format!("{}: {} ({}): {REGRESSION}", cell.section, cell.row, cell.column),
-        None => text.clone(),
-    };
+    let figure = format!("{}: {} ({})", cell.section, cell.row, cell.column);
+    let text = format!("{figure}: {cell}; has to be {bound}");
+    let value = beside_the_last_version(cell).map_or(cell.to_string(), |_| REGRESSION.into());
+    let published = [figure, value, bound.to_string()];
     // The results say in one sentence that there were no incidents.
     (!is_met || cell.kind != Kind::Incidents).then_some(Verdict { is_met, text, published })
 }
@@ -202,8 +201,12 @@ fn mean_under_overload(
     let mean = shares.iter().product::<f64>().powf(1.0 / shares.len() as f64);
     (shares.len() > 1).then(|| Verdict {
         is_met: bound.allows(mean),
-        text: format!("served / {LAST_RELEASE}, mean of {title}: {mean:.3}; {bound}"),
-        published: format!("{}, mean of {title}: {REGRESSION}", overload::SERVED),
+        text: format!("served / {LAST_RELEASE}, mean of {title}: {mean:.3}; has to be {bound}"),
+        published: [
+            format!("{}, mean of {title}", overload::SERVED),
+            REGRESSION.into(),
+            bound.to_string(),
+        ],
     })
 }
 
@@ -238,8 +241,8 @@ impl Bound {
 impl fmt::Display for Bound {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            AtLeast(limit) => write!(f, "has to be at least {}", readable(limit)),
-            AtMost(limit) => write!(f, "has to be at most {}", readable(limit)),
+            AtLeast(limit) => write!(f, "at least {}", readable(limit)),
+            AtMost(limit) => write!(f, "at most {}", readable(limit)),
         }
     }
 }

@@ -94,11 +94,11 @@ impl Row {
         Self { subject: Subject::Semaphore, rate, setting }
     }
 
-    /// For example "semaphore, 2,000/s, 1 ms away".
+    /// For example "semaphore, 2,000/s, 4 sessions, 1 ms away".
     pub fn name(self) -> String {
         let setting = match self.setting {
             Setting::Near => "",
-            Setting::Distant => ", 1 ms away",
+            Setting::Distant => ", 4 sessions, 1 ms away",
             Setting::Fleet(sessions) => &format!(", {sessions} sessions"),
             Setting::Deadlines => ", deadline",
             Setting::Labels => ", labelled-bounded",

@@ -160,7 +160,7 @@ impl fmt::Display for Table {
     }
 }
 
-pub fn describe_incidents(cells: &[&Cell]) -> String {
+fn describe_incidents(cells: &[&Cell]) -> String {
     let affected = cells.iter().filter(|cell| cell.value() > 0.0);
     let list: String =
         affected.map(|cell| format!("\n- {}, {}: up to {cell}", cell.row, cell.column)).collect();
