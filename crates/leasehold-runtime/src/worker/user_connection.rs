@@ -15,16 +15,16 @@ use crate::handle::Core;
 /// Installs and checks the user's connection for a lazy session, which may need many attempts.
 pub(super) struct LazyCheck {
     commands: Commands,
-    /// Each installation uses up a connection of a pool. In between, the attempts check the previous one again.
+    /// A refused session installs further connections. Each is lost to its pool, so the attempts in between check the previous one.
     backoff: Backoff,
-    next_install: Moment,
+    next_install: Option<Moment>,
     was_refused: bool,
 }
 
 impl LazyCheck {
     pub(super) fn new(commands: Commands) -> Self {
         let backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
-        Self { commands, backoff, next_install: Moment::FIRST, was_refused: false }
+        Self { commands, backoff, next_install: None, was_refused: false }
     }
 
     /// After a refusal, only a connection of the user's can pass. The session's own always would, because it is compared with
@@ -39,13 +39,13 @@ impl LazyCheck {
 
     /// Does without a pool that has no connection to spare. Its users may be waiting for this session, so it might never have one.
     async fn install_and_check(&mut self, core: &Core) -> Result<(), ConnectError> {
-        if self.next_install.passed() {
+        if self.next_install.is_none_or(|at| self.was_refused && at.passed()) {
             if let Err(failure) = install(core, &self.commands).await
                 && failure.cause != Cause::Exhausted
             {
                 return Err(ConnectError::Connect(failure.error));
             }
-            self.next_install = now().plus(self.backoff.next_delay());
+            self.next_install = Some(now().plus(self.backoff.next_delay()));
         }
         check(core).await
     }

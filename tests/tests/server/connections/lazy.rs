@@ -11,7 +11,7 @@ use leasehold_tests::observe::kill_connections;
 use leasehold_tests::proxy::Profile;
 use leasehold_tests::scene::{EventLog, TIMEOUT, run_command};
 use leasehold_tests::units::SECOND;
-use leasehold_tests::{FaultProxy, Server, Transport, eventually};
+use leasehold_tests::{FaultProxy, Pick, Server, Transport, eventually};
 use redis::aio::MultiplexedConnection;
 
 use super::pool_of;
@@ -87,6 +87,18 @@ async fn refused_session_stays_refused_without_the_users_connection() {
         })
         .await;
     }
+}
+
+/// The failed check outlasts the backoff. Trying that connection again would only delay the session.
+#[tokio::test]
+async fn silent_connection_is_checked_only_once() {
+    let server = Server::start();
+    let proxy = FaultProxy::to(&server);
+    let pool = Transport::pool(proxy.url(), 2);
+    proxy.drop_replies(Pick::any().containing("DEL"));
+    let builder = quick_session(&server.url()).response_timeout(2 * SECOND);
+    assert_works_soon(&builder.commands(pool).connect_lazy().unwrap()).await;
+    assert_eq!(proxy.connections(), 1);
 }
 
 /// In the end, the pool's new connections select the right database.
