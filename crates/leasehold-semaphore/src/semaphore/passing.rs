@@ -34,6 +34,8 @@ impl Semaphore {
     /// * Requests that outlast the turn gain little, and one that has its semaphore to itself is a little slower. A burst can
     ///   wait a few round trips.
     /// * Requests are served in order of arrival only within a process, and a request that is slow to wake up can be overtaken once.
+    /// * A future that is polled too late for its permit loses it. Near or after the end of its wait, it then tries Redis once, for
+    ///   up to 250 ms.
     /// * A permit that nobody wants stays idle for a tenth of a turn. A request can get it even if Redis has just gone down.
     /// * [`usage`](Self::usage) and the other listings count idle permits as held, and a waiting process as about one waiter. That
     ///   place can stay for two seconds after the last request has given up.

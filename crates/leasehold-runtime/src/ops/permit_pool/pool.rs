@@ -71,6 +71,7 @@ impl Pool {
         let throttled = is_overloaded.then(|| GaugeGuard::throttled(spec));
         // A request that has yielded to its runtime can be late even for its first chance.
         let mut is_late = wait.until.passed();
+        let mut has_lost_offer = false;
         while !is_late && !wait.until.passed() {
             let (wake, woken) = oneshot::channel();
             let waiter = Waiter { deadline: wait.until, wake };
@@ -85,6 +86,7 @@ impl Pool {
                 if offered.is_none() && permit.is_none() {
                     break;
                 }
+                has_lost_offer = true; // unless it returns below
                 is_late = offered.is_some_and(|at| at.plus(COLLECT_TIMEOUT).passed());
             }
             if let Some(permit) = permit.filter(is_usable) {
@@ -92,7 +94,14 @@ impl Pool {
             }
         }
         drop((ticket, throttled));
-        if is_late && let Some(permit) = Box::pin(self.try_late(wait)).await? {
+        // Under overload, many waiters are overtaken, and their tries would only burden Redis.
+        let may_be_free = is_late || (has_lost_offer && !self.state.lock().is_busy());
+        // With more time left, the plain path is enough.
+        let is_urgent = wait.until.left() < self.session.core.settings.timeouts.response;
+        if may_be_free
+            && is_urgent
+            && let Some(permit) = Box::pin(self.try_late(wait)).await?
+        {
             return Ok(Some(permit));
         }
         if wait.until.passed() { Err(Box::pin(self.explain_timeout(wait)).await) } else { Ok(None) }

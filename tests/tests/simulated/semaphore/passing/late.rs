@@ -58,15 +58,19 @@ fn buffered_stream_is_not_refused() {
     play(Kind::AllPermits, async |rig| {
         let client = rig.client().await;
         let semaphore = passing(&client, 100);
-        let fetch = async |number: u32| {
-            if !number.is_multiple_of(3) {
-                let _permit = semaphore.acquire().await.unwrap();
-                sleep(10 * MS).await;
-            }
-        };
-        let consumed =
-            stream::iter(0..30).map(fetch).buffer_unordered(4).then(|()| sleep(300 * MS));
-        assert_eq!(client.run(consumed.count()).await, 30);
+        for (wait, work, round_trip) in [(200, 300, 1), (50, 60, 1), (50, 60, 20), (50, 40, 20)] {
+            rig.simulation().0.set_round_trip(round_trip * MS);
+            let fetch = async |number: u32| {
+                if !number.is_multiple_of(3) {
+                    let _permit = semaphore.acquire_within(wait * MS).await.unwrap();
+                    sleep(10 * MS).await;
+                }
+            };
+            let consumed =
+                stream::iter(0..30).map(fetch).buffer_unordered(4).then(|()| sleep(work * MS));
+            assert_eq!(client.run(consumed.count()).await, 30);
+            sleep(SECOND).await;
+        }
     });
 }
 
@@ -129,5 +133,22 @@ fn late_try_at_a_silent_server_ends_as_soon_as_a_plain_request() {
             sleep(MINUTE).await;
         }
         assert!(took[1] > Duration::ZERO && took[1] <= took[0], "{took:?}");
+    });
+}
+
+#[test]
+fn late_request_with_time_left_needs_one_round_trip() {
+    play(Kind::AllPermits, async |rig| {
+        let client = rig.client().await;
+        drop(client.run(plain(&client, 10).acquire()).await.unwrap());
+        drop(client.run(passing(&client, 10).acquire()).await.unwrap());
+        sleep(SECOND).await;
+        rig.simulation().0.set_round_trip(300 * MS);
+        let mut request = passing(&client, 10).acquire_within(MINUTE).boxed();
+        assert!(client.run(drop_after(1, &mut request)).await.is_none());
+        sleep(2 * SECOND).await;
+        let start = Instant::now();
+        drop(client.run(request).await.unwrap());
+        assert!(start.elapsed() <= 300 * MS + HAND_OVER, "{:?}", start.elapsed());
     });
 }
