@@ -33,6 +33,7 @@ The other steps run redis-cli:
   REDISCLI_AUTH      the password, if the nodes need one
   REDISCLI_USER      the user of that password, unless it is the default user
   REDISCLI_OPTIONS   further options, such as "--tls --cacert ca.pem". They are split at spaces
+  MIGRATE_TO         for finish: the host:port at which SOURCE reaches TARGET, if that is not the one in its CLUSTER NODES
 
 The exit code is 0 after a success, and 64 for wrong arguments.
 END
@@ -112,13 +113,13 @@ close() {
 # Stops at the first error. Never add REPLACE: if both nodes have a key, that can delete the backlog.
 move_keys() {
   # At the source, the address in TARGET may lead elsewhere, as `localhost` does.
-  announced=$(at "$source" CLUSTER NODES | sed -n "s/^$target_id \([^@]*\)@.*/\1/p")
-  is_address "$announced" || fail "$source knows no address of $target" || return
+  to=${MIGRATE_TO:-$(at "$source" CLUSTER NODES | sed -n "s/^$target_id \([^@]*\)@.*/\1/p")}
+  is_address "$to" || fail "set MIGRATE_TO to the host:port at which $source reaches $target" || return
   for db in $(databases "$source"); do
     while keys=$(next_keys "$db") && [ -n "$keys" ]; do
-      reply=$(printf 'MIGRATE %s %s "" %s 60000 %s KEYS %s\n' "${announced%:*}" "${announced##*:}" "$db" "$login" \
-        "$keys" | at "$source" -n "$db")
-      case $reply in OK | NOKEY) ;; *) fail "$reply" || return ;; esac
+      reply=$(printf 'MIGRATE %s %s "" %s 60000 %s KEYS %s\n' "${to%:*}" "${to##*:}" "$db" "$login" "$keys" |
+        at "$source" -n "$db")
+      case $reply in OK | NOKEY) ;; *) fail "$source could not send its keys to $to: $reply" || return ;; esac
     done
   done
 }

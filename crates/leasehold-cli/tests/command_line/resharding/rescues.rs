@@ -266,6 +266,9 @@ exec '$PWD/redis-cli' "\$@"
 END
 chmod +x view/redis-cli && PATH=$PWD/view:$PATH TARGET=127.0.0.1:{given}"#
     );
+    let (code, said) =
+        scene.try_guide(FINISH, &format!("export MIGRATE_TO={}", alias.addr())).await;
+    assert!(code != 0 && said.contains(&format!("keys to {}", alias.addr())), "{said}");
     let (code, said) = scene.try_guide(FINISH, &view).await;
     assert_eq!(code, 0, "{said}");
     scene.work();
