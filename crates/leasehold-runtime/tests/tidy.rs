@@ -57,6 +57,14 @@ fn imports_in(folder: &str) -> Imports {
         .map(|(module, (is_folder, text))| {
             let mut paths = imported(module, *is_folder, text);
             paths.retain(|path| !EXCEPTIONS.contains(&(&*module.join("::"), &*path.join("::"))));
+            // A path such as `crate::Session` would hide the layer of its item.
+            let is_item =
+                |path: &&Module| path.first().is_some_and(|it| it.starts_with(char::is_uppercase));
+            let hidden = paths
+                .iter()
+                .find(is_item)
+                .filter(|_| folder == "src" && layer(module) < LAYERS.len());
+            assert_eq!(hidden, None, "{module:?} uses a re-export of the crate's root");
             let found = paths.iter().map(|path| owner(path, &files));
             (module.clone(), found.filter(|found| found != module).collect())
         })

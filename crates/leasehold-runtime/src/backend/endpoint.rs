@@ -64,7 +64,7 @@ pub(crate) struct Access {
 impl Access {
     /// Waits until each provider has given credentials.
     #[cfg(feature = "token-based-authentication")]
-    pub(crate) async fn first_credentials(&self) -> Result<(), crate::BackendError> {
+    pub(crate) async fn first_credentials(&self) -> Result<(), crate::error::BackendError> {
         for credentials in self.of_masters.iter().chain(&self.of_sentinels) {
             credentials.first().await?;
         }

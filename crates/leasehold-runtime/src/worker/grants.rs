@@ -148,7 +148,7 @@ impl Grants {
         &self,
         uuid: Uuid,
         may_be_queued: bool,
-        error: impl FnOnce(crate::Name) -> AcquireError,
+        error: impl FnOnce(crate::name::Name) -> AcquireError,
     ) {
         if let Some(plan) = self.core.acquisitions.waiting(uuid) {
             self.refuse(&plan, may_be_queued, error(plan.name().clone()));
