@@ -18,7 +18,7 @@
 #   acquires  cancelled    an operator ended the wait on purpose
 #   acquires  missed_turn  LeaseholdTurnMissed reads a counter that includes these
 #   pushes    known        `push_once` skipped a duplicate
-#   runs      delayed      the job is retried until it succeeds or grows old
+#   runs      delayed      the job is retried or postponed until it succeeds or grows old
 #   runs      stopped      normal in a deployment; the job stays in the queue, and a lost lock has its own alert
 groups:
   - name: leasehold
@@ -311,7 +311,7 @@ groups:
         annotations:
           summary: "A job has been in the queue {{ $labels.queue }} for {{ $value | humanizeDuration }}"
           description: >
-            The workers are too few or too slow, the queue is paused, or a job keeps failing. `leasehold job-queue keys`
+            The workers are too few or too slow, the queue is paused, or a job keeps failing or is postponed. `leasehold job-queue keys`
             shows the oldest jobs and what they wait for.
 
       - alert: LeaseholdQueueShortOfSlots

@@ -57,7 +57,7 @@ async fn main() -> Result<(), Error> {
     let grace = Duration::from_secs(grace.map_err(|_| "usage: grpc_limit [ADDRESS [SECONDS]]")?);
     let mut terminated = signal(SignalKind::terminate())?;
     let mut interrupted = signal(SignalKind::interrupt())?;
-    let (reporter, health) = tonic_health::server::health_reporter();
+    let (mut reporter, health) = tonic_health::server::health_reporter();
     let (stop, stopped) = oneshot::channel::<()>();
     let deadline = async move {
         tokio::select! {
@@ -65,11 +65,13 @@ async fn main() -> Result<(), Error> {
             _ = interrupted.recv() => {}
         }
         reporter.set_service_status("", ServingStatus::NotServing).await;
+        reporter.clear_service_status("").await; // ends the streams of clients that watch it
         drop(stop); // the server accepts no more calls
         tokio::time::sleep(grace).await;
     };
     Session::run(&url, async |session| {
-        let listener = TcpListener::bind(&address).await?;
+        let listener = TcpListener::bind(&address).await;
+        let listener = listener.map_err(|error| format!("cannot listen on {address}: {error}"))?;
         println!("listening on {}", listener.local_addr()?);
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
         let options = LockOptions::default()

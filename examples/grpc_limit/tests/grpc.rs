@@ -5,6 +5,7 @@
 #[expect(dead_code, reason = "it also serves the examples that speak HTTP/1")]
 #[path = "../../tests/programs/program.rs"]
 mod program;
+mod uploads;
 
 #[allow(unreachable_pub, clippy::too_many_lines, reason = "it is generated")]
 mod shop {
@@ -122,7 +123,12 @@ async fn stream_goes_on_after_sigterm() {
     let redis = Server::start();
     let service = Service::start(&redis, "20").await;
     let mut stream = service.admitted_stream("a").await;
+    let mut health = HealthClient::new(service.channel.clone());
+    let mut watch = health.watch(HealthCheckRequest::default()).await.unwrap().into_inner();
+    assert_eq!(watch.message().await.unwrap().unwrap().status(), ServingStatus::Serving);
     service.program.signal(Signal::TERM);
+    assert_eq!(watch.message().await.unwrap().unwrap().status(), ServingStatus::NotServing);
+    assert_eq!(watch.message().await.unwrap(), None);
     let refuses = async || service.place("a", 1).await != Code::Ok;
     eventually(TIMEOUT, "new calls fail", refuses).await;
     for step in 1..=2 {
@@ -145,7 +151,7 @@ async fn long_stream_ends_with_the_grace_period() {
 #[tokio::test]
 async fn wrong_arguments_are_named() {
     let redis = Server::start();
-    for (arguments, cause) in [(["127.0.0.1:0", "soon"], "usage"), (["nowhere", "1"], "address")] {
+    for (arguments, cause) in [(["127.0.0.1:0", "soon"], "usage"), (["nowhere", "1"], "nowhere")] {
         let (success, printed) = Program::start(EXAMPLE, &redis, &arguments).exit().await;
         assert!(!success && printed.contains(cause), "{printed}");
     }

@@ -5,6 +5,7 @@ use leasehold::queue::{Delivery, Failure};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
+/// One reminder for each order. To change its date, `clear` it first.
 async fn remind_at(reminders: &JobQueue, order: &str, date: SystemTime) -> Result<(), Error> {
     let ms = date.duration_since(UNIX_EPOCH)?.as_millis().to_string();
     reminders.push_once(order, &ms, &ms).await?;

@@ -5,7 +5,7 @@ use leasehold::{JobQueue, Latch, Session};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// Each call needs a new `id`, such as a UUID.
+/// Each job needs a new `id`, such as a UUID. Repeating it waits for the same job.
 async fn run_job(session: &Session, queue: &JobQueue, key: &str, id: &str) -> Result<(), Error> {
     let done = Latch::new(session, format!("done:{id}"))?;
     done.arm(1).await?;
