@@ -36,10 +36,10 @@ impl Pool {
     }
 
     /// Tries once for a request that was polled too late for its offer, which doesn't mean that the semaphore is busy. Its wait
-    /// may be over, so this takes only as long as a plain waiter may take to leave the queue.
+    /// may be over. Then this takes only as long as a plain waiter may take to leave the queue.
     pub(super) async fn try_late(&self, wait: Wait) -> Result<Option<PooledPermit>, AcquireError> {
         let Self { session, spec, turn, .. } = self;
-        let once = Wait::once(leave_timeout(&session.core));
+        let once = Wait::once(leave_timeout(&session.core).max(wait.until.left()));
         match acquire(session, || self.plan(), once, None, &Acquiring::begin(spec)).await {
             Ok(hold) => {
                 Ok(hold.map(|hold| PooledPermit { hold, turn_end: once.began.plus(*turn) }))

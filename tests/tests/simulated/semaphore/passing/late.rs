@@ -144,11 +144,14 @@ fn late_request_with_time_left_needs_one_round_trip() {
         drop(client.run(passing(&client, 10).acquire()).await.unwrap());
         sleep(SECOND).await;
         rig.simulation().0.set_round_trip(300 * MS);
-        let mut request = passing(&client, 10).acquire_within(MINUTE).boxed();
-        assert!(client.run(drop_after(1, &mut request)).await.is_none());
-        sleep(2 * SECOND).await;
-        let start = Instant::now();
-        drop(client.run(request).await.unwrap());
-        assert!(start.elapsed() <= 300 * MS + HAND_OVER, "{:?}", start.elapsed());
+        for wait in [MINUTE, 2500 * MS] {
+            let mut request = passing(&client, 10).acquire_within(wait).boxed();
+            assert!(client.run(drop_after(1, &mut request)).await.is_none());
+            sleep(2 * SECOND).await;
+            let start = Instant::now();
+            drop(client.run(request).await.unwrap());
+            assert!(start.elapsed() <= 300 * MS + HAND_OVER, "{:?}", start.elapsed());
+            sleep(2 * SECOND).await;
+        }
     });
 }
