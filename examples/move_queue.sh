@@ -59,7 +59,8 @@ main() {
 finish() {
   is_moving && prepare_login || return
   move_keys
-  is_empty "$source" && is_moving &&
+  moved=$?
+  is_empty "$source" && [ "$moved" = 0 ] && is_moving &&
     at "$target" CLUSTER SETSLOT "$slot" NODE "$target_id" &&
     { at "$source" CLUSTER SETSLOT "$slot" NODE "$target_id" || follows_target; }
 }
@@ -117,11 +118,22 @@ move_keys() {
   is_address "$to" || fail "set MIGRATE_TO to the host:port at which $source reaches $target" || return
   for db in $(databases "$source"); do
     while keys=$(next_keys "$db") && [ -n "$keys" ]; do
+      before=$(restores)
       reply=$(printf 'MIGRATE %s %s "" %s 60000 %s KEYS %s\n' "${to%:*}" "${to##*:}" "$db" "$login" "$keys" |
         at "$source" -n "$db")
-      case $reply in OK | NOKEY) ;; *) fail "$source could not send its keys to $to: $reply" || return ;; esac
+      case $reply in
+        OK | NOKEY) ;;
+        *) fail "$source could not send its keys to $to (see MIGRATE_TO in --help): $reply" || return ;;
+      esac
+      [ -z "${MIGRATE_TO:-}" ] || [ "$reply" = NOKEY ] || [ "$(restores)" != "$before" ] ||
+        fail "$to is not $target. Bring these keys back from there before you go on: $keys" || return
     done
   done
+}
+
+# Changes whenever the target has received a key. A server outside the cluster would accept the keys too.
+restores() {
+  [ -z "${MIGRATE_TO:-}" ] || at "$target" INFO commandstats | grep '^cmdstat_restore'
 }
 
 # next_keys DB: up to 100 keys on one line, quoted as redis-cli reads them back.

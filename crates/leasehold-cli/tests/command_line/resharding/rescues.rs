@@ -275,6 +275,22 @@ chmod +x view/redis-cli && PATH=$PWD/view:$PATH TARGET=127.0.0.1:{given}"#
     scene.assert_runs(&[0, 1]).await;
 }
 
+#[tokio::test]
+#[ignore = "needs redis-cli"]
+async fn hash_slot_stays_if_its_keys_went_to_a_foreign_server() {
+    let (scene, foreign) = (Scene::start(0).await, Server::start());
+    scene.half_move(&[]).await;
+    let to = |server: &Server| format!("export MIGRATE_TO={}", server.addr());
+    let (code, said) = scene.try_guide(FINISH, &to(&foreign)).await;
+    assert!(code != 0 && said.contains("Bring these keys back"), "{said}");
+    assert!(line_about(scene.other(), &id_of(scene.owner())).contains(" 0-16383"));
+
+    let scene = Scene::start(0).await;
+    scene.half_move(&[]).await;
+    let (code, said) = scene.try_guide(FINISH, &to(scene.other())).await;
+    assert_eq!(code, 0, "{said}");
+}
+
 /// On Valkey 9, database 0 has no key of the slot. Other servers have only that database.
 #[tokio::test]
 #[ignore = "needs redis-cli"]
