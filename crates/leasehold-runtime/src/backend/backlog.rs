@@ -19,9 +19,9 @@ const ROUND_TRIP_WINDOW: Duration = Duration::from_secs(1);
 /// round trip of this period and the previous one. A more recent one would grow with a backlog, and hide it.
 const DISTANCE_PERIOD: Duration = Duration::from_secs(5);
 
-/// A backlog is over when no reply has been slow for this long. One fast reply is not enough, because a fleet of sessions
-/// would resume its checks before the releases have caught up.
-const RECOVERY_TIME: Duration = Duration::from_millis(250);
+/// A backlog is over when no reply has been slow for this long. After a shorter time, a fleet resumes its checks before the
+/// server's queue has drained. The shortest round trip then creeps up, until the backlog passes for distance.
+const RECOVERY_TIME: Duration = Duration::from_secs(1);
 
 /// During a backlog, one routine check per interval is sent as a probe.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
@@ -114,8 +114,8 @@ mod tests {
         let detector = &mut BacklogDetector::new();
         assert_eq!(run(detector, 0..1000, 0, 1), 10_000);
         assert_eq!(run(detector, 1000..1500, 0, 40), 5);
-        assert_eq!(run(detector, 1500..1749, 0, 1), 249, "one for each fast reply");
-        assert_eq!(run(detector, 1749..2749, 0, 1), 10_000);
+        assert_eq!(run(detector, 1500..2499, 0, 1), 999, "one for each fast reply");
+        assert_eq!(run(detector, 2499..3499, 0, 1), 10_000);
     }
 
     #[test]
@@ -123,8 +123,8 @@ mod tests {
         for round_trip in [30, 300] {
             let detector = &mut BacklogDetector::new();
             run(detector, 0..1000, 0, 1);
-            run(detector, 1000..2500, 0, round_trip);
-            assert_eq!(run(detector, 2500..9500, 0, round_trip), 70_000);
+            run(detector, 1000..3000, 0, round_trip);
+            assert_eq!(run(detector, 3000..10_000, 0, round_trip), 70_000);
         }
     }
 
@@ -134,7 +134,7 @@ mod tests {
         run(detector, 0..1, 0, 1);
         for ms in 1..15_000 {
             let admitted = run(detector, ms..ms + 1, 0, 30 + ms * 7 % 41);
-            assert!(admitted == 10 || ms < 10_250, "at {ms} ms");
+            assert!(admitted == 10 || ms < 11_000, "at {ms} ms");
         }
     }
 
