@@ -2,7 +2,7 @@
 //!
 //! If the waiters' checks delay the releases, the waits grow and need even more checks. That takes 5 to 15 s to show. Each row
 //! has the smallest number of names, in steps of a fifth, at which 0.1.7 serves under half of the capacity on the machine of the
-//! published figures. With `passing`, it serves about 0.6. Faster cores need more names for a meaningful result.
+//! published figures. With `passing`, it serves about 0.6. Other cores need other sizes for a meaningful result.
 
 use std::time::Duration;
 
@@ -27,13 +27,13 @@ const CAPACITY: u32 = 2;
 
 /// The rows, each with its only limiter.
 pub const ROWS: [(Row, Limiter); 7] = [
-    plain(LockKind::Mutex, 1490, 4),
-    plain(LockKind::FairLock, 1790, 4),
-    plain(LockKind::Writer, 1040, 4),
-    plain(LockKind::Semaphore, 1240, 4),
-    plain(LockKind::Semaphore, 720, 16),
-    plain(LockKind::Semaphore, 500, 64),
-    passing(1130),
+    plain(LockKind::Mutex, 2580, 4),
+    plain(LockKind::FairLock, 3720, 4),
+    plain(LockKind::Writer, 2160, 4),
+    plain(LockKind::Semaphore, 2140, 4),
+    plain(LockKind::Semaphore, 1040, 16),
+    plain(LockKind::Semaphore, 860, 64),
+    passing(2340),
 ];
 
 /// A quarter more requests than the names can serve.
