@@ -42,10 +42,11 @@ pub const NAMES: [&str; 4] = ["hand_over", "commands", "free_locks", "overload"]
 const PER_LOCK: &str = "per acquired lock, ";
 
 /// The class, the name and the source of each curve.
-const OVERLOAD_CURVES: [(&str, &str, Limiter, Setting); 3] = [
+const OVERLOAD_CURVES: [(&str, &str, Limiter, Setting); 4] = [
     ("limit", "tokio, in one process", Limiter::Tokio, Setting::Near),
-    ("a", "leasehold, 1 ms away", Limiter::MaxWait, Setting::Distant),
-    ("ours", "leasehold, no delay", Limiter::MaxWait, Setting::Near),
+    ("a", "leasehold, far", Limiter::MaxWait, Setting::Distant),
+    ("b", "with passing, far", Limiter::Passing, Setting::Distant),
+    ("ours", "leasehold, near", Limiter::MaxWait, Setting::Near),
 ];
 
 /// Whether the plot of commands or of overload shows this cell. The other plots only repeat published tables.
@@ -137,10 +138,10 @@ fn hand_over(table: &Table) -> String {
         table.value(HAND_OVER, &format!("{row}, 1 ms away"), lock).unwrap_or(f64::NAN)
     };
     let slowest = OTHERS.iter().map(|lock| value("99th percentile", lock)).fold(100.0, f64::max);
-    let x = Axis { from: (1.0, 260.0), to: (slowest, 720.0) };
+    let x = Axis { from: (1.0, 310.0), to: (slowest, 760.0) };
     let mut svg = begin(
         "Time from a release until the next waiter has the lock",
-        "Dot and figure: median. Bar: up to the 99th percentile. Redis is 1 ms away. The axis is logarithmic.",
+        "Dot: median. Bar: up to the 99th percentile. Redis is 1 ms away. The axis is logarithmic.",
     );
     for tick in x.ticks() {
         line(&mut svg, "grid", &[(x.place(tick), 84.0), (x.place(tick), 268.0)]);
@@ -150,6 +151,7 @@ fn hand_over(table: &Table) -> String {
     line(&mut svg, "limit", &[(x.place(limit), 80.0), (x.place(limit), 268.0)]);
     let label = format!("a bare PUBLISH: {} ms", readable(limit));
     text(&mut svg, "", (x.place(limit) - 4.0, 68.0), &label);
+    text(&mut svg, "end", (290.0, 68.0), "median");
     let mut locks = [&[MUTEX, EAGER_RSLOCK, PYTHON], OTHERS].concat();
     locks.retain(|lock| !value("median", lock).is_nan()); // Python may be missing.
     locks.sort_by(|a, b| value("median", a).total_cmp(&value("median", b)));
@@ -157,23 +159,22 @@ fn hand_over(table: &Table) -> String {
         let (y, median, slow) =
             (f64::from(y), value("median", lock), value("99th percentile", lock));
         let class = if lock == MUTEX { "ours" } else { "" };
-        text(&mut svg, &format!("end {class}"), (246.0, y), name_with_pause(lock));
+        text(&mut svg, class, (0.0, y), name_with_pause(lock));
+        text(&mut svg, &format!("end {class}"), (290.0, y), &format!("{} ms", readable(median)));
         line(&mut svg, &format!("spread {class}"), &[(x.place(median), y), (x.place(slow), y)]);
         dot(&mut svg, class, (x.place(median), y));
-        let label = format!("{} ms", readable(median));
-        text(&mut svg, class, (x.place(slow) + 10.0, y), &label);
     }
     svg + "</svg>\n"
 }
 
-/// Served against offered requests, with `max_wait`.
+/// Served against offered requests.
 fn overload(table: &Table) -> String {
     let x = Axis { from: (RATES[0].into(), 80.0), to: (RATES[RATES.len() - 1].into(), 520.0) };
     // 20 requests of 20 ms cannot be more than 1,000 a second. A limit that is exceeded leaves the picture.
     let y = |served: f64| 262.0 - 186.0 * served / 1000.0;
     let mut svg = begin(
         "Requests served per second, by a limit of 20 requests of 20 ms",
-        "The horizontal axis is logarithmic, and shows the requests offered per second.",
+        "Near: one session, no delay. Far: four sessions, 1 ms away. The horizontal axis is logarithmic.",
     );
     for tick in [0.0, 250.0, 500.0, 750.0, 1000.0] {
         grid_line(&mut svg, y(tick), tick);
