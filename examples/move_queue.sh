@@ -118,7 +118,7 @@ move_keys() {
   is_address "$to" || fail "set MIGRATE_TO to the host:port at which $source reaches $target" || return
   for db in $(databases "$source"); do
     while keys=$(next_keys "$db") && [ -n "$keys" ]; do
-      before=$(restores)
+      before=$(restores) || fail "with MIGRATE_TO, $target has to allow INFO" || return
       reply=$(printf 'MIGRATE %s %s "" %s 60000 %s KEYS %s\n' "${to%:*}" "${to##*:}" "$db" "$login" "$keys" |
         at "$source" -n "$db")
       case $reply in
@@ -126,14 +126,16 @@ move_keys() {
         *) fail "$source could not send its keys to $to (see MIGRATE_TO in --help): $reply" || return ;;
       esac
       [ -z "${MIGRATE_TO:-}" ] || [ "$reply" = NOKEY ] || [ "$(restores)" != "$before" ] ||
-        fail "$to is not $target. Bring these keys back from there before you go on: $keys" || return
+        fail "$to is not $target. Bring these keys back from its database $db first, or finish leaves them behind: $keys
+DUMP each key there, and send ASKING before each RESTORE at $target" || return
     done
   done
 }
 
 # Changes whenever the target has received a key. A server outside the cluster would accept the keys too.
 restores() {
-  [ -z "${MIGRATE_TO:-}" ] || at "$target" INFO commandstats | grep '^cmdstat_restore'
+  [ -n "${MIGRATE_TO:-}" ] || return 0
+  stats=$(at "$target" INFO commandstats) && printf '%s\n' "$stats" | sed -n '/^cmdstat_restore/p'
 }
 
 # next_keys DB: up to 100 keys on one line, quoted as redis-cli reads them back.

@@ -279,16 +279,35 @@ chmod +x view/redis-cli && PATH=$PWD/view:$PATH TARGET=127.0.0.1:{given}"#
 #[ignore = "needs redis-cli"]
 async fn hash_slot_stays_if_its_keys_went_to_a_foreign_server() {
     let (scene, foreign) = (Scene::start(0).await, Server::start());
+    scene.push(0..2).await;
     scene.half_move(&[]).await;
     let to = |server: &Server| format!("export MIGRATE_TO={}", server.addr());
     let (code, said) = scene.try_guide(FINISH, &to(&foreign)).await;
     assert!(code != 0 && said.contains("Bring these keys back"), "{said}");
     assert!(line_about(scene.other(), &id_of(scene.owner())).contains(" 0-16383"));
 
-    let scene = Scene::start(0).await;
-    scene.half_move(&[]).await;
+    for key in ask::<Vec<String>>(&foreign, ("KEYS", "*")) {
+        let dump: Vec<u8> = ask(&foreign, ("DUMP", &key));
+        let mut restore = redis::pipe();
+        restore.cmd("ASKING").cmd("RESTORE").arg((key, 0, dump));
+        restore.exec(&mut scene.other().client()).expect("restored");
+    }
     let (code, said) = scene.try_guide(FINISH, &to(scene.other())).await;
     assert_eq!(code, 0, "{said}");
+    scene.work();
+    scene.assert_runs(&[0, 1]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs redis-cli"]
+async fn no_key_moves_to_an_address_that_cannot_be_checked() {
+    let scene = Scene::start(0).await;
+    scene.half_move(&[]).await;
+    ask::<()>(scene.other(), ("ACL", "SETUSER", "default", "-info"));
+    let address = format!("export MIGRATE_TO={}", scene.other().addr());
+    let (code, said) = scene.try_guide(FINISH, &address).await;
+    assert!(code != 0 && said.contains("has to allow INFO"), "{said}");
+    assert_eq!(scene.stray_keys(), 1);
 }
 
 /// On Valkey 9, database 0 has no key of the slot. Other servers have only that database.
