@@ -121,3 +121,11 @@ pub(crate) async fn stall_next_check(rig: &Rig, client: &Client) {
     rig.simulation().1.silence(background_connection(rig, client), HOUR);
     next_check().await;
 }
+
+/// Makes `WAIT` block until its timeout. A server that has never had a replica answers it at once.
+pub(crate) fn lose_only_replica(rig: &Rig) {
+    let (network, server) = rig.simulation();
+    let replica = network.add_server("replica", 0);
+    replica.follow(server);
+    server.lose_replica(&replica);
+}

@@ -10,7 +10,7 @@ use leasehold_tower::LimitError;
 use tokio::time::{Instant, sleep};
 
 use super::{calls, options, passing, plain};
-use crate::client::{HAND_OVER, play, spawn};
+use crate::client::{HAND_OVER, lose_only_replica, play, spawn};
 
 async fn refusal(client: &Client) -> AcquireError {
     client.run(passing(client, 1).acquire()).await.unwrap_err()
@@ -98,6 +98,7 @@ fn outage_is_no_overload() {
 #[test]
 fn wait_for_replicas_is_no_outage() {
     play(Kind::AllPermits, async |rig| {
+        lose_only_replica(rig);
         let client = rig.client().await;
         let _held = client.run(passing(&client, 1).acquire()).await.unwrap();
         retry_after(refusal(&client).await);
