@@ -15,7 +15,7 @@ use leasehold_tower::{AcquireError, LockOptions, Semaphore};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::client::{background_connection, play, spawn};
+use crate::client::{background_connection, lose_only_replica, play, spawn};
 
 fn brief() -> LockOptions {
     LockOptions::default().lease(5 * SECOND).max_wait(200 * MS)
@@ -258,5 +258,28 @@ fn starved_process_finds_no_outage() {
         holder.run(permit.release()).await.unwrap();
         join_all(requests).await.into_iter().for_each(|ended| drop(ended.unwrap()));
         sleep(2 * MINUTE).await;
+    });
+}
+
+/// A throttled waiter gives up without a call, so the `WAIT` is all that Redis owes.
+#[test]
+fn wait_for_replicas_is_no_outage_for_a_throttled_waiter() {
+    play(Kind::AllPermits, async |rig| {
+        lose_only_replica(rig);
+        let client = rig.client().await;
+        let limit = semaphore(&client, brief());
+        let _held = client.run(limit.acquire()).await.unwrap();
+        client.run(join_all((0..16).map(|_| limit.acquire_within(10 * MS)))).await;
+        let waiting = (0..16).map(|_| spawn(&client, limit.acquire_within(100 * MS)));
+        let waiting = Vec::from_iter(waiting);
+        sleep(10 * MS).await;
+        let options = brief().wait_replicas(1, SECOND);
+        let other = Semaphore::with_options(client.session(), "b", 1, options).unwrap();
+        let other = spawn(&client, other.acquire());
+        for waiter in waiting {
+            let error = waiter.await.unwrap().unwrap_err();
+            assert!(matches!(error, AcquireError::TimedOut { .. }), "{error}");
+        }
+        other.await.unwrap().unwrap_err();
     });
 }
