@@ -203,6 +203,10 @@ impl ServerHealth {
     /// Records that a call sent at `asked` has ended at `at`, with a reply or with `failure`.
     pub(super) fn ended(&self, asked: Moment, at: Moment, failure: Option<&Failure>) {
         if let Some(failure) = failure.filter(|it| it.is_transient() && !it.has_timed_out()) {
+            // The caller may have been polled late, long after the server's recovery. If the failure is current, so is the next.
+            if self.served.get() > asked {
+                return;
+            }
             *self.failure.lock() = Some((at, failure.error.clone()));
             self.is_failing.store(true, Ordering::Relaxed);
         }
@@ -244,6 +248,22 @@ mod tests {
             assert!(health.last_failure().is_none());
             health.ended(at, at, Some(&failure));
             assert!(health.last_failure().is_some());
+        });
+    }
+
+    #[test]
+    fn failure_that_is_noticed_after_a_recovery_is_no_outage() {
+        loom::model(|| {
+            let health = ServerHealth::new(&Address::default());
+            let failure = Failure::no_master("connection refused");
+            let [sent, served, noticed] =
+                [1, 2, 3].map(|seconds| Moment::FIRST.plus(Duration::from_secs(seconds)));
+            health.ended(served, served, None);
+            health.ended(sent, noticed, Some(&failure));
+            assert!(health.last_failure().is_none() && !health.refuses());
+            assert_eq!(health.silence(), Duration::ZERO);
+            health.ended(noticed, noticed, Some(&failure));
+            assert!(health.last_failure().is_some() && health.refuses());
         });
     }
 }
