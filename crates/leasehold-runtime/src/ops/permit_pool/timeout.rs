@@ -81,7 +81,7 @@ impl Pool {
     fn needs_inspection(&self, error: &AcquireError, wait: Wait) -> bool {
         let state = self.state.lock();
         if let AcquireError::Backend { source, .. } = error {
-            // The silence may be that of a call which takes its time, such as a wait for replicas.
+            // The silence may be that of a call which takes its time, such as a quarantine's wait for replicas.
             let half = wait.until.since(wait.began) / 2;
             return source.is_timeout() && state.asked.is_none_or(|at| !at.plus(half).passed());
         }
