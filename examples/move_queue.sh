@@ -118,16 +118,17 @@ move_keys() {
   is_address "$to" || fail "set MIGRATE_TO to the host:port at which $source reaches $target" || return
   for db in $(databases "$source"); do
     while keys=$(next_keys "$db") && [ -n "$keys" ]; do
-      before=$(restores) || fail "with MIGRATE_TO, $target has to allow INFO" || return
+      before=$(restores) || fail "with MIGRATE_TO, $target has to answer INFO" || return
       reply=$(printf 'MIGRATE %s %s "" %s 60000 %s KEYS %s\n' "${to%:*}" "${to##*:}" "$db" "$login" "$keys" |
         at "$source" -n "$db")
       case $reply in
         OK | NOKEY) ;;
         *) fail "$source could not send its keys to $to (see MIGRATE_TO in --help): $reply" || return ;;
       esac
-      [ -z "${MIGRATE_TO:-}" ] || [ "$reply" = NOKEY ] || [ "$(restores)" != "$before" ] ||
+      after=$(restores) || fail "before you go on, check that these keys have reached $target: $keys" || return
+      [ -z "${MIGRATE_TO:-}" ] || [ "$reply" = NOKEY ] || [ "$after" != "$before" ] ||
         fail "$to is not $target. Bring these keys back from its database $db first, or finish leaves them behind: $keys
-DUMP each key there, and send ASKING before each RESTORE at $target" || return
+Read each with DUMP and PTTL. At $target, send ASKING and then RESTORE with that time (0 for -1), never with REPLACE" || return
     done
   done
 }

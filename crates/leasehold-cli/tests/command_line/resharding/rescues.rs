@@ -288,8 +288,9 @@ async fn hash_slot_stays_if_its_keys_went_to_a_foreign_server() {
 
     for key in ask::<Vec<String>>(&foreign, ("KEYS", "*")) {
         let dump: Vec<u8> = ask(&foreign, ("DUMP", &key));
+        let ttl = ask::<i64>(&foreign, ("PTTL", &key)).max(0);
         let mut restore = redis::pipe();
-        restore.cmd("ASKING").cmd("RESTORE").arg((key, 0, dump));
+        restore.cmd("ASKING").cmd("RESTORE").arg((key, ttl, dump));
         restore.exec(&mut scene.other().client()).expect("restored");
     }
     let (code, said) = scene.try_guide(FINISH, &to(scene.other())).await;
@@ -306,7 +307,7 @@ async fn no_key_moves_to_an_address_that_cannot_be_checked() {
     ask::<()>(scene.other(), ("ACL", "SETUSER", "default", "-info"));
     let address = format!("export MIGRATE_TO={}", scene.other().addr());
     let (code, said) = scene.try_guide(FINISH, &address).await;
-    assert!(code != 0 && said.contains("has to allow INFO"), "{said}");
+    assert!(code != 0 && said.contains("has to answer INFO"), "{said}");
     assert_eq!(scene.stray_keys(), 1);
 }
 
