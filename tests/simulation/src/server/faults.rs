@@ -78,6 +78,8 @@ impl Server {
     }
 
     /// Answers every script with this line, such as `-LOADING later`, and does not run it. `None` ends this fault.
+    ///
+    /// As in Redis, `-BUSY` also answers `WAIT`.
     #[track_caller]
     pub fn answer_scripts(&self, line: Option<&str>) {
         let mut state = self.0.lock();

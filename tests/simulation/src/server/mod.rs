@@ -328,6 +328,7 @@ impl State {
         let is_full = Instant::now() < self.full_until;
         self.redis.set_full(is_full);
         let refuses_subscribers = is_full || Instant::now() < self.nearly_full_until;
+        let busy = self.script_reply.as_ref().filter(|line| line.starts_with("-BUSY "));
         let membership = &mut self.membership;
         self.redis.set_links(membership.dead_links.list(membership.relays.keys()));
         let has_run = self.redis.run_next_or(id, |words, data| {
@@ -335,6 +336,9 @@ impl State {
                 return Some(
                     b"-OOM command not allowed when used memory > 'maxmemory'.\r\n".into(),
                 );
+            }
+            if let (Some(line), [b"WAIT", ..]) = (busy, words) {
+                return Some(format!("{line}\r\n").into_bytes());
             }
             membership.answer(id, words, data).map(String::into_bytes)
         });

@@ -1,7 +1,7 @@
 //! `Session::health`, its events and its gauge.
 
 use futures_util::future::{join, join_all};
-use leasehold_mutex::{BackendErrorKind, Event, Mutex, Session};
+use leasehold_mutex::{BackendErrorKind, Event, LockOptions, Mutex, Session};
 use leasehold_simulation::{Cluster, Replicated, Server};
 use leasehold_tests::scene::EventLog;
 use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
@@ -75,6 +75,26 @@ fn outage_lasts_if_the_server_returns_and_refuses_all_calls() {
         assert_eq!(outages(&events), (1, 0));
         server.answer_scripts(None);
         within(1200 * MS, || outages(&events) == (1, 1)).await;
+    });
+}
+
+#[test]
+fn refused_wait_for_replicas_does_not_hide_an_outage() {
+    play(async |network| {
+        let server = network.add_server("server", 1);
+        let (session, _) = open(builder()).await;
+        let options = LockOptions::default().lease(HOUR).wait_replicas(1, MINUTE);
+        let mutex = Mutex::with_options(&session, "a", options).unwrap();
+        sleep(SECOND).await;
+        let calls = server.calls();
+        let outage = async {
+            while server.calls() == calls {
+                sleep(MS).await;
+            }
+            server.answer_scripts(Some("-BUSY wait"));
+            within(25 * SECOND, || session.health().is_err()).await;
+        };
+        join(mutex.acquire(), outage).await.0.unwrap_err();
     });
 }
 
