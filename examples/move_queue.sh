@@ -74,7 +74,7 @@ follows_target() {
 # Only the right node has keys of the hash slot, but Redis may hide them until that node imports it. So a wrong node is
 # left importing, and can miss failovers of the hash slot's owner until it is closed.
 reopen() {
-  is_leaving || return
+  is_leaving && databases "$target" >/dev/null || return
   at "$target" CLUSTER SETSLOT "$slot" IMPORTING "$(at "$source" CLUSTER MYID)" || return
   key_counts "$target" | grep -q '^[1-9]' ||
     fail "$target has no keys of the hash slot $slot, and is left importing it; if it is the wrong node, run close there" ||
@@ -122,15 +122,23 @@ move_keys() {
       reply=$(printf 'MIGRATE %s %s "" %s 60000 %s KEYS %s\n' "${to%:*}" "${to##*:}" "$db" "$login" "$keys" |
         at "$source" -n "$db")
       case $reply in
-        OK | NOKEY) ;;
-        *) fail "$source could not send its keys to $to (see MIGRATE_TO in --help): $reply" || return ;;
+        NOKEY) ;;
+        OK) has_arrived || fail "$target has not confirmed the keys that were sent to $to" || warn_of_strays || return ;;
+        *) fail "$source could not send its keys to $to (see MIGRATE_TO in --help): $reply" || warn_of_strays || return ;;
       esac
-      after=$(restores) || fail "before you go on, check that these keys have reached $target: $keys" || return
-      [ -z "${MIGRATE_TO:-}" ] || [ "$reply" = NOKEY ] || [ "$after" != "$before" ] ||
-        fail "$to is not $target. Bring these keys back from its database $db first, or finish leaves them behind: $keys
-Read each with DUMP and PTTL. At $target, send ASKING and then RESTORE with that time (0 for -1), never with REPLACE" || return
     done
   done
+}
+
+has_arrived() {
+  [ -z "${MIGRATE_TO:-}" ] || { after=$(restores) && [ "$after" != "$before" ]; }
+}
+
+# Always fails. Even a MIGRATE that fails can have moved some keys.
+warn_of_strays() {
+  [ -n "${MIGRATE_TO:-}" ] && fail "if $to is not $target, its database $db may have some of these keys: $keys
+Bring back those that have left $source, or finish leaves them behind. Read each with DUMP and PTTL, and skip it if that time is 0 or -2.
+In database $db of $target, RESTORE it with that time (0 for -1), never with REPLACE. Send ASKING before each RESTORE, on the same connection"
 }
 
 # Changes whenever the target has received a key. A server outside the cluster would accept the keys too.
@@ -200,7 +208,8 @@ key_counts() {
 
 # databases NODE: 0, and every other database that has keys. A cluster of Valkey 9 can have several.
 databases() {
-  info=$(at "$1" INFO keyspace) && echo 0 && printf '%s\n' "$info" | sed -n 's/^db\([1-9][0-9]*\):.*/\1/p'
+  info=$(at "$1" INFO keyspace) || fail "$1 has to answer INFO" || return
+  echo 0 && printf '%s\n' "$info" | sed -n 's/^db\([1-9][0-9]*\):.*/\1/p'
 }
 
 # at NODE WORDS…: sends a command, and fails if the reply is an error.

@@ -283,7 +283,7 @@ async fn hash_slot_stays_if_its_keys_went_to_a_foreign_server() {
     scene.half_move(&[]).await;
     let to = |server: &Server| format!("export MIGRATE_TO={}", server.addr());
     let (code, said) = scene.try_guide(FINISH, &to(&foreign)).await;
-    assert!(code != 0 && said.contains("Bring these keys back"), "{said}");
+    assert!(code != 0 && said.contains("Bring back those"), "{said}");
     assert!(line_about(scene.other(), &id_of(scene.owner())).contains(" 0-16383"));
 
     for key in ask::<Vec<String>>(&foreign, ("KEYS", "*")) {
@@ -301,6 +301,22 @@ async fn hash_slot_stays_if_its_keys_went_to_a_foreign_server() {
 
 #[tokio::test]
 #[ignore = "needs redis-cli"]
+async fn failed_migration_names_the_keys_that_a_foreign_server_may_have() {
+    let (scene, foreign) = (Scene::start(0).await, Server::start());
+    scene.push(0..2).await;
+    scene.half_move(&[]).await;
+    let keys = ask::<Vec<String>>(scene.owner(), ("KEYS", "*"));
+    ask::<()>(&foreign, ("SET", &keys[0], "taken"));
+    let address = format!("export MIGRATE_TO={}", foreign.addr());
+    let (code, said) = scene.try_guide(FINISH, &address).await;
+    assert!(code != 0 && said.contains("BUSYKEY"), "{said}");
+    let strays = ask::<Vec<String>>(&foreign, ("KEYS", "*"));
+    let is_named = |key| said.contains(&format!("{key:?}"));
+    assert!(strays.len() > 1 && strays.iter().all(is_named), "{strays:?}: {said}");
+}
+
+#[tokio::test]
+#[ignore = "needs redis-cli"]
 async fn no_key_moves_to_an_address_that_cannot_be_checked() {
     let scene = Scene::start(0).await;
     scene.half_move(&[]).await;
@@ -308,6 +324,8 @@ async fn no_key_moves_to_an_address_that_cannot_be_checked() {
     let address = format!("export MIGRATE_TO={}", scene.other().addr());
     let (code, said) = scene.try_guide(FINISH, &address).await;
     assert!(code != 0 && said.contains("has to answer INFO"), "{said}");
+    let (code, said) = scene.try_guide(REOPEN, &address).await;
+    assert!(code != 0 && said.contains("answer INFO") && !said.contains("no keys"), "{said}");
     assert_eq!(scene.stray_keys(), 1);
 }
 
