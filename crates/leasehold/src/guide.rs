@@ -91,6 +91,7 @@ macro_rules! pages {
         /// [recognise-an-overload]: hot_keys#recognise-an-overload
         /// [serve-more-callers]: hot_keys#serve-more-callers
         /// [max-waiters]: hot_keys#when-to-bound-the-queue
+        /// [many-busy-names]: hot_keys#many-busy-names
         /// [which-options-to-set]: hot_keys#which-options-to-set
         /// [how-many-slots]: job_queues#how-many-slots
         /// [stopping-workers]: job_queues#stopping
