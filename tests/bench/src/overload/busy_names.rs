@@ -1,8 +1,8 @@
 //! Many names that get more requests than they can serve, for long enough to show a slow decline.
 //!
 //! If the waiters' checks delay the releases, the waits grow and need even more checks. That takes 5 to 15 s to show. Each row
-//! has the smallest number of names, in steps of a fifth, at which 0.1.7 serves under half of the capacity on the machine of the
-//! published figures. With `passing`, it serves about 0.6. Other cores need other sizes for a meaningful result.
+//! has the smallest number of names, in steps of a fifth, at which 0.1.7 has served under half of the capacity on AMD EPYC cores,
+//! or about 0.6 with `passing`. That share varies widely between runs, and other cores need other sizes for a meaningful result.
 
 use std::time::Duration;
 
