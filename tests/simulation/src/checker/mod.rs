@@ -171,6 +171,8 @@ impl State {
             // An owner that acquires the lock again keeps its token, but an upgrade makes a new one.
             if is_first || before.holds.iter().all(|(_, other)| other.share != hold.share) {
                 self.tokens.granted(label, hold, lock.now_ms);
+            } else {
+                self.tokens.reentered(label, hold, before, &self.excuses.revived);
             }
             self.ticks.hold_began();
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use leasehold_lua::Share;
 
 use super::{Checker, Grant, State};
-use crate::lock_state::Entry;
+use crate::lock_state::{Entry, LockState};
 use crate::promises::Promise;
 
 /// Tokens may run this far ahead of the clock, because a passing hold takes 64 microseconds' worth of them.
@@ -23,6 +23,8 @@ pub(super) struct Tokens {
     reached_ms: u128,
     /// The labels and owners of the holds that got their token without the last one.
     unfenced: BTreeSet<String>,
+    /// The requests that have re-entered a hold whose end the server has forgotten. They get its old token.
+    rejoined: BTreeSet<String>,
     /// The requests that have held the lock at a former primary. Their tokens are unknown to the new one.
     pub(super) deposed: BTreeSet<String>,
 }
@@ -43,6 +45,20 @@ impl Tokens {
             self.is_lost = false;
         } else if self.is_lost || self.are_forgotten {
             self.unfenced.extend([label.to_owned(), hold.owner.clone()]);
+        }
+    }
+
+    /// Notes a hold that keeps the token of its owner's earlier ones.
+    pub(super) fn reentered(
+        &mut self,
+        label: &str,
+        hold: &Entry,
+        before: &LockState,
+        revived: &BTreeSet<String>,
+    ) {
+        let mut joined = before.holds.iter().filter(|(_, it)| it.owner == hold.owner);
+        if joined.any(|(known, it)| revived.contains(&it.id) || self.rejoined.contains(known)) {
+            self.rejoined.insert(label.to_owned());
         }
     }
 }
@@ -73,7 +89,7 @@ impl Checker {
         }
         self.case(Promise::Tokens)
             .excused_if(tokens.unfenced.contains(label) || tokens.unfenced.contains(owner))
-            .excused_if(excuses.forgotten.contains(label))
+            .excused_if(excuses.forgotten.contains(label) || tokens.rejoined.contains(label))
             .fails_with(problem);
     }
 }
