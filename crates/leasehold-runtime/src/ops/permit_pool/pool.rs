@@ -69,9 +69,9 @@ impl Pool {
         }
         let ticket = Ticket { pool: self, number };
         let throttled = is_overloaded.then(|| GaugeGuard::throttled(spec));
-        // A request that has yielded to its runtime can be late even for its first chance.
-        let mut is_late = wait.until.passed();
-        let mut has_lost_offer = false;
+        // A request that has yielded to its runtime can miss even its first chance.
+        let mut has_missed_chance = wait.until.passed();
+        let mut is_late = false;
         while !is_late && !wait.until.passed() {
             let (wake, woken) = oneshot::channel();
             let waiter = Waiter { deadline: wait.until, wake };
@@ -86,7 +86,7 @@ impl Pool {
                 if offered.is_none() && permit.is_none() {
                     break;
                 }
-                has_lost_offer = true; // unless it returns below
+                has_missed_chance = true; // unless it returns below
                 is_late = offered.is_some_and(|at| at.plus(COLLECT_TIMEOUT).passed());
             }
             if let Some(permit) = permit.filter(is_usable) {
@@ -94,8 +94,8 @@ impl Pool {
             }
         }
         drop((ticket, throttled));
-        // Under overload, many waiters are overtaken, and their tries would only burden Redis.
-        let may_be_free = is_late || (has_lost_offer && !self.state.lock().is_busy());
+        // Under overload, many requests miss their chance, and their tries would only burden Redis.
+        let may_be_free = is_late || (has_missed_chance && !self.state.lock().is_busy());
         // With more time left, the plain path is enough.
         let is_urgent = wait.until.left() < self.session.core.settings.timeouts.response;
         if may_be_free

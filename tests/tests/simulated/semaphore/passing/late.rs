@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt, stream};
 use leasehold_semaphore::AcquireError;
 use leasehold_simulation::drop_after;
@@ -79,16 +80,40 @@ fn request_that_has_yielded_for_its_whole_wait_is_served() {
     play(Kind::AllPermits, async |rig| {
         let client = rig.client().await;
         let mut request = passing(&client, 1).acquire().boxed();
-        let without_budget = async {
-            while tokio::task::coop::has_budget_remaining() {
-                tokio::task::coop::consume_budget().await;
-            }
-            (&mut request).now_or_never()
-        };
-        assert!(client.run(without_budget).await.is_none());
+        client.run(poll_without_budget(&mut request)).await;
         sleep(SECOND).await;
         assert!(client.run(request).await.unwrap().is_held());
     });
+}
+
+#[test]
+fn requests_that_have_yielded_do_not_try_a_busy_semaphore() {
+    play(Kind::AllPermits, async |rig| {
+        let (client, other) = (rig.client().await, rig.client().await);
+        let _held = other.run(plain(&other, 1).acquire()).await.unwrap();
+        let semaphore = passing(&client, 1);
+        client.run(semaphore.acquire()).await.unwrap_err();
+        let mut requests = Vec::from_iter((0..100).map(|_| semaphore.acquire().boxed()));
+        for request in &mut requests {
+            client.run(poll_without_budget(request)).await;
+        }
+        sleep(250 * MS).await;
+        let server = rig.simulation().1;
+        let before = server.calls();
+        for refused in client.run(join_all(requests)).await {
+            assert!(matches!(refused, Err(AcquireError::TimedOut { .. })), "{refused:?}");
+        }
+        let calls = server.calls() - before;
+        assert!(calls <= 1, "{calls} calls, not just the inspection that names a holder");
+    });
+}
+
+/// Makes a request yield to its runtime before it has asked for a permit.
+async fn poll_without_budget(request: impl Future) {
+    while tokio::task::coop::has_budget_remaining() {
+        tokio::task::coop::consume_budget().await;
+    }
+    assert!(request.now_or_never().is_none());
 }
 
 #[test]
