@@ -265,21 +265,48 @@ fn starved_process_finds_no_outage() {
 #[test]
 fn wait_for_replicas_is_no_outage_for_a_throttled_waiter() {
     play(Kind::AllPermits, async |rig| {
-        lose_only_replica(rig);
-        let client = rig.client().await;
-        let limit = semaphore(&client, brief());
-        let _held = client.run(limit.acquire()).await.unwrap();
-        client.run(join_all((0..16).map(|_| limit.acquire_within(10 * MS)))).await;
-        let waiting = (0..16).map(|_| spawn(&client, limit.acquire_within(100 * MS)));
-        let waiting = Vec::from_iter(waiting);
-        sleep(10 * MS).await;
-        let options = brief().wait_replicas(1, SECOND);
-        let other = Semaphore::with_options(client.session(), "b", 1, options).unwrap();
-        let other = spawn(&client, other.acquire());
-        for waiter in waiting {
-            let error = waiter.await.unwrap().unwrap_err();
+        for error in errors_beside_a_wait_for_replicas(rig, async {}).await {
             assert!(matches!(error, AcquireError::TimedOut { .. }), "{error}");
         }
-        other.await.unwrap().unwrap_err();
     });
+}
+
+#[test]
+fn refusal_before_a_wait_for_replicas_is_no_outage_for_a_throttled_waiter() {
+    play(Kind::AllPermits, async |rig| {
+        let server = rig.simulation().1;
+        // The grant has run after 2 ms, and the renewal follows on a new connection.
+        let refuse_the_renewal = async {
+            server.set_cost(2 * MS);
+            sleep(3 * MS).await;
+            server.answer_scripts(Some("-NOREPLICAS Not enough good replicas to write."));
+            sleep(30 * MS).await;
+            server.answer_scripts(None);
+        };
+        for error in errors_beside_a_wait_for_replicas(rig, refuse_the_renewal).await {
+            let has_timed_out = matches!(error, AcquireError::TimedOut { .. });
+            assert!(has_timed_out || error.to_string().contains("NOREPLICAS"), "{error}");
+        }
+    });
+}
+
+/// The errors of throttled waiters. `fault` starts together with an acquire that will wait in vain for a replica.
+async fn errors_beside_a_wait_for_replicas(
+    rig: &Rig,
+    fault: impl Future<Output = ()>,
+) -> Vec<AcquireError> {
+    lose_only_replica(rig);
+    let client = rig.client().await;
+    let limit = semaphore(&client, brief());
+    let _held = client.run(limit.acquire()).await.unwrap();
+    client.run(join_all((0..16).map(|_| limit.acquire_within(10 * MS)))).await;
+    let waiting = (0..16).map(|_| spawn(&client, limit.acquire_within(100 * MS)));
+    let waiting = Vec::from_iter(waiting);
+    sleep(10 * MS).await;
+    let options = brief().wait_replicas(1, SECOND);
+    let other = Semaphore::with_options(client.session(), "b", 1, options).unwrap();
+    let other = spawn(&client, other.acquire());
+    fault.await;
+    other.await.unwrap().unwrap_err();
+    join_all(waiting).await.into_iter().map(|ended| ended.unwrap().unwrap_err()).collect()
 }
