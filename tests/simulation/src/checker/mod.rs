@@ -172,7 +172,7 @@ impl State {
             if is_first || before.holds.iter().all(|(_, other)| other.share != hold.share) {
                 self.tokens.granted(label, hold, lock.now_ms);
             } else {
-                self.tokens.reentered(label, hold, before, &self.excuses.revived);
+                self.tokens.reentered(label, hold, before);
             }
             self.ticks.hold_began();
         }

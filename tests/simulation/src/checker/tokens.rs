@@ -23,8 +23,8 @@ pub(super) struct Tokens {
     reached_ms: u128,
     /// The labels and owners of the holds that got their token without the last one.
     unfenced: BTreeSet<String>,
-    /// The requests that have re-entered a hold whose end the server has forgotten. They get its old token.
-    rejoined: BTreeSet<String>,
+    /// The labels of the holds that a fault has brought back, and of their re-entries. They have an old token.
+    pub(super) restored: BTreeSet<String>,
     /// The requests that have held the lock at a former primary. Their tokens are unknown to the new one.
     pub(super) deposed: BTreeSet<String>,
 }
@@ -41,6 +41,7 @@ impl Tokens {
     /// Notes a hold that gets a token. Without the last token, a reader gets none. A writer gets the time, which is too
     /// low only after the clock was set back, and until it has caught up.
     pub(super) fn granted(&mut self, label: &str, hold: &Entry, now_ms: u128) {
+        self.restored.remove(label);
         if hold.share != Share::Read && now_ms > self.reached_ms {
             self.is_lost = false;
         } else if self.is_lost || self.are_forgotten {
@@ -49,16 +50,10 @@ impl Tokens {
     }
 
     /// Notes a hold that keeps the token of its owner's earlier ones.
-    pub(super) fn reentered(
-        &mut self,
-        label: &str,
-        hold: &Entry,
-        before: &LockState,
-        revived: &BTreeSet<String>,
-    ) {
+    pub(super) fn reentered(&mut self, label: &str, hold: &Entry, before: &LockState) {
         let mut joined = before.holds.iter().filter(|(_, it)| it.owner == hold.owner);
-        if joined.any(|(known, it)| revived.contains(&it.id) || self.rejoined.contains(known)) {
-            self.rejoined.insert(label.to_owned());
+        if joined.any(|(known, _)| self.restored.contains(known)) {
+            self.restored.insert(label.to_owned());
         }
     }
 }
@@ -89,7 +84,7 @@ impl Checker {
         }
         self.case(Promise::Tokens)
             .excused_if(tokens.unfenced.contains(label) || tokens.unfenced.contains(owner))
-            .excused_if(excuses.forgotten.contains(label) || tokens.rejoined.contains(label))
+            .excused_if(excuses.forgotten.contains(label) || tokens.restored.contains(label))
             .fails_with(problem);
     }
 }

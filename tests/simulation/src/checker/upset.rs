@@ -134,6 +134,11 @@ impl State {
         let is_lost =
             |(id, left): &(&String, &f64)| after.marks.get(*id).is_none_or(|it| it < left);
         self.excuses.revived.extend(before.marks.iter().filter(is_lost).map(|(id, _)| id.clone()));
+        for (label, hold) in &after.lock.holds {
+            if before.lock.holds.iter().all(|(_, known)| known.id != hold.id) {
+                self.tokens.restored.insert(label.clone());
+            }
+        }
         // The members of a multi-lock have the same label.
         let mut prolonged = BTreeMap::new();
         for (label, entry) in after.lock.entries() {
