@@ -137,7 +137,8 @@ has_arrived() {
 # Always fails. Even a MIGRATE that fails can have moved some keys.
 warn_of_strays() {
   [ -n "${MIGRATE_TO:-}" ] && fail "if $to is not $target, its database $db may have some of these keys: $keys
-Bring back those that have left $source, or finish leaves them behind. Read each with DUMP and PTTL, and skip it if that time is 0 or -2.
+Bring back those that have left $source, or finish leaves them behind. Stop their writers first.
+Read each with DUMP and PTTL, and skip it if that time is 0 or -2.
 In database $db of $target, RESTORE it with that time (0 for -1), never with REPLACE. Send ASKING before each RESTORE, on the same connection"
 }
 
