@@ -136,7 +136,7 @@ fn headline() -> Excerpt {
         table.row(title, section, row, &[MUTEX, RSLOCK, EAGER_RSLOCK]);
     }
     table.row(
-        "a limit with `passing` (rslock has no semaphore): served per second, of 10,000 offered and 1,000 possible",
+        "a limit with `passing` and 4 sessions (rslock has no semaphore): served per second, of 10,000 offered and 1,000 possible",
         SERVED,
         &overload::Row::distant(Semaphore, 10_000).name(),
         &[Passing.name(), BLANK, BLANK],
