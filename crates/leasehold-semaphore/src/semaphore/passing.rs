@@ -34,8 +34,8 @@ impl Semaphore {
     /// * Requests that outlast the turn gain little, and one that has its semaphore to itself is a little slower. A burst can
     ///   wait a few round trips.
     /// * Requests are served in order of arrival only within a process, and a request that is slow to wake up can be overtaken once.
-    /// * A future that is polled too late for its permit loses it. It then asks Redis itself, and may exceed its wait by 250 ms for
-    ///   that. But while the semaphore is busy, it doesn't ask if it was overtaken or was never offered a permit.
+    /// * A future that is polled too late can miss its permit. It then asks Redis itself, and may exceed its wait by 250 ms for that.
+    ///   If the semaphore was last seen busy, it asks only if it is over 100 ms late for a permit that it was offered.
     /// * A permit that nobody wants stays idle for a tenth of a turn. A request can get it even if Redis has just gone down.
     /// * [`usage`](Self::usage) and the other listings count idle permits as held, and a waiting process as about one waiter. That
     ///   place can stay for two seconds after the last request has given up.
