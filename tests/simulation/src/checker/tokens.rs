@@ -51,8 +51,8 @@ impl Tokens {
 
     /// Notes a hold that keeps the token of its owner's earlier ones.
     pub(super) fn reentered(&mut self, label: &str, hold: &Entry, before: &LockState) {
-        let mut joined = before.holds.iter().filter(|(_, it)| it.owner == hold.owner);
-        if joined.any(|(known, _)| self.restored.contains(known)) {
+        let is_joined = |it: &Entry| it.owner == hold.owner && it.share == hold.share;
+        if before.holds.iter().any(|(known, it)| is_joined(it) && self.restored.contains(known)) {
             self.restored.insert(label.to_owned());
         }
     }

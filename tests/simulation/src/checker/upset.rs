@@ -4,8 +4,8 @@
 //!
 //! - A hold that was lost or shortened, or that is at a former primary, may overlap with others until its request ends. Its
 //!   token and the result of its release are excused too.
-//! - If a tombstone or a release was lost, that acquisition may come back, until it has expired. Its owner can re-enter it, and
-//!   then gets its old token.
+//! - If a tombstone or a release was lost, that acquisition may come back, until it has expired. If the fault itself
+//!   brings a hold back, its owner can re-enter it, and then gets its old token.
 //! - If the last token was lost, readers may get none, and writers a smaller one while the clock is set back. That lasts until
 //!   a higher token is stored.
 //! - If a semaphore has lost the numbers of processes, its limit may be higher, until each number is sent again.
