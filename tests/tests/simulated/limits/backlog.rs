@@ -272,7 +272,7 @@ fn wait_for_replicas_is_no_outage_for_a_throttled_waiter() {
 }
 
 #[test]
-fn refusal_before_a_wait_for_replicas_is_no_outage_for_a_throttled_waiter() {
+fn refusal_before_a_wait_for_replicas_ends_the_silence_for_a_throttled_waiter() {
     play(Kind::AllPermits, async |rig| {
         let server = rig.simulation().1;
         // The grant has run after 2 ms, and the renewal follows on a new connection.
@@ -283,10 +283,12 @@ fn refusal_before_a_wait_for_replicas_is_no_outage_for_a_throttled_waiter() {
             sleep(30 * MS).await;
             server.answer_scripts(None);
         };
+        let start = Instant::now();
         for error in errors_beside_a_wait_for_replicas(rig, refuse_the_renewal).await {
             let has_timed_out = matches!(error, AcquireError::TimedOut { .. });
             assert!(has_timed_out || error.to_string().contains("NOREPLICAS"), "{error}");
         }
+        assert!(start.elapsed() >= 2 * SECOND, "a refused renewal is repeated, with its WAIT");
     });
 }
 
