@@ -19,8 +19,12 @@ impl Checker {
             && let Some((label, _)) = now.holds.iter().find(|(_, hold)| hold.id == id)
         {
             let late = end.elapsed();
+            // The server knows the tasks that share passing permits only by the label of their request.
+            let stalls = excuses.stalling.iter().any(|it| {
+                it.strip_prefix(label).is_some_and(|rest| rest.is_empty() || rest.starts_with(", "))
+            });
             self.case(Promise::Reminder)
-                .excused_if(excuses.displaces_waiters() || excuses.stalling.contains(label))
+                .excused_if(excuses.displaces_waiters() || stalls)
                 .fails_if(
                     late > LATEST,
                     format_args!("{label} gets the lock {late:?} after a cool-down"),
