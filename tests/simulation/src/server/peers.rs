@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_testing::Bytes;
 use tokio::time::Instant;
 
-use super::links::{Address, DeadLinks};
+use super::links::Address;
 use super::relay::{Message, Relay};
 use super::{Role, Server, Slots};
 
@@ -24,9 +24,7 @@ impl Server {
     pub(crate) fn set_role(&self, role: Role) {
         let mut state = self.0.lock();
         state.redis.set_read_only(matches!(role, Role::Replica { .. }));
-        state.membership.role = role;
-        state.membership.relays.clear();
-        state.membership.dead_links = DeadLinks::default();
+        state.membership.set_role(role);
         state.redis.set_replicas(0);
     }
 

@@ -55,6 +55,8 @@ struct Blocked {
     until: Instant,
     /// How many links have acknowledged its write, and then died.
     dead: usize,
+    /// The server has changed its role since, even if it has the old one again.
+    is_interrupted: bool,
 }
 
 /// The state of a `WAIT`.
@@ -85,6 +87,14 @@ impl Membership {
         }
     }
 
+    /// Ends all links to other servers. As in Redis, every `WAIT` fails: the write behind it may be gone.
+    pub(super) fn set_role(&mut self, role: Role) {
+        self.role = role;
+        self.relays.clear();
+        self.dead_links = DeadLinks::default();
+        self.waiting.values_mut().for_each(|blocked| blocked.is_interrupted = true);
+    }
+
     /// Answers a command if the reply depends on the role. Otherwise the server has to run it. The answer to a `WAIT` is
     /// empty: see [`wait`](Self::wait).
     pub(super) fn answer(
@@ -98,7 +108,9 @@ impl Membership {
             (Role::Primary, [b"WAIT", ..]) if !self.is_replicated => return None,
             (Role::Primary | Role::Shard(_), [b"WAIT", count, limit_ms]) => {
                 let until = Instant::now() + Duration::from_millis(number(limit_ms)?);
-                self.waiting.insert(connection, Blocked { count: number(count)?, until, dead: 0 });
+                let blocked =
+                    Blocked { count: number(count)?, until, dead: 0, is_interrupted: false };
+                self.waiting.insert(connection, blocked);
                 String::new()
             }
             (Role::Replica { .. }, [b"WAIT", ..]) => {
@@ -157,7 +169,7 @@ impl Membership {
 
     /// `WAIT` replies as soon as enough links have caught up, or at its limit. `None` if the connection is not blocked.
     pub(super) fn wait(&mut self, connection: ConnectionId) -> Option<Wait> {
-        let (now, Blocked { count, until, dead }) =
+        let (now, Blocked { count, until, dead, is_interrupted }) =
             (Instant::now(), *self.waiting.get(&connection)?);
         let lagging = self.relays.values().map(|relay| relay.held_until).filter(|end| *end > now);
         let caught_up = if let Role::Shard(slots) = &self.role {
@@ -165,20 +177,15 @@ impl Membership {
         } else {
             self.relays.len() - lagging.clone().count() + dead
         };
-        let reply = match self.role {
-            Role::Primary | Role::Shard(_) if caught_up < count && now < until => {
-                return Some(Wait::Until(lagging.fold(until.min(now + LOOK_AGAIN), Instant::min)));
+        let reply = if is_interrupted {
+            "-UNBLOCKED force unblock from blocking operation, instance state changed\r\n".into()
+        } else if caught_up < count && now < until {
+            return Some(Wait::Until(lagging.fold(until.min(now + LOOK_AGAIN), Instant::min)));
+        } else {
+            if caught_up >= count && caught_up - dead < count {
+                mark("WAIT counted a replica twice");
             }
-            Role::Primary | Role::Shard(_) => {
-                if caught_up >= count && caught_up - dead < count {
-                    mark("WAIT counted a replica twice");
-                }
-                format!(":{caught_up}\r\n")
-            }
-            Role::Replica { .. } | Role::Sentinel { .. } => {
-                "-UNBLOCKED force unblock from blocking operation, instance state changed\r\n"
-                    .into()
-            }
+            format!(":{caught_up}\r\n")
         };
         self.waiting.remove(&connection);
         Some(Wait::Over(reply))

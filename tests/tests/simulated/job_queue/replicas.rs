@@ -121,9 +121,10 @@ fn drain_lets_a_push_get_its_confirmation() {
     });
 }
 
+/// The second failover promotes the first master again, which has lost the push while it was a replica.
 #[test]
 fn push_is_repeated_at_the_new_master() {
-    for sentinels in [0, 3] {
+    for (sentinels, failovers) in [(0, 1), (3, 1), (0, 2), (3, 2)] {
         play(async move |scene| {
             let group = Replicated::start(&scene.network, 1, 3, sentinels);
             let session = group.session(0).connect_lazy().unwrap();
@@ -132,7 +133,9 @@ fn push_is_repeated_at_the_new_master() {
             lag_all(&group, MINUTE);
             let fail_over = async {
                 sleep(100 * MS).await;
-                group.switch_over();
+                let first = group.primary();
+                (0..failovers).for_each(|_| group.switch_over());
+                assert_eq!(group.primary() == first, failovers == 2);
             };
             tokio::join!(queue.push("a", "2"), fail_over).0.unwrap();
             assert_eq!(queue.status().await.unwrap().jobs, 2);
