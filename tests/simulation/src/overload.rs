@@ -61,9 +61,6 @@ impl Overload {
     pub(crate) const PRIMITIVES: [Primitive; 4] =
         [Primitive::Mutex, Primitive::FairLock, Primitive::RwLock, Primitive::Semaphore];
 
-    /// After the onset, the checker judges periods of this length.
-    pub(crate) const PERIOD: Duration = Duration::from_millis(2_500);
-
     pub(crate) fn draw(primitive: Primitive, random: &mut fastrand::Rng) -> Self {
         use Way::{FailsOpen, IsDropped, MaxWaiters, TimesOut, Tries};
         const WAYS: [Way; 5] = [TimesOut, IsDropped, FailsOpen, Tries, MaxWaiters];
@@ -104,7 +101,7 @@ impl Overload {
                 ..one_lock
             },
         };
-        Self { length: length.max(drawn.onset() + Self::PERIOD + ms(100)), ..drawn }
+        Self { length: length.max(drawn.onset() + drawn.period() + ms(100)), ..drawn }
     }
 
     /// The requests in a second that a client makes for one lock, and that may take places of their own although they
@@ -132,6 +129,12 @@ impl Overload {
     /// Overload shows only when the first waiters give up. By this time, those of the first wait have left the queue.
     pub(crate) fn onset(&self) -> Duration {
         self.wait * 4 + Duration::from_millis(500)
+    }
+
+    /// After the onset, the checker judges periods of this length. Holds that begin together also end together, so less than
+    /// one hold could show only their hand-over.
+    pub(crate) fn period(&self) -> Duration {
+        self.hold.max(Duration::from_millis(2_500))
     }
 }
 

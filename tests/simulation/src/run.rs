@@ -272,10 +272,10 @@ async fn watch_overload(world: World, overload: Overload) {
         && world.primitive != Primitive::FairLock
         && overload.ways.iter().all(|way| !matches!(way, Way::Tries | Way::MaxWaiters));
     sleep(overload.onset()).await;
-    while Instant::now() + Overload::PERIOD <= end {
+    while Instant::now() + overload.period() <= end {
         let since = Instant::now();
         world.checker.period_begins();
-        sleep(Overload::PERIOD).await;
+        sleep(overload.period()).await;
         world.checker.check_use(&overload, since);
         let (lock, processes) = (world.lock_state(), world.processes.lock().clone());
         for process in processes.iter().filter(|_| shares_places) {

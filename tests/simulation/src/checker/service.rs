@@ -22,7 +22,7 @@ const CALLS_IN_A_ROW: u32 = 4;
 /// When the locks of an overloaded run were in use.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
-    /// The time of each hold, and its permits.
+    /// The time of each hold that has not ended before this period, and its permits.
     holds: Vec<(Range<Instant>, u32)>,
     /// Until when each lock is held, by its key. Readers that hold it together count once.
     ends: BTreeMap<String, Instant>,
@@ -49,15 +49,13 @@ impl Checker {
 
     /// Begins a period for which [`check_use`](Self::check_use) and [`check_work`](Self::check_work) are called.
     pub(crate) fn period_begins(&self) {
-        self.state.lock().backlog.acquires.clear();
+        let State { usage, backlog, .. } = &mut *self.state.lock();
+        usage.holds.retain(|(held, _)| held.end > Instant::now());
+        backlog.acquires.clear();
     }
 
     /// Checks what the locks have served in the period that began at `since`.
-    ///
-    /// It looks back at least one hold. Holds that begin together also end together, so a shorter time could show only their
-    /// hand-over.
     pub(crate) fn check_use(&self, overload: &Overload, since: Instant) {
-        let since = since.min(Instant::now() - overload.hold);
         let capacity = since.elapsed() * overload.locks * overload.limit;
         let percent = 100.0 * self.state.lock().usage.time_since(since).div_duration_f64(capacity);
         self.log.add(format_args!("the locks were in use for {percent:.0} % of the time"));
