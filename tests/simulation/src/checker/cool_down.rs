@@ -20,7 +20,8 @@ impl Checker {
         {
             let late = end.elapsed();
             // The server knows the tasks that share passing permits only by the label of their request.
-            let stalls = excuses.stalling.iter().any(|it| {
+            let mut stalled = excuses.stalled_until.iter().filter(|(_, until)| **until >= end);
+            let stalls = stalled.any(|(it, _)| {
                 it.strip_prefix(label).is_some_and(|rest| rest.is_empty() || rest.starts_with(", "))
             });
             self.case(Promise::Reminder)

@@ -108,8 +108,8 @@ pub(super) struct Excuses {
     pub(super) revived: BTreeSet<String>,
     /// Requests whose holds or places last longer than their sessions think: by how much, and when that last grew.
     pub(super) prolonged: BTreeMap<String, (Duration, Instant)>,
-    /// Requests whose tasks may stop being polled.
-    pub(super) stalling: BTreeSet<String>,
+    /// Until when the task of each of these requests was not polled.
+    pub(super) stalled_until: BTreeMap<String, Instant>,
     /// The beginnings of the labels of requests whose sessions have begun to drain.
     pub(super) drained: Vec<String>,
 }
@@ -272,9 +272,9 @@ impl Checker {
         self.state.lock().excuses.suspended_since(since)
     }
 
-    /// The task of a request may stop being polled. This excuses only that the request itself overlooks a free lock.
-    pub(crate) fn may_stall(&self, label: &str) {
-        self.state.lock().excuses.stalling.insert(label.to_owned());
+    /// The task of a request stops being polled. This excuses only that the request itself overlooks a free lock.
+    pub(crate) fn stalls(&self, label: &str, span: Duration) {
+        self.state.lock().excuses.stalled_until.insert(label.to_owned(), Instant::now() + span);
     }
 }
 

@@ -27,7 +27,7 @@ impl Checker {
         let is_excused = excuses.calls_hit_within(AFTERMATH, label, now)
             || excuses.may_return(label, Some(waiter))
             || excuses.prolonged.get(label).is_some_and(|(by, at)| now < *at + *by + AFTERMATH)
-            || excuses.stalling.contains(label);
+            || excuses.stalled_until.get(label).is_some_and(|end| now < *end + AFTERMATH);
         let since = idle.take().filter(|(id, _)| *id == waiter.id).map_or(now, |(_, since)| since);
         *idle = (stuck.is_some() && !is_excused).then(|| (waiter.id.clone(), since));
         self.case(Promise::NoIdleLock).excused_if(is_excused).fails_if(

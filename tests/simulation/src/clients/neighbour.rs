@@ -46,7 +46,7 @@ impl Client {
         let name = Name::in_group(group, self.name.clone());
         let lock = Mutex::with_options(&self.sessions[0], name, options).expect("legal options");
         let (polls, span) = (self.random.u32(1..10), self.up_to(2_000));
-        let (guard, _) = stall(polls, span, lock.try_acquire()).await;
+        let (guard, _) = stall(polls, span, lock.try_acquire(), || ()).await;
         sleep_until(end).await;
         drop(guard);
     }

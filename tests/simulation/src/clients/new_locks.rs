@@ -41,7 +41,7 @@ impl Client {
         let (label, wait, since) = (self.next_label(), self.one_of(&[1, 5, 50]), Instant::now());
         log!(self.world, "{label}: waits up to {wait:?} for new locks, and is not polled");
         let lock = MultiLock::all(LOCKS.map(|group| self.new_lock(group, &label)));
-        let (acquired, _) = stall(1, wait + self.up_to(50), lock.acquire_within(wait)).await;
+        let (acquired, _) = stall(1, wait + self.up_to(50), lock.acquire_within(wait), || ()).await;
         let first = Name::in_group(LOCKS[0], &*label);
         self.world.checker.free_locks_requested(&label, since, &first, acquired.as_ref().err());
     }

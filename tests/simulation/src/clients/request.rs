@@ -122,9 +122,9 @@ impl Client {
         let acquired = if request.stalls {
             let (polls, span) = (self.random.u32(1..6), self.one_of(&[10, 400, 3_000, 12_000]));
             log!(self.world, "{label}: is not polled for {span:?} after {polls} polls");
-            self.world.checker.may_stall(label);
+            let on_stall = || self.world.checker.stalls(label, span);
             let acquired;
-            (acquired, stalled) = stall(polls, span, lock.acquire(*wait)).await;
+            (acquired, stalled) = stall(polls, span, lock.acquire(*wait), on_stall).await;
             Some(acquired)
         } else {
             self.run_or_drop(lock.acquire(*wait)).await
@@ -193,11 +193,13 @@ pub(super) async fn stall<F: Future>(
     polls: u32,
     span: Duration,
     future: F,
+    on_stall: impl FnOnce(),
 ) -> (F::Output, Duration) {
     let mut future = Box::pin(future);
     if let Some(output) = drop_after(polls, &mut future).await {
         return (output, Duration::ZERO);
     }
+    on_stall();
     let since = Instant::now();
     sleep(span).await;
     let stalled = since.elapsed();
