@@ -152,6 +152,7 @@ impl MultiLock {
     /// Acquires all members, waiting up to `wait`. Otherwise the same as [`acquire`](Self::acquire).
     ///
     /// When the time is up, the remaining members are still tried once, so a wait of zero can acquire free members.
+    /// After any other wait, that takes at most 250 ms. A task that wakes up late can need another 250 ms for a reply.
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire).

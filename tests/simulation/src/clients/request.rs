@@ -18,6 +18,12 @@ pub(super) const SHORTEST_WAIT: Duration = Duration::from_secs(4);
 /// After its time is over, a waiter takes up to 250 ms more to ask the server for the current holder.
 pub(super) const HOLDER_QUERY: Duration = Duration::from_millis(252);
 
+/// After its time is over, a multi-lock takes this long to try its remaining members.
+const OVERTIME: Duration = Duration::from_millis(202);
+
+/// A task that wakes up late first waits for the reply to its call: for as long as it was late, but at most for this long.
+const LATE_REPLY: Duration = Duration::from_millis(250);
+
 /// How long a request waits for replicas.
 const REPLICAS_WITHIN: Duration = Duration::from_millis(100);
 
@@ -137,8 +143,9 @@ impl Client {
         let frozen = self.process.time_frozen() - frozen_before;
         let took = since.elapsed().saturating_sub(frozen + stalled);
         if let Some(wait) = wait {
+            let late = frozen + stalled + self.world.checker.suspended_since(since);
             self.world.checker.case(Promise::Timeout).fails_if(
-                took > self.longest_wait(request, *wait, since),
+                took > self.longest_wait(request, *wait, since) + self.longest_grace(late),
                 format_args!("{label} waited for {took:?} instead of {wait:?}"),
             );
         }
@@ -183,7 +190,17 @@ impl Client {
             true if self.world.checker.calls_hit(&request.label, since) => UNANSWERED_CONFIRMATION,
             true => CONFIRMATION,
         };
-        confirmation + HOLDER_QUERY + if wait.is_zero() { SHORTEST_WAIT } else { wait }
+        confirmation + if wait.is_zero() { SHORTEST_WAIT } else { wait }
+    }
+
+    /// How long a request may go on after its wait, if its task may have woken up this `late`.
+    fn longest_grace(&self, late: Duration) -> Duration {
+        // With a quarantine, all grace periods of a multi-lock share one budget.
+        if self.world.primitive == Primitive::MultiLock && self.world.quarantine.is_none() {
+            HOLDER_QUERY.max(late.min(LATE_REPLY) + OVERTIME)
+        } else {
+            HOLDER_QUERY
+        }
     }
 }
 

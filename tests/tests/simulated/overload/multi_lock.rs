@@ -8,7 +8,7 @@ use leasehold_multi_lock::MultiLock;
 use leasehold_mutex::Mutex;
 use leasehold_tests::scenarios::{Client, Kind, simulated};
 use leasehold_tests::units::{MS, SECOND};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{WAIT, offer};
 use crate::client::background_connection;
@@ -66,6 +66,38 @@ fn overloaded_member_spares_the_single_call() {
         let calls = rig.simulation().1.calls() - before;
         assert!(calls < 50, "{calls} calls for 500 requests");
     });
+}
+
+/// The process is frozen until long after the wait. Its call then finds a member busy, which is released at once. The
+/// reply takes most of its 250 ms, and the members still have their 200 ms.
+#[test]
+fn late_reply_leaves_the_members_their_time() {
+    for (delay, is_in_time, least) in [(40 * MS, true, 400 * MS), (70 * MS, false, 440 * MS)] {
+        simulated(&[Kind::Mutex], async move |rig| {
+            let (client, server) = (rig.client().await, rig.simulation().1);
+            let both = MultiLock::of(&mutex(&client, "lock")).and(&mutex(&client, "other"));
+            client.run(both.acquire()).await.unwrap().release().await.unwrap();
+            let hold = rig.lock().await.acquire().await;
+            rig.connections(&client).into_iter().for_each(|id| server.delay(id, delay));
+            server.freeze(1_240 * MS - delay);
+            let thawed = Instant::now() + SECOND;
+            // These fill the fast path, so the last call goes through the local queue.
+            let others = (0..128).map(async |it| order(&client, it).acquire().await.map(drop));
+            let last = async { (both.acquire_within(WAIT).await.is_ok(), thawed.elapsed()) };
+            let freeze = async {
+                sleep(MS).await;
+                client.process().freeze();
+                sleep(SECOND - MS).await;
+                client.process().thaw();
+                sleep(241 * MS - delay).await;
+                hold.release().await;
+            };
+            let acquires = client.run(async { tokio::join!(biased; join_all(others), last).1 });
+            let ((is_acquired, took), ()) = tokio::join!(acquires, freeze);
+            assert_eq!(is_acquired, is_in_time);
+            assert!((least..least + 5 * MS).contains(&took), "{took:?}");
+        });
+    }
 }
 
 /// Members of two sessions are acquired one by one. A release in the background would come too late.
