@@ -112,7 +112,8 @@ impl QueueOptions {
     /// A failover then loses no job whose push has succeeded, and starts no job again after a later one of its key. That
     /// needs this option in every process, and a new master that was among the confirming replicas and has kept its
     /// data. With a `count` above 1, a replica that reconnects during the wait can be counted twice. Unless you wait for all
-    /// replicas, **jobs can be lost** while a replaced master lives on beside some of them.
+    /// replicas, **jobs can be lost** while a replaced master lives on beside some of them. A push can also be lost if its
+    /// master is replaced and promoted again while the push is still being sent, over a connection that survives both.
     /// Evictions, migrations of hash slots and operators' calls are not covered, and a run at an isolated master can still
     /// overlap later jobs.
     ///

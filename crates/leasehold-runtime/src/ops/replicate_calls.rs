@@ -5,6 +5,9 @@
 //! duplicate of a call writes nothing.
 //!
 //! A retry repeats the call too. A `WAIT` alone could succeed on a new master that has never seen the call.
+//!
+//! A demotion makes a blocked `WAIT` fail. But if the pipeline arrives in parts, and the master is demoted and promoted again
+//! between them, `WAIT` confirms a call that the master has lost.
 
 use std::sync::Arc;
 use std::time::Duration;
