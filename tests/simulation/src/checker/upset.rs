@@ -98,8 +98,12 @@ impl Checker {
         let state = &mut *self.state.lock();
         for (label, hold) in &lock.holds {
             mark("a former primary had a hold");
-            state.limits.entry(hold.owner.clone()).or_insert(lock.limit);
-            state.limits_by_label.entry(label.clone()).or_insert(lock.limit);
+            for highest in [
+                state.limits.entry(hold.owner.clone()).or_default(),
+                state.limits_by_label.entry(label.clone()).or_default(),
+            ] {
+                *highest = lock.limit.max(*highest);
+            }
             state.excuses.forgotten.insert(label.clone());
             state.tokens.deposed.insert(label.clone());
         }
