@@ -18,11 +18,9 @@ pub(super) const SHORTEST_WAIT: Duration = Duration::from_secs(4);
 /// After its time is over, a waiter takes up to 250 ms more to ask the server for the current holder.
 pub(super) const HOLDER_QUERY: Duration = Duration::from_millis(252);
 
-/// After its time is over, a multi-lock takes this long to try its remaining members.
-const OVERTIME: Duration = Duration::from_millis(202);
-
-/// A task that wakes up late first waits for the reply to its call: for as long as it was late, but at most for this long.
-const LATE_REPLY: Duration = Duration::from_millis(250);
+/// A task that wakes up late waits for the reply to its call for as long as it was late, but at most for 250 ms. A multi-lock
+/// can do so twice, beside its overtime: when its wait ends, and when its overtime ends.
+const LATE_REPLIES: Duration = Duration::from_millis(2 * 250);
 
 /// How long a request waits for replicas.
 const REPLICAS_WITHIN: Duration = Duration::from_millis(100);
@@ -144,8 +142,10 @@ impl Client {
         let took = since.elapsed().saturating_sub(frozen + stalled);
         if let Some(wait) = wait {
             let late = frozen + stalled + self.world.checker.suspended_since(since);
+            let is_multi_lock = self.world.primitive == Primitive::MultiLock;
+            let grace = if is_multi_lock { late.min(LATE_REPLIES) } else { Duration::ZERO };
             self.world.checker.case(Promise::Timeout).fails_if(
-                took > self.longest_wait(request, *wait, since) + self.longest_grace(late),
+                took > self.longest_wait(request, *wait, since) + grace,
                 format_args!("{label} waited for {took:?} instead of {wait:?}"),
             );
         }
@@ -190,17 +190,7 @@ impl Client {
             true if self.world.checker.calls_hit(&request.label, since) => UNANSWERED_CONFIRMATION,
             true => CONFIRMATION,
         };
-        confirmation + if wait.is_zero() { SHORTEST_WAIT } else { wait }
-    }
-
-    /// How long a request may go on after its wait, if its task may have woken up this `late`.
-    fn longest_grace(&self, late: Duration) -> Duration {
-        // With a quarantine, all grace periods of a multi-lock share one budget.
-        if self.world.primitive == Primitive::MultiLock && self.world.quarantine.is_none() {
-            HOLDER_QUERY.max(late.min(LATE_REPLY) + OVERTIME)
-        } else {
-            HOLDER_QUERY
-        }
+        confirmation + HOLDER_QUERY + if wait.is_zero() { SHORTEST_WAIT } else { wait }
     }
 }
 
