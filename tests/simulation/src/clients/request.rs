@@ -18,9 +18,8 @@ pub(super) const SHORTEST_WAIT: Duration = Duration::from_secs(4);
 /// After its time is over, a waiter takes up to 250 ms more to ask the server for the current holder.
 pub(super) const HOLDER_QUERY: Duration = Duration::from_millis(252);
 
-/// A task that wakes up late waits for the reply to its call for as long as it was late, but at most for 250 ms. A multi-lock
-/// can do so twice, beside its overtime: when its wait ends, and when its overtime ends.
-const LATE_REPLIES: Duration = Duration::from_millis(2 * 250);
+/// A task that wakes up late waits for the reply to its call for as long as it was late, but at most for this long.
+const LATE_REPLY: Duration = Duration::from_millis(250);
 
 /// How long a request waits for replicas.
 const REPLICAS_WITHIN: Duration = Duration::from_millis(100);
@@ -142,8 +141,7 @@ impl Client {
         let took = since.elapsed().saturating_sub(frozen + stalled);
         if let Some(wait) = wait {
             let late = frozen + stalled + self.world.checker.suspended_since(since);
-            let is_multi_lock = self.world.primitive == Primitive::MultiLock;
-            let grace = if is_multi_lock { late.min(LATE_REPLIES) } else { Duration::ZERO };
+            let grace = late.min(LATE_REPLY * self.late_replies());
             self.world.checker.case(Promise::Timeout).fails_if(
                 took > self.longest_wait(request, *wait, since) + grace,
                 format_args!("{label} waited for {took:?} instead of {wait:?}"),
@@ -181,6 +179,16 @@ impl Client {
             && self.world.primitive != Primitive::QuorumLock;
         if let Some((left, error)) = left.zip(error).filter(|_| has_one_limit) {
             checker.wait_ended(label, left, error);
+        }
+    }
+
+    /// How many late replies can come on top of the usual grace period. A multi-lock can wake up late when its wait ends,
+    /// and again when its overtime ends. With a quarantine, the first reply counts against the overtime.
+    fn late_replies(&self) -> u32 {
+        match (self.world.primitive == Primitive::MultiLock, self.world.quarantine) {
+            (false, _) => 0,
+            (true, Some(_)) => 1,
+            (true, None) => 2,
         }
     }
 
