@@ -14,7 +14,7 @@
 //! - `enqueue` may fail if the backlog outlasts it. So may a try, if several locks or a read-write lock are overloaded.
 //! - With a quarantine, equal readers and permits may get their guards out of order, by at most the longest delay of a call.
 //! - If the backlog reaches a third of a quarantine's short lease, holds may be lost, locks hardly used, and free locks not
-//!   confirmed, for the rest of the run.
+//!   confirmed, for the rest of the run. A waiter may then be passed if its session fails to renew that lock meanwhile.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::sharing::LONGEST_REPLY;
-use super::{Checker, State};
+use super::{Arrival, Checker, State};
 use crate::lock_state::{LockState, shared_label};
 use crate::overload::Overload;
 use crate::promises::Promise;
@@ -51,6 +51,8 @@ pub(super) struct Backlog {
     replies: BTreeMap<String, VecDeque<Instant>>,
     /// The longest time that a call has waited for the server, other than in an outage.
     pub(super) longest_delay: Duration,
+    /// When a renewal last failed, by its process and the key of its lock.
+    failed_renewals: BTreeMap<(String, String), Instant>,
 }
 
 impl Backlog {
@@ -64,6 +66,19 @@ impl Checker {
     pub(super) fn outlasts_renewals(&self) -> bool {
         let State { backlog, quarantine, .. } = &*self.state.lock();
         quarantine.longest_lease().is_some_and(|lease| backlog.longest_delay >= lease / 3)
+    }
+
+    /// A session has reported a failed renewal of the overloaded lock with this key.
+    pub(crate) fn renewal_failed(&self, process: &str, key: String) {
+        self.state.lock().backlog.failed_renewals.insert((process.to_owned(), key), Instant::now());
+    }
+
+    /// Whether the backlog may have kept a waiter's grant from being confirmed in time. It then joins the queue again.
+    pub(super) fn may_have_lost_grant(&self, Arrival { name, class, since, .. }: &Arrival) -> bool {
+        self.outlasts_renewals()
+            && self.state.lock().backlog.failed_renewals.iter().any(|((process, key), at)| {
+                at >= since && *key == class.key && name.starts_with(&format!("{process} "))
+            })
     }
 
     /// Notes how long a call has waited, and that its process gets a reply.

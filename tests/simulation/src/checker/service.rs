@@ -75,7 +75,7 @@ impl Checker {
         let calls = self.state.lock().backlog.longest_delay * CALLS_IN_A_ROW;
         let (longest, took) = (overload.wait + overload.onset() + holds + calls, since.elapsed());
         self.case(Promise::NoStarving)
-            .excused_if(self.was_disturbed(*since) || self.outlasts_renewals())
+            .excused_if(self.was_disturbed(*since))
             .fails_if(took > longest, format_args!("{name} has no time limit, and starves"));
     }
 

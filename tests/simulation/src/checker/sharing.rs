@@ -170,8 +170,7 @@ impl Checker {
     /// Checks such a request when it ends.
     pub(crate) fn leaves_equals(&self, arrival: &Arrival, is_served: bool, waits_until: Instant) {
         let Arrival { name, class, since, number } = arrival;
-        // A waiter whose grant expires before it is confirmed joins the queue again.
-        let is_too_slow = self.outlasts_renewals();
+        let may_have_lost_grant = self.may_have_lost_grant(arrival);
         let State { sharing, excuses, quarantine, backlog, .. } = &mut *self.state.lock();
         let Some(waiting) = sharing.waiting.get_mut(class) else { return };
         let Some(passed) = waiting.remove(number) else { return };
@@ -187,7 +186,7 @@ impl Checker {
             let confirming =
                 quarantine.longest_lease().filter(|_| is_shared).map(|_| backlog.longest_delay);
             self.case(Promise::OldestFirst)
-                .excused_if(is_too_slow)
+                .excused_if(may_have_lost_grant)
                 .excused_if(excuses.was_disturbed(*since) || quarantine.was_in_force(*since))
                 .excused_if(sharing.has_changed_connection(name, *since))
                 .excused_if(excuses.was_not_connected(name, *since))
