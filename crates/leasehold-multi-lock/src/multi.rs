@@ -152,7 +152,8 @@ impl MultiLock {
     /// Acquires all members, waiting up to `wait`. Otherwise the same as [`acquire`](Self::acquire).
     ///
     /// When the time is up, the remaining members are still tried once, so a wait of zero can acquire free members.
-    /// After any other wait, that takes at most 250 ms. A task that wakes up late can need another 250 ms for a reply.
+    /// After a wait of 1 ms or more, these tries share at most 250 ms. If the task is polled late, it can take up to 500 ms
+    /// more to collect replies. Waiting for replicas takes extra time too.
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire).

@@ -21,7 +21,7 @@ use crate::ops::{Renewed, Replies, left_at, read_marker, send_pipeline};
 use crate::options::whole_ms;
 use crate::state::{ConfirmationRequest, Evidence, Gate, Unconfirmed};
 
-/// One hold that is about to end must not cut the confirmation of all others short.
+/// One hold that is about to end leaves the confirmation of all others at least this long.
 const MIN_CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// However short the longest lease is, an idle session reads the marker no more often than this.
