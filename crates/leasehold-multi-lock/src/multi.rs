@@ -152,8 +152,10 @@ impl MultiLock {
     /// Acquires all members, waiting up to `wait`. Otherwise the same as [`acquire`](Self::acquire).
     ///
     /// When the time is up, the remaining members are still tried once, so a wait of zero can acquire free members.
-    /// After a wait of 1 ms or more, these tries share at most 250 ms. If the task is polled late, it can take up to 500 ms
-    /// more to collect replies. Waiting for replicas takes extra time too.
+    ///
+    /// So the call can outlast `wait`. If `wait` is 1 ms or more, those last tries take at most 250 ms together. A task that
+    /// is polled late can need up to 500 ms more, because it waits for replies that are still on their way. With
+    /// `wait_replicas`, the wait for the replicas comes on top.
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire).

@@ -22,7 +22,8 @@
 //!   sentinels or other nodes fail, and for 3 s afterwards, they may also find no master or be kept out of the queue.
 //! - If the server forgets its scripts, the requests that began before a script was back may arrive out of order.
 //! - If the clock is set back, the existing holds and waiters may stay for that much longer.
-//! - A task that is not polled may overlook a free lock, until its request ends.
+//! - A task that is not polled may overlook a free lock, until 12 s after it is polled again. It may also miss the end of a
+//!   cool-down that falls into its stall.
 //! - A process that dies may leave its holds and waiters at the server, until they expire.
 //! - The acquires of a session that drains may fail with `Closed`.
 //! - A full server may refuse calls for lack of memory, until it has room again.
