@@ -6,7 +6,7 @@ use leasehold::{FairLock, LockOptions, Name, Session};
 use leasehold_tests::scene::inboxes;
 use leasehold_tests::{FaultProxy, Pick, eventually};
 
-use crate::fleet::{Fleet, PATIENCE, both_ways, rival};
+use crate::fleet::{Fleet, PATIENCE, both_ways, both_ways_since, rival};
 
 /// Every way to hold a lock. `permits` are all permits of a semaphore.
 const ALL: [&str; 8] = ["mutex", "passing", "fair", "read", "write", "permits", "multi", "quorum"];
@@ -59,9 +59,9 @@ async fn tasks_of_both_versions_take_turns() {
 
 #[tokio::test]
 async fn passing_permits_take_turns_with_plain_ones() {
-    both_ways(async |fleet| {
+    both_ways_since("a758d6e", async |fleet| {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let (mut plain, mut passing) = (fleet.a("permits").await, fleet.current("permits").await);
+        let (mut plain, mut passing) = (fleet.a("permits").await, fleet.b("permits").await);
         plain.hold("acquire permits").await;
         passing.send(&format!("contend passing-permits {}", file.path().display()));
         plain.run("release").await;
