@@ -4,7 +4,7 @@ use std::future::pending;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use leasehold::leader::{Outcome, Run};
-use leasehold::{Job, Mutex, Role, Schedule, Tick};
+use leasehold::{Job, Latch, Mutex, Role, Schedule, Tick};
 use leasehold_tests::eventually;
 use leasehold_tests::units::HOUR;
 use tokio::sync::mpsc::unbounded_channel;
@@ -21,6 +21,7 @@ checks! {
     leader_keeps_its_role_until_it_is_deposed: "9957db0".., ["mutex:{role} :token"];
     done_tick_is_not_repeated: "9957db0".., ["latch:{done@*} :ids", "mutex:{done}:token"];
     unfinished_tick_is_repeated: "9957db0".., ["latch:{begun@*} :ids", "mutex:{begun} :token"];
+    open_latch_overrules_an_unfinished_record: "d29e679".., ["job:{begun}", "latch:{begun@*} :ids"];
     records_show_the_last_run: "d29e679".., [
         "job:{begun}",
         "job:{done}",
@@ -70,6 +71,17 @@ async fn unfinished_tick_is_repeated(dump: &Dump) {
     assert_eq!((tick.time(), tick.is_repeat()), (midnight(dump), true));
     assert!(Some(tick.fencing_token().get()) > dump.token("begun"));
     assert_eq!(last_run(&restored, "begun").await.attempts, 2);
+}
+
+/// The test completes the tick as 9957db0 did, which knew only the latch.
+async fn open_latch_overrules_an_unfinished_record(dump: &Dump) {
+    let restored = Restored::from(dump).await;
+    let tick = midnight(dump).duration_since(UNIX_EPOCH).expect("a time").as_millis();
+    let latch = Latch::new(&restored.session, format!("begun@{tick}")).expect("a name");
+    assert_eq!(latch.count_down_as("done").await.expect("a latch"), 0);
+    Lock::new(&restored.session, Kind::Mutex, "begun").force_release().await;
+    assert_no_run(&restored, "begun").await;
+    assert_eq!(last_run(&restored, "begun").await.outcome, Outcome::Completed);
 }
 
 async fn records_show_the_last_run(dump: &Dump) {

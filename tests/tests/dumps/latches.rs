@@ -11,7 +11,7 @@ checks! {
     opened_latch_stays_open: .., ["latch:{opened} :ids"];
     reset_latch_can_be_armed_again: .., ["latch:{reset} :ids"];
     id_of_an_earlier_generation_counts_again: .., ["latch:{reused} :ids"];
-    outcomes_of_earlier_generations_are_kept: "d29e679".., ["latch:{reused} :ids"];
+    outcomes_of_earlier_generations_are_kept: .., ["latch:{reused} :ids"];
     only_one_arrival_opens_a_latch: "d29e679".., ["latch:{arrived} :ids"];
     empty_batch_is_open: "d29e679".., ["latch:{empty} :ids"];
 }
@@ -56,7 +56,8 @@ async fn outcomes_of_earlier_generations_are_kept(dump: &Dump) {
     assert!(latch.reset().await.expect("a reply") && latch.arm(1).await.expect("a reply"));
     arrival.wait_within(PATIENCE).await.expect("its generation has opened");
     let stored = dump.pairs("latch:{reused}");
-    let past = format!("{}=1;{}", stored["generation"], stored["past"]);
+    let earlier = if dump.is_since("d29e679") { &stored["past"] } else { "" };
+    let past = format!("{}=1;{earlier}", stored["generation"]);
     assert_eq!(restored.hash("latch:{reused}")["past"], past);
 }
 
