@@ -51,6 +51,13 @@ END
   cargo_with_progress build --manifest-path "$project/Cargo.toml" --target-dir "$releases"
 }
 
+# build_against_last_release NAME SOURCE: the same for a program of the tests. All of them get the same features and
+# dependencies, so that they share one build of the release.
+build_against_last_release() {
+  build_against "$last_release" "$1" "$2" "fair-lock latch leader metrics multi-lock mutex queue rwlock semaphore" \
+    "$(grep -E '^(bstr|metrics-exporter-prometheus|serde_json) ' Cargo.toml)"
+}
+
 # build_peers_against COMMIT NAME OPTIONS…: builds the benchmark with that commit's crates, as the program NAME. The
 # options are for `cargo build`. It starts from the benchmark's lock file, so the two programs differ only in leasehold.
 build_peers_against() {

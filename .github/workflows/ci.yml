@@ -20,7 +20,7 @@ jobs:
           ${{ fromJSON(github.event_name == 'schedule'
           && '[".ci/run", ".ci/run --soak builds", ".ci/run --soak dependencies", ".ci/run --soak simulation",
           ".ci/run --soak scripts", ".ci/run --soak server", ".ci/run --soak topology",
-          ".ci/run --soak compatibility", ".ci/run --soak releases", ".ci/run --soak platforms",
+          ".ci/run --soak compatibility", ".ci/run --soak platforms",
           "scripts/simulate --bugs"]'
           || '[".ci/run --lints", ".ci/run --tests", ".ci/run --soak builds"]') }}
     runs-on: ubuntu-24.04
@@ -31,7 +31,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # The upgrade tests build earlier releases.
+          fetch-depth: 0 # The upgrade tests build the last release.
           persist-credentials: false
       - name: Install Rust
         run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt

@@ -1,4 +1,4 @@
-//! A producer or a worker with metrics, for the tests of the alerts. It may only use the API of 92bc753.
+//! A producer or a worker with metrics, for the tests of the alerts. It is also built against the last release.
 //!
 //! Its arguments are the URL (after `cluster+` for a cluster), the name of the queue, and the lease in milliseconds. It prints
 //! `ready`, and then one line for each command.

@@ -19,26 +19,14 @@ pub(crate) const LEASE: Duration = Duration::from_secs(3600);
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// Runs a test beside each release that has the whole client.
+/// Runs a test twice, each time on a new server. First the client A is of the last release and B of the working tree,
+/// and then the other way round.
 pub(crate) async fn both_ways(test: impl AsyncFn(&Fleet)) {
-    both_ways_since("9957db0", test).await;
-}
-
-/// Runs a test beside this release and each later one.
-pub(crate) async fn both_ways_since(commit: &str, test: impl AsyncFn(&Fleet)) {
-    for release in Release::since(commit) {
-        both_ways_with(release, &test).await;
-    }
-}
-
-/// Runs a test twice, each time on a new server. First the client A is of the release and B of the working tree, and then
-/// the other way round.
-pub(crate) async fn both_ways_with(release: &'static Release, test: impl AsyncFn(&Fleet)) {
-    let (old, new) = (&*release.client, Path::new(CURRENT));
+    let (old, new) = (&*Release::last().client, Path::new(CURRENT));
     // A difference between the keys of two versions shows in either direction, so each tests another form of name.
     for (a, b, name) in [(old, new, "order:{42}=%é"), (new, old, "shop:{1}/order:42")] {
         println!("A is {}, and B is {}", a.display(), b.display());
-        let fleet = Fleet::start(release, a, b, name).await;
+        let fleet = Fleet::start(a, b, name).await;
         test(&fleet).await;
         fleet.assert_nothing_refused().await;
     }
@@ -49,7 +37,6 @@ pub(crate) struct Fleet {
     pub(crate) server: Server,
     /// The other two servers of a quorum lock.
     others: [Server; 2],
-    pub(crate) release: &'static Release,
     a: &'static Path,
     b: &'static Path,
     /// The beginning of all names of locks, perhaps with a group.
@@ -57,14 +44,9 @@ pub(crate) struct Fleet {
 }
 
 impl Fleet {
-    async fn start(
-        release: &'static Release,
-        a: &'static Path,
-        b: &'static Path,
-        name: &'static str,
-    ) -> Self {
+    async fn start(a: &'static Path, b: &'static Path, name: &'static str) -> Self {
         let server = || Server::builder().clock_shim().start();
-        let fleet = Self { server: server(), others: [server(), server()], release, a, b, name };
+        let fleet = Self { server: server(), others: [server(), server()], a, b, name };
         fleet.create_users().await;
         fleet
     }
@@ -131,7 +113,7 @@ impl Fleet {
 
     /// The last line of the rule is only for read-write locks, semaphores and multi-locks.
     async fn create_users(&self) {
-        let rule = &self.release.rule;
+        let rule = &Release::last().rule;
         for server in self.servers() {
             acl::user_with(server, "full", &rule.join(" ")).await;
             acl::user_with(server, "basic", &rule[..rule.len() - 1].join(" ")).await;

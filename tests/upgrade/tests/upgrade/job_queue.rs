@@ -1,4 +1,4 @@
-//! Job queues, a format of 2f94ae4. Each version reads, repairs and runs what the other has stored.
+//! Job queues. Each version reads, repairs and runs what the other has stored.
 
 mod partitions;
 mod repair;
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use leasehold_tests::eventually;
 use tempfile::NamedTempFile;
 
-use crate::fleet::{Client, Fleet, PATIENCE, both_ways_since};
+use crate::fleet::{Client, Fleet, PATIENCE, both_ways};
 
 const KEYS: &str = "blocked 1 Blocked 1 0 never, crashed 1 Running 0 2 -, \
                     delayed 1 Delayed 1 0 later, waiting 1 Ready 0 0 -";
@@ -80,7 +80,7 @@ async fn store_every_state(fleet: &Fleet) {
 /// Runs a test with a client of B that has read what A has stored: directly, and from a snapshot.
 async fn after_a_has_stored(test: impl AsyncFn(&Fleet, Client)) {
     for restarts in [false, true] {
-        both_ways_since("2f94ae4", async |fleet| {
+        both_ways(async |fleet| {
             store_every_state(fleet).await;
             if restarts {
                 fleet.restart_from_snapshot().await;
@@ -140,7 +140,7 @@ async fn first_version_runs_what_the_other_has_repaired() {
 
 #[tokio::test]
 async fn mixed_producers_and_workers_keep_the_order() {
-    both_ways_since("2f94ae4", async |fleet| {
+    both_ways(async |fleet| {
         let mut clients = [fleet.a("queue").await, fleet.b("queue").await];
         let log = Log::of(&mut clients.each_mut()).await;
         for id in 0..50 {

@@ -1,11 +1,11 @@
-//! The record of a job, a format of d29e679. Each test needs something that the latches of the ticks don't show.
+//! The record of a job. Each test needs something that the latches of the ticks don't show.
 
 use std::time::Duration;
 
 use leasehold::redis;
 use leasehold_tests::{FaultProxy, eventually};
 
-use crate::fleet::{Client, Fleet, PATIENCE, both_ways_since};
+use crate::fleet::{Client, Fleet, PATIENCE, both_ways};
 use crate::roles::{next_tick, tick_comes};
 
 /// Checks that both processes read the same last run, and that it has this tick, these attempts and this outcome.
@@ -31,7 +31,7 @@ async fn record_has(fleet: &Fleet, field: &str, time: u128) {
 
 #[tokio::test]
 async fn attempts_of_both_versions_add_up_to_ten() {
-    both_ways_since("d29e679", async |fleet| {
+    both_ways(async |fleet| {
         let (mut runs, mut waits) = (fleet.a("job").await, fleet.b("job").await);
         let (midnight, mut gate) = tick_comes(fleet, &mut [&mut runs, &mut waits]).await;
         for attempt in 1..=10 {
@@ -52,7 +52,7 @@ async fn attempts_of_both_versions_add_up_to_ten() {
 
 #[tokio::test]
 async fn last_run_outlasts_its_latch_in_a_snapshot() {
-    both_ways_since("d29e679", async |fleet| {
+    both_ways(async |fleet| {
         let mut a = fleet.a("job").await;
         let (midnight, mut gate) = tick_comes(fleet, &mut [&mut a]).await;
         next_tick(&mut a).await;
@@ -79,7 +79,7 @@ async fn last_run_outlasts_its_latch_in_a_snapshot() {
 /// B sees the tick come, but ends before its turn. A starts after the tick, so only the record tells it to run that.
 #[tokio::test]
 async fn due_tick_is_run_by_the_other_version() {
-    both_ways_since("d29e679", async |fleet| {
+    both_ways(async |fleet| {
         let proxy = FaultProxy::to(&fleet.server);
         let (mut a, mut b) = (fleet.a("job").await, fleet.b_through(&proxy, "job").await);
         let midnight = fleet.approach_midnight(Duration::from_secs(600)).await;
@@ -103,7 +103,7 @@ async fn due_tick_is_run_by_the_other_version() {
 /// Only the record shows that the job was deployed before the tick.
 #[tokio::test]
 async fn missed_tick_is_caught_up_by_the_other_version() {
-    both_ways_since("d29e679", async |fleet| {
+    both_ways(async |fleet| {
         let (mut a, mut b) = (fleet.a("job").await, fleet.b("job").await);
         let midnight = fleet.approach_midnight(Duration::from_secs(7200)).await;
         a.run("job").await;

@@ -6,7 +6,7 @@ use leasehold::{FairLock, LockOptions, Name, Session};
 use leasehold_tests::scene::inboxes;
 use leasehold_tests::{FaultProxy, Pick, eventually};
 
-use crate::fleet::{Fleet, PATIENCE, both_ways, both_ways_since, rival};
+use crate::fleet::{Fleet, PATIENCE, both_ways, rival};
 
 /// Every way to hold a lock. `permits` are all permits of a semaphore.
 const ALL: [&str; 8] = ["mutex", "passing", "fair", "read", "write", "permits", "multi", "quorum"];
@@ -59,7 +59,7 @@ async fn tasks_of_both_versions_take_turns() {
 
 #[tokio::test]
 async fn passing_permits_take_turns_with_plain_ones() {
-    both_ways_since("a758d6e", async |fleet| {
+    both_ways(async |fleet| {
         let file = tempfile::NamedTempFile::new().unwrap();
         let (mut plain, mut passing) = (fleet.a("permits").await, fleet.b("permits").await);
         plain.hold("acquire permits").await;
@@ -72,7 +72,7 @@ async fn passing_permits_take_turns_with_plain_ones() {
     .await;
 }
 
-/// A client keeps no tokens for names that contain `forgetful`, except that of 9957db0, which can't do that.
+/// A client keeps no tokens for names that contain `forgetful`.
 #[tokio::test]
 async fn tokens_grow_beside_a_process_that_keeps_none() {
     both_ways(async |fleet| {
@@ -163,7 +163,6 @@ async fn killed_writer_of_either_version_is_passed() {
     .await;
 }
 
-/// The scripts of 9957db0 take the waiter for one that polls.
 #[tokio::test]
 async fn both_versions_wait_for_an_absent_waiter() {
     both_ways(async |fleet| {
@@ -195,7 +194,7 @@ async fn both_versions_wait_for_an_absent_waiter() {
     .await;
 }
 
-/// A release doesn't know the message that says when a short hold ends (I25), and must not take it for a grant.
+/// A waiter must not take the message that says when a short hold ends (I25) for a grant.
 #[tokio::test]
 async fn reminder_changes_nothing_for_a_waiter_of_a_release() {
     const BRIEF: Duration = Duration::from_millis(600);

@@ -1,10 +1,10 @@
-//! The notes of a lowest limit, a format of d29e679. A version that could not read them would take the limit for one of
+//! The notes of a lowest limit. A version that could not read them would take the limit for one of
 //! unknown origin, which it never raises.
 
 use leasehold_tests::eventually;
 use leasehold_tests::scene::inboxes;
 
-use crate::fleet::{Client, Fleet, PATIENCE, both_ways_since};
+use crate::fleet::{Client, Fleet, PATIENCE, both_ways};
 
 /// Asks for a permit twice, two minutes apart, which is enough for the number of an ended process to expire. Returns the
 /// usage.
@@ -22,7 +22,7 @@ async fn later_usage(fleet: &Fleet, client: &mut Client) -> String {
 
 #[tokio::test]
 async fn lowest_number_of_both_versions_applies() {
-    both_ways_since("d29e679", async |fleet| {
+    both_ways(async |fleet| {
         let (mut a, mut b) = (fleet.a("permit").await, fleet.b("permit").await);
         a.run("lowest 5").await;
         a.hold("acquire permit").await;
@@ -47,7 +47,7 @@ async fn lowest_number_of_both_versions_applies() {
 
 #[tokio::test]
 async fn set_limit_wins_until_the_other_version_resets() {
-    both_ways_since("d29e679", async |fleet| {
+    both_ways(async |fleet| {
         let (mut a, mut b) = (fleet.a("permit").await, fleet.b("permit").await);
         a.run("lowest 3").await;
         a.hold("acquire permit").await;
@@ -64,7 +64,7 @@ async fn set_limit_wins_until_the_other_version_resets() {
 /// The first use without the option stores a limit of 2, which only the notes remember while it is lowered.
 #[tokio::test]
 async fn upper_bound_survives_in_a_snapshot() {
-    both_ways_since("d29e679", async |fleet| {
+    both_ways(async |fleet| {
         let mut a = fleet.a("permit").await;
         a.hold("acquire permit").await;
         a.run("lowest 1").await;

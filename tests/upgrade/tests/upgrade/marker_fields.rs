@@ -1,10 +1,9 @@
-//! The optional fields `cause` and `first` of a quarantine's marker, a format of cd3ea2e.
+//! The optional fields `cause` and `first` of a quarantine's marker.
 
 use std::collections::BTreeMap;
 
-use crate::fleet::{Client, Fleet, both_ways_since, both_ways_with};
+use crate::fleet::{Client, Fleet, both_ways};
 use crate::quarantine::with_quarantine;
-use crate::releases::Release;
 
 /// Lets a client open a session with a quarantine, and returns the marker. The client ends, so that it cannot write the
 /// next one.
@@ -21,7 +20,7 @@ async fn marker_after(fleet: &Fleet, client: Client) -> BTreeMap<String, String>
 /// Only the field `first` of the second marker shows the writer of the third when the series began.
 #[tokio::test]
 async fn versions_continue_a_series_of_markers() {
-    both_ways_since("cd3ea2e", async |fleet| {
+    both_ways(async |fleet| {
         let first = marker_after(fleet, fleet.a("permit").await).await;
         assert_eq!(first["cause"], "");
         assert_eq!(first["first"], first["since"]);
@@ -35,22 +34,6 @@ async fn versions_continue_a_series_of_markers() {
             assert_eq!(marker["first"], first["since"]);
         }
         assert_eq!(marker_after(fleet, fleet.b("permit").await).await, third);
-    })
-    .await;
-}
-
-/// d29e679 neither writes nor reads them.
-#[tokio::test]
-#[ignore = "needs older releases"]
-async fn marker_is_valid_with_and_without_the_fields() {
-    let release = Release::get("d29e679");
-    both_ways_with(release, async |fleet| {
-        let first = marker_after(fleet, fleet.a("permit").await).await;
-        assert_eq!(marker_after(fleet, fleet.b("permit").await).await, first);
-        fleet.restart_from_snapshot().await;
-        let second = marker_after(fleet, fleet.current("permit").await).await;
-        assert_eq!(second["cause"], "restart");
-        assert_eq!(second["first"], first["since"]);
     })
     .await;
 }

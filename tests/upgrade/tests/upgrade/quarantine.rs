@@ -1,8 +1,8 @@
-//! The marker of a quarantine, a format of d29e679. The quarantine of the clients lasts for an hour.
+//! The marker of a quarantine. The quarantine of the clients lasts for an hour.
 
 use leasehold_tests::acl;
 
-use crate::fleet::{Client, Fleet, both_ways_since, rival};
+use crate::fleet::{Client, Fleet, both_ways, rival};
 use crate::locks::{QUEUED, check_turns};
 
 pub(crate) async fn with_quarantine(fleet: &Fleet, mut client: Client) -> Client {
@@ -29,7 +29,7 @@ async fn sit_out_first_quarantine(fleet: &Fleet) {
 /// A version that did not recognise the marker would write a new one, and so begin another hour.
 #[tokio::test]
 async fn versions_share_one_quarantine() {
-    both_ways_since("d29e679", async |fleet| {
+    both_ways(async |fleet| {
         let mut a = with_quarantine(fleet, fleet.a("permit").await).await;
         assert_eq!(a.ask("quarantine-left").await, "60");
         fleet.pass_minutes(40).await;
@@ -46,7 +46,7 @@ async fn versions_share_one_quarantine() {
 /// Each version writes the marker of the same history, and then leaves that of the other one as it is.
 #[tokio::test]
 async fn versions_write_the_same_marker() {
-    both_ways_since("d29e679", async |fleet| {
+    both_ways(async |fleet| {
         let mut connection = fleet.server.connection().await;
         let mut marker = async || -> [String; 4] {
             let fields = ["app:lh1:quarantine", "since", "history", "servers", "lease"];
@@ -68,7 +68,7 @@ async fn versions_write_the_same_marker() {
 
 #[tokio::test]
 async fn versions_take_turns_after_a_quarantine() {
-    both_ways_since("d29e679", async |fleet| {
+    both_ways(async |fleet| {
         sit_out_first_quarantine(fleet).await;
         for kind in QUEUED {
             let (mut a, mut b) = pair(fleet, kind).await;
@@ -94,7 +94,7 @@ async fn versions_take_turns_after_a_quarantine() {
 
 #[tokio::test]
 async fn forgotten_hold_keeps_the_other_version_out() {
-    both_ways_since("d29e679", async |fleet| {
+    both_ways(async |fleet| {
         sit_out_first_quarantine(fleet).await;
         let (mut a, mut b) = pair(fleet, "permits").await;
         a.hold("acquire permits").await;
@@ -110,7 +110,7 @@ async fn forgotten_hold_keeps_the_other_version_out() {
 /// The marker in the snapshot is old enough, but it has the history from before the restart.
 #[tokio::test]
 async fn marker_in_a_snapshot_lets_nobody_in() {
-    both_ways_since("d29e679", async |fleet| {
+    both_ways(async |fleet| {
         sit_out_first_quarantine(fleet).await;
         fleet.restart_from_snapshot().await;
         let mut b = with_quarantine(fleet, fleet.b("permit").await).await;
@@ -121,7 +121,7 @@ async fn marker_in_a_snapshot_lets_nobody_in() {
 
 #[tokio::test]
 async fn numbers_of_the_other_version_are_binding() {
-    both_ways_since("d29e679", async |fleet| {
+    both_ways(async |fleet| {
         sit_out_first_quarantine(fleet).await;
         acl::change(&fleet.server, "basic", "+wait").await;
         let refusal = fleet.b("mutex").await.ask("quarantine 3").await;

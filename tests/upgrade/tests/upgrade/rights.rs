@@ -1,4 +1,4 @@
-//! The ACL rules of the releases. All other tests of this suite also run under them.
+//! The ACL rule of the last release. All other tests of this suite also run under it.
 
 use leasehold::{Session, Severity};
 use leasehold_tests::verbs::{Everything, Refusals};
@@ -8,16 +8,14 @@ use crate::fleet::PATIENCE;
 use crate::releases::Release;
 
 #[tokio::test]
-async fn rule_of_each_release_allows_every_method() {
-    for release in Release::since("9957db0") {
-        let server = Server::start();
-        acl::user_with(&server, "app", &release.rule.join(" ")).await;
-        let builder = Session::builder(acl::url(&server, "app")).unwrap().prefix("app:");
-        let session = builder.connect_timeout(PATIENCE).connect().await.unwrap();
-        assert_eq!(Everything::acquire(&session).await.use_all().await, Refusals::new());
-        assert_eq!(acl::refused(&server, "app").await, [""; 0]);
-        // The preflight also tries commands that the rule leaves out, and does without them.
-        let report = session.preflight().await.unwrap();
-        assert!(report.worst() < Severity::Problem, "{report}");
-    }
+async fn rule_of_the_last_release_allows_every_method() {
+    let server = Server::start();
+    acl::user_with(&server, "app", &Release::last().rule.join(" ")).await;
+    let builder = Session::builder(acl::url(&server, "app")).unwrap().prefix("app:");
+    let session = builder.connect_timeout(PATIENCE).connect().await.unwrap();
+    assert_eq!(Everything::acquire(&session).await.use_all().await, Refusals::new());
+    assert_eq!(acl::refused(&server, "app").await, [""; 0]);
+    // The preflight also tries commands that the rule leaves out, and does without them.
+    let report = session.preflight().await.unwrap();
+    assert!(report.worst() < Severity::Problem, "{report}");
 }

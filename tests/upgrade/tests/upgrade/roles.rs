@@ -103,9 +103,8 @@ async fn interrupted_tick_is_repeated_once() {
     .await;
 }
 
-/// If B is of 9957db0, the record of the job says that the tick is unfinished, and only its latch shows that B has done it.
 #[tokio::test]
-async fn tick_that_an_older_process_has_completed_is_not_repeated() {
+async fn tick_completed_after_a_crash_is_not_repeated() {
     both_ways(async |fleet| {
         let (mut a, mut b) = (fleet.a("job").await, fleet.b("job").await);
         let (midnight, mut gate) = tick_comes(fleet, &mut [&mut a, &mut b]).await;

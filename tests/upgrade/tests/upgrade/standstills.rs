@@ -1,5 +1,5 @@
 //! Stages standstills of a job queue with real processes. The supplied alerts have to fire on the metrics that those emit, and the
-//! guide has to name the cause. Healthy fleets, also of earlier releases, raise no alert.
+//! guide has to name the cause. Healthy fleets, also of the last release, raise no alert.
 //!
 //! The stages mostly wait, so those of a test run side by side.
 
@@ -24,10 +24,8 @@ fn standstills_raise_alerts_and_the_guide_names_their_causes() {
 
 #[test]
 fn healthy_queues_raise_no_alert() {
-    let service = |it: &Release| it.client.with_file_name(format!("service-{}", it.commit));
-    let old = Vec::from_iter(Release::since("92bc753").iter().map(service));
     std::thread::scope(|scope| {
-        for program in old.iter().map(|path| path.to_str().unwrap()).chain([CURRENT]) {
+        for program in [&Release::last().service, CURRENT] {
             for stage in [idle, deployment, long_job] {
                 scope.spawn(move || stage(program));
             }

@@ -106,7 +106,6 @@ impl Locks {
         Ok(answer)
     }
 
-    #[cfg(feature = "since-d29e679")]
     pub(crate) fn semaphore(&mut self) -> Result<&mut Semaphore> {
         Ok(&mut Arc::get_mut(&mut self.kinds).ok_or("a command is still running")?.semaphore)
     }
@@ -156,19 +155,15 @@ async fn operate(kinds: Arc<Kinds>, words: &[&str]) -> Result<String> {
                 .to_string()
         }
         ["cancel"] => kinds.fair.cancel(|_| true).await?.len().to_string(),
-        #[cfg(feature = "passing-permits")]
         ["contend", "passing-permits", file] => pass_permits(&kinds.semaphore, file).await?,
         ["contend", kind, file] => contend(kinds, kind, file).await?,
         ["set-limit", limit] => {
             kinds.semaphore.set_limit(limit.parse()?).await.map(|()| "ok")?.into()
         }
-        #[cfg(feature = "since-aba374c")]
         ["pause", minutes] => {
-            kinds.semaphore.pause(crate::MINUTE * minutes.parse()?).await.map(|_| "ok")?.into()
+            kinds.semaphore.pause(MINUTE * minutes.parse()?).await.map(|_| "ok")?.into()
         }
-        #[cfg(feature = "since-aba374c")]
         ["resume"] => kinds.semaphore.resume().await.map(|_| "ok")?.into(),
-        #[cfg(feature = "since-aba374c")]
         ["pause-left"] => {
             let left = kinds.semaphore.usage().await?.resumes_in.unwrap_or_default();
             left.as_secs().div_ceil(60).to_string()
@@ -204,7 +199,6 @@ async fn contend(kinds: Arc<Kinds>, kind: &str, file: &str) -> Result<String> {
 }
 
 /// The same with all permits of the semaphore, which the tasks pass on for a short turn.
-#[cfg(feature = "passing-permits")]
 async fn pass_permits(semaphore: &Semaphore, file: &str) -> Result<String> {
     const MS: std::time::Duration = std::time::Duration::from_millis(1);
     let mut tasks = JoinSet::<Result<()>>::new();

@@ -1,5 +1,5 @@
 //! A process that uses locks as its standard input says. The suite `upgrade` builds it against the working tree
-//! and against releases, so it may only use the API of 9957db0. Newer commands are behind a feature.
+//! and against the last release, so it may only use what both have.
 //!
 //! Its arguments are the URL, the name of all its locks (`NAME` or `GROUP/NAME`), and their lease in milliseconds. A
 //! quorum lock needs three URLs, separated by commas. It prints `ready`, and then one line for each command. An error is `error: TEXT`.
@@ -19,33 +19,25 @@
 //! | `work` | `TOKEN` once it leads, or `TOKEN TIME first` (or `repeat`) once a tick begins |
 //! | `finish`, `stopped` | `ok`, once it has let that work end, or once the work was cancelled |
 //! | `leader` | the process id of the leader |
-//!
-//! | Command since d29e679 | Answer |
-//! |---|---|
 //! | `quarantine SERVERS` | `ok`; from now on, the locks use a session with a quarantine of an hour |
 //! | `quarantine-left` | the minutes until the quarantine ends, rounded up |
 //! | `lowest N` | `ok`; from now on, the semaphore has this number and `with_lowest_limit` |
 //! | `reset-limit` | `ok` |
 //! | `last-run` | `TICK ATTEMPTS OUTCOME BEGAN ENDED` of the job, or `none` |
 //! | `catch-up` | `ok`; a later `job` also runs a tick of the last hour that nobody was there for |
-//!
-//! | Command since aba374c | Answer |
-//! |---|---|
 //! | `pause MINUTES`, `resume` | `ok` |
 //! | `pause-left` | the minutes until the semaphore's pause ends, rounded up |
 //!
 //! `queue.rs` lists the commands of the job queue.
 
 mod locks;
-#[cfg(feature = "since-2f94ae4")]
 mod queue;
-#[cfg(feature = "since-d29e679")]
-mod since_d29e679;
+mod settings;
 mod work;
 
 use std::time::Duration;
 
-use leasehold::{ConnectError, Latch, LatchOptions, LockOptions, Name, Session, SessionBuilder};
+use leasehold::{Latch, LatchOptions, LockOptions, Name, Session, SessionBuilder};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::locks::Locks;
@@ -75,8 +67,7 @@ async fn main() -> Result<()> {
         Latch::with_options(&session, name.clone(), LatchOptions::default().wait_forever())?;
     let mut work = Work::new(&session, name, &options)?;
     let mut locks = Locks::new(sessions, name, options.clone())?;
-    #[cfg(feature = "since-d29e679")]
-    let newer = since_d29e679::Commands { url: urls, session: &session, name, options: &options };
+    let settings = settings::Commands { url: urls, session: &session, name, options: &options };
 
     println!("ready");
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
@@ -85,10 +76,8 @@ async fn main() -> Result<()> {
         let answer = match words[0] {
             "arm" | "count-down" | "count" | "wait" | "reset" => use_latch(&latch, &words).await,
             "lead" | "job" | "work" | "finish" | "stopped" | "leader" => work.run(words[0]).await,
-            #[cfg(feature = "since-d29e679")]
             "quarantine" | "quarantine-left" | "lowest" | "reset-limit" | "last-run"
-            | "catch-up" => newer.run(&words, &mut locks, &mut work.job).await,
-            #[cfg(feature = "since-2f94ae4")]
+            | "catch-up" => settings.run(&words, &mut locks, &mut work.job).await,
             "queue" => queue::run(&session, &arguments[1], &words[1..]).await,
             _ => locks.run(&words).await,
         };
@@ -104,15 +93,11 @@ fn builder(url: &str) -> Result<SessionBuilder> {
     Ok(builder.grant_lease(HOUR).waiter_deadline(HOUR))
 }
 
-/// `forgets`: the session keeps no fencing tokens, if its version allows that.
+/// `forgets`: the session keeps no fencing tokens.
 async fn connect(url: &str, forgets: bool) -> Result<Session> {
-    if forgets {
-        match builder(url)?.fence_memory(Duration::ZERO).connect().await {
-            Err(ConnectError::Config(_)) => {}
-            session => return Ok(session?),
-        }
-    }
-    Ok(builder(url)?.connect().await?)
+    let builder = builder(url)?;
+    let builder = if forgets { builder.fence_memory(Duration::ZERO) } else { builder };
+    Ok(builder.connect().await?)
 }
 
 async fn use_latch(latch: &Latch, words: &[&str]) -> Result<String> {

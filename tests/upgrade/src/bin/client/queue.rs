@@ -1,4 +1,4 @@
-//! The commands that begin with `queue`, which need the release 2f94ae4 or a later one.
+//! The commands that begin with `queue`.
 //!
 //! | Command | Answer |
 //! |---|---|
@@ -10,7 +10,7 @@
 //! | `keys`, `failed` | `KEY ID STATE ATTEMPTS CRASHES ERROR` for each job, sorted |
 //! | `retry-all`, `delete KEY`, `clear KEY` | the result of this method |
 //! | `pause`, `resume` | `ok` |
-//! | `partitioned push …`, `partitioned work …` | the same with 12 partitions, since 1eaa71d |
+//! | `partitioned push …`, `partitioned work …` | the same with 12 partitions |
 
 use std::fs::File;
 use std::io::Write;
@@ -39,7 +39,6 @@ pub(crate) async fn run(session: &Session, name: &str, words: &[&str]) -> Result
             tokio::spawn(async move { queue.work(SLOTS, |job| throttle(job, log)).await });
         }
         ["fail" | "bury"] => drop(tokio::spawn(async move { queue.work(SLOTS, fail).await })),
-        #[cfg(feature = "since-1eaa71d")]
         ["partitioned", ..] => return partitioned(session, &words[1..]).await,
         ["pause"] => queue.pause(48 * HOUR).await?,
         ["resume"] => queue.resume().await?,
@@ -48,7 +47,6 @@ pub(crate) async fn run(session: &Session, name: &str, words: &[&str]) -> Result
     Ok("ok".into())
 }
 
-#[cfg(feature = "since-1eaa71d")]
 async fn partitioned(session: &Session, words: &[&str]) -> Result<String> {
     let queue = leasehold::queue::PartitionedQueue::new(session, "orders:{42}=%é", 12)?;
     match *words {

@@ -1,17 +1,18 @@
 //! A role, and daily jobs whose tick has come at midnight.
 
 use std::future::pending;
+use std::panic::resume_unwind;
 use std::time::Duration;
 
-use leasehold::{Job, Latch, Role, Schedule, Term, Tick};
+use leasehold::leader::Outcome;
+use leasehold::{Job, Latch, Mutex, Role, Schedule, Term, Tick};
 use tokio::sync::mpsc::unbounded_channel;
 
 use crate::servers::Servers;
-use crate::writer::{Writer, options, until};
-use crate::{HOUR, MIDNIGHT, Result};
+use crate::writer::{Writer, connect, keep, options, until};
+use crate::{HOUR, MIDNIGHT, MINUTE, Result};
 
 pub(crate) async fn write(writer: &mut Writer, servers: &Servers) -> Result {
-    #[cfg(feature = "since-d29e679")]
     miss_tick(writer).await?;
     // A job sleeps until its tick, so the clock can only be moved before the job starts.
     servers.set_clock(MIDNIGHT - Duration::from_secs(3))?;
@@ -25,10 +26,9 @@ pub(crate) async fn write(writer: &mut Writer, servers: &Servers) -> Result {
         pending()
     };
     tokio::spawn(async move { running.run(work).await });
-    #[cfg(feature = "since-d29e679")]
     spoil_ticks(writer).await?;
 
-    writer.note("begun", None, tokio::time::timeout(crate::MINUTE, begun.recv()).await?);
+    writer.note("begun", None, tokio::time::timeout(MINUTE, begun.recv()).await?);
     let latch = Latch::new(&writer.session, format!("done@{}", MIDNIGHT.as_millis()))?;
     until("the tick is done", async || Ok(matches!(latch.count().await, Ok(0)))).await?;
     writer.until_reply("EXISTS", "mutex:{done}", 0).await?;
@@ -50,9 +50,8 @@ fn job(writer: &Writer, name: &str) -> Result<Job> {
 }
 
 /// The job's only process ends before midnight.
-#[cfg(feature = "since-d29e679")]
 async fn miss_tick(writer: &Writer) -> Result {
-    let session = crate::writer::connect(&writer.url).await?;
+    let session = connect(&writer.url).await?;
     let missed = Job::new(&session, "missed", Schedule::every(24 * HOUR))?;
     let process = tokio::spawn(async move { missed.run(|_| async {}).await });
     writer.until_reply("EXISTS", "job:{missed}", 1).await?;
@@ -63,15 +62,9 @@ async fn miss_tick(writer: &Writer) -> Result {
 }
 
 /// Leaves a record with each outcome other than a completion, and one whose tick is due while its mutex is busy.
-#[cfg(feature = "since-d29e679")]
 async fn spoil_ticks(writer: &Writer) -> Result {
-    use std::panic::resume_unwind;
-
-    use leasehold::Mutex;
-    use leasehold::leader::Outcome;
-
     let gate = Mutex::with_options(&writer.session, "due", options("holder"))?;
-    crate::writer::keep(gate.acquire().await?);
+    keep(gate.acquire().await?);
     let time_limit = Duration::from_millis(1);
     let endless = [
         job(writer, "due")?,

@@ -2,8 +2,6 @@
 
 use leasehold::{Latch, LatchOptions};
 
-#[cfg(not(feature = "since-9957db0"))]
-use crate::first_release::WithOptions;
 use crate::writer::Writer;
 use crate::{HOUR, Result};
 
@@ -34,15 +32,12 @@ pub(crate) async fn write(writer: &Writer) -> Result {
     }
     reused.arm(2).await?;
 
-    #[cfg(feature = "since-d29e679")]
-    {
-        let arrived = latch("arrived")?;
-        arrived.arm(2).await?;
-        arrived.arrive("x").await?;
-        arrived.arrive("y").await?;
+    let arrived = latch("arrived")?;
+    arrived.arm(2).await?;
+    arrived.arrive("x").await?;
+    arrived.arrive("y").await?;
 
-        let options = LatchOptions::default().allow_empty();
-        Latch::with_options(&writer.session, "empty", options)?.arm(0).await?;
-    }
+    let options = LatchOptions::default().allow_empty();
+    Latch::with_options(&writer.session, "empty", options)?.arm(0).await?;
     Ok(())
 }

@@ -2,10 +2,8 @@
 
 use leasehold::{Semaphore, Session};
 
-use crate::Result;
-#[cfg(not(feature = "since-9957db0"))]
-use crate::first_release::WithOptionsAndLimit;
 use crate::writer::{Writer, keep, options};
+use crate::{HOUR, Result};
 
 pub(crate) async fn write(writer: &Writer) -> Result {
     let session = &writer.session;
@@ -13,28 +11,22 @@ pub(crate) async fn write(writer: &Writer) -> Result {
     semaphore(session, "idle", 3)?.acquire().await?.release().await?;
     semaphore(session, "set-limit", 2)?.set_limit(7).await?;
 
-    #[cfg(feature = "since-d29e679")]
-    {
-        let lowest = |session, name, limit| -> Result<_> {
-            Ok(semaphore(session, name, limit)?.with_lowest_limit())
-        };
-        keep(lowest(&writer.polling, "lowest", 5)?.acquire().await?);
-        keep(lowest(session, "lowest", 3)?.acquire().await?);
+    let lowest = |session, name, limit| -> Result<_> {
+        Ok(semaphore(session, name, limit)?.with_lowest_limit())
+    };
+    keep(lowest(&writer.polling, "lowest", 5)?.acquire().await?);
+    keep(lowest(session, "lowest", 3)?.acquire().await?);
 
-        keep(semaphore(session, "lowered", 4)?.acquire().await?);
-        keep(lowest(session, "lowered", 2)?.acquire().await?);
+    keep(semaphore(session, "lowered", 4)?.acquire().await?);
+    keep(lowest(session, "lowered", 2)?.acquire().await?);
 
-        let overridden = lowest(session, "overridden", 3)?;
-        keep(overridden.acquire().await?);
-        overridden.set_limit(6).await?;
-    }
+    let overridden = lowest(session, "overridden", 3)?;
+    keep(overridden.acquire().await?);
+    overridden.set_limit(6).await?;
 
-    #[cfg(feature = "since-aba374c")]
-    {
-        let paused = semaphore(session, "paused", 2)?;
-        keep(paused.acquire().await?);
-        paused.pause(crate::HOUR / 2).await?;
-    }
+    let paused = semaphore(session, "paused", 2)?;
+    keep(paused.acquire().await?);
+    paused.pause(HOUR / 2).await?;
     Ok(())
 }
 

@@ -1,11 +1,14 @@
 //! Holds, waiters and tombstones of each kind of lock.
 
-use leasehold::{FairLock, MultiLock, Mutex, Name, QuorumLock, QuorumOptions, RwLock, Semaphore};
+use std::time::Duration;
 
-#[cfg(not(feature = "since-9957db0"))]
-use crate::first_release::{WithOptions, WithOptionsAndLimit};
+use leasehold::{
+    FairLock, MultiLock, Mutex, Name, QuorumLock, QuorumOptions, RwLock, Semaphore, redis,
+};
+use tokio::task::JoinSet;
+
 use crate::limits::semaphore;
-use crate::writer::{Writer, keep, options, until};
+use crate::writer::{Writer, builder, keep, options, until};
 use crate::{HOUR, MINUTE, Result};
 
 /// Queues two waiters with the request that `$request` makes from a session and options. The second waiter polls.
@@ -26,15 +29,6 @@ macro_rules! queue_waiters {
     };
 }
 
-macro_rules! many {
-    ($semaphore:expr, $permits:expr) => {{
-        let request = $semaphore.many($permits);
-        #[cfg(feature = "since-9957db0")]
-        let request = request?;
-        request
-    }};
-}
-
 pub(crate) async fn write(writer: &mut Writer) -> Result {
     busy_locks(writer).await?;
     waiters(writer).await?;
@@ -43,11 +37,8 @@ pub(crate) async fn write(writer: &mut Writer) -> Result {
     cool_downs(writer).await?;
     exchanges(writer).await?;
     composed_locks(writer).await?;
-    #[cfg(feature = "since-9957db0")]
     passing_locks(writer).await?;
-    #[cfg(feature = "since-d29e679")]
     unstored_token(writer).await?;
-    #[cfg(feature = "since-d29e679")]
     absent_waiters(writer).await?;
     tombstones(writer).await
 }
@@ -77,12 +68,8 @@ async fn busy_locks(writer: &mut Writer) -> Result {
     keep((rwlock.read().by(guard.owner()).acquire().await?, guard));
 
     let permits = semaphore(session, "permits", 3)?;
-    #[cfg(feature = "since-9957db0")]
     let guard = permits.many(2)?.acquire().await?;
-    #[cfg(feature = "since-9957db0")]
     keep(permits.many(1)?.by(guard.owner()).acquire().await?);
-    #[cfg(not(feature = "since-9957db0"))]
-    let guard = permits.many(3).acquire().await?;
     writer.note("permits", Some(guard.owner()), None);
     keep(guard);
     Ok(())
@@ -102,7 +89,7 @@ async fn waiters(writer: &Writer) -> Result {
         RwLock::with_options(session, "read", options)?.write().clone()
     });
     queue_waiters!(writer, "semaphore:{permits}", |session, options| {
-        many!(Semaphore::with_options(session, "permits", 3, options)?, 2)
+        Semaphore::with_options(session, "permits", 3, options)?.many(2)?
     });
     Ok(())
 }
@@ -142,7 +129,7 @@ async fn cool_downs(writer: &Writer) -> Result {
     FairLock::with_options(session, "cooling", options())?.acquire().await?.release().await?;
     RwLock::with_options(session, "cooling", options())?.write().acquire().await?.release().await?;
     let semaphore = Semaphore::with_options(session, "cooling", 2, options())?;
-    Ok(many!(semaphore, 2).acquire().await?.release().await?)
+    Ok(semaphore.many(2)?.acquire().await?.release().await?)
 }
 
 async fn exchanges(writer: &mut Writer) -> Result {
@@ -168,12 +155,8 @@ async fn composed_locks(writer: &mut Writer) -> Result {
 
     // A session that polls also leaves its mark.
     let [second, third] = writer.others.clone();
-    let first = if cfg!(feature = "since-d29e679") { &writer.polling } else { session };
-    let sessions = [first.clone(), second, third];
-    #[cfg(feature = "since-9957db0")]
+    let sessions = [writer.polling.clone(), second, third];
     let options = QuorumOptions::default().each(options("holder"));
-    #[cfg(not(feature = "since-9957db0"))]
-    let options = QuorumOptions::default().lease(HOUR).hold_at_most(24 * HOUR).label("holder é|");
     let quorum = QuorumLock::with_options(&sessions, "quorum", options.node_timeout(MINUTE))?;
     let guard = quorum.acquire().await?;
     writer.until_reply("EXISTS", "quorum:{quorum}", 1).await?;
@@ -182,12 +165,11 @@ async fn composed_locks(writer: &mut Writer) -> Result {
     Ok(())
 }
 
-#[cfg(feature = "since-9957db0")]
 async fn passing_locks(writer: &mut Writer) -> Result {
     let mutex = Mutex::with_options(&writer.session, "passing", options("holder"))?;
     let passing = mutex.passing();
     // A hold reserves tokens only if other tasks wait for it, so the first turn may have none.
-    let mut tasks = tokio::task::JoinSet::new();
+    let mut tasks = JoinSet::new();
     for _ in 0..4 {
         let passing = passing.clone();
         tasks.spawn(async move { passing.acquire_within(HOUR).await });
@@ -202,14 +184,12 @@ async fn passing_locks(writer: &mut Writer) -> Result {
     };
     writer.note("passing", None, Some(guard.fencing_token()));
     keep((guard, tasks));
-    #[cfg(feature = "since-a758d6e")]
     keep(semaphore(&writer.session, "passing", 1)?.passing(MINUTE).acquire().await?);
     Ok(())
 }
 
-#[cfg(feature = "since-d29e679")]
 async fn unstored_token(writer: &mut Writer) -> Result {
-    let builder = crate::writer::builder(&writer.url)?.fence_memory(std::time::Duration::ZERO);
+    let builder = builder(&writer.url)?.fence_memory(Duration::ZERO);
     let mutex = Mutex::with_options(&builder.connect().await?, "forgetful", options("holder"))?;
     let guard = mutex.acquire().await?;
     writer.note("forgetful", Some(guard.owner()), Some(guard.fencing_token()));
@@ -218,13 +198,12 @@ async fn unstored_token(writer: &mut Writer) -> Result {
 }
 
 /// The server loses the queue, so the waiter's next check adds a stand-in.
-#[cfg(feature = "since-d29e679")]
 async fn absent_waiters(writer: &Writer) -> Result {
     let lock = |label| FairLock::with_options(&writer.session, "absent", options(label));
     keep(lock("holder")?.acquire().await?);
     keep(lock("first")?.wait_for_absent(30 * MINUTE)?.enqueue().await?);
     let keys = ["app:lh1:fair:{absent}:queue", "app:lh1:fair:{absent}:timeout"];
-    leasehold::redis::cmd("DEL").arg(&keys).exec_async(&mut writer.connection.clone()).await?;
+    redis::cmd("DEL").arg(&keys).exec_async(&mut writer.connection.clone()).await?;
     writer.until_reply("ZCARD", "fair:{absent}:queue", 2).await
 }
 
@@ -232,10 +211,7 @@ async fn absent_waiters(writer: &Writer) -> Result {
 async fn tombstones(writer: &mut Writer) -> Result {
     let fair = FairLock::with_options(&writer.session, "adopted", options("holder"))?;
     keep(fair.acquire().await?);
-    #[cfg(feature = "since-9957db0")]
     fair.force_release(|_| true).await?;
-    #[cfg(not(feature = "since-9957db0"))]
-    fair.force_release().await?;
     let guard = fair.adopt(&fair.acquire().await?.detach()).await?;
     writer.note("adopted fair", Some(guard.owner()), Some(guard.fencing_token()));
     keep(guard);
@@ -243,19 +219,13 @@ async fn tombstones(writer: &mut Writer) -> Result {
     let waiter = fair.clone();
     let waiter = tokio::spawn(async move { waiter.acquire_within(HOUR).await.is_ok() });
     writer.until_reply("ZCARD", "fair:{adopted}:queue", 1).await?;
-    #[cfg(feature = "since-9957db0")]
     fair.cancel(|_| true).await?;
-    #[cfg(not(feature = "since-9957db0"))]
-    fair.cancel(&fair.queue().await?.waiters[0]).await?;
     waiter.await?;
 
     let permits = semaphore(&writer.session, "adopted", 2)?;
     keep(permits.acquire().await?);
-    #[cfg(feature = "since-9957db0")]
     permits.force_release(|_| true).await?;
-    #[cfg(not(feature = "since-9957db0"))]
-    permits.force_release(&permits.holders().await?[0].holder).await?;
-    let guard = permits.adopt(&many!(permits, 2).acquire().await?.detach()).await?;
+    let guard = permits.adopt(&permits.many(2)?.acquire().await?.detach()).await?;
     writer.note("adopted permits", Some(guard.owner()), None);
     keep(guard);
     Ok(())

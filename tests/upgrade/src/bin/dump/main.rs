@@ -1,22 +1,15 @@
 //! Stores every kind of record in a real Redis, and prints a dump of it. `scripts/write-dump` builds this program against
-//! a release and runs it, and the suite `dumps` tests the result.
+//! the last release and runs it, and the suite `dumps` tests the result.
 //!
 //! The argument is a folder for the servers, which contains the clock shim as `clock.so`. The program releases nothing, so
 //! the dump shows a fleet at work.
 
 mod capture;
-#[cfg(not(feature = "since-9957db0"))]
-mod first_release;
-#[cfg(feature = "since-9957db0")]
 mod jobs;
 mod latches;
 mod limits;
 mod locks;
-#[cfg(feature = "since-d29e679")]
-mod mixed;
-#[cfg(feature = "since-d29e679")]
 mod quarantine;
-#[cfg(feature = "since-2f94ae4")]
 mod queues;
 mod servers;
 mod writer;
@@ -40,7 +33,6 @@ async fn main() -> Result {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match &Vec::from_iter(arguments.iter().map(String::as_str))[..] {
         [folder] => write_dump(folder).await,
-        #[cfg(feature = "since-2f94ae4")]
         ["crash", url] => queues::crash(url).await,
         _ => Err("usage: dump FOLDER".into()),
     }
@@ -48,21 +40,13 @@ async fn main() -> Result {
 
 /// Tombstones last only a minute, so the slow steps come first.
 async fn write_dump(folder: &str) -> Result {
-    #[cfg_attr(not(feature = "since-d29e679"), expect(unused_mut, reason = "there is no restart"))]
     let mut servers = Servers::start(folder.as_ref(), MIDNIGHT - MINUTE).await?;
-    #[cfg(feature = "since-d29e679")]
     quarantine::write(&mut servers).await?;
     let mut writer = Writer::connect(&servers).await?;
-    #[cfg(feature = "since-9957db0")]
     jobs::write(&mut writer, &servers).await?;
-    #[cfg(feature = "since-2f94ae4")]
     queues::write(&writer).await?;
     latches::write(&writer).await?;
     limits::write(&writer).await?;
-    #[cfg(feature = "since-d29e679")]
-    mixed::write(&writer).await?;
     locks::write(&mut writer).await?;
-    #[cfg(not(feature = "since-9957db0"))]
-    first_release::write(&mut writer).await?;
     capture::print(&writer).await
 }

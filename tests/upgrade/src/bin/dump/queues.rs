@@ -5,7 +5,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use leasehold::queue::{Delivery, Failure, JobState, QueueOptions, StoredJob};
-use leasehold::{JobQueue, Session};
+use leasehold::{JobQueue, PartitionedQueue, Session};
 use tokio::process::Command;
 
 use crate::writer::{Writer, connect, until};
@@ -19,9 +19,7 @@ pub(crate) async fn write(writer: &Writer) -> Result {
     let idle = queue(&writer.session, "idle", options())?;
     tokio::spawn(async move { idle.work(1, fail).await });
     writer.until_reply("ZCARD", "queue:{idle}:idle", 1).await?;
-    #[cfg(feature = "since-1eaa71d")]
     partitions(writer).await?;
-    #[cfg(feature = "since-1eaa71d")]
     repair(writer).await?;
     Ok(())
 }
@@ -52,11 +50,8 @@ async fn every_state(writer: &Writer) -> Result {
     until_first(&mail, "blocked", |job| job.state == JobState::Blocked).await?;
     push_two(&mail, "delayed").await?;
     until_first(&mail, "delayed", |job| matches!(job.state, JobState::Delayed(_))).await?;
-    #[cfg(feature = "since-a758d6e")]
-    {
-        push_two(&mail, "postponed").await?;
-        until_first(&mail, "postponed", |job| matches!(job.state, JobState::Delayed(_))).await?;
-    }
+    push_two(&mail, "postponed").await?;
+    until_first(&mail, "postponed", |job| matches!(job.state, JobState::Delayed(_))).await?;
     mail.push_once("done", "1", payload("done", "1")).await?;
     until("the job is done", async || Ok(first_job(&mail, "done").await?.is_none())).await?;
 
@@ -83,14 +78,8 @@ async fn interrupt_clear(writer: &Writer) -> Result {
     writer.until_reply("HLEN", "queue:{cleared}:jobs", 2).await
 }
 
-#[cfg(feature = "since-1eaa71d")]
 async fn partitions(writer: &Writer) -> Result {
-    let queue = leasehold::queue::PartitionedQueue::with_options(
-        &writer.session,
-        "orders:é",
-        3,
-        options(),
-    )?;
+    let queue = PartitionedQueue::with_options(&writer.session, "orders:é", 3, options())?;
     for key in (10..26).map(|number| format!("é{number}")) {
         queue.push_once(&key, "1", payload(&key, "1")).await?;
     }
@@ -98,7 +87,6 @@ async fn partitions(writer: &Writer) -> Result {
 }
 
 /// The server loses a key's entry. The repair puts its jobs before the one that was pushed since.
-#[cfg(feature = "since-1eaa71d")]
 async fn repair(writer: &Writer) -> Result {
     let queue = queue(&writer.session, "repaired", options())?;
     push_two(&queue, "key").await?;
@@ -134,7 +122,6 @@ async fn fail(job: Delivery) -> std::result::Result<(), Failure> {
         "done" => Ok(()),
         "crashed" => std::future::pending().await,
         "delayed" => Err("try later".into()),
-        #[cfg(feature = "since-a758d6e")]
         "postponed" => Err(Failure::not_yet(12 * HOUR)),
         _ => Err(Failure::permanent("no such user")),
     }

@@ -4,7 +4,6 @@ use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use bstr::ByteSlice;
@@ -15,9 +14,6 @@ use tokio::process::{Child, Command};
 
 use crate::Result;
 use crate::writer::until;
-
-/// The first two releases need Pub/Sub to open a session, and poll only after they have lost it.
-pub(crate) static ALLOWS_PUBSUB: AtomicBool = AtomicBool::new(!cfg!(feature = "since-d29e679"));
 
 pub(crate) struct Servers {
     folder: PathBuf,
@@ -46,7 +42,6 @@ impl Servers {
     }
 
     /// Starts the first server again from a snapshot.
-    #[cfg(feature = "since-d29e679")]
     pub(crate) async fn restart(&mut self) -> Result {
         redis::cmd("SAVE").exec_async(&mut self.connection(0).await?).await?;
         self.processes[0].kill().await?;
@@ -100,10 +95,7 @@ async fn relay(client: UnixStream, server: PathBuf) -> Result {
     tokio::spawn(async move { tokio::io::copy(&mut from_server, &mut to_client).await });
     let mut bytes = Vec::with_capacity(1 << 16);
     while from_client.read_buf(&mut bytes).await? > 0 {
-        if !ALLOWS_PUBSUB.load(Ordering::Relaxed) {
-            bytes = bytes.replace("\nSUBSCRIBE\r", "\nNOCOMMAND\r");
-        }
-        to_server.write_all(&bytes).await?;
+        to_server.write_all(&bytes.replace("\nSUBSCRIBE\r", "\nNOCOMMAND\r")).await?;
         bytes.clear();
     }
     Ok(())

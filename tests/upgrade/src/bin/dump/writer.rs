@@ -2,12 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-#[cfg(feature = "since-9957db0")]
-pub(crate) use leasehold::LockOptions;
-#[cfg(not(feature = "since-9957db0"))]
-pub(crate) use leasehold::Options as LockOptions;
 use leasehold::redis::{self, FromRedisValue, aio::MultiplexedConnection};
-use leasehold::{FencingToken, Owner, Session, SessionBuilder};
+use leasehold::{FencingToken, LockOptions, Owner, Session, SessionBuilder};
 use serde_json::{Map, Value, json};
 
 use crate::servers::Servers;
@@ -15,7 +11,6 @@ use crate::{HOUR, MINUTE, Result};
 
 pub(crate) struct Writer {
     /// The address of the server that is dumped.
-    #[cfg(feature = "since-d29e679")]
     pub(crate) url: String,
     pub(crate) session: Session,
     /// Finds no Pub/Sub at the server.
@@ -30,19 +25,10 @@ pub(crate) struct Writer {
 impl Writer {
     pub(crate) async fn connect(servers: &Servers) -> Result<Self> {
         let url = servers.url(0);
-        let polling = connect(&servers.url_without_pubsub()?).await?;
-        if crate::servers::ALLOWS_PUBSUB.swap(false, std::sync::atomic::Ordering::Relaxed) {
-            let mut connection = servers.connection(0).await?;
-            redis::cmd("CLIENT")
-                .arg(&["KILL", "TYPE", "pubsub"])
-                .exec_async(&mut connection)
-                .await?;
-        }
         Ok(Self {
             session: connect(&url).await?,
-            polling,
+            polling: connect(&servers.url_without_pubsub()?).await?,
             others: [connect(&servers.url(1)).await?, connect(&servers.url(2)).await?],
-            #[cfg(feature = "since-d29e679")]
             url,
             connection: servers.connection(0).await?,
             holds: Map::new(),

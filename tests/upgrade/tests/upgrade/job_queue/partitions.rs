@@ -1,11 +1,11 @@
-//! The names of a queue's partitions and the hash of its keys, a format of 1eaa71d.
+//! The names of a queue's partitions and the hash of its keys.
 
 use super::*;
 
 /// Only a key's own partition knows its ids.
 #[tokio::test]
 async fn versions_agree_on_the_partition_of_each_key() {
-    both_ways_since("1eaa71d", async |fleet| {
+    both_ways(async |fleet| {
         let mut a = fleet.a("queue").await;
         let mut b = fleet.b("queue").await;
         let mut expected = Vec::new();

@@ -8,7 +8,7 @@ use super::*;
 
 #[tokio::test]
 async fn every_stored_job_runs_after_any_loss() {
-    both_ways_since("92bc753", async |fleet| {
+    both_ways(async |fleet| {
         let session = Session::builder(fleet.server.url()).unwrap().prefix("app:").connect();
         let queue = JobQueue::new(&session.await.unwrap(), &fleet.name("queue")).unwrap();
         let (mut client, mut redis) = (fleet.a("queue").await, fleet.server.client());

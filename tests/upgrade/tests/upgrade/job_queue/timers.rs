@@ -1,4 +1,4 @@
-//! The working tree postpones jobs with `Failure::not_yet`, which earlier versions lack.
+//! The working tree postpones jobs with `Failure::not_yet`, for which the client has no command.
 
 use leasehold::queue::Failure;
 use leasehold::{JobQueue, Session};
@@ -8,7 +8,7 @@ use super::*;
 
 #[tokio::test]
 async fn either_version_lists_cancels_and_obeys_a_postponed_job() {
-    both_ways_since("2f94ae4", async |fleet| {
+    both_ways(async |fleet| {
         let session = Session::builder(fleet.server.url()).unwrap().prefix("app:").connect();
         let session = session.await.unwrap();
         let queue = JobQueue::new(&session, &fleet.name("queue")).unwrap();

@@ -66,7 +66,7 @@ fn successful_looks(commands: &[String]) -> (usize, usize) {
 
 #[tokio::test]
 async fn first_worker_of_another_version_shares_the_jobs() {
-    both_ways_since("2f94ae4", async |fleet| {
+    both_ways(async |fleet| {
         let (workers, log) = start_workers(fleet, "BAAAA", "work").await;
         let mut producer = fleet.a("queue").await;
         for key in 0..200 {
@@ -84,7 +84,7 @@ async fn first_worker_of_another_version_shares_the_jobs() {
 /// If nobody watched the due time, only regular looks would find the retries.
 #[tokio::test]
 async fn mixed_workers_start_retries_on_time() {
-    both_ways_since("2f94ae4", async |fleet| {
+    both_ways(async |fleet| {
         let (mut workers, log) = start_workers(fleet, "AB", "throttle").await;
         let monitor = Monitor::of(&fleet.server);
         throttle(&mut workers[0], &log).await;
@@ -102,7 +102,7 @@ async fn mixed_workers_start_retries_on_time() {
 /// The bound is the benchmark's. With 0.1.2 alone, each idle worker comes to look and pick for each retry.
 #[tokio::test]
 async fn retries_do_not_wake_all_upgraded_workers() {
-    both_ways_since("2f94ae4", async |fleet| {
+    both_ways(async |fleet| {
         let (mut workers, log) = start_workers(fleet, "AB", "throttle").await;
         for _ in 0..10 {
             let mut worker = fleet.current("queue").await;

@@ -1,4 +1,4 @@
-//! The commands that need the release d29e679 or a later one.
+//! The commands that change the settings of the locks and the job, and those that show their effects.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
