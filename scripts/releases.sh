@@ -67,7 +67,6 @@ build_peers_against() {
   cp tests/bench/Cargo.lock "$project"
   ln -sfn "$PWD/tests/bench/src" "$project/src"
   local -a edits=(-e "s/^name = \"leasehold-peers\"/name = \"$2\"/" -e "s/\"queue-load\"/\"${2%-peers}-queue-load\"/")
-  git merge-base --is-ancestor d00fc35 "$1" || edits+=(-e '/^default = /d') # Before 0.1.7.
   sed "${edits[@]}" -e "s|\"\.\./\.\./crates/|\"$sources/crates/|" tests/bench/Cargo.toml >"$project/Cargo.toml"
   cargo build --manifest-path "$project/Cargo.toml" "${@:3}"
 }

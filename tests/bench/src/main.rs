@@ -191,7 +191,6 @@ async fn run_part(part: &str, selection: Selection<'_>) -> Result<bool> {
         (QUARANTINE, _) => quarantine::measure(selection).await?,
         (JOBS, "") => queue::measure_loopback(selection).await?,
         (QUEUE, _) => queue::measure(selection).await?,
-        #[cfg(feature = "partitions")]
         (PARTITIONS, "") => partitions::loads::measure(selection).await?,
         (FLEET, _) => fleet::measure(selection).await?,
         (COUNT, _) => count::measure(text).await?,

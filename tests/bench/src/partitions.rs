@@ -1,11 +1,5 @@
 //! The table of a partitioned queue. Releases are built without its loads, because 0.1.3 lacks the type.
 
-#![cfg_attr(
-    not(feature = "partitions"),
-    expect(dead_code, reason = "only the loads fill the table")
-)]
-
-#[cfg(feature = "partitions")]
 pub mod loads;
 
 pub const SECTION: &str = "Partitions on three masters";

@@ -108,7 +108,6 @@ async fn layer(load: &Load, session: &Session, service: Service) -> Result<Clien
         true => layer.fail_open_after(Duration::from_secs(2)),
         false => layer,
     };
-    #[cfg(feature = "passing")]
     let layer = match limiter {
         Limiter::Passing => layer.passing(crate::service::limit::TURN),
         _ => layer,
@@ -177,7 +176,6 @@ fn busy_names(kind: LockKind, limiter: Limiter, session: &Session, service: Serv
         (LockKind::Writer, _) => named_locks(session, service, |session, name| {
             Ok(RwLock::new(session, name)?.write().acquire())
         }),
-        #[cfg(feature = "passing")]
         (LockKind::Semaphore, Limiter::Passing) => {
             named_locks(session, service, |session, name| {
                 let semaphore = semaphore(session, name, Limiter::Passing)?;

@@ -20,7 +20,6 @@ pub const PASSING: &str = "passing";
 pub const LIMITERS: &[&str] = &[TOKIO, BARE, PLAIN, PASSING];
 
 /// The recommended turn.
-#[cfg(feature = "passing")]
 pub const TURN: Duration = Duration::from_millis(100);
 
 const LIMIT: u32 = 100;
@@ -77,7 +76,6 @@ async fn connect(kind: &str, load: &Load) -> Limiter {
     let create = move || Semaphore::new(&session, NAME, LIMIT).map(Semaphore::with_lowest_limit);
     if load.rate == 0 {
         let semaphore = create().expect("a valid limit");
-        #[cfg(feature = "passing")]
         if kind == PASSING {
             let semaphore = semaphore.passing(TURN);
             return with_permit(move || semaphore.acquire());
@@ -85,7 +83,6 @@ async fn connect(kind: &str, load: &Load) -> Limiter {
         return with_permit(move || semaphore.acquire());
     }
     let layer = PermitLayer::new(move |_: &Request| create()?.many(1));
-    #[cfg(feature = "passing")]
     let layer = if kind == PASSING { layer.passing(TURN) } else { layer };
     let service = layer.layer(service_fn(|work: Request| work.map(Ok::<_, Infallible>)));
     Arc::new(move |work| service.clone().oneshot(work).map(|it| it.expect("a permit")).boxed())
