@@ -1,5 +1,6 @@
-//! The listing of crates notices each kind of break, and no compatible change, and the check refuses additions that
-//! are not listed. The tests list a small workspace, in which the crate `facade` re-exports from the crate `base`.
+//! The listing of crates notices each kind of break, and no compatible change, and the check refuses changes that
+//! are not accepted. The tests list a small workspace, in which the crate `facade` re-exports from the crate `base` and
+//! from the internal crate `wire`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -7,12 +8,12 @@ use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
-const FILES: [(&str, &str); 5] = [
-    ("Cargo.toml", "[workspace]\nresolver = '3'\nmembers = ['base', 'facade']"),
+const FILES: [(&str, &str); 7] = [
+    ("Cargo.toml", "[workspace]\nresolver = '3'\nmembers = ['base', 'facade', 'wire']"),
     (
         "base/Cargo.toml",
         "[package]\nname = 'base'\nversion = '0.1.0'\nedition = '2024'
-        [features]\nextra = []\nspare = []\nboth = ['extra', 'spare']",
+        [features]\nextra = []\nspare = []\nboth = ['extra', 'spare']\nunlisted = []",
     ),
     (
         "base/src/lib.rs",
@@ -33,23 +34,44 @@ const FILES: [(&str, &str); 5] = [
         pub fn bound<T>(value: T) {}
         pub fn always() {}
         #[doc(hidden)] pub fn backstage() {}
+        pub mod engine {
+            pub struct Gear(u8);
+            impl Gear { pub fn turn(&self) {} }
+            pub struct Request(u8);
+            impl Request { pub fn send(&self) {} }
+            pub struct Passing(u8);
+            impl Passing { pub fn pass(&self) {} }
+        }
+        pub use engine::Request;
         #[cfg(feature = \"extra\")] pub fn optional(wait: u32) {}",
     ),
     (
         "facade/Cargo.toml",
         "[package]\nname = 'facade'\nversion = '0.1.0'\nedition = '2024'
-        [dependencies]\nbase = { version = '=0.1.0', path = '../base' }",
+        [dependencies]\nbase = { version = '=0.1.0', path = '../base' }
+        wire = { version = '=0.1.0', path = '../wire' }",
     ),
     (
         "facade/src/lib.rs",
         "pub use base::exports::*;
         pub use base::Name as Alias;
+        pub use wire::job::Outcome;
+        pub type Passed = base::engine::Passing;
         pub fn guard(guard: base::Guard) {}",
+    ),
+    ("wire/Cargo.toml", "[package]\nname = 'wire'\nversion = '0.1.0'\nedition = '2024'"),
+    (
+        "wire/src/lib.rs",
+        "pub fn encode() {}
+        pub mod job { pub enum Outcome { Done } }
+        pub mod latch { pub enum Outcome { Opened } }",
     ),
 ];
 
+const INTERNAL: [&str; 3] = ["wire", "base::engine", "base/unlisted"];
+
 /// Each has a text, its replacement, and a part of the line that then no longer holds.
-const BREAKS: [(&str, &str, &str); 17] = [
+const BREAKS: [(&str, &str, &str); 20] = [
     ("count: u32", "count: u64", "base::argument(u32)"),
     ("-> u32", "-> u64", "base::result() -> u32"),
     ("bound<T>", "bound<T: Send>", "base::bound<T>"),
@@ -67,6 +89,9 @@ const BREAKS: [(&str, &str, &str); 17] = [
     ("pub use base::exports::*;", "", "facade::<<base::exports::*>>"),
     ("spare = []\n", "", "feature base/spare"),
     ("['extra', 'spare']", "[]", "feature base/both enables extra"),
+    ("pub fn send", "fn send", "Request::send(&self)"),
+    ("pub fn pass", "fn pass", "Passing::pass(&self)"),
+    ("{ Done }", "{ Done, Failed }", "wire::job::Outcome { Done }"),
 ];
 
 const COMPATIBLE: [(&str, &str); 9] = [
@@ -81,7 +106,18 @@ const COMPATIBLE: [(&str, &str); 9] = [
     ("spare = []", "spare = []\nadded = []"),
 ];
 
-/// Each has a text, its replacement, and all the lines that this adds to the additions.
+/// Changes of what is not promised.
+const UNPROMISED: [(&str, &str); 7] = [
+    ("backstage", "renamed"),
+    ("Gear", "Wheel"),
+    ("pub fn turn", "pub fn spin"),
+    ("pub mod engine {", "pub mod engine { pub fn more() {}"),
+    ("encode", "decode"),
+    ("Opened", "Reset"),
+    ("\nunlisted = []", ""),
+];
+
+/// Each has a text, its replacement, and all the lines that this adds to the changes.
 const ADDITIONS: [(&str, &str, &[&str]); 8] = [
     ("pub fn result", "pub fn added() {} pub fn result", &["pub fn base::added()"]),
     ("pub fn bound", "pub struct Added(u8); pub fn bound", &["pub struct base::Added"]),
@@ -93,9 +129,9 @@ const ADDITIONS: [(&str, &str, &[&str]); 8] = [
     ("#[derive(Clone)]", "#[derive(Clone, Copy)]", &["impl core::Copy for base::Name"]),
     ("{ First }", "{ First, Second }", &["pub base::Open::Second {  }"]),
     (
-        "pub fn backstage() {}",
-        "pub fn renamed() {} #[cfg(feature = \"spare\")] pub fn spare() {}",
-        &["pub fn base::renamed() (hidden)", "pub fn base::spare() (all features)"],
+        "pub fn always",
+        "#[cfg(feature = \"spare\")] pub fn spare() {} pub fn always",
+        &["pub fn base::spare() (all features)"],
     ),
     (
         "pub fn guard",
@@ -118,9 +154,12 @@ fn run<'a>(verb: &str, changes: impl Iterator<Item = (&'a str, &'a str)>) -> Out
         std::fs::create_dir_all(path.parent().expect("a folder")).expect("the test's folder");
         std::fs::write(path, text).expect("the test's folder");
     }
-    let target = (verb == "crates").then(|| folder.path().join("target"));
     let mut api = Command::new(env!("CARGO_BIN_EXE_api"));
-    api.arg(verb).arg(folder.path()).args(target).output().expect("the program")
+    api.arg(verb).arg(folder.path());
+    if verb == "crates" {
+        api.arg(folder.path().join("target")).args(INTERNAL);
+    }
+    api.output().expect("the program")
 }
 
 /// The listing of the crates after these replacements.
@@ -159,8 +198,8 @@ fn release(listings: [&str; 3]) -> TempDir {
     recorded
 }
 
-fn additions(recorded: &Path) -> String {
-    std::fs::read_to_string(recorded.join("additions.txt")).expect("the additions")
+fn changes(recorded: &Path) -> String {
+    std::fs::read_to_string(recorded.join("changes.txt")).expect("the changes")
 }
 
 /// The three listings of a small release, and those with one more line in each.
@@ -185,14 +224,21 @@ fn compatible_changes_lose_no_line() {
 }
 
 #[test]
+fn internal_and_hidden_items_have_no_lines() {
+    let before = listing([].into_iter());
+    assert_eq!(listing(UNPROMISED.into_iter()), before);
+    assert!(!before.contains("crate wire"), "{before}");
+}
+
+#[test]
 fn each_added_declaration_has_one_line() {
     let recorded = release([&listing([].into_iter()), "", ""]);
     let today = listing(ADDITIONS.into_iter().map(|(old, new, _)| (old, new)));
-    compare("add", recorded.path(), [&today, "", ""]).unwrap();
-    let mut expected = ADDITIONS.map(|(_, _, lines)| lines).concat();
+    compare("accept", recorded.path(), [&today, "", ""]).unwrap();
+    let added = ADDITIONS.map(|(_, _, lines)| lines).concat();
+    let mut expected = Vec::from_iter(added.iter().map(|line| format!("+ {line}")));
     expected.sort_unstable();
-    assert_eq!(additions(recorded.path()).lines().collect::<Vec<_>>(), expected);
-    // The hidden function of the release is gone, which is no break.
+    assert_eq!(changes(recorded.path()).lines().collect::<Vec<_>>(), expected);
     compare("check", recorded.path(), [&today, "", ""]).unwrap();
 }
 
@@ -205,8 +251,8 @@ fn addition_passes_only_while_listed_and_present() {
         let unlisted = compare("check", recorded.path(), today).unwrap_err();
         assert!(unlisted.contains("are new") && unlisted.ends_with(line), "{unlisted}");
 
-        compare("add", recorded.path(), today).unwrap();
-        assert_eq!(additions(recorded.path()), line);
+        compare("accept", recorded.path(), today).unwrap();
+        assert_eq!(changes(recorded.path()), format!("+ {line}"));
         compare("check", recorded.path(), today).unwrap();
 
         let absent = compare("check", recorded.path(), OLD).unwrap_err();
@@ -215,22 +261,34 @@ fn addition_passes_only_while_listed_and_present() {
 }
 
 #[test]
-fn listing_additions_excuses_no_break() {
+fn replaced_line_passes_only_once_accepted() {
     for changed in 0..3 {
-        let (recorded, mut today) = (release(OLD), NEW);
-        today[changed] = "";
-        compare("add", recorded.path(), today).unwrap();
+        let (recorded, mut today) = (release(OLD), OLD);
+        let line = NEW[changed].strip_prefix(OLD[changed]).unwrap();
+        today[changed] = line;
         let lost = compare("check", recorded.path(), today).unwrap_err();
-        assert!(lost.contains("no longer hold") && lost.ends_with(OLD[changed]), "{lost}");
+        assert!(lost.contains("no longer hold") && lost.contains(OLD[changed]), "{lost}");
+
+        compare("accept", recorded.path(), today).unwrap();
+        assert_eq!(changes(recorded.path()), format!("+ {line}- {}", OLD[changed]));
+        compare("check", recorded.path(), today).unwrap();
+
+        // That excuses no other break.
+        today[(changed + 1) % 3] = "";
+        let lost = compare("check", recorded.path(), today).unwrap_err();
+        assert!(
+            lost.contains("no longer hold") && lost.ends_with(OLD[(changed + 1) % 3]),
+            "{lost}"
+        );
     }
 }
 
 #[test]
 fn release_turns_additions_into_promises() {
     let recorded = release(OLD);
-    compare("add", recorded.path(), NEW).unwrap();
+    compare("accept", recorded.path(), NEW).unwrap();
     compare("record", recorded.path(), NEW).unwrap();
-    assert_eq!(additions(recorded.path()), "");
+    assert_eq!(changes(recorded.path()), "");
     compare("check", recorded.path(), NEW).unwrap();
     assert!(compare("check", recorded.path(), OLD).unwrap_err().contains("no longer hold"));
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use leasehold::{
     FairLock, LockOptions, Mutex, QuorumLock, RwLock, Semaphore, Session, SessionBuilder, redis,
 };
-use leasehold_runtime::engine::acquire_or_bypass;
+use leasehold_runtime::engine::acquire_or_bypass_after;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -58,7 +58,8 @@ async fn hold_each_primitive(session: &Session, quorum: &[Session]) -> Result<()
     RwLock::new(session, "a")?.write().acquire().await?.release().await?;
     Semaphore::new(session, "a", 1)?.acquire().await?.release().await?;
     // This is how a tower layer with `fail_open` acquires.
-    acquire_or_bypass(&Semaphore::new(session, "bypassed", 1)?.many(1)?).await?;
+    acquire_or_bypass_after(&Semaphore::new(session, "bypassed", 1)?.many(1)?, Duration::ZERO)
+        .await?;
     let options = leasehold::QuorumOptions::default().node_timeout(2000 * MS);
     QuorumLock::with_options(quorum, "a", options)?.acquire().await?.release().await?;
     Ok(())

@@ -1,30 +1,31 @@
-//! Compares the listings of the working tree with those of the last release, and with the listed additions.
+//! Compares the listings of the working tree with those of the last release, and with the accepted changes.
 //!
-//! `additions.txt` has one line for each declaration. It leaves out what follows from one, such as the implementations of
-//! `Send` and `Sync`. A line ends with `(all features)` if its item needs a feature, and with `(hidden)` if it is
-//! `#[doc(hidden)]`.
+//! In `changes.txt`, a line of the release that no longer holds begins with `- `. A new declaration has one line that begins
+//! with `+ `, without what follows from it, such as the implementations of `Send` and `Sync`. A line ends with
+//! `(all features)` if its item needs a feature.
 
 use std::path::Path;
 
-use crate::crates::{HIDDEN, WITH_FEATURES};
+use crate::crates::WITH_FEATURES;
 use crate::support::{Listing, Result, read, write};
 
 const LISTINGS: [&str; 3] = ["crates.txt", "command.txt", "metrics.txt"];
-const ADDITIONS: &str = "additions.txt";
+const CHANGES: &str = "changes.txt";
 
 /// The compiler implements these, so nobody has decided to add them.
 const AUTO_TRAITS: [&str; 5] = ["RefUnwindSafe", "Send", "Sync", "Unpin", "UnwindSafe"];
 
-/// Fails if a line of the release no longer holds, or if the additions are not exactly the listed ones.
+/// Fails unless the differences from the release are exactly the accepted ones.
 pub(crate) fn check(recorded: &Path, found: &Path) -> Result<()> {
-    let (release, today) = (read_all(recorded)?, read_all(found)?);
-    let mut lost = &release - &today;
-    lost.retain(|line| !line.ends_with(HIDDEN));
-    let (added, listed) = (additions(&release, &today), read(&recorded.join(ADDITIONS))?);
-    let problems = [
-        ("no longer hold; add and deprecate, but never remove or change", lost),
-        ("are new; make them private, or list them with scripts/api --add", &added - &listed),
-        ("are listed as additions, but are none; run scripts/api --add", &listed - &added),
+    let (today, accepted) = (changes(recorded, found)?, read(&recorded.join(CHANGES))?);
+    let (lost, added) = (&today - &accepted).into_iter().partition(|line| line.starts_with('-'));
+    let problems: [(&str, Listing); 3] = [
+        (
+            "no longer hold; restore them, or write the upgrade step into the changelog and run scripts/api --accept",
+            lost,
+        ),
+        ("are new; make them private, or run scripts/api --accept", added),
+        ("are listed as changes, but are none; run scripts/api --accept", &accepted - &today),
     ];
     let mut report = String::new();
     for (problem, lines) in problems.iter().filter(|(_, lines)| !lines.is_empty()) {
@@ -34,21 +35,28 @@ pub(crate) fn check(recorded: &Path, found: &Path) -> Result<()> {
     if !report.is_empty() {
         return Err(format!("the API differs from {}{report}", recorded.display()).into());
     }
-    println!("The API is that of the last release, with {} listed additions.", listed.len());
+    println!("The API is that of the last release, with {} accepted changes.", accepted.len());
     Ok(())
 }
 
-/// Replaces the listed additions by those of today.
-pub(crate) fn add(recorded: &Path, found: &Path) -> Result<()> {
-    write(&recorded.join(ADDITIONS), &additions(&read_all(recorded)?, &read_all(found)?))
+/// Replaces the accepted changes by those of today.
+pub(crate) fn accept(recorded: &Path, found: &Path) -> Result<()> {
+    write(&recorded.join(CHANGES), &changes(recorded, found)?)
 }
 
-/// Makes the listings in `found` those of the last release, which has no additions yet.
+/// Makes the listings in `found` those of the last release, which has no changes yet.
 pub(crate) fn record(recorded: &Path, found: &Path) -> Result<()> {
     for name in LISTINGS {
         write(&recorded.join(name), &without_twins(&read(&found.join(name))?))?;
     }
-    write(&recorded.join(ADDITIONS), &Listing::new())
+    write(&recorded.join(CHANGES), &Listing::new())
+}
+
+fn changes(recorded: &Path, found: &Path) -> Result<Listing> {
+    let (release, today) = (read_all(recorded)?, read_all(found)?);
+    let lost = release.difference(&today).map(|line| format!("- {line}"));
+    let added = additions(&release, &today).into_iter().map(|line| format!("+ {line}"));
+    Ok(lost.chain(added).collect())
 }
 
 fn read_all(folder: &Path) -> Result<Listing> {
@@ -66,7 +74,8 @@ fn without_twins(listing: &Listing) -> Listing {
 fn additions(release: &Listing, today: &Listing) -> Listing {
     let new = &without_twins(today) - release;
     let has_longer_line = |line: &str| {
-        let begins = [" is ", " { "].map(|more| format!("{}{more}", unmarked(line)));
+        let begins =
+            [" is ", " { "].map(|more| format!("{}{more}", line.trim_end_matches(WITH_FEATURES)));
         new.iter().any(|other| begins.iter().any(|begin| other.starts_with(begin)))
     };
     new.iter().filter(|line| !is_implied_impl(line) && !has_longer_line(line)).cloned().collect()
@@ -76,8 +85,4 @@ fn additions(release: &Listing, today: &Listing) -> Listing {
 fn is_implied_impl(line: &str) -> bool {
     let is_auto = |name| line.contains(&format!(" core::{name} for "));
     line.starts_with("impl") && (!line.contains(" for ") || AUTO_TRAITS.into_iter().any(is_auto))
-}
-
-fn unmarked(line: &str) -> &str {
-    line.trim_end_matches(WITH_FEATURES).trim_end_matches(HIDDEN)
 }

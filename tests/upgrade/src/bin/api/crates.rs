@@ -1,4 +1,4 @@
-//! Lists the published crates of a workspace: their items, features and public dependencies.
+//! Lists what the published crates of a workspace promise: their items, features and public dependencies.
 //!
 //! The items come from rustdoc's JSON. That changes between versions, so this needs Rust 1.93 or newer.
 //!
@@ -14,7 +14,8 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::items;
+use crate::items::Crate;
+use crate::scope::Scope;
 use crate::support::{Listing, Result, each, output_of, text};
 
 /// Programs have to use the same versions of these crates as we do, although no signature names them: we look for
@@ -25,28 +26,32 @@ const SHARED: [&str; 4] = ["metrics", "rustls", "tokio", "tracing"];
 /// it, so that they cannot move behind a feature.
 pub(crate) const WITH_FEATURES: &str = " (all features)";
 
-/// Ends the line of an item that the documentation hides. Programs cannot rely on it, but they can use it.
-pub(crate) const HIDDEN: &str = " (hidden)";
-
-pub(crate) fn list(workspace: &Path, target: &Path) -> Result<Listing> {
+pub(crate) fn list(workspace: &Path, target: &Path, internal: &[&str]) -> Result<Listing> {
     let published = published(workspace)?;
     let is_library = |target: &Value| target["kind"][0] == "lib";
     let libraries = published.iter().filter(|package| each(&package["targets"]).any(is_library));
     let libraries: Vec<_> = libraries.map(|package| text(&package["name"])).collect();
-    let plain = documented(workspace, target, &libraries, &[], "")?;
-    let with_features =
-        |flags| documented(workspace, target, &libraries, &["--all-features"], flags);
+    let list = |features: &[&str], flags: &str| -> Result<Listing> {
+        let crates = documented(workspace, target, &libraries, features, flags)?;
+        let scope = Scope::new(&crates, internal);
+        Ok(crates.iter().flat_map(|it| it.lines(&scope.of(it))).collect())
+    };
+    let plain = list(&[], "")?;
     // This finds broken links at no extra cost, so the usual run of CI need not render each crate.
-    let all =
-        with_features("-Drustdoc::broken_intra_doc_links -Drustdoc::private_intra_doc_links")?;
-    let with_hidden = with_features("--document-hidden-items")?;
+    let all = list(
+        &["--all-features"],
+        "-Drustdoc::broken_intra_doc_links -Drustdoc::private_intra_doc_links",
+    )?;
     let mut listing = &plain & &all;
     listing.extend(all.iter().map(|line| format!("{line}{WITH_FEATURES}")));
-    listing.extend(with_hidden.difference(&all).map(|line| format!("{line}{HIDDEN}")));
     for package in &published {
-        listing.insert(format!("crate {}", text(&package["name"])));
-        listing.extend(features(package));
-        if libraries.contains(&text(&package["name"])) {
+        let name = text(&package["name"]);
+        if internal.contains(&&*name.replace('-', "_")) {
+            continue;
+        }
+        listing.insert(format!("crate {name}"));
+        listing.extend(features(package, internal));
+        if libraries.contains(&name) {
             listing.extend(public_dependencies(package, &all));
         }
     }
@@ -73,14 +78,14 @@ fn published(workspace: &Path) -> Result<Vec<Value>> {
     Ok(each(&metadata["packages"]).filter(|it| it["publish"].is_null()).cloned().collect())
 }
 
-/// The items of these libraries, from the JSON that rustdoc writes with these flags.
+/// Reads these libraries from the JSON that rustdoc writes with these flags.
 fn documented(
     workspace: &Path,
     target: &Path,
     libraries: &[&str],
     features: &[&str],
     flags: &str,
-) -> Result<Listing> {
+) -> Result<Vec<Crate>> {
     let target = std::path::absolute(target)?;
     let mut doc = cargo(workspace);
     doc.args(["doc", "--quiet", "--no-deps", "--lib"]).args(features);
@@ -89,21 +94,24 @@ fn documented(
     doc.env("RUSTC_BOOTSTRAP", "1");
     doc.env("RUSTDOCFLAGS", format!("-Zunstable-options --output-format=json {flags}"));
     output_of(doc.env("CARGO_TARGET_DIR", &target))?;
-    let mut listing = Listing::new();
+    let mut crates = Vec::new();
     for name in libraries {
         let json = target.join(format!("doc/{}.json", name.replace('-', "_")));
-        listing.extend(items::list(&json)?);
+        crates.push(Crate::read(&json)?);
         // The next run writes to the same place, and must not be mistaken for this one.
         std::fs::remove_file(json)?;
     }
-    Ok(listing)
+    Ok(crates)
 }
 
 /// The features of a package, and which of them turn on others.
-fn features(package: &Value) -> Vec<String> {
+fn features(package: &Value, internal: &[&str]) -> Vec<String> {
     let (name, all) = (text(&package["name"]), &package["features"]);
     let mut lines = Vec::new();
     for (feature, enables) in all.as_object().into_iter().flatten() {
+        if internal.contains(&&*format!("{name}/{feature}")) {
+            continue;
+        }
         lines.push(format!("feature {name}/{feature}"));
         let public = each(enables).map(text).filter(|other| !other.starts_with("dep:"));
         lines.extend(public.map(|other| format!("feature {name}/{feature} enables {other}")));

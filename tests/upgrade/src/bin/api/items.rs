@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use public_api::PublicItem;
 use serde_json::Value;
 
 use crate::support::{Listing, Result, each, text};
@@ -10,34 +11,50 @@ use crate::support::{Listing, Result, each, text};
 /// Traits that the compiler implements, but that no stable program can name.
 const UNSTABLE_TRAITS: [&str; 4] = ["Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"];
 
-pub(crate) fn list(file: &Path) -> Result<Listing> {
-    let api = public_api::Builder::from_rustdoc_json(file).omit_blanket_impls(true).build()?;
-    let docs = Docs(serde_json::from_str(&std::fs::read_to_string(file)?)?);
-    let mut listing = Listing::new();
-    for public in api.items() {
-        let item = docs.item(public.id().0);
-        let parent = public.parent_id().map_or(&Value::Null, |id| docs.item(id.0));
-        if !is_promised(item, parent) {
-            continue;
-        }
-        let is_impl = item["inner"]["impl"].is_object();
-        let mut line = without_modules(&public.to_string(), !is_impl);
-        // A struct whose fields are all private may give them names.
-        if let Some((name, fields)) = line.strip_suffix(')').and_then(|it| it.split_once('('))
-            && item["inner"]["struct"].is_object()
-            && fields.split(", ").all(|field| field == "_")
-        {
-            line = name.to_owned();
-        }
-        listing.extend(docs.target(item).map(|target| format!("{line} is {target}")));
-        listing.extend(docs.closed_set(item).map(|names| format!("{line} {{ {names} }}")));
-        listing.insert(line);
+/// The documented items of one crate.
+pub(crate) struct Crate {
+    /// An item comes up once for each path that leads to it.
+    pub(crate) items: Vec<PublicItem>,
+    pub(crate) docs: Docs,
+}
+
+impl Crate {
+    /// Reads the JSON of rustdoc.
+    pub(crate) fn read(file: &Path) -> Result<Self> {
+        let api = public_api::Builder::from_rustdoc_json(file).omit_blanket_impls(true).build()?;
+        let docs = Docs(serde_json::from_str(&std::fs::read_to_string(file)?)?);
+        Ok(Self { items: api.into_items().collect(), docs })
     }
-    Ok(listing)
+
+    /// The lines for these items of the crate.
+    pub(crate) fn lines(&self, items: &[&PublicItem]) -> Listing {
+        let docs = &self.docs;
+        let mut listing = Listing::new();
+        for public in items {
+            let item = docs.item(public.id().0);
+            let parent = public.parent_id().map_or(&Value::Null, |id| docs.item(id.0));
+            if !needs_line(item, parent) {
+                continue;
+            }
+            let is_impl = item["inner"]["impl"].is_object();
+            let mut line = without_modules(&public.to_string(), !is_impl);
+            // A struct whose fields are all private may give them names.
+            if let Some((name, fields)) = line.strip_suffix(')').and_then(|it| it.split_once('('))
+                && item["inner"]["struct"].is_object()
+                && fields.split(", ").all(|field| field == "_")
+            {
+                line = name.to_owned();
+            }
+            listing.extend(docs.target(item).map(|target| format!("{line} is {target}")));
+            listing.extend(docs.closed_set(item).map(|names| format!("{line} {{ {names} }}")));
+            listing.insert(line);
+        }
+        listing
+    }
 }
 
 /// Whether programs can rely on this item, and no other line says the same.
-fn is_promised(item: &Value, parent: &Value) -> bool {
+fn needs_line(item: &Value, parent: &Value) -> bool {
     if let Some(block) = item["inner"].get("impl") {
         let name = text(&block["trait"]["path"]).rsplit("::").next().unwrap_or_default();
         return block["is_negative"] == false && !UNSTABLE_TRAITS.contains(&name);
@@ -67,19 +84,22 @@ fn without_modules(line: &str, mut declares: bool) -> String {
 }
 
 /// The JSON of rustdoc for one crate.
-struct Docs(Value);
+pub(crate) struct Docs(Value);
 
 impl Docs {
-    fn item(&self, id: impl ToString) -> &Value {
+    pub(crate) fn item(&self, id: impl ToString) -> &Value {
         &self.0["index"][id.to_string()]
+    }
+
+    /// The path at which an item of any crate is defined. Empty for a member of a type.
+    pub(crate) fn path(&self, id: impl ToString) -> String {
+        Vec::from_iter(each(&self.0["paths"][id.to_string()]["path"]).map(text)).join("::")
     }
 
     /// The item of another crate that this one re-exports. The listing of that crate has its signature.
     fn target(&self, item: &Value) -> Option<String> {
         let export = item["inner"].get("use")?;
-        let path: Vec<_> =
-            each(&self.0["paths"][export["id"].to_string()]["path"]).map(text).collect();
-        Some(without_modules(&path.join("::"), false))
+        Some(without_modules(&self.path(&export["id"]), false))
     }
 
     /// The members of an item, if a new one would break programs: those that match all variants of an enum, write all

@@ -2,18 +2,20 @@
 //! last release. `scripts/api` runs it.
 //!
 //! ```text
-//! api crates WORKSPACE TARGET   the published crates of this workspace; TARGET is a folder for cargo
-//! api versions WORKSPACE        lists nothing, but fails unless they require each other's exact version
-//! api command PROGRAM           the command `leasehold`, which finds an empty server in REDIS_URL
-//! api check RECORDED FOUND      compares the listings in the folder FOUND with those in RECORDED
-//! api add RECORDED FOUND        writes what FOUND adds into the additions of RECORDED
-//! api record RECORDED FOUND     replaces the listings of RECORDED, and empties its additions
+//! api crates WORKSPACE TARGET INTERNAL…   the published crates of this workspace; TARGET is a folder for cargo, and each
+//!                                         INTERNAL is a crate, a `crate::module` or a `package/feature` to leave out
+//! api versions WORKSPACE                  lists nothing, but fails unless they require each other's exact version
+//! api command PROGRAM                     the command `leasehold`, which finds an empty server in REDIS_URL
+//! api check RECORDED FOUND                compares the listings in the folder FOUND with those in RECORDED
+//! api accept RECORDED FOUND               writes the differences into the changes of RECORDED
+//! api record RECORDED FOUND               replaces the listings of RECORDED, and empties its changes
 //! ```
 
 mod command;
 mod compare;
 mod crates;
 mod items;
+mod scope;
 mod support;
 
 use std::io::Write;
@@ -35,11 +37,13 @@ fn main() -> ExitCode {
 fn run() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let listing = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["crates", workspace, target] => crates::list(Path::new(workspace), Path::new(target))?,
+        ["crates", workspace, target, ref internal @ ..] => {
+            crates::list(Path::new(workspace), Path::new(target), internal)?
+        }
         ["versions", workspace] => return crates::check_versions(Path::new(workspace)),
         ["command", program] => command::list(Path::new(program))?,
         ["check", recorded, found] => return compare::check(recorded.as_ref(), found.as_ref()),
-        ["add", recorded, found] => return compare::add(recorded.as_ref(), found.as_ref()),
+        ["accept", recorded, found] => return compare::accept(recorded.as_ref(), found.as_ref()),
         ["record", recorded, found] => return compare::record(recorded.as_ref(), found.as_ref()),
         _ => return Err("wrong arguments; use scripts/api".into()),
     };

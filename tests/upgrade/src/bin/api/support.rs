@@ -8,7 +8,7 @@ use serde_json::Value;
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-/// Lines that have to stay. An addition to the API only adds lines.
+/// One line for each thing that a program can rely on. An addition to the API only adds lines.
 pub(crate) type Listing = BTreeSet<String>;
 
 pub(crate) fn read(file: &Path) -> Result<Listing> {
