@@ -9,7 +9,6 @@
 //! - [`fake`]: an address whose server can be exchanged.
 //! - [`Worker`]: a process that holds a lock. It can be killed and frozen.
 //! - [`scene`]: sessions and mutexes for tests, and what they leave on the server.
-//! - [`Transport`]: a session's own connection, or a connection, manager or pool of the application.
 //! - [`session_lock`]: locks of any kind in an existing session.
 //! - [`verbs`]: calls every method of every primitive, and records which calls were refused.
 //! - [`acl`]: Redis users with the documented rights, or fewer.
@@ -43,7 +42,6 @@ mod server;
 pub mod session_lock;
 mod soak;
 pub mod topology;
-mod transport;
 pub mod units;
 pub mod verbs;
 mod worker;
@@ -53,7 +51,6 @@ pub use poll::eventually;
 pub use proxy::{FaultProxy, Pick};
 pub use server::{Authority, ClosedPort, CommandCalls, Server, ServerBuilder, free_port};
 pub use soak::{is_quick, is_soak, rounds};
-pub use transport::Transport;
 pub use worker::Worker;
 
 /// Runs the examples of the main README as doc tests. The README belongs to no other package.

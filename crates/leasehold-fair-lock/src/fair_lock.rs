@@ -90,11 +90,11 @@ pub type FairLockGuard = Guard<Held>;
 /// * **A [quarantine](crate::SessionBuilder::quarantine) loses the order.** Each waiter whose turn comes during it
 ///   leaves the queue, and joins again afterwards, in no particular order. With `keep_turn`, it fails instead.
 /// * Without a quarantine, an acquire fails if [`wait_replicas`](LockOptions::wait_replicas) is not met.
-/// * Calls of one task can overtake each other on their way: if one is sent again, if a connection that seemed dead or
-///   blocked was replaced meanwhile, or if your own commands fill a [connection](crate::SessionBuilder::commands) that you share. A
-///   call is sent again if it gets no reply, if Redis is loading, busy or failing over, has forgotten its scripts or
-///   refuses to run calls together, if a slot has moved, and if a thread that is blocked or gets no CPU time holds up the
-///   connection. Awaiting [`enqueue`](Self::enqueue) before the next call avoids all of that.
+/// * Calls of one task can overtake each other on their way: if one is sent again, or if a connection that seemed dead or
+///   blocked was replaced meanwhile. A call is sent again if it gets no reply, if Redis is loading, busy or failing over,
+///   has forgotten its scripts or refuses to run calls together, if a slot has moved, and if a thread that is blocked or
+///   gets no CPU time holds up the connection. Awaiting [`enqueue`](Self::enqueue) before the next call avoids all of
+///   that.
 /// * If Redis loses the queue, its waiters return to their old places. The lock goes to the first call that finds it
 ///   free, which may be that of a later waiter, unless you use [`wait_for_absent`](Self::wait_for_absent).
 /// * Places are times of the server's clock. If it is set back while Redis loses the queue or skips a waiter, the

@@ -12,7 +12,6 @@ const LEASE_MS: u64 = 1_000;
 
 static PROBE: Script = script!("trial/probe");
 static COMMANDS: Script = script!("trial/commands");
-static MARK: Script = script!("trial/mark");
 
 /// A primitive that is tried: one acquisition holds, and another one waits and is granted by the release.
 #[derive(Debug)]
@@ -119,12 +118,6 @@ impl Probed {
 #[doc(hidden)]
 pub fn commands(keys: &Keys) -> Call {
     Call { script: &COMMANDS, keys: Words::from([&*keys.holds]), args: Words::new() }
-}
-
-/// A call that sets `key` for a few seconds, even on a full server.
-#[doc(hidden)]
-pub fn mark(key: &[u8]) -> Call {
-    Call { script: &MARK, keys: Words::from([key]), args: Words::new() }
 }
 
 /// The name and the error of each command that has failed.

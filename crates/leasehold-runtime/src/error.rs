@@ -42,10 +42,6 @@ pub enum ConnectError {
     /// The server could not be reached, or refused the connection.
     #[error("cannot connect: {0}")]
     Connect(#[source] BackendError),
-    /// The connection given to [`SessionBuilder::commands`](crate::SessionBuilder::commands) leads to another server or
-    /// database than the session's own connections, which could not renew the locks acquired over it.
-    #[error("the given connection leads to another server or database than the session")]
-    OtherServer,
     /// The session cannot receive messages: the user may not subscribe or publish.
     #[error("cannot receive messages: {0}")]
     Inbox(#[source] BackendError),

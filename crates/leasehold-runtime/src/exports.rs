@@ -1,6 +1,5 @@
 //! The items that the crate of every primitive re-exports.
 
-pub use crate::backend::Commands;
 pub use crate::config_error::ConfigError;
 pub use crate::engine::{Place, Request};
 pub use crate::error::{

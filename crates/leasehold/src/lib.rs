@@ -11,11 +11,11 @@ pub use leasehold_runtime::exports::*;
 // So our own types are inlined by name.
 #[doc(inline)]
 pub use leasehold_runtime::{
-    AcquireError, AdoptError, Any, BackendError, BackendErrorKind, Commands, ConfigError,
-    ConnectError, DrainError, Event, Exclusive, ExtendError, FencingToken, Finding, Guard,
-    HealthError, Holder, LockOptions, Lost, LostFuture, LostReason, Mode, Name, Owner, Place,
-    Position, Preflight, Queue, ReleaseError, Request, Server, Session, SessionBuilder, Severity,
-    ShutdownError, Statistics, Subject, Trace, Waiter,
+    AcquireError, AdoptError, Any, BackendError, BackendErrorKind, ConfigError, ConnectError,
+    DrainError, Event, Exclusive, ExtendError, FencingToken, Finding, Guard, HealthError, Holder,
+    LockOptions, Lost, LostFuture, LostReason, Mode, Name, Owner, Place, Position, Preflight,
+    Queue, ReleaseError, Request, Server, Session, SessionBuilder, Severity, ShutdownError,
+    Statistics, Subject, Trace, Waiter,
 };
 
 #[cfg(feature = "fair-lock")]

@@ -6,7 +6,8 @@
 //!
 //! ```toml
 //! [dependencies]
-//! leasehold = { path = "../leasehold/crates/leasehold", features = ["connection-manager", "latch"] }
+//! leasehold = { path = "../leasehold/crates/leasehold", features = ["latch"] }
+//! redis = { version = "1", features = ["connection-manager", "tokio-comp"] }
 //! tokio = { version = "1", features = ["full"] }
 //! ```
 //!
@@ -14,9 +15,9 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold::redis::aio::{ConnectionManager, ConnectionManagerConfig};
-use leasehold::redis::{AsyncCommands, Client};
 use leasehold::{Latch, LatchError, LatchOptions, Session};
+use redis::aio::{ConnectionManager, ConnectionManagerConfig};
+use redis::{AsyncCommands, Client};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 

@@ -5,7 +5,8 @@
 //!
 //! ```toml
 //! [dependencies]
-//! leasehold = { path = "../leasehold/crates/leasehold", features = ["connection-manager", "mutex"] }
+//! leasehold = { path = "../leasehold/crates/leasehold", features = ["mutex"] }
+//! redis = { version = "1", features = ["connection-manager", "tokio-comp"] }
 //! tokio = { version = "1", features = ["full"] }
 //! ```
 //!
@@ -15,9 +16,9 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use leasehold::redis::aio::{ConnectionManager, ConnectionManagerConfig};
-use leasehold::redis::{self, Client, RedisResult};
 use leasehold::{Mutex, Session};
+use redis::aio::{ConnectionManager, ConnectionManagerConfig};
+use redis::{Client, RedisResult};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 

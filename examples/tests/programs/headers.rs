@@ -8,8 +8,7 @@ const PACKAGE: &str = include_str!("../../Cargo.toml");
 const WORKSPACE: &str = include_str!("../../../Cargo.toml");
 
 /// Each feature of `leasehold`, the names that need it, and the features that it includes.
-const FEATURES: [(&str, &[&str], &[&str]); 15] = [
-    ("connection-manager", &["ConnectionManager"], &[]),
+const FEATURES: [(&str, &[&str], &[&str]); 14] = [
     ("cron", &["cron", "crontab", "quartz"], &["leader"]),
     ("deadpool", &["deadpool_redis"], &[]),
     ("fair-lock", &["FairLock"], &[]),
@@ -135,6 +134,7 @@ fn headers_name_the_crates_in_use() {
             for (of, feature) in [
                 ("tokio", "full"),
                 ("serde", "derive"),
+                ("redis", "connection-manager"),
                 ("metrics-exporter-prometheus", "http-listener"),
             ] {
                 assert!(of != dependency || quoted(line).any(|it| it == feature), "{name}: {line}");

@@ -18,6 +18,4 @@ pub mod waiting;
 const LEASE: std::time::Duration = std::time::Duration::from_secs(4);
 
 pub use lock::{Hold, Kind, Lock};
-pub use rig::{
-    Client, Rig, eventually, on_redis, on_redis_over, on_service, simulated, simulated_passing,
-};
+pub use rig::{Client, Rig, eventually, on_redis, on_service, simulated, simulated_passing};

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Kind, Lock};
 use crate::proxy::Profile;
 use crate::server::{HaProxy, is_kvrocks};
-use crate::{FaultProxy, Server, Transport, scene};
+use crate::{FaultProxy, Server, scene};
 
 /// The name of the lock, if a scenario uses only one.
 const NAME: &str = "lock";
@@ -28,8 +28,6 @@ pub struct Rig {
     service: Option<(Profile, FaultProxy)>,
     /// Or through this one, under `scripts/servers haproxy`.
     haproxy: Option<HaProxy>,
-    /// What carries the calls of the clients of a real server.
-    transport: Transport,
     server: AnyServer,
     pub(super) clients: Mutex<Vec<Client>>,
 }
@@ -96,26 +94,14 @@ fn run_simulated(kinds: &[Kind], turn: Option<Duration>, scenario: &Scenario) {
 /// # Panics
 /// If the scenario fails, or leaves keys or subscriptions on the server.
 pub fn on_redis(kinds: &[Kind], scenario: impl AsyncFn(&Rig) + Copy + Send + Sync + 'static) {
-    on_redis_over(Transport::Own, kinds, scenario);
+    run_on_redis(kinds, &boxed(scenario));
 }
 
-/// The same, but each client may send its calls over a connection of the application.
-///
-/// # Panics
-/// As [`on_redis`].
-pub fn on_redis_over(
-    transport: Transport,
-    kinds: &[Kind],
-    scenario: impl AsyncFn(&Rig) + Copy + Send + Sync + 'static,
-) {
-    run_on_redis(transport, kinds, &boxed(scenario));
-}
-
-fn run_on_redis(transport: Transport, kinds: &[Kind], scenario: &Scenario) {
+fn run_on_redis(kinds: &[Kind], scenario: &Scenario) {
     at_once(kinds, |kind| {
         let server = Server::start();
         let haproxy = HaProxy::if_wanted(&server);
-        let rig = Rig { haproxy, transport, ..Rig::new(kind, AnyServer::Real(Box::new(server))) };
+        let rig = Rig { haproxy, ..Rig::new(kind, AnyServer::Real(Box::new(server))) };
         block_on(rig.run(scenario));
     });
 }
@@ -171,15 +157,7 @@ fn at_once(kinds: &[Kind], run: impl Fn(Kind) + Copy + Send) {
 
 impl Rig {
     fn new(kind: Kind, server: AnyServer) -> Self {
-        Self {
-            kind,
-            turn: None,
-            service: None,
-            haproxy: None,
-            transport: Transport::Own,
-            server,
-            clients: Mutex::default(),
-        }
+        Self { kind, turn: None, service: None, haproxy: None, server, clients: Mutex::default() }
     }
 
     async fn run(&self, scenario: &Scenario) {
@@ -244,7 +222,7 @@ impl Rig {
             None => Session::builder(self.haproxy.as_ref().map_or(&*url, HaProxy::url)),
         };
         let builder = builder.expect("an address").on_event(record);
-        let builder = self.transport.apply(builder.connect_timeout(TIMEOUT / 2), &url).await;
+        let builder = builder.connect_timeout(TIMEOUT / 2);
         let connecting = Box::pin(connect(builder));
         let session = match &process {
             Some(process) => process.run_in_thread(connecting).await,

@@ -3,7 +3,6 @@
 
 use std::sync::mpsc;
 
-use deadpool_redis::Config;
 use futures_util::future::join_all;
 use leasehold::{Mutex, Session, SessionBuilder};
 use leasehold_tests::scene::{TIMEOUT, keys_left};
@@ -16,10 +15,6 @@ use tokio::time::{sleep, timeout};
 fn patient(url: &str) -> SessionBuilder {
     let builder = Session::builder(url).expect("a URL");
     builder.response_timeout(2 * TIMEOUT).connect_timeout(2 * TIMEOUT)
-}
-
-fn pool(url: &str) -> deadpool_redis::Pool {
-    Config::from_url(url).create_pool(Some(deadpool_redis::Runtime::Tokio1)).expect("a pool")
 }
 
 fn mutex(session: &Session, name: &str) -> Mutex {
@@ -41,13 +36,13 @@ enum Stuck {
     Gathering,
 }
 
-fn others_go_on(stuck: Stuck, builder: impl FnOnce(&str) -> SessionBuilder) {
+fn others_go_on(stuck: Stuck) {
     let (server, (unblock, unblocked)) = (Server::start(), mpsc::channel::<()>());
     let first = Builder::new_current_thread().enable_all().build().expect("a runtime");
     let runtime = Builder::new_multi_thread().worker_threads(3).enable_all().build();
     let runtime = runtime.expect("a runtime");
     let opener = if stuck == Stuck::Connecting { first.handle() } else { runtime.handle() };
-    let opening = opener.spawn(builder(&server.url()).connect());
+    let opening = opener.spawn(patient(&server.url()).connect());
     let session = first.block_on(opening).expect("no panic").expect("a session");
     runtime.block_on(async move {
         let mut held = None;
@@ -107,27 +102,18 @@ fn others_go_on(stuck: Stuck, builder: impl FnOnce(&str) -> SessionBuilder) {
 fn blocked_thread_fails_no_acquire_of_others() {
     for stuck in [Stuck::Connecting, Stuck::Writing, Stuck::Gathering] {
         println!("{stuck:?}");
-        others_go_on(stuck, patient);
+        others_go_on(stuck);
     }
 }
 
+/// The idle runtime has begun to open a connection.
 #[test]
-fn blocked_thread_fails_no_acquire_over_a_pool() {
-    for stuck in [Stuck::Writing, Stuck::Gathering] {
-        println!("{stuck:?}");
-        others_go_on(stuck, |url| patient(url).commands(pool(url)));
-    }
-}
-
-/// The idle runtime has begun to take a connection out of the pool.
-#[test]
-fn idle_runtime_does_not_block_a_pool() {
+fn idle_runtime_does_not_block_another() {
     let server = Server::start();
     let proxy = FaultProxy::to(&server);
     let [idle, busy] =
         [(); 2].map(|()| Builder::new_current_thread().enable_all().build().unwrap());
-    let session =
-        busy.block_on(patient(proxy.url()).commands(pool(proxy.url())).connect()).unwrap();
+    let session = busy.block_on(patient(proxy.url()).connect()).unwrap();
     let (lock, brief) = (mutex(&session, "a"), 300 * MS);
     busy.block_on(acquire_and_release(lock.clone()));
     proxy.black_hole(true);

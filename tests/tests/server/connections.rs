@@ -1,38 +1,24 @@
-//! Connections that the session opens itself, and those that a service already has.
+//! The connections that a session opens.
 
 mod credentials;
 mod lazy;
-mod shared;
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use deadpool_redis::Pool;
-use leasehold::{BackendErrorKind, Commands, ConnectError, Event, LockOptions, Mutex, Session};
+use leasehold::{BackendErrorKind, ConnectError, JobQueue, LockOptions, Mutex, Semaphore, Session};
+use leasehold_tests::fake::Switch;
 use leasehold_tests::observe::{dropped_after, kill_connections, moment};
 use leasehold_tests::order::{acquire_in_a_burst, assert_keeps_order, patient_lock};
 use leasehold_tests::scenarios::Kind;
-use leasehold_tests::scene::{EventLog, TIMEOUT, run_command, session};
+use leasehold_tests::scene::{TIMEOUT, run_command, session};
 use leasehold_tests::session_lock::Lock;
-use leasehold_tests::units::{MS, SECOND};
-use leasehold_tests::{ClosedPort, FaultProxy, Pick, Server, Transport, eventually, rounds};
+use leasehold_tests::units::MS;
+use leasehold_tests::{ClosedPort, FaultProxy, Pick, Server, eventually, rounds};
 use redis::AsyncCommands;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
-
-fn pool_of(server: &Server, size: usize) -> Pool {
-    Transport::pool(&server.url(), size)
-}
-
-/// A session that sends its commands over an existing connection or pool.
-async fn session_over(
-    server: &Server,
-    connection: impl Into<Commands>,
-) -> Result<Session, ConnectError> {
-    let builder = Session::builder(server.url()).expect("a URL");
-    builder.connect_timeout(3 * SECOND).commands(connection).connect().await
-}
+use tokio::time::{sleep, timeout};
 
 fn lock(session: &Session) -> Lock {
     Kind::Mutex.lock(session, "a", LockOptions::default())
@@ -42,127 +28,75 @@ async fn acquire_and_release(lock: &Lock) {
     lock.acquire().await.expect("granted").release().await.expect("still held");
 }
 
-/// The session uses one connection of the pool for all its callers. Waiting callers need none.
-#[tokio::test]
-async fn pool_lends_one_connection_for_all_calls() {
-    let server = Server::start();
-    let pool = pool_of(&server, 1);
-    let session = session_over(&server, pool.clone()).await.unwrap();
-    let lock = lock(&session);
-    server.reset_stats().await;
-    let guard = lock.acquire().await.unwrap();
-    let mut waiting = JoinSet::new();
-    for _ in 0..50 {
-        let lock = lock.clone();
-        waiting.spawn(async move { acquire_and_release(&lock).await });
-    }
-    eventually(TIMEOUT, "all wait", async || lock.has_waiters(50).await).await;
-    guard.release().await.unwrap();
-    waiting.join_all().await;
-    // deadpool sends these commands each time that it hands out a connection.
-    assert_eq!(server.command_calls().await.of(&["ping", "unwatch"]), 0);
-}
-
 /// The first burst finds a server without scripts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn calls_keep_their_order_on_every_connection() {
+async fn calls_keep_their_order() {
     let servers = [Server::start()];
     let [server] = &servers;
-    for connection in ["own", "given", "pooled"] {
-        let prepare = async || {
-            let builder = Session::builder(server.url()).unwrap();
-            let builder = match connection {
-                "given" => builder.commands(server.connection().await),
-                "pooled" => builder.commands(pool_of(server, 1)),
-                _ => builder,
-            };
-            let lock = patient_lock(builder).await;
-            run_command(server, &["SCRIPT", "FLUSH"]).await;
-            lock
-        };
-        let two_bursts = async |lock: &_| {
-            [acquire_in_a_burst(lock).await, acquire_in_a_burst(lock).await].concat()
-        };
-        assert_keeps_order(&servers, prepare, two_bursts).await;
-    }
-}
-
-#[tokio::test]
-async fn pool_without_a_connection_is_reported() {
-    let (server, events) = (Server::start(), EventLog::default());
-    let pool = pool_of(&server, 1);
-    let open = || {
-        let builder = events.record(Session::builder(server.url()).unwrap());
-        builder.connect_timeout(3 * SECOND).commands(pool.clone()).connect()
+    let prepare = async || {
+        let lock = patient_lock(Session::builder(server.url()).unwrap()).await;
+        run_command(server, &["SCRIPT", "FLUSH"]).await;
+        lock
     };
-    let taken = pool.get().await.unwrap();
-    let refused = open().await.unwrap_err();
-    let ConnectError::Connect(cause) = refused else { panic!("{refused:?}") };
-    assert_eq!(cause.kind(), BackendErrorKind::Pool);
-    assert!(cause.to_string().contains("all of its connections are in use"), "{cause}");
-    assert_eq!(events.all(), [Event::PoolExhausted { size: 1 }]);
-    drop(taken);
-    open().await.unwrap();
-    pool.close();
-    let refused = open().await.unwrap_err();
-    let ConnectError::Connect(cause) = refused else { panic!("{refused:?}") };
-    assert_eq!(cause.kind(), BackendErrorKind::Pool);
+    let two_bursts =
+        async |lock: &_| [acquire_in_a_burst(lock).await, acquire_in_a_burst(lock).await].concat();
+    assert_keeps_order(&servers, prepare, two_bursts).await;
 }
 
-#[tokio::test]
-async fn smallest_pool_serves_sessions_and_its_service() {
-    let server = Server::start();
-    let (pool, events) = (pool_of(&server, 1), EventLog::default());
-    let mut sessions = Vec::new();
-    for _ in 0..2 {
-        let builder = events.record(Session::builder(server.url()).unwrap());
-        sessions.push(builder.commands(pool.clone()).connect().await.unwrap());
-    }
-    let _own = timeout(TIMEOUT, pool.get()).await.expect("a free place").unwrap();
-    for session in &sessions {
-        acquire_and_release(&lock(session)).await;
-    }
-    assert_eq!(events.all(), []);
-}
-
-/// Connections break because they are killed, or because the server restarts.
 #[tokio::test]
 async fn broken_connections_are_replaced() {
     let server = Server::start();
-    let manager = server.client().get_connection_manager().await.unwrap();
-    let sessions = [
-        ("the session's own connection", Ok(session(&server.url()).await)),
-        ("a pool", session_over(&server, pool_of(&server, 2)).await),
-        ("an existing connection", session_over(&server, server.connection().await).await),
-        ("a connection manager", session_over(&server, manager).await),
-    ];
-    for restarts in [false, false, true] {
-        for (connection, session) in &sessions {
-            println!("{connection}, the server restarts: {restarts}");
-            acquire_and_release(&lock(session.as_ref().unwrap())).await;
-        }
-        if restarts {
-            server.restart();
-        } else {
-            kill_connections(&server, "normal").await;
-        }
+    let lock = lock(&session(&server.url()).await);
+    acquire_and_release(&lock).await;
+    for _ in 0..2 {
+        kill_connections(&server, "normal").await;
+        acquire_and_release(&lock).await;
     }
-    for (connection, session) in &sessions {
-        println!("{connection}, after the restart");
-        acquire_and_release(&lock(session.as_ref().unwrap())).await;
-    }
+    server.restart();
+    acquire_and_release(&lock).await;
+}
+
+/// The former master keeps its connections as a replica.
+#[tokio::test]
+async fn session_follows_its_address_to_a_new_master() {
+    let (old, new) = (Server::start(), Server::start());
+    let address = Switch::to(&old);
+    let lock = lock(&session(&address.url()).await);
+    acquire_and_release(&lock).await;
+    run_command(&old, &["REPLICAOF", "127.0.0.1", &new.addr().port().to_string()]).await;
+    address.switch_to(&new);
+    let guard = lock.acquire().await.unwrap();
+    assert_eq!(new.connection().await.exists("lh1:mutex:{a}").await, Ok(true));
+    guard.release().await.unwrap();
+}
+
+/// The stall is longer than the default timeout of redis-rs.
+#[tokio::test]
+async fn release_outlasts_a_stall() {
+    let server = Server::start();
+    let builder = Session::builder(server.url()).unwrap().connect_timeout(TIMEOUT / 2);
+    let session = builder.response_timeout(TIMEOUT).connect().await.unwrap();
+    let guard = lock(&session).acquire().await.unwrap();
+    server.freeze();
+    let thaw = async {
+        sleep(800 * MS).await;
+        server.thaw();
+    };
+    tokio::join!(guard.release(), thaw).0.unwrap();
 }
 
 #[tokio::test]
-async fn commands_to_another_server_are_refused() {
-    let (server, another) = (Server::start(), Server::start());
-    let mut other_database = server.connection().await;
-    let () = redis::cmd("SELECT").arg(1).query_async(&mut other_database).await.unwrap();
-    for elsewhere in [another.connection().await, other_database] {
-        let refused = session_over(&server, elsewhere).await;
-        assert!(matches!(refused, Err(ConnectError::OtherServer)), "{refused:?}");
+async fn worker_starts_on_a_full_server() {
+    let server = Server::start();
+    let producer = JobQueue::new(&session(&server.url()).await, "mail").unwrap();
+    producer.push("key", "job").await.unwrap();
+    run_command(&server, &["CONFIG", "SET", "maxmemory", "1"]).await;
+    let queue = JobQueue::new(&session(&server.url()).await, "mail").unwrap();
+    let is_empty = async || producer.status().await.unwrap().jobs == 0;
+    tokio::select! {
+        ended = queue.work(1, |_| async { Ok(()) }) => panic!("{ended:?}"),
+        _ = eventually(TIMEOUT, "the job has run", is_empty) => {}
     }
-    assert_eq!((server.dbsize().await, another.dbsize().await), (0, 0));
 }
 
 /// One address accepts connections but never answers, and the other refuses them. `simulated::pace` checks the exact
@@ -184,17 +118,16 @@ async fn connecting_ends_with_its_timeout() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropped_calls_shift_no_replies() {
     let server = Server::start();
-    let shared = server.connection().await;
-    let session = session_over(&server, shared.clone()).await.unwrap();
+    let session = session(&server.url()).await;
     let running = Arc::new(AtomicBool::new(true));
     let mut readers = JoinSet::new();
-    for number in 0..8_u64 {
-        let (mut connection, running) = (shared.clone(), running.clone());
+    for limit in 1..=8 {
+        let semaphore = Semaphore::new(&session, format!("limit {limit}"), limit).unwrap();
+        let running = running.clone();
         readers.spawn(async move {
-            let key = format!("key {number}");
-            let () = connection.set(&key, number).await.unwrap();
+            semaphore.set_limit(limit).await.unwrap();
             while running.load(Ordering::Relaxed) {
-                assert_eq!(connection.get::<_, u64>(&key).await.unwrap(), number);
+                assert_eq!(semaphore.usage().await.unwrap().limit, limit);
             }
         });
     }

@@ -212,14 +212,10 @@ async fn scripts_touch_only_the_keys_they_declare() {
     for script in scripts.values() {
         run_command(&server, &["SCRIPT", "LOAD", script.source()]).await;
     }
-    // Over a connection that the user has opened, no calls travel together. Over the session's own they do.
-    let session = quick_session(&server.url()).commands(server.connection().await);
-    let session = session.connect().await.unwrap();
-    let grouping = quick_session(&server.url()).connect().await.unwrap();
+    let session = quick_session(&server.url()).connect().await.unwrap();
     let gated = quick_session(&server.url()).quarantine(1, 3600 * SECOND).connect().await.unwrap();
     let monitor = Monitor::of(&server);
     assert_eq!(Everything::acquire(&session).await.use_all().await, Refusals::new());
-    assert_eq!(Everything::acquire(&grouping).await.use_all().await, Refusals::new());
     leasehold::Semaphore::new(&session, "reset", 1).unwrap().reset_limit().await.unwrap();
     release_together(&server).await;
     run_a_job_and_list_it(&session).await;

@@ -27,7 +27,6 @@ mod scenarios;
 mod stalled_log;
 mod tls;
 mod tools;
-mod transports;
 
 use leasehold::{Session, SessionBuilder};
 use leasehold_tests::units::{MS, SECOND};

@@ -65,10 +65,6 @@ async fn lock_works_over_tls() {
     let server = Server::builder().password("hush").tls(&authority).start();
     let client = authority.client(&server.url());
     assert_lock_works(&server, || Session::builder(&client)).await;
-    // An existing connection of the service can use TLS too.
-    let existing = client.get_multiplexed_async_connection().await.unwrap();
-    let builder = Session::builder(&client).map(|builder| builder.commands(existing));
-    acquire_and_release(&open(builder).await).await;
 }
 
 #[tokio::test]

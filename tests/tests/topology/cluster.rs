@@ -175,10 +175,6 @@ async fn session_finds_the_cluster_by_one_node() {
         .release()
         .await
         .unwrap();
-    let existing = cluster.nodes()[0].connection().await;
-    let builder = Session::cluster_builder(cluster.urls()).unwrap().commands(existing);
-    let refused = builder.connect().await;
-    assert!(matches!(refused, Err(ConnectError::Config(error)) if error.setting() == "commands"));
 }
 
 #[tokio::test]

@@ -38,9 +38,6 @@ async fn session_finds_the_master_by_one_sentinel() {
     let unknown = Session::sentinel_builder(sentinels.urls(), "nobody").unwrap().connect().await;
     let Err(ConnectError::Connect(error)) = unknown else { panic!("{unknown:?}") };
     assert!(error.to_string().contains("no sentinel knows"), "{error}");
-    let builder = Session::sentinel_builder(&urls, sentinels.service()).unwrap();
-    let refused = builder.commands(connection).connect().await;
-    assert!(matches!(refused, Err(ConnectError::Config(error)) if error.setting() == "commands"));
     for (urls, name) in [(&[][..], "orders"), (&["redis://a"], ""), (&["http://a"], "orders")] {
         assert!(matches!(Session::sentinel_builder(urls, name), Err(ConnectError::Url)));
     }

@@ -2,9 +2,7 @@
 //!
 //! A connection is driven by the runtime that opened it: it stalls while that runtime is blocked, and ends with it.
 //! With one connection each, runtimes do not depend on each other, and a session outlives all of them.
-//!
-//! Connections are opened on demand, in a background task. A connection that the user has supplied is the exception to
-//! the rule above: it serves all runtimes, until it is discarded.
+//! Connections are opened on demand, in a background task.
 //!
 //! This module also tracks the signs of a dead connection, on which `node` acts. A connection is *silent* if a reply is
 //! overdue, *stale* if it gives no reply after an idle period, and *stalled* if a blocked thread keeps its tasks from
@@ -15,13 +13,13 @@ use std::time::Duration;
 
 use leasehold_lua::{Call, group};
 use redis::AsyncConnectionConfig;
+use redis::aio::MultiplexedConnection;
 use rustc_hash::FxHashMap;
 use tokio::runtime;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::batching::{Batcher, SendPath};
-use super::commands::Connection;
 use super::connect::{Connected, Timeouts, connect, not_connected_in_time};
 use super::endpoint::Endpoint;
 use super::failure::Failure;
@@ -55,9 +53,8 @@ pub(super) struct Connections {
     table: Mutex<ConnectionTable>,
 }
 
+#[derive(Default)]
 struct ConnectionTable {
-    /// The user's connection, which all runtimes use until it breaks.
-    user_supplied: Option<ConnectionHandle>,
     /// The connections, by the runtime that has asked for each.
     opened: FxHashMap<runtime::Id, ConnectionHandle>,
     /// The blocked threads for which a connection was last replaced.
@@ -94,7 +91,7 @@ struct Shared {
 /// An open connection. Clones share it.
 #[derive(Clone)]
 pub(super) struct OpenConnection {
-    pub(super) connection: Connection,
+    pub(super) connection: MultiplexedConnection,
     silence: Arc<Mutex<Silence>>,
     silence_timeout: Duration,
 }
@@ -110,25 +107,13 @@ struct Silence {
 }
 
 impl Connections {
-    /// A user's connection comes with the time that it took to get it, which hints at the server's distance.
     pub(super) fn new(
         server: Endpoint,
         health: Arc<ServerHealth>,
-        user_supplied: Option<(Connection, Duration)>,
         timeouts: Timeouts,
         may_mix_locks: bool,
     ) -> Arc<Self> {
-        let user_supplied = user_supplied.map(|(connection, took)| {
-            let (_, attempt) = watch::channel(Some(Ok(OpenConnection::new(connection, took))));
-            let batcher = Batcher::new(may_mix_locks, timeouts.response, health.clone());
-            ConnectionHandle::new(attempt, batcher, Arc::default())
-        });
-        let table = Mutex::new(ConnectionTable {
-            user_supplied,
-            opened: FxHashMap::default(),
-            blocked: Arc::default(),
-        });
-        Arc::new(Self { server, health, timeouts, may_mix_locks, table })
+        Arc::new(Self { server, health, timeouts, may_mix_locks, table: Mutex::default() })
     }
 
     /// Returns the connection of the calling runtime, and begins to open it if there is none.
@@ -136,9 +121,6 @@ impl Connections {
     /// Connecting goes on if the caller gives up. So it succeeds even if it takes longer than any caller waits.
     pub(super) fn handle(self: &Arc<Self>) -> ConnectionHandle {
         let mut table = self.table.lock();
-        if let Some(user_supplied) = &table.user_supplied {
-            return user_supplied.clone();
-        }
         let runtime = runtime::Handle::current().id();
         table.remove_ended();
         let ConnectionTable { opened, blocked, .. } = &mut *table;
@@ -152,21 +134,16 @@ impl Connections {
             drop(tokio::spawn(connecting));
             let health = self.health.clone();
             let batcher = Batcher::new(self.may_mix_locks, self.timeouts.response, health);
-            ConnectionHandle::new(attempt, batcher, blocked.clone())
+            let blocked_before = blocked.clone();
+            let shared = Shared { attempt, open: OnceLock::new(), batcher, blocked_before };
+            ConnectionHandle { shared: Arc::new(shared) }
         });
         handle.clone()
     }
 
-    pub(super) fn has_user_supplied(&self) -> bool {
-        self.table.lock().user_supplied.is_some()
-    }
-
     /// Discards a connection, so that the next call opens a new one. Calls in flight may still get their replies.
     pub(super) fn close(&self, useless: &ConnectionHandle) {
-        let is_useless = |handle: &ConnectionHandle| Arc::ptr_eq(&handle.shared, &useless.shared);
-        let mut table = self.table.lock();
-        table.user_supplied.take_if(|user_supplied| is_useless(user_supplied));
-        table.opened.retain(|_, handle| !is_useless(handle));
+        self.table.lock().opened.retain(|_, handle| !Arc::ptr_eq(&handle.shared, &useless.shared));
     }
 
     /// Resolves, and discards the connection, when a blocked thread seems to stall an overdue call. That is the case if
@@ -235,7 +212,6 @@ impl Connections {
         let within = self.timeouts.connect;
         let Connected { connection, revoked } =
             connect(&self.server, within, AsyncConnectionConfig::new()).await?;
-        let connection = Connection::Multiplexed(connection);
         let connecting_took = now().since(start);
         if let Some(identity) = &self.server.identity {
             let within = self.server.connect_timeout(within);
@@ -264,15 +240,6 @@ impl ConnectionHandle {
         ConnectionId(Arc::downgrade(&self.shared))
     }
 
-    fn new(
-        attempt: watch::Receiver<Option<Result<OpenConnection, Failure>>>,
-        batcher: Arc<Batcher>,
-        blocked_before: Arc<[ThreadProgress]>,
-    ) -> Self {
-        let shared = Shared { attempt, open: OnceLock::new(), batcher, blocked_before };
-        Self { shared: Arc::new(shared) }
-    }
-
     /// Waits until the connection is open.
     pub(super) async fn open(&self) -> Result<&OpenConnection, Failure> {
         let mut attempt = self.shared.attempt.clone();
@@ -289,7 +256,7 @@ impl ConnectionHandle {
         })
     }
 
-    /// Whether a call still waits in the queue of the calling runtime.
+    /// Whether a call still waits in this connection's queue.
     pub(super) fn has_not_sent(&self, call: &Arc<Call>) -> bool {
         self.shared.batcher.queue().is_some_and(|queue| queue.contains(call))
     }
@@ -303,7 +270,7 @@ impl ConnectionHandle {
 }
 
 impl OpenConnection {
-    fn new(connection: Connection, connecting_took: Duration) -> Self {
+    fn new(connection: MultiplexedConnection, connecting_took: Duration) -> Self {
         let silence = Arc::new(Mutex::new(Silence::after_reply(now())));
         let silence_timeout = MIN_SILENCE_TIMEOUT.max(connecting_took * SILENCE_PER_CONNECT);
         Self { connection, silence, silence_timeout }

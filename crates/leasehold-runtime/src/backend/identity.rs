@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use leasehold_lua::Reply;
+use redis::aio::MultiplexedConnection;
 
 use super::address::Address;
-use super::commands::Connection;
 use super::failure::Failure;
 use super::health::ServerHealth;
 use super::roster::Roster;
@@ -25,7 +25,7 @@ impl IdentityCheck {
     /// Takes at most one round trip.
     pub(super) async fn check(
         &self,
-        connection: &mut Connection,
+        connection: &mut MultiplexedConnection,
         health: &ServerHealth,
     ) -> Result<(), Failure> {
         match self {
@@ -55,7 +55,7 @@ pub(super) fn foreign(server: &Address) -> Failure {
 }
 
 /// Sends a command. Returns nil if this kind of server does not support the command.
-async fn ask(connection: &mut Connection, words: &[&[u8]]) -> Result<Reply, Failure> {
+async fn ask(connection: &mut MultiplexedConnection, words: &[&[u8]]) -> Result<Reply, Failure> {
     use BackendErrorKind::{Server, Unsupported};
     match script::send(connection, script::plain(words), false).await {
         Err(it) if !it.is_transient() && matches!(it.error.kind(), Server | Unsupported) => {

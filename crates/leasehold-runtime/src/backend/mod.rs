@@ -17,7 +17,6 @@
 //! - `connect` opens a connection to an `endpoint`, which has an `address` and may have rotating `credentials`.
 //!   `resolver` looks up its host name, and `identity` checks that the expected server has answered.
 //!   `slow_handshakes` extends the timeout of TLS handshakes that keep timing out.
-//! - `commands` wraps the user's own connection, or takes one out of a pool.
 //! - `node_list` reads `CLUSTER NODES` for operators.
 //! - `failure` classifies errors. `tls` and `diagnosis` find the causes that redis-rs does not report.
 
@@ -25,7 +24,6 @@ mod abilities;
 mod address;
 mod backlog;
 mod batching;
-mod commands;
 mod connect;
 mod connections;
 #[cfg(feature = "token-based-authentication")]
@@ -53,7 +51,6 @@ mod tls;
 mod topology;
 
 pub(crate) use address::Address;
-pub use commands::Commands;
 pub(crate) use connect::Timeouts;
 pub(crate) use connections::ConnectionId;
 #[cfg(feature = "token-based-authentication")]

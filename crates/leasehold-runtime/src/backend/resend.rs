@@ -58,13 +58,12 @@ mod tests {
         repair/stray repair/totals repair/unlist
         rwlock/adopt rwlock/exchange rwlock/force_release rwlock/inspect rwlock/release rwlock/renew
         semaphore/adopt semaphore/force_release semaphore/inspect semaphore/pause semaphore/release
-        semaphore/renew semaphore/reset_limit semaphore/set_limit trial/commands trial/mark trial/probe";
+        semaphore/renew semaphore/reset_limit semaphore/set_limit trial/commands trial/probe";
 
     fn all_scripts() -> Vec<&'static Script> {
         let keys = Keys::new(ObjectName { prefix: b"", kind: "mutex", group: None, name: b"a" });
         let mut scripts = leasehold_lua::scripts();
         scripts.extend([trial::probe(&keys, b"", "").script, trial::commands(&keys).script]);
-        scripts.push(trial::mark(b"").script);
         scripts
     }
 

@@ -22,7 +22,6 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 use super::address::Address;
-use super::commands::Commands;
 use super::connect::{Timeouts, not_connected_in_time};
 use super::connections::ConnectionId;
 use super::failure::{Failure, Redirect};
@@ -33,7 +32,6 @@ use super::subscription::{Receive, Subscription, SubscriptionEvent};
 use super::topology::Topology;
 use crate::clock::{Moment, now};
 use crate::error::Cause;
-use crate::event::Events;
 use crate::sync::Mutex;
 
 /// A call that is redirected more often than this is going in circles.
@@ -53,28 +51,6 @@ type Nodes = FxHashMap<Address, (Arc<Node>, bool)>;
 impl Router {
     pub(crate) fn new(topology: &Arc<Topology>, timeouts: Timeouts) -> Self {
         Self { topology: topology.clone(), timeouts, nodes: Arc::default() }
-    }
-
-    /// Sends the calls for a single server over a connection of the user's, until that is discarded.
-    pub(crate) async fn use_connection(
-        &self,
-        commands: &Commands,
-        events: &Events,
-    ) -> Result<(), Failure> {
-        let server = self.topology.master_of(b"");
-        let info = self.topology.connection_info(&server).ok_or_else(unknown_master)?;
-        let asked = now();
-        let connection = commands.connection(self.timeouts.connect, events).await?;
-        let health = self.topology.health(&server);
-        let node =
-            Node::new(info, health, Some((connection, now().since(asked))), self.timeouts, false);
-        self.nodes.lock().insert(server, (node.into(), false));
-        Ok(())
-    }
-
-    /// Whether the calls for this server still use the connection of [`use_connection`](Self::use_connection).
-    pub(crate) fn has_user_supplied(&self, server: &Address) -> bool {
-        self.nodes.lock().get(server).is_some_and(|(node, _)| node.has_user_supplied())
     }
 
     /// Connects to a server, if there is no connection yet. Tries again after a timeout, which one lost packet can cause.
@@ -427,7 +403,7 @@ impl Router {
                 || (!self.topology.opening.is_open() && self.awaits_slow_handshakes(server))
         });
         let health = self.topology.health(server);
-        let node = Arc::new(Node::new(info, health, None, self.timeouts, may_mix));
+        let node = Arc::new(Node::new(info, health, self.timeouts, may_mix));
         nodes.insert(server.clone(), (node.clone(), may_mix));
         Ok(node)
     }

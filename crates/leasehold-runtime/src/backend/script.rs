@@ -2,16 +2,16 @@
 //! replies.
 
 use leasehold_lua::{Call, Reply, Words};
+use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{Cmd, RedisResult, Value};
 
-use super::commands::Connection;
 use super::failure::Failure;
 
 /// Runs a script. Takes one round trip, or two if the server has forgotten the script.
 ///
 /// `asking`: send `ASKING` first, because the call's slot is migrating to this server.
 pub(super) async fn run(
-    connection: &mut Connection,
+    connection: &mut MultiplexedConnection,
     call: &Call,
     asking: bool,
 ) -> Result<Reply, Failure> {
@@ -26,7 +26,7 @@ pub(super) async fn run(
 
 /// Runs scripts in one pipeline, and returns the result of each.
 pub(super) async fn run_all(
-    connection: &mut Connection,
+    connection: &mut MultiplexedConnection,
     calls: &[Call],
 ) -> Vec<Result<Value, Failure>> {
     let mut results = send_all(connection, calls.iter().map(by_hash)).await;
@@ -89,7 +89,7 @@ fn wait(replicas: u64, timeout_ms: u64) -> Cmd {
 
 /// Runs steps in their order, in one pipeline. If the server has forgotten a script, all of them run again.
 pub(super) async fn run_in_order(
-    connection: &mut Connection,
+    connection: &mut MultiplexedConnection,
     steps: &[Step],
 ) -> Result<Vec<Reply>, Failure> {
     let commands: Vec<_> = steps.iter().map(|step| step.command(by_hash)).collect();
@@ -104,7 +104,7 @@ pub(super) async fn run_in_order(
 
 /// Runs steps once, in one pipeline, and returns the result of each.
 pub(super) async fn run_once(
-    connection: &mut Connection,
+    connection: &mut MultiplexedConnection,
     steps: &[Step],
 ) -> Vec<Result<Reply, Failure>> {
     let commands: Vec<_> = steps.iter().map(|step| step.command(by_hash)).collect();
@@ -140,7 +140,7 @@ fn command(verb: &str, script: &str, call: &Call) -> Cmd {
 
 /// Sends a command, and waits for its reply. Only an error of the whole command is an `Err`.
 pub(super) async fn send(
-    connection: &mut Connection,
+    connection: &mut MultiplexedConnection,
     command: Cmd,
     asking: bool,
 ) -> Result<Reply, Failure> {
@@ -150,20 +150,19 @@ pub(super) async fn send(
         commands.cmd("ASKING");
     }
     commands.add_command(command);
-    let client = connection.as_client();
-    let replies = client.req_packed_commands(&commands, 0, commands.len()).await?;
+    let replies = connection.req_packed_commands(&commands, 0, commands.len()).await?;
     read(replies.into_iter().next_back().unwrap_or(Value::Nil))
 }
 
 async fn send_all(
-    connection: &mut Connection,
+    connection: &mut MultiplexedConnection,
     commands: impl IntoIterator<Item = Cmd>,
 ) -> Vec<Result<Value, Failure>> {
     let mut pipeline = redis::pipe();
     for command in commands {
         pipeline.add_command(command);
     }
-    match connection.as_client().req_packed_commands(&pipeline, 0, pipeline.len()).await {
+    match connection.req_packed_commands(&pipeline, 0, pipeline.len()).await {
         Ok(replies) => replies.into_iter().map(|reply| Ok(checked(reply)?)).collect(),
         Err(error) => vec![Err(error.into()); pipeline.len()],
     }

@@ -170,7 +170,7 @@ impl Topology {
         Ok(())
     }
 
-    /// Whether there is a single server, so that a connection of the user's can replace one of the session's.
+    /// Whether the session has one fixed address, instead of a cluster or sentinels.
     pub(crate) fn is_one_server(&self) -> bool {
         matches!(self.kind, Kind::Server)
     }

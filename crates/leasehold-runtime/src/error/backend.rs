@@ -13,8 +13,6 @@ use crate::escaped::Escaped;
 pub enum BackendErrorKind {
     /// No connection, or no reply in time.
     Unreachable,
-    /// The given connection pool was exhausted or closed while the session was opening.
-    Pool,
     /// The server does not accept this user or password, or the provider of credentials gave none.
     Auth,
     /// The TLS handshake failed: a certificate is not trusted, or the two sides have no TLS version in common.
@@ -51,7 +49,6 @@ impl fmt::Display for BackendErrorKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Unreachable => "redis is unreachable",
-            Self::Pool => "the connection pool has no connection",
             Self::Auth => "redis does not accept this user or password",
             Self::Tls => "the TLS handshake with redis failed",
             Self::NoPermission => "the redis user lacks a right",
@@ -85,7 +82,7 @@ pub(crate) enum Cause {
     Stale,
     /// The call may be stuck behind a blocked thread, and needs another connection.
     Stalled,
-    /// The user's pool or the server's memory has no room now, but may have soon.
+    /// The server's memory has no room now, but may have soon.
     Exhausted,
     /// The master has more replicas than were declared for the quarantine. That ends when it notices that a replica's
     /// connection is dead, or when a replica is detached.
@@ -144,11 +141,11 @@ impl BackendError {
     /// This doesn't say whether the call is safe to repeat, because it may have run. Pause before you retry.
     pub fn is_retryable(&self) -> bool {
         use BackendErrorKind::{
-            NotReplicated, OutOfMemory, Pool, Quarantined, ReadOnly, Server, Unreachable,
+            NotReplicated, OutOfMemory, Quarantined, ReadOnly, Server, Unreachable,
         };
         matches!(
             self.kind,
-            Unreachable | ReadOnly | OutOfMemory | Pool | Server | NotReplicated | Quarantined
+            Unreachable | ReadOnly | OutOfMemory | Server | NotReplicated | Quarantined
         )
     }
 

@@ -43,7 +43,6 @@ mod quarantine;
 mod replacement;
 mod routine;
 mod run;
-pub(crate) mod user_connection;
 mod watchdog;
 
 pub(crate) use opening::Start;

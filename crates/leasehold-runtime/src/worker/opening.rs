@@ -6,8 +6,6 @@ use tokio::sync::oneshot;
 
 use super::grants::Grants;
 use super::inboxes::{self, Opened};
-use super::user_connection::LazyCheck;
-use crate::backend::Commands;
 use crate::clock::{Backoff, now, sleep_until};
 use crate::error::{BackendError, BackendErrorKind, ConnectError};
 use crate::event::Event;
@@ -25,15 +23,15 @@ const SLOW_RECONNECT_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) enum Start {
     /// The caller waits for the outcome.
     Eager(oneshot::Sender<Result<(), ConnectError>>),
-    /// The session is in use already. It may have a connection or a pool of the user's.
-    Lazy(Option<Commands>),
+    /// The session is in use already.
+    Lazy,
 }
 
 /// Opens the session, and then keeps its inboxes (Pub/Sub subscriptions) open until this task is aborted.
 pub(super) async fn run(grants: Grants, start: Start) {
     let core = grants.core.clone();
     let (opened, ready) = match start {
-        Start::Lazy(commands) => (keep_trying(&grants, commands).await, None),
+        Start::Lazy => (keep_trying(&grants).await, None),
         Start::Eager(ready) => match open_eagerly(&grants).await {
             Ok(opened) => (opened, Some(ready)),
             Err(error) => return drop(ready.send(Err(error))),
@@ -62,21 +60,13 @@ async fn open_eagerly(grants: &Grants) -> Result<Opened, ConnectError> {
     }
 }
 
-async fn keep_trying(grants: &Grants, commands: Option<Commands>) -> Opened {
+async fn keep_trying(grants: &Grants) -> Opened {
     let core = &grants.core;
-    let mut user_connection = commands.map(LazyCheck::new);
     let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
     let mut connected = now();
     loop {
         let next = now().plus(backoff.next_delay());
-        let opening = async {
-            let opened = attempt(grants).await?;
-            if let Some(user_connection) = &mut user_connection {
-                user_connection.run(core).await?;
-            }
-            Ok(opened)
-        };
-        match opening.await {
+        match attempt(grants).await {
             Ok(opened) => return opened,
             Err(error) => report(core, &error),
         }

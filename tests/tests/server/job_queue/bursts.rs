@@ -78,12 +78,12 @@ async fn batch_keeps_its_order_on_many_threads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn batch_keeps_its_order_on_a_supplied_tls_connection() {
+async fn batch_keeps_its_order_over_tls() {
     let servers = [Server::builder().tls(&Authority::new()).start()];
     let [server] = &servers;
     let prepare = async || {
         let builder = Session::builder(&server.client()).unwrap();
-        start_afresh(server, builder.commands(server.connection().await)).await
+        start_afresh(server, builder).await
     };
     let burst = async |queue: &JobQueue| {
         try_join_all(numbered(queue, 6000, 100)).await.unwrap();

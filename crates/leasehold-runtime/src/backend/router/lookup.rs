@@ -46,7 +46,7 @@ impl Router {
     /// Reads a server's slot map without checking its identity, over a connection that nothing else uses.
     async fn unchecked_map(&self, server: &Address) -> Option<Vec<ClusterNode>> {
         let endpoint = Endpoint { identity: None, ..self.topology.connection_info(server)? };
-        let node = Node::new(endpoint, self.topology.health(server), None, self.timeouts, false);
+        let node = Node::new(endpoint, self.topology.health(server), self.timeouts, false);
         let reply = node.command(&CLUSTER_SLOTS).await.ok()?;
         read_masters(&reply, server).ok()
     }
