@@ -41,7 +41,7 @@
 /// win. Each page or section that others link to needs one, or `scripts/check-links` fails. A label has the same target on
 /// every page.
 ///
-/// The examples need every primitive and TLS, so they are doc tests only where all of these are turned on.
+/// The examples need every primitive, TLS and deadpool, so they are doc tests only where all of these are turned on.
 macro_rules! pages {
     ($($(#[$attribute:meta])* $page:ident)*) => {$(
         $(#[$attribute])*
@@ -161,6 +161,7 @@ macro_rules! pages {
             any(
                 not(doctest),
                 all(
+                    feature = "deadpool",
                     feature = "fair-lock",
                     feature = "latch",
                     feature = "leader",

@@ -67,8 +67,10 @@ struct App {
 async fn main() -> Result<(), Error> {
     let url = std::env::var("REDIS_URL").map_err(|_| "REDIS_URL is not set")?;
     let Config { listen, pool_size, order_lock, grace_seconds } = read_config()?;
-    let pool = deadpool_redis::Config::from_url(&url).builder()?;
-    let pool = pool.max_size(pool_size).runtime(Runtime::Tokio1).build()?;
+    let redis = deadpool_redis::Config::from_url(url);
+    // The session gets the pool's server, database and credentials, and opens connections of its own.
+    let builder = Session::deadpool_builder(&redis)?.prefix("example:");
+    let pool = redis.builder()?.max_size(pool_size).runtime(Runtime::Tokio1).build()?;
 
     let mut terminated = signal(SignalKind::terminate())?;
     let mut interrupted = signal(SignalKind::interrupt())?;
@@ -82,8 +84,6 @@ async fn main() -> Result<(), Error> {
         tokio::time::sleep(Duration::from_secs(grace_seconds.unwrap_or(20))).await;
     };
 
-    // The session gets the pool's address, and opens connections of its own.
-    let builder = Session::builder(&url)?.prefix("example:");
     builder
         .run(async |session| {
             let (_in_use, mut unused) = mpsc::channel(1);

@@ -1,6 +1,7 @@
 //! The connections that a session opens.
 
 mod credentials;
+mod deadpool;
 mod lazy;
 
 use std::net::{Ipv4Addr, TcpListener};

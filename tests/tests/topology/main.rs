@@ -17,6 +17,7 @@
 
 mod cluster;
 mod crowd;
+mod deadpool;
 mod discovery;
 mod failover;
 mod hand_over;

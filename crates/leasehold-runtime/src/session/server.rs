@@ -13,6 +13,8 @@ use redis::{Client, ConnectionInfo, ErrorKind, IntoConnectionInfo, RedisResult};
 
 use crate::config_error::ConfigError;
 use crate::error::ConnectError;
+#[cfg(feature = "deadpool")]
+pub(super) use url::trim as unquoted;
 
 /// A Redis server: its address, or a client that leads to it and may have certificates.
 ///

@@ -48,7 +48,7 @@ pub(super) fn read(text: &str) -> Result<ConnectionInfo, ConfigError> {
 }
 
 /// Strips surrounding byte order marks, whitespace and matching quotes.
-pub(super) fn trim(text: &str) -> &str {
+pub(crate) fn trim(text: &str) -> &str {
     let text = text.trim_matches(|it| it <= ' ' || it == '\u{feff}');
     let inside = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
     inside('"').or_else(|| inside('\'')).map_or(text, trim)
