@@ -23,7 +23,6 @@ pub mod semaphore;
 #[doc(hidden)]
 pub mod slots;
 pub mod terms;
-pub mod together;
 pub mod trial;
 pub mod verbs;
 pub mod wire;
@@ -34,8 +33,6 @@ pub use kinds::kinds;
 pub use reply::DecodeError;
 pub use script::Script;
 pub use terms::{Acquisition, Mode, Share, Terms};
-#[expect(deprecated, reason = "it stays for programs that use it")]
-pub use together::Together;
 pub use verbs::Verbs;
 
 /// All scripts.
@@ -53,7 +50,6 @@ pub fn scripts() -> Vec<&'static Script> {
         &queue::scripts(),
         &queue::repair::scripts(),
         &multi::scripts(),
-        &together::scripts(),
     ]
     .concat()
 }

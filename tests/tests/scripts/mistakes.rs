@@ -122,7 +122,7 @@ fn is_noticed_without_the_model(mistake: Mistake, mut seeds: Range<u64>) -> bool
     }
     let has_it = scripts().into_iter().filter(|script| script.source().contains(mistake.0));
     let mut names = has_it.map(leasehold_lua::Script::name);
-    if !names.all(|name| ["acquire", "release", "together"].iter().any(|it| name.ends_with(it))) {
+    if !names.all(|name| ["acquire", "release"].iter().any(|it| name.ends_with(it))) {
         return false;
     }
     let mut twins = groups::Twins::start(&[mistake]);

@@ -252,14 +252,10 @@ impl Story<'_> {
         call: &Call,
         decode: fn(&Reply) -> Result<R, DecodeError>,
     ) -> Result<R, String> {
-        let (sent, place) = self.accompany(call);
-        let mut seen = self.server.ask(&evaluate(&sent))?;
+        let mut seen = self.server.ask(&evaluate(call))?;
         if matches!(&seen.reply, Value::ServerError(error) if error.code() == "NOSCRIPT") {
-            self.server.ask(cmd("SCRIPT").arg("LOAD").arg(sent.script.source()))?;
-            seen = self.server.ask(&evaluate(&sent))?;
-        }
-        if let (Value::Array(replies), Some(place)) = (&mut seen.reply, place) {
-            seen.reply = replies.swap_remove(place);
+            self.server.ask(cmd("SCRIPT").arg("LOAD").arg(call.script.source()))?;
+            seen = self.server.ask(&evaluate(call))?;
         }
         self.log(|| {
             let words = call.args.iter().map(|word| word.escape_ascii().to_string());
@@ -269,22 +265,6 @@ impl Story<'_> {
         self.messages.extend(seen.messages.iter().filter_map(message));
         self.data = seen.data;
         decode(&reply(&seen.reply)?).map_err(|error| error.to_string())
-    }
-
-    /// Sometimes a call travels together with another one, which changes nothing. Returns the call to send, and the
-    /// place of the reply if there are two.
-    #[expect(deprecated, reason = "programs may still use it")]
-    fn accompany(&mut self, call: &Call) -> (Call, Option<usize>) {
-        use leasehold_lua::Together;
-        if !Together::takes(call) || !self.one_in(3) {
-            return (call.clone(), None);
-        }
-        let name = ObjectName { prefix: b"", kind: "mutex", group: None, name: b"other" };
-        let other =
-            mutex::VERBS.release(&Keys::new(name), b"nobody|1|w|", false, 0, terms_above(0));
-        let (mut both, place) = (Together::default(), self.random.usize(0..2));
-        [0, 1].iter().for_each(|at| both.add(if *at == place { call } else { &other }));
-        (both.into_call(), Some(place))
     }
 
     /// Sends a call, and repeats it while the reply asks for that (I18). The model does everything at once. If it gets

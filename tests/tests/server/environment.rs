@@ -185,25 +185,6 @@ fn scripts() -> BTreeMap<String, &'static Script> {
     leasehold_lua::scripts().into_iter().map(|script| (hash(script), script)).collect()
 }
 
-/// No session uses this script, but programs may.
-#[expect(deprecated, reason = "it has to go on working")]
-async fn release_together(server: &Server) {
-    use leasehold_lua::{Terms, Together, mutex::VERBS};
-    let terms = Terms { wait_ms: 1, check_ms: 1, grant_ms: 1, fence_ms: 1, floor: 0 };
-    let mut both = Together::default();
-    for name in ["a", "b"] {
-        let keys = leasehold_tests::scene::keys(name);
-        both.add(&VERBS.release(&keys, b"nobody|1|w|", false, 0, terms));
-    }
-    let call = both.into_call();
-    let script = redis::Script::new(call.script.source());
-    let mut invocation = script.prepare_invoke();
-    invocation.key(call.keys.iter().collect::<Vec<_>>()).arg(call.args.iter().collect::<Vec<_>>());
-    let replies: Vec<Vec<u64>> =
-        invocation.invoke_async(&mut server.connection().await).await.expect("replies");
-    assert_eq!(replies, [[0, 0, 0]; 2]);
-}
-
 /// I17: this runs every script, and compares the keys in its commands with its declared keys.
 #[tokio::test]
 async fn scripts_touch_only_the_keys_they_declare() {
@@ -217,7 +198,6 @@ async fn scripts_touch_only_the_keys_they_declare() {
     let monitor = Monitor::of(&server);
     assert_eq!(Everything::acquire(&session).await.use_all().await, Refusals::new());
     leasehold::Semaphore::new(&session, "reset", 1).unwrap().reset_limit().await.unwrap();
-    release_together(&server).await;
     run_a_job_and_list_it(&session).await;
     leasehold_tests::job_queue::fill_and_empty(&session).await;
     run_repair_scripts(&session).await;

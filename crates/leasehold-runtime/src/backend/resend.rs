@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     const NEVER_RESENT: &str = "
-        fair/cancel job/look job/write operator/glance operator/list quarantine/marker together
+        fair/cancel job/look job/write operator/glance operator/list quarantine/marker
         latch/arm latch/count_down latch/leave latch/look latch/reset
         mutex/adopt mutex/force_release mutex/inspect mutex/queue mutex/release mutex/renew
         queue/clear queue/list queue/pause queue/resolve queue/status queue/touch queue/wake
