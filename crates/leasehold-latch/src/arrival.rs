@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_lua::Reply;
-use leasehold_lua::latch::{self as scripts, CountReply, LookReply, Outcome, State};
+use leasehold_lua::latch::{self as scripts, CountReply, LookReply, State};
 use leasehold_runtime::engine::Answer;
 
 use crate::error::LatchError;
@@ -30,8 +29,9 @@ impl Latch {
             let call = scripts::arrive(&self.topic.keys, generation, counter, attempt.uuid());
             let Answer { reply, doubtful, .. } = self.change(&call).await?;
             let doubtful = doubtful || attempt.is_repeat;
-            let counted = self.read(CountReply::decode(&reply))?;
-            let opening = self.outcome(&reply, generation)?.filter(|it| it.state == State::Open);
+            let (counted, outcomes) = self.read(CountReply::decode(&reply))?;
+            let outcome = outcomes.into_iter().find(|it| it.generation == generation);
+            let opening = outcome.filter(|it| it.state == State::Open);
             let is_open = opening.is_some();
             // If an earlier copy may have counted and the generation has opened since, the caller has arrived in it.
             if matches!(counted, CountReply::Counted { .. }) || (doubtful && is_open) {
@@ -44,12 +44,6 @@ impl Latch {
             attempt.finish();
             generation = self.next_generation(counted, doubtful)?;
         }
-    }
-
-    /// How this generation has ended, if the reply says so.
-    fn outcome(&self, reply: &Reply, generation: u64) -> Result<Option<Outcome>, LatchError> {
-        let outcomes = self.read(Outcome::decode_all(reply))?;
-        Ok(outcomes.into_iter().find(|it| it.generation == generation))
     }
 }
 
@@ -191,7 +185,8 @@ impl Arrival {
         let reply = latch.ask(&scripts::look(&latch.topic.keys)).await?;
         let found = latch.read(LookReply::decode(&reply))?;
         let present = (found.generation == *generation).then_some(found.state);
-        Ok(latch.outcome(&reply, *generation)?.map(|it| it.state).or(present))
+        let outcome = found.outcomes.iter().find(|it| it.generation == *generation);
+        Ok(outcome.map(|it| it.state).or(present))
     }
 
     /// Waits until this generation has ended. Returns how, if the latch knows it.

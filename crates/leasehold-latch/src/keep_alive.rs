@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use leasehold_lua::latch::{self as scripts, KeepAliveReply};
+use leasehold_lua::latch::{self as scripts, LookReply};
 use tokio::time::sleep;
 
 use crate::error::LatchError;
@@ -78,7 +78,9 @@ impl Latch {
     /// Returns how long the latch lasts from now on.
     async fn restart_expiry(&self) -> Result<Duration, LatchError> {
         let reply = self.ask(&scripts::keep_alive(&self.topic.keys)).await?;
-        let KeepAliveReply { lasts_ms } = self.read(KeepAliveReply::decode(&reply))?;
-        lasts_ms.map(Duration::from_millis).ok_or_else(|| self.not_armed())
+        match self.read(LookReply::decode(&reply))?.lasts_ms {
+            0 => Err(self.not_armed()),
+            lasts_ms => Ok(Duration::from_millis(lasts_ms)),
+        }
     }
 }

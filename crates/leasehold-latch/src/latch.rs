@@ -276,7 +276,7 @@ impl Latch {
         loop {
             let call = scripts::count_down(&self.topic.keys, generation, counter);
             let Answer { reply, doubtful, .. } = self.change(&call).await?;
-            match self.read(CountReply::decode(&reply))? {
+            match self.read(CountReply::decode(&reply))?.0 {
                 CountReply::Counted { left, .. } => {
                     self.generation.store(generation, Ordering::Relaxed);
                     self.notify_of_count(&call, reply).await;
@@ -307,7 +307,7 @@ impl Latch {
 
     pub(crate) async fn notify_of_count(&self, call: &Call, reply: Reply) {
         let more = |reply: &Reply| {
-            matches!(CountReply::decode(reply), Ok(CountReply::Counted { again: true, .. }))
+            matches!(CountReply::decode(reply), Ok((CountReply::Counted { again: true, .. }, _)))
         };
         self.notify_others(call, reply, more).await;
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use leasehold_lua::latch::{self as scripts, Outcome, State, WaitReply};
+use leasehold_lua::latch::{self as scripts, State, WaitReply};
 use leasehold_lua::{Call, DecodeError, LatchKeys, ObjectName, Reply, Terms};
 use leasehold_runtime::engine::{Ended, Listener, Look, News, Topic};
 use leasehold_runtime::{ConfigError, Name};
@@ -65,13 +65,10 @@ impl Topic for LatchTopic {
     }
 
     fn read(&self, reply: &Reply) -> Result<Look, DecodeError> {
-        let WaitReply { state, generation, check_ms } = WaitReply::decode(reply)?;
-        Ok(Look { news: News { round: generation, state: state.code() }, check_ms })
-    }
-
-    fn outcomes(&self, reply: &Reply) -> Result<Vec<News>, DecodeError> {
-        let news = |it: Outcome| News { round: it.generation, state: it.state.code() };
-        Ok(Outcome::decode_all(reply)?.into_iter().map(news).collect())
+        let WaitReply { state, generation, check_ms, outcomes } = WaitReply::decode(reply)?;
+        let news = |round, state: State| News { round, state: state.code() };
+        let outcomes = outcomes.into_iter().map(|it| news(it.generation, it.state)).collect();
+        Ok(Look { news: news(generation, state), check_ms, outcomes })
     }
 }
 

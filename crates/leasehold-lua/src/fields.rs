@@ -46,10 +46,6 @@ impl<'a> Fields<'a> {
         Ok(Self { rest, text, what })
     }
 
-    pub(crate) fn of_array(rest: &'a [Reply], what: &'static str) -> Self {
-        Self { rest, text: &[], what }
-    }
-
     pub(crate) fn is_empty(&self) -> bool {
         self.rest.is_empty() && self.text.is_empty()
     }
@@ -81,6 +77,26 @@ impl<'a> Fields<'a> {
             }),
         };
         number.ok_or(DecodeError::new(self.what, "not a number"))
+    }
+
+    /// A number that only some kinds add at the end.
+    pub(crate) fn number_or_zero(&mut self) -> Result<u64, DecodeError> {
+        if self.is_empty() { Ok(0) } else { self.number() }
+    }
+
+    /// The arrays that come next.
+    pub(crate) fn lists(&mut self) -> impl Iterator<Item = &'a Reply> + use<'a> {
+        let count = self.rest.iter().take_while(|field| matches!(field, Reply::List(_))).count();
+        self.rest.split_off(..count).unwrap_or_default().iter()
+    }
+
+    /// The last field, if it is a text and has not been read.
+    pub(crate) fn last_text(&self) -> Option<&'a [u8]> {
+        match self.rest.last() {
+            Some(Reply::Bytes(text)) => Some(text),
+            Some(Reply::Nil | Reply::Int(_) | Reply::List(_)) => None,
+            None => self.text.rsplit(|byte| *byte == b' ').next(),
+        }
     }
 
     pub(crate) fn small(&mut self) -> Result<u32, DecodeError> {

@@ -22,6 +22,10 @@ pub struct Inspection {
     pub ends_ms: u64,
     /// The holds, those that end first.
     pub holds: Vec<Listed>,
+    /// How many other holds there are. A mutex has at most 64, and doesn't count them.
+    pub unlisted: u64,
+    /// How much longer a semaphore is paused, or 0.
+    pub pause_ms: u64,
 }
 
 impl Inspection {
@@ -31,63 +35,14 @@ impl Inspection {
     /// [`DecodeError`] on anything else.
     pub fn decode(reply: &Reply) -> Result<Self, DecodeError> {
         let mut fields = Fields::of(reply, "inspect")?;
-        Ok(Self {
-            again: fields.flag()?,
-            now_us: fields.number()?,
-            used: fields.small()?,
-            limit: fields.small()?,
-            waiters: fields.number()?,
-            ends_ms: fields.number()?,
-            holds: split_holds(fields.rest())
-                .0
-                .iter()
-                .map(Listed::decode)
-                .collect::<Result<_, _>>()?,
-        })
+        let (again, now_us) = (fields.flag()?, fields.number()?);
+        let (used, limit) = (fields.small()?, fields.small()?);
+        let (waiters, ends_ms) = (fields.number()?, fields.number()?);
+        let holds: Vec<_> = fields.lists().map(Listed::decode).collect::<Result<_, _>>()?;
+        let unlisted = fields.number_or_zero()?.saturating_sub(holds.len() as u64);
+        let pause_ms = fields.number_or_zero()?;
+        Ok(Self { again, now_us, used, limit, waiters, ends_ms, holds, unlisted, pause_ms })
     }
-}
-
-/// The rest of the reply of an inspect script, for which [`Inspection`] has no fields.
-#[doc(hidden)]
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Totals {
-    /// How many holds there are, whether they are listed or not.
-    pub holds: u64,
-    /// How much longer a semaphore is paused, or 0.
-    pub pause_ms: u64,
-}
-
-impl Totals {
-    /// Reads the reply of an inspect script. `None` for a mutex, which has at most 64 holds.
-    ///
-    /// # Errors
-    /// [`DecodeError`] on anything else.
-    pub fn decode(reply: &Reply) -> Result<Option<Self>, DecodeError> {
-        const FIELDS_BEFORE_HOLDS: usize = 6;
-        let rest = Fields::of(reply, "inspect")?.rest().get(FIELDS_BEFORE_HOLDS..);
-        let mut fields = Fields::of_array(split_holds(rest.unwrap_or_default()).1, "inspect");
-        if fields.is_empty() {
-            return Ok(None);
-        }
-        let holds = fields.number()?;
-        let pause_ms = if fields.is_empty() { 0 } else { fields.number()? };
-        Ok(Some(Self { holds, pause_ms }))
-    }
-
-    /// The same for the lock with this index in the reply to [`list`](crate::list::list).
-    ///
-    /// # Errors
-    /// [`DecodeError`] on anything else.
-    pub fn decode_listed(reply: &Reply, index: usize) -> Result<Option<Self>, DecodeError> {
-        let too_short = || DecodeError::new("list", "too short");
-        let object = Fields::of(reply, "list")?.rest().get(index).ok_or_else(too_short)?;
-        Self::decode(Fields::of(object, "list")?.rest().first().ok_or_else(too_short)?)
-    }
-}
-
-/// Separates the holds from the numbers that follow them.
-fn split_holds(fields: &[Reply]) -> (&[Reply], &[Reply]) {
-    fields.split_at(fields.iter().take_while(|field| matches!(field, Reply::List(_))).count())
 }
 
 /// One hold.

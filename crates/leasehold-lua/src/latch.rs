@@ -53,7 +53,7 @@ pub fn count_down(keys: &LatchKeys, generation: u64, counter: Counter<'_>) -> Ca
     arrive(keys, generation, counter, "")
 }
 
-/// Counts down once in this generation, and asks for the [outcomes](Outcome::decode_all). If this count opens the latch,
+/// Counts down once in this generation, and asks for the [outcomes](Outcome). If this count opens the latch,
 /// the uuid `call` becomes its [opener](Outcome::opener).
 pub fn arrive(keys: &LatchKeys, generation: u64, counter: Counter<'_>, call: &str) -> Call {
     let args = Words::new().with(generation).with(&*counter.id()).with(call);
@@ -176,24 +176,25 @@ pub enum CountReply {
 }
 
 impl CountReply {
-    /// Reads the reply of the count_down script.
+    /// Reads the reply of the count_down script. Only that to [`arrive`] has outcomes.
     ///
     /// # Errors
     /// [`DecodeError`] on anything else.
-    pub fn decode(reply: &Reply) -> Result<Self, DecodeError> {
+    pub fn decode(reply: &Reply) -> Result<(Self, Vec<Outcome>), DecodeError> {
         let mut fields = Fields::of(reply, "count_down")?;
-        match fields.number()? {
-            1 => Ok(Self::Counted { left: fields.number()?, again: fields.flag()? }),
-            0 => Ok(Self::Other { generation: fields.number()? }),
-            2 => Ok(Self::Reset),
-            3 => Ok(Self::NotArmed),
-            _ => Err(fields.unknown_code()),
-        }
+        let counted = match fields.number()? {
+            1 => Self::Counted { left: fields.number()?, again: fields.flag()? },
+            0 => Self::Other { generation: fields.number()? },
+            2 => fields.number().map(|_generation| Self::Reset)?,
+            3 => Self::NotArmed,
+            _ => return Err(fields.unknown_code()),
+        };
+        Ok((counted, outcomes(&mut fields)?))
     }
 }
 
-/// The reply to a look.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The reply to a [`look`] or a [`keep_alive`].
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LookReply {
     /// The state.
     pub state: State,
@@ -201,6 +202,10 @@ pub struct LookReply {
     pub generation: u64,
     /// How many counts are missing.
     pub left: u64,
+    /// How long it lasts after a count or a [`keep_alive`]; 0 if it is neither armed nor open.
+    pub lasts_ms: u64,
+    /// How recent generations have ended.
+    pub outcomes: Vec<Outcome>,
 }
 
 impl LookReply {
@@ -211,26 +216,13 @@ impl LookReply {
     pub fn decode(reply: &Reply) -> Result<Self, DecodeError> {
         let mut fields = Fields::of(reply, "look")?;
         let state = State::of(fields.number()?).ok_or(fields.unknown_code())?;
-        Ok(Self { state, generation: fields.number()?, left: fields.number()? })
-    }
-}
-
-/// The reply to a [`keep_alive`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct KeepAliveReply {
-    /// How long the latch lasts from now on; `None` if it is neither armed nor open.
-    pub lasts_ms: Option<u64>,
-}
-
-impl KeepAliveReply {
-    /// Reads the reply of the look script.
-    ///
-    /// # Errors
-    /// [`DecodeError`] on anything else.
-    pub fn decode(reply: &Reply) -> Result<Self, DecodeError> {
-        let mut fields = Fields::of(reply, "look")?;
-        let (_state, _generation, _left) = (fields.number()?, fields.number()?, fields.number()?);
-        Ok(Self { lasts_ms: Some(fields.number()?).filter(|ms| *ms > 0) })
+        Ok(Self {
+            state,
+            generation: fields.number()?,
+            left: fields.number()?,
+            lasts_ms: fields.number()?,
+            outcomes: outcomes(&mut fields)?,
+        })
     }
 }
 
@@ -245,21 +237,14 @@ pub struct Outcome {
     pub opener: Option<String>,
 }
 
-impl Outcome {
-    /// Reads the outcomes that the latch remembers, the newest first, from the reply to [`arrive`], [`look`] or
-    /// [`wait`].
-    ///
-    /// # Errors
-    /// [`DecodeError`] on anything else.
-    pub fn decode_all(reply: &Reply) -> Result<Vec<Self>, DecodeError> {
-        let all = || {
-            let Reply::List(fields) = reply else { return None };
-            let Reply::Bytes(text) = fields.last()? else { return None };
-            std::str::from_utf8(text).ok()?.split_terminator(';').map(Self::parse).collect()
-        };
-        all().ok_or(DecodeError::new("latch", "no list of outcomes"))
-    }
+/// Reads the outcomes at the end of a reply, the newest first.
+fn outcomes(fields: &mut Fields<'_>) -> Result<Vec<Outcome>, DecodeError> {
+    let text = str::from_utf8(if fields.is_empty() { b"" } else { fields.bytes()? }).ok();
+    let all = text.and_then(|text| text.split_terminator(';').map(Outcome::parse).collect());
+    all.ok_or(DecodeError::new("latch", "no list of outcomes"))
+}
 
+impl Outcome {
     fn parse(entry: &str) -> Option<Self> {
         let (generation, rest) = entry.split_once('=')?;
         let (code, opener) = rest.split_at_checked(1)?;
@@ -272,7 +257,7 @@ impl Outcome {
 }
 
 /// The reply to a wait.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WaitReply {
     /// The state. The session is registered only while the latch [waits](State::Waits).
     pub state: State,
@@ -280,6 +265,8 @@ pub struct WaitReply {
     pub generation: u64,
     /// When to ask again.
     pub check_ms: u64,
+    /// How recent generations have ended.
+    pub outcomes: Vec<Outcome>,
 }
 
 impl WaitReply {
@@ -290,7 +277,12 @@ impl WaitReply {
     pub fn decode(reply: &Reply) -> Result<Self, DecodeError> {
         let mut fields = Fields::of(reply, "wait")?;
         let state = State::of(fields.number()?).ok_or(fields.unknown_code())?;
-        Ok(Self { state, generation: fields.number()?, check_ms: fields.number()? })
+        Ok(Self {
+            state,
+            generation: fields.number()?,
+            check_ms: fields.number()?,
+            outcomes: outcomes(&mut fields)?,
+        })
     }
 }
 
@@ -352,7 +344,8 @@ mod tests {
     #[test]
     fn outcomes_are_read_or_refused() {
         let read = |text: &str| {
-            Outcome::decode_all(&Reply::List(vec![Reply::Int(3), Reply::Bytes(text.into())]))
+            CountReply::decode(&Reply::List(vec![Reply::Int(3), Reply::Bytes(text.into())]))
+                .map(|it| it.1)
         };
         let opened = Outcome { generation: 9, state: State::Open, opener: Some("ab".into()) };
         let reset = Outcome { generation: 7, state: State::Reset, opener: None };
@@ -361,16 +354,17 @@ mod tests {
         for bad in ["9", "9=;", "=1;", "9=7;", "9=é;", ";"] {
             assert!(read(bad).is_err(), "{bad}");
         }
-        assert!(Outcome::decode_all(&list(&[3])).is_err());
     }
 
     #[test]
     fn replies_are_read_or_refused() {
         let counted = CountReply::Counted { left: 2, again: false };
-        assert_eq!(CountReply::decode(&list(&[1, 2, 0])).unwrap(), counted);
-        assert_eq!(CountReply::decode(&list(&[3])).unwrap(), CountReply::NotArmed);
+        assert_eq!(CountReply::decode(&list(&[1, 2, 0])).unwrap(), (counted, vec![]));
+        assert_eq!(CountReply::decode(&list(&[3])).unwrap().0, CountReply::NotArmed);
+        assert_eq!(CountReply::decode(&list(&[2, 7])).unwrap(), (CountReply::Reset, vec![]));
         assert_eq!(ResetReply::decode(&list(&[0, 0])).unwrap(), ResetReply::Other);
-        let waits = WaitReply { state: State::Waits, generation: 7, check_ms: 1000 };
+        let waits =
+            WaitReply { state: State::Waits, generation: 7, check_ms: 1000, outcomes: vec![] };
         assert_eq!(WaitReply::decode(&list(&[0, 7, 1000])).unwrap(), waits);
         for bad in [list(&[]), list(&[9, 1, 1]), list(&[1]), Reply::Nil] {
             assert!(CountReply::decode(&bad).is_err(), "{bad:?}");

@@ -93,6 +93,8 @@ impl Shown {
                         waiters: 0,
                         ends_ms,
                         holds,
+                        unlisted: 0,
+                        pause_ms: 0,
                     },
                     None,
                 )

@@ -58,20 +58,18 @@ pub enum AcquireReply {
 }
 
 impl AcquireReply {
-    /// The server's limit, if it differs from the one that was sent with the acquire.
-    pub fn differing_limit(reply: &Reply) -> Option<u32> {
-        let last = if let Reply::List(values) = reply { values.last()? } else { reply };
-        let Reply::Bytes(text) = last else { return None };
-        let word = text.rsplit(|byte| *byte == b' ').next()?;
-        str::from_utf8(word.strip_prefix(b"limit|")?).ok()?.parse().ok()
-    }
-
-    /// Reads the reply of an acquire script.
+    /// Reads the reply of an acquire script, and the server's limit if that differs from the one in the call.
     ///
     /// # Errors
     /// [`DecodeError`] on anything else.
-    pub fn decode(reply: &Reply) -> Result<Self, DecodeError> {
+    pub fn decode(reply: &Reply) -> Result<(Self, Option<u32>), DecodeError> {
         let mut fields = Fields::of(reply, "acquire")?;
+        let outcome = Self::read(&mut fields)?;
+        let limit = fields.last_text().and_then(|text| text.strip_prefix(b"limit|"));
+        Ok((outcome, limit.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok())))
+    }
+
+    fn read(fields: &mut Fields<'_>) -> Result<Self, DecodeError> {
         match fields.number()? {
             1 => Ok(Self::Taken {
                 token: fields.number()?,
@@ -134,6 +132,8 @@ pub enum ReleaseReply {
         now_us: u64,
         /// One of the current holds.
         holder: Option<Listed>,
+        /// Only for a semaphore that has a holder and no pause.
+        occupancy: Option<Occupancy>,
     },
     /// The acquisition neither held nor waited.
     NotHeld {
@@ -142,6 +142,15 @@ pub enum ReleaseReply {
         /// Why.
         why: Why,
     },
+}
+
+/// How full a semaphore is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Occupancy {
+    /// The limit in force.
+    pub limit: u32,
+    /// The permits in use.
+    pub used: u32,
 }
 
 impl ReleaseReply {
@@ -158,7 +167,11 @@ impl ReleaseReply {
                 position: fields.number()?,
                 left_ms: fields.number()?,
                 now_us: fields.number()?,
-                holder: fields.rest().first().map(Listed::decode).transpose()?,
+                holder: fields.lists().next().map(Listed::decode).transpose()?,
+                occupancy: match fields.is_empty() {
+                    true => None,
+                    false => Some(Occupancy { limit: fields.small()?, used: fields.small()? }),
+                },
             }),
             0 => Ok(Self::NotHeld { again: fields.flag()?, why: fields.why()? }),
             _ => Err(fields.unknown_code()),

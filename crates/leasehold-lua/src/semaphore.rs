@@ -110,26 +110,6 @@ impl PauseReply {
     }
 }
 
-/// How full a semaphore was when a waiter left its queue.
-#[doc(hidden)]
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Occupancy {
-    /// The limit in force.
-    pub limit: u32,
-    /// The permits in use.
-    pub used: u32,
-}
-
-impl Occupancy {
-    /// Reads what follows the holder in [`ReleaseReply::Left`](crate::reply::ReleaseReply::Left), if anything does.
-    pub fn decode(reply: &Reply) -> Option<Self> {
-        const FIELDS_OF_LEFT: usize = 6;
-        let rest = Fields::of(reply, "release").ok()?.rest().get(FIELDS_OF_LEFT..)?;
-        let mut fields = Fields::of_array(rest, "release");
-        Some(Self { limit: fields.small().ok()?, used: fields.small().ok()? })
-    }
-}
-
 /// Adopts all permits of this acquisition's owner.
 pub fn adopt(keys: &Keys, acquisition: Acquisition<'_>) -> Call {
     Call { script: &ADOPT, keys: part_keys(keys).with(&*keys.queue), args: acquisition.args() }

@@ -28,6 +28,6 @@ impl Topic for DueKeys {
     fn read(&self, reply: &Reply) -> Result<Look, DecodeError> {
         let [check_ms] = numbers(reply)?;
         let news = if check_ms == 0 { DUE } else { News { state: ONGOING, ..DUE } };
-        Ok(Look { news, check_ms })
+        Ok(Look { news, check_ms, outcomes: Vec::new() })
     }
 }

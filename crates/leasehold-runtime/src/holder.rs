@@ -7,7 +7,7 @@ use std::fmt;
 use std::time::Duration;
 
 use leasehold_lua::inspect::{Listed, QueueReply, Waiting};
-use leasehold_lua::semaphore::Occupancy;
+use leasehold_lua::reply::Occupancy;
 use leasehold_lua::wire::Note;
 
 use crate::clock::Moment;

@@ -158,6 +158,6 @@ pub(crate) fn answer(value: &Value) -> String {
         answers.dedup(); // A group sends equal texts only once.
         return answers.join(", ");
     }
-    let decode = |it| Some((AcquireReply::decode(&it).ok()?, AcquireReply::differing_limit(&it)));
+    let decode = |it| AcquireReply::decode(&it).ok();
     reply(value).ok().and_then(decode).map_or(printed, |it| format!("{it:?}"))
 }

@@ -142,7 +142,7 @@ fn sorted(messages: &[Value]) -> (Messages, Messages) {
 fn decoded(call: &Call, value: &Value) -> Result<String, String> {
     let reply = reply(value)?;
     Ok(if call.script.name().ends_with("acquire") {
-        format!("{:?}", (AcquireReply::decode(&reply), AcquireReply::differing_limit(&reply)))
+        format!("{:?}", AcquireReply::decode(&reply))
     } else {
         format!("{:?}", ReleaseReply::decode(&reply))
     })

@@ -53,7 +53,8 @@ pub(crate) fn play(server: &mut InMemory, seed: u64, steps: &[u64]) -> Outcome {
         server.set_time(now_us);
         for (place, lock) in locks.iter().enumerate() {
             let own = reply_of(&found, place, locks.len())?;
-            let Ok(AcquireReply::Taken { token, .. }) = AcquireReply::decode(&reply(own)?) else {
+            let Ok((AcquireReply::Taken { token, .. }, _)) = AcquireReply::decode(&reply(own)?)
+            else {
                 return Err(format!("a free lock is not acquired: {own:?}"));
             };
             check(share, token, &mut last[*lock], floor)?;

@@ -81,7 +81,7 @@ impl Ledger {
         loop {
             let generation = self.arm(tick_ms).await?; // Redis may have lost it.
             let call = latch::count_down(&self.keys(tick_ms), generation, Counter::Named(b"done"));
-            if let CountReply::Counted { .. } = CountReply::decode(&self.ask(call).await?)? {
+            if let (CountReply::Counted { .. }, _) = CountReply::decode(&self.ask(call).await?)? {
                 return Ok(());
             }
         }

@@ -12,7 +12,7 @@ mod listing;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_lua::inspect::{EndedReply, Inspection, QueueReply, Totals};
+use leasehold_lua::inspect::{EndedReply, Inspection, QueueReply};
 use leasehold_lua::{Call, Keys, Terms};
 
 use super::request::Request;
@@ -69,8 +69,9 @@ impl Inspect {
     /// [`BackendError`] if Redis refused the call or did not answer.
     #[doc(hidden)]
     pub async fn usage(&self) -> Result<(Inspection, Option<Duration>), BackendError> {
-        let (found, totals) = self.page_of_holds(0, None).await?;
-        Ok((found, totals.and_then(rest_of_pause)))
+        let found = self.inspection(0).await?;
+        let pause = rest_of_pause(&found);
+        Ok((found, pause))
     }
 
     /// The holders: at most 128, those whose leases end first.
@@ -174,10 +175,10 @@ impl Inspect {
     /// # Errors
     /// [`BackendError`] if Redis refused the call or did not answer.
     pub async fn inspection(&self, most: u32) -> Result<Inspection, BackendError> {
-        Ok(self.page_of_holds(most, None).await?.0)
+        self.page_of_holds(most, None).await
     }
 }
 
-pub(super) fn rest_of_pause(totals: Totals) -> Option<Duration> {
-    (totals.pause_ms > 0).then(|| Duration::from_millis(totals.pause_ms))
+pub(super) fn rest_of_pause(found: &Inspection) -> Option<Duration> {
+    (found.pause_ms > 0).then(|| Duration::from_millis(found.pause_ms))
 }

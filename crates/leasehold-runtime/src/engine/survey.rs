@@ -7,7 +7,6 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use leasehold_lua::inspect::Totals;
 use leasehold_lua::latch::State;
 use leasehold_lua::list::{Shown, glance, is_like_mutex, list};
 use leasehold_lua::{Keys, ObjectName};
@@ -111,7 +110,7 @@ async fn read(
                 .into_iter();
         for at in mutexes {
             match shown.next().flatten() {
-                Some(shown) => found.push((at, Surveyed::of(shown, None))),
+                Some(shown) => found.push((at, Surveyed::of(shown))),
                 None => others.push(at),
             }
         }
@@ -121,33 +120,27 @@ async fn read(
         let call =
             list(&batch, MAX_LISTED).ok_or(BackendError::unexpected("an unknown kind of lock"))?;
         let reply = ask(session, |_| call).await?;
-        for (index, shown) in Shown::decode_all(&reply, &batch)?.into_iter().enumerate() {
-            let totals = match shown {
-                Shown::Lock(..) => Totals::decode_listed(&reply, index)?,
-                Shown::Latch(_) => None,
-            };
-            found.push((others[index], Surveyed::of(shown, totals)));
-        }
+        let shown = Shown::decode_all(&reply, &batch)?;
+        found.extend(others.into_iter().zip(shown.into_iter().map(Surveyed::of)));
     }
     Ok(found.into_iter().filter_map(|(at, it)| Some((at, it?))).collect())
 }
 
 impl Surveyed {
     /// `None` if the script has not removed all expired holds yet.
-    fn of(shown: Shown, totals: Option<Totals>) -> Option<Self> {
+    fn of(shown: Shown) -> Option<Self> {
         match shown {
             Shown::Latch(look) => Some(Self::Latch(
                 matches!(look.state, State::Waits | State::Open).then_some(look.left),
             )),
             Shown::Lock(found, _) if found.again => None,
             Shown::Lock(found, queue) => Some(Self::Lock {
-                holders_omitted: totals
-                    .map_or(0, |it| it.holds.saturating_sub(found.holds.len() as u64)),
+                holders_omitted: found.unlisted,
+                resumes_in: rest_of_pause(&found),
                 holders: found.holds.into_iter().map(|it| Holder::new(it, found.now_us)).collect(),
                 queue: queue.map_or(Queue { length: 0, waiters: Vec::new() }, Queue::new),
                 used: found.used,
                 limit: found.limit,
-                resumes_in: totals.and_then(rest_of_pause),
             }),
         }
     }

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use leasehold_lua::semaphore::Occupancy;
+use leasehold_lua::reply::Occupancy;
 
 use crate::holder::Holder;
 

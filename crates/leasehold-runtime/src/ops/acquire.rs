@@ -11,7 +11,6 @@
 use std::time::Duration;
 
 use leasehold_lua::reply::ReleaseReply;
-use leasehold_lua::semaphore::Occupancy;
 use tokio::time::timeout;
 
 use super::admission::{Attempt, enter};
@@ -144,13 +143,12 @@ fn timed_out(
     flight: &InFlight,
     wait: Wait,
     first_position: u64,
-    left: Option<(ReleaseReply, Option<Occupancy>)>,
+    left: Option<ReleaseReply>,
 ) -> AcquireError {
     let mut position = Some(first_position);
     let mut found = None;
     let mut remaining = None;
-    if let Some((ReleaseReply::Left { position: at, left_ms, now_us, holder, .. }, occupancy)) =
-        left
+    if let Some(ReleaseReply::Left { position: at, left_ms, now_us, holder, occupancy, .. }) = left
     {
         position = Some(at);
         remaining = (left_ms > 0).then(|| Duration::from_millis(left_ms));

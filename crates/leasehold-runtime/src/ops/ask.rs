@@ -80,20 +80,19 @@ pub(super) async fn ask(session: &SessionHandle, plan: &Arc<Plan>, wait: Wait) -
     let call = Arc::new(plan.acquire(mode, core.terms()));
     let begun = InFlight::begin(session, plan.clone(), Cleanup::Cancel);
     let mut flight = begun.ok_or_else(|| AcquireError::Closed { name: name.clone() })?;
-    let (answer, reply) = loop {
+    let (answer, reply, other_limit) = loop {
         let sent = flight.send_with(&mut [], wait.caller, &call, wait.until).await;
         let answer = match sent.map_err(|failed| flight.failed(failed.error))? {
             Reply::Decided(outcome) => return decided(flight, outcome),
             Reply::Answer(answer) => answer,
         };
         let reply = AcquireReply::decode(&answer.reply);
-        let reply = reply.map_err(|error| flight.failed(error.into()))?;
+        let (reply, other_limit) = reply.map_err(|error| flight.failed(error.into()))?;
         if !wants_another_call(&reply) {
-            break (answer, reply);
+            break (answer, reply, other_limit);
         }
     };
-    if let Some(server) = plan.spec.limit.and_then(|_| AcquireReply::differing_limit(&answer.reply))
-    {
+    if let Some(server) = other_limit {
         core.report_limit(&plan.spec, server);
     }
     let error = match reply {

@@ -98,8 +98,7 @@ pub(crate) async fn exchange(
             Ok(ExchangeReply::Refused { again: false }) => {
                 // A late duplicate could still succeed. Withdrawing leaves a tombstone, which rejects it.
                 if doubtful {
-                    let Ok(Some((ReleaseReply::NotHeld { .. }, _))) = new.withdraw(until).await
-                    else {
+                    let Ok(Some(ReleaseReply::NotHeld { .. })) = new.withdraw(until).await else {
                         return lost(old, LostReason::Unreachable);
                     };
                 }

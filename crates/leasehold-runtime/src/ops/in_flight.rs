@@ -19,7 +19,6 @@ use std::sync::Arc;
 
 use leasehold_lua::Call;
 use leasehold_lua::reply::{AcquireReply, ReleaseReply};
-use leasehold_lua::semaphore::Occupancy;
 use tokio::sync::oneshot;
 
 use super::attempts::NoAnswer;
@@ -156,7 +155,7 @@ impl InFlight {
     pub(crate) async fn withdraw(
         &mut self,
         until: Moment,
-    ) -> Result<Option<(ReleaseReply, Option<Occupancy>)>, Granted> {
+    ) -> Result<Option<ReleaseReply>, Granted> {
         let core = &self.session.core;
         let uuid = self.plan.uuid();
         let (waiter, calls) = core.acquisitions.refuse(uuid).ok_or(Granted)?;
@@ -166,7 +165,8 @@ impl InFlight {
         let Ok(answer) = send(core, Caller::User, &call.into(), until).await else {
             return Ok(None);
         };
-        if let Ok(AcquireReply::Taken { token, left_ms, .. }) = AcquireReply::decode(&answer.reply)
+        if let Ok((AcquireReply::Taken { token, left_ms, .. }, _)) =
+            AcquireReply::decode(&answer.reply)
         {
             let deadline = core.deadline(answer.sent, left_ms, self.plan.options().lease);
             let Some(state) = self.keep(token, deadline) else { return Ok(None) };
@@ -178,7 +178,7 @@ impl InFlight {
             self.finished = true;
             core.acquisitions.finish(uuid);
         }
-        Ok(reply.map(|reply| (reply, Occupancy::decode(&answer.reply))))
+        Ok(reply)
     }
 
     /// Keeps a grant that raced with the withdrawal, unless it is so close to expiry that it would need a renewal

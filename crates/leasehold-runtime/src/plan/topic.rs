@@ -32,15 +32,6 @@ pub trait Topic: fmt::Debug + Send + Sync + 'static {
     /// [`DecodeError`] if the reply is something else.
     fn read(&self, reply: &Reply) -> Result<Look, DecodeError>;
 
-    /// Reads from the reply to [`look`](Self::look) how recent rounds have ended. A task that has missed the end of
-    /// its round learns it from these. By default there are none.
-    ///
-    /// # Errors
-    /// [`DecodeError`] if the reply is something else.
-    fn outcomes(&self, _reply: &Reply) -> Result<Vec<News>, DecodeError> {
-        Ok(Vec::new())
-    }
-
     /// Whether looks may give way while the server has a backlog. If so, the reply to a look has to repeat the `check_ms` of
     /// its terms, unless the topic expires sooner.
     #[doc(hidden)]
@@ -78,12 +69,14 @@ pub struct News {
 pub const ONGOING: u64 = 0;
 
 /// The reply to a look.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Look {
     /// The state of the present round.
     pub news: News,
     /// How soon to look again, in milliseconds.
     pub check_ms: u64,
+    /// How recent rounds have ended. A task that has missed the end of its round learns it from these.
+    pub outcomes: Vec<News>,
 }
 
 /// How a wait ended.

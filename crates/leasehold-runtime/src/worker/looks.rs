@@ -38,9 +38,8 @@ pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
     let _permit = core.permits.for_call(&key).await;
     let sent = now();
     let reply = core.background.call(&call, core.settings.timeouts.response).await;
-    let read = |reply| topic.read(&reply).and_then(|look| Ok((look, topic.outcomes(&reply)?)));
-    let unused = match reply.and_then(|reply| read(reply).map_err(Failure::unreadable)) {
-        Ok((look, outcomes)) => {
+    let unused = match reply.and_then(|reply| topic.read(&reply).map_err(Failure::unreadable)) {
+        Ok(look) => {
             core.topology.health(&core.topology.master_of(&key)).note_check(began, sent);
             if !is_routine || look.check_ms < EXPIRY_LOOKAHEAD_MS {
                 core.topics.require_poll(&key);
@@ -51,7 +50,7 @@ pub(super) async fn look(grants: Grants, key: Arc<[u8]>, run: Run) {
                 true => Some(grants.pace.polled(&key, None, usual)),
                 false => core.inboxes.is_up_for(&key).then_some(usual),
             };
-            core.topics.poll_answered(&due, look, &outcomes, next)
+            core.topics.poll_answered(&due, &look, next)
         }
         Err(failure) => {
             core.note_failure(&key, &failure);

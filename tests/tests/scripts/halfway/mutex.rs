@@ -154,7 +154,7 @@ impl Case {
                 matches!((reply, state), (ReleaseReply::Released { .. }, State::Unknown))
             }
             Ok(reply) => matches!(
-                (AcquireReply::decode(&reply).expect("a reply"), state),
+                (AcquireReply::decode(&reply).expect("a reply").0, state),
                 (AcquireReply::Taken { .. }, State::Holds)
                     | (AcquireReply::Queued { .. }, State::Waits)
             ),

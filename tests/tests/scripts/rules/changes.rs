@@ -145,6 +145,8 @@ impl Lock {
             waiters: self.waiters.len() as u64,
             ends_ms: holds.last().map_or(0, |last| last.deadline_ms),
             holds,
+            unlisted: 0,
+            pause_ms: self.rest_of_pause_ms(),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use leasehold_lua::latch::{
-    ArmReply, CountReply, KeepAliveReply, LookReply, Outcome, ResetReply, State, WaitReply,
+    ArmReply, CountReply, LookReply, Outcome, ResetReply, State, WaitReply,
 };
 
 use super::{CHECK_MS, WAIT_MS};
@@ -179,14 +179,12 @@ impl Latch {
         self.ended.iter().rev().take(MOST_OUTCOMES).cloned().collect()
     }
 
-    pub(crate) fn keep_alive(&mut self) -> KeepAliveReply {
-        let (is_armed, now_ms) =
-            (matches!(self.state(), State::Waits | State::Open), self.now_ms());
-        let lasts_ms = self.generation.as_mut().filter(|_| is_armed).map(|generation| {
+    pub(crate) fn keep_alive(&mut self) -> LookReply {
+        let (found, now_ms) = (self.look(), self.now_ms());
+        if let Some(generation) = self.generation.as_mut().filter(|_| found.lasts_ms > 0) {
             generation.until_ms = now_ms + generation.lasts_ms;
-            generation.lasts_ms
-        });
-        KeepAliveReply { lasts_ms }
+        }
+        found
     }
 
     /// Sends a message to each waiting process, and forgets the waiters.
@@ -208,14 +206,16 @@ impl Latch {
             self.listeners.insert(listener, now + WAIT_MS);
             check_ms = (generation.until_ms - now).min(CHECK_MS);
         }
-        WaitReply { state, generation: self.number(), check_ms }
+        WaitReply { state, generation: self.number(), check_ms, outcomes: self.outcomes() }
     }
 
     pub(crate) fn look(&self) -> LookReply {
         let state = self.state();
         let generation = self.generation.filter(|_| state == State::Waits);
         let left = generation.map_or(0, |generation| generation.left.into());
-        LookReply { state, generation: self.number(), left }
+        let armed = self.generation.filter(|_| matches!(state, State::Waits | State::Open));
+        let lasts_ms = armed.map_or(0, |generation| generation.lasts_ms);
+        LookReply { state, generation: self.number(), left, lasts_ms, outcomes: self.outcomes() }
     }
 
     /// Whether the data may name this wait.

@@ -1,7 +1,9 @@
 //! The calls that all kinds of lock have.
 
 use leasehold_lua::inspect::Listed;
-use leasehold_lua::reply::{AcquireReply, CheckAnswer, CheckReply, ReleaseReply, RenewReply, Why};
+use leasehold_lua::reply::{
+    AcquireReply, CheckAnswer, CheckReply, Occupancy, ReleaseReply, RenewReply, Why,
+};
 
 use super::holds::Room;
 use super::{CHECK_MS, Hold, Kind, LIMIT_MS, Lock, Mark};
@@ -199,8 +201,11 @@ impl Lock {
         let reply = if let Some(position) = self.position(client).filter(|_| !holds) {
             let holder = self.holder_for(client, actual);
             let (position, left_ms, now_us) = (position as u64, self.left_ms(), self.now_us);
+            let is_counted = self.kind == Kind::Semaphore && self.pause.is_none();
+            let occupancy = Occupancy { limit: self.limit.unwrap_or(0), used: self.used() };
+            let occupancy = (is_counted && holder.is_some()).then_some(occupancy);
             self.leave(client);
-            ReleaseReply::Left { again: false, position, left_ms, now_us, holder }
+            ReleaseReply::Left { again: false, position, left_ms, now_us, holder, occupancy }
         } else {
             match self.end(client, at_least_ms) {
                 Ok(()) => ReleaseReply::Released { again: false },

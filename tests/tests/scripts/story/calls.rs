@@ -123,9 +123,6 @@ impl Story<'_> {
             0 => verbs(at, request).acquire(&keys, limit(at, request), acquisition, mode, terms),
             absent_ms => fair::acquire_patiently(&keys, acquisition, mode, terms, absent_ms),
         };
-        let decode = |reply: &Reply| {
-            Ok((AcquireReply::decode(reply)?, AcquireReply::differing_limit(reply)))
-        };
         let mut interim_ticket = None;
         let again = |reply: &(AcquireReply, Option<u32>)| {
             if let AcquireReply::Queued { ticket, again: true, .. } = reply.0 {
@@ -133,7 +130,9 @@ impl Story<'_> {
             }
             asks_again(reply)
         };
-        self.ask(&call, decode, again, |story| story.locks[at].acquire(&client, request))?;
+        self.ask(&call, AcquireReply::decode, again, |story| {
+            story.locks[at].acquire(&client, request)
+        })?;
         if let Some(ticket) = interim_ticket {
             self.locks[at].note_wait_between_steps(&client, ticket);
         }
@@ -155,7 +154,7 @@ impl Story<'_> {
         clients.iter().enumerate().try_for_each(|(place, client)| {
             let found = reply(reply_of(&seen.reply, place, clients.len())?)?;
             let found = AcquireReply::decode(&found).map_err(|error| error.to_string())?;
-            same(&found, &self.locks[at].acquire(client, request).0)
+            same(&found, &self.locks[at].acquire(client, request))
         })
     }
 

@@ -347,7 +347,7 @@ fn expired_writers(story: &mut Story<'_>) -> Outcome {
     story.run_step(RWLOCK, Pass(-500))?;
     let words = reader(14, 2, 30).words();
     let call = rwlock::VERBS.acquire(&keys, None, words.acquisition(), Mode::Try, terms);
-    let found = story.once(&call, AcquireReply::decode)?;
+    let (found, _) = story.once(&call, AcquireReply::decode)?;
     same(&matches!(found, AcquireReply::Taken { .. }), &false)
 }
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use leasehold_lua::latch::{
-    self, ArmReply, CountReply, Counter, KeepAliveReply, LookReply, ResetReply, State, WaitReply,
+    self, ArmReply, CountReply, Counter, LookReply, ResetReply, State, WaitReply,
 };
-use leasehold_lua::{Call, DecodeError, LatchKeys, ObjectName, Reply};
+use leasehold_lua::{Call, LatchKeys, ObjectName, Reply};
 
 use super::{Story, same};
 use crate::client::INBOXES;
@@ -30,13 +30,6 @@ fn with_counter(number: u32, call: impl FnOnce(Counter<'_>) -> Call) -> Call {
     call(if is_named { Counter::Named(text.as_bytes()) } else { Counter::Call(&text) })
 }
 
-fn with_outcomes<R>(
-    reply: &Reply,
-    decode: fn(&Reply) -> Result<R, DecodeError>,
-) -> Result<(R, Vec<latch::Outcome>), DecodeError> {
-    Ok((decode(reply)?, latch::Outcome::decode_all(reply)?))
-}
-
 impl Story<'_> {
     pub(super) fn call_latch(&mut self) -> Outcome {
         let is_armed = matches!(self.latch.state(), State::Waits | State::Open);
@@ -59,7 +52,7 @@ impl Story<'_> {
             15 => self.stop_waiting(),
             16 => self.look_at_latch(),
             20.. => {
-                let found = self.once(&latch::keep_alive(&latch_keys()), KeepAliveReply::decode)?;
+                let found = self.once(&latch::keep_alive(&latch_keys()), LookReply::decode)?;
                 same(&found, &self.latch.keep_alive())
             }
             _ => {
@@ -97,8 +90,8 @@ impl Story<'_> {
 
     pub(crate) fn count_down(&mut self, generation: u64, number: u32) -> Outcome {
         let call = with_counter(number, |id| latch::count_down(&latch_keys(), generation, id));
-        let again = |reply: &CountReply| matches!(reply, CountReply::Counted { again: true, .. });
-        let rules = |story: &mut Self| story.latch.count_down(generation, number, None);
+        let again = |(reply, _): &(_, _)| matches!(reply, CountReply::Counted { again: true, .. });
+        let rules = |story: &mut Self| (story.latch.count_down(generation, number, None), vec![]);
         self.ask(&call, CountReply::decode, again, rules)
     }
 
@@ -109,13 +102,13 @@ impl Story<'_> {
             (story.latch.count_down(generation, number, Some(arrival)), story.latch.outcomes())
         };
         let again = |(reply, _): &(_, _)| matches!(reply, CountReply::Counted { again: true, .. });
-        self.ask(&call, |reply| with_outcomes(reply, CountReply::decode), again, rules)
+        self.ask(&call, CountReply::decode, again, rules)
     }
 
     fn look_at_latch(&mut self) -> Outcome {
         let call = latch::look(&latch_keys());
-        let found = self.once(&call, |reply| with_outcomes(reply, LookReply::decode))?;
-        same(&found, &(self.latch.look(), self.latch.outcomes()))
+        let found = self.once(&call, LookReply::decode)?;
+        same(&found, &self.latch.look())
     }
 
     /// Uses more generations than the latch remembers, and ends them in all ways.
@@ -141,7 +134,7 @@ impl Story<'_> {
         let generation = self.latch.number();
         let call = with_counter(0, |id| latch::count_down(&latch_keys(), generation, id));
         same(
-            &self.once(&call, CountReply::decode)?,
+            &self.once(&call, CountReply::decode)?.0,
             &CountReply::Counted { left: 0, again: true },
         )?;
         self.latch.count_down(generation, 0, None);
@@ -153,8 +146,8 @@ impl Story<'_> {
         let (uuid, inbox) = (format!("@{process}@"), process as usize % INBOXES.len());
         let channel = INBOXES[inbox].as_bytes();
         let call = latch::wait(&latch_keys(), &uuid, channel, WAIT_MS, CHECK_MS);
-        let found = self.once(&call, |reply| with_outcomes(reply, WaitReply::decode))?;
-        same(&found, &(self.latch.wait((process, inbox)), self.latch.outcomes()))
+        let found = self.once(&call, WaitReply::decode)?;
+        same(&found, &self.latch.wait((process, inbox)))
     }
 
     fn stop_waiting(&mut self) -> Outcome {

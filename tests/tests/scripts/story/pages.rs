@@ -1,7 +1,6 @@
 //! Listings that continue after a cursor.
 
-use leasehold_lua::Reply;
-use leasehold_lua::inspect::{Inspection, Listed, QueueReply, Totals, Waiting};
+use leasehold_lua::inspect::{Inspection, Listed, QueueReply, Waiting};
 
 use super::{KINDS, Story, VERBS, keys, same};
 use crate::rules::Kind;
@@ -43,13 +42,10 @@ impl Story<'_> {
 
     fn expect_holds(&mut self, at: usize, last: &Listed, rest: &[Listed]) -> Outcome {
         let call = VERBS[at].inspect_after(&keys(at), PAGE_LENGTH, last);
-        let decode = |reply: &Reply| Ok((Inspection::decode(reply)?, Totals::decode(reply)?));
-        let (found, totals) = self.once(&call, decode)?;
+        let found = self.once(&call, Inspection::decode)?;
         let lock = &self.locks[at];
-        same(
-            &totals,
-            &Some(Totals { holds: lock.holds.len() as u64, pause_ms: lock.rest_of_pause_ms() }),
-        )?;
+        same(&(found.holds.len() as u64 + found.unlisted), &(lock.holds.len() as u64))?;
+        same(&found.pause_ms, &lock.rest_of_pause_ms())?;
         same(&&*found.holds, &page_of(rest))
     }
 }

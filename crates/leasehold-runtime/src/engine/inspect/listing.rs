@@ -6,7 +6,7 @@
 
 use std::collections::HashSet;
 
-use leasehold_lua::inspect::{Inspection, Listed, QueueReply, Totals, Waiting};
+use leasehold_lua::inspect::{Inspection, Listed, QueueReply, Waiting};
 
 use super::Inspect;
 use crate::engine::ask;
@@ -26,8 +26,8 @@ impl Inspect {
     /// [`BackendError`] if Redis refused a call or did not answer, or answers too slowly to keep up with the renewals.
     #[doc(hidden)]
     pub async fn all_holders(&self) -> Result<Vec<Holder>, BackendError> {
-        let (mut page, totals) = self.page_of_holds(MAX_PAGE_LENGTH, None).await?;
-        let pages = totals.map_or(0, |totals| totals.holds) / u64::from(MAX_PAGE_LENGTH) + 1;
+        let mut page = self.page_of_holds(MAX_PAGE_LENGTH, None).await?;
+        let pages = page.unlisted.div_ceil(MAX_PAGE_LENGTH.into()) + 1;
         let mut seen = HashSet::new();
         let mut holders = Vec::new();
         for _ in 0..pages * MAX_PASSES {
@@ -38,7 +38,7 @@ impl Inspect {
                 }
             }
             let Some(last) = cursor else { return Ok(holders) };
-            page = self.page_of_holds(MAX_PAGE_LENGTH, Some(&last)).await?.0;
+            page = self.page_of_holds(MAX_PAGE_LENGTH, Some(&last)).await?;
         }
         let why = "the holds are renewed faster than they can be listed; try from a closer machine";
         Err(BackendError::new(BackendErrorKind::Unreachable, why))
@@ -73,16 +73,15 @@ impl Inspect {
         &self,
         most: u32,
         after: Option<&Listed>,
-    ) -> Result<(Inspection, Option<Totals>), BackendError> {
+    ) -> Result<Inspection, BackendError> {
         let call = |_| match after {
             Some(last) => self.spec.verbs.inspect_after(self.spec.keys(), most, last),
             None => self.spec.verbs.inspect(self.spec.keys(), most),
         };
         loop {
-            let reply = ask(&self.session, call).await?;
-            let found = Inspection::decode(&reply)?;
+            let found = Inspection::decode(&ask(&self.session, call).await?)?;
             if !found.again {
-                return Ok((found, Totals::decode(&reply)?));
+                return Ok(found);
             }
         }
     }

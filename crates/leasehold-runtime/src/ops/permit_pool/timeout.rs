@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_lua::Reply;
-use leasehold_lua::inspect::{Inspection, Listed, Totals};
-use leasehold_lua::semaphore::Occupancy;
+use leasehold_lua::inspect::{Inspection, Listed};
+use leasehold_lua::reply::Occupancy;
 use tokio::time::timeout;
 
 use super::pool::Pool;
@@ -129,8 +129,8 @@ impl Pool {
 
 /// The pause of a semaphore, or else the hold whose lease ends first.
 fn obstacle(reply: &Reply) -> Option<Holder> {
-    let Inspection { now_us, used, limit, mut holds, .. } = Inspection::decode(reply).ok()?;
-    let pause_ms = Totals::decode(reply).ok()?.map_or(0, |totals| totals.pause_ms);
+    let Inspection { now_us, used, limit, mut holds, pause_ms, .. } =
+        Inspection::decode(reply).ok()?;
     if pause_ms > 0 {
         let deadline_ms = now_us / 1000 + pause_ms;
         let (id, note) = (Vec::new(), Vec::new());
