@@ -3,11 +3,11 @@
 
 use std::ptr;
 
-use crate::call::{Call, Word, Words};
+use crate::call::{Call, Words};
 use crate::keys::{Keys, LAYOUT};
 use crate::mutex;
 use crate::script::{Script, script};
-use crate::terms::{Acquisition, Mode, Terms};
+use crate::terms::Terms;
 use crate::verbs::Verbs;
 
 static CANCEL: Script = script!("fair/cancel");
@@ -24,32 +24,6 @@ pub static VERBS: Verbs = Verbs { kind: "fair", trial: None, ..mutex::VERBS };
 /// waiter, only one of them reports it as removed. [`EndedReply`](crate::inspect::EndedReply) reads the reply.
 pub fn cancel(keys: &Keys, caller: &str, ids: &[&[u8]], terms: Terms) -> Call {
     VERBS.end(&CANCEL, keys, caller, ids, terms)
-}
-
-/// As [`Verbs::acquire`], for a waiter that is not skipped for `absent_ms` after the call, even if it does not listen.
-pub fn acquire_patiently(
-    keys: &Keys,
-    acquisition: Acquisition<'_>,
-    mode: Mode,
-    terms: Terms,
-    absent_ms: u64,
-) -> Call {
-    let args = acquisition.acquire_args(&*patient(terms, absent_ms, 0), mode, None);
-    Call { script: VERBS.acquire, keys: (VERBS.keys)(keys), args }
-}
-
-/// As [`Verbs::check`], for such waiters. `promised_ms` is the server's time until which their previous call made the
-/// lock wait, or 0. If Redis has forgotten that, the lock stays closed until then, so that others can return too.
-pub fn check_patiently<'a>(
-    keys: &Keys,
-    waiting: impl IntoIterator<Item = (Acquisition<'a>, u64)>,
-    terms: Terms,
-    absent_ms: u64,
-    promised_ms: u64,
-) -> Call {
-    let usual = VERBS.check(keys, None, waiting, terms);
-    let args = Words::new().with(&*patient(terms, absent_ms, promised_ms));
-    Call { args: args.with_all(usual.args.iter().skip(1)), ..usual }
 }
 
 /// The same call for a master that has only just got the lock, so that waiters may not have subscribed there yet. It
@@ -73,12 +47,4 @@ pub fn for_new_master(call: &Call) -> Option<Call> {
         .with(&*[call.args.get(place), b"!"].concat())
         .with_all(call.args.iter().skip(place + 1));
     Some(Call { script: call.script, keys: call.keys.clone(), args })
-}
-
-/// The terms of a patient call. See `lib/terms.lua`.
-fn patient(terms: Terms, absent_ms: u64, promised_ms: u64) -> Vec<u8> {
-    let mut word = Vec::with_capacity(96);
-    Terms { wait_ms: terms.wait_ms.max(absent_ms), ..terms }.write_to(&mut word);
-    word.extend(format!(" {absent_ms} {promised_ms}").bytes());
-    word
 }

@@ -32,7 +32,7 @@ pub use keys::{FoundName, Keys, LatchKeys, ObjectName};
 pub use kinds::kinds;
 pub use reply::DecodeError;
 pub use script::Script;
-pub use terms::{Acquisition, Mode, Share, Terms};
+pub use terms::{Acquisition, Mode, Share, Terms, WaiterTerms};
 pub use verbs::Verbs;
 
 /// All scripts.

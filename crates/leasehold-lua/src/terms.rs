@@ -28,6 +28,34 @@ impl Word for Terms {
     }
 }
 
+/// The terms of an acquire or a check. Only the scripts of the mutex and the fair lock can wait for absent waiters.
+#[derive(Debug, Clone, Copy)]
+pub struct WaiterTerms {
+    /// Those of the session.
+    pub terms: Terms,
+    /// The waiters are not skipped for this long after the call, even if they don't listen.
+    pub absent_ms: u64,
+    /// The server's time until which their previous call made the lock wait, or 0. If Redis has forgotten that, the lock
+    /// stays closed until then, so that others can return too.
+    pub promised_ms: u64,
+}
+
+impl From<Terms> for WaiterTerms {
+    fn from(terms: Terms) -> Self {
+        Self { terms, absent_ms: 0, promised_ms: 0 }
+    }
+}
+
+impl Word for WaiterTerms {
+    fn write_to(&self, buffer: &mut Vec<u8>) {
+        let Self { terms, absent_ms, promised_ms } = *self;
+        Terms { wait_ms: terms.wait_ms.max(absent_ms), ..terms }.write_to(buffer);
+        if absent_ms > 0 {
+            buffer.extend(format!(" {absent_ms} {promised_ms}").bytes());
+        }
+    }
+}
+
 /// One acquisition.
 #[derive(Debug, Clone, Copy)]
 pub struct Acquisition<'a> {
@@ -45,7 +73,7 @@ impl Acquisition<'_> {
     /// The arguments of its acquire.
     pub(crate) fn acquire_args(
         self,
-        terms: impl Word,
+        terms: WaiterTerms,
         mode: impl Word,
         limit: Option<Limit>,
     ) -> Words {

@@ -78,8 +78,8 @@ impl Trial {
             ("waiting", verbs.acquire(keys, limit, waiter, wait, terms)),
             ("check", verbs.check(keys, limit, [(waiter, 0)], terms)),
             ("renewal", verbs.renew(keys, &held, LEASE_MS)),
-            ("listing the holders", verbs.inspect(keys, 1)),
-            ("listing the queue", verbs.queue(keys, 1)),
+            ("listing the holders", verbs.inspect(keys, 1, None)),
+            ("listing the queue", verbs.queue(keys, 1, None)),
             ("release", verbs.release(keys, &held, false, 0, terms)),
             ("cancelling", verbs.release(keys, &waiting, false, 0, terms)),
         ];

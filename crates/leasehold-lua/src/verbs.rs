@@ -4,7 +4,7 @@ use crate::call::{Call, Words};
 use crate::inspect::{Listed, Waiting};
 use crate::keys::Keys;
 use crate::script::Script;
-use crate::terms::{Acquisition, Limit, Mode, Share, Terms, alone};
+use crate::terms::{Acquisition, Limit, Mode, Share, Terms, WaiterTerms, alone};
 
 /// The scripts of one kind, and the keys that they take.
 ///
@@ -62,8 +62,9 @@ impl Verbs {
         limit: Option<u32>,
         acquisition: Acquisition<'_>,
         mode: Mode,
-        terms: Terms,
+        terms: impl Into<WaiterTerms>,
     ) -> Call {
+        let terms = terms.into();
         let limit = limit.map(|number| self.limit(number));
         let args = match (mode, self.ignores_maxmemory) {
             (Mode::Try, true) => acquisition.acquire_args(terms, "try!", limit),
@@ -81,10 +82,10 @@ impl Verbs {
         keys: &Keys,
         limit: Option<u32>,
         waiting: impl IntoIterator<Item = (Acquisition<'a>, u64)>,
-        terms: Terms,
+        terms: impl Into<WaiterTerms>,
     ) -> Call {
         let limit = limit.map(|number| self.limit(number));
-        let mut args = Words::new().with(terms).with_all(limit);
+        let mut args = Words::new().with(terms.into()).with_all(limit);
         for (Acquisition { id, owner, note, .. }, ticket) in waiting {
             args = args.with(id).with(ticket).with(owner).with(note);
         }
@@ -144,32 +145,26 @@ impl Verbs {
         call
     }
 
-    /// Lists at most `most` holds, those that end first. [`Inspection`](crate::inspect::Inspection) reads
-    /// the reply.
-    pub fn inspect(&self, keys: &Keys, most: u32) -> Call {
-        Call { script: self.inspect, keys: (self.keys)(keys), args: Words::from([most]) }
+    /// Lists at most `most` holds: those that end first, or those `after` a listed one. Some of those with its deadline may
+    /// be listed again. A mutex has at most 64 holds, and always begins with the first.
+    /// [`Inspection`](crate::inspect::Inspection) reads the reply.
+    pub fn inspect(&self, keys: &Keys, most: u32, after: Option<&Listed>) -> Call {
+        let mut args = Words::from([most]);
+        if let Some(last) = after {
+            let member = [if last.cooling { &b"-"[..] } else { b"" }, &last.id].concat();
+            args = args.with(last.deadline_ms).with(&*member);
+        }
+        Call { script: self.inspect, keys: (self.keys)(keys), args }
     }
 
-    /// The same for the holds after `last`. Some of those with its deadline may be listed again. A mutex has at most 64
-    /// holds, and ignores `last`.
-    #[doc(hidden)]
-    pub fn inspect_after(&self, keys: &Keys, most: u32, last: &Listed) -> Call {
-        let member = [if last.cooling { &b"-"[..] } else { b"" }, &last.id].concat();
-        let first = self.inspect(keys, most);
-        Call { args: first.args.with(last.deadline_ms).with(&*member), ..first }
-    }
-
-    /// Lists the first `most` waiters. [`QueueReply`](crate::inspect::QueueReply) reads the reply.
-    pub fn queue(&self, keys: &Keys, most: u32) -> Call {
-        let keys = Words::from([&*keys.queue, &keys.timeouts]);
-        Call { script: self.queue, keys, args: Words::from([most]) }
-    }
-
-    /// The same for the waiters after `last`.
-    #[doc(hidden)]
-    pub fn queue_after(&self, keys: &Keys, most: u32, last: &Waiting) -> Call {
-        let first = self.queue(keys, most);
-        Call { args: first.args.with(last.ticket).with(&*last.id), ..first }
+    /// Lists at most `most` waiters: the first ones, or those `after` a listed one.
+    /// [`QueueReply`](crate::inspect::QueueReply) reads the reply.
+    pub fn queue(&self, keys: &Keys, most: u32, after: Option<&Waiting>) -> Call {
+        let mut args = Words::from([most]);
+        if let Some(last) = after {
+            args = args.with(last.ticket).with(&*last.id);
+        }
+        Call { script: self.queue, keys: Words::from([&*keys.queue, &keys.timeouts]), args }
     }
 
     /// Ends the holds of these acquisitions. `caller` is the id of this call and its copies: if several calls name the

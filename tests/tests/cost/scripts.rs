@@ -97,15 +97,15 @@ impl Crowd {
             ("check one", self.check(middle..middle + 1)),
             ("check many", self.check(middle..middle + 32)),
             ("renew", self.verbs.renew(&keys, &self.id(0), 950_000)),
-            ("list the queue", self.verbs.queue(&keys, 10)),
-            ("list a later page", self.verbs.queue_after(&keys, 10, &last)),
+            ("list the queue", self.verbs.queue(&keys, 10, None)),
+            ("list a later page", self.verbs.queue(&keys, 10, Some(&last))),
             ("release one in the middle", self.release(middle + 40)),
         ];
         let heir = self.id(new + 3);
         let adopts = self.acquisition(&heir, "0");
         let forced = self.id(middle + 41);
         calls.extend([
-            ("inspect", self.verbs.inspect(&keys, 10)),
+            ("inspect", self.verbs.inspect(&keys, 10, None)),
             ("force", self.verbs.force_release(&keys, "caller", &[&forced], TERMS)),
         ]);
         calls.extend(match self.verbs.kind {

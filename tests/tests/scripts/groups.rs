@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 use leasehold_lua::group::Group;
 use leasehold_lua::reply::{AcquireReply, ReleaseReply};
-use leasehold_lua::{Call, Keys, Mode, ObjectName, Share, Verbs, fair, mutex, rwlock, semaphore};
+use leasehold_lua::{
+    Call, Keys, Mode, ObjectName, Share, Verbs, WaiterTerms, fair, mutex, rwlock, semaphore,
+};
 use leasehold_testing::Snapshot;
 use redis::{Value, cmd};
 
@@ -236,7 +238,7 @@ impl Crowd {
             _ => Mode::Wait { max_waiters: None },
         };
         let limit = (self.verbs.kind == "semaphore").then(|| if self.one_in(8) { 4 } else { 3 });
-        let is_patient = self.verbs.kind == "fair" && self.one_in(3);
+        let absent_ms = if self.verbs.kind == "fair" && self.one_in(3) { 4_000 } else { 0 };
         let size = self.size();
         let acquire = |_| {
             let known =
@@ -245,9 +247,7 @@ impl Crowd {
             let copy = copy.filter(|_| self.one_in(5));
             let (lock, client) = copy.unwrap_or_else(|| self.newcomer(lease_ms));
             let (keys, words, terms) = (self.keys(lock), client.words(), terms_above(0));
-            if is_patient {
-                return fair::acquire_patiently(&keys, words.acquisition(), mode, terms, 4_000);
-            }
+            let terms = WaiterTerms { terms, absent_ms, promised_ms: 0 };
             self.verbs.acquire(&keys, limit, words.acquisition(), mode, terms)
         };
         (0..size).map(acquire).collect()

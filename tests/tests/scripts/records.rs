@@ -128,10 +128,12 @@ fn list_locks(server: &mut impl Redis, steps: &[u64]) -> Outcome {
     for (object, listed) in objects.into_iter().zip(listed) {
         let alone = match verbs_of(object) {
             Some(verbs) => {
-                let holds =
-                    Inspection::decode(&ask(server, &verbs.inspect(&Keys::new(object), 128))?);
+                let holds = Inspection::decode(&ask(
+                    server,
+                    &verbs.inspect(&Keys::new(object), 128, None),
+                )?);
                 let queue =
-                    QueueReply::decode(&ask(server, &verbs.queue(&Keys::new(object), 128))?);
+                    QueueReply::decode(&ask(server, &verbs.queue(&Keys::new(object), 128, None))?);
                 holds.map(|holds| Shown::Lock(holds, queue.ok().filter(|queue| queue.length > 0)))
             }
             None => LookReply::decode(&ask(server, &latch::look(&LatchKeys::new(object)))?)

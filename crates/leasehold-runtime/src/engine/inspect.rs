@@ -98,7 +98,7 @@ impl Inspect {
     /// # Errors
     /// [`BackendError`] if Redis refused the call or did not answer.
     pub async fn queue(&self) -> Result<Queue, BackendError> {
-        let call = |_| self.spec.verbs.queue(self.spec.keys(), MAX_LISTED);
+        let call = |_| self.spec.verbs.queue(self.spec.keys(), MAX_LISTED, None);
         Ok(Queue::new(QueueReply::decode(&ask(&self.session, call).await?)?))
     }
 

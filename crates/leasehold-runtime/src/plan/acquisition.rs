@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use leasehold_lua::wire;
-use leasehold_lua::{Call, Mode, Terms, Words, fair};
+use leasehold_lua::{Call, Mode, Terms, WaiterTerms, Words};
 use uuid::Uuid;
 
 use super::spec::Spec;
@@ -196,12 +196,8 @@ impl Plan {
 
     pub(crate) fn acquire(&self, mode: Mode, terms: Terms) -> Call {
         let Spec { verbs, limit, .. } = *self.spec;
-        let keys = self.spec.keys();
-        let acquisition = self.acquisition.wire();
-        match self.absent_ms(terms) {
-            0 => verbs.acquire(keys, limit, acquisition, mode, terms),
-            absent_ms => fair::acquire_patiently(keys, acquisition, mode, terms, absent_ms),
-        }
+        let terms = WaiterTerms { terms, absent_ms: self.absent_ms(terms), promised_ms: 0 };
+        verbs.acquire(self.spec.keys(), limit, self.acquisition.wire(), mode, terms)
     }
 
     /// How long after this waiter's last call a fair lock keeps its place; 0 without `wait_for_absent`. Includes one

@@ -124,7 +124,7 @@ impl HealthCheck<'_> {
         let core = self.core;
         let server = &self.breaker.server;
         match self.breaker.lock().filter(|lock| core.topology.master_of(lock.key()) == *server) {
-            Some(lock) => Some(lock.verbs.inspect(lock.keys(), 0)),
+            Some(lock) => Some(lock.verbs.inspect(lock.keys(), 0, None)),
             None => empty_probe(core, server),
         }
     }

@@ -4,7 +4,7 @@ use leasehold_lua::group::Group;
 use leasehold_lua::inspect::{Inspection, QueueReply};
 use leasehold_lua::multi::{self, Element, MultiReply};
 use leasehold_lua::reply::{AcquireReply, CheckAnswer, CheckReply, ReleaseReply, RenewReply};
-use leasehold_lua::{Mode, Reply, Share, fair};
+use leasehold_lua::{Mode, Reply, Share, WaiterTerms};
 
 use super::{KINDS, LATCH, SEMAPHORE, SEVERAL, Story, VERBS, keys, limit, message, same, verbs};
 use crate::client::{Client, INBOXES, Request, SHARED_OWNERS, Words};
@@ -43,7 +43,8 @@ impl Story<'_> {
             (_, 22) => self.inspect(at).and_then(|()| self.list_pages(at)),
             (_, 23) => {
                 let most = self.random.u32(0..5);
-                let found = self.once(&VERBS[at].queue(&keys(at), most), QueueReply::decode)?;
+                let found =
+                    self.once(&VERBS[at].queue(&keys(at), most, None), QueueReply::decode)?;
                 same(&found, &self.locks[at].queue(most))
             }
             _ => self.change(at),
@@ -119,10 +120,9 @@ impl Story<'_> {
         let Request { waits, max_waiters, .. } = request;
         let mode = if waits { Mode::Wait { max_waiters } } else { Mode::Try };
         let (keys, acquisition) = (keys(at), words.acquisition());
-        let call = match self.choose_absence(at, &client) {
-            0 => verbs(at, request).acquire(&keys, limit(at, request), acquisition, mode, terms),
-            absent_ms => fair::acquire_patiently(&keys, acquisition, mode, terms, absent_ms),
-        };
+        let terms =
+            WaiterTerms { terms, absent_ms: self.choose_absence(at, &client), promised_ms: 0 };
+        let call = verbs(at, request).acquire(&keys, limit(at, request), acquisition, mode, terms);
         let mut interim_ticket = None;
         let again = |reply: &(AcquireReply, Option<u32>)| {
             if let AcquireReply::Queued { ticket, again: true, .. } = reply.0 {
@@ -207,10 +207,8 @@ impl Story<'_> {
         loop {
             let asked = words.iter().map(Words::acquisition);
             let asked = asked.zip(waiting.iter().map(|(_, ticket)| *ticket));
-            let call = match absent_ms {
-                0 => verbs(at, request).check(&keys(at), limit(at, request), asked, terms),
-                _ => fair::check_patiently(&keys(at), asked, terms, absent_ms, 0),
-            };
+            let terms = WaiterTerms { terms, absent_ms, promised_ms: 0 };
+            let call = verbs(at, request).check(&keys(at), limit(at, request), asked, terms);
             let found = self.once(&call, CheckReply::decode)?;
             if KINDS[at] == Kind::Semaphore {
                 self.locks[at].limit_for(&waiting[0].0, request);
@@ -277,7 +275,7 @@ impl Story<'_> {
     }
 
     pub(crate) fn inspect(&mut self, at: usize) -> Outcome {
-        let call = VERBS[at].inspect(&keys(at), 100);
+        let call = VERBS[at].inspect(&keys(at), 100, None);
         let decode = |reply: &Reply| {
             let mut found = Inspection::decode(reply)?;
             found.holds.sort_by_key(|hold| (hold.deadline_ms, hold.id.clone()));

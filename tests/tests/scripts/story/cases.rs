@@ -316,7 +316,7 @@ fn queue_exists(story: &mut Story<'_>, expected: bool) -> Outcome {
 }
 
 fn limit_is(story: &mut Story<'_>, limit: u32) -> Outcome {
-    let call = semaphore::VERBS.inspect(&keys(SEMAPHORE), 0);
+    let call = semaphore::VERBS.inspect(&keys(SEMAPHORE), 0, None);
     same(&story.once(&call, Inspection::decode)?.limit, &limit)
 }
 
@@ -329,7 +329,7 @@ fn cools_without_note(story: &mut Story<'_>) -> Outcome {
         let release = verbs.release_and_close(&keys(at), &holder.id(), false, 500, terms_above(0));
         let released = story.once(&release, ReleaseReply::decode)?;
         same(&released, &ReleaseReply::Released { again: false })?;
-        let holds = story.once(&verbs.inspect(&keys(at), 5), Inspection::decode)?.holds;
+        let holds = story.once(&verbs.inspect(&keys(at), 5, None), Inspection::decode)?.holds;
         same(
             &holds.iter().map(|hold| hold.deadline_ms).collect(),
             &vec![story.now_us / 1_000 + 500],

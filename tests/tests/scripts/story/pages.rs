@@ -36,12 +36,12 @@ impl Story<'_> {
     }
 
     fn expect_waiters(&mut self, at: usize, last: &Waiting, rest: &[Waiting]) -> Outcome {
-        let call = VERBS[at].queue_after(&keys(at), PAGE_LENGTH, last);
+        let call = VERBS[at].queue(&keys(at), PAGE_LENGTH, Some(last));
         same(&&*self.once(&call, QueueReply::decode)?.waiting, &page_of(rest))
     }
 
     fn expect_holds(&mut self, at: usize, last: &Listed, rest: &[Listed]) -> Outcome {
-        let call = VERBS[at].inspect_after(&keys(at), PAGE_LENGTH, last);
+        let call = VERBS[at].inspect(&keys(at), PAGE_LENGTH, Some(last));
         let found = self.once(&call, Inspection::decode)?;
         let lock = &self.locks[at];
         same(&(found.holds.len() as u64 + found.unlisted), &(lock.holds.len() as u64))?;

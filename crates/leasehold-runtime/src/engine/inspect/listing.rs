@@ -74,10 +74,7 @@ impl Inspect {
         most: u32,
         after: Option<&Listed>,
     ) -> Result<Inspection, BackendError> {
-        let call = |_| match after {
-            Some(last) => self.spec.verbs.inspect_after(self.spec.keys(), most, last),
-            None => self.spec.verbs.inspect(self.spec.keys(), most),
-        };
+        let call = |_| self.spec.verbs.inspect(self.spec.keys(), most, after);
         loop {
             let found = Inspection::decode(&ask(&self.session, call).await?)?;
             if !found.again {
@@ -87,10 +84,7 @@ impl Inspect {
     }
 
     async fn page_of_waiters(&self, after: Option<&Waiting>) -> Result<QueueReply, BackendError> {
-        let call = |_| match after {
-            Some(last) => self.spec.verbs.queue_after(self.spec.keys(), MAX_PAGE_LENGTH, last),
-            None => self.spec.verbs.queue(self.spec.keys(), MAX_PAGE_LENGTH),
-        };
+        let call = |_| self.spec.verbs.queue(self.spec.keys(), MAX_PAGE_LENGTH, after);
         Ok(QueueReply::decode(&ask(&self.session, call).await?)?)
     }
 }

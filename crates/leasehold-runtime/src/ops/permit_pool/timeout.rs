@@ -110,7 +110,7 @@ impl Pool {
 
     async fn inspect(self: Arc<Self>) {
         let core = &self.session.core;
-        let call = Arc::new(self.spec.verbs.inspect(self.spec.keys(), 1));
+        let call = Arc::new(self.spec.verbs.inspect(self.spec.keys(), 1, None));
         let until = now().plus(core.settings.timeouts.response);
         // Requests wait for the outcome. That leaves time to replace a broken connection, but not for a backoff.
         let retry_until = now().plus(RETRY_TIME);
