@@ -8,12 +8,11 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use leasehold_runtime::engine::{PassingRequest, release_promptly};
-use leasehold_runtime::{ConfigError, Request};
-use leasehold_semaphore::{PassingPermit, Permits};
+use leasehold_semaphore::PassingPermit;
 use tower_service::Service;
 
 use crate::LimitError;
-use crate::layer::{ChoosePermits, Chosen, OptionalPermits, Options};
+use crate::layer::{ChoosePermits, Chosen, Options};
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
@@ -29,26 +28,7 @@ impl<R, S, F> Service<R> for PermitService<S, F>
 where
     R: Send + 'static,
     S: Service<R, Error: Into<BoxError>, Future: Send> + Clone + Send + 'static,
-    F: Fn(&R) -> Result<Request<Permits>, ConfigError>,
-{
-    type Response = S::Response;
-    type Error = BoxError;
-    type Future = Pin<Box<dyn Future<Output = Result<S::Response, BoxError>> + Send>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        self.poll_inner(context).map_err(Into::into)
-    }
-
-    fn call(&mut self, request: R) -> Self::Future {
-        Box::pin(self.begin(request).respond())
-    }
-}
-
-impl<R, S, F> Service<R> for PermitService<S, OptionalPermits<F>>
-where
-    R: Send + 'static,
-    S: Service<R, Error: Into<BoxError>, Future: Send> + Clone + Send + 'static,
-    F: Fn(&R) -> Result<Option<Request<Permits>>, ConfigError>,
+    F: ChoosePermits<R>,
 {
     type Response = S::Response;
     type Error = BoxError;

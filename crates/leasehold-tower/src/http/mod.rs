@@ -10,13 +10,11 @@ use std::task::{Context, Poll};
 pub use body::PermitBody;
 use http::Response;
 use http_body::Body;
-use leasehold_runtime::{ConfigError, Request};
-use leasehold_semaphore::Permits;
 use tower_layer::Layer;
 use tower_service::Service;
 
 use self::refusal::Protocol;
-use crate::layer::{OptionalPermits, PermitLayer};
+use crate::layer::{ChoosePermits, PermitLayer};
 use crate::service::{Call, Failure, PermitService};
 
 impl<F> PermitLayer<F> {
@@ -139,7 +137,7 @@ impl<R, S, F, B> Service<R> for HttpPermitService<S, F>
 where
     R: Send + 'static,
     S: Service<R, Response = Response<B>, Future: Send> + Clone + Send + 'static,
-    F: Fn(&R) -> Result<Request<Permits>, ConfigError>,
+    F: ChoosePermits<R>,
     B: Body,
 {
     type Response = Response<PermitBody<B>>;
@@ -156,28 +154,7 @@ where
     }
 }
 
-impl<R, S, F, B> Service<R> for HttpPermitService<S, OptionalPermits<F>>
-where
-    R: Send + 'static,
-    S: Service<R, Response = Response<B>, Future: Send> + Clone + Send + 'static,
-    F: Fn(&R) -> Result<Option<Request<Permits>>, ConfigError>,
-    B: Body,
-{
-    type Response = Response<PermitBody<B>>;
-    type Error = S::Error;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, S::Error>> + Send>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.service.poll_inner(context)
-    }
-
-    fn call(&mut self, request: R) -> Self::Future {
-        let (call, options) = (self.service.begin(request), self.options);
-        Box::pin(async move { respond(call, options).await })
-    }
-}
-
-/// Its callers wrap it in a block, because its own future would need `B: 'static`.
+/// Its caller wraps it in a block, because its own future would need `B: 'static`.
 async fn respond<R, S: Service<R, Response = Response<B>>, B: Body>(
     call: Call<S, R>,
     options: ResponseOptions,
