@@ -14,7 +14,7 @@ use leasehold::{
     Semaphore, Session,
 };
 use leasehold_leader::Role;
-use leasehold_runtime::engine::{Lockable, acquire_or_bypass};
+use leasehold_runtime::engine::{Lockable, acquire_or_bypass_after};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::runtime::{Builder, Runtime};
 
@@ -76,7 +76,7 @@ fn call(parent: &Runtime, sessions: &[Session]) -> Outcome {
             multi.acquire().await.err().map(text),
             multi.try_acquire().await.err().map(text),
             quorum(sessions)?.acquire().await.err().map(text),
-            acquire_or_bypass(free.member().request()).await.err().map(text),
+            acquire_or_bypass_after(free.member().request(), Duration::ZERO).await.err().map(text),
             latch.arm(1).await.err().map(text),
             latch.wait().await.err().map(text),
             JobQueue::new(session, "queue")?.push("a", "").await.err().map(text),

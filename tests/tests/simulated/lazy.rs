@@ -2,11 +2,12 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex as Lock};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use leasehold_leader::{Job, Role, Schedule};
 use leasehold_mutex::{AcquireError, BackendErrorKind, ConnectError, Event, Mutex, Session};
-use leasehold_runtime::engine::acquire_or_bypass;
+use leasehold_runtime::engine::acquire_or_bypass_after;
 use leasehold_runtime::{LockOptions, Owner};
 use leasehold_semaphore::Semaphore;
 use leasehold_tests::ClosedPort;
@@ -123,7 +124,7 @@ fn fail_open_bypasses_an_outage_but_no_refusal() {
         let options = LockOptions::default().max_wait(200 * MS);
         let permit = Semaphore::with_options(client.session(), "a", 1, options).unwrap();
         let permit = permit.many(1).unwrap();
-        let request = async || client.run(acquire_or_bypass(&permit)).await;
+        let request = async || client.run(acquire_or_bypass_after(&permit, Duration::ZERO)).await;
         assert!(request().await.unwrap().is_none());
         sleep(MINUTE).await;
         let start = Instant::now();

@@ -1,5 +1,7 @@
 //! Sessions on a cluster. Every call goes to the node of its key, and every message comes from there.
 
+use std::time::Duration;
+
 use leasehold_fair_lock::FairLock;
 use leasehold_multi_lock::MultiLock;
 use leasehold_mutex::{
@@ -260,7 +262,10 @@ async fn only_locks_of_a_dead_master_are_bypassed() {
     for (master, is_acquired) in [(2, false), (0, true), (2, false)] {
         let options = LockOptions::default().wait_forever();
         let lock = RwLock::with_options(&session, names[master].as_str(), options).unwrap();
-        let guard = leasehold_runtime::engine::acquire_or_bypass(lock.write()).await.unwrap();
+        let guard =
+            leasehold_runtime::engine::acquire_or_bypass_after(lock.write(), Duration::ZERO)
+                .await
+                .unwrap();
         assert_eq!(guard.is_some(), is_acquired, "master {master}");
     }
 }

@@ -1,8 +1,10 @@
 //! A session that starts before it can find its masters.
 
+use std::time::Duration;
+
 use futures_util::FutureExt;
 use leasehold::{BackendErrorKind, Event, LockOptions, Semaphore, Session, SessionBuilder};
-use leasehold_runtime::engine::acquire_or_bypass;
+use leasehold_runtime::engine::acquire_or_bypass_after;
 use leasehold_tests::scene::{EventLog, TIMEOUT, run_command};
 use leasehold_tests::topology::{Cluster, Sentinels};
 use leasehold_tests::units::{MS, SECOND};
@@ -22,7 +24,7 @@ async fn assert_outlasts_outage_and_refusal(
     let session = events.record(build(urls)).connect_lazy().unwrap();
     let options = LockOptions::default().max_wait(SECOND);
     let permit = Semaphore::with_options(&session, "a", 1, options).unwrap().many(1).unwrap();
-    assert!(acquire_or_bypass(&permit).await.unwrap().is_none());
+    assert!(acquire_or_bypass_after(&permit, Duration::ZERO).await.unwrap().is_none());
 
     let fails_at_once = async || permit.try_acquire().now_or_never().is_some_and(|it| it.is_err());
     eventually(TIMEOUT, "tries fail at once", fails_at_once).await;
@@ -32,7 +34,7 @@ async fn assert_outlasts_outage_and_refusal(
         |it: &Event| matches!(it, Event::NotConnected { kind: BackendErrorKind::Auth, .. });
     eventually(TIMEOUT, "it is refused", async || events.count(is_refusal) > 0).await;
     for _ in 0..15 {
-        let error = acquire_or_bypass(&permit).await.unwrap_err().to_string();
+        let error = acquire_or_bypass_after(&permit, Duration::ZERO).await.unwrap_err().to_string();
         assert!(error.contains("WRONGPASS"), "{error}");
         sleep(100 * MS).await;
     }

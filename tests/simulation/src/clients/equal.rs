@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use leasehold_fair_lock::FairLock;
 use leasehold_lua::Share;
 use leasehold_mutex::{Held, Mutex};
-use leasehold_runtime::engine::{Lockable, acquire_or_bypass};
+use leasehold_runtime::engine::{Lockable, acquire_or_bypass_after};
 use leasehold_runtime::{AcquireError, BackendErrorKind, Guard, LockOptions, Owner, Request};
 use leasehold_rwlock::RwLock;
 use leasehold_semaphore::Semaphore;
@@ -308,7 +308,7 @@ async fn acquire(
     let since = Instant::now();
     match way {
         Way::Tries => request.try_acquire().await,
-        Way::FailsOpen => acquire_or_bypass(request).await,
+        Way::FailsOpen => acquire_or_bypass_after(request, Duration::ZERO).await,
         Way::IsDropped => timeout(wait, request.acquire()).await.ok().transpose(),
         Way::TimesOut | Way::MaxWaiters if enqueues => {
             let place = request.enqueue().await?;

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use leasehold_multi_lock::MultiLock;
 use leasehold_mutex::Mutex;
-use leasehold_runtime::engine::acquire_or_bypass;
+use leasehold_runtime::engine::acquire_or_bypass_after;
 use leasehold_simulation::ConnectionId;
 use leasehold_tests::scenarios::{Client, Kind, Rig};
 use leasehold_tests::units::{MINUTE, MS, SECOND};
@@ -30,7 +30,7 @@ fn semaphore(client: &Client, options: LockOptions) -> Semaphore {
 /// # Panics
 /// If the request passes without a permit.
 async fn request(semaphore: Semaphore) -> Result<(), AcquireError> {
-    let permit = acquire_or_bypass(&semaphore.many(1).unwrap()).await?;
+    let permit = acquire_or_bypass_after(&semaphore.many(1).unwrap(), Duration::ZERO).await?;
     drop(permit.expect("no request passes without a permit"));
     Ok(())
 }

@@ -1,8 +1,10 @@
 //! Many sessions share an overloaded limit, and each sees only a few of the requests.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use leasehold_runtime::LockOptions;
-use leasehold_runtime::engine::acquire_or_bypass;
+use leasehold_runtime::engine::acquire_or_bypass_after;
 use leasehold_semaphore::Semaphore;
 use leasehold_tests::scenarios::{Kind, simulated};
 use leasehold_tests::units::{MS, SECOND};
@@ -25,7 +27,8 @@ fn fleet_keeps_its_limit_in_use_with_fail_open() {
             let options = LockOptions::default().max_wait(200 * MS);
             let limit = Semaphore::with_options(client.session(), "api", 10, options).unwrap();
             requests.push(spawn(client, async move {
-                let permit = acquire_or_bypass(&limit.many(1).unwrap()).await.ok()?;
+                let permit =
+                    acquire_or_bypass_after(&limit.many(1).unwrap(), Duration::ZERO).await.ok()?;
                 let began = Instant::now();
                 sleep(50 * MS).await;
                 Some((began, permit.is_some()))
