@@ -228,15 +228,3 @@ pages! {
     metrics
     troubleshooting
 }
-
-/// This is part of [When to lock](when_to_lock#a-lock), in the section "A lock".
-pub mod efficiency_or_correctness {}
-
-/// This is part of [When to lock](when_to_lock#redis-zookeeper-etcd-or-your-database), which compares Redis with other lock services.
-pub mod other_services {}
-
-/// This is part of [Cluster, Sentinel and failover](topologies#the-quorum-lock), in the section "The quorum lock".
-pub mod quorum_lock {}
-
-/// The fourteen rules of a sound Redis lock are beside the tests that check them, in `tests/RULES.md` of the repository.
-pub mod rules {}
