@@ -34,7 +34,7 @@ pub fn keys(name: &str) -> Keys {
 #[must_use]
 pub fn hash_of(verb: &str) -> String {
     let name = format!("mutex/{verb}");
-    let scripts = leasehold_lua::mutex::scripts();
+    let scripts = leasehold_lua::mutex::SCRIPTS;
     let script = scripts.iter().find(|script| script.name() == name).expect("a script's verb");
     script.hash(|source| redis::Script::new(source).get_hash().to_owned()).to_owned()
 }

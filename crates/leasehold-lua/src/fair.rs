@@ -13,9 +13,7 @@ use crate::verbs::Verbs;
 static CANCEL: Script = script!("fair/cancel");
 
 /// The scripts that the mutex does not have.
-pub fn scripts() -> [&'static Script; 1] {
-    [&CANCEL]
-}
+pub static SCRIPTS: &[&Script] = &[&CANCEL];
 
 /// The verbs that every kind has. [`mutex::adopt`] works for it, too.
 pub static VERBS: Verbs = Verbs { kind: "fair", trial: None, ..mutex::VERBS };

@@ -16,9 +16,7 @@ pub const KIND: &str = "job";
 /// The time of a tick that never comes. Lua counts exactly up to here.
 pub const NEVER: u64 = 1 << 53;
 
-pub(crate) fn scripts() -> [&'static Script; 2] {
-    [&LOOK, &WRITE]
-}
+pub(crate) static SCRIPTS: &[&Script] = &[&LOOK, &WRITE];
 
 /// Asks for the clock and the record, and changes nothing.
 pub fn read(job: ObjectName<'_>) -> Call {

@@ -13,9 +13,7 @@ pub(crate) static LEAVE: Script = script!("latch/leave");
 static RESET: Script = script!("latch/reset");
 
 /// All scripts of the latch.
-pub fn scripts() -> [&'static Script; 6] {
-    [&ARM, &COUNT_DOWN, &LOOK, &WAIT, &LEAVE, &RESET]
-}
+pub static SCRIPTS: &[&Script] = &[&ARM, &COUNT_DOWN, &LOOK, &WAIT, &LEAVE, &RESET];
 
 /// The largest count. Redis frees the ids of a generation, which are one key, in a single step: with this many that
 /// takes tens of milliseconds (I18).

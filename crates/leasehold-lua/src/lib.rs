@@ -38,18 +38,17 @@ pub use verbs::Verbs;
 /// All scripts.
 pub fn scripts() -> Vec<&'static Script> {
     [
-        &mutex::scripts()[..],
-        &fair::scripts(),
-        &rwlock::scripts(),
-        &semaphore::scripts(),
-        &[&semaphore::RESET_LIMIT, &semaphore::PAUSE],
-        &latch::scripts(),
-        &job::scripts(),
-        &list::scripts(),
-        &quarantine::scripts(),
-        &queue::scripts(),
-        &queue::repair::scripts(),
-        &multi::scripts(),
+        mutex::SCRIPTS,
+        fair::SCRIPTS,
+        rwlock::SCRIPTS,
+        semaphore::SCRIPTS,
+        latch::SCRIPTS,
+        job::SCRIPTS,
+        list::SCRIPTS,
+        quarantine::SCRIPTS,
+        queue::SCRIPTS,
+        queue::repair::SCRIPTS,
+        multi::SCRIPTS,
     ]
     .concat()
 }

@@ -14,9 +14,7 @@ static GLANCE: Script = script!("operator/glance");
 
 const LATCH: &str = "latch";
 
-pub(crate) fn scripts() -> [&'static Script; 2] {
-    [&LIST, &GLANCE]
-}
+pub(crate) static SCRIPTS: &[&Script] = &[&LIST, &GLANCE];
 
 /// Shows locks and latches, each with at most `most` holds and `most` waiters. All keys must share a slot. `None` if
 /// one of them is of another kind.

@@ -11,9 +11,7 @@ use crate::verbs::Verbs;
 static ACQUIRE: Script = script!("multi/acquire");
 
 /// All its scripts.
-pub fn scripts() -> [&'static Script; 1] {
-    [&ACQUIRE]
-}
+pub static SCRIPTS: &[&Script] = &[&ACQUIRE];
 
 /// A quorum lock at one of its servers: the scripts of the mutex under keys of its own.
 pub static QUORUM: Verbs = Verbs { kind: "quorum", trial: None, ..mutex::VERBS };

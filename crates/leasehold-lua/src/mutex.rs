@@ -16,9 +16,8 @@ static INSPECT: Script = script!("mutex/inspect");
 static QUEUE: Script = script!("mutex/queue");
 
 /// All its scripts.
-pub fn scripts() -> [&'static Script; 8] {
-    [&ACQUIRE, &CHECK, &RELEASE, &RENEW, &ADOPT, &FORCE_RELEASE, &INSPECT, &QUEUE]
-}
+pub static SCRIPTS: &[&Script] =
+    &[&ACQUIRE, &CHECK, &RELEASE, &RENEW, &ADOPT, &FORCE_RELEASE, &INSPECT, &QUEUE];
 
 /// The verbs that every kind has.
 pub static VERBS: Verbs = Verbs {

@@ -12,9 +12,7 @@ pub const LIFE_MS: u64 = 32 * 24 * 3_600_000;
 
 const CAUSES: [&str; 4] = ["restart", "promotion", "eviction", "replica"];
 
-pub(crate) fn scripts() -> [&'static Script; 1] {
-    [&MARKER]
-}
+pub(crate) static SCRIPTS: &[&Script] = &[&MARKER];
 
 /// There is one marker for each server and prefix.
 pub fn key(prefix: &[u8]) -> Vec<u8> {

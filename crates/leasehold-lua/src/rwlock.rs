@@ -17,9 +17,8 @@ static EXCHANGE: Script = script!("rwlock/exchange");
 static ADOPT: Script = script!("rwlock/adopt");
 
 /// All its scripts.
-pub fn scripts() -> [&'static Script; 8] {
-    [&ACQUIRE, &CHECK, &RELEASE, &RENEW, &EXCHANGE, &ADOPT, &FORCE_RELEASE, &INSPECT]
-}
+pub static SCRIPTS: &[&Script] =
+    &[&ACQUIRE, &CHECK, &RELEASE, &RENEW, &EXCHANGE, &ADOPT, &FORCE_RELEASE, &INSPECT];
 
 /// The verbs that every kind has.
 pub static VERBS: Verbs = Verbs {

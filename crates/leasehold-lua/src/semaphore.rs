@@ -15,10 +15,8 @@ static RENEW: Script = script!("semaphore/renew");
 static FORCE_RELEASE: Script = script!("semaphore/force_release");
 static INSPECT: Script = script!("semaphore/inspect");
 static SET_LIMIT: Script = script!("semaphore/set_limit");
-/// [`scripts`] leaves it out.
-pub(crate) static RESET_LIMIT: Script = script!("semaphore/reset_limit");
-/// [`scripts`] leaves it out.
-pub(crate) static PAUSE: Script = script!("semaphore/pause");
+static RESET_LIMIT: Script = script!("semaphore/reset_limit");
+static PAUSE: Script = script!("semaphore/pause");
 static ADOPT: Script = script!("semaphore/adopt");
 
 /// The largest limit and the largest number of permits. In the same key, larger numbers would look like deadlines.
@@ -27,10 +25,19 @@ pub const LARGEST: u32 = 999_999_999;
 /// How long a semaphore lasts at least after its limit was set: 30 days.
 const KEEP_LIMIT_MS: u64 = 30 * 24 * 3_600_000;
 
-/// Its scripts, except those of [`reset_limit`] and of pauses. [`crate::scripts`] has them all.
-pub fn scripts() -> [&'static Script; 8] {
-    [&ACQUIRE, &CHECK, &RELEASE, &RENEW, &FORCE_RELEASE, &INSPECT, &SET_LIMIT, &ADOPT]
-}
+/// All its scripts.
+pub static SCRIPTS: &[&Script] = &[
+    &ACQUIRE,
+    &CHECK,
+    &RELEASE,
+    &RENEW,
+    &FORCE_RELEASE,
+    &INSPECT,
+    &SET_LIMIT,
+    &RESET_LIMIT,
+    &PAUSE,
+    &ADOPT,
+];
 
 /// The verbs that every kind has.
 pub static VERBS: Verbs = Verbs {

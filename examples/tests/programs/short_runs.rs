@@ -120,7 +120,7 @@ async fn failed_release_does_not_fail_finished_work() {
     let server = Server::start();
     let mutex = hash_of("release");
     let script =
-        leasehold_lua::semaphore::scripts().into_iter().find(|it| it.name() == "semaphore/release");
+        leasehold_lua::semaphore::SCRIPTS.iter().find(|it| it.name() == "semaphore/release");
     let script = leasehold::redis::Script::new(script.unwrap().source());
     for (path, release) in [
         (env!("CARGO_BIN_EXE_api_limit"), script.get_hash()),

@@ -28,7 +28,7 @@ const LOCKS: [&Verbs; 6] =
 
 #[test]
 fn fast_path_matches_the_general_path_in_any_condition() {
-    assert!(multi::scripts()[0].source().contains(WITHOUT_FAST_PATH.0));
+    assert!(multi::SCRIPTS[0].source().contains(WITHOUT_FAST_PATH.0));
     let mut twins = [InMemory::start(&[]), InMemory::start(&[WITHOUT_FAST_PATH])];
     crate::play(3_000, |_, steps, _| play(&mut twins, steps));
 }

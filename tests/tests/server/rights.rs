@@ -43,14 +43,14 @@ fn documented_rights_are_those_that_scripts_use() {
     let name = |command: &&str| command.split('|').next().unwrap_or_default().to_owned();
     let (basic, special): (BTreeSet<_>, BTreeSet<_>) =
         (basic.iter().map(name).collect(), special.iter().map(name).collect());
-    let mut needed = used(&[&mutex::scripts(), &fair::scripts(), &latch::scripts()]);
+    let mut needed = used(&[mutex::SCRIPTS, fair::SCRIPTS, latch::SCRIPTS]);
     needed.extend(["eval", "evalsha", "publish", "subscribe"].map(str::to_owned));
     assert_eq!(basic, needed);
     let of_jobs = leasehold_lua::scripts()
         .into_iter()
         .filter(|it| ["job/", "queue/"].iter().any(|kind| it.name().starts_with(kind)));
     assert!(used(&[&of_jobs.collect::<Vec<_>>()]).is_subset(&basic));
-    let all = used(&[&rwlock::scripts(), &semaphore::scripts(), &multi::scripts()]);
+    let all = used(&[rwlock::SCRIPTS, semaphore::SCRIPTS, multi::SCRIPTS]);
     assert_eq!(special, all.difference(&needed).cloned().collect());
 }
 

@@ -95,8 +95,7 @@ async fn failed_count_says_how_to_repeat_it() {
     assert_eq!(count("--job shard-a").await.0, 0);
     assert_eq!(ended(&server, &["latch", "wait", "batch", "-w", "0"]).0, 75, "it counts once");
 
-    let script =
-        leasehold_lua::latch::scripts().into_iter().find(|it| it.name().ends_with("count_down"));
+    let script = leasehold_lua::latch::SCRIPTS.iter().find(|it| it.name().ends_with("count_down"));
     let script = leasehold::redis::Script::new(script.unwrap().source());
     proxy.drop_replies(Pick::every(1).containing(script.get_hash()));
     let (code, _, said) = count("-- true").await;

@@ -16,9 +16,8 @@ static PRUNE: Script = script!("repair/prune");
 static STORE: Script = script!("repair/store");
 static STRAY: Script = script!("repair/stray");
 
-pub(crate) fn scripts() -> [&'static Script; 9] {
-    [&SCAN, &DEAD_LETTERS, &TOTALS, &RESTORE, &UNLIST, &INDEX, &PRUNE, &STORE, &STRAY]
-}
+pub(crate) static SCRIPTS: &[&Script] =
+    &[&SCAN, &DEAD_LETTERS, &TOTALS, &RESTORE, &UNLIST, &INDEX, &PRUNE, &STORE, &STRAY];
 
 const WHAT: &str = "reply of a repair";
 
