@@ -37,15 +37,7 @@ pub struct Attempt {
     pub call: Call,
 }
 
-/// The trials of the mutex, the read-write lock and the semaphore, the essential one first.
-#[expect(clippy::missing_panics_doc, reason = "the table has these three kinds")]
-pub fn trials() -> [Trial; 3] {
-    let mut all = of_all_kinds();
-    std::array::from_fn(|_| all.next().expect("a trial"))
-}
-
-/// The same for every kind that has scripts of its own.
-#[doc(hidden)]
+/// The trials of all kinds that have scripts of their own, the essential one first.
 pub fn of_all_kinds() -> impl Iterator<Item = Trial> {
     let planned = kinds().filter_map(|verbs| Some((verbs, verbs.trial?))).enumerate();
     planned.map(|(place, (verbs, TrialPlan { whose, shares, limit }))| Trial {

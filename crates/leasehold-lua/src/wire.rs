@@ -43,13 +43,7 @@ pub struct Note {
 }
 
 impl Note {
-    /// The text for the scripts.
-    pub fn encode(&self) -> Vec<u8> {
-        let Self { trace, session, pid, host, label } = self;
-        note([*trace, *session], *pid, host, label)
-    }
-
-    /// Reads what [`encode`](Self::encode) wrote. A note of another version is an error, never a panic.
+    /// Reads what [`note`] wrote. A note of another version is an error, never a panic.
     ///
     /// # Errors
     /// [`DecodeError`] if it is not a note of this layout.
@@ -72,7 +66,7 @@ impl Note {
     }
 }
 
-/// The same as [`Note::encode`], for parts that are borrowed. `traces` are those of the acquisition and its session.
+/// The text of a [`Note`]. `traces` are those of the acquisition and its session.
 #[doc(hidden)]
 pub fn note(traces: [u64; 2], pid: u32, host: &str, label: &str) -> Vec<u8> {
     // `format!` would take a twentieth of all the time that a client needs for a free lock.
@@ -210,14 +204,14 @@ mod tests {
 
     #[test]
     fn note_survives_a_round_trip() {
-        let note = Note {
+        let expected = Note {
             trace: 7,
             session: u64::MAX,
             pid: 12,
             host: "db-1".into(),
             label: "a|b|c".into(),
         };
-        assert_eq!(Note::decode(&note.encode()).unwrap(), note);
+        assert_eq!(Note::decode(&note([7, u64::MAX], 12, "db-1", "a|b|c")).unwrap(), expected);
     }
 
     #[test]

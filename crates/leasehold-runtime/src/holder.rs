@@ -212,12 +212,14 @@ impl Waiter {
 
 #[cfg(test)]
 mod tests {
+    use leasehold_lua::wire::note;
+
     use super::*;
 
     #[test]
     fn holder_does_not_print_its_acquisition() {
         let id = b"secret|1|r|i".to_vec();
-        let note = Note::default().encode();
+        let note = note([0, 0], 0, "", "");
         let listed =
             Listed { id, cooling: false, permits: 1, deadline_ms: 1_500, since_ms: 400, note };
         let holder = Holder::new(listed, 1_000_999);
@@ -226,8 +228,7 @@ mod tests {
 
     #[test]
     fn holder_prints_on_one_line() {
-        let note =
-            Note { label: "a\x1b[2J".into(), host: "b\nc".into(), ..Note::default() }.encode();
+        let note = note([0, 0], 0, "b\nc", "a\x1b[2J");
         let listed =
             Listed { id: vec![], cooling: false, permits: 1, deadline_ms: 0, since_ms: 0, note };
         assert_eq!(Holder::new(listed, 0).to_string(), r"a\u{1b}[2J on b\nc, pid 0 for 0ns");
