@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_runtime::ConfigError;
 #[cfg(feature = "serde")]
-use leasehold_runtime::written as serde_formats;
+use leasehold_runtime::serde_formats;
 
 const MS: Duration = Duration::from_millis(1);
 const MAX_LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_runtime::engine::{Nodes, Quorum};
 #[cfg(feature = "serde")]
-use leasehold_runtime::written as serde_formats;
+use leasehold_runtime::serde_formats;
 use leasehold_runtime::{AcquireError, ConfigError, LockOptions, Name, Session};
 
 use crate::quorum_guard::QuorumGuard;

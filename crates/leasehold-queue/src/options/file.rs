@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_lua::queue::LOCK;
 use leasehold_runtime::ConfigError;
 use leasehold_runtime::engine::Spec;
-use leasehold_runtime::written::{duration, optional};
+use leasehold_runtime::serde_formats::{duration, optional};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
