@@ -39,7 +39,6 @@ const MISTAKES: &[(&str, &str)] = &[
     ("until_review_ms <= 0 or ", ""),
     (" or until_review_ms > REVIEW_MS", ""),
     ("~= stored_limit + 0 then", "< 0 then"),
-    ("if lasts_ms > LONGEST_HOLD_MS", "if false"),
     ("fields[at - 1] == own_number and ", ""),
     ("if is_current then return", "if true then return"),
     ("if is_listed then return false end", ""),
@@ -97,7 +96,7 @@ fn play(twins: &mut [InMemory; 2], seed: u64, steps: &[u64]) -> Outcome {
         let mut results = Vec::new();
         for server in &mut *twins {
             server.set_time_and_expire(now_us);
-            // Earlier releases set a limit without its notes.
+            // Other code can store a limit without its notes, or prolong the key.
             match event {
                 0..4 => server.listen(inbox, is_on),
                 4 => drop(server.ask(cmd("ZADD").arg((holds, "XX", 2, "#l")))?),

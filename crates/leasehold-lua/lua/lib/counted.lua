@@ -5,13 +5,11 @@
 local function is_counted(holds, notes, number, id)
   --#include limit_format
   local found = redis.call('HMGET', notes, '#', '#processes')
-  local stored_limit, _, _, stored_end_ms, review_ms = string.match(found[1] or '', ORIGIN)
+  local stored_limit, _, _, _, review_ms = string.match(found[1] or '', ORIGIN)
   if not stored_limit or not found[2] then return false end
   local until_review_ms = review_ms - now_ms
   if until_review_ms <= 0 or until_review_ms > REVIEW_MS then return false end
   if tonumber(redis.call('ZSCORE', holds, '#l') or 0) ~= stored_limit + 0 then return false end
-  local lasts_ms = redis.call('PTTL', holds)
-  if lasts_ms > LONGEST_HOLD_MS and now_ms + lasts_ms > stored_end_ms + 1000 then return false end
 
   local fields = cmsgpack.unpack(found[2])
   local inbox = string.match(id, '^[^|]*|%d+|%d+|(.*)')

@@ -1,10 +1,11 @@
 -- Decides the limit of a semaphore, and remembers where it comes from (I22).
--- All other code, and that of earlier releases, obeys only #l in `lock.holds`. The rest is in two fields of `lock.notes`:
+-- All other code obeys only #l in `lock.holds`. The rest is in two fields of `lock.notes`:
 --   #           limit|bound|is_set|ends_ms|review_ms
 --   #processes  number, inbox, seen_ms and is_current of each process, packed
 -- If is_set is 1, `set_limit` has stored `bound`, and that is the limit. Otherwise the limit is the lowest number of the
 -- processes, but at most `bound`: a limit of unknown origin, or 0 if there is none. `limit` and `ends_ms` are #l and the
--- expiry of `holds` as this code left them, so it notices when other code has stored a limit.
+-- expiry of `holds` as this code left them. It notices by `limit` when other code has stored one. 0.1.8 also takes an
+-- expiry for such a sign, if that is later than `ends_ms` and more than eight days ahead.
 --#include clock
 --#include ids
 --#include pause
@@ -24,11 +25,8 @@ local function read_origin(lock)
       is_current = fields[i + 3] == '1',
     }
   end
-  local left, bound, is_set, left_ends_ms, review_ms = string.match(found[1] or '', ORIGIN)
+  local left, bound, is_set, _, review_ms = string.match(found[1] or '', ORIGIN)
   if tonumber(left) ~= limit then return origin end
-  -- An earlier release may have set the number that was in force anyway. Then only the expiry shows it, which no hold
-  -- moves that far. The second is for the difference between the clocks of TIME and PTTL.
-  if ends_ms > math.max(left_ends_ms + 1000, now_ms + LONGEST_HOLD_MS) then return origin end
   origin.bound, origin.is_set, origin.review_ms = tonumber(bound), is_set == '1', tonumber(review_ms)
   return origin
 end

@@ -2,4 +2,3 @@
 local ORIGIN = '^(%d+)|(%d+)|(%d)|(%d+)|(%d+)$'
 local REVIEW_MS = 10000
 local MOST_PROCESSES = 32
-local LONGEST_HOLD_MS = 8 * 86400000

@@ -8,7 +8,7 @@ use leasehold_runtime::{BackendError, ConfigError};
 
 use super::Semaphore;
 
-/// Seven days. `lib/limit.lua` takes an expiry more than eight days ahead for a limit that an earlier release has set.
+/// Seven days, which is the lease in the id of a pause.
 const MAX_PAUSE_MS: u64 = 7 * 24 * 3_600_000;
 
 /// For operators: stopping all grants for a while.

@@ -38,8 +38,8 @@ pub(super) struct Origin {
     rule: Rule,
     processes: Vec<Process>,
     review_ms: u64,
-    /// The limit and its expiry after the last call that knew their origin.
-    stored: Option<(u32, u64)>,
+    /// The limit after the last call that knew its origin.
+    stored: Option<u32>,
 }
 
 impl Origin {
@@ -79,7 +79,7 @@ impl Lock {
         false
     }
 
-    /// `set_limit` of an earlier release. Returns when the semaphore expires, or `None` if it doesn't exist.
+    /// A limit that 9957db0 has set, which lacks its origin. Returns when the semaphore expires, or `None` if it doesn't exist.
     pub(crate) fn overwrite_limit(&mut self, limit: u32) -> Option<u64> {
         *self.limit.as_mut()? = limit;
         self.keep_limit(self.now_ms() + KEEP_LIMIT_MS);
@@ -115,10 +115,7 @@ impl Lock {
     }
 
     fn knows_origin(&self) -> bool {
-        let was_set = self.limit_until_ms > self.now_ms() + KEEP_LIMIT_MS / 2;
-        self.origin.stored.is_some_and(|(stored, until_ms)| {
-            Some(stored) == self.limit && !(was_set && self.limit_until_ms > until_ms + 1_000)
-        })
+        self.origin.stored.is_some() && self.origin.stored == self.limit
     }
 
     fn review(&mut self) {
@@ -168,6 +165,6 @@ impl Lock {
             (Rule::AtMost(limit) | Rule::Set(limit), _) => (limit, LIMIT_MS),
         };
         self.keep_limit(self.now_ms() + keep_ms);
-        (self.limit, self.origin.stored) = (Some(limit), Some((limit, self.limit_until_ms)));
+        (self.limit, self.origin.stored) = (Some(limit), Some(limit));
     }
 }

@@ -27,7 +27,7 @@ pub(crate) enum Step {
     Pause(u32, u64),
     SetLimit(u32),
     ResetLimit(u32),
-    /// `set_limit` of an earlier release.
+    /// Stores a limit without its origin.
     OverwriteLimit(u32),
     /// The process with this inbox acquires and releases a permit, and lets the lowest number apply.
     Follow(usize, u32),
@@ -185,9 +185,8 @@ pub(crate) const CASES: &[Case] = &[
         Follow(0, 2), Follow(1, 5), Pass(-100_000), Follow(1, 5), Disconnect(0), Pass(11_000), Follow(1, 5),
         Pass(55_000), Follow(1, 5),
     ]),
-    ("an earlier release sets the number that is in force", SEMAPHORE, false, &[
-        Follow(0, 2), OverwriteLimit(2), Follow(0, 5), Pass(61_000), Follow(0, 5),
-        SetLimit(7), Pass(2_000), Follow(0, 5), OverwriteLimit(7), Follow(0, 5),
+    ("a limit that differs from its notes is an upper bound", SEMAPHORE, false, &[
+        Follow(0, 2), OverwriteLimit(3), Follow(0, 5), Pass(61_000), Follow(0, 5), Do(|story| limit_is(story, 3)),
     ]),
     ("a lower limit of unknown origin ends after a minute", SEMAPHORE, false, &[
         Acquire(permits(1, 10, 1, 1)), Follow(0, 4), Pass(80_000), Follow(0, 5),

@@ -123,13 +123,13 @@ impl Story<'_> {
         same(&found, &self.locks[at].reset_limit(limit))
     }
 
-    /// Sets the limit without its origin, as earlier releases do. It also keeps the notes, so that the model needs only
+    /// Sets the limit without its origin, as 9957db0 has stored it. It also keeps the notes, so that the model needs only
     /// one expiry.
     pub(crate) fn overwrite_limit(&mut self, limit: u32) -> Outcome {
         let at = super::SEMAPHORE;
         let Some(until_ms) = self.locks[at].overwrite_limit(limit) else { return Ok(()) };
         let Keys { holds, notes, .. } = keys(at);
-        self.log(|| format!("an earlier release sets the limit to {limit}"));
+        self.log(|| format!("the limit is overwritten with {limit}"));
         self.server.ask(cmd("ZADD").arg(&*holds).arg(limit).arg("#l"))?;
         for key in [holds, notes] {
             self.server.ask(cmd("PEXPIREAT").arg(&*key).arg(until_ms))?;
