@@ -28,7 +28,7 @@ fn addresses_work_or_name_their_cause() {
     }
     assert_ends(lock(&url, &["--map-address", ""]), 0, "");
     for (url, cause) in [
-        (format!("{url}?db=3"), "write /3"),
+        (format!("{url}?db=3"), "write it in the path"),
         (format!("{url}?ssl=true"), "rediss://"),
         (url.replace(",x", "/x"), "percent-encoded"),
         (String::new(), "REDIS_URL: invalid address: it is empty"),

@@ -35,7 +35,7 @@ pub(super) use url::trim as unquoted;
 ///
 /// | Parameter | Effect |
 /// |---|---|
-/// | `db`, `database` | Refused if it differs from the path. Earlier versions ignore it, so old and new processes would lock in different databases. For a Unix socket, `db` chooses the database. |
+/// | `db`, `database` | Refused if it differs from the path, because not every client obeys it. For a Unix socket, `db` chooses the database. |
 /// | `password`, `pass`, `username`, `user` | Used. Refused if the address has another one, or a user without a password. |
 /// | `ssl`, `tls` | Refused if it contradicts `redis://` or `rediss://`. |
 /// | `ssl_ca_certs`, `ssl_certfile`, `ssl_keyfile` | These PEM files, of up to 16 MiB each, are read together with the address, and used. |

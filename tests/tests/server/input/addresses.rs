@@ -56,11 +56,11 @@ fn cause(url: &str) -> String {
 #[test]
 fn contradictory_addresses_are_refused_with_their_cause() {
     for (url, expected) in [
-        ("redis://h?db=3", "write /3"),
-        ("redis://h/2?db=0", "lock in database 2"),
-        ("redis://h?a=b&amp;Database=3", "write /3"),
+        ("redis://h?db=3", "write it in the path"),
+        ("redis://h/2?db=0", "another database"),
+        ("redis://h?a=b&amp;Database=3", "write it in the path"),
         ("redis://h?db=0&db=x", "another database"),
-        ("unix:///r.sock?database=3", "write ?db=3"),
+        ("unix:///r.sock?database=3", "for a socket as ?db="),
         ("redis://h?ssl=true", "rediss://"),
         ("redis://h?tls", "rediss://"),
         ("redis://h?x=1?db=3", "separated by &"),

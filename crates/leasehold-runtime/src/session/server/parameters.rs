@@ -93,14 +93,22 @@ fn normalize_name(name: &str) -> String {
     name.chars().filter(char::is_ascii_alphabetic).map(|it| it.to_ascii_lowercase()).collect()
 }
 
-fn check(settings: &ConnectionInfo, name: &str, value: &str) -> Result<(), String> {
+fn check(settings: &ConnectionInfo, name: &str, value: &str) -> Result<(), &'static str> {
+    let is_socket = matches!(settings.addr(), ConnectionAddr::Unix(_));
+    let is_database = value.is_empty() || value.parse() == Ok(settings.redis_settings().db());
     let is_encrypted = matches!(settings.addr(), ConnectionAddr::TcpTls { .. });
     let is_off = ["false", "0", "no", "off", "disable", "none", "cert_none"]
         .contains(&&*value.to_lowercase());
     let cause = match ParameterKind::of(name) {
         None if hides_parameter(value) => "its parameters must be separated by &",
         None | Some(ParameterKind::User | ParameterKind::Password) => return Ok(()),
-        Some(ParameterKind::Database) => return check_database(settings, name, value),
+        Some(ParameterKind::Database) if is_database || (is_socket && name == "db") => {
+            return Ok(());
+        }
+        // Some clients obey the parameter and others ignore it, so the address is ambiguous (I1).
+        Some(ParameterKind::Database) => {
+            "a parameter names another database: write it in the path, as in redis://host/1, or for a socket as ?db=1"
+        }
         Some(ParameterKind::Encryption) if is_encrypted && is_off => {
             "a parameter turns TLS off, but rediss:// turns it on: remove one of them"
         }
@@ -114,34 +122,13 @@ fn check(settings: &ConnectionInfo, name: &str, value: &str) -> Result<(), Strin
             return Ok(());
         }
     };
-    Err(cause.to_owned())
+    Err(cause)
 }
 
 /// Whether a recognised parameter was appended to `value` with `?` or `;` instead of `&`.
 fn hides_parameter(value: &str) -> bool {
     let mut appended = value.split(['?', ';']).skip(1).filter_map(|pair| pair.split_once('='));
     appended.any(|(name, _)| ParameterKind::of(name).is_some())
-}
-
-/// Refuses a parameter that names another database than the URL selects. Switching to that database would be unsafe:
-/// earlier releases ignore the parameter, so old and new processes would hold the same lock in different databases.
-fn check_database(settings: &ConnectionInfo, name: &str, value: &str) -> Result<(), String> {
-    let is_socket = matches!(settings.addr(), ConnectionAddr::Unix(_));
-    let used = settings.redis_settings().db();
-    if value.is_empty() || value.parse() == Ok(used) || (is_socket && name == "db") {
-        return Ok(());
-    }
-    let Ok(wanted) = value.parse::<u8>() else {
-        return Err(
-            "a parameter names another database: write its number as in redis://host:port/1"
-                .to_owned(),
-        );
-    };
-    let place = if is_socket { "?db=" } else { "/" };
-    Err(format!(
-        "a parameter names database {wanted}, but older processes with this address lock in database {used}: remove \
-         it to stay there, or write {place}{wanted} in its place once they have stopped"
-    ))
 }
 
 fn with_credentials<'a>(
