@@ -73,9 +73,7 @@ pub(crate) async fn run(connection: &Connection, it: Job) -> Result<u8, Failure>
     }
     let missing = given.filter(|_| jobs.is_empty());
     if let Some(name) = &missing {
-        say(format!(
-            "there is no record of a job \"{name}\"; processes of older versions keep none"
-        ));
+        say(format!("there is no record of a job \"{name}\""));
     }
     it.output.print(Jobs { jobs }, |found| {
         let header = ["NAME", "LAST TICK", "TOOK", "OUTCOME", "NEXT TICK"];

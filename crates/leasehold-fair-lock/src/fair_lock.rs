@@ -80,8 +80,8 @@ pub type FairLockGuard = Guard<Held>;
 ///   [`waiter_deadline`](crate::SessionBuilder::waiter_deadline). If that process is alive after all, the waiter gets
 ///   its old place back. With [`wait_for_absent`](Self::wait_for_absent), the others wait for it. No event reports a
 ///   skipped waiter, or a grant that expired before its session heard of it.
-/// * Right after a failover or a slot migration, a session that has only just opened, or one of a version before 0.1.1,
-///   may skip waiters that have not found the new master yet. [`wait_for_absent`](Self::wait_for_absent) prevents that.
+/// * Right after a failover or a slot migration, a session that has only just opened may skip waiters that have not
+///   found the new master yet. [`wait_for_absent`](Self::wait_for_absent) prevents that.
 /// * A waiter misses its turn if it was granted the lock, but does not react for a whole
 ///   [`grant_lease`](crate::SessionBuilder::grant_lease): its process is frozen or cut off, or its future is not
 ///   polled. Once it learns of that grant, it goes to the end of the queue, and the session reports

@@ -200,7 +200,7 @@ impl Job {
         let watch = candidate.unless_closed(Watch::begin(ledger, candidate, *catch_up)).await?;
         let turns = Turns { ledger, candidate, watch: &watch, time_limit: *time_limit };
         let taking_turns = async {
-            // The first turn needs no alarm: the record does not show a tick that an older process has left unfinished.
+            // The first turn needs no alarm: the record may not show a tick that only its latch marks as begun.
             loop {
                 while let Next::Turn = turns.take(&mut work).await? {}
                 candidate.unless_closed(Box::pin(watch.holder_needed())).await?;

@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use crate::call::Words;
 
-/// The version of the layout. It changes with any change of keys, values or messages, because clients of several
-/// versions share them.
+/// The version of the layout. It stays as long as processes of two releases can share their keys.
 pub const LAYOUT: &str = "lh1";
 
 /// The name of one object, before it becomes keys.

@@ -90,7 +90,7 @@ fn only_replicas_in_service_count() {
     }
 }
 
-/// Earlier releases read and write these four fields, and no others.
+/// A stored marker may have only these four fields.
 #[test]
 fn marker_of_an_earlier_release_stays_as_it_is() {
     let mut server = InMemory::start(&[]);

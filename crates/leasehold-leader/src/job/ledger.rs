@@ -1,7 +1,7 @@
 //! What a job keeps in Redis: its record, and a latch for each tick.
 //!
 //! A tick was begun if its latch is armed, and is done if its latch is open. The latch decides, and is always written
-//! before the record, because processes of the older release 9957db0 don't know the record.
+//! before the record. Every release decides by it, and abandons an unfinished tick that has none (I23).
 //!
 //! Thousands of jobs may be due at once, and their calls would time out behind each other. So a running job first gets a
 //! permit. One permit covers a whole step, such as beginning a run: if the job waited between arming a latch and starting the

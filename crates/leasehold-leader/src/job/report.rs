@@ -40,7 +40,7 @@ pub struct Run {
     pub tick: SystemTime,
     /// When the last attempt began.
     pub began: SystemTime,
-    /// When it ended; `None` if it has not, was interrupted, or ran in a process of an older version.
+    /// When it ended; `None` if it has not, was interrupted, or its end was not recorded.
     pub ended: Option<SystemTime>,
     /// How often the tick was begun.
     pub attempts: u32,
@@ -79,8 +79,8 @@ pub enum TickError {
         /// When it was due.
         tick: SystemTime,
     },
-    /// An old tick is skipped, because running it could repeat work. A process of an older version may have completed
-    /// it, and the key that would show this has expired.
+    /// An old tick is skipped, because running it could repeat work. A process may have completed it without recording
+    /// that, and the key that would show this has expired.
     #[error("the run of \"{name}\" for {} may not have been completed, but it is too late for another", utc(*.tick))]
     Forgotten {
         /// The job.

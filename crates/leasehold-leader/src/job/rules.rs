@@ -27,13 +27,13 @@ pub(super) enum Step {
     Adopt(Run),
     /// The tick was interrupted too often.
     GiveUp(Run),
-    /// The tick was interrupted or never begun, and its latch is or may be gone. An older process may have completed it.
+    /// The tick was interrupted or never begun, and its latch is or may be gone. Only that latch would show its completion.
     Forget(Run),
     /// The clock was set back to before this tick.
     Ignore(Run),
 }
 
-/// How long the latch of a tick lasts after each change. The release 9957db0 uses the same time.
+/// How long the latch of a tick lasts after each change. All releases have to agree on this time.
 pub(super) fn latch_life_ms(tick_ms: u64, next_ms: u64) -> u64 {
     next_ms.saturating_sub(tick_ms).saturating_add(MARGIN_MS).min(MAX_LATCH_LIFETIME_MS)
 }
@@ -80,7 +80,7 @@ pub(super) fn decide(record: &Record, schedule: &Schedule, latches: &[(u64, Look
                 Some(_) => Step::Begin(attempt(run.tick_ms, run.attempts + 1)),
             }
         }
-        // An older process has begun it, or one that ended before it wrote the record.
+        // A process has begun it, but has not written the record.
         (_, Some((tick_ms, latch))) => Step::Adopt(Run {
             outcome: if is_done { Outcome::Completed } else { Outcome::Unfinished },
             began_ms: latch.generation / 1000, // A generation is the time when the latch was armed.

@@ -109,7 +109,7 @@ impl<'a> Watch<'a> {
         if needs_holder(&record, &self.ledger.schedule) {
             self.alarm.notify_one();
         }
-        // If an older process completes the tick, only this latch will show it.
+        // If the tick is completed but the record is not written, only this latch will show it.
         if let Some(run) = record.last.filter(|run| run.outcome == Outcome::Unfinished) {
             self.ledger.keep_alive(run.tick_ms).await?;
         }

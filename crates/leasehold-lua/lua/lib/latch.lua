@@ -7,8 +7,7 @@
 --   expires_ms  how long the latch lasts after the last count
 --   over        1 after a reset, else 0. The hash expires a minute after the reset
 --   past        the outcomes of generations, as `outcomes` returns them. It is written only by a call to arm that
---               replaces a generation, and by an arrival that opens one. Older scripts leave it alone, so it has gaps
---               where they have armed the latch
+--               replaces a generation, and by an arrival that opens one. It can have gaps
 -- `ids` is a zset: id of a call or job -> score. The call that armed the latch has the score `generation`, and the n-th
 -- id that counted has `generation` + n. So a repeated call gets the same reply as the first (I6), and ids of earlier
 -- generations don't count in this one (I15).

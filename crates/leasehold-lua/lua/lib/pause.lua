@@ -1,5 +1,5 @@
--- A pause of a semaphore is a hold that is heavier than the limit. So nothing fits beside it, also for the scripts of
--- releases that know no pauses. It has a fixed id, and neither an owner nor an inbox.
+-- A pause of a semaphore is a hold that is heavier than the limit. So nothing fits beside it. It has a fixed id,
+-- and neither an owner nor an inbox.
 -- #u must stay below LEAST_DEADLINE, or it would be removed as an expired hold. So there is only one pause, and both the
 -- limit and the other permits in use stay below its weight (I14).
 --#include clock

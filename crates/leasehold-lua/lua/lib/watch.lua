@@ -10,8 +10,7 @@ local function ms_until(at)
   return math.ceil((at - now_us) / 1000)
 end
 
--- A session stays in `:idle` for LISTEN_MS, less the time by which its next look is early. No score may be higher, because
--- the scripts of 0.1.2 store that one, and wake the session with the highest.
+-- A session stays in `:idle` for LISTEN_MS, less the time by which its next look is early.
 local function idle_score(check_ms)
   local early_ms = LOOK_INTERVAL_MS - check_ms
   return now_us + (LISTEN_MS - early_ms) * 1000

@@ -25,7 +25,7 @@ local caller, pause_ms, terms = ARGV[1], tonumber(ARGV[2]), ARGV[3]
 --#include semaphore
 --#include settle
 
--- Earlier releases show the pause as a holder with this note.
+-- The pause is stored like any other hold, so it has a note.
 local NOTE = '0|0|0||paused by an operator'
 -- The largest difference between the clocks of TIME and PTTL.
 local MAX_SKEW_MS = 1000

@@ -20,8 +20,7 @@ impl Semaphore {
     /// lost if Redis loses its data.
     ///
     /// [`usage`](Self::usage) and timeouts report the pause, while [`holders`](Self::holders) and
-    /// [`force_release`](Self::force_release) leave it out. Versions before 0.1.1 respect a pause too. But they show it
-    /// as a holder of 500 000 000 permits, and their `force_release` can end it.
+    /// [`force_release`](Self::force_release) leave it out.
     ///
     /// During a pause, Redis refuses every call that would set a limit of 500 000 000 or more, including a first acquire.
     ///

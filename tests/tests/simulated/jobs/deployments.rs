@@ -132,7 +132,7 @@ fn missed_tick_runs_only_with_the_option_and_within_its_deadline() {
     }
 }
 
-/// A process of an older release may have completed it, and would have written only the latch.
+/// A process may have completed it, and have written only the latch.
 #[test]
 fn tick_whose_latch_has_expired_is_reported_and_not_repeated() {
     play(async |rig| {
