@@ -7,6 +7,7 @@ use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderValue, Response, StatusCode};
 use http_body::Body;
 use leasehold_runtime::AcquireError;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::PermitBody;
 use crate::LimitError;
@@ -55,20 +56,15 @@ fn grpc_response<B: Body>(error: &LimitError) -> Response<PermitBody<B>> {
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     headers.insert("grpc-status", code.into());
-    if let Ok(message) = HeaderValue::try_from(percent_encode(&text)) {
+    if let Ok(message) = HeaderValue::try_from(utf8_percent_encode(&text, GRPC_ESCAPES).to_string())
+    {
         headers.insert("grpc-message", message);
     }
     response
 }
 
 /// In `grpc-message`, only printable ASCII other than `%` stands for itself.
-fn percent_encode(text: &str) -> String {
-    let encode = |byte: u8| match byte {
-        b' '..=b'~' if byte != b'%' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(encode).collect()
-}
+const GRPC_ESCAPES: &AsciiSet = &CONTROLS.add(b'%');
 
 /// Strangers read the text, so it contains neither the semaphore's name nor anything that Redis has said.
 fn describe(error: &LimitError) -> (StatusCode, String) {
@@ -106,8 +102,11 @@ fn seconds_until_retry(error: &LimitError) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
     #[test]
     fn message_is_percent_encoded() {
-        assert_eq!(super::percent_encode("a ~5%, 1µs\n\x7f"), "a ~5%25, 1%C2%B5s%0A%7F");
+        let encoded = utf8_percent_encode("a ~5%, 1µs\n\x7f", GRPC_ESCAPES);
+        assert_eq!(encoded.to_string(), "a ~5%25, 1%C2%B5s%0A%7F");
     }
 }
