@@ -13,7 +13,6 @@ mod push;
 mod pushed;
 mod queue;
 mod repair;
-mod shield;
 mod slots;
 mod topic;
 mod worker;

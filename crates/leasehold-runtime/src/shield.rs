@@ -1,9 +1,9 @@
-//! Protects the session from panics in the user's callback, log and metrics recorder.
+//! Protects sessions and workers from panics in the user's callback, log and metrics recorder.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Runs `call`, and returns `None` if it panics. Ignoring the panic is safe: the panic hook has already reported it,
-/// and no state of a session depends on callbacks, logs or metrics.
-pub(crate) fn shielded<T>(call: impl FnOnce() -> T) -> Option<T> {
+/// and none of our state depends on callbacks, logs or metrics.
+pub fn shielded<T>(call: impl FnOnce() -> T) -> Option<T> {
     catch_unwind(AssertUnwindSafe(call)).ok()
 }
