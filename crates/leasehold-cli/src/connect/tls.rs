@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use leasehold::{ConfigError, Server};
+use leasehold_runtime::engine::read_certificate_file;
 use redis::{Client, ClientTlsConfig, ConnectionAddr, IntoConnectionInfo, TlsCertificates};
 
 use crate::failure::{CONFIG, Failure};
@@ -112,7 +113,7 @@ fn given(file: Option<&Path>) -> Option<&Path> {
 }
 
 fn read(option: &str, file: &Path) -> Result<Vec<u8>, Failure> {
-    read_small_file(file).map_err(|error| {
+    read_certificate_file(file).map_err(|error| {
         // I19: the user may have passed a private key instead of its path, so don't print it.
         let is_path = file.as_os_str().len() < MIN_KEY_LENGTH
             || file.extension().is_some_and(|it| it.len() <= 4)
@@ -126,19 +127,6 @@ fn read(option: &str, file: &Path) -> Result<Vec<u8>, Failure> {
         };
         Failure::new(CONFIG, text)
     })
-}
-
-/// Stops early at a wrong file, which may be endless.
-fn read_small_file(path: &Path) -> std::io::Result<Vec<u8>> {
-    use std::io::{Error, Read};
-
-    const MAX_BYTES: u64 = 16 << 20;
-    let mut contents = Vec::new();
-    std::fs::File::open(path)?.take(MAX_BYTES + 1).read_to_end(&mut contents)?;
-    if contents.len() as u64 > MAX_BYTES {
-        return Err(Error::other("it has more than 16 MiB, which is too much for certificates"));
-    }
-    Ok(contents)
 }
 
 fn with_path(option: &str, file: &Path) -> String {

@@ -3,7 +3,7 @@
 //! `From` cannot fail, so it only stores a URL, which is parsed when it is used. `FromStr` parses at once.
 
 #[cfg(feature = "tokio-rustls-comp")]
-mod certificates;
+pub(crate) mod certificates;
 mod parameters;
 mod url;
 

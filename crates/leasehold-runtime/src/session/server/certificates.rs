@@ -1,11 +1,28 @@
 //! Validates the user's TLS certificates and keys, after undoing what editors and environment variables do to PEM.
 
+use std::io::{Error, Read};
+use std::path::Path;
+
 use redis::{Client, ClientTlsConfig, ConnectionAddr, ConnectionInfo, TlsCertificates};
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::config_error::ConfigError;
+
+/// Reads a file with certificates or a key. Stops early at a wrong file, which may be endless.
+///
+/// # Errors
+/// If the file cannot be read, or has more than 16 MiB.
+pub fn read_certificate_file(path: impl AsRef<Path>) -> std::io::Result<Vec<u8>> {
+    const MAX_BYTES: u64 = 16 << 20;
+    let mut contents = Vec::new();
+    std::fs::File::open(path)?.take(MAX_BYTES + 1).read_to_end(&mut contents)?;
+    if contents.len() as u64 > MAX_BYTES {
+        return Err(Error::other("it has more than 16 MiB, which is too much for certificates"));
+    }
+    Ok(contents)
+}
 
 /// The first byte of a DER-encoded certificate or key.
 const DER_SEQUENCE: u8 = 0x30;

@@ -163,7 +163,7 @@ fn with_files(
 ) -> Result<ConnectionInfo, ConfigError> {
     let read = |file: usize| {
         let unreadable = |error| format!("cannot read the file of {}: {error}", FILES[file]);
-        let contents = files[file].map(read_small_file).transpose();
+        let contents = files[file].map(super::certificates::read_certificate_file).transpose();
         contents.map_err(|error| ConfigError::of_address(unreadable(error)))
     };
     let client_tls = match (read(1)?, read(2)?) {
@@ -175,20 +175,6 @@ fn with_files(
         }
     };
     super::certificates::add(settings, &redis::TlsCertificates { client_tls, root_cert: read(0)? })
-}
-
-/// Stops early at a wrong file, which may be endless.
-#[cfg(feature = "tokio-rustls-comp")]
-fn read_small_file(path: &str) -> std::io::Result<Vec<u8>> {
-    use std::io::{Error, Read};
-
-    const MAX_BYTES: u64 = 16 << 20;
-    let mut contents = Vec::new();
-    std::fs::File::open(path)?.take(MAX_BYTES + 1).read_to_end(&mut contents)?;
-    if contents.len() as u64 > MAX_BYTES {
-        return Err(Error::other("it has more than 16 MiB, which is too much for certificates"));
-    }
-    Ok(contents)
 }
 
 #[cfg(not(feature = "tokio-rustls-comp"))]
