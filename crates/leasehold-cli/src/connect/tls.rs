@@ -13,9 +13,6 @@ use crate::variables;
 
 pub(super) const INSECURE: &str = "LEASEHOLD_TLS_INSECURE";
 
-/// The shortest private keys have 32 bytes, which are this many characters in Base64.
-const MIN_KEY_LENGTH: usize = 43;
-
 #[derive(Args)]
 pub(super) struct Tls {
     /// Certificates to trust in place of those of the system, as a PEM file of up to 16 MiB
@@ -97,7 +94,8 @@ impl Tls {
             "client_cert" => ("--tls-cert", &self.tls_cert),
             _ => ("--tls-key", &self.tls_key),
         };
-        let named = with_path(option, &file.clone().unwrap_or_default());
+        let file = file.clone().unwrap_or_default();
+        let named = format!("{option} {}", file.to_string_lossy().escape_debug());
         Failure::new(CONFIG, error.message_with(|_| &named))
     }
 }
@@ -113,22 +111,7 @@ fn given(file: Option<&Path>) -> Option<&Path> {
 }
 
 fn read(option: &str, file: &Path) -> Result<Vec<u8>, Failure> {
-    read_certificate_file(file).map_err(|error| {
-        // I19: the user may have passed a private key instead of its path, so don't print it.
-        let is_path = file.as_os_str().len() < MIN_KEY_LENGTH
-            || file.extension().is_some_and(|it| it.len() <= 4)
-            || file.parent().is_some_and(Path::is_dir);
-        let text = if file.to_string_lossy().contains("-----BEGIN") {
-            format!("{option} takes the name of a file, not its contents")
-        } else if is_path {
-            format!("cannot read {}: {error}", with_path(option, file))
-        } else {
-            format!("cannot read the file of {option}, whose name is not repeated because it may be a key: {error}")
-        };
-        Failure::new(CONFIG, text)
-    })
-}
-
-fn with_path(option: &str, file: &Path) -> String {
-    format!("{option} {}", file.to_string_lossy().escape_debug())
+    // I19: the user may have passed a private key instead of its path, so don't print it.
+    let unreadable = |error| format!("cannot read the file that {option} names: {error}");
+    read_certificate_file(file).map_err(|error| Failure::new(CONFIG, unreadable(error)))
 }

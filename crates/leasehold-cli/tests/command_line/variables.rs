@@ -112,7 +112,7 @@ fn key_in_place_of_a_path_is_never_shown() {
     let secret = "c2VjcmV0/c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0c2";
     let pem = format!("-----BEGIN PRIVATE KEY-----\n{secret}\n-----END PRIVATE KEY-----");
     for variable in ["LEASEHOLD_TLS_KEY", "LEASEHOLD_TLS_CERT", "LEASEHOLD_TLS_CA"] {
-        for key in [&*pem, secret, &secret.repeat(20)] {
+        for key in [&*pem, secret, &secret.repeat(20), &format!("/{}", secret.replace('/', "+"))] {
             for (arguments, expected) in [(&["ls"][..], 78), (&["--help"], 0), (&["lock", "-h"], 0)]
             {
                 let mut command = leasehold(&server.url(), arguments);
@@ -141,13 +141,8 @@ fn key_in_place_of_the_system_roots_is_never_shown() {
 }
 
 #[test]
-fn missing_file_is_named_without_control_characters() {
-    let (server, folder) = (Server::start(), tempfile::tempdir().unwrap());
-    let long = format!("{}/{}.pem", folder.path().display(), "authority".repeat(5));
-    let unmounted = "/var/run/secrets/redis-client-tls/current/ca.crt";
-    for (path, shown) in [("tls\r/ca.pem", r"tls\r/ca.pem"), (&long, &long), (unmounted, unmounted)]
-    {
-        let (code, _, said) = run(leasehold(&server.url(), &["ls"]).env("LEASEHOLD_TLS_CA", path));
-        assert!(code == 78 && said.contains(&format!("--tls-ca {shown}:")), "{said}");
-    }
+fn missing_file_is_named_by_its_flag() {
+    let server = Server::start();
+    let (code, _, said) = run(leasehold(&server.url(), &["ls"]).env("LEASEHOLD_TLS_CA", "/none"));
+    assert!(code == 78 && said.contains("the file that --tls-ca names: No such file"), "{said}");
 }
