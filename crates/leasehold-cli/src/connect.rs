@@ -23,8 +23,6 @@ use crate::variables::{self, bare};
 /// The time between two attempts to connect.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
 
-const CLUSTER: &str = "LEASEHOLD_CLUSTER";
-
 /// Where Redis is. The same settings as those of the library's sessions.
 #[derive(Args)]
 #[command(next_help_heading = "Connection")]
@@ -41,7 +39,7 @@ pub(crate) struct Connection {
     )]
     urls: Vec<String>,
     /// The addresses are nodes of a Redis Cluster
-    #[arg(long, env = CLUSTER, hide_env_values = true, value_parser = variables::switch, global = true)]
+    #[arg(long, env = "LEASEHOLD_CLUSTER", hide_env_values = true, value_parser = variables::switch, global = true)]
     cluster: bool,
     /// The addresses are sentinels, which watch the master of this name. If it needs a user, a password, a database or
     /// TLS: redis://user:password@NAME/db
@@ -116,7 +114,9 @@ impl Connection {
     }
 
     async fn open_with(&self, quarantine: Option<(u32, Duration)>) -> Result<Session, Failure> {
-        self.warn_of_mistakes();
+        if let Some(warning) = prefix_warning(self.prefix.as_bytes()) {
+            say(warning);
+        }
         let end = uptime().saturating_add(self.wait_for_redis);
         let mut last_message = String::new();
         loop {
@@ -132,14 +132,6 @@ impl Connection {
                 say(format!("{failure}; still trying"));
             }
             tokio::time::sleep(RECONNECT_INTERVAL.min(left)).await;
-        }
-    }
-
-    fn warn_of_mistakes(&self) {
-        variables::warn_of_unknown_word(CLUSTER, "the addresses are nodes of a cluster");
-        variables::warn_of_unknown_word(tls::INSECURE, "certificates are not verified");
-        if let Some(warning) = prefix_warning(self.prefix.as_bytes()) {
-            say(warning);
         }
     }
 

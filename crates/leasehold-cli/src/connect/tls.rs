@@ -11,8 +11,6 @@ use redis::{Client, ClientTlsConfig, ConnectionAddr, IntoConnectionInfo, TlsCert
 use crate::failure::{CONFIG, Failure};
 use crate::variables;
 
-pub(super) const INSECURE: &str = "LEASEHOLD_TLS_INSECURE";
-
 #[derive(Args)]
 pub(super) struct Tls {
     /// Certificates to trust in place of those of the system, as a PEM file of up to 16 MiB
@@ -25,7 +23,7 @@ pub(super) struct Tls {
     #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_KEY", hide_env_values = true, value_parser = any_path(), global = true)]
     tls_key: Option<PathBuf>,
     /// Accept any certificate, such as a self-signed one. Whoever can intercept the connection can then read the password
-    #[arg(long, env = INSECURE, hide_env_values = true, value_parser = variables::switch, global = true)]
+    #[arg(long, env = "LEASEHOLD_TLS_INSECURE", hide_env_values = true, value_parser = variables::switch, global = true)]
     tls_insecure: bool,
 }
 

@@ -36,9 +36,11 @@ fn switches_mean_what_they_say() {
         let variables = [("LEASEHOLD_TLS_INSECURE", &**on), ("LEASEHOLD_CLUSTER", off)];
         assert_runs_quietly(&server.url(), &variables);
     }
-    let warning = "leasehold: LEASEHOLD_TLS_INSECURE is neither true nor false; assuming true, so \
-        certificates are not verified\n";
-    assert_eq!(insecure("disabled"), (0, "runs\n".into(), warning.into()));
+    for value in ["disabled", "flase"] {
+        let (code, out, said) = insecure(value);
+        assert_eq!((code, &*out), (64, ""), "{said}");
+        assert!(said.contains("--tls-insecure") && said.contains("true or false"), "{said}");
+    }
 }
 
 #[tokio::test]
@@ -51,7 +53,7 @@ async fn variables_of_a_cluster_are_read() {
     }
     let (code, _, said) =
         run(leasehold(url, &["latch", "arm", "a", "1"]).env("LEASEHOLD_CLUSTER", "enabled"));
-    assert_eq!((code, said.matches("LEASEHOLD_CLUSTER is neither").count()), (0, 1), "{said}");
+    assert!(code == 64 && said.contains("--cluster") && said.contains("true or false"), "{said}");
 }
 
 #[test]
