@@ -10,15 +10,15 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold::{ConfigError, Event, Server, Session, SessionBuilder};
-use leasehold_runtime::engine::prefix_warning;
+use leasehold_runtime::engine::{prefix_warning, unquoted};
 
-use self::mapping::Rule;
+use self::mapping::Rules;
 use self::quarantine::Quarantine;
 use self::tls::Tls;
 use crate::failure::{Failure, is_permanent};
 use crate::messages::say;
 use crate::times::{self, uptime};
-use crate::variables::{self, bare};
+use crate::variables;
 
 /// The time between two attempts to connect.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
@@ -68,10 +68,10 @@ pub(crate) struct Connection {
         value_name = "FROM=TO",
         env = "LEASEHOLD_MAP_ADDRESS",
         hide_env_values = true,
-        value_delimiter = ',',
+        value_parser = mapping::parse,
         global = true
     )]
-    mappings: Vec<Rule>,
+    mappings: Vec<Rules>,
     /// Allow no second holder after a failover, a restart or an eviction: the number of servers (the master and all
     /// replicas) and the longest lease, such as 3,15s. Every process needs the same numbers
     #[arg(
@@ -140,7 +140,7 @@ impl Connection {
         #[allow(deprecated, reason = "since rustls 0.23.48, but aws-lc-rs is a large C library")]
         drop(rustls::crypto::ring::default_provider().install_default());
         let builder = self.builder()?.prefix(&self.prefix).connect_timeout(self.connect_timeout);
-        let rules = self.mappings.clone();
+        let rules = self.mappings.concat();
         let builder = builder.map_addresses(move |host, port| mapping::apply(&rules, host, port));
         let builder = match quarantine {
             Some((servers, lease)) => builder.quarantine(servers, lease),
@@ -164,7 +164,7 @@ impl Connection {
         let servers =
             urls.map(|url| url.parse().map_err(|error| invalid("--url or REDIS_URL", &error)));
         let mut servers = servers.collect::<Result<Vec<Server>, _>>()?;
-        let master = self.sentinel.as_deref().filter(|name| !bare(name).is_empty());
+        let master = self.sentinel.as_deref().filter(|name| !unquoted(name).is_empty());
         let master = master.map(Server::parse_master).transpose();
         let mut master = master.map_err(|error| invalid("--sentinel", &error))?;
         self.tls.apply(servers.iter_mut().chain(&mut master))?;
@@ -177,7 +177,7 @@ impl Connection {
             None if servers.len() > 1 => {
                 return Err(Failure::usage("several addresses need --cluster or --sentinel"));
             }
-            None if !self.mappings.iter().all(Rule::is_empty) => {
+            None if !self.mappings.iter().all(Vec::is_empty) => {
                 return Err(Failure::usage("--map-address needs --cluster or --sentinel"));
             }
             None => Session::builder(servers.remove(0))?,
@@ -187,31 +187,16 @@ impl Connection {
 
 /// Splits a list into at least one address. Only a comma before a scheme separates, so passwords may contain commas.
 fn split(list: &str) -> Vec<&str> {
-    let list = list.trim();
-    // Quotes may surround the list, or each address.
-    let quote = list.chars().next().filter(|first| ['"', '\''].contains(first));
-    let is_around = |it: char| it.is_ascii_whitespace() || it == ',' || Some(it) == quote;
-    let begins_with_scheme = |text: &str| {
-        let scheme = text.trim_start_matches(is_around).split_once("://").map(|(scheme, _)| scheme);
+    let urls = variables::split(list, |rest| {
+        let scheme = rest.split_once("://").map(|(scheme, _)| scheme);
         scheme.is_some_and(|it| it.chars().all(|it| it.is_ascii_alphabetic() || it == '+'))
-    };
-    let commas = list.match_indices(',').map(|(at, _)| at);
-    let ends = commas.filter(|at| begins_with_scheme(&list[*at..])).chain([list.len()]);
-    let mut start = 0;
-    let mut urls = Vec::new();
-    for end in ends {
-        let url = list[start..end].trim_matches(is_around);
-        if !url.is_empty() {
-            urls.push(url);
-        }
-        start = end;
-    }
+    });
     if urls.is_empty() { vec![""] } else { urls }
 }
 
 /// Parses a duration. An empty value, which is common for environment variables, means zero.
 fn parse_or_zero(text: &str) -> Result<Duration, String> {
-    let text = bare(text);
+    let text = unquoted(text);
     if text.is_empty() { Ok(Duration::ZERO) } else { times::parse(text) }
 }
 

@@ -3,23 +3,34 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-/// Strips surrounding whitespace, quotes and byte order marks. The quotes need not match, because clap splits a list first.
-pub(crate) fn bare(value: &str) -> &str {
-    value.trim_matches(|it: char| it.is_whitespace() || matches!(it, '"' | '\'' | '\u{feff}'))
+use leasehold_runtime::engine::unquoted;
+
+/// The path without what surrounds it.
+pub(crate) fn path(value: OsString) -> PathBuf {
+    value.to_str().map_or(value.as_os_str(), |text| unquoted(text).as_ref()).into()
 }
 
-/// The path as it is, if that file exists. Otherwise its [`bare`] form.
-pub(crate) fn path(value: OsString) -> PathBuf {
-    let path = PathBuf::from(value);
-    match path.to_str() {
-        Some(text) if !path.exists() => bare(text).into(),
-        Some(_) | None => path,
+/// Splits a list at each comma that `separates` accepts. It gets the text after that comma.
+pub(crate) fn split(list: &str, separates: impl Fn(&str) -> bool) -> Vec<&str> {
+    let list = list.trim_start_matches('\u{feff}').trim();
+    // Quotes may surround the list, or each item.
+    let quote = list.chars().next().filter(|first| ['"', '\''].contains(first));
+    let is_around = |it: char| it.is_ascii_whitespace() || it == ',' || Some(it) == quote;
+    let commas = list.match_indices(',').map(|(at, _)| at);
+    let ends = commas.filter(|at| separates(list[*at..].trim_start_matches(is_around)));
+    let mut start = 0;
+    let mut items = Vec::new();
+    for end in ends.chain([list.len()]) {
+        items.push(list[start..end].trim_matches(is_around));
+        start = end;
     }
+    items.retain(|item| !item.is_empty());
+    items
 }
 
 /// Reads a flag that is on or off.
 pub(crate) fn switch(value: &str) -> Result<bool, &'static str> {
-    match &*bare(value).to_lowercase() {
+    match &*unquoted(value).to_lowercase() {
         "true" | "t" | "yes" | "y" | "on" | "1" => Ok(true),
         "false" | "f" | "no" | "n" | "off" | "0" | "" => Ok(false),
         _ => Err("set its environment variable to true or false"),

@@ -3,17 +3,22 @@
 use std::net::Ipv6Addr;
 use std::str::FromStr;
 
-use crate::variables::bare;
+use leasehold_runtime::engine::unquoted;
+
+use crate::variables;
+
+/// The rules in one value of the flag.
+pub(super) type Rules = Vec<Rule>;
 
 /// `FROM=TO`
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(super) struct Rule {
     from: Endpoint,
     to: Endpoint,
 }
 
 /// One side of a rule. Without a port, `from` matches any port, and `to` keeps the announced port.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 struct Endpoint {
     host: String,
     port: Option<u16>,
@@ -31,23 +36,17 @@ pub(super) fn apply(rules: &[Rule], host: &str, port: u16) -> (String, u16) {
     }
 }
 
-impl Rule {
-    /// Whether the rule was parsed from an empty value, such as an empty environment variable. It then matches nothing.
-    pub(super) fn is_empty(&self) -> bool {
-        self.from.host.is_empty()
-    }
+/// Reads rules that are separated by commas.
+pub(super) fn parse(list: &str) -> Result<Rules, &'static str> {
+    variables::split(list, |_| true).into_iter().map(str::parse).collect()
 }
 
 impl FromStr for Rule {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let text = bare(text);
-        if text.is_empty() {
-            return Ok(Self::default());
-        }
         let rule = || {
-            let (from, to) = text.split_once('=')?;
+            let (from, to) = unquoted(text).split_once('=')?;
             let from = Endpoint::read(from.trim())?;
             let to = Endpoint::read(to.trim())?;
             (to.host != "*").then_some(Self { from, to })
@@ -91,10 +90,12 @@ mod tests {
     }
 
     #[test]
-    fn empty_variable_maps_nothing() {
-        let rule: Rule = " ".parse().unwrap();
-        assert!(rule.is_empty());
-        assert_eq!(apply(&[rule], "a", 7), ("a".to_owned(), 7));
+    fn quotes_may_surround_the_list_or_each_rule() {
+        for (list, count) in
+            [(" ", 0), ("''", 0), ("\u{feff}\"a=b,c=d\"\r", 2), ("'a=b', 'c=d',", 2)]
+        {
+            assert_eq!(parse(list).unwrap().len(), count, "{list}");
+        }
     }
 
     #[test]

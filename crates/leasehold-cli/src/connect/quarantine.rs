@@ -6,8 +6,9 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use leasehold_runtime::engine::unquoted;
+
 use crate::times;
-use crate::variables::bare;
 
 /// The number of servers and the longest lease. `None` for an empty value, which is common for environment variables.
 #[derive(Clone, Copy)]
@@ -17,7 +18,7 @@ impl FromStr for Quarantine {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let text = bare(text);
+        let text = unquoted(text);
         if text.is_empty() {
             return Ok(Self(None));
         }

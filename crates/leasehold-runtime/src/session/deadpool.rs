@@ -4,10 +4,11 @@ use deadpool_redis::{cluster, sentinel};
 use redis::{ConnectionAddr, ConnectionInfo};
 
 use super::builder::SessionBuilder;
-use super::server::{Server, unquoted};
+use super::server::Server;
 use crate::backend::Topology;
 use crate::config_error::ConfigError;
 use crate::error::ConnectError;
+use crate::unquoted::unquoted;
 
 /// The three configurations of deadpool-redis. Other crates can't name this trait.
 #[diagnostic::on_unimplemented(note = "pass a reference to the `Config` that creates the pool")]

@@ -13,8 +13,7 @@ use redis::{Client, ConnectionInfo, ErrorKind, IntoConnectionInfo, RedisResult};
 
 use crate::config_error::ConfigError;
 use crate::error::ConnectError;
-#[cfg(feature = "deadpool")]
-pub(super) use url::trim as unquoted;
+use crate::unquoted::unquoted;
 
 /// A Redis server: its address, or a client that leads to it and may have certificates.
 ///
@@ -107,7 +106,7 @@ impl Server {
     /// The settings for connecting to this server.
     pub(super) fn read(self) -> Result<ConnectionInfo, ConnectError> {
         // Users match on `ConnectError::Url`, so it remains the error for a refused address that redis-rs can't parse.
-        let is_malformed = matches!(&self.0, ServerInput::Url(text) if url::trim(text).into_connection_info().is_err());
+        let is_malformed = matches!(&self.0, ServerInput::Url(text) if unquoted(text).into_connection_info().is_err());
         self.settings().map_err(|error| if is_malformed { ConnectError::Url } else { error.into() })
     }
 

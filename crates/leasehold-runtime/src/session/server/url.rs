@@ -10,6 +10,7 @@ use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisError, pars
 
 use super::parameters;
 use crate::config_error::ConfigError;
+use crate::unquoted::unquoted;
 
 const ENCODE_PASSWORD: &str = "the password must be percent-encoded: write / as %2F, ? as %3F, # as %23, @ as %40 \
     and % as %25. So must any @ after the host";
@@ -21,7 +22,7 @@ const SEVERAL_SERVERS: &str = "it contains a comma, but has to name one server";
 pub(super) fn read(text: &str) -> Result<ConnectionInfo, ConfigError> {
     let invalid = |cause: &str| ConfigError::of_address(cause);
     // URL parsers skip these characters anywhere, so the checks below have to skip them too.
-    let text = &trim(text).replace(['\t', '\n', '\r'], "");
+    let text = &unquoted(text).replace(['\t', '\n', '\r'], "");
     let parts = Parts::of(text);
     if let Some(cause) = parts.ambiguity() {
         return Err(invalid(cause));
@@ -47,16 +48,9 @@ pub(super) fn read(text: &str) -> Result<ConnectionInfo, ConfigError> {
     parameters::apply(with_decoded_host(settings), &given)
 }
 
-/// Strips surrounding byte order marks, whitespace and matching quotes.
-pub(crate) fn trim(text: &str) -> &str {
-    let text = text.trim_matches(|it| it <= ' ' || it == '\u{feff}');
-    let inside = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
-    inside('"').or_else(|| inside('\'')).map_or(text, trim)
-}
-
 /// Returns the URL for a Sentinel master. `text` is the master's name, or a URL with or without a scheme.
 pub(super) fn of_master(text: &str) -> String {
-    let text = trim(text);
+    let text = unquoted(text);
     if text.contains("://") {
         return text.to_owned();
     }
