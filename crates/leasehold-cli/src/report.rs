@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::kind::Kind;
-use crate::spelling::{printable, shown_name};
+use crate::spelling::{printable, shown_name, with_hidden_as};
 use crate::times::{millis, short};
 
 #[derive(Args)]
@@ -320,23 +320,13 @@ pub(crate) fn full_name(group: Option<&str>, name: &str) -> String {
     Vec::from_iter(group.into_iter().chain([name]).map(shown_name)).join("/")
 }
 
-/// Like `char::is_control`, but includes Unicode line separators, and what changes the direction of text.
-fn is_control(it: char) -> bool {
-    it.is_control()
-        || matches!(it, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
-
-/// Serializes to JSON with all control characters escaped. JSON itself requires that only below U+0020.
+/// Serializes to JSON, with the same characters escaped as in tables. JSON itself requires that only below U+0020.
 pub(crate) fn json(content: &impl Serialize) -> std::io::Result<String> {
-    let mut text = String::new();
-    for it in serde_json::to_string_pretty(content)?.chars() {
-        if it > ' ' && is_control(it) {
-            text += &format!("\\u{:04x}", u32::from(it));
-        } else {
-            text.push(it);
-        }
-    }
-    Ok(text)
+    let spell = |it: char| match it {
+        '\n' => it.to_string(), // Those in strings are escaped already.
+        _ => it.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")).collect(),
+    };
+    Ok(with_hidden_as(&serde_json::to_string_pretty(content)?, spell))
 }
 
 #[cfg(test)]
@@ -349,5 +339,7 @@ mod tests {
         assert_eq!(Lock::new(Kind::Mutex, &Name::in_group("g", "a\rb")).title(), r"g/a\rb");
         assert_eq!(table(["A"], [["a\x1b\u{202e}".to_owned()]]), "A\na\\u{1b}\\u{202e}");
         assert_eq!(json(&"ü\x1b\u{9b}\u{200f}\u{202e}").unwrap(), r#""ü\u001b\u009b\u200f\u202e""#);
+        let name = "a\n\u{2028}\u{2066}\u{e0001}🔒";
+        assert_eq!(json(&[name]).unwrap(), "[\n  \"a\\n\\u2028\\u2066\\udb40\\udc01🔒\"\n]");
     }
 }

@@ -2,12 +2,17 @@
 
 /// Escapes the characters that a terminal would obey or hide. Everything else stays, even backslashes.
 pub(crate) fn printable(text: &str) -> String {
+    with_hidden_as(text, |it| it.escape_default().to_string())
+}
+
+/// Replaces those characters by what `spell` returns.
+pub(crate) fn with_hidden_as(text: &str, spell: impl Fn(char) -> String) -> String {
     let chars = Vec::from_iter(text.chars());
     let mut shown = String::new();
     for (at, &it) in chars.iter().enumerate() {
         let before = at.checked_sub(1).map_or(' ', |at| chars[at]);
         if is_hidden(before, it, chars.get(at + 1).copied().unwrap_or(' ')) {
-            shown.extend(it.escape_default());
+            shown += &spell(it);
         } else {
             shown.push(it);
         }
