@@ -168,7 +168,8 @@ fn has_stray_at_sign(rest: &str) -> bool {
 
 /// Translates an error of redis-rs into a fixed message, because the original text may quote the URL (I19).
 fn explain_error(error: &RedisError) -> &'static str {
-    const CAUSES: [(&str, &str); 8] = [
+    const CAUSES: [(&str, &str); 9] = [
+        ("this platform", "this platform has no Unix sockets"),
         ("database number", "the database must be a number, as in redis://host:port/1"),
         ("Missing hostname", "it has no host"),
         ("Missing path", "a socket is written as redis+unix:///path"),
@@ -180,7 +181,7 @@ fn explain_error(error: &RedisError) -> &'static str {
     ];
     let text = error.to_string();
     let cause = CAUSES.iter().find(|(phrase, _)| text.contains(phrase));
-    cause.map_or("it is not supported on this platform", |(_, cause)| cause)
+    cause.map_or("the Redis client does not accept it", |(_, cause)| cause)
 }
 
 /// Percent-decodes the host. For a Sentinel master, the host is the master's name, which may contain any character.
