@@ -26,7 +26,6 @@ pub fn cancel(keys: &Keys, caller: &str, ids: &[&[u8]], terms: Terms) -> Call {
 
 /// The same call for a master that has only just got the lock, so that waiters may not have subscribed there yet. It
 /// skips only those that have expired. `None` unless the call serves the queue of a fair lock.
-#[doc(hidden)]
 pub fn for_new_master(call: &Call) -> Option<Call> {
     let places_of_terms = [
         (VERBS.acquire, 0),

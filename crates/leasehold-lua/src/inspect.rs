@@ -76,7 +76,6 @@ impl Listed {
     }
 
     /// Whether it stands for the pause of a semaphore. Only a waiter that leaves is shown such a hold.
-    #[doc(hidden)]
     pub fn is_pause(&self) -> bool {
         self.id.starts_with(b"pause|")
     }
@@ -135,13 +134,11 @@ pub struct Waiting {
 
 impl Waiting {
     /// Whether it wants to exclude all others.
-    #[doc(hidden)]
     pub fn is_exclusive(&self) -> bool {
         is_exclusive(&self.id)
     }
 
     /// How many permits it wants; 1 for a lock.
-    #[doc(hidden)]
     pub fn permits(&self) -> u32 {
         str::from_utf8(share_of(&self.id)).ok().and_then(|share| share.parse().ok()).unwrap_or(1)
     }

@@ -12,15 +12,12 @@ pub mod latch;
 pub mod list;
 pub mod multi;
 pub mod mutex;
-#[doc(hidden)]
 pub mod quarantine;
-#[doc(hidden)]
 pub mod queue;
 pub mod reply;
 pub mod rwlock;
 pub mod script;
 pub mod semaphore;
-#[doc(hidden)]
 pub mod slots;
 pub mod terms;
 pub mod trial;

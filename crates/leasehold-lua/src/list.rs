@@ -31,13 +31,11 @@ pub fn list(objects: &[ObjectName<'_>], most: u32) -> Option<Call> {
 }
 
 /// Whether [`glance`] takes objects of this kind.
-#[doc(hidden)]
 pub fn is_like_mutex(kind: &str) -> bool {
     [mutex::VERBS.kind, fair::VERBS.kind, multi::QUORUM.kind].contains(&kind)
 }
 
 /// The short path of [`list`]: shows those of these mutexes that have one hold and no waiter, for less than half the work.
-#[doc(hidden)]
 pub fn glance(mutexes: &[ObjectName<'_>]) -> Call {
     let all: Vec<_> = mutexes.iter().map(|mutex| Keys::new(*mutex)).collect();
     let keys = Words::with_room(2 * all.len()).with_all(all.iter().map(|keys| &*keys.holds));
@@ -74,7 +72,6 @@ impl Shown {
     ///
     /// # Errors
     /// [`DecodeError`] on anything else.
-    #[doc(hidden)]
     pub fn decode_glance(reply: &Reply) -> Result<Vec<Option<Self>>, DecodeError> {
         let mut fields = Fields::of(reply, "glance")?;
         let (now_us, mut all) = (fields.number()?, Vec::new());

@@ -90,14 +90,12 @@ pub fn limit_set(reply: &Reply) -> Result<bool, DecodeError> {
 
 /// Pauses the semaphore for `pause_ms` from now, which must be at most seven days. 0 resumes it. `caller` is the id of
 /// this call and its copies.
-#[doc(hidden)]
 pub fn pause(keys: &Keys, caller: &str, pause_ms: u64, terms: Terms) -> Call {
     let args = Words::new().with(caller).with(pause_ms).with(terms);
     Call { script: &PAUSE, keys: keys.permits(), args }
 }
 
 /// The reply to [`pause`].
-#[doc(hidden)]
 #[derive(Debug, PartialEq, Eq)]
 pub struct PauseReply {
     /// The script reached its bound: call again at once.

@@ -81,14 +81,12 @@ impl Trial {
 }
 
 /// A call that changes nothing, and sends `message` to `inbox` as a release would. [`Probed`] reads its reply.
-#[doc(hidden)]
 pub fn probe(keys: &Keys, inbox: &[u8], message: &str) -> Call {
     let args = Words::new().with(inbox).with(message);
     Call { script: &PROBE, keys: Words::from([&*keys.queue]), args }
 }
 
 /// The reply to a [`probe`].
-#[doc(hidden)]
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Probed {
@@ -107,13 +105,11 @@ impl Probed {
 }
 
 /// A call that tries the commands of all scripts on the keys of an unused lock. [`refused_commands`] reads its reply.
-#[doc(hidden)]
 pub fn commands(keys: &Keys) -> Call {
     Call { script: &COMMANDS, keys: Words::from([&*keys.holds]), args: Words::new() }
 }
 
 /// The name and the error of each command that has failed.
-#[doc(hidden)]
 pub fn refused_commands(reply: &Reply) -> Vec<(String, String)> {
     pairs(reply)
 }

@@ -121,7 +121,6 @@ impl Verbs {
 
     /// Leaves the queue, but keeps a hold. The reply is that of an acquire if the lock is held, and otherwise that of a
     /// release.
-    #[doc(hidden)]
     pub fn leave(&self, keys: &Keys, id: &[u8], late: bool, terms: Terms) -> Call {
         let args = alone(terms).with(u32::from(late)).with("keep").with(id);
         Call { script: self.release, keys: (self.keys)(keys), args }
@@ -135,7 +134,6 @@ impl Verbs {
 
     /// The same for a slot that is moving. A cluster then refuses a call if one of its keys is missing, and `:gone`
     /// usually is. So this names a hash of the hold in its place, which the scripts treat as a `:gone` without marks.
-    #[doc(hidden)]
     pub fn renew_in_moving_slot(&self, keys: &Keys, id: &[u8], lease_ms: u64) -> Call {
         let mut call = self.renew(keys, id, lease_ms);
         let has_notes = call.keys.iter().any(|key| key == &*keys.notes);

@@ -67,7 +67,6 @@ impl Note {
 }
 
 /// The text of a [`Note`]. `traces` are those of the acquisition and its session.
-#[doc(hidden)]
 pub fn note(traces: [u64; 2], pid: u32, host: &str, label: &str) -> Vec<u8> {
     // `format!` would take a twentieth of all the time that a client needs for a free lock.
     let mut text = Vec::with_capacity(48 + host.len() + label.len());

@@ -22,7 +22,7 @@ enum Part {
 }
 
 impl ConfigError {
-    /// For authors of primitives: `setting` must be `expected`, but it was `given`.
+    /// The error that says: `setting` must be `expected`, but it was `given`.
     pub fn new(setting: &'static str, expected: &'static str, given: impl fmt::Display) -> Self {
         Self::because(setting, format_args!("must be {expected}, not {given}"))
     }

@@ -43,7 +43,7 @@ impl Name {
         self.group.as_deref()
     }
 
-    /// For authors of primitives: checks the length of name and group.
+    /// Checks the length of name and group.
     ///
     /// # Errors
     /// [`ConfigError`] if one of them is empty or longer than 512 bytes.

@@ -67,7 +67,6 @@ impl Inspect {
     ///
     /// # Errors
     /// [`BackendError`] if Redis refused the call or did not answer.
-    #[doc(hidden)]
     pub async fn usage(&self) -> Result<(Inspection, Option<Duration>), BackendError> {
         let found = self.inspection(0).await?;
         let pause = rest_of_pause(&found);

@@ -42,6 +42,10 @@ pub fn pattern_for(start: &[u8]) -> Vec<u8> {
     pattern
 }
 
+#[expect(
+    clippy::missing_errors_doc,
+    reason = "each fails if Redis refuses its call or does not answer"
+)]
 impl Master {
     /// Looks up the masters that own slots.
     pub(super) async fn owners(session: &Session) -> Result<Vec<Self>, BackendError> {

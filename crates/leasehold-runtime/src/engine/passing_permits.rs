@@ -15,10 +15,11 @@ use crate::ops::{Pool, PooledPermit, Wait, pool_of};
 use crate::telemetry::Acquiring;
 
 /// A request for permits that may pass between equal requests for a `turn`. See `Semaphore::passing`.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct PassingRequest<M: Mode> {
+    /// The permits.
     pub request: Request<M>,
+    /// Zero if they are not passed.
     pub turn: Duration,
 }
 

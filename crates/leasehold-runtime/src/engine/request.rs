@@ -36,6 +36,7 @@ pub struct Request<M: Mode> {
 
 impl<M: Mode> Request<M> {
     /// A request for the lock that the spec describes.
+    #[doc(hidden)]
     pub fn new(session: &Session, spec: Arc<Spec>) -> Self {
         Self { session: session.clone(), spec, owner: None, position: None, mode: PhantomData }
     }
@@ -233,6 +234,7 @@ impl<M: Mode> Request<M> {
     ///
     /// # Cancel safety
     /// Dropping the future releases the hold, if it was adopted already.
+    #[doc(hidden)]
     pub async fn adopt(
         &self,
         call: impl FnOnce(&Keys, leasehold_lua::Acquisition<'_>, Terms) -> Call,

@@ -49,7 +49,6 @@ impl Scan {
     }
 
     /// Finds only the locks that have a queue.
-    #[doc(hidden)]
     #[must_use]
     pub fn only_awaited(mut self) -> Self {
         self.suffix = b":queue";

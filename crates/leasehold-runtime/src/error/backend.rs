@@ -124,7 +124,7 @@ impl BackendError {
         Self { kind: BackendErrorKind::Unreachable, cause: Cause::Timeout, detail, source: None }
     }
 
-    /// For authors of primitives: a reply that their script never gives.
+    /// A reply that its script never gives.
     #[doc(hidden)]
     pub fn unexpected(what: &'static str) -> Self {
         Self::new(BackendErrorKind::Unsupported, what)
@@ -171,6 +171,7 @@ impl Error for BackendError {
     }
 }
 
+#[doc(hidden)]
 impl From<leasehold_lua::DecodeError> for BackendError {
     fn from(error: leasehold_lua::DecodeError) -> Self {
         Self::new(BackendErrorKind::Unsupported, "its reply has an unknown layout")

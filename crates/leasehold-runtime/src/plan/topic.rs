@@ -34,7 +34,6 @@ pub trait Topic: fmt::Debug + Send + Sync + 'static {
 
     /// Whether looks may give way while the server has a backlog. If so, the reply to a look has to repeat the `check_ms` of
     /// its terms, unless the topic expires sooner.
-    #[doc(hidden)]
     fn has_routine_polls(&self) -> bool {
         false
     }

@@ -24,7 +24,6 @@ impl Inspect {
     ///
     /// # Errors
     /// [`BackendError`] if Redis refused a call or did not answer, or answers too slowly to keep up with the renewals.
-    #[doc(hidden)]
     pub async fn all_holders(&self) -> Result<Vec<Holder>, BackendError> {
         let mut page = self.page_of_holds(MAX_PAGE_LENGTH, None).await?;
         let pages = page.unlisted.div_ceil(MAX_PAGE_LENGTH.into()) + 1;
@@ -48,7 +47,6 @@ impl Inspect {
     ///
     /// # Errors
     /// [`BackendError`] if Redis refused a call or did not answer.
-    #[doc(hidden)]
     pub async fn all_waiters(&self) -> Result<Vec<Waiter>, BackendError> {
         let mut page = self.page_of_waiters(None).await?;
         let QueueReply { now_us: began_us, length, .. } = page;

@@ -36,9 +36,10 @@ use crate::telemetry::Acquiring;
 #[derive(Clone)]
 pub struct Member(Request<Any>);
 
-/// Implemented by everything that can be a [`Member`]: primitives and their requests.
+/// Implemented by everything that can be a member of a multi-lock: locks and their requests.
 pub trait Lockable {
     /// This lock as a member.
+    #[doc(hidden)]
     fn member(&self) -> Member;
 }
 
