@@ -39,9 +39,8 @@ checks! {
     ];
     hold_without_a_stored_token_is_adopted: "d29e679".., ["mutex:{forgetful}"];
     cool_downs_keep_others_out_until_they_end: .., COOLING;
-    long_cool_down_keeps_others_out_at_first: .., ["mutex:{cooling-long} :token"];
-    cool_down_outlasts_the_lease: "9957db0".., ["mutex:{cooling-long} :token"];
-    cooling_holder_shows_the_end: "9957db0".., COOLING;
+    cool_down_outlasts_the_lease: .., ["mutex:{cooling-long} :token"];
+    cooling_holder_shows_the_end: .., COOLING;
     exchanged_holds_keep_their_new_share: .., [
         "rwlock:{downgraded} :notes :token",
         "rwlock:{upgraded} :notes :token",
@@ -161,10 +160,6 @@ async fn cool_downs_keep_others_out_until_they_end(dump: &Dump) {
         restored.server.advance(2 * MINUTE);
         assert!(lock.try_rival().await.is_some(), "{kind:?}");
     }
-}
-
-async fn long_cool_down_keeps_others_out_at_first(dump: &Dump) {
-    assert_held_until_it_ends(dump, Kind::Mutex, "cooling-long").await;
 }
 
 /// The lease was 10 minutes, and the cool-down lasts for 30.

@@ -29,14 +29,21 @@ function Mutex.read_hold(lock)
     else
       local deadline, since, note = string.match(value, '^(%d+)|(%d+)|(.*)$')
       deadline = tonumber(deadline)
+      hold.since[field], hold.notes[field] = tonumber(since), note
       if deadline and deadline > now_ms then
-        hold.entries[field], hold.since[field], hold.notes[field] = deadline, tonumber(since), note
+        hold.entries[field] = deadline
         hold.live = hold.live + 1
         if deadline > hold.latest then hold.latest, hold.last = deadline, field end
       elseif deadline then
         hold.expired[#hold.expired + 1] = field
       end
     end
+  end
+  -- A cool-down ends with the key. b6eb8b7 has stored its end only there, and left the lease's deadline in the entry.
+  local cools_ms = hold.since[hold.cooling] and redis.call('PTTL', lock.holds) or 0
+  if cools_ms > 0 then
+    hold.entries[hold.cooling] = now_ms + cools_ms
+    hold.live, hold.latest, hold.last = 1, now_ms + cools_ms, hold.cooling
   end
   -- The key may have lost its expiry (PERSIST, a restored backup). The lock is free all the same when its entries have
   -- expired, and the next change removes the key. A key without any such entry was written by others, and counts as
