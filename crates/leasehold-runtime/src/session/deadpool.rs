@@ -56,7 +56,8 @@ impl DeadpoolConfig for sentinel::Config {
     }
 }
 
-/// Returns at least one server. A pool without any uses localhost, where each machine would get locks of its own (I1).
+/// Returns at least one server. A pool that is not configured uses localhost, where each machine would get locks of its own
+/// (I1).
 fn servers(
     urls: Option<&[String]>,
     connections: Option<&[deadpool_redis::ConnectionInfo]>,
@@ -66,9 +67,19 @@ fn servers(
             "has both a URL and a connection: set one of them to None (Config::default() has a connection)",
         )),
         (None | Some([]), None | Some([])) => Err(refused("names no server: set its URL")),
+        (None, Some([only])) if is_default(only) => {
+            Err(refused("has only its default server: set its URL, even if that is localhost"))
+        }
         (Some(urls), None) => urls.iter().map(|url| url.parse::<Server>()?.read()).collect(),
         (None, Some(connections)) => Ok(connections.iter().cloned().map(Into::into).collect()),
     }
+}
+
+/// Whether this is the connection of a `Config::default()`, which a missing section or a misspelt variable leaves.
+fn is_default(connection: &deadpool_redis::ConnectionInfo) -> bool {
+    let deadpool_redis::ConnectionInfo { addr, redis } = connection;
+    matches!(addr, deadpool_redis::ConnectionAddr::Tcp(host, 6379 | 26379) if host == "127.0.0.1")
+        && (redis.db, &redis.username, &redis.password) == (0, &None, &None)
 }
 
 /// The settings of `node` that contradict those of the `first`, which apply to all. A later node may leave out the database.
@@ -79,7 +90,7 @@ fn difference(first: &ConnectionInfo, node: &ConnectionInfo) -> Option<&'static 
     };
     let (one, other) = (first.redis_settings(), node.redis_settings());
     let differences = [
-        (one.username() != other.username(), "users"),
+        (one.username().unwrap_or("default") != other.username().unwrap_or("default"), "users"),
         (one.password() != other.password(), "passwords"),
         (one.db() != other.db() && other.db() != 0, "databases"),
         (tls(first) != tls(node), "TLS settings"),

@@ -125,6 +125,19 @@ fn configuration_without_a_server_is_refused() {
     assert!(refusal(Session::deadpool_builder(&nameless)).contains("empty master_name"));
 }
 
+/// `#[serde(default)]` gives these if a variable is missing. Nothing connects here.
+#[test]
+fn default_configuration_is_refused() {
+    for builder in [
+        Session::deadpool_builder(&Config::default()),
+        Session::deadpool_builder(&cluster::Config::default()),
+        Session::deadpool_builder(&sentinel::Config::default()),
+    ] {
+        assert!(refusal(builder).contains("only its default server"));
+    }
+    assert!(Session::deadpool_builder(&Config::from_url("redis://127.0.0.1:6379/")).is_ok());
+}
+
 #[test]
 fn ambiguous_url_is_refused_with_its_cause() {
     for (url, cause) in [
@@ -154,4 +167,5 @@ fn nodes_of_a_cluster_have_to_agree() {
         assert!(refusal.ends_with(&format!("different {setting}")), "{urls:?}: {refusal}");
     }
     assert!(cluster_of(&["rediss://app:hush@a/1", "rediss://app:hush@b:7000"]).is_ok());
+    assert!(cluster_of(&["redis://:hush@a", "redis://default:hush@b"]).is_ok());
 }
