@@ -90,9 +90,10 @@ async fn session_verifies_certificates_unless_its_pool_does_not() {
 }
 
 #[tokio::test]
-async fn url_from_an_env_file_is_accepted() {
+async fn configuration_from_a_file_is_accepted() {
     let server = Server::start();
-    let session = open(&Config::from_url(format!("\"{}\"\r", server.url()))).await;
+    let file = serde_json::json!({ "url": format!("\"{}\"\r", server.url()) });
+    let session = open(&serde_json::from_value(file).unwrap()).await;
     acquire_and_release(&lock(&session)).await;
 }
 
