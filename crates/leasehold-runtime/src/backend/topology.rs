@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_lua::Keys;
-use redis::{ConnectionAddr, ConnectionInfo};
+use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
 use tokio::sync::Notify;
 
 use super::abilities::Abilities;
@@ -35,6 +35,7 @@ use super::slots::{Slots, slot_of};
 use super::sources::Sources;
 use super::tls;
 use crate::clock::{Moment, now};
+use crate::config_error::ConfigError;
 use crate::error::{BackendError, BackendErrorKind, ConnectError};
 use crate::pruning_map::PruningMap;
 use crate::sync::Mutex;
@@ -159,12 +160,16 @@ impl Topology {
     /// Whether this process can connect to the servers at all.
     ///
     /// # Errors
-    /// [`NoCryptoProvider`](ConnectError::NoCryptoProvider)
+    /// [`Config`](ConnectError::Config) in a build without TLS, and [`NoCryptoProvider`](ConnectError::NoCryptoProvider).
     pub(crate) fn check(&self) -> Result<(), ConnectError> {
         let is_encrypted =
             |server: &ConnectionInfo| matches!(server.addr(), ConnectionAddr::TcpTls { .. });
-        let needs_provider = is_encrypted(&self.template) || self.named.iter().any(is_encrypted);
-        if needs_provider && !tls::has_crypto_provider() {
+        let uses_tls = is_encrypted(&self.template) || self.named.iter().any(is_encrypted);
+        // Only redis-rs knows whether a program has turned on one of its TLS features.
+        if uses_tls && "rediss://host".into_connection_info().is_err() {
+            return Err(ConfigError::of_address("TLS needs the feature tokio-rustls-comp").into());
+        }
+        if uses_tls && !tls::has_crypto_provider() {
             return Err(ConnectError::NoCryptoProvider);
         }
         Ok(())
