@@ -23,6 +23,8 @@ use crate::variables;
 /// The time between two attempts to connect.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
 
+const CLUSTER: &str = "LEASEHOLD_CLUSTER";
+
 /// Where Redis is. The same settings as those of the library's sessions.
 #[derive(Args)]
 #[command(next_help_heading = "Connection")]
@@ -39,7 +41,7 @@ pub(crate) struct Connection {
     )]
     urls: Vec<String>,
     /// The addresses are nodes of a Redis Cluster
-    #[arg(long, env = "LEASEHOLD_CLUSTER", hide_env_values = true, value_parser = variables::switch, global = true)]
+    #[arg(long, env = CLUSTER, hide_env_values = true, value_parser = variables::switch(CLUSTER), global = true)]
     cluster: bool,
     /// The addresses are sentinels, which watch the master of this name. If it needs a user, a password, a database or
     /// TLS: redis://user:password@NAME/db

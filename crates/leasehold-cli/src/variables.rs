@@ -28,11 +28,11 @@ pub(crate) fn split(list: &str, separates: impl Fn(&str) -> bool) -> Vec<&str> {
     items
 }
 
-/// Reads a flag that is on or off.
-pub(crate) fn switch(value: &str) -> Result<bool, &'static str> {
-    match &*unquoted(value).to_lowercase() {
+/// Reads the value of this variable, for a flag that is on or off.
+pub(crate) fn switch(variable: &'static str) -> impl Fn(&str) -> Result<bool, String> + Clone {
+    move |value| match &*unquoted(value).to_lowercase() {
         "true" | "t" | "yes" | "y" | "on" | "1" => Ok(true),
         "false" | "f" | "no" | "n" | "off" | "0" | "" => Ok(false),
-        _ => Err("set its environment variable to true or false"),
+        _ => Err(format!("{variable} must be true or false")),
     }
 }

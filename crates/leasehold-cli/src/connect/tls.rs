@@ -11,6 +11,8 @@ use redis::{Client, ClientTlsConfig, ConnectionAddr, IntoConnectionInfo, TlsCert
 use crate::failure::{CONFIG, Failure};
 use crate::variables;
 
+const INSECURE: &str = "LEASEHOLD_TLS_INSECURE";
+
 #[derive(Args)]
 pub(super) struct Tls {
     /// Certificates to trust in place of those of the system, as a PEM file of up to 16 MiB
@@ -23,7 +25,7 @@ pub(super) struct Tls {
     #[arg(long, value_name = "FILE", env = "LEASEHOLD_TLS_KEY", hide_env_values = true, value_parser = any_path(), global = true)]
     tls_key: Option<PathBuf>,
     /// Accept any certificate, such as a self-signed one. Whoever can intercept the connection can then read the password
-    #[arg(long, env = "LEASEHOLD_TLS_INSECURE", hide_env_values = true, value_parser = variables::switch, global = true)]
+    #[arg(long, env = INSECURE, hide_env_values = true, value_parser = variables::switch(INSECURE), global = true)]
     tls_insecure: bool,
 }
 
@@ -110,6 +112,6 @@ fn given(file: Option<&Path>) -> Option<&Path> {
 
 fn read(option: &str, file: &Path) -> Result<Vec<u8>, Failure> {
     // I19: the user may have passed a private key instead of its path, so don't print it.
-    let unreadable = |error| format!("cannot read the file that {option} names: {error}");
+    let unreadable = |error| format!("{option} must be the path of a readable file: {error}");
     read_certificate_file(file).map_err(|error| Failure::new(CONFIG, unreadable(error)))
 }

@@ -144,7 +144,7 @@ fn errors_about_certificates_name_the_file() {
         78,
         &format!("--tls-key {empty} contains no private key"),
     );
-    assert_ends(lock(&url, &["--tls-ca=-----BEGIN hush"]), 78, "the file that --tls-ca names");
+    assert_ends(lock(&url, &["--tls-ca=-----BEGIN hush"]), 78, "--tls-ca must be the path");
     assert_ends(lock(&url, &["--tls-ca", &marked, "--tls-insecure"]), 64, "no effect");
 }
 

@@ -39,7 +39,7 @@ fn switches_mean_what_they_say() {
     for value in ["disabled", "flase"] {
         let (code, out, said) = insecure(value);
         assert_eq!((code, &*out), (64, ""), "{said}");
-        assert!(said.contains("--tls-insecure") && said.contains("true or false"), "{said}");
+        assert!(said.contains("LEASEHOLD_TLS_INSECURE must be true or false"), "{said}");
     }
 }
 
@@ -53,7 +53,7 @@ async fn variables_of_a_cluster_are_read() {
     }
     let (code, _, said) =
         run(leasehold(url, &["latch", "arm", "a", "1"]).env("LEASEHOLD_CLUSTER", "enabled"));
-    assert!(code == 64 && said.contains("--cluster") && said.contains("true or false"), "{said}");
+    assert!(code == 64 && said.contains("LEASEHOLD_CLUSTER must be true or false"), "{said}");
 }
 
 #[test]
@@ -146,5 +146,8 @@ fn key_in_place_of_the_system_roots_is_never_shown() {
 fn missing_file_is_named_by_its_flag() {
     let server = Server::start();
     let (code, _, said) = run(leasehold(&server.url(), &["ls"]).env("LEASEHOLD_TLS_CA", "/none"));
-    assert!(code == 78 && said.contains("the file that --tls-ca names: No such file"), "{said}");
+    assert!(
+        code == 78 && said.contains("--tls-ca must be the path of a readable file: No such"),
+        "{said}"
+    );
 }

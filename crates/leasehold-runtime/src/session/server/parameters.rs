@@ -107,7 +107,8 @@ fn check(settings: &ConnectionInfo, name: &str, value: &str) -> Result<(), &'sta
         }
         // Some clients obey the parameter and others ignore it, so the address is ambiguous (I1).
         Some(ParameterKind::Database) => {
-            "a parameter names another database: write it in the path, as in redis://host/1, or for a socket as ?db=1"
+            "a parameter names another database, and redis-rs ignores it: remove it, or to change the database, write it in \
+             the path, as in redis://host/1, or for a socket as ?db=1"
         }
         Some(ParameterKind::Encryption) if is_encrypted && is_off => {
             "a parameter turns TLS off, but rediss:// turns it on: remove one of them"
