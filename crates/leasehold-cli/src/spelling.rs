@@ -29,6 +29,7 @@ fn is_hidden(before: char, it: char, after: char) -> bool {
         '\u{fe00}'..='\u{fe0f}' => before.is_ascii_alphabetic(),
         // Fillers, which count as letters or marks.
         '\u{34f}' | '\u{115f}' | '\u{1160}' | '\u{3164}' | '\u{ffa0}' => true,
+        _ if it.is_alphanumeric() => false, // Saves the allocation below.
         // Behind a letter, `escape_debug` leaves combining marks alone.
         _ => format!("a{it}").escape_debug().count() > 2,
     }
