@@ -1,5 +1,5 @@
-# Builds programs against earlier versions, which it takes from git. Source this file in the root of the repository, do
-# not run it.
+# Builds programs against the last release or another commit, which it takes from git.
+# Source this file in the root of the repository, do not run it.
 # shellcheck shell=bash
 
 # shellcheck disable=SC2034 # for the scripts that source this file

@@ -1,4 +1,4 @@
-//! The table of a partitioned queue. Releases are built without its loads, because 0.1.3 lacks the type.
+//! The table of a partitioned queue.
 
 pub mod loads;
 
