@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Client;
 use super::request::{Acquire, Request};
-use crate::checker::{Grant, Hold};
+use crate::checker::{AFTERMATH, Grant, Hold};
 use crate::log::log;
 use crate::promises::Promise;
 use crate::shared::Shared;
@@ -74,7 +74,8 @@ impl Client {
             }
         })
         .await;
-        if self.one_in(2) {
+        // Single asks may have given up in a long outage, well before the pool. A late check can bring those back.
+        if self.one_in(2) && !self.world.checker.calls_hit(&label, group.began + AFTERMATH) {
             sleep(LAST_ASK).await;
             self.world.checker.gave_up(&label);
         }
