@@ -23,6 +23,7 @@ use crate::variables;
 /// The time between two attempts to connect.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
 
+const ACCEPT_DATA_LOSS: &str = "LEASEHOLD_ACCEPT_DATA_LOSS";
 const CLUSTER: &str = "LEASEHOLD_CLUSTER";
 
 /// Where Redis is. The same settings as those of the library's sessions.
@@ -84,6 +85,9 @@ pub(crate) struct Connection {
         global = true
     )]
     quarantine: Option<Quarantine>,
+    /// Don't wait for the holders of locks after Redis has restarted or failed over. A lock can then have two holders
+    #[arg(long, env = ACCEPT_DATA_LOSS, hide_env_values = true, value_parser = variables::switch(ACCEPT_DATA_LOSS), global = true)]
+    accept_data_loss: bool,
     /// How long one attempt to connect may take
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = times::parse, global = true)]
     connect_timeout: Duration,
@@ -107,22 +111,31 @@ impl Connection {
     /// Opens a session that will hold no locks. Ignores `--quarantine`, because the first numbers that Redis is given
     /// bind all later sessions.
     pub(crate) async fn open(&self) -> Result<Session, Failure> {
-        self.open_with(None).await
+        self.open_with(None, self.accept_data_loss).await
+    }
+
+    /// Opens a session that only shows the state. It stores no marker, and waits for no grace.
+    pub(crate) async fn open_to_read(&self) -> Result<Session, Failure> {
+        self.open_with(None, true).await
     }
 
     /// Opens a session for holding locks.
     pub(crate) async fn open_for_locks(&self) -> Result<Session, Failure> {
-        self.open_with(self.quarantine.and_then(|it| it.0)).await
+        self.open_with(self.quarantine.and_then(|it| it.0), self.accept_data_loss).await
     }
 
-    async fn open_with(&self, quarantine: Option<(u32, Duration)>) -> Result<Session, Failure> {
+    async fn open_with(
+        &self,
+        quarantine: Option<(u32, Duration)>,
+        accepts_loss: bool,
+    ) -> Result<Session, Failure> {
         if let Some(warning) = prefix_warning(self.prefix.as_bytes()) {
             say(warning);
         }
         let end = uptime().saturating_add(self.wait_for_redis);
         let mut last_message = String::new();
         loop {
-            let failure = match self.try_open(quarantine).await {
+            let failure = match self.try_open(quarantine, accepts_loss).await {
                 Ok(session) => return Ok(session),
                 Err(failure) => failure,
             };
@@ -137,7 +150,11 @@ impl Connection {
         }
     }
 
-    async fn try_open(&self, quarantine: Option<(u32, Duration)>) -> Result<Session, Failure> {
+    async fn try_open(
+        &self,
+        quarantine: Option<(u32, Duration)>,
+        accepts_loss: bool,
+    ) -> Result<Session, Failure> {
         // An error means that a crypto provider is already installed.
         #[allow(deprecated, reason = "since rustls 0.23.48, but aws-lc-rs is a large C library")]
         drop(rustls::crypto::ring::default_provider().install_default());
@@ -148,6 +165,7 @@ impl Connection {
             Some((servers, lease)) => builder.quarantine(servers, lease),
             None => builder,
         };
+        let builder = if accepts_loss { builder.accept_data_loss() } else { builder };
         let builder = builder.on_event(|event| {
             if let Event::LimitDiffers { name, server, .. } = event {
                 say(format!("\"{name}\" keeps its limit of {server}"));

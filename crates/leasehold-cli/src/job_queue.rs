@@ -74,7 +74,12 @@ pub(crate) async fn run(connection: &Connection, verb: QueueVerb) -> Result<u8, 
     if let QueueVerb::Partitions(it) = &verb {
         return it.run();
     }
-    let session = &connection.open().await?;
+    let only_reads = matches!(
+        verb,
+        QueueVerb::Status { .. } | QueueVerb::Keys(_) | QueueVerb::Jobs(_) | QueueVerb::Failed(_)
+    );
+    let session =
+        &if only_reads { connection.open_to_read().await } else { connection.open().await }?;
     match verb {
         QueueVerb::Status { queue: Some(queue), output } => {
             status::of_one(session, &Target { queue, output }).await

@@ -62,7 +62,7 @@ struct Last {
 
 pub(crate) async fn run(connection: &Connection, it: Job) -> Result<u8, Failure> {
     let given = it.name.as_deref().map(|name| name_in(it.group.as_deref(), name)).transpose()?;
-    let session = connection.open().await?;
+    let session = connection.open_to_read().await?;
     let names = match &given {
         Some(name) => vec![name.clone()],
         None => find_all(&session, job::KIND).await?,

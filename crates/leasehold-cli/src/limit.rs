@@ -34,7 +34,9 @@ pub(crate) struct Limit {
 /// Applies the requested change, if any, and prints the semaphore's resulting state.
 pub(crate) async fn run(connection: &Connection, it: Limit) -> Result<u8, Failure> {
     let name = it.semaphore.read()?;
-    let session = connection.open().await?;
+    let only_reads = it.limit.is_none() && !it.reset;
+    let session =
+        if only_reads { connection.open_to_read().await } else { connection.open().await }?;
     let read = async || named(&session, Some(Kind::Semaphore), &name).await;
     let stored = read().await?.pop();
     let before = stored.as_ref().and_then(|semaphore| semaphore.limit);

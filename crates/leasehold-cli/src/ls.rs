@@ -34,7 +34,7 @@ pub(crate) struct Ls {
 
 /// Lists the locks. If the scan fails midway, prints the locks found so far before returning the error.
 pub(crate) async fn run(connection: &Connection, ls: Ls) -> Result<u8, Failure> {
-    let session = connection.open().await?;
+    let session = connection.open_to_read().await?;
     let mut progress = Progress::new();
     let mut entries = Vec::new();
     let searched = search(&session, &ls.text, &mut entries, &mut progress).await;

@@ -57,7 +57,7 @@ pub(crate) async fn queue(connection: &Connection, it: Show) -> Result<u8, Failu
 
 async fn find(connection: &Connection, it: &Show) -> Result<Locks, Failure> {
     let name = it.lock.name.read()?;
-    let session = connection.open().await?;
+    let session = connection.open_to_read().await?;
     let mut locks = named(&session, it.lock.kind, &name).await?;
     if locks.is_empty() {
         suggest_name(&session, &name).await;

@@ -46,7 +46,7 @@ pub(crate) struct Top {
 
 /// Shows the locks until somebody presses `q`.
 pub(crate) async fn run(connection: &Connection, top: Top) -> Result<u8, Failure> {
-    let session = connection.open().await?;
+    let session = connection.open_to_read().await?;
     let mut signals = Signals::receive()?;
     let no_terminal =
         |_| Failure::usage("top needs a terminal; `leasehold ls` prints the locks once");

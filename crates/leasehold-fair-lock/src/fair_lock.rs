@@ -49,8 +49,8 @@ pub type FairLockGuard = Guard<Held>;
 /// **A place ends with its process.** After a deployment or a crash, a job that is submitted again runs behind later ones.
 /// To keep the order of jobs through that, store them in Redis: the guide's page *Run ordered jobs* shows how.
 ///
-/// Two holders can work at the same time, and the order can break, after a failover that lost the lock, after Redis has
-/// evicted its key, or after the server's clock was changed. Two holders are also possible when a process was paused
+/// Two holders can work at the same time, and the order can break, if one was cut off during a failover, after Redis has
+/// evicted the key, or after the server's clock was changed. Two holders are also possible when a process was paused
 /// for longer than its lease. If that could damage data, let your database check the fencing token.
 ///
 /// # Examples
@@ -80,11 +80,11 @@ pub type FairLockGuard = Guard<Held>;
 ///   [`waiter_deadline`](crate::SessionBuilder::waiter_deadline). If that process is alive after all, the waiter gets
 ///   its old place back. With [`wait_for_absent`](Self::wait_for_absent), the others wait for it. No event reports a
 ///   skipped waiter, or a grant that expired before its session heard of it.
-/// * Right after a failover or a slot migration, a session that has only just opened may skip waiters that have not
+/// * Right after a planned failover or a slot migration, a session that has only just opened may skip waiters that have not
 ///   found the new master yet. [`wait_for_absent`](Self::wait_for_absent) prevents that.
-/// * A waiter misses its turn if it was granted the lock, but does not react for a whole
-///   [`grant_lease`](crate::SessionBuilder::grant_lease): its process is frozen or cut off, or its future is not
-///   polled. Once it learns of that grant, it goes to the end of the queue, and the session reports
+/// * A waiter misses its turn if it was granted the lock, but its future is not polled for 2 seconds, or its
+///   process is frozen or cut off for a whole [`grant_lease`](crate::SessionBuilder::grant_lease).
+///   Once it learns of that grant, it goes to the end of the queue, and the session reports
 ///   [`Event::MissedTurn`](crate::Event::MissedTurn). [`keep_turn`](Self::keep_turn) waits longer, and then fails instead.
 /// * The same happens if a grant has too little of its lease left, or can't be renewed to its full lease.
 /// * **A [quarantine](crate::SessionBuilder::quarantine) loses the order.** Each waiter whose turn comes during it
@@ -161,10 +161,10 @@ impl FairLock {
     }
 
     /// Keeps the turn of a waiter that is not being polled, for `up_to` from its grant. Use it if a [`Place`] waits for a
-    /// free worker, or if jobs block the runtime. By default, such a waiter goes to the back of the queue after a
-    /// [`grant_lease`](crate::SessionBuilder::grant_lease) of 2 seconds, which is also the minimum here. No round trip.
+    /// free worker, or if jobs block the runtime. By default, such a waiter goes to the back of the queue after
+    /// [2 seconds](crate::SessionBuilder::grant_lease), which is also the minimum here. No round trip.
     ///
-    /// The session renews the grant by one grant lease at a time, while the place or future exists. So the option does not
+    /// The session renews the grant by that much at a time, while the place or future exists. So the option does not
     /// add to the time for which a crashed process delays the queue. A future must have been polled until it has joined
     /// the queue, which [`enqueue`](Self::enqueue) ensures.
     ///

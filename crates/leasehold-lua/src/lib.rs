@@ -3,6 +3,7 @@
 pub mod call;
 pub mod fair;
 mod fields;
+pub mod grace;
 pub mod group;
 pub mod inspect;
 pub mod job;
@@ -43,6 +44,7 @@ pub fn scripts() -> Vec<&'static Script> {
         job::SCRIPTS,
         list::SCRIPTS,
         quarantine::SCRIPTS,
+        grace::SCRIPTS,
         queue::SCRIPTS,
         queue::repair::SCRIPTS,
         multi::SCRIPTS,

@@ -29,14 +29,20 @@ pub struct Element<'a> {
     pub limit: Option<u32>,
 }
 
+impl Element<'_> {
+    pub(crate) fn add_to(&self, keys: &mut Words, args: &mut Words) {
+        keys.append(&(self.verbs.keys)(self.keys));
+        args.push(self.verbs.kind);
+        args.append(&self.acquisition.args());
+        args.push(self.verbs.limit(self.limit.unwrap_or_default()));
+    }
+}
+
 /// Acquires all of them or none, without waiting. All keys must share a slot.
 pub fn acquire(elements: &[Element<'_>], terms: Terms) -> Call {
     let (mut all_keys, mut args) = (Words::new(), Words::new().with(terms));
-    for Element { verbs, keys, acquisition, limit } in elements {
-        all_keys.append(&(verbs.keys)(keys));
-        args.push(verbs.kind);
-        args.append(&acquisition.args());
-        args.push(verbs.limit(limit.unwrap_or_default()));
+    for element in elements {
+        element.add_to(&mut all_keys, &mut args);
     }
     Call { script: &ACQUIRE, keys: all_keys, args }
 }

@@ -29,7 +29,7 @@ const MAX_MEMBERS: usize = 64;
 /// * You can drop futures and guards at any time. All members are then released.
 ///
 /// # Not guaranteed
-/// Each member is only as safe as it is alone: a failover or a long pause can lead to two holders. Members that are
+/// Each member is only as safe as it is alone: a network partition or a long pause can lead to two holders. Members that are
 /// held exclusively have [fencing tokens](MultiGuard::tokens) that your database can check.
 ///
 /// # Examples

@@ -34,9 +34,8 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(50);
 /// # Not guaranteed
 /// The guarantees depend on these assumptions:
 /// * The servers are independent: no replicas of each other, and each on its own machine.
-/// * **No server forgets a lock.** One that restarts without its data may grant the lock a second time. Keep it away
-///   for the longest lease before it serves again, as a [quarantine](crate::SessionBuilder::quarantine) for one server
-///   does, or let it write every command to disk.
+/// * A holder reaches a server that has restarted without its data within 3 seconds. Otherwise that server may grant the
+///   lock a second time, unless its sessions have a [quarantine](crate::SessionBuilder::quarantine).
 /// * All clocks run at about the same rate.
 /// * The process is not paused between looking at the guard and writing.
 ///

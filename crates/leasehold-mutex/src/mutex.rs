@@ -43,7 +43,7 @@ pub type PassingMutexGuard = PassingGuard<Held>;
 /// * You can drop futures and guards at any time. The lock is then released.
 ///
 /// # Not guaranteed
-/// Two holders can work at the same time after a failover that lost the lock, after Redis has evicted its key, after
+/// Two holders can work at the same time if one was cut off during a failover, after Redis has evicted the key, after
 /// the server's clock was set forward, or when a process was paused for longer than its lease. If that could damage
 /// data, let your database check the fencing token.
 ///
@@ -116,8 +116,8 @@ impl Mutex {
     /// # Cancel safety
     /// Dropping the future gives up the place in the queue. A lock that was granted in that moment is released.
     ///
-    /// If you keep the future, keep polling it. A waiter that is not polled for a
-    /// [`grant_lease`](crate::SessionBuilder::grant_lease) when its turn comes goes to the back of the queue. If the call
+    /// If you keep the future, keep polling it. A waiter that is not polled for
+    /// [2 seconds](crate::SessionBuilder::grant_lease) when its turn comes goes to the back of the queue. If the call
     /// has found the lock free and is not polled again, it can block the lock for a whole lease.
     pub fn acquire(&self) -> impl Future<Output = Result<MutexGuard, AcquireError>> + Send + use<> {
         self.request.acquire()
@@ -186,7 +186,7 @@ impl Mutex {
     ///
     /// The tasks get the lock in the order in which they came. If one is not polled for 100 ms when it is next, the
     /// others skip it, and several such tasks cost 200 ms together. Once it is polled again, it returns to its place,
-    /// and from then on the others wait for it for up to a [`grant_lease`](crate::SessionBuilder::grant_lease). With a
+    /// and from then on the others wait for it for up to [2 seconds](crate::SessionBuilder::grant_lease). With a
     /// [fixed](LockOptions::fixed) lease, one that stops just as it takes the lock keeps it until that lease ends.
     ///
     /// The session's thread asks the server for each turn. So if tasks seldom wait for each other, the plain mutex is

@@ -140,7 +140,7 @@ pub(crate) struct Drift {
 }
 
 impl Drift {
-    fn allowance(self, span: Duration) -> Duration {
+    pub(crate) fn allowance(self, span: Duration) -> Duration {
         span.saturating_mul(self.rate_ppm) / 1_000_000 + self.margin
     }
 

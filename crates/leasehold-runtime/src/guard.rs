@@ -47,8 +47,9 @@ impl Mode for Any {}
 /// its lease ends, if both clocks run at nearly the same [rate](crate::SessionBuilder::clock_drift). The time in which the
 /// machine is suspended counts too; afterwards, [`lost`](Self::lost) resolves within a second.
 ///
-/// But if Redis forgets the lock, in a failover, a restart or an eviction, or if its clock jumps forward, another guard
-/// can get the lock before this one notices. See [`FencingToken`] and [`quarantine`](crate::SessionBuilder::quarantine).
+/// A guard keeps its lock through a restart or a failover of Redis, unless its session is cut off from the new master for
+/// seconds. In that case, after an eviction, or if Redis's clock jumps forward, another guard can get the lock before this
+/// one notices. See [`FencingToken`] and [`quarantine`](crate::SessionBuilder::quarantine).
 ///
 /// # Dropping
 /// Dropping a guard releases the lock in the background. That never panics, and never waits for Redis. A process that exits

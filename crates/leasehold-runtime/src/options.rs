@@ -265,7 +265,7 @@ impl LockOptions {
     /// Hands out the guard only after `count` replicas have acknowledged the grant. Default: 0.
     ///
     /// Redis replicates after it has replied. So a failover can forget a grant, and somebody else can acquire the lock
-    /// while the first holder still works. Waiting for replicas closes most of that gap, because Sentinel and Cluster usually
+    /// if the first holder is cut off from the new master. Waiting for replicas closes most of that gap, because Sentinel and Cluster usually
     /// promote the replica that has received most. It is no consensus. Unless you wait for all replicas, a replaced master can
     /// go on granting while some of them still follow it. And a master that is cut off
     /// still renews what it granted, unless its setting `min-replicas-to-write` prevents that. So let your database check

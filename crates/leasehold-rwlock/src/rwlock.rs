@@ -50,7 +50,7 @@ pub type WriteGuard = Guard<Write>;
 /// * You can drop futures and guards at any time. The lock is then released.
 ///
 /// # Not guaranteed
-/// A writer can work beside others after a failover that lost a hold, after Redis has evicted a key, after the server's
+/// A writer can work beside others if one was cut off during a failover, after Redis has evicted a key, after the server's
 /// clock was set forward, or when a process was paused for longer than its lease. If that could damage data, let your
 /// database check the fencing token.
 ///

@@ -31,7 +31,13 @@ pub(crate) struct Database {
 pub(crate) struct History {
     /// Differs for each server, and after each restart.
     pub(crate) run: u64,
+    /// The server's time at its latest restart. One that has never restarted counts as old.
+    pub(crate) started_us: i64,
     pub(crate) promotions: u64,
+    /// The replication id that it had before a failover, or 0.
+    pub(crate) former_id: u64,
+    /// Its link to a master is up.
+    pub(crate) is_following: bool,
     pub(crate) evictions: u64,
     /// How often a replica has connected, and how many are connected now.
     pub(crate) attached: u64,

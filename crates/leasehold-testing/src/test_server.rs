@@ -62,6 +62,7 @@ struct State {
     streams: BTreeMap<ConnectionId, TcpStream>,
     /// By how much its clock is ahead of this machine's.
     ahead: Duration,
+    restarts: u64,
     is_paused: bool,
     is_stopped: bool,
 }
@@ -103,12 +104,25 @@ impl TestServer {
         state.disconnect_subscribers();
     }
 
-    /// Deletes all data, as if Redis had restarted without it. Sessions find out as after [`advance`](Self::advance).
+    /// Deletes all data, as `FLUSHALL` does. Every lock is lost, and sessions find out as after [`advance`](Self::advance).
     pub fn lose_data(&self) {
         let mut state = self.shared.lock();
         state.redis.clear();
         state.redis.forget_scripts();
         state.disconnect_subscribers();
+    }
+
+    /// Restarts at once, without any data. As on a real server, holders keep their locks, and nothing is granted during a
+    /// grace of 3 s. Once a session has returned, [`advance`](Self::advance) can skip the rest of that time.
+    pub fn restart(&self) {
+        let mut state = self.shared.lock();
+        state.show_time();
+        state.restarts += 1;
+        let State { redis, restarts, .. } = &mut *state;
+        redis.set_run_id(*restarts);
+        redis.clear();
+        redis.forget_scripts();
+        state.disconnect_all();
     }
 
     /// Breaks all connections. Clients can connect again at once.

@@ -32,7 +32,7 @@ end
 local function attend(lock, id, known, ticket, owner, note)
   if lock:holds_id(id) then return nil end
   if is_gone(lock, id) or lock:cools(id) then return nil, { CANCELLED } end
-  if lock:may_reenter(id, owner) then
+  if not is_in_grace and lock:may_reenter(id, owner) then
     local _, lease_ms = split_id(id)
     if not lock:reenter(id, owner, note, lease_ms) then
       leave(lock, id)
@@ -90,7 +90,8 @@ local function check(lock, waiting, first)
   local callers = {}
   for _, id in ipairs(all) do callers[id] = not refusals[id] end
   local again = settle(lock, callers)
-  local reply = { again, math.max(1, math.min(lock.terms.check_ms, lock:hold_left())), now_text, heard and 1 or 0 }
+  local left_ms = is_in_grace and lock.terms.check_ms or lock:hold_left()
+  local reply = { again, math.max(1, math.min(lock.terms.check_ms, left_ms)), now_text, heard and 1 or 0 }
   for _, id in ipairs(all) do reply[#reply + 1] = refusals[id] or answer(lock, id, tickets[id], not callers[id]) end
   return reply
 end

@@ -5,11 +5,14 @@
 
 local function waiter(lock, id) return read_waiter(redis.call('HGET', lock.timeouts, id)) end
 
+-- A session without a subscriber may be gone, so it keeps others waiting for no longer than this.
+local function brief_grant_ms(lock) return math.min(lock.terms.grant_ms, 2000) end
+
 -- Comes before the waiters of this id's session are refreshed, and returns whether messages reach them. If not, they
--- poll, and are expected for a grant lease. That is at least twice the time between two polls.
+-- poll, and are expected briefly. That is at least twice the time between two polls.
 local function expect(lock, id)
   local heard = listening(inbox_of(id))
-  local ms = math.max(lock.terms.absent_ms, heard and 0 or lock.terms.grant_ms)
+  local ms = math.max(lock.terms.absent_ms, heard and 0 or brief_grant_ms(lock))
   lock.expecting = ms > 0 and '!' .. text(now_ms + ms) or ''
   return heard
 end

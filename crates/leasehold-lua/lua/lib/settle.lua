@@ -14,8 +14,9 @@ local MOST_DEAD, MOST_GRANTS = 32, 128
 local function grant(lock, head, owner, note, callers, expected_ms)
   local uuid, lease, _, inbox = split_id(head)
   local is_notified = not callers[head] and listening(inbox)
+  local grant_ms = is_notified and lock.terms.grant_ms or brief_grant_ms(lock)
   if is_new_master then is_notified = not callers[head] and inbox ~= '' end -- another node may deliver the message
-  local ms = callers[head] and lease or math.min(lease, math.max(lock.terms.grant_ms, expected_ms))
+  local ms = callers[head] and lease or math.min(lease, math.max(grant_ms, expected_ms))
   local minted = lock:token_for(head) -- fails if the key has a wrong type, so it comes before any change
   leave(lock, head)
   lock:take(head, owner, note, ms, minted)
@@ -47,6 +48,7 @@ local function settle(lock, callers)
       if type(redis.pcall('HLEN', lock.timeouts)) == 'number' then redis.call('DEL', lock.timeouts) end
       return 0
     end
+    if is_in_grace then return 0 end
     local deadline, expected_ms, owner, note = waiter(lock, head)
     local room = lock:fits(head, owner)
     if not (callers[head] or is_present(head, deadline, expected_ms)) then

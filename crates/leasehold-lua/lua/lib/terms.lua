@@ -7,12 +7,13 @@
 -- An acquire or a check of a fair lock that waits for absent waiters has two more:
 --   absent_ms  how long the lock waits for the caller's waiters after this call
 --   promised   until when their previous call made it wait, by the server's clock
--- A final `!` says that this server has only just become the master of a fair lock. That sets `is_new_master`.
-local is_new_master = false
+-- Two flags may follow. `!` says that this server has only just become the master of a fair lock, and `?` that it is in
+-- its grace, so a check or a release must grant nothing (I30).
+local is_new_master, is_in_grace = false, false
 local function read_terms(word)
-  local floor, fence_ms, wait_ms, check_ms, grant_ms, absent_ms, promised, flag =
-    string.match(word, '^(%d+) (%d+) (%d+) (%d+) (%d+) ?(%d*) ?(%d*)(!?)$')
-  is_new_master = flag == '!'
+  local floor, fence_ms, wait_ms, check_ms, grant_ms, absent_ms, promised, moved, grace =
+    string.match(word, '^(%d+) (%d+) (%d+) (%d+) (%d+) ?(%d*) ?(%d*)(!?)(%??)$')
+  is_new_master, is_in_grace = moved == '!', grace == '?'
   return {
     floor = floor + 0, fence_ms = fence_ms, wait_ms = wait_ms + 0, check_ms = check_ms + 0, grant_ms = grant_ms + 0,
     absent_ms = absent_ms == '' and 0 or absent_ms + 0, promised = promised == '' and 0 or promised + 0,

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use leasehold_lua::{Call, group};
 use redis::AsyncConnectionConfig;
-use redis::aio::MultiplexedConnection;
 use rustc_hash::FxHashMap;
 use tokio::runtime;
 use tokio::sync::watch;
@@ -23,7 +22,8 @@ use super::batching::{Batcher, SendPath};
 use super::connect::{Connected, Timeouts, connect, not_connected_in_time};
 use super::endpoint::Endpoint;
 use super::failure::Failure;
-use super::health::ServerHealth;
+use super::greeting::{Greeter, Target};
+use super::screening::Connection;
 use crate::clock::{Moment, now};
 use crate::sync::Mutex;
 use crate::tokio_quirks::{ThreadProgress, busy_threads, sleep_in_steps};
@@ -34,6 +34,9 @@ const MIN_SILENCE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A distant server may be silent for this many times as long as connecting to it took.
 const SILENCE_PER_CONNECT: u32 = 2;
+
+/// The greeting of a distant server may take this many times as long as connecting to it took.
+const GREETING_PER_CONNECT: u32 = 8;
 
 /// After this long without a call, a connection may have died unnoticed: a firewall may have forgotten it, for example.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,7 +49,7 @@ const MAX_BLOCKED_THREAD_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Connections {
     server: Endpoint,
-    health: Arc<ServerHealth>,
+    target: Target,
     timeouts: Timeouts,
     /// One script may run the calls of several locks.
     may_mix_locks: bool,
@@ -91,7 +94,7 @@ struct Shared {
 /// An open connection. Clones share it.
 #[derive(Clone)]
 pub(super) struct OpenConnection {
-    pub(super) connection: MultiplexedConnection,
+    pub(super) connection: Connection,
     silence: Arc<Mutex<Silence>>,
     silence_timeout: Duration,
 }
@@ -109,11 +112,11 @@ struct Silence {
 impl Connections {
     pub(super) fn new(
         server: Endpoint,
-        health: Arc<ServerHealth>,
+        target: Target,
         timeouts: Timeouts,
         may_mix_locks: bool,
     ) -> Arc<Self> {
-        Arc::new(Self { server, health, timeouts, may_mix_locks, table: Mutex::default() })
+        Arc::new(Self { server, target, timeouts, may_mix_locks, table: Mutex::default() })
     }
 
     /// Returns the connection of the calling runtime, and begins to open it if there is none.
@@ -132,7 +135,7 @@ impl Connections {
                 reason = "a connection is driven by the runtime that calls"
             )]
             drop(tokio::spawn(connecting));
-            let health = self.health.clone();
+            let health = self.target.health.clone();
             let batcher = Batcher::new(self.may_mix_locks, self.timeouts.response, health);
             let blocked_before = blocked.clone();
             let shared = Shared { attempt, open: OnceLock::new(), batcher, blocked_before };
@@ -191,7 +194,7 @@ impl Connections {
         outcome: watch::Sender<Option<Result<OpenConnection, Failure>>>,
     ) {
         let opened = self.open().await;
-        self.health.connecting_ended(opened.as_ref().err());
+        self.target.health.connecting_ended(opened.as_ref().err());
         let connections = Arc::downgrade(&self);
         drop(self);
         let revoked = opened.as_ref().ok().map(|opened| opened.revoked.clone());
@@ -210,15 +213,27 @@ impl Connections {
     async fn open(&self) -> Result<Connected<OpenConnection>, Failure> {
         let start = now();
         let within = self.timeouts.connect;
-        let Connected { connection, revoked } =
+        let Connected { mut connection, revoked } =
             connect(&self.server, within, AsyncConnectionConfig::new()).await?;
         let connecting_took = now().since(start);
+        let within = self.server.connect_timeout(within);
+        let Target { topology, server, health, .. } = &self.target;
         if let Some(identity) = &self.server.identity {
-            let within = self.server.connect_timeout(within);
-            let checked =
-                timeout(within, identity.check(&mut connection.clone(), &self.health)).await;
+            let checked = timeout(within, identity.check(&mut connection, health)).await;
             checked.map_err(|_| Failure::connecting_timed_out())??;
-            self.health.set_foreign(false);
+            health.set_foreign(false);
+        }
+        let speaks_resp3 = self.server.info.redis_settings().protocol().supports_resp3();
+        let greeter = Arc::new(Greeter::new(self.target.clone(), speaks_resp3));
+        let connection = Connection { redis: connection, greeter };
+        // After a refusal, as from a replica, the first call that depends on the greeting repeats it.
+        if topology.masters().contains(server) {
+            let within = within.max(connecting_took * GREETING_PER_CONNECT);
+            match timeout(within, connection.greet()).await {
+                Err(_) => return Err(Failure::connecting_timed_out()),
+                Ok(Err(failure)) if !failure.is_refusal() => return Err(failure),
+                Ok(_) => {}
+            }
         }
         Ok(Connected { connection: OpenConnection::new(connection, connecting_took), revoked })
     }
@@ -270,7 +285,7 @@ impl ConnectionHandle {
 }
 
 impl OpenConnection {
-    fn new(connection: MultiplexedConnection, connecting_took: Duration) -> Self {
+    fn new(connection: Connection, connecting_took: Duration) -> Self {
         let silence = Arc::new(Mutex::new(Silence::after_reply(now())));
         let silence_timeout = MIN_SILENCE_TIMEOUT.max(connecting_took * SILENCE_PER_CONNECT);
         Self { connection, silence, silence_timeout }

@@ -102,6 +102,16 @@ impl Failure {
         Self::new(BackendError::new(kind_of(text), text)).because(Cause::Refusal)
     }
 
+    /// The call was not sent, because the master is in its grace.
+    pub(crate) fn in_grace() -> Self {
+        Self::new(BackendError::new(Kind::Grace, "")).because(Cause::Refusal)
+    }
+
+    /// The call was not sent, because its connection leads to a former master.
+    pub(super) fn outdated() -> Self {
+        Self::in_grace().because(Cause::Outdated)
+    }
+
     pub(crate) fn mute(why: &str) -> Self {
         Self::unsupported(why).because(Cause::Mute)
     }
@@ -156,17 +166,28 @@ impl Failure {
     }
 
     pub(crate) fn is_refusal(&self) -> bool {
-        matches!(self.cause, Cause::Refusal | Cause::Select | Cause::Misdirected)
+        matches!(self.cause, Cause::Refusal | Cause::Select | Cause::Misdirected | Cause::Outdated)
+    }
+
+    pub(crate) fn is_grace(&self) -> bool {
+        self.error.kind() == Kind::Grace
+    }
+
+    /// Whether the server refuses all writes for now.
+    pub(super) fn is_before_any_write(&self) -> bool {
+        BEFORE_ANY_WRITE.iter().any(|code| has_code(self.error.detail(), code))
     }
 
     pub(crate) fn has_timed_out(&self) -> bool {
         matches!(self.cause, Cause::Timeout | Cause::Stale)
     }
 
-    /// Whether the connection is useless: it is broken, or leads to a server that has become a replica.
+    /// Whether the connection is useless: it is broken, or leads to a replica or a former master.
     pub(crate) fn needs_new_connection(&self) -> bool {
         let kind = self.error.kind();
-        kind == Kind::ReadOnly || (kind == Kind::Unreachable && self.cause != Cause::Timeout)
+        kind == Kind::ReadOnly
+            || self.cause == Cause::Outdated
+            || (kind == Kind::Unreachable && self.cause != Cause::Timeout)
     }
 
     /// Whether the slot is migrating, and neither node has all keys of the call.
@@ -261,7 +282,7 @@ fn refuses_resp3(error: &RedisError) -> bool {
 impl BackendError {
     /// Whether the cause goes away by itself, as a failover does.
     pub(crate) fn is_transient(&self) -> bool {
-        matches!(self.kind(), Kind::Unreachable | Kind::ReadOnly)
+        matches!(self.kind(), Kind::Unreachable | Kind::ReadOnly | Kind::Grace)
             || TRANSIENT.split(' ').any(|code| has_code(self.detail(), code))
             || TRANSIENT_PHRASES.iter().any(|phrase| self.detail().contains(phrase))
             || self.is_crowded()

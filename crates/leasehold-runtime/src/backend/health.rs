@@ -21,6 +21,7 @@ use tokio::runtime;
 use super::address::Address;
 use super::backlog::BacklogDetector;
 use super::failure::Failure;
+use super::incarnation::Incarnation;
 use crate::clock::{AtomicMoment, Moment, now};
 use crate::error::BackendError;
 use crate::sync::Mutex;
@@ -33,6 +34,7 @@ const MAX_NEARBY_LATENCY: Duration = Duration::from_millis(10);
 
 /// The outcomes of recent calls to one server. Every call updates them, so only a failure or a check takes a lock.
 pub(crate) struct ServerHealth {
+    pub(crate) incarnation: Incarnation,
     /// When the server last ran a call, or refused it for a reason that is no outage.
     answered: AtomicMoment,
     /// When the server last ran a call successfully.
@@ -66,6 +68,7 @@ impl ServerHealth {
         // An unknown master gets no calls, and counts as one that has always refused them.
         let is_unknown = *server == Address::default();
         Self {
+            incarnation: Incarnation::default(),
             answered: AtomicMoment::new(Moment::FIRST),
             asked: AtomicMoment::new(if is_unknown { Moment::FIRST } else { Moment::NEVER }),
             served: AtomicMoment::new(Moment::FIRST),
@@ -202,7 +205,8 @@ impl ServerHealth {
 
     /// Records that a call sent at `asked` has ended at `at`, with a reply or with `failure`.
     pub(super) fn ended(&self, asked: Moment, at: Moment, failure: Option<&Failure>) {
-        if let Some(failure) = failure.filter(|it| it.is_transient() && !it.has_timed_out()) {
+        let is_fault = |it: &&Failure| it.is_transient() && !it.has_timed_out() && !it.is_grace();
+        if let Some(failure) = failure.filter(is_fault) {
             // The caller may have been polled late, long after the server's recovery. If the failure is current, so is the next.
             if self.served.get() > asked {
                 return;

@@ -10,13 +10,15 @@
 //!   - `roster`: which nodes belong to the cluster,
 //!   - `abilities`: which features a server lacks,
 //!   - `health`: whether a server replies,
-//!   - `grace`: which slots have just changed their master,
+//!   - `incarnation` and `shards`: whether a master is new, and may grant locks yet,
+//!   - `moved_slots`: which slots have just changed their master,
 //!   - `opening`: whether the startup checks have passed.
 //! - `node` sends calls to one server, over one of its `connections` per tokio runtime. `batching` orders and combines
 //!   concurrent acquires and releases, `script` encodes calls, and `resend` lists the calls that may be resent early.
 //! - `connect` opens a connection to an `endpoint`, which has an `address` and may have rotating `credentials`.
 //!   `resolver` looks up its host name, and `identity` checks that the expected server has answered.
 //!   `slow_handshakes` extends the timeout of TLS handshakes that keep timing out.
+//! - `greeting` asks a new connection for its master's role and incarnation, and `screening` lets calls pass accordingly.
 //! - `node_list` reads `CLUSTER NODES` for operators.
 //! - `failure` classifies errors. `tls` and `diagnosis` find the causes that redis-rs does not report.
 
@@ -31,9 +33,11 @@ mod credentials;
 mod diagnosis;
 mod endpoint;
 mod failure;
-mod grace;
+mod greeting;
 mod health;
 mod identity;
+mod incarnation;
+mod moved_slots;
 mod node;
 mod node_list;
 mod opening;
@@ -41,8 +45,10 @@ mod resend;
 mod resolver;
 mod roster;
 mod router;
+mod screening;
 mod script;
 mod sentinels;
+mod shards;
 mod slots;
 mod slow_handshakes;
 mod sources;
@@ -56,11 +62,13 @@ pub(crate) use connections::ConnectionId;
 #[cfg(feature = "token-based-authentication")]
 pub(crate) use credentials::Credentials;
 pub(crate) use failure::{Failure, ReplyFuture};
-pub(crate) use grace::Grace;
 pub(crate) use health::{MAX_HEALTHY_LATENCY, ServerHealth};
+pub(crate) use incarnation::{Arrival, Incarnation, Phase};
+pub(crate) use moved_slots::MovedSlots;
 pub use node_list::{NodeList, OpenSlot};
 pub(crate) use router::{Router, key_of, twice};
 pub(crate) use script::Step;
+pub(crate) use shards::Shards;
 pub(crate) use slots::{CLUSTER_SLOTS, claims_slot, has_unnamed_node};
 pub(crate) use subscription::{Subscription, SubscriptionEvent};
 pub(crate) use topology::Topology;

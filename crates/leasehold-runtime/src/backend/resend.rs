@@ -50,6 +50,7 @@ mod tests {
     use super::*;
 
     const NEVER_RESENT: &str = "
+        grace/greet grace/reclaim
         fair/cancel job/look job/write operator/glance operator/list quarantine/marker
         latch/arm latch/count_down latch/leave latch/look latch/reset
         mutex/adopt mutex/force_release mutex/inspect mutex/queue mutex/release mutex/renew

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use leasehold_lua::grace::Effect;
 use leasehold_lua::{Call, Reply, fair};
 use rustc_hash::FxHashMap;
 use tokio::sync::OwnedSemaphorePermit;
@@ -25,6 +26,7 @@ use super::address::Address;
 use super::connect::{Timeouts, not_connected_in_time};
 use super::connections::ConnectionId;
 use super::failure::{Failure, Redirect};
+use super::greeting::Target;
 use super::node::Node;
 use super::script::Step;
 use super::slow_handshakes::EXTENDED_TIMEOUT;
@@ -43,6 +45,7 @@ pub(crate) struct Router {
     topology: Arc<Topology>,
     timeouts: Timeouts,
     nodes: Arc<Mutex<Nodes>>,
+    observes_grace: bool,
 }
 
 /// Each server's node, and whether that node may combine the calls of different locks in one script.
@@ -50,7 +53,12 @@ type Nodes = FxHashMap<Address, (Arc<Node>, bool)>;
 
 impl Router {
     pub(crate) fn new(topology: &Arc<Topology>, timeouts: Timeouts) -> Self {
-        Self { topology: topology.clone(), timeouts, nodes: Arc::default() }
+        Self { topology: topology.clone(), timeouts, nodes: Arc::default(), observes_grace: true }
+    }
+
+    /// For connections that only examine a server. If they reach another master, the session must not follow them.
+    pub(crate) fn without_grace(self) -> Self {
+        Self { observes_grace: false, ..self }
     }
 
     /// Connects to a server, if there is no connection yet. Tries again after a timeout, which one lost packet can cause.
@@ -73,10 +81,34 @@ impl Router {
     ) -> BoxFuture<'_, Result<Reply, Failure>> {
         let call = Arc::new(call.clone());
         let at = now();
-        Box::pin(async move { self.call_until(&call, at, at.plus(within)).await })
+        Box::pin(async move {
+            let until = at.plus(within.min(self.timeouts.response));
+            if !self.topology.shards.may_hold_back(at) {
+                return self.call_until(&call, at, until).await;
+            }
+            Box::pin(self.hold_back(&call, until)).await?;
+            Box::pin(self.call_until(&call, now(), until)).await
+        })
     }
 
-    /// Like [`call`](Self::call), but without boxing or cloning, for the hot path. `at` is the current time.
+    /// Waits until the grace of the call's master lets it pass, and fails at `until`.
+    pub(crate) async fn hold_back(&self, call: &Call, until: Moment) -> Result<(), Failure> {
+        let health = self.topology.health(&self.topology.master_of(key_of(call)));
+        health.incarnation.hold_back(Effect::of(call.script), until).await
+    }
+
+    /// Repeats the greeting of a master. A failure may mean that there is another one by now.
+    pub(crate) async fn greet(&self, server: &Address, within: Duration) -> Result<(), Failure> {
+        let greet = || self.at(server, |node| async move { node.greet(within).await });
+        let greeted = twice(greet).await;
+        if greeted.as_ref().is_err_and(Failure::is_transient) && !self.topology.is_one_server() {
+            self.topology.doubt();
+        }
+        greeted
+    }
+
+    /// Like [`call`](Self::call), but without boxing or cloning, for the hot path. `at` is the current time. In a grace, the
+    /// call fails instead of waiting.
     pub(crate) async fn call_until(
         &self,
         call: &Arc<Call>,
@@ -125,14 +157,14 @@ impl Router {
         }
     }
 
-    /// The call to send instead, if it is for a fair lock whose slot is in its [grace period](super::grace).
+    /// The call to send instead, if it is for a fair lock whose slot has [just moved](super::moved_slots).
     fn for_new_master(&self, call: &Call, server: &Address, at: Moment) -> Option<Arc<Call>> {
-        let grace = &self.topology.grace;
-        if !grace.is_active(at) {
+        let moved = &self.topology.moved_slots;
+        if !moved.is_active(at) {
             return None;
         }
         let adapted = fair::for_new_master(call)?;
-        grace.covers(self.topology.slot_of(key_of(call)), server, at).then(|| Arc::new(adapted))
+        moved.covers(self.topology.slot_of(key_of(call)), server, at).then(|| Arc::new(adapted))
     }
 
     /// Holds a call back while the session is not open. In the master's health, the wait counts as an unanswered call.
@@ -386,6 +418,11 @@ impl Router {
         lacks_resp3
     }
 
+    fn target(&self, server: &Address) -> Target {
+        let (topology, observes_grace) = (self.topology.clone(), self.observes_grace);
+        Target { health: topology.health(server), topology, server: server.clone(), observes_grace }
+    }
+
     fn node(&self, server: &Address) -> Result<Arc<Node>, Failure> {
         let may_mix = self.topology.mixes_keys();
         let mut nodes = self.nodes.lock();
@@ -402,8 +439,7 @@ impl Router {
                 || self.topology.is_sentinel(server)
                 || (!self.topology.opening.is_open() && self.awaits_slow_handshakes(server))
         });
-        let health = self.topology.health(server);
-        let node = Arc::new(Node::new(info, health, self.timeouts, may_mix));
+        let node = Arc::new(Node::new(info, self.target(server), self.timeouts, may_mix));
         nodes.insert(server.clone(), (node.clone(), may_mix));
         Ok(node)
     }

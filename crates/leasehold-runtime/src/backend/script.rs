@@ -57,6 +57,13 @@ pub(crate) enum Step {
 }
 
 impl Step {
+    pub(super) fn call(&self) -> Option<&Call> {
+        match self {
+            Self::Script(call) | Self::Source(call) => Some(call),
+            Self::Command(_) | Self::Wait { .. } => None,
+        }
+    }
+
     fn command(&self, script: fn(&Call) -> Cmd) -> Cmd {
         match self {
             Self::Script(call) => script(call),

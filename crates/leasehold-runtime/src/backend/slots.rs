@@ -34,6 +34,10 @@ impl Slots {
         if self.0.is_empty() { Self::all_at(Address::default()).0 } else { self.0 }
     }
 
+    pub(super) fn ranges_of(&self, master: &Address) -> Vec<RangeInclusive<u16>> {
+        self.0.iter().filter(|(_, it)| it == master).map(|(slots, _)| slots.clone()).collect()
+    }
+
     /// The address is empty if the master is unknown.
     pub(super) fn master_of(&self, slot: u16) -> Address {
         let found = self.0.iter().find(|(slots, _)| slots.contains(&slot));

@@ -13,6 +13,7 @@
 mod learning;
 
 use std::collections::HashSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,13 +26,14 @@ use super::address::Address;
 use super::connect::tuned;
 use super::endpoint::{Access, Endpoint};
 use super::failure::Failure;
-use super::grace::Grace;
 use super::health::ServerHealth;
 use super::identity::IdentityCheck;
+use super::moved_slots::MovedSlots;
 use super::opening::Opening;
 use super::roster::Roster;
 use super::sentinels::Sentinels;
-use super::slots::{Slots, slot_of};
+use super::shards::Shards;
+use super::slots::{ClusterNode, Slots, slot_of};
 use super::sources::Sources;
 use super::tls;
 use crate::clock::{Moment, now};
@@ -49,7 +51,8 @@ const MAX_CANDIDATE_NAMES: u32 = 10_000;
 pub(crate) struct Topology {
     pub(crate) abilities: Abilities,
     pub(crate) opening: Opening,
-    pub(crate) grace: Grace,
+    pub(crate) moved_slots: MovedSlots,
+    pub(crate) shards: Shards,
     /// Notified when a call or a lookup has failed in a way that a rebuilt cluster would explain.
     pub(crate) trouble: Notify,
     pub(super) sentinels: Mutex<Sentinels>,
@@ -142,7 +145,8 @@ impl Topology {
         Self {
             abilities: Abilities::default(),
             opening: Opening::new(),
-            grace: Grace::new(Duration::ZERO),
+            moved_slots: MovedSlots::new(Duration::ZERO),
+            shards: Shards::new(None),
             trouble: Notify::new(),
             sentinels: Mutex::new(Sentinels::new(sentinels.map(Address::of))),
             roster: Arc::default(),
@@ -239,6 +243,18 @@ impl Topology {
     /// The server that has a key, as far as is known. Its clock decides when the key's leases end.
     pub(crate) fn master_of(&self, key: &[u8]) -> Address {
         self.state.lock().slots.master_of(self.slot_of(key))
+    }
+
+    /// The slots of a node, by its own `map`. If it is no master there, it may know itself under another address, so the
+    /// session's view counts.
+    pub(super) fn slots_of(
+        &self,
+        node: &Address,
+        mut map: Vec<ClusterNode>,
+    ) -> Vec<RangeInclusive<u16>> {
+        self.roster.correct(&mut map, node, |address| address == node);
+        let own = Slots::of(&map).ranges_of(node);
+        if own.is_empty() { self.state.lock().slots.ranges_of(node) } else { own }
     }
 
     /// Whether a server answers the calls of this session.

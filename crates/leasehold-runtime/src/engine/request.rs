@@ -301,8 +301,8 @@ impl<M: Mode> fmt::Debug for Request<M> {
 /// leaves the queue, and releases the lock if it was granted.
 ///
 /// The session keeps the place for as long as this value exists, but does not renew a grant that nobody awaits. So call
-/// [`acquire`](Self::acquire) soon. If the turn comes before that, others wait for one
-/// [`grant_lease`](crate::SessionBuilder::grant_lease), 2 seconds by default. After that the turn is missed, and
+/// [`acquire`](Self::acquire) soon. If the turn comes before that, others wait for
+/// [2 seconds](crate::SessionBuilder::grant_lease) by default. After that the turn is missed, and
 /// `acquire` joins the end of the queue. `FairLock::keep_turn` keeps the turn for longer.
 ///
 /// # Examples

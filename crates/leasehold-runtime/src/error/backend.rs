@@ -43,6 +43,9 @@ pub enum BackendErrorKind {
     NoThread,
     /// Too few replicas have acknowledged a call of a job queue with `wait_replicas`. The master has run the call.
     NotReplicated,
+    /// The master has just restarted or taken over, and grants nothing until holders have reclaimed their locks. That
+    /// usually takes 3 s; see [`accept_data_loss`](crate::SessionBuilder::accept_data_loss).
+    Grace,
 }
 
 impl fmt::Display for BackendErrorKind {
@@ -53,7 +56,7 @@ impl fmt::Display for BackendErrorKind {
             Self::Tls => "the TLS handshake with redis failed",
             Self::NoPermission => "the redis user lacks a right",
             Self::WrongType => "a key contains a value of another type",
-            Self::ReadOnly => "redis is a read-only replica",
+            Self::ReadOnly => "redis is a replica",
             Self::OutOfMemory => "redis is out of memory",
             Self::CrossSlot => "the keys belong to different cluster slots",
             Self::Unsupported => "redis lacks a feature that is needed",
@@ -61,6 +64,7 @@ impl fmt::Display for BackendErrorKind {
             Self::NoThread => "this process cannot run the session's thread",
             Self::NotReplicated => "too few replicas have answered",
             Self::Server => "redis replied with an error",
+            Self::Grace => "redis has a new master, which waits for the holders of its locks",
             Self::Closed => "the session is shut down",
             Self::Quarantined => "redis is in quarantine, because it may have forgotten a holder",
         })
@@ -76,6 +80,8 @@ pub(crate) enum Cause {
     Select,
     /// A refusal with a `MOVED` that the session cannot follow.
     Misdirected,
+    /// The connection leads to a former incarnation of the master.
+    Outdated,
     /// No connection or no reply came in time.
     Timeout,
     /// The call was cut short, because its connection had been idle and seems dead.
@@ -141,11 +147,11 @@ impl BackendError {
     /// This doesn't say whether the call is safe to repeat, because it may have run. Pause before you retry.
     pub fn is_retryable(&self) -> bool {
         use BackendErrorKind::{
-            NotReplicated, OutOfMemory, Quarantined, ReadOnly, Server, Unreachable,
+            Grace, NotReplicated, OutOfMemory, Quarantined, ReadOnly, Server, Unreachable,
         };
         matches!(
             self.kind,
-            Unreachable | ReadOnly | OutOfMemory | Server | NotReplicated | Quarantined
+            Unreachable | ReadOnly | OutOfMemory | Server | NotReplicated | Quarantined | Grace
         )
     }
 

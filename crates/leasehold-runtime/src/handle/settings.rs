@@ -17,9 +17,12 @@ pub(crate) struct Settings {
     pub(crate) check_every: Duration,
     pub(crate) waiter_deadline: Duration,
     pub(crate) grant_lease: Duration,
+    /// How long a waiter has to collect its grant. At most the grant lease.
+    pub(crate) turn: Duration,
     pub(crate) fence_memory: Duration,
     pub(crate) held_long_after: Option<Duration>,
     pub(crate) quarantine: Option<Quarantine>,
+    pub(crate) accepts_data_loss: bool,
 }
 
 impl Settings {
@@ -33,13 +36,18 @@ impl Settings {
         options.lease.min(self.grant_lease)
     }
 
-    /// What a grant must have left to be used without a renewal: a third of its lease. `granted` is the lease that the
-    /// releasing session chose, if that is known. It may be far shorter than ours.
+    /// How long a grant that nobody uses may keep others waiting.
+    pub(crate) fn turn(&self, options: &LockOptions) -> Duration {
+        options.lease.min(self.turn)
+    }
+
+    /// What a grant must have left to be used without a renewal: a third of its lease, or of a turn. `granted` is the
+    /// lease that the releasing session chose, if that is known. It may be far shorter than ours.
     pub(crate) fn min_grant_left(
         &self,
         options: &LockOptions,
         granted: Option<Duration>,
     ) -> Duration {
-        self.first_lease(options).max(granted.unwrap_or_default()) / 3
+        self.turn(options).max(granted.unwrap_or_default()) / 3
     }
 }

@@ -2,6 +2,7 @@
 //! One script replaces the owner's holds by a new hold, which this session renews and releases.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use leasehold_lua::reply::AdoptReply;
@@ -29,6 +30,7 @@ pub(crate) async fn adopt(
     let lost = |reason| AdoptError::Lost(Lost { name: name.clone(), reason });
     core.opener.check().map_err(failed)?;
     Box::pin(check_gate(core)).await.map_err(|why| failed(why.into_error()))?;
+    plan.acquisition.is_adoption.store(true, Ordering::Relaxed);
     let mut flight = InFlight::begin(session, plan.clone(), Cleanup::Release).ok_or_else(closed)?;
     let call = call(plan.spec.keys(), plan.acquisition.wire(), core.terms());
     let until = now().plus(core.settings.timeouts.response);

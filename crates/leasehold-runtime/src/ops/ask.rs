@@ -18,7 +18,7 @@ use crate::clock::{Sample, now};
 use crate::error::AcquireError;
 use crate::handle::{Core, SessionHandle};
 use crate::plan::Plan;
-use crate::state::{Cleanup, HoldState, Outcome, QueuePlace};
+use crate::state::{Cleanup, HoldState, Outcome, QueuePlace, Timer};
 
 /// The longest delay before a waiter's first check, if the session receives no Pub/Sub messages.
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -60,6 +60,9 @@ impl Entered {
                 Outcome::Refused(error) => return Err(error),
             },
         };
+        if state.clear_collection_deadline() {
+            self.flight.session.core.schedule.remove(&Timer::Renew(state.plan.uuid()));
+        }
         self.checked = check_early(&self.flight.session, state, wait).await.map(Box::new);
         Ok(())
     }

@@ -38,12 +38,13 @@ pub(super) struct Attempts {
     extension: Option<Duration>,
     backoff: Backoff,
     has_skipped_backoff: bool,
+    skips_in_grace: u8,
     /// The error of the previous attempt, if a backoff has followed it.
     earlier: Option<BackendError>,
 }
 
 impl Attempts {
-    /// The deadline moves once by the `extension`, when an attempt that was sent times out.
+    /// The deadline moves once by the `extension`, when an attempt that was sent times out, or meets a grace.
     pub(super) fn new(until: Moment, extension: Option<Duration>) -> Self {
         Self {
             until,
@@ -52,6 +53,7 @@ impl Attempts {
             extension,
             backoff: Backoff::new(Duration::from_millis(20), Duration::from_secs(1)),
             has_skipped_backoff: false,
+            skips_in_grace: 3,
             earlier: None,
         }
     }
@@ -66,11 +68,11 @@ impl Attempts {
         if failure.may_have_run {
             self.doubtful = true;
             self.unanswered |= !failure.is_refusal();
-            if failure.has_timed_out()
-                && let Some(extension) = self.extension.take()
-            {
-                self.until = self.until.plus(extension);
-            }
+        }
+        if ((failure.may_have_run && failure.has_timed_out()) || failure.is_grace())
+            && let Some(extension) = self.extension.take()
+        {
+            self.until = self.until.plus(extension);
         }
         // A timeout at the end of the wait does not show what is wrong with the server. Report the previous error.
         let error = match self.earlier.take() {
@@ -79,6 +81,11 @@ impl Attempts {
         };
         if !failure.is_transient() || now >= self.until || !is_wanted {
             return (Next::GiveUp, error);
+        }
+        // The next attempt waits for the grace. It can't if the call is redirected, so later failures back off.
+        if failure.is_grace() && self.skips_in_grace > 0 {
+            self.skips_in_grace -= 1;
+            return (Next::RetryNow, error);
         }
         // An idle connection has broken, or the server has become a replica, and reconnecting may reach the new master.
         // Later failures back off, because an address may be slow to follow a failover.

@@ -71,6 +71,7 @@ pub(crate) async fn exchange(
         };
         doubtful |= answer.doubtful;
         match ExchangeReply::decode(&answer.reply) {
+            Ok(_) if old.state.plan.is_void() => return lost(old, LostReason::Expired),
             // The new hold exists. Repeat the call, so that the script serves the remaining waiters.
             Ok(ExchangeReply::Done { again: true, .. }) => doubtful = true,
             Ok(ExchangeReply::Done { token, left_ms, .. }) => {

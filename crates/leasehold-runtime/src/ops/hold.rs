@@ -44,7 +44,7 @@ impl Hold {
     }
 
     fn schedule(&self) {
-        self.renew_at(self.state.first_renewal());
+        self.renew_at(self.state.first_renewal(self.session.core.settings.turn));
     }
 
     /// Schedules the renewal again after the gate has replaced the deadline, which may now be earlier.
@@ -73,7 +73,7 @@ impl Hold {
         Timer::Renew(self.state.plan.uuid())
     }
 
-    /// Fails if the hold is lost, or has less than a tenth of its first lease left.
+    /// Fails if the hold is lost, or has less than a tenth of a turn left.
     pub(crate) fn check_validity(&self) -> Result<(), AcquireError> {
         let plan = &self.state.plan;
         let remaining = self.state.remaining();
@@ -82,7 +82,7 @@ impl Hold {
         {
             return Err(AcquireError::lost(plan.name().clone(), reason));
         }
-        if remaining < self.session.core.settings.first_lease(plan.options()) / 10 {
+        if remaining < self.session.core.settings.turn(plan.options()) / 10 {
             return Err(AcquireError::ValidityTooShort { name: plan.name().clone(), remaining });
         }
         Ok(())
@@ -110,9 +110,9 @@ impl Hold {
             self.state.hand_out();
             // Only a renewal makes `hold_at_least` survive a crash. A lock that was handed over has just the grant lease.
             let first = self.session.core.settings.first_lease(plan.options());
-            let stored =
-                if self.state.deadline().since(now) <= first { first } else { self.lease() };
-            if plan.minimum_hold_left() > stored {
+            let (left, lease) = (self.state.deadline().since(now), self.lease());
+            let is_short = (left <= first && first < lease) || left < lease * 9 / 10;
+            if plan.minimum_hold_left() > if is_short { left } else { lease } {
                 self.state.set_owes_renewal(!plan.options().renewed);
                 self.session.core.schedule.bring_forward(&self.timer(), now);
             }

@@ -169,7 +169,9 @@ impl InFlight {
             AcquireReply::decode(&answer.reply)
         {
             let deadline = core.deadline(answer.sent, left_ms, self.plan.options().lease);
-            let Some(state) = self.keep(token, deadline) else { return Ok(None) };
+            let may_keep = core.may_use_grant(self.plan.spec.key(), answer.changes);
+            let kept = if may_keep { self.keep(token, deadline) } else { None };
+            let Some(state) = kept else { return Ok(None) };
             drop(waiter.send(Outcome::Granted(state)));
             return Err(Granted);
         }

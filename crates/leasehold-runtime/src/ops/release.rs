@@ -15,7 +15,7 @@ use crate::clock::now;
 use crate::error::{BackendError, LostReason, ReleaseError};
 use crate::event::Event;
 use crate::handle::SessionHandle;
-use crate::plan::Calls;
+use crate::plan::{Calls, Plan};
 use crate::state::{Cleanup, HoldState};
 
 /// Releases a hold. If no reply comes or the future is dropped, the worker retries until the lease has ended.
@@ -60,8 +60,9 @@ pub(crate) enum Released {
 
 impl Released {
     /// I7: "not held" proves no loss if the call is `doubtful`, because an earlier send may have released the lock.
-    pub(crate) fn of(reply: &ReleaseReply, doubtful: bool) -> Self {
+    pub(crate) fn of(plan: &Plan, reply: &ReleaseReply, doubtful: bool) -> Self {
         match reply {
+            ReleaseReply::Released { .. } if plan.is_void() => Self::Lost(LostReason::Expired),
             ReleaseReply::Released { .. } => Self::Done,
             ReleaseReply::NotHeld { .. } | ReleaseReply::Left { .. } if doubtful => Self::Unknown,
             ReleaseReply::NotHeld { why, .. } => Self::Lost(LostReason::of(*why)),
@@ -106,7 +107,7 @@ impl Releasing {
             self.cleanup = None;
             core.acquisitions.finish(plan.uuid());
         }
-        match Released::of(&reply, answer.doubtful) {
+        match Released::of(&plan, &reply, answer.doubtful) {
             Released::Done => Ok(()),
             Released::Lost(reason) => {
                 self.state.report_loss(reason);

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use futures_util::FutureExt;
+use leasehold_lua::grace::Effect;
 use leasehold_lua::{Call, Reply};
 use tokio::time::timeout;
 
@@ -42,6 +43,8 @@ pub struct Answer {
     pub reply: Reply,
     /// When the answered attempt was sent. Leases count from here.
     pub(crate) sent: Moment,
+    /// The [changes](crate::backend::Shards::changes) that the session had counted by then.
+    pub(crate) changes: u64,
     /// A duplicate of the call got no reply. It may have run, or may still run.
     pub doubtful: bool,
 }
@@ -71,18 +74,27 @@ pub(crate) async fn send_while(
     let is_try = caller == Caller::Trying;
     let mut attempts = Attempts::new(until, is_try.then_some(core.settings.timeouts.response));
     let mut slow_attempt = SlowAttempt(None);
+    // I30: a grant from a former master may have missed the reclaims. The new one is asked instead.
+    let is_current = |answer: &Answer| {
+        answer.changes == core.topology.shards.changes()
+            || Effect::of(call.script) != Effect::Grants
+    };
     loop {
         if is_try && let Some(error) = core.known_outage(key_of(call)) {
             return Err(attempts.give_up(error));
         }
         let (sent, mut failure) = {
             let attempt = pin!(send_once(core, caller, call, attempts.until, &is_wanted));
-            match slow_attempt.race(attempt).await {
-                Continue((sent, Ok(reply))) => {
-                    return Ok(Answer { reply, sent, doubtful: attempts.doubtful });
-                }
-                Continue((sent, Err(failure))) => (sent, failure),
-                Break(answer) => return Ok(answer),
+            let answered = match slow_attempt.race(attempt).await {
+                Continue((sent, reply)) => reply
+                    .map(|reply| sent.answer(reply, attempts.doubtful))
+                    .map_err(|it| (sent, it)),
+                Break(answer) => Ok(answer),
+            };
+            match answered {
+                Ok(answer) if is_current(&answer) => return Ok(answer),
+                Ok(_) => (Sent::now(core), Failure { may_have_run: true, ..Failure::in_grace() }),
+                Err(failed) => failed,
             }
         };
         if let Some(reply) = failure.pending.take() {
@@ -96,12 +108,14 @@ pub(crate) async fn send_while(
             on_doubt(); // This may change `is_wanted`.
         }
         // The waits are boxed, because few calls get to them and every caller's future would contain them.
-        let (next, error) = attempts.after_failure(&failure, now().max(sent), is_wanted());
+        let (next, error) = attempts.after_failure(&failure, now().max(sent.at), is_wanted());
         match next {
             Next::RetryNow => {}
             Next::RetryAt(resume) => {
                 let delay = Box::pin(timeout(resume.left(), core.came_back.notified()));
-                if let Break(answer) = slow_attempt.race(delay).await {
+                if let Some(answer) =
+                    slow_attempt.race(delay).await.break_value().filter(is_current)
+                {
                     return Ok(answer);
                 }
                 if !is_wanted() {
@@ -110,16 +124,33 @@ pub(crate) async fn send_while(
             }
             Next::AwaitHedge => {
                 let answer = slow_attempt.race(Box::pin(sleep_until(attempts.until))).await;
-                return answer.break_value().ok_or(attempts.give_up(error));
+                return answer.break_value().filter(is_current).ok_or(attempts.give_up(error));
             }
             Next::GiveUp => return Err(attempts.give_up(error)),
         }
     }
 }
 
+/// When an attempt was sent.
+#[derive(Clone, Copy)]
+struct Sent {
+    at: Moment,
+    changes: u64,
+}
+
+impl Sent {
+    fn now(core: &Core) -> Self {
+        Self { at: now(), changes: core.topology.shards.changes() }
+    }
+
+    fn answer(self, reply: Reply, doubtful: bool) -> Answer {
+        Answer { reply, sent: self.at, changes: self.changes, doubtful }
+    }
+}
+
 /// The send time and pending reply of an attempt whose idle connection is presumed dead. The connection may only be
 /// slow, so the next attempt is a hedged request: the first reply to either attempt is the answer.
-struct SlowAttempt(Option<(Moment, ReplyFuture)>);
+struct SlowAttempt(Option<(Sent, ReplyFuture)>);
 
 impl SlowAttempt {
     /// Runs `step`, unless the slow attempt is answered first. A failure of the slow attempt is ignored.
@@ -136,7 +167,7 @@ impl SlowAttempt {
                 if let Ok(reply) = reply {
                     // I9: `on_doubt` has counted one attempt. That count now stands for the resend, which may still
                     // arrive.
-                    return Poll::Ready(Break(Answer { reply, sent, doubtful: true }));
+                    return Poll::Ready(Break(sent.answer(reply, true)));
                 }
             }
             step.poll_unpin(context).map(Continue)
@@ -150,21 +181,31 @@ async fn send_once(
     call: &Arc<Call>,
     until: Moment,
     is_wanted: impl Fn() -> bool,
-) -> (Moment, Result<Reply, Failure>) {
+) -> (Sent, Result<Reply, Failure>) {
     let (router, _permit) = match caller {
         Caller::User | Caller::Trying => (&core.commands, None),
         Caller::Worker => (&core.background, Box::pin(core.permits.for_call(key_of(call))).await),
     };
     // An acquisition that ends before the session opens gets no cancellation, so its call must not be sent later.
     if !core.topology.opening.is_open() {
-        let asked = now();
-        let opened = Box::pin(router.until_open(key_of(call), asked, until)).await;
+        let asked = Sent::now(core);
+        let opened = Box::pin(router.until_open(key_of(call), asked.at, until)).await;
         if let Some(failure) = opened.err().or((!is_wanted()).then(Failure::connecting_timed_out)) {
             return (asked, Err(failure));
         }
     }
-    let sent = now();
-    (sent, router.call_until(call, sent, until).await)
+    let mut sent = Sent::now(core);
+    if core.topology.shards.may_hold_back(sent.at) {
+        let was_wanted = is_wanted();
+        let passed = Box::pin(router.hold_back(call, until)).await;
+        // I9: the acquisition may have been cancelled meanwhile.
+        if let Some(failure) = passed.err().or((was_wanted && !is_wanted()).then(Failure::in_grace))
+        {
+            return (sent, Err(failure));
+        }
+        sent = Sent::now(core);
+    }
+    (sent, router.call_until(call, sent.at, until).await)
 }
 
 /// Fails outside a tokio runtime, where redis-rs would panic.

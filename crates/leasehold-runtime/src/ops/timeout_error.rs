@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::wait::Wait;
 use crate::backend::ServerHealth;
 use crate::clock::now;
-use crate::error::{AcquireError, BackendError};
+use crate::error::{AcquireError, BackendError, BackendErrorKind};
 use crate::handle::Core;
 use crate::plan::Spec;
 use crate::tokio_quirks::reply_lag;
@@ -18,7 +18,7 @@ use crate::tokio_quirks::reply_lag;
 /// no call, pass [`BackendError::timed_out`].
 ///
 /// A waiting acquire has merely timed out, unless its master has left all calls of the session unanswered for half of
-/// the wait, or half of the response timeout if that is shorter. Any `error` other than a timeout, such as a refused
+/// the wait, or half of the response timeout if that is shorter. Any `error` other than a timeout or a grace, such as a refused
 /// connection, is kept. An acquire that doesn't queue always gets `Backend`. So does `enqueue`, which does not call
 /// this function.
 pub(crate) fn unanswered(
@@ -55,7 +55,8 @@ pub(crate) fn classify_error(
 
 /// Whether [`unanswered`] reports a timeout.
 pub(super) fn is_backlog(core: &Core, spec: &Spec, wait: Wait, error: &BackendError) -> bool {
-    wait.queues && error.is_timeout() && !is_silent(core, spec, wait)
+    let is_grace = error.kind() == BackendErrorKind::Grace;
+    wait.queues && (is_grace || (error.is_timeout() && !is_silent(core, spec, wait)))
 }
 
 fn is_silent(core: &Core, spec: &Spec, wait: Wait) -> bool {

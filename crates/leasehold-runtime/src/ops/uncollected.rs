@@ -1,11 +1,10 @@
 //! Grants that their waiters have not collected yet.
 //!
 //! The session learns of a grant on its own thread, while the waiter may be a [`Place`](crate::Place) that nobody awaits,
-//! or a future that is not polled. Such a grant usually has the short grant lease, and simply expires. But it has the full
-//! lease if the session's own acquire or check has caused it. So the session sets a deadline for the grant of a place, and
-//! the watchdog releases the lock if the waiter has not collected it by then.
+//! or a future that is not polled. So the session sets a deadline, one *turn* ahead, and the watchdog releases the lock if
+//! the waiter has not collected it by then. The grant's lease can't do that, because it has to outlast an outage.
 //!
-//! `FairLock::keep_turn` sets a later deadline. Until then the watchdog renews the grant by one grant lease at a time, so
+//! `FairLock::keep_turn` sets a later deadline. Until then the watchdog renews the grant by one turn at a time, so
 //! a crash delays the queue no longer than without the option (I12).
 
 use std::time::Duration;
@@ -22,21 +21,21 @@ use crate::telemetry;
 pub(crate) fn watch_grant(core: &Core, state: &HoldState) {
     let options = state.plan.options();
     if let Some(kept_for) = options.keep_turn {
-        let renew_by = core.settings.first_lease(options);
-        set_deadline(core, state, kept_for.max(core.settings.grant_lease), Some(renew_by));
+        let renew_by = core.settings.turn(options);
+        set_deadline(core, state, kept_for.max(core.settings.turn), Some(renew_by));
     } else if state.plan.is_parked() {
         expire_unless_collected(core, state);
     }
 }
 
-/// Releases a grant unless its waiter collects it within a grant lease.
-pub(super) fn expire_unless_collected(core: &Core, state: &HoldState) {
-    set_deadline(core, state, core.settings.grant_lease, None);
+/// Releases a grant unless its waiter collects it within a turn.
+pub(crate) fn expire_unless_collected(core: &Core, state: &HoldState) {
+    set_deadline(core, state, core.settings.turn, None);
 }
 
 fn set_deadline(core: &Core, state: &HoldState, within: Duration, renew_by: Option<Duration>) {
     if state.set_collection_deadline(now().plus(within), renew_by) {
-        core.schedule.add_renewal(state, state.first_renewal());
+        core.schedule.add_renewal(state, state.first_renewal(core.settings.turn));
     }
 }
 

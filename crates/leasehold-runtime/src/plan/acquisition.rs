@@ -54,6 +54,10 @@ pub struct Acquisition {
     pub(crate) is_plain: bool,
     /// The acquisition belongs to a [`Place`](crate::Place) that nobody awaits yet.
     is_parked: AtomicBool,
+    /// The acquisition has replaced the earlier holds of its owner.
+    pub(crate) is_adoption: AtomicBool,
+    /// I30: a rival may have had the lock, whatever the server says about this hold from now on.
+    is_void: AtomicBool,
     /// The fencing token of a grant that the worker has yet to claim (renew for the first time); 0 if there is none.
     pub(crate) unclaimed_token: AtomicU64,
     /// The latest time at which the hold can end on the server, if that may be after its lease.
@@ -97,6 +101,8 @@ impl Acquisition {
             position_sender: None,
             is_plain: false,
             is_parked: AtomicBool::new(false),
+            is_adoption: AtomicBool::new(false),
+            is_void: AtomicBool::new(false),
             unclaimed_token: AtomicU64::new(0),
             latest_end: Mutex::default(),
             start: OnceLock::new(),
@@ -155,6 +161,14 @@ impl Plan {
 
     pub(crate) fn set_parked(&self, is_parked: bool) {
         self.acquisition.is_parked.store(is_parked, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_void(&self) -> bool {
+        self.acquisition.is_void.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn make_void(&self) {
+        self.acquisition.is_void.store(true, Ordering::Release);
     }
 
     /// The latest time at which the hold can end on the server, if that may be after its lease.

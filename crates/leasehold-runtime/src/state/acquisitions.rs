@@ -73,6 +73,8 @@ enum AcquisitionPhase {
 struct Tracked {
     plan: Arc<Plan>,
     phase: AcquisitionPhase,
+    /// The hold that is ending. A new master has to get it back before its release can find it (I30).
+    ending: Option<Arc<HoldState>>,
     /// Calls that were sent and got no reply. They may still arrive at the server.
     in_flight: u32,
     /// How a shutdown ends the acquisition if it is still waiting.
@@ -93,6 +95,14 @@ struct Tracked {
 }
 
 impl Tracked {
+    fn hold(&self) -> Option<&Arc<HoldState>> {
+        if let AcquisitionPhase::Held(state) = &self.phase {
+            Some(state)
+        } else {
+            self.ending.as_ref()
+        }
+    }
+
     fn calls(&self) -> Calls {
         if self.in_flight > 0 { Calls::InFlight } else { Calls::Answered }
     }
@@ -203,6 +213,7 @@ impl Acquisitions {
         let tracked = Tracked {
             plan: plan.clone(),
             phase: AcquisitionPhase::Waiting(waiter),
+            ending: None,
             in_flight: 0,
             cleanup,
             is_spared: false,
@@ -328,6 +339,17 @@ impl Acquisitions {
         }
     }
 
+    /// All holds, also those whose release has no reply yet.
+    pub(crate) fn holds(&self) -> Vec<Arc<HoldState>> {
+        self.table.lock().tracked.values().filter_map(Tracked::hold).cloned().collect()
+    }
+
+    /// Whether one of those [`holds`](Self::holds) has a key that passes `test`.
+    pub(crate) fn has_hold(&self, test: impl Fn(&[u8]) -> bool) -> bool {
+        let table = self.table.lock();
+        table.tracked.values().filter_map(Tracked::hold).any(|hold| test(hold.plan.spec.key()))
+    }
+
     /// Whether the acquisition is ending, or has been forgotten.
     pub(crate) fn has_ended(&self, uuid: Uuid) -> bool {
         self.table
@@ -359,6 +381,9 @@ impl Acquisitions {
         let mut table = self.table.lock();
         let tracked = table.tracked.get_mut(&uuid).filter(|it| is_expected(&it.phase))?;
         let before = std::mem::replace(&mut tracked.phase, next);
+        if let AcquisitionPhase::Held(state) = &before {
+            tracked.ending = Some(state.clone());
+        }
         let calls = tracked.calls();
         let plan = tracked.plan.clone();
         self.remove_waiter(&mut table, uuid);

@@ -110,7 +110,7 @@ async fn send_with_retries(
             Err(_) => break,
         };
         let Ok(reply) = ReleaseReply::decode(&answer.reply) else { break };
-        verdict.get_or_insert(Released::of(&reply, doubtful || answer.doubtful));
+        verdict.get_or_insert(Released::of(plan, &reply, doubtful || answer.doubtful));
         if !reply.again() || until.passed() {
             break;
         }

@@ -23,7 +23,7 @@ use super::polling::Pace;
 use crate::clock::{Moment, Sample, now};
 use crate::error::{AcquireError, LostReason};
 use crate::handle::{Core, Task};
-use crate::ops::{Renewed, miss_turn, watch_grant};
+use crate::ops::{Renewed, expire_unless_collected, miss_turn, watch_grant};
 use crate::options::whole_ms;
 use crate::plan::{Calls, News, Plan};
 use crate::state::{Cleanup, Grantee, Outcome, Timer};
@@ -106,6 +106,9 @@ impl Grants {
             }
         };
         core.counters.pushed_grants.fetch_add(1, Ordering::Relaxed);
+        if core.is_in_grace(plan.spec.key()) {
+            return; // I30: the first check after the grace shows whether the grant still stands.
+        }
         let fresh = |sample: &Sample| received.since(sample.sent) <= MAX_CLOCK_SAMPLE_AGE;
         let sample = core.clock_sample(plan.spec.key(), at_us).filter(fresh);
         let drift = core.settings.drift;
@@ -138,6 +141,7 @@ impl Grants {
         let granted = core.acquisitions.grant(plan, token, deadline, &core.events);
         let Some((state, waiter)) = granted else { return };
         watch_grant(core, &state);
+        expire_unless_collected(core, &state);
         // If the waiter never collects the grant, the session's other waiters may get the lock when the grant ends.
         core.schedule.bring_forward(&Timer::Check(plan.spec.key().clone()), deadline);
         // If the send fails, the future was dropped just now, and its `Drop` has the worker end the hold.
@@ -221,7 +225,11 @@ pub(super) async fn claim(grants: Grants, plan: Arc<Plan>, token: u64) {
     let sent = now();
     let lease = core.settings.first_lease(plan.options());
     let call = plan.renew(whole_ms(lease));
+    let changes = core.topology.shards.changes();
     let reply = core.background.call(&call, core.settings.timeouts.response).await;
+    if !core.may_use_grant(plan.spec.key(), changes) {
+        return grants.check_now(&plan);
+    }
     match reply.map_or_else(Renewed::Failed, |reply| Renewed::one(&reply)) {
         Renewed::Held { token: present, left_ms } => {
             let deadline = core.deadline(sent, left_ms, lease);

@@ -7,12 +7,12 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
 use tokio::task::AbortHandle;
 
 use super::grants::Grants;
 use super::inbox::{self, Inbox};
-use super::{JoinSet, outages, replacement};
+use super::{JoinSet, heartbeat, outages, replacement};
 use crate::backend::{Address, Failure};
 use crate::clock::{Backoff, now, sleep_until};
 use crate::error::ConnectError;
@@ -120,7 +120,8 @@ impl Inboxes {
         self.grants.core.inbox_is_up(&server, Some(opened.is_some()));
         let keeping = inbox::keep(self.grants.clone(), server.clone(), opened);
         let watching = outages::watch(self.grants.core.clone(), server.clone());
-        self.tasks.insert(server, self.running.spawn(join(keeping, watching).map(drop)));
+        let greeting = heartbeat::keep(self.grants.core.clone(), server.clone());
+        self.tasks.insert(server, self.running.spawn(join3(keeping, watching, greeting).map(drop)));
     }
 
     /// Closes the inboxes at former masters, and opens those at new ones.

@@ -16,6 +16,8 @@
 //! | clean up | a guard or an acquire is dropped, or a hold is lost | background | `worker/cleanup.rs` |
 //! | look up the masters | an interval, or a sign that they have changed | background, sentinels | `worker/inboxes.rs` |
 //! | probe an inbox, and reopen it | every 15 s, or when messages seem to be missing | background, inbox | `worker/inbox.rs` |
+//! | greet a master | every second while the session holds a lock there, else every 15 s | background | `worker/heartbeat.rs` |
+//! | reclaim holds, and await the end of a grace | a greeting shows a new master | background | `worker/grace.rs`, `worker/reclaim.rs`, `worker/waiver.rs` |
 //! | probe an idle master | 16 s without a script; every second during a lockout | background | `worker/outages.rs` |
 //! | probe a suspected master | a call has failed as in an outage, or a fail-open caller waits | background; new ones while it is down | `worker/health_check.rs` |
 //! | probe a cluster that may be replaced | every second after trouble, until a master runs a script | background | `worker/replacement.rs` |
@@ -30,8 +32,10 @@
 
 mod checks;
 mod cleanup;
+mod grace;
 mod grants;
 mod health_check;
+mod heartbeat;
 mod inbox;
 mod inboxes;
 mod looks;
@@ -40,9 +44,11 @@ mod outages;
 mod polling;
 mod probe;
 mod quarantine;
+mod reclaim;
 mod replacement;
 mod routine;
 mod run;
+mod waiver;
 mod watchdog;
 
 pub(crate) use opening::Start;

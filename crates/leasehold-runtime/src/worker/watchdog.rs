@@ -113,7 +113,7 @@ pub(super) async fn renew(core: Arc<Core>, mut batch: Vec<Renewal>) {
             join_all(batch.iter().map(|renewal| renew_in_moving_slot(&core, renewal))).await;
         }
         // The session has just learned that these holds need separate calls.
-        Err(_) if is_mixed(&core, &batch) => {
+        Err(_) if is_mixed(&core, batch.iter().map(|it| &*it.state)) => {
             for renewal in &batch {
                 renewal.run.next_at(now());
             }
@@ -157,9 +157,10 @@ async fn renew_at_gate(core: &Core, gate: &Gate, renewal: &Renewal) {
     }
 }
 
-fn is_mixed(core: &Core, batch: &[Renewal]) -> bool {
-    let key_class = |renewal: &Renewal| core.topology.key_class_of(renewal.state.plan.spec.key());
-    batch.windows(2).any(|pair| key_class(&pair[0]) != key_class(&pair[1]))
+/// Whether these holds must not share a call.
+pub(super) fn is_mixed<'a>(core: &Core, holds: impl Iterator<Item = &'a HoldState>) -> bool {
+    let mut classes = holds.map(|hold| core.topology.key_class_of(hold.plan.spec.key()));
+    classes.next().is_some_and(|first| classes.any(|class| class != first))
 }
 
 /// Sends the renewals that `call_of` makes as one call, and acts on its answers.

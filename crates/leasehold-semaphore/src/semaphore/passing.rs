@@ -15,8 +15,8 @@ impl Semaphore {
     /// without `passing` can use the same semaphore.
     ///
     /// **A good turn is 100 ms.** Keep it below half of the shortest [`max_wait`](crate::LockOptions::max_wait) of any user
-    /// of the semaphore. A turn of zero passes nothing. A turn is capped at a quarter of the lease or of the session's
-    /// [`grant_lease`](crate::SessionBuilder::grant_lease), whichever is shorter: 500 ms by default.
+    /// of the semaphore. A turn of zero passes nothing. A turn is capped at a quarter of the lease, and at 500 ms. If you set the
+    /// session's [`grant_lease`](crate::SessionBuilder::grant_lease), a quarter of that replaces the 500 ms.
     ///
     /// # When to use it
     /// `passing` is for replicas with similar loads. A full semaphore is shared equally between the processes that pass permits,

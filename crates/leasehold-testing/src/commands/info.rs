@@ -6,20 +6,37 @@ use crate::reply::Reply;
 
 /// Returns the sections that were asked for, or all of them if the arguments name none.
 pub(super) fn info(database: &mut Database, wanted: Arguments<'_>) -> Outcome {
-    let History { run, promotions, evictions, attached, replicas } = database.history;
+    let History {
+        run,
+        started_us,
+        promotions,
+        former_id,
+        is_following,
+        evictions,
+        attached,
+        replicas,
+    } = database.history;
+    let uptime = (database.store.now_us() - started_us).max(0) / 1_000_000;
+    let link = if is_following { "master_link_status:up\r\n" } else { "" };
     let role = if database.is_read_only { "slave" } else { "master" };
     let replicas = replicas.max(database.links.len());
     let line = |(number, link)| format!("slave{number}:{link}\r\n");
     let links = database.links.iter().enumerate().map(line).collect::<Vec<_>>().concat();
     let sections = [
-        ("Server", format!("redis_version:7.0.15\r\nredis_mode:standalone\r\nrun_id:{run:040x}")),
+        (
+            "Server",
+            format!(
+                "redis_version:7.0.15\r\nredis_mode:standalone\r\nrun_id:{run:040x}\r\nuptime_in_seconds:{uptime}"
+            ),
+        ),
         ("Memory", "maxmemory:0\r\nmaxmemory_policy:noeviction".into()),
         ("Persistence", "aof_enabled:0".into()),
         ("Stats", format!("sync_full:{attached}\r\nsync_partial_ok:0\r\nevicted_keys:{evictions}")),
         (
             "Replication",
             format!(
-                "role:{role}\r\nconnected_slaves:{replicas}\r\n{links}master_replid:{promotions:040x}"
+                "role:{role}\r\n{link}connected_slaves:{replicas}\r\n{links}master_replid:{promotions:040x}\r\n\
+                 master_replid2:{former_id:040x}"
             ),
         ),
     ];

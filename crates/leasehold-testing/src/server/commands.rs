@@ -128,13 +128,14 @@ impl Server {
             _ => return Reply::Error("NOPROTO unsupported protocol version".into()),
         }
         let protocol = if open.protocol == Protocol::Resp3 { 3 } else { 2 };
+        let role = if self.database.lock().is_read_only { "replica" } else { "master" };
         let facts = [
             ("server", Reply::bulk("redis")),
             ("version", Reply::bulk(VERSION)),
             ("proto", Reply::Int(protocol)),
             ("id", Reply::Int(connection.0.cast_signed())),
             ("mode", Reply::bulk("standalone")),
-            ("role", Reply::bulk("master")),
+            ("role", Reply::bulk(role)),
             ("modules", Reply::List(vec![])),
         ];
         Reply::Map(facts.map(|(name, fact)| (Reply::bulk(name), fact)).into())

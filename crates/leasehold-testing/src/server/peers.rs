@@ -31,9 +31,16 @@ impl Server {
         database.is_read_only = is_read_only;
     }
 
-    /// Changes the `run_id` of `INFO`, as a restart does.
+    /// Changes the `run_id` of `INFO` and begins its uptime, as a restart does.
     pub fn set_run_id(&mut self, run: u64) {
-        self.database.lock().history.run = run;
+        let mut database = self.database.lock();
+        (database.history.run, database.history.started_us) = (run, database.store.now_us());
+    }
+
+    /// Sets `master_replid2`, and whether the link to a master is up.
+    pub fn set_former_id(&mut self, id: u64, is_following: bool) {
+        let history = &mut self.database.lock().history;
+        (history.former_id, history.is_following) = (id, is_following);
     }
 
     /// Sets how many replicas are connected. If there are more than before, one has attached.

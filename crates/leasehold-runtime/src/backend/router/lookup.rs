@@ -9,6 +9,7 @@ use super::{Router, unknown_master};
 use crate::backend::address::Address;
 use crate::backend::endpoint::Endpoint;
 use crate::backend::failure::Failure;
+use crate::backend::greeting::Target;
 use crate::backend::node::Node;
 use crate::backend::slots::{CLUSTER_SLOTS, ClusterNode, read_map};
 use crate::clock::now;
@@ -46,7 +47,8 @@ impl Router {
     /// Reads a server's slot map without checking its identity, over a connection that nothing else uses.
     async fn unchecked_map(&self, server: &Address) -> Option<Vec<ClusterNode>> {
         let endpoint = Endpoint { identity: None, ..self.topology.connection_info(server)? };
-        let node = Node::new(endpoint, self.topology.health(server), self.timeouts, false);
+        let target = Target { observes_grace: false, ..self.target(server) };
+        let node = Node::new(endpoint, target, self.timeouts, false);
         let reply = node.command(&CLUSTER_SLOTS).await.ok()?;
         read_masters(&reply, server).ok()
     }

@@ -159,7 +159,7 @@ impl Topology {
         if state.slots != slots {
             let former = std::mem::replace(&mut state.slots, slots);
             if self.opening.is_open() {
-                self.grace.begin(former.into_ranges());
+                self.moved_slots.begin(former.into_ranges());
             }
             state.changed = now();
             self.changes.notify_one();
@@ -179,19 +179,19 @@ impl Topology {
         server: &Address,
         slot: u16,
     ) -> Option<Redirect<Address>> {
-        if self.is_one_server() {
+        if self.is_one_server() || failure.is_grace() {
             return None;
         }
         let mut state = self.state.lock();
         let redirect = match failure.redirect() {
             Some(Redirect::Ask(to)) => {
-                self.grace.begin([(slot..=slot, server.clone())]);
+                self.moved_slots.begin([(slot..=slot, server.clone())]);
                 state.changed = now();
                 return Some(Redirect::Ask(Address::redirected(to, server)));
             }
             Some(Redirect::Moved(to)) => {
                 let master = Address::redirected(to, server);
-                self.grace.begin([(slot..=slot, server.clone())]);
+                self.moved_slots.begin([(slot..=slot, server.clone())]);
                 self.roster.redirected(server, slot, &master);
                 state.slots.assign(slot, master.clone());
                 // Other nodes may hear of the change later, and would send us back.

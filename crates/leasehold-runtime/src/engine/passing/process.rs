@@ -215,7 +215,7 @@ impl<M: Exclusive> LocalLock<M> {
     /// Offers the result of call `number`, unless that call was abandoned. The offer expires like an ordinary waiter's
     /// grant, so it blocks other processes no longer than such a grant would.
     fn answered(self: &Arc<Self>, number: u64, offer: Offer<M>) {
-        let until = now().plus(self.core().settings.first_lease(&self.request.spec.options));
+        let until = now().plus(self.core().settings.turn(&self.request.spec.options));
         let unwanted = self.change(|state| {
             if !matches!(&state.lock, Lock::Asked(call) if call.number == number) {
                 return Some(offer);
@@ -323,7 +323,7 @@ impl<'a, M: Exclusive> WaitingTask<'a, M> {
 
     /// Ready when this task is the first, and there is an offer.
     pub(super) fn poll_offer(&mut self, context: &Context<'_>) -> Poll<(Offer<M>, Use<M>)> {
-        let if_slow = self.process.core().settings.grant_lease.max(WAKE_TIMEOUT);
+        let if_slow = self.process.core().settings.turn.max(WAKE_TIMEOUT);
         let wake_timeout = self.kept_timeout.take().unwrap_or(if_slow);
         let taken = self.process.change(|state| {
             state.queue.polled(self.number, context.waker(), wake_timeout);

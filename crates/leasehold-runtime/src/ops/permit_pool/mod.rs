@@ -58,7 +58,7 @@ pub(crate) fn pool_of(
         return None;
     }
     // The turn ends before the first renewal is due, so every request begins with most of a lease.
-    let turn = turn.min(session.core.settings.first_lease(&spec.options) / 4);
+    let turn = turn.min(session.core.settings.turn(&spec.options) / 4);
     let key = Key { spec: spec.clone(), turn };
     let mut pools = session.core.permit_pools.by_key.lock();
     if let Some(pool) = pools.get(&key).and_then(Weak::upgrade) {

@@ -26,7 +26,7 @@ pub(super) async fn assess(examined: Examined<'_>) -> Option<Assessment> {
     let Examined { core, server } = examined;
     // Connecting may be slow, so it is done before the lease begins.
     let connect = async |_| {
-        let router = Router::new(&core.topology, core.settings.timeouts);
+        let router = Router::new(&core.topology, core.settings.timeouts).without_grace();
         router.connect(server).await.map(|()| router).map_err(|failure| failure.error)
     };
     let routers = join_all((0..CONNECTIONS).map(connect)).await;

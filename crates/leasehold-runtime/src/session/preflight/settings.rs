@@ -96,7 +96,7 @@ impl Info {
             let text = "append-only file: a crash forgets only the locks and jobs that were not yet written (one second by default)";
             return Some((Good, text.into()));
         }
-        let text = "no append-only file: a restart forgets locks, and without a quarantine two may hold the same one until the old leases end; it loses every queued job that is not in a snapshot";
+        let text = "no append-only file: a restart loses every queued job that is not in a snapshot, and the locks of holders that are cut off";
         Some((Note, text.into()))
     }
 
@@ -118,7 +118,7 @@ impl Info {
         }
         let limited = self.get("min_slaves_good_slaves").is_some();
         let setting = if limited { "is set, which shortens that time" } else { "is not set" };
-        let text = "a failover forgets the newest locks, and without a quarantine two may hold the same one for a while; without wait_replicas, a job queue can lose acknowledged jobs";
+        let text = "without a quarantine, a holder that is cut off during a failover may share its lock with another for a while; without wait_replicas, a job queue can lose acknowledged jobs";
         Some((Note, format!("{count} replicas{others}: {text}; min-replicas-to-write {setting}")))
     }
 

@@ -1,10 +1,10 @@
-//! The grace period after a slot has changed its master.
+//! The slots that have just changed their master.
 //!
 //! Scripts presume a waiter dead, and skip it, if its session's Pub/Sub channel has no subscriber. But a new master has
 //! no subscribers until the other sessions have found it, so the first release there would skip every healthy waiter.
 //!
 //! So for a while after a session sees the change, its calls for fair locks carry a flag that makes scripts skip only
-//! expired waiters. The period is one grant lease (the short initial lease of a lock that is handed to a waiter). That
+//! expired waiters. The period is one turn (the time that a waiter has to collect a grant). That
 //! is long enough: each waiter calls Redis at least twice in that time, and so finds the new master.
 
 use std::collections::VecDeque;
@@ -19,7 +19,7 @@ use crate::sync::Mutex;
 const MAX_RANGES: usize = 16_384;
 
 /// The masters that slots have had within the last period.
-pub(crate) struct Grace {
+pub(crate) struct MovedSlots {
     period: Duration,
     /// The oldest comes first.
     former: Mutex<VecDeque<FormerMaster>>,
@@ -33,7 +33,7 @@ struct FormerMaster {
     until: Moment,
 }
 
-impl Grace {
+impl MovedSlots {
     pub(crate) fn new(period: Duration) -> Self {
         Self { period, former: Mutex::default(), end: AtomicMoment::new(Moment::FIRST) }
     }
@@ -53,7 +53,7 @@ impl Grace {
         self.end.set(until);
     }
 
-    /// Whether any slot may be in its grace period.
+    /// Whether any slot may have moved within the last period.
     pub(super) fn is_active(&self, at: Moment) -> bool {
         at < self.end.get()
     }
