@@ -184,17 +184,17 @@ impl Server {
         self.run(redis::cmd("CONFIG").arg("RESETSTAT")).await;
     }
 
-    /// All keys, sorted.
+    /// All keys but the marker of the grace, sorted.
     pub async fn keys(&self) -> Vec<Vec<u8>> {
         let mut keys: Vec<Vec<u8>> = self.connection().await.keys("*").await.expect("KEYS");
+        keys.retain(|key| !leasehold_simulation::is_marker(key));
         keys.sort();
         keys
     }
 
-    /// The number of keys.
+    /// The number of those keys.
     pub async fn dbsize(&self) -> u64 {
-        let mut connection = self.connection().await;
-        redis::cmd("DBSIZE").query_async(&mut connection).await.expect("DBSIZE")
+        self.keys().await.len() as u64
     }
 
     /// Deletes all keys.

@@ -10,3 +10,5 @@ pub const SECOND: Duration = Duration::from_secs(1);
 pub const MINUTE: Duration = Duration::from_secs(60);
 /// One hour.
 pub const HOUR: Duration = Duration::from_secs(3600);
+/// How long a new master grants nothing.
+pub const GRACE: Duration = Duration::from_secs(3);

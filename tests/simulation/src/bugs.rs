@@ -258,6 +258,20 @@ pub const SCRIPT_BUGS: &[ScriptBug] = &[
         "since <= now_us and now_us < since + 9000000 then",
     ),
     marker_bug(Topology::Single, "marker-is-born-old", "'since', now_text", "'since', '1'"),
+    bug(Mutex, "new-master-has-no-grace", "= 3000, 1000, 9000", "= 0, 0, 0"),
+    bug(Mutex, "reclaim-puts-nothing-back", "lock:restore(it)\n", "\n"),
+    bug(
+        Mutex,
+        "grace-never-ends",
+        "ends <= now_ms\nif not is_open and (is_returning or wish == 'more') then",
+        "ends <= now_ms and began == ends\nif not is_open then ends = ends + GRACE_MS",
+    ),
+    bug(
+        Mutex,
+        "reclaim-hides-a-missed-master",
+        "values.epoch, values.parent,",
+        "values.epoch, '0',",
+    ),
     bug(JobQueue, "resent-push-adds-a-second-job", "if answer then return { answer } end", ""),
     bug(
         JobQueue,

@@ -39,7 +39,7 @@ pub use process::Process;
 pub use promises::{Cases, Promise, Tally};
 pub use randomness::seed_this_thread;
 pub use run::{Report, SEEDS_PER_JOB_QUEUE, SEEDS_PER_QUARANTINE, run, run_with};
-pub use server::{Address, Loss, Server};
+pub use server::{Address, Loss, Server, is_marker};
 pub use simulate::simulate;
 pub use summary::Summary;
 pub use topology::{Cluster, Replicated, Topology};

@@ -2,7 +2,10 @@
 //! it.
 
 /// All situations that `leasehold-runtime`, the checker or a server reports.
-pub(crate) const RARE: [&str; 15] = [
+pub(crate) const RARE: [&str; 18] = [
+    "a reclaim put a hold back",
+    "a holder had missed a master",
+    "a grace was waived",
     "a push arrived for nobody",
     "a cancel met a grant",
     "a grant ran out before its waiter heard of it",

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::bugs::ScriptBug;
-use crate::clients::Client;
+use crate::clients::{Client, run_keeper};
 use crate::faults::Faults;
 use crate::log::{LogLevel, log};
 use crate::overload::{Overload, SEEDS_PER_OVERLOAD, Way};
@@ -33,6 +33,9 @@ const TIME_LIMIT: Duration = Duration::from_secs(200);
 
 /// One of this many runs also has a client that is far away from the servers.
 const RUNS_PER_DISTANT_CLIENT: u32 = 10;
+
+/// One of this many other runs also has a keeper.
+const RUNS_PER_KEEPER: u32 = 2;
 
 /// In the runs of seeds that are multiples of this, the clients have a quarantine.
 pub const SEEDS_PER_QUARANTINE: u64 = 5;
@@ -206,20 +209,22 @@ async fn run_clients(world: &World, count: usize, mut seeds: fastrand::Rng) {
     }
     drop(tokio::spawn(Faults::new(world, seeds.u64(..), start + faults).run()));
     drop(tokio::spawn(watch_lock(world.clone())));
-    let mut distant = JoinSet::new();
+    let mut others = JoinSet::new();
     if let Some(overload) = world.overload {
         log!(world, "{overload:?}");
         world.deployment.servers().iter().for_each(|server| server.set_cost(overload.cost));
         drop(tokio::spawn(watch_overload(world.clone(), overload)));
     } else if seeds.u32(0..RUNS_PER_DISTANT_CLIENT) == 0 {
-        distant.spawn(Client::run_distant(world.clone(), seeds.u64(..), start + work));
+        others.spawn(Client::run_distant(world.clone(), seeds.u64(..), start + work));
+    } else if world.quarantine.is_none() && seeds.u32(0..RUNS_PER_KEEPER) == 0 {
+        others.spawn(run_keeper(world.clone(), seeds.u64(..), start + work));
     }
     join(world, clients).await;
     for server in world.lock_servers() {
         let world = World { server, ..world.clone() };
         world.checker.all_shut_down(&world.lock_state());
     }
-    join(world, distant).await;
+    join(world, others).await;
     if world.primitive == Primitive::JobQueue {
         Client::empty_queue(world.clone(), seeds.u64(..)).await;
     }

@@ -225,7 +225,7 @@ impl World {
     /// The label of the first waiter, its process, and the connections of that process.
     pub(crate) fn next_waiter(&self) -> Option<(String, String, Vec<ConnectionId>)> {
         let (label, _) = self.lock_state().waiters.into_iter().next()?;
-        let process = label[..label.find(" (").or(label.find(" #"))?].to_owned();
+        let process = process_of(&label)?.to_owned();
         let mut connections = self.server.connections();
         connections.retain(|id| self.server.process_of(*id).as_ref() == Some(&process));
         Some((label, process, connections))
@@ -267,10 +267,11 @@ impl World {
     }
 
     fn check_change(&self, changed: &Server, time: Duration) {
-        if self.quarantine.is_some() {
-            let (host, alone) = (changed.host(), std::slice::from_ref(changed));
-            View::read(alone, time, |data| self.checker.check_marker(host, data, time));
-        }
+        let (host, alone) = (changed.host(), std::slice::from_ref(changed));
+        View::read(alone, time, |data| match self.quarantine {
+            Some(_) => self.checker.check_marker(host, data, time),
+            None => self.checker.check_grace(data, time),
+        });
         let servers = self.deciding_servers();
         if !servers.contains(changed) {
             return self.check_deposed();
@@ -287,4 +288,9 @@ impl World {
             Deployment::Replicated(group) => vec![group.primary()],
         }
     }
+}
+
+/// The name of the process that has made the request with this label.
+pub(crate) fn process_of(label: &str) -> Option<&str> {
+    label.get(..label.find(" (").or(label.find(" #"))?)
 }

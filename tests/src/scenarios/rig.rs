@@ -376,6 +376,13 @@ impl Client {
         self.lock_with(NAME, LockOptions::default())
     }
 
+    /// The same lock in a form that excludes it: for a reader, that is the writer.
+    #[must_use]
+    pub fn rival(&self) -> Lock {
+        let kind = if self.0.kind == Kind::Read { Kind::Write } else { self.0.kind };
+        Lock::new(self, kind, NAME, LockOptions::default())
+    }
+
     /// A lock with a name and options.
     #[must_use]
     pub fn lock_with(&self, name: &str, options: LockOptions) -> Lock {

@@ -16,6 +16,7 @@ impl Checker {
     /// Checks a command that has changed the lock.
     pub(super) fn check_absence(&self, before: &LockState, now: &LockState, queues: &Queues<'_>) {
         let mut state = self.state.lock();
+        let is_in_grace = now.waiters.iter().any(|(label, _)| state.may_be_in_grace(label));
         let State { departures: Departures(left), excuses, .. } = &mut *state;
         if now.has_parts {
             return;
@@ -43,10 +44,12 @@ impl Checker {
         // The script that added a waiter has also served the first ones.
         let has_settled = !joined.is_empty() && before.queue_length < MAX_DEAD;
         if let Some((label, first)) = now.waiters.first().filter(|_| has_settled) {
-            self.case(Promise::AbsentWaiters).excused_if(excuses.may_be_in_grace()).fails_if(
-                first.is_absent,
-                format_args!("{label} does not listen, but stays first in the queue"),
-            );
+            self.case(Promise::AbsentWaiters)
+                .excused_if(is_in_grace || excuses.may_spare_absent_waiters())
+                .fails_if(
+                    first.is_absent,
+                    format_args!("{label} does not listen, but stays first in the queue"),
+                );
         }
     }
 }

@@ -37,7 +37,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Checker;
+use super::{Checker, State};
 use crate::lock_state::Entry;
 
 /// How long calls may go on failing after an outage: one that was sent at its end may time out after 2 s, and the pause
@@ -48,8 +48,8 @@ const RECOVERY: Duration = Duration::from_secs(3);
 const LEAST_CLEANUP: Duration = Duration::from_secs(2);
 
 /// How long a waiter may stay behind after an outage. It keeps its place for 10 s, and a grant that it does not claim
-/// lasts 2 s.
-pub(crate) const AFTERMATH: Duration = Duration::from_secs(12);
+/// lasts as long.
+pub(crate) const AFTERMATH: Duration = Duration::from_secs(20);
 
 /// The longest lease in a run. If a session cannot reach the server to end a hold, it gives up after this time, because
 /// the hold has expired by then.
@@ -75,6 +75,8 @@ pub(super) struct Excuses {
     /// When each request began.
     began: BTreeMap<String, Instant>,
     outages: Ends,
+    /// Those that are no part of a restart or a failover.
+    other_outages: Ends,
     /// The last period in which some connection of a process was always silent. `None` stands for all processes.
     silences: BTreeMap<Option<String>, Range<Instant>>,
     /// Requests that began before these times may reach a server that doesn't know that they have ended.
@@ -177,6 +179,13 @@ impl Excuses {
         self.outages.of_holds(label).is_some_and(|end| since < end + RECOVERY)
     }
 
+    /// The same for the faults that a grace doesn't cover.
+    pub(super) fn was_hit_otherwise(&self, label: &str, since: Instant) -> bool {
+        self.other_outages.of_holds(label).is_some_and(|end| since < end + RECOVERY)
+            || self.is_dead(label)
+            || self.had_two_primaries(since)
+    }
+
     /// Whether an outage may have kept the session from undoing a request that gave up at this time. It may have given up
     /// during a long one. After a short one, it has to catch up.
     pub(super) fn cleanup_hit(&self, label: &str, at: Instant) -> bool {
@@ -224,8 +233,8 @@ impl Excuses {
     }
 
     /// Whether a session may still take the master of a fair lock for a new one. Once it has recovered from all outages, it
-    /// sees the change within 10 s, and its grace period lasts 2 s.
-    pub(super) fn may_be_in_grace(&self) -> bool {
+    /// sees the change within 10 s, and spares them for 2 s.
+    pub(super) fn may_spare_absent_waiters(&self) -> bool {
         self.fair_lock_has_moved
             && self.displaced_until.is_some_and(|end| Instant::now() < end + RECOVERY)
     }
@@ -283,9 +292,12 @@ impl Checker {
 impl Checker {
     /// Some clients cannot use the server until this time.
     pub(crate) fn outage(&self, reach: Reach<'_>, end: Instant) {
-        let excuses = &mut self.state.lock().excuses;
+        let State { excuses, grace, .. } = &mut *self.state.lock();
         excuses.displace_waiters(end);
         excuses.outages.extend(reach, end);
+        if !grace.is_new_master {
+            excuses.other_outages.extend(reach, end);
+        }
     }
 
     /// A fair lock gets a new master, which does not skip absent waiters at first.

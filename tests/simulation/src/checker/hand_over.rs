@@ -27,11 +27,13 @@ impl Checker {
         // No script hands on a hold that has expired, even if the clock was set back afterwards.
         let has_expired = |hold: &Entry| before.now_ms + hold.left.as_millis() <= before.reached_ms;
         for (label, _) in before.holds.iter().filter(|(_, it)| has_ended(it) && !has_expired(it)) {
+            let is_in_grace = self.state.lock().may_be_in_grace(label);
             let problem = |(waiter, _): &(String, _)| {
                 format!("{label} ends its hold, but {waiter} does not get the lock")
             };
             self.case(Promise::HandOver)
                 .excused_if(is_crowded && is_disturbed)
+                .excused_if(is_in_grace)
                 .fails_with(now.head_could_hold().map(problem));
         }
     }

@@ -11,6 +11,7 @@ mod cool_down;
 mod cost;
 mod excuses;
 mod full;
+mod grace;
 mod hand_out;
 mod hand_over;
 mod healthy;
@@ -91,6 +92,7 @@ struct State {
     ticks: Ticks,
     queued: job_queue::Queued,
     quarantine: quarantine::Quarantine,
+    grace: grace::Grace,
     sharing: sharing::Sharing,
     backlog: backlog::Backlog,
     usage: service::Usage,
@@ -153,12 +155,15 @@ impl State {
         self.idle.take_if(|_| lock.stuck_waiter().is_none());
         // A hold that was taken away may overlap with the next one, because its client learns of the end later.
         let taken = before.holds.iter().filter(|(_, hold)| lock.taken_away.contains(&hold.id));
-        self.excuses.forgotten.extend(taken.map(|(label, _)| label.clone()));
+        taken.for_each(|(label, _)| self.excuse_overlap(label));
         self.note_holds(&lock);
         let is_new = |(_, hold): &&(String, Entry)| {
             !hold.is_cooling() && before.holds.iter().all(|(_, it)| it.id != hold.id)
         };
         for (label, hold) in lock.holds.iter().filter(is_new) {
+            if self.is_reclaim(hold) {
+                continue;
+            }
             if before.waiters.iter().any(|(_, waiter)| waiter.id == hold.id) {
                 self.handed_over.insert(label.clone(), Instant::now());
             }

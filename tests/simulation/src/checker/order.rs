@@ -109,6 +109,9 @@ impl Checker {
                 && others.all(|(known, other)| known != label && other.owner != hold.owner)
         };
         let mut state = self.state.lock();
+        let is_grant =
+            |(label, hold): &&(String, Entry)| is_new(label, hold) && !state.is_reclaim(hold);
+        let grants: Vec<_> = now.holds.iter().filter(is_grant).collect();
         let State { arrivals, excuses, sharing, .. } = &mut *state;
         arrivals.note_calls(now, excuses, sharing);
         let places = &mut arrivals.places;
@@ -134,7 +137,7 @@ impl Checker {
                 last = last.max(earlier);
             }
         }
-        for (label, hold) in now.holds.iter().filter(|(label, hold)| is_new(label, hold)) {
+        for (label, hold) in grants {
             let place = places.insert(hold.id.clone(), None).unwrap_or(Some(newcomer));
             let is_earlier = |(_, waiter): &&(String, Entry)| {
                 place.is_some_and(|place| places[&waiter.id].is_some_and(|other| other < place))

@@ -49,7 +49,10 @@ impl State {
     /// Whether others may hold the lock beside the hold with this label.
     pub(super) fn may_overlap(&self, label: &str) -> bool {
         let Quarantine { length, exempt, .. } = &self.quarantine;
-        if length.is_some() { exempt } else { &self.excuses.forgotten }.contains(label)
+        match length {
+            Some(_) => exempt.contains(label),
+            None => self.excuses.forgotten.contains(label) && !self.is_protected(label),
+        }
     }
 }
 

@@ -2,8 +2,8 @@
 //! writes, or the clock is set. One rule covers all of them. The checker compares what the server stores before and
 //! after, and excuses only the holds, waiters, tokens, numbers and ticks that differ.
 //!
-//! - A hold that was lost or shortened, or that is at a former primary, may overlap with others until its request ends. Its
-//!   token and the result of its release are excused too.
+//! - A hold that was lost or shortened, or that is at a former primary, may overlap with others until its request ends, unless
+//!   the grace protects it (`grace.rs`). Its token and the result of its release are excused too.
 //! - If a tombstone or a release was lost, that acquisition may come back, until it has expired. If the fault itself
 //!   brings a hold back, its owner can re-enter it, and then gets its old token.
 //! - If the last token was lost, readers may get none, and writers a smaller one while the clock is set back. That lasts until
@@ -67,6 +67,9 @@ impl Checker {
 
     pub(crate) fn upset_ends(&self, before: &Stored, after: Stored, data: &View<'_>) {
         let state = &mut *self.state.lock();
+        if !state.grace.is_new_master {
+            state.note_damage();
+        }
         state.excuse_holds(&before.lock, &after.lock);
         state.excuse_waiters(&before.lock, &after.lock);
         state.excuse_returns(before, &after);
@@ -88,7 +91,8 @@ impl Checker {
 
     /// Excuses overlaps with these requests, whose guards may outlast their holds.
     pub(crate) fn excuse_overlap(&self, labels: impl IntoIterator<Item = String>) {
-        self.state.lock().excuses.forgotten.extend(labels);
+        let state = &mut *self.state.lock();
+        labels.into_iter().for_each(|label| state.excuse_overlap(&label));
     }
 
     /// Excuses overlaps with the holds at a former primary, because the new one hears nothing of their grants and
@@ -104,19 +108,25 @@ impl Checker {
             ] {
                 *highest = lock.limit.max(*highest);
             }
-            state.excuses.forgotten.insert(label.clone());
+            state.excuse_overlap(label);
             state.tokens.deposed.insert(label.clone());
         }
     }
 }
 
 impl State {
+    pub(super) fn excuse_overlap(&mut self, label: &str) {
+        self.excuses.forgotten.insert(label.to_owned());
+        self.end_protection(label);
+    }
+
     fn excuse_holds(&mut self, before: &LockState, after: &LockState) {
         for (label, hold) in &before.holds {
             // A multi-lock has several holds, each with an id of its own.
             let kept = after.holds.iter().find(|(_, kept)| kept.id == hold.id);
             if kept.is_none_or(|(_, kept)| kept.left < hold.left) {
                 mark("a fault lost or shortened a hold");
+                self.note_forgotten(label, hold);
                 self.excuses.forgotten.insert(label.clone());
             }
             if kept.is_none() {

@@ -9,6 +9,7 @@ mod equal;
 mod exclusive;
 mod hold;
 mod job_queue;
+mod keeper;
 mod kept_turn;
 mod latch;
 mod leader;
@@ -37,6 +38,7 @@ use crate::process::Process;
 use crate::promises::Promise;
 use crate::world::World;
 pub(crate) use distant::DISTANT;
+pub(crate) use keeper::{KEEPER, run_keeper};
 
 /// On average, one of this many requests is a burst.
 const REQUESTS_PER_BURST: u32 = 1_000;

@@ -101,7 +101,9 @@ impl Faults {
             self.draw_failover(group, span)
         };
         log!(world, "FAULT: a failover begins: {failover:?}");
-        self.relocate(Reach::Everybody, span, failover.run(world));
+        let back_at = Instant::now() + span;
+        let (checker, steps) = (world.checker.clone(), failover.run(world, back_at));
+        checker.new_master(back_at, || self.relocate(Reach::Everybody, span, steps));
     }
 
     fn draw_failover(&mut self, group: &Replicated, span: Duration) -> Failover {
@@ -160,7 +162,7 @@ impl Failover {
         world.queue_replicas as usize > staying && self.relinks.is_none()
     }
 
-    async fn run(self, world: World) {
+    async fn run(self, world: World, back_at: Instant) {
         let (group, old) = (group(&world), group(&world).primary());
         if !self.lag.is_zero() {
             // The lag has to last beyond the promotion, which ends it.
@@ -177,7 +179,8 @@ impl Failover {
             Failure::Freezes => old.freeze(self.outage),
         }
         sleep(self.detection).await;
-        world.checker.queue_fails_over(self.keeps_confirmed_jobs(&world), || promote(&world));
+        let promote = || world.checker.new_master(back_at, || promote(&world));
+        world.checker.queue_fails_over(self.keeps_confirmed_jobs(&world), promote);
         let mut steps = JoinSet::new();
         if self.demotion.is_zero() {
             demote(&world);

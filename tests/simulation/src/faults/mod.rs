@@ -47,8 +47,9 @@ const DELAYS: [(&str, Fault); 22] = [
     ("server clock runs fast or slow", Faults::change_clock_rate),
 ];
 
-/// Faults that make the server forget holds. They also excuse holds that overlap.
-const LOSSES: [(&str, Fault); 5] = [
+/// Faults that make the server forget holds. Those that a grace doesn't cover also excuse holds that overlap.
+const LOSSES: [(&str, Fault); 6] = [
+    ("holders miss a master", Faults::miss_a_master),
     ("server loses its data", Faults::restart_without_data),
     ("server loses a key", Faults::lose_key),
     ("server evicts a hold while calls are late", Faults::evict_next_hold),
@@ -180,6 +181,8 @@ impl Faults {
         let losses = *self.random.choice(counts).expect("the list is not empty");
         let mut kinds = self.random.choose_multiple(DELAYS, delays);
         kinds.extend(self.random.choose_multiple(LOSSES, losses));
+        // Both are rare among the losses, but only they test a grace on a single server.
+        kinds.extend(LOSSES[..2].iter().filter(|_| self.random.u32(0..6) == 0));
         kinds
     }
 

@@ -114,6 +114,7 @@ impl Faults {
         let name = process.name();
         log!(world, "FAULT: {} leads {name} to {} for {span:?}", former.host(), target.host());
         world.checker.misrouted(name, span);
+        world.checker.masters_are_confused();
         world.network.reroute(name, &former.host(), &target);
         if self.random.bool() {
             log!(world, "FAULT: meanwhile, {name} cannot reach {}", third.host());

@@ -7,20 +7,16 @@ use tokio::time::{Instant, sleep};
 
 use super::Faults;
 use crate::checker::Reach;
-use crate::clients::DISTANT;
+use crate::clients::{DISTANT, KEEPER};
 use crate::lock_state::LOCK;
 use crate::log::log;
 use crate::primitive::Primitive;
-use crate::world::World;
+use crate::world::{World, process_of};
 
 impl Faults {
-    /// Excuses failed calls and lost holds, and begins a new history.
+    /// Excuses failed calls and holds that expire meanwhile, and begins a new history.
     pub(super) fn restart(&mut self, span: Duration) {
-        let down = span.min(Duration::from_secs(5));
-        log!(self.world, "FAULT: the server restarts and is down for {down:?}");
-        self.world.checker.outage(Reach::Everybody, Instant::now() + down);
-        self.world.checker.history_changed([&self.world.server]);
-        self.world.server.restart(down);
+        restart(&self.world, span, false);
     }
 
     /// Excuses the same as a silent network.
@@ -49,10 +45,33 @@ impl Faults {
     }
 
     pub(super) fn restart_without_data(&mut self, span: Duration) {
-        self.restart(span);
-        log!(self.world, "FAULT: it has lost its data");
-        self.world.checker.lost_data();
-        self.world.upset(|| self.world.server.clear());
+        restart(&self.world, span, true);
+    }
+
+    /// Cuts holders off from one new master, and lets them reach the next in time. Independent faults would hardly ever
+    /// coincide like this.
+    pub(super) fn miss_a_master(&mut self, span: Duration) {
+        const SECOND_RESTART: Duration = Duration::from_secs(6);
+        let (world, span, now) =
+            (self.world.clone(), span.min(SECOND_RESTART / 10), Instant::now());
+        let absence = SECOND_RESTART + 2 * span;
+        if now + absence >= self.until {
+            return;
+        }
+        let holder = world.lock_state().holds.into_iter().next();
+        for process in holder.iter().filter_map(|(label, _)| process_of(label)).chain([KEEPER]) {
+            log!(world, "FAULT: {process} misses a master");
+            world.checker.silence(Reach::Client(process), absence);
+            world.server.silence_process(process, absence);
+        }
+        *world.partition.lock() = Some(now..now + 2 * SECOND_RESTART);
+        restart(&world, span, true);
+        drop(tokio::spawn(async move {
+            sleep(SECOND_RESTART).await;
+            if world.lock_servers().contains(&world.server) {
+                restart(&world, span, true);
+            }
+        }));
     }
 
     /// Excuses only the order of the calls that have to be sent again.
@@ -63,7 +82,7 @@ impl Faults {
     }
 
     pub(super) fn lose_key(&mut self, _: Duration) {
-        let keys = self.world.server.snapshot().into_keys();
+        let keys = self.world.server.snapshot_with_marker().into_keys();
         let Some(key) = self.random.choice(keys.collect::<Vec<_>>()) else { return };
         lose_key(&self.world, &key);
     }
@@ -122,6 +141,21 @@ impl Faults {
         checker.history_changed(&self.world.deployment.servers());
         checker.waiters_displaced(span);
     }
+}
+
+fn restart(world: &World, span: Duration, loses_data: bool) {
+    let down = span.min(Duration::from_secs(5));
+    log!(world, "FAULT: the server restarts and is down for {down:?}");
+    world.checker.new_master(Instant::now() + down, || {
+        world.checker.outage(Reach::Everybody, Instant::now() + down);
+        world.checker.history_changed([&world.server]);
+        world.server.restart(down);
+        if loses_data {
+            log!(world, "FAULT: it has lost its data");
+            world.checker.lost_data();
+            world.upset(|| world.server.clear());
+        }
+    });
 }
 
 /// The key may belong to any lock. Its eviction begins a new history.

@@ -9,7 +9,7 @@ use super::{Fault, Loss, Server};
 use crate::network::Link;
 
 /// Scripts ignore a refusal of these commands, so no reply shows it. A test has to assert what follows from it.
-const REFUSED_SILENTLY: [&str; 2] = ["publish", "pubsub"];
+const REFUSED_SILENTLY: [&str; 3] = ["info", "publish", "pubsub"];
 
 impl Server {
     /// Checks that every injected refusal and loss has hit a client, and that every removed key existed.
@@ -41,7 +41,9 @@ impl Server {
         state.redis.forget_scripts();
         let run_id = state.run_id + 1;
         state.run_id = run_id;
+        state.show_time();
         state.redis.set_run_id(run_id);
+        state.promotion = None;
         state.down_until = Instant::now() + down;
     }
 

@@ -54,6 +54,8 @@ pub struct Server(Shared<State>);
 struct State {
     redis: leasehold_testing::Server,
     run_id: u64,
+    /// The replication id that its latest promotion has ended, and the data that it had then.
+    promotion: Option<(u64, Snapshot)>,
     clock: Shared<Clock>,
     membership: Membership,
     links: BTreeMap<ConnectionId, Link>,
@@ -114,6 +116,7 @@ impl Server {
         Self(Shared::new(State {
             redis,
             run_id,
+            promotion: None,
             clock: Shared::new(Clock::new()),
             membership: Membership::new(host),
             links: BTreeMap::new(),
@@ -252,9 +255,17 @@ impl Server {
         }
     }
 
-    /// All data.
+    /// All data but the marker of the grace, which every master has.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
+        let mut data = self.snapshot_with_marker();
+        data.retain(|key, _| !is_marker(&key.0));
+        data
+    }
+
+    /// All data.
+    #[must_use]
+    pub fn snapshot_with_marker(&self) -> Snapshot {
         let mut state = self.0.lock();
         state.show_time();
         state.redis.snapshot()
@@ -445,4 +456,10 @@ fn bulk(text: &str) -> String {
 fn count_arguments(command: &[u8]) -> Option<usize> {
     let line = command.strip_prefix(b"*")?.split(|byte| *byte == b'\r').next()?;
     std::str::from_utf8(line).ok()?.parse().ok()
+}
+
+/// Whether this is the key of a grace's marker.
+#[must_use]
+pub fn is_marker(key: &[u8]) -> bool {
+    key.windows(11).any(|part| part == b"lh1:grace:{")
 }

@@ -68,8 +68,26 @@ impl Server {
         state.send_outputs(None);
     }
 
+    /// Makes `INFO` show a promotion.
+    pub(crate) fn note_promotion(&self) {
+        let data = self.snapshot();
+        let mut state = self.0.lock();
+        let id = state.run_id + u64::try_from(state.redis.time().as_micros()).unwrap_or_default();
+        state.redis.set_former_id(id, false);
+        state.promotion = Some((id, data));
+    }
+
+    /// Makes `INFO` show a link to `primary`. The resynchronization is partial if that server was promoted with all of this
+    /// one's writes.
+    pub(crate) fn resynchronize_with(&self, primary: &Self) {
+        let promotion = primary.0.lock().promotion.clone();
+        let id = promotion.filter(|(_, data)| *data == self.snapshot()).map_or(0, |(id, _)| id);
+        self.0.lock().redis.set_former_id(id, true);
+    }
+
     /// Makes this server a replica. It loses its own data.
     pub fn follow(&self, primary: &Self) {
+        self.resynchronize_with(primary);
         self.set_role(Role::Replica { primary: primary.clone(), lags_until: Instant::now() });
         primary.relay_to(self);
         self.0.lock().membership.is_replicated = true;
@@ -96,7 +114,7 @@ impl Server {
         let mut state = self.0.lock();
         let Role::Replica { primary, lags_until } = &state.membership.role else { return };
         if *lags_until <= Instant::now() {
-            let data = primary.snapshot();
+            let data = primary.snapshot_with_marker();
             state.redis.clear();
             data.iter().for_each(|(key, item)| state.redis.insert(key, item));
         }
@@ -143,10 +161,15 @@ impl Server {
         self.set_role(Role::Sentinel { primary: primary.to_owned(), is_cut_off: true });
     }
 
+    /// Copies a key to another server, and returns whether it exists.
+    pub(crate) fn copy(&self, key: &Bytes, target: &Self) -> bool {
+        let item = self.snapshot_with_marker().remove(key);
+        item.inspect(|item| target.0.lock().redis.insert(key, item)).is_some()
+    }
+
     /// Moves a key to another server in one step, as `MIGRATE` does.
     pub(crate) fn migrate(&self, key: &Bytes, target: &Self) {
-        if let Some(item) = self.snapshot().get(key) {
-            target.0.lock().redis.insert(key, item);
+        if self.copy(key, target) {
             self.0.lock().redis.remove(key);
         }
     }

@@ -117,10 +117,6 @@ impl Membership {
                 "-ERR WAIT cannot be used with replica instances.\r\n".to_owned()
             }
             (Role::Replica { .. }, [b"ROLE"]) => "*1\r\n$5\r\nslave\r\n".to_owned(),
-            (Role::Replica { .. }, [b"HELLO"]) => {
-                format!("%1\r\n{}{}", bulk("role"), bulk("replica"))
-            }
-            (Role::Primary, [b"HELLO"]) => format!("%1\r\n{}{}", bulk("role"), bulk("master")),
             (_, [b"PUBSUB", b"NUMSUB", b"__sentinel__:hello"]) => {
                 format!("*2\r\n{}:{}\r\n", bulk("__sentinel__:hello"), self.watchers.len())
             }

@@ -92,9 +92,11 @@ impl Cluster {
 
     /// A planned failover: it loses no data and closes no connection.
     pub fn fail_over(&self, primary: &Server, replica: &Server) {
-        for key in primary.snapshot().keys() {
-            primary.migrate(key, replica);
-        }
+        let data = primary.snapshot_with_marker();
+        data.keys().for_each(|key| _ = primary.copy(key, replica));
+        replica.note_promotion();
+        primary.resynchronize_with(replica);
+        data.keys().for_each(|key| primary.migrate(key, replica));
         let host = primary.host();
         self.change_all_views(|slots| slots.fail_over(&host));
     }
@@ -125,7 +127,9 @@ impl Cluster {
         sleep(pauses[0]).await;
 
         let mut left = pauses[1];
-        while let Some(key) = source.snapshot().into_keys().find(|key| slot_of(&key.0) == slot) {
+        while let Some(key) =
+            source.snapshot_with_marker().into_keys().find(|key| slot_of(&key.0) == slot)
+        {
             source.migrate(&key, target);
             left /= 2;
             sleep(left).await;

@@ -160,6 +160,7 @@ impl Replicated {
         let (promoted, ..) = replicas.pop().expect("there are replicas");
         promoted.catch_up();
         promoted.set_role(Role::Primary);
+        promoted.note_promotion();
         state.primary.lose_replica(&promoted);
         state.deposed = Some(std::mem::replace(&mut state.primary, promoted));
         state.stragglers = replicas.into_iter().map(|(replica, ..)| replica).collect();
