@@ -236,3 +236,19 @@ async fn job_queue_finds_no_replicas() {
     let error = queue.push("a", "").await.unwrap_err();
     assert!(error.to_string().contains("too few replicas"), "{error}");
 }
+
+#[tokio::test]
+async fn holder_keeps_its_lock_when_the_server_restarts() {
+    let server = TestServer::start();
+    let (one, other) = (mutex_at(&server).await, mutex_at(&server).await);
+    let guard = one.acquire().await.unwrap();
+    server.restart();
+    while other.holders().await.unwrap().is_empty() {
+        tokio::time::sleep(MOMENT).await;
+    }
+    let waited = other.acquire_within(MOMENT).await;
+    assert!(matches!(waited, Err(AcquireError::TimedOut { .. })), "{waited:?}");
+    server.advance(Duration::from_secs(3));
+    assert!(other.try_acquire().await.unwrap().is_none());
+    guard.release().await.unwrap();
+}

@@ -196,6 +196,7 @@ async fn scripts_touch_only_the_keys_they_declare() {
     let session = quick_session(&server.url()).connect().await.unwrap();
     let gated = quick_session(&server.url()).quarantine(1, 3600 * SECOND).connect().await.unwrap();
     let monitor = Monitor::of(&server);
+    reclaim_each_kind(&server, &session).await;
     assert_eq!(Everything::acquire(&session).await.use_all().await, Refusals::new());
     leasehold::Semaphore::new(&session, "reset", 1).unwrap().reset_limit().await.unwrap();
     run_a_job_and_list_it(&session).await;
@@ -282,4 +283,21 @@ async fn dead_waiters_are_removed_in_small_steps() {
         assert!(calls > 3 * u64::from(thousands), "{kind:?}: {calls} calls");
     }
     assert_eq!(keys_left(&server).await.len(), 2, "only the limits of the two semaphores");
+}
+
+/// Makes the server a new master without data, while its connections stay open.
+async fn reclaim_each_kind(server: &Server, session: &leasehold::Session) {
+    let mut guards = Vec::new();
+    for kind in Kind::ALL {
+        let lock = kind.lock(session, format!("reclaimed {kind:?}"), LockOptions::default());
+        guards.push(lock.acquire().await.unwrap());
+    }
+    let nobody = leasehold_tests::ClosedPort::reserve();
+    run_command(server, &["FLUSHALL"]).await;
+    run_command(server, &["REPLICAOF", "127.0.0.1", &nobody.addr().port().to_string()]).await;
+    run_command(server, &["REPLICAOF", "NO", "ONE"]).await;
+    tokio::time::sleep(5 * SECOND).await; // The next heartbeat finds the new master, whose grace follows.
+    for guard in guards {
+        guard.release().await.unwrap();
+    }
 }

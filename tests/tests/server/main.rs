@@ -27,6 +27,7 @@ mod scenarios;
 mod stalled_log;
 mod tls;
 mod tools;
+mod writable_replicas;
 
 use leasehold::{Session, SessionBuilder};
 use leasehold_tests::units::{MS, SECOND};

@@ -13,6 +13,8 @@ mod early_ends;
 mod end_of_wait;
 mod examples;
 mod exclusion;
+mod grace;
+mod grant_lease;
 mod ids;
 mod job_queue;
 mod jobs;

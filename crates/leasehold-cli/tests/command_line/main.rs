@@ -7,6 +7,7 @@ mod connection;
 mod crowds;
 mod fan_in;
 mod flock;
+mod grace;
 mod held;
 mod job_queue;
 mod lease;
