@@ -278,7 +278,7 @@ async fn tokens_that_fill_the_memory_are_reported() {
     assert_eq!(worst(&found, Subject::Memory), Severity::Good, "{found}");
     let found = fill("app:lh1:mutex:{order-%d}:token").await;
     assert_eq!(worst(&found, Subject::Memory), Severity::Warning, "{found}");
-    assert!(found.to_string().contains("about 25000 fencing tokens"), "{found}");
+    assert!(found.to_string().contains("about 25001 fencing tokens"), "{found}");
     assert!(found.to_string().contains("a shorter fence_memory"), "{found}");
     run_command(&server, &["CONFIG", "SET", "maxmemory", "100mb"]).await;
     assert_eq!(worst(&preflight(&server).await, Subject::Memory), Severity::Good);

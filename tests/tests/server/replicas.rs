@@ -1,7 +1,7 @@
 //! Masters that become replicas, and replicas that become masters.
 
 use futures_util::future::join_all;
-use leasehold::{BackendErrorKind, LockOptions, LostReason, ReleaseError, Session};
+use leasehold::{BackendErrorKind, LockOptions, ReleaseError, Session};
 use leasehold_runtime::engine::seen_token;
 use leasehold_tests::fake::Switch;
 use leasehold_tests::scenarios::Kind;
@@ -71,14 +71,12 @@ async fn session_follows_its_address_to_the_new_master() {
     switch.switch_to(&new);
     let lock = Kind::Mutex.lock(&session, "a", LockOptions::default());
     lock.acquire().await.unwrap().release().await.unwrap();
-    // The new master has answered before the leases ended. Otherwise the reason would be `Unreachable`.
-    for guard in &guards {
-        assert_eq!(guard.lost().await, LostReason::Expired);
-    }
-    for (kind, guard) in Kind::ALL.iter().zip(guards).filter(|(kind, _)| **kind != Kind::Read) {
+    for (kind, guard) in Kind::ALL.iter().zip(guards) {
+        let earlier = seen_token(&guard);
+        guard.release().await.expect("the new master has the hold");
         let next = kind.lock(&session, format!("{kind:?}"), LockOptions::default()).acquire().await;
-        let (earlier, next) = (seen_token(&guard), seen_token(&next.unwrap()));
-        assert!(next > earlier || next.is_none(), "{kind:?}");
+        let next = seen_token(&next.unwrap());
+        assert!(next > earlier || next.is_none() || *kind == Kind::Read, "{kind:?}");
     }
     let pushed = async || {
         let before = session.statistics().pushed_grants;

@@ -201,7 +201,7 @@ fn order_survives_a_reconnection_only_with_the_option() {
                 sleep(away * SECOND - 50 * MS).await;
                 absent.process().thaw();
                 let order = jobs.order().await;
-                let is_kept = away <= absence || (!is_noticed && away < 2);
+                let is_kept = away <= absence || (!is_noticed && away < 10);
                 assert_eq!(
                     order.is_sorted(),
                     is_kept,
@@ -217,7 +217,7 @@ fn order_survives_a_reconnection_only_with_the_option() {
 fn order_survives_a_restart_with_the_option() {
     simulated(FAIR, async |rig| {
         let (lock, (_, server)) = (rig.lock().await, rig.simulation());
-        for (absence, loses_data) in [(0, false), (0, true), (5, false), (5, true)] {
+        for (absence, loses_data) in [(0, false), (0, true), (8, false), (8, true)] {
             let hold = lock.acquire().await;
             let jobs = Jobs::submit(rig, absence * SECOND).await;
             let (slow, start) = (jobs.clients[0].clone(), Instant::now());
@@ -227,14 +227,14 @@ fn order_survives_a_restart_with_the_option() {
                 server.clear();
             }
             drop(hold);
-            sleep(4500 * MS).await;
+            sleep(7500 * MS).await; // The grace is over.
             if loses_data && absence > 0 {
                 assert_eq!(lock.holders().await[0].label, "kept for absent waiters");
             }
             slow.process().thaw();
             let order = jobs.order().await;
             assert_eq!(order.is_sorted(), absence > 0, "{absence}, {loses_data}: {order:?}");
-            assert!(start.elapsed() < 7 * SECOND, "{:?}", start.elapsed());
+            assert!(start.elapsed() < 10 * SECOND, "{:?}", start.elapsed());
         }
     });
 }

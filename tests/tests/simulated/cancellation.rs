@@ -177,7 +177,7 @@ fn shutdown_ends_in_time() {
             assert!(start.elapsed() <= 5 * SECOND + MS, "{:?}", start.elapsed());
             assert!(holds.iter().all(|hold| !hold.is_held()));
         }
-        sleep(60 * SECOND).await;
+        sleep(75 * SECOND).await; // A semaphore's key lasts that long.
     });
 }
 

@@ -72,7 +72,7 @@ fn idle_waiters_send_two_commands_a_second() {
         let (_, server) = rig.simulation();
         let before = server.commands();
         sleep(MINUTE).await;
-        let sent = server.commands() - before;
+        let sent = server.commands() - before - 60; // The holder sends a heartbeat every second.
         assert!((60..=120).contains(&sent), "{sent}");
         hold.release().await;
         waiters.join_all().await;

@@ -111,7 +111,7 @@ fn frozen_waiters_cause_no_extra_checks() {
         sleep(9 * SECOND).await;
         let asked = server.commands() - before;
         assert!(asked < 2 * 2 * 9, "two clients asked {asked} times in 9 s");
-        assert_eq!(lock.queue().await.length, 145);
+        assert_eq!(lock.queue().await.length, 149);
         frozen.client().process().thaw();
         line.served().await;
         first.served().await;

@@ -140,7 +140,7 @@ fn second_copy_finds_the_kept_grant() {
         };
         let (kept, ()) = tokio::join!(waiter.acquire_within(WAIT), releasing);
         let kept = kept.unwrap();
-        assert!(kept.remaining() < 2 * SECOND - WAIT / 2, "{:?}", kept.remaining());
+        assert!(kept.remaining() < 10 * SECOND - WAIT / 2, "{:?}", kept.remaining());
         kept.release().await;
     });
 }

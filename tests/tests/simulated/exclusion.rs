@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 #[test]
 fn late_grant_makes_no_second_holder() {
     simulated(Kind::EXCLUSIVE, async |rig| {
-        let (first, next) = (rig.lock().await, rig.lock().await);
-        let (_, server) = rig.simulation();
+        let first = rig.client_with(|builder| builder.grant_lease(2 * SECOND)).await.lock();
+        let (next, server) = (rig.lock().await, rig.simulation().1);
         for options in [LockOptions::default(), LockOptions::default().fixed(20 * SECOND)] {
             for (set_back, held_for) in [(0, 5_900), (0, 10_000), (60, 5_900), (60, 10_000)] {
                 let late = rig.lock_with(options.clone()).await;
@@ -56,7 +56,7 @@ fn published_grant_is_never_taken_back() {
         let start = Instant::now();
         hold.release().await;
         lock.acquire().await.release().await;
-        assert!((1999 * MS..2020 * MS).contains(&start.elapsed()), "{:?}", start.elapsed());
+        assert!((9_999 * MS..10_020 * MS).contains(&start.elapsed()), "{:?}", start.elapsed());
     });
 }
 

@@ -180,6 +180,7 @@ fn extended_hold_is_released_after_a_long_outage() {
         let (_, server) = rig.simulation();
         for is_adopted in [false, true] {
             for is_answered in [true, false] {
+                other.acquire().await.release().await; // The reply that gets lost must not be a greeting's.
                 let hold = lock.acquire().await;
                 let outage = async {
                     sleep(SECOND).await;

@@ -8,7 +8,7 @@ use leasehold_runtime::LockOptions;
 use leasehold_testing::{Bytes, Value};
 use leasehold_tests::scenarios::waiting::{line_up, queue_has, waiter};
 use leasehold_tests::scenarios::{Kind, Lock, Rig, simulated};
-use leasehold_tests::units::{MS, SECOND};
+use leasehold_tests::units::{GRACE, MS, SECOND};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
@@ -177,7 +177,8 @@ fn broken_connections_do_not_delay_waiters() {
             let start = Instant::now();
             hold.release().await;
             let (next, granted) = waiting.await.unwrap();
-            assert!(granted - start < SECOND / 4, "{restarts}, {pause}: {:?}", granted - start);
+            let limit = SECOND / 4 + if restarts { GRACE } else { Duration::ZERO };
+            assert!(granted - start < limit, "{restarts}, {pause}: {:?}", granted - start);
             next.release().await;
         }
     });

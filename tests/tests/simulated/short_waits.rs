@@ -145,6 +145,7 @@ fn backlog_makes_no_try_fail_early() {
             () = jam => {}
             () = tries => {}
         }
+        sleep(SECOND).await; // The jam has caught the greeting of a new connection.
         assert_try_works(&client).await;
         sleep(3 * MINUTE).await;
     });
@@ -333,7 +334,7 @@ fn quiet_inbox_gets_a_message_every_15_seconds() {
         for _ in 0..10 {
             let commands = server.commands();
             sleep(15 * SECOND).await;
-            assert_eq!(server.commands() - commands, 1);
+            assert_eq!(server.commands() - commands, 2, "the message and a greeting");
         }
         assert_eq!((rig.connections(&client), client.reported(|_| true)), (connections, 0));
 

@@ -124,12 +124,22 @@ impl Change {
 
 #[tokio::test]
 async fn token_reveals_a_lossy_cluster_failover() {
-    lossy_failover(&Topology::Cluster(Cluster::start(3, 1).await)).await;
+    lossy_failover(&Topology::Cluster(Cluster::start(3, 1).await), false).await;
+}
+
+#[tokio::test]
+async fn holder_keeps_its_lock_through_a_lossy_cluster_failover() {
+    lossy_failover(&Topology::Cluster(Cluster::start(3, 1).await), true).await;
 }
 
 #[tokio::test]
 async fn token_reveals_a_lossy_sentinel_failover() {
-    lossy_failover(&Topology::Sentinels(Sentinels::start().await)).await;
+    lossy_failover(&Topology::Sentinels(Sentinels::start().await), false).await;
+}
+
+#[tokio::test]
+async fn holder_keeps_its_lock_through_a_lossy_sentinel_failover() {
+    lossy_failover(&Topology::Sentinels(Sentinels::start().await), true).await;
 }
 
 /// The master dies before a replica has received a new lock. Another client then gets the lock, although the
@@ -137,8 +147,13 @@ async fn token_reveals_a_lossy_sentinel_failover() {
 ///
 /// With `wait_replicas`, there is only one holder. Either the new master already knows the lock, because it is the
 /// replica that received it, or `acquire` returns only after the new master has granted the lock again.
-async fn lossy_failover(topology: &Topology) {
-    let [one, two, three] = sessions(topology).await;
+async fn lossy_failover(topology: &Topology, has_grace: bool) {
+    let open = async || {
+        let builder = topology.session();
+        let builder = if has_grace { builder } else { builder.accept_data_loss() };
+        builder.connect().await.expect("a session")
+    };
+    let (one, two, three) = tokio::join!(open(), open(), open());
     let options = LockOptions::default().lease(60 * SECOND).max_wait(3 * TIMEOUT);
     let safe = options.clone().wait_replicas(1, TIMEOUT);
     let lock = |session: &Session, name: &str, options: &LockOptions| {
@@ -165,12 +180,21 @@ async fn lossy_failover(topology: &Topology) {
 
     master.kill();
     replicas.iter().for_each(|replica| replica.thaw());
-    let second = lock(&two, "forgotten", &options).acquire().await.expect("free again");
-    assert!(first.fencing_token() < second.fencing_token(), "a database can refuse the first");
-    let error = first.extend(70 * SECOND).await.expect_err("the new master does not know the hold");
-    assert!(matches!(error, ExtendError::Lost(_)), "{error:?}");
-    first.lost().await;
-    drop(first);
+    let (earlier, rival) = (first.fencing_token(), lock(&two, "forgotten", &options));
+    let second = if has_grace {
+        let other = lock(&two, "other", &options).acquire().await.expect("a new master");
+        other.release().await.expect("held");
+        assert!(rival.try_acquire().await.expect("an answer").is_none());
+        first.release().await.expect("the new master knows the hold");
+        rival.acquire().await.expect("free again")
+    } else {
+        let second = rival.acquire().await.expect("free again");
+        let error = first.extend(70 * SECOND).await.expect_err("the new master lacks the hold");
+        assert!(matches!(error, ExtendError::Lost(_)), "{error:?}");
+        first.lost().await;
+        second
+    };
+    assert!(earlier < second.fencing_token(), "a database can refuse the first");
 
     if let Topology::Cluster(_) = topology {
         master.restart(); // as a replica of the new master, which has no other

@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::Request;
 use leasehold::{AcquireError, LockOptions, Semaphore, Session};
-use leasehold_tests::units::{MS, SECOND};
+use leasehold_tests::units::{GRACE, MS, SECOND};
 use leasehold_tower::PermitLayer;
 use tokio::time::sleep;
 use tower::{BoxError, Layer, ServiceExt, service_fn};
@@ -77,7 +77,7 @@ fn overloaded_layer_serves_exports_before_and_after_outages() {
             assert!((400..800).contains(&pages) && exports == 10, "{pages}, {exports}");
             assert_eq!(MOST_RUNNING.take(), 20);
             fleet.outage_after(SECOND).await;
-            sleep(2 * SECOND).await;
+            sleep(2 * SECOND + GRACE).await;
         }
     });
 }

@@ -42,7 +42,7 @@ fn id_counts_within_its_key_for_its_time() {
         scene.push("a").await; // This is remembered for a shorter time.
         sleep(5 * MINUTE - SECOND).await;
         assert_eq!(push("a", "bc").await, Pushed::Known);
-        sleep(SECOND).await;
+        sleep(SECOND + MS).await;
         assert_eq!(push("a", "bc").await, Pushed::Added);
     });
 }

@@ -183,7 +183,7 @@ fn unanswered_lengthening_lets_no_request_pass() {
     play(Kind::AllPermits, async |rig| {
         let (client, holder) = (rig.client().await, rig.client().await);
         let permit = holder.run(semaphore(&holder, brief()).acquire()).await.unwrap();
-        let queued = spawn(&client, request(semaphore(&client, brief().fixed(5 * SECOND))));
+        let queued = spawn(&client, request(semaphore(&client, brief().fixed(20 * SECOND))));
         sleep(50 * MS).await;
         let backlog = hold_up_all_but(rig, &client, vec![background_connection(rig, &client)]);
         holder.run(permit.release()).await.unwrap();

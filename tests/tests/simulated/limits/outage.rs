@@ -141,7 +141,11 @@ fn first_request_after_an_outage_is_limited() {
         sleep(MINUTE).await;
         let commands = rig.simulation().1.commands();
         sleep(MINUTE).await;
-        assert_eq!(rig.simulation().1.commands() - commands, 4, "only the inbox is tested");
+        assert_eq!(
+            rig.simulation().1.commands() - commands,
+            8,
+            "only tests of the inbox, and greetings"
+        );
     });
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_mutex::{Event, Session};
 use leasehold_simulation::{Cluster, Network, Server};
 use leasehold_tests::scene::EventLog;
-use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
+use leasehold_tests::units::{GRACE, HOUR, MINUTE, MS, SECOND};
 use tokio::time::sleep;
 
 use super::{SLOT, lock, open, play, use_lock};
@@ -111,7 +111,7 @@ fn proxy_at_one_address_may_change_ids() {
         let (session, events) = open(Session::cluster_builder(["redis://proxy-1/"]).unwrap()).await;
         proxy.change_ids();
         proxy.nodes()[0].restart(Duration::ZERO);
-        drop(lock(&session).acquire_within(100 * MS).await.unwrap());
+        drop(lock(&session).acquire_within(GRACE + 100 * MS).await.unwrap());
         assert_eq!(replacements(&events), 0);
     });
 }

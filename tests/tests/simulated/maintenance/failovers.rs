@@ -6,7 +6,7 @@ use futures_util::future::{join, join_all};
 use leasehold_fair_lock::FairLock;
 use leasehold_mutex::{LockOptions, Mutex, Session, SessionBuilder};
 use leasehold_simulation::{Cluster, Process, Replicated, Server};
-use leasehold_tests::units::{HOUR, MS, SECOND};
+use leasehold_tests::units::{GRACE, HOUR, MS, SECOND};
 use tokio::time::{Instant, sleep};
 
 use super::{LOCK, SLOT, lock, open, play};
@@ -126,7 +126,7 @@ fn grants_to_finished_waiters_are_given_back() {
         );
         sleep(HAND_OVER).await;
         group.switch_over();
-        sleep(SECOND).await; // The release of the first hold is lost too, so its lease has to end.
+        sleep(SECOND + GRACE).await; // The release of the first hold is lost too, so its lease has to end.
         drop(lock.acquire_within(100 * MS).await.unwrap());
     });
 }

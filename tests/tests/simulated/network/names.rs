@@ -61,7 +61,8 @@ fn late_answer_closes_connections_to_another_address() {
         let guard = lock(&session).acquire().await.unwrap();
         within(SECOND, || old.connections().len() == 3).await;
         within(SLOW, || old.connections().is_empty()).await;
-        within(SECOND, || has_inbox(&new) && !guard.is_held()).await;
+        within(SECOND, || has_inbox(&new) && !new.snapshot().is_empty()).await;
+        assert!(guard.is_held(), "it has been reclaimed");
         assert_eq!(network.lookups("server"), 1, "the next answer might close them again");
     });
 }

@@ -120,7 +120,8 @@ fn free_lock_does_not_wait_for_all_waiters_that_leave() {
 #[test]
 fn waiter_leaves_with_one_call_if_the_server_is_behind() {
     simulated(&[Kind::Mutex, Kind::FairLock], async |rig| {
-        let (_hold, lock) = (rig.lock().await.acquire().await, rig.lock().await);
+        let holder = rig.client_with(|it| it.accept_data_loss()).await; // It sends no heartbeat.
+        let (_hold, lock) = (holder.lock().acquire().await, rig.lock().await);
         let (server, start) = (&rig.simulation().1, Instant::now());
         lock.acquire_within(10 * MS).await.map(drop).unwrap_err();
         let slow_calls = async {

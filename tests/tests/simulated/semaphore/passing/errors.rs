@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use leasehold_semaphore::{AcquireError, Semaphore};
 use leasehold_tests::scenarios::{Client, Kind};
-use leasehold_tests::units::{HOUR, MINUTE, MS, SECOND};
+use leasehold_tests::units::{GRACE, HOUR, MINUTE, MS, SECOND};
 use leasehold_tower::LimitError;
 use tokio::time::{Instant, sleep};
 
@@ -119,7 +119,7 @@ fn waiter_outlasts_an_outage() {
         rig.simulation().1.restart(10 * SECOND);
         let start = Instant::now();
         drop(client.run(passing(&client, 1).acquire_within(MINUTE)).await.unwrap());
-        assert!(start.elapsed() < 11 * SECOND, "{:?}", start.elapsed());
+        assert!(start.elapsed() < 11 * SECOND + GRACE, "{:?}", start.elapsed());
     });
 }
 
