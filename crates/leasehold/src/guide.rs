@@ -103,6 +103,7 @@ macro_rules! pages {
         /// [change-a-limit]: limits#change-a-limit
         /// [fail-open]: limits#when-redis-is-unreachable
         /// [pass-permits-on]: limits#pass-permits-on
+        /// [grace]: loss_and_fencing#restarts-and-failovers
         /// [lock-loss]: loss_and_fencing#how-a-lock-is-lost
         /// [fencing-check]: loss_and_fencing#the-fencing-check
         /// [two-holders]: loss_and_fencing#when-two-workers-can-hold-one-lock
