@@ -58,6 +58,7 @@ macro_rules! all_tests {
         once! {
             every_primitive_works,
             fast_paths_of_a_limit_answer_as_usual,
+            holder_keeps_its_lock_through_a_restart,
             job_queue_works,
             quorum_lock_recognises_its_server,
             server_is_described_truthfully,

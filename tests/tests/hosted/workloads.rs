@@ -109,3 +109,13 @@ pub(crate) async fn server_is_described_truthfully(rig: &Rig) {
     assert_eq!(messages.text.contains("waiters poll"), !rig.has_messages(), "{found}");
     rig.lose_data().await; // a limit, at a shard that the preflight's DEL does not reach
 }
+
+pub(crate) async fn holder_keeps_its_lock_through_a_restart(rig: &Rig) {
+    let (lock, rival) = (rig.lock().await, rig.lock().await);
+    let hold = lock.acquire().await;
+    rig.stop();
+    rig.start_again();
+    assert!(rival.acquire_within(4 * SECOND).await.is_err());
+    hold.release().await;
+    rival.acquire().await.release().await;
+}
