@@ -10,7 +10,7 @@ use leasehold_runtime::{ConfigError, LockOptions};
 use crate::backoff::Backoff;
 
 const MS: Duration = Duration::from_millis(1);
-const DEFAULT_REPLICA_TIMEOUT: Duration = Duration::from_millis(100);
+const DEFAULT_REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The options of a [`JobQueue`](crate::JobQueue). Redis does not store them, so give all processes the same.
@@ -112,17 +112,16 @@ impl QueueOptions {
     /// A failover then loses no job whose push has succeeded, and starts no job again after a later one of its key. That
     /// needs this option in every process, and a new master that was among the confirming replicas and has kept its
     /// data. With a `count` above 1, a replica that reconnects during the wait can be counted twice. Unless you wait for all
-    /// replicas, **jobs can be lost** while a replaced master lives on beside some of them. A push can also be lost if its
-    /// master is replaced and promoted again while the push is still being sent, over a connection that survives both.
+    /// replicas, **jobs can be lost** while a replaced master lives on beside some of them.
     /// Evictions, migrations of hash slots and operators' calls are not covered, and a run at an isolated master can still
     /// overlap later jobs.
     ///
-    /// The replicas have `within` to answer: 1 ms to half the lease, or 100 ms if it is `None`. While too few do, pushes
+    /// The replicas have `within` to answer: 1 ms to half the lease, or 2 s if it is `None`. While too few do, pushes
     /// fail with [`Unknown`](crate::PushError::Unknown), although their jobs are usually stored. Running jobs finish, and
     /// others wait without using an attempt. A worker that is killed meanwhile can leave a crash counted against jobs that
     /// never started. If a master is cut off, its busy keys wait for one lease, and a crash is counted against their jobs too.
     ///
-    /// The Redis user needs `+wait`. Each combination of `count` and `within` keeps one more connection to each master open.
+    /// The Redis user needs `+info +wait`. Each combination of `count` and `within` keeps one more connection to each master open.
     pub fn wait_replicas(self, count: u32, within: impl Into<Option<Duration>>) -> Self {
         let replicas = Replicas { count, within: within.into() };
         Self { wait_replicas: (count > 0).then_some(replicas), ..self }

@@ -12,7 +12,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 const DEFAULT_LEASE: Duration = Duration::from_secs(30);
 const DEFAULT_HOLD_AT_MOST: Duration = Duration::from_secs(600);
-const DEFAULT_REPLICA_TIMEOUT: Duration = Duration::from_millis(100);
+const DEFAULT_REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How a lock is held and waited for. Create the options once and use them for several locks.
 ///
@@ -275,10 +275,10 @@ impl LockOptions {
     /// Redis counts connections, not servers. With a `count` of 2 or more, a replica that reconnects during the wait can be
     /// counted twice, so fewer servers may have the grant.
     ///
-    /// Waiting for the replicas costs two further round trips and may take up to `within` (100 ms if it is `None`; allowed are
+    /// Waiting for the replicas costs two further round trips and may take up to `within` (2 s if it is `None`; allowed are
     /// 1 ms to half the lease), beyond `max_wait` if necessary. Locks acquired at the same time share the wait. If too
     /// few replicas acknowledge the grant, the lock is released and the error is
-    /// [`AcquireError::NotReplicated`](crate::AcquireError::NotReplicated). The Redis user needs `+wait`.
+    /// [`AcquireError::NotReplicated`](crate::AcquireError::NotReplicated). The Redis user needs `+info +wait`.
     /// Each combination of `count` and `within` keeps one more connection to each master open.
     pub fn wait_replicas(mut self, count: u32, within: impl Into<Option<Duration>>) -> Self {
         let within = within.into();

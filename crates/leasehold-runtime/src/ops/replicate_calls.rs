@@ -6,8 +6,8 @@
 //!
 //! A retry repeats the call too. A `WAIT` alone could succeed on a new master that has never seen the call.
 //!
-//! A demotion makes a blocked `WAIT` fail. But if the pipeline arrives in parts, and the master is demoted and promoted again
-//! between them, `WAIT` confirms a call that the master has lost.
+//! For the same reason, the pipeline begins and ends with a read of the replication ID. The master may be demoted and promoted
+//! again while the pipeline arrives in parts, or while Valkey keeps its `WAIT` blocked.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 
 use super::attempts::{MIN_ATTEMPT_TIMEOUT, NoAnswer};
 use super::retry::check_runtime;
-use crate::backend::{Failure, Step, key_of};
+use crate::backend::{Failure, REPLICATION, Step, check_same_history, key_of};
 use crate::clock::{Backoff, Moment, now, sleep_until};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::handle::{SessionHandle, Task};
@@ -152,7 +152,7 @@ struct Pipeline {
 impl Pipeline {
     /// The requests have to be sorted by queue, and keep that order.
     fn new(requests: &[CallRequest], wanted: Replicas) -> Self {
-        let mut steps = Vec::new();
+        let mut steps = vec![Step::Command(REPLICATION.into())];
         let mut group_sizes = Vec::new();
         for mut rest in requests.chunk_by(|one, other| key_of(&one.call) == key_of(&other.call)) {
             let touch = queue::touch(key_of(&rest[0].call));
@@ -171,14 +171,18 @@ impl Pipeline {
             replicas: wanted.count.into(),
             timeout_ms: whole_ms(wanted.within),
         });
+        steps.push(Step::Command(REPLICATION.into()));
         Self { steps, group_sizes, wanted }
     }
 
     /// Turns the result of each step into the outcome of each request.
     fn outcomes(self, mut results: Vec<Result<Reply, Failure>>) -> Vec<CallOutcome> {
         let missing = || Err(Failure::timed_out());
+        let after = results.pop().unwrap_or_else(missing);
         let waited = check_wait(results.pop().unwrap_or_else(missing), self.wanted);
         let mut results = results.into_iter();
+        let before = results.next().unwrap_or_else(missing);
+        let waited = waited.and_then(|()| check_same_history([before, after]));
         let mut outcomes = Vec::new();
         for sizes in self.group_sizes {
             let mut replies = Vec::new();

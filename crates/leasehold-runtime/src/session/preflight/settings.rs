@@ -2,7 +2,6 @@
 //!
 //! Hosted servers omit many fields of `INFO`. A check whose field is missing reports "unknown".
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use leasehold_lua::Reply;
@@ -10,29 +9,25 @@ use leasehold_lua::Reply;
 use super::examined::{Examined, refusal};
 use super::findings::Severity::{Good, Note, Problem, Warning};
 use super::findings::{Assessment, Subject, unknown};
-use crate::backend::{CLUSTER_SLOTS, has_unnamed_node};
+use crate::backend::{self, CLUSTER_SLOTS, has_unnamed_node};
 use crate::clock::wall;
 use crate::error::{BackendError, BackendErrorKind};
 
 /// The reply to `INFO`.
 pub(super) struct Info {
-    fields: HashMap<String, String>,
+    fields: backend::Info,
     /// The explanation for a missing field: either `INFO` failed, or its reply omits the field.
     why_missing: String,
 }
 
 impl Info {
     pub(super) async fn of(examined: Examined<'_>) -> Result<Self, BackendError> {
-        let mut text = Vec::new();
+        let mut fields = backend::Info::default();
         let mut why_missing = "INFO does not say".to_owned();
         match examined.command(&[b"INFO"]).await {
-            Ok(Reply::Bytes(bytes)) => text = bytes,
-            Ok(Reply::Nil | Reply::Int(_) | Reply::List(_)) => {}
+            Ok(reply) => fields = backend::Info::read(&reply),
             Err(error) => why_missing = format!("INFO fails: {}", refusal(error)?),
         }
-        let text = String::from_utf8_lossy(&text);
-        let pairs = text.lines().filter_map(|line| line.trim_end().split_once(':'));
-        let fields = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         Ok(Self { fields, why_missing })
     }
 
@@ -50,11 +45,11 @@ impl Info {
     }
 
     pub(super) fn number(&self, field: &str) -> Option<u64> {
-        self.get(field)?.parse().ok()
+        self.fields.number(field)
     }
 
     fn get(&self, field: &str) -> Option<&str> {
-        self.fields.get(field).map(String::as_str)
+        self.fields.get(field)
     }
 
     /// Reports the version without judging it, because it proves nothing: Kvrocks calls itself Redis 4.0. The checks in
