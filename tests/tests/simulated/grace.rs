@@ -89,6 +89,21 @@ fn two_restarts_in_a_row_cost_no_lock() {
 }
 
 #[test]
+fn crash_loop_costs_no_lock() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (hold, rival) = (rig.lock().await.acquire().await, rival(rig).await);
+        let crashes = async {
+            for _ in 0..20 {
+                crash(rig, 1200 * MS);
+                sleep(2400 * MS).await;
+            }
+        };
+        assert!(tokio::join!(rival.acquire_within(MINUTE), crashes).0.is_err());
+        hold.release().await;
+    });
+}
+
+#[test]
 fn heartbeat_finds_a_new_master_behind_silent_connections() {
     simulated(Kind::ALL, async |rig| {
         let (lock, rival) = (rig.lock().await, rival(rig).await);

@@ -226,13 +226,13 @@ impl Connections {
         let speaks_resp3 = self.server.info.redis_settings().protocol().supports_resp3();
         let greeter = Arc::new(Greeter::new(self.target.clone(), speaks_resp3));
         let connection = Connection { redis: connection, greeter };
-        // After a refusal, as from a replica, the first call that depends on the greeting repeats it.
+        // After a refusal, as from a replica, the first call that depends on the greeting repeats it. So it does after a
+        // timeout: a server that is busy with handshakes must not be asked for another one.
         if topology.masters().contains(server) {
             let within = within.max(connecting_took * GREETING_PER_CONNECT);
             match timeout(within, connection.greet()).await {
-                Err(_) => return Err(Failure::connecting_timed_out()),
                 Ok(Err(failure)) if !failure.is_refusal() => return Err(failure),
-                Ok(_) => {}
+                Ok(_) | Err(_) => {}
             }
         }
         Ok(Connected { connection: OpenConnection::new(connection, connecting_took), revoked })

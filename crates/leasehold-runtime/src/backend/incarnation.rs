@@ -282,6 +282,16 @@ impl Incarnation {
         self.change(shards, give_up);
     }
 
+    /// A greeting has found no server. If calls no longer wait for the grace but meet that outage, the next master gets a
+    /// whole grace again.
+    pub(crate) fn note_outage(&self, shards: &Shards) {
+        if self.is_stale()
+            && let Some(contact) = &self.state.lock().contact
+        {
+            shards.remember(&contact.shard, |memory| memory.held_back = Duration::ZERO);
+        }
+    }
+
     /// The master has become a replica, so all connections have to be greeted again.
     pub(super) fn depose(&self, shards: &Shards) {
         self.change(shards, |state| {

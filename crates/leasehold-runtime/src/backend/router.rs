@@ -97,6 +97,11 @@ impl Router {
         health.incarnation.hold_back(Effect::of(call.script), until).await
     }
 
+    /// Whether the connection to a server is open. Begins to open one if there is none.
+    pub(crate) fn is_connected(&self, server: &Address) -> bool {
+        self.node(server).is_ok_and(|node| node.is_connected())
+    }
+
     /// Repeats the greeting of a master. A failure may mean that there is another one by now.
     pub(crate) async fn greet(&self, server: &Address, within: Duration) -> Result<(), Failure> {
         let greet = || self.at(server, |node| async move { node.greet(within).await });

@@ -29,7 +29,7 @@ pub(crate) fn watch_grant(core: &Core, state: &HoldState) {
 }
 
 /// Releases a grant unless its waiter collects it within a turn.
-pub(crate) fn expire_unless_collected(core: &Core, state: &HoldState) {
+pub(super) fn expire_unless_collected(core: &Core, state: &HoldState) {
     set_deadline(core, state, core.settings.turn, None);
 }
 

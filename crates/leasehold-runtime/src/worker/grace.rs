@@ -10,9 +10,11 @@ use futures_util::future::join;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{sleep, timeout};
 
-use super::{heartbeat, reclaim, waiver};
-use crate::backend::{Address, Arrival, Incarnation, Phase};
+use super::heartbeat::Master;
+use super::{reclaim, waiver};
+use crate::backend::{Address, Arrival, Phase};
 use crate::clock::{Backoff, Moment};
+use crate::error::BackendErrorKind;
 use crate::event::Event;
 use crate::handle::Core;
 
@@ -53,14 +55,6 @@ async fn attend(core: &Core, server: Address) -> Address {
     server
 }
 
-/// A master in its grace.
-#[derive(Clone, Copy)]
-pub(super) struct Master<'a> {
-    pub(super) core: &'a Core,
-    pub(super) server: &'a Address,
-    pub(super) incarnation: &'a Incarnation,
-}
-
 impl Master<'_> {
     /// Greets until the grace is over, or the server has failed and is no longer a master.
     async fn poll(self) {
@@ -77,20 +71,23 @@ impl Master<'_> {
             let before = incarnation.last_greeted();
             if !due.passed() {
                 drop(timeout(due.left(), changed).await);
-            } else if core.background.greet(server, self.poll_timeout()).await.is_ok()
-                && incarnation.last_greeted() > before
-            {
-                backoff.reset();
-            } else if core.topology.masters().contains(server) {
-                drop(timeout(backoff.next_delay(), changed).await);
-            } else {
+                continue;
+            }
+            match self.greet().await {
+                Ok(()) if incarnation.last_greeted() > before => {
+                    backoff.reset();
+                    continue;
+                }
+                Err(failure) if failure.error.kind() == BackendErrorKind::Unreachable => {
+                    incarnation.note_outage(&core.topology.shards);
+                }
+                Ok(()) | Err(_) => {}
+            }
+            if !core.topology.masters().contains(server) {
                 return;
             }
+            drop(timeout(backoff.next_delay(), changed).await);
         }
-    }
-
-    fn poll_timeout(self) -> Duration {
-        self.core.settings.timeouts.response.max(heartbeat::INTERVAL)
     }
 
     /// Serves the latest arrival. The master may restart again at any moment.

@@ -10,6 +10,7 @@
 //! What is left of a grant lease follows from the server's time in an earlier reply. It counts as unknown if that reply is
 //! older than 10 s, or if the grant seems newer than its message, which means that the server's clock was set forward.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,16 +21,20 @@ use uuid::Uuid;
 
 use super::cleanup::give_back;
 use super::polling::Pace;
-use crate::clock::{Moment, Sample, now};
+use crate::clock::{Moment, Sample, now, sleep_until};
 use crate::error::{AcquireError, LostReason};
 use crate::handle::{Core, Task};
-use crate::ops::{Renewed, expire_unless_collected, miss_turn, watch_grant};
+use crate::ops::{Renewed, miss_turn, watch_grant};
 use crate::options::whole_ms;
 use crate::plan::{Calls, News, Plan};
-use crate::state::{Cleanup, Grantee, Outcome, Timer};
+use crate::state::{Cleanup, Grantee, HoldState, Outcome, Timer};
+use crate::sync::Mutex;
 
 /// The server's clock must have been read this recently to show how old a grant is.
 const MAX_CLOCK_SAMPLE_AGE: Duration = Duration::from_secs(10);
+
+/// Uncollected grants are looked for at most this often.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Notifies waiters and holders of what the server has decided.
 #[derive(Clone)]
@@ -38,6 +43,8 @@ pub(super) struct Grants {
     /// The worker's own queue.
     pub(super) tasks: mpsc::UnboundedSender<Task>,
     pub(super) pace: Arc<Pace>,
+    /// The grants of the last turn, in the order of their collection deadlines.
+    pub(super) recent: Arc<Mutex<VecDeque<(Moment, Uuid)>>>,
 }
 
 impl Grants {
@@ -141,11 +148,39 @@ impl Grants {
         let granted = core.acquisitions.grant(plan, token, deadline, &core.events);
         let Some((state, waiter)) = granted else { return };
         watch_grant(core, &state);
-        expire_unless_collected(core, &state);
+        self.expire_unless_collected(&state);
         // If the waiter never collects the grant, the session's other waiters may get the lock when the grant ends.
         core.schedule.bring_forward(&Timer::Check(plan.spec.key().clone()), deadline);
         // If the send fails, the future was dropped just now, and its `Drop` has the worker end the hold.
         drop(waiter.send(Outcome::Granted(state)));
+    }
+
+    /// Gives the waiter one turn to collect its grant. Nearly all do so at once, so a timer for each would be wasted.
+    fn expire_unless_collected(&self, state: &HoldState) {
+        let deadline = now().plus(self.core.settings.turn);
+        if state.set_collection_deadline(deadline, None) {
+            let mut recent = self.recent.lock();
+            recent.push_back((deadline, state.plan.uuid()));
+            if recent.len() == 1 {
+                self.give(Task::Run(Box::pin(self.clone().sweep(deadline))));
+            }
+        }
+    }
+
+    /// Releases the recent grants that miss their deadlines, until there are none.
+    async fn sweep(self, mut next: Moment) {
+        loop {
+            sleep_until(next).await;
+            let at = now();
+            let (due, first) = {
+                let mut recent = self.recent.lock();
+                let count = recent.partition_point(|(deadline, _)| *deadline <= at);
+                (Vec::from_iter(recent.drain(..count)), recent.front().map(|(first, _)| *first))
+            };
+            due.into_iter().for_each(|(_, uuid)| self.release_if_forfeited(uuid));
+            let Some(first) = first else { return };
+            next = first.max(at.plus(SWEEP_INTERVAL));
+        }
     }
 
     fn refused(

@@ -5,11 +5,10 @@
 
 use std::time::Duration;
 
-use leasehold_lua::Reply;
 use tokio::time::sleep;
 
-use super::grace::Master;
-use crate::backend::Arrival;
+use super::heartbeat::Master;
+use crate::backend::{Arrival, Info};
 
 /// The former master needs a moment to attach.
 const PAUSES_MS: [u64; 5] = [0, 20, 80, 200, 700];
@@ -26,20 +25,14 @@ pub(super) async fn seek(master: Master<'_>, arrival: &Arrival) {
     {
         return;
     }
-    let wanted = [
-        format!("run_id:{run}"),
-        "master_link_status:up".into(),
-        format!("master_replid2:{history}"),
-    ];
+    let wanted = [("run_id", run), ("master_link_status", "up"), ("master_replid2", history)];
     for pause_ms in PAUSES_MS {
         sleep(Duration::from_millis(pause_ms)).await;
-        let Ok(Reply::Bytes(info)) =
-            core.background.command(&arrival.anchor.server, &[b"INFO"]).await
-        else {
+        let Ok(reply) = core.background.command(&arrival.anchor.server, &[b"INFO"]).await else {
             return;
         };
-        let info = String::from_utf8_lossy(&info);
-        if wanted.iter().all(|wanted| info.lines().any(|line| line == wanted)) {
+        let info = Info::read(&reply);
+        if wanted.iter().all(|(field, value)| info.get(field) == Some(value)) {
             mark!("a grace was waived");
             return incarnation.waive(&core.topology.shards, arrival.number);
         }
