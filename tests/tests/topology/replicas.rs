@@ -30,7 +30,8 @@ struct Replicated {
 
 impl Replicated {
     async fn start(replicas: usize) -> Self {
-        let master = Server::builder().arg("--repl-diskless-sync-delay", "0").start();
+        let master =
+            Server::builder().debug_commands().arg("--repl-diskless-sync-delay", "0").start();
         let port = master.addr().port().to_string();
         let replicas = start_together(replicas, || Server::builder().replica_of(&port).start());
         wait_for_replicas(&replicas).await;
@@ -103,7 +104,7 @@ async fn guard_waits_for_its_replicas() {
     let start = Watch::start();
     let by_default = LockOptions::default().wait_replicas(1, None);
     assert_not_replicated(mutex(&all.session, "a", by_default).acquire().await, 1, 0);
-    assert!(start.elapsed() >= 80 * MS, "the default is 100 ms");
+    assert!(start.elapsed() >= 1900 * MS, "the default is 2 s");
     all.assert_clean().await;
     all.replicas.iter().for_each(Server::thaw);
     lock(2, TIMEOUT).acquire().await.unwrap().release().await.unwrap();
@@ -342,4 +343,33 @@ async fn unpolled_acquire_delays_no_other() {
     acquired.unwrap().release().await.unwrap();
     unpolled.await.unwrap().release().await.unwrap();
     replicated.assert_clean().await;
+}
+
+/// A promotion changes the ID too, after the server may have lost the write as a replica.
+#[tokio::test]
+async fn wait_counts_only_if_the_replication_id_has_not_changed() {
+    let Replicated { master, replicas, session } = &Replicated::start(1).await;
+    let lock = Mutex::with_options(session, "a", LockOptions::default().wait_replicas(1, None));
+    let options = leasehold::QueueOptions::default().wait_replicas(1, None);
+    let (lock, queue) =
+        (lock.unwrap(), leasehold::JobQueue::with_options(session, "q", options).unwrap());
+    let write = async |is_push| match is_push {
+        true => drop(queue.push("key", "job").await.unwrap()),
+        false => lock.acquire().await.unwrap().release().await.unwrap(),
+    };
+    for (is_push, changes) in [(false, false), (false, true), (true, false), (true, true)] {
+        write(is_push).await; // Loads the scripts.
+        master.reset_stats().await;
+        replicas[0].freeze();
+        join!(write(is_push), async {
+            let waits = async || info(master, "clients").await.contains("blocked_clients:1");
+            eventually(TIMEOUT, "the call waits for the replica", waits).await;
+            if changes {
+                run_command(master, &["DEBUG", "CHANGE-REPL-ID"]).await;
+            }
+            replicas[0].thaw();
+        });
+        let waits = master.command_calls().await.of(&["wait"]);
+        assert_eq!(waits, 1 + u64::from(changes), "{is_push}");
+    }
 }

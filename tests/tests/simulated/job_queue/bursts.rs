@@ -287,7 +287,7 @@ fn failover_during_a_burst_keeps_each_result_true() {
         play(async move |scene| {
             let group = Replicated::start(&scene.network, 1, 3, sentinels);
             let session = group.session(0).connect().await.unwrap();
-            let options = QueueOptions::default().wait_replicas(1, None);
+            let options = QueueOptions::default().wait_replicas(1, 100 * MS);
             let queue = JobQueue::with_options(&session, "q", options).unwrap();
             queue.push("loads the script", "").await.unwrap();
             scene.network.set_round_trip(100 * MS);

@@ -46,7 +46,7 @@ fn assert_unknown<T: std::fmt::Debug>(pushed: Result<T, PushError>, cause: &str)
 
 #[test]
 fn queue_rests_without_replicas_and_resumes() {
-    play_replicated(one_replica(None), async |scene, group| {
+    play_replicated(one_replica(100 * MS), async |scene, group| {
         group.lag(&group.replicas()[0], HOUR);
         scene.push("a1… a2").await;
         scene.worker(2, obey).await;
@@ -197,7 +197,7 @@ fn confirmation_after_the_lease_starts_no_job() {
 
 #[test]
 fn producer_notices_a_silent_master_and_its_return() {
-    play_replicated(one_replica(None), async |scene, _| {
+    play_replicated(one_replica(100 * MS), async |scene, _| {
         let session = connect().await;
         let queue = JobQueue::with_options(&session, "q", scene.options.clone()).unwrap();
         queue.push("a", "").await.unwrap();

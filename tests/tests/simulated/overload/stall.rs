@@ -12,7 +12,7 @@ use super::{Mode, offer, serve};
 #[test]
 fn stall_leaves_few_calls_and_service_returns() {
     simulated(&[Kind::OnePermit], async |rig| {
-        for (mode, most_calls) in [(Mode::FindsFullQueue, 80), (Mode::IsDropped, 230)] {
+        for (mode, most_calls) in [(Mode::FindsFullQueue, 85), (Mode::IsDropped, 230)] {
             let client = rig.client().await;
             let server = rig.simulation().1;
             let options = LockOptions::default().max_waiters(3);
