@@ -23,6 +23,7 @@ fn scripts_behave_as_in_redis() {
     play(100, |_, steps, _| crate::job_queue::play(&mut servers, steps));
     crate::job_queue::play_repair(&mut servers);
     crate::marker::play_refusals(&mut servers);
+    crate::grace::play(&mut servers);
     let all: Vec<String> = scripts().into_iter().map(|script| sha1(script).to_owned()).collect();
     let loaded = servers.ask(cmd("SCRIPT").arg("EXISTS").arg(&all)).expect("a reply").reply;
     assert_eq!(loaded, Value::Array(vec![Value::Int(1); all.len()]), "every script was called");

@@ -12,6 +12,7 @@ mod client;
 mod commands;
 mod everyday;
 mod fleet;
+mod grace;
 mod groups;
 mod halfway;
 mod job_queue;

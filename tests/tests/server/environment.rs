@@ -290,7 +290,7 @@ async fn reclaim_each_kind(server: &Server, session: &leasehold::Session) {
     let mut guards = Vec::new();
     for kind in Kind::ALL {
         let lock = kind.lock(session, format!("reclaimed {kind:?}"), LockOptions::default());
-        guards.push(lock.acquire().await.unwrap());
+        guards.push(lock.acquire().await.expect("it is free"));
     }
     let nobody = leasehold_tests::ClosedPort::reserve();
     run_command(server, &["FLUSHALL"]).await;
@@ -298,6 +298,6 @@ async fn reclaim_each_kind(server: &Server, session: &leasehold::Session) {
     run_command(server, &["REPLICAOF", "NO", "ONE"]).await;
     tokio::time::sleep(5 * SECOND).await; // The next heartbeat finds the new master, whose grace follows.
     for guard in guards {
-        guard.release().await.unwrap();
+        guard.release().await.expect("it was reclaimed");
     }
 }

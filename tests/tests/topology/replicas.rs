@@ -354,7 +354,7 @@ async fn wait_counts_only_if_the_replication_id_has_not_changed() {
     let (lock, queue) =
         (lock.unwrap(), leasehold::JobQueue::with_options(session, "q", options).unwrap());
     let write = async |is_push| match is_push {
-        true => drop(queue.push("key", "job").await.unwrap()),
+        true => queue.push("key", "job").await.unwrap(),
         false => lock.acquire().await.unwrap().release().await.unwrap(),
     };
     for (is_push, changes) in [(false, false), (false, true), (true, false), (true, true)] {

@@ -8,7 +8,7 @@
 //! overdue, *stale* if it gives no reply after an idle period, and *stalled* if a blocked thread keeps its tasks from
 //! running. Discarding a connection only removes it from the table, so calls in flight can still get their replies.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use leasehold_lua::{Call, group};
@@ -20,6 +20,7 @@ use tokio::time::timeout;
 
 use super::batching::{Batcher, SendPath};
 use super::connect::{Connected, Timeouts, connect, not_connected_in_time};
+use super::connection_id::ConnectionId;
 use super::endpoint::Endpoint;
 use super::failure::Failure;
 use super::greeting::{Greeter, Target};
@@ -68,16 +69,6 @@ struct ConnectionTable {
 #[derive(Clone)]
 pub(super) struct ConnectionHandle {
     shared: Arc<Shared>,
-}
-
-/// Tells a connection from all others, even after it has closed.
-#[derive(Clone)]
-pub(crate) struct ConnectionId(Weak<Shared>);
-
-impl PartialEq for ConnectionId {
-    fn eq(&self, other: &Self) -> bool {
-        self.0.ptr_eq(&other.0)
-    }
 }
 
 struct Shared {
@@ -252,7 +243,7 @@ impl ConnectionTable {
 
 impl ConnectionHandle {
     pub(super) fn id(&self) -> ConnectionId {
-        ConnectionId(Arc::downgrade(&self.shared))
+        ConnectionId(Arc::<Shared>::downgrade(&self.shared))
     }
 
     /// Waits until the connection is open.

@@ -27,6 +27,7 @@ mod address;
 mod backlog;
 mod batching;
 mod connect;
+mod connection_id;
 mod connections;
 #[cfg(feature = "token-based-authentication")]
 mod credentials;
@@ -59,7 +60,7 @@ mod topology;
 
 pub(crate) use address::Address;
 pub(crate) use connect::Timeouts;
-pub(crate) use connections::ConnectionId;
+pub(crate) use connection_id::ConnectionId;
 #[cfg(feature = "token-based-authentication")]
 pub(crate) use credentials::Credentials;
 pub(crate) use failure::{Failure, ReplyFuture};

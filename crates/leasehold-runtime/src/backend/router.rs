@@ -24,7 +24,7 @@ use tokio::time::timeout;
 
 use super::address::Address;
 use super::connect::{Timeouts, not_connected_in_time};
-use super::connections::ConnectionId;
+use super::connection_id::ConnectionId;
 use super::failure::{Failure, Redirect};
 use super::greeting::Target;
 use super::node::Node;

@@ -19,7 +19,7 @@ use leasehold_lua::Reply;
 
 use self::history::History;
 use super::address::Address;
-use super::connections::ConnectionId;
+use super::connection_id::ConnectionId;
 use super::slots::{field, items, read_address};
 use crate::clock::{Moment, now};
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::{Vote, Voter};
 use crate::backend::address::Address;
-use crate::backend::connections::ConnectionId;
+use crate::backend::connection_id::ConnectionId;
 
 const MAX_ENTRIES: usize = 64;
 
