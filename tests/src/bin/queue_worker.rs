@@ -24,7 +24,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         master => Session::sentinel_builder(urls.to_vec(), master),
     };
     let session = builder?.connect_lazy()?;
-    let options = QueueOptions::default().lease(3000 * MS).wait_replicas(replicas.parse()?, None);
+    let options =
+        QueueOptions::default().lease(3000 * MS).wait_replicas(replicas.parse()?, 100 * MS);
     let queue = JobQueue::with_options(&session, "jobs", options)?.on_error(|_| {});
     let log = Arc::new(File::options().append(true).open(log)?);
     let handler = async move |job: Delivery| {

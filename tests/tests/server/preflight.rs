@@ -43,7 +43,7 @@ async fn prefix_from_an_env_file_is_reported() {
 async fn settings_of_a_server_are_judged() {
     let memory = [("--maxmemory", "100mb"), ("--maxmemory-policy", "volatile-lru")];
     let cases: [(&[_], _, _, _); 4] = [
-        (&[], Subject::Persistence, Severity::Note, "a restart forgets locks"),
+        (&[], Subject::Persistence, Severity::Note, "a restart loses every queued job"),
         (&[("--appendonly", "yes")], Subject::Persistence, Severity::Good, "not yet written"),
         (&memory, Subject::Eviction, Severity::Warning, "may evict a held lock"),
         (&memory[..1], Subject::Eviction, Severity::Good, "renewals and releases work"),
@@ -278,7 +278,9 @@ async fn tokens_that_fill_the_memory_are_reported() {
     assert_eq!(worst(&found, Subject::Memory), Severity::Good, "{found}");
     let found = fill("app:lh1:mutex:{order-%d}:token").await;
     assert_eq!(worst(&found, Subject::Memory), Severity::Warning, "{found}");
-    assert!(found.to_string().contains("about 25001 fencing tokens"), "{found}");
+    // The sample of about 1,000 keys may include the marker of the grace.
+    let is_said = |count| found.to_string().contains(&format!("about {count} fencing tokens"));
+    assert!((24_970..=25_001).any(is_said), "{found}");
     assert!(found.to_string().contains("a shorter fence_memory"), "{found}");
     run_command(&server, &["CONFIG", "SET", "maxmemory", "100mb"]).await;
     assert_eq!(worst(&preflight(&server).await, Subject::Memory), Severity::Good);

@@ -34,7 +34,7 @@ impl Fleet {
 
     fn waiting_for(replicas: u32, session: &Session, topology: &str, urls: Vec<String>) -> Self {
         let arguments = [vec![replicas.to_string(), topology.into()], urls].concat();
-        let options = QueueOptions::default().wait_replicas(replicas, None);
+        let options = QueueOptions::default().wait_replicas(replicas, 100 * MS);
         Self {
             queue: JobQueue::with_options(session, "jobs", options).unwrap(),
             log: NamedTempFile::new().unwrap(),
