@@ -13,18 +13,21 @@ use leasehold_lua::grace::marker;
 use tokio::time::Instant;
 
 use super::{Checker, Reach, State};
-use crate::lock_state::Entry;
+use crate::lock_state::{Entry, LOCK};
 use crate::promises::Promise;
-use crate::server::View;
+use crate::server::{View, slot_of};
 
 const LONGEST_MS: u128 = 10_000;
 
 /// A session ends a grace that has held its calls back for a little more than this, even if that costs holders their locks.
 const PATIENCE: Duration = Duration::from_secs(9);
 
-/// Each node of a simulated cluster has one of these.
-static MARKERS: LazyLock<Vec<Vec<u8>>> =
-    LazyLock::new(|| (0..16).map(|number| marker(b"", number)).collect());
+/// Each node of a simulated cluster has one of these. The last is that of a node with only the lock's slot.
+static MARKERS: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
+    let in_slot = marker(b"", 42_440);
+    assert_eq!(slot_of(&in_slot), slot_of(LOCK.as_bytes()));
+    (0..16).map(|number| marker(b"", number)).chain([in_slot]).collect()
+});
 
 #[derive(Debug, Default)]
 pub(super) struct Grace {
