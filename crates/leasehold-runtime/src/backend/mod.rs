@@ -15,11 +15,12 @@
 //!   - `opening`: whether the startup checks have passed.
 //! - `node` sends calls to one server, over one of its `connections` per tokio runtime. `batching` orders and combines
 //!   concurrent acquires and releases, `script` encodes calls, and `resend` lists the calls that may be resent early.
+//!   A `connection_id` shows that a connection was replaced.
 //! - `connect` opens a connection to an `endpoint`, which has an `address` and may have rotating `credentials`.
 //!   `resolver` looks up its host name, and `identity` checks that the expected server has answered.
 //!   `slow_handshakes` extends the timeout of TLS handshakes that keep timing out.
 //! - `greeting` asks a new connection for its master's role and incarnation, and `screening` lets calls pass accordingly.
-//! - `node_list` reads `CLUSTER NODES` for operators.
+//! - `info` reads `INFO`, and `node_list` reads `CLUSTER NODES` for operators.
 //! - `failure` classifies errors. `tls` and `diagnosis` find the causes that redis-rs does not report.
 
 mod abilities;

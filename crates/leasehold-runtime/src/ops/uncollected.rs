@@ -1,8 +1,9 @@
 //! Grants that their waiters have not collected yet.
 //!
 //! The session learns of a grant on its own thread, while the waiter may be a [`Place`](crate::Place) that nobody awaits,
-//! or a future that is not polled. So the session sets a deadline, one *turn* ahead, and the watchdog releases the lock if
-//! the waiter has not collected it by then. The grant's lease can't do that, because it has to outlast an outage.
+//! or a future that is not polled. So the session sets a deadline, one *turn* ahead, and the worker releases the lock if
+//! the waiter has not collected it by then. The grant's lease can't do that, because it has to outlast an outage. For the
+//! usual grant, which the worker receives, `worker/grants.rs` sets that deadline and needs no timer.
 //!
 //! `FairLock::keep_turn` sets a later deadline. Until then the watchdog renews the grant by one turn at a time, so
 //! a crash delays the queue no longer than without the option (I12).

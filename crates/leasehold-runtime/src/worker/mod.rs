@@ -16,7 +16,8 @@
 //! | clean up | a guard or an acquire is dropped, or a hold is lost | background | `worker/cleanup.rs` |
 //! | look up the masters | an interval, or a sign that they have changed | background, sentinels | `worker/inboxes.rs` |
 //! | probe an inbox, and reopen it | every 15 s, or when messages seem to be missing | background, inbox | `worker/inbox.rs` |
-//! | greet a master | every second while the session holds a lock there, else every 15 s | background | `worker/heartbeat.rs` |
+//! | release uncollected grants | a turn after a grant | background | `worker/grants.rs` |
+//! | greet a master | every second while the session holds a lock there (250 ms if it polls), else every 15 s | background | `worker/heartbeat.rs` |
 //! | reclaim holds, and await the end of a grace | a greeting shows a new master | background | `worker/grace.rs`, `worker/reclaim.rs`, `worker/waiver.rs` |
 //! | probe an idle master | 16 s without a script; every second during a lockout | background | `worker/outages.rs` |
 //! | probe a suspected master | a call has failed as in an outage, or a fail-open caller waits | background; new ones while it is down | `worker/health_check.rs` |
