@@ -350,6 +350,8 @@ impl<M: Mode> Place<M> {
 
     /// Waits for the lock, up to `wait` from now. Otherwise the same as [`acquire`](Self::acquire).
     ///
+    /// If the place has missed its turn, a wait under a millisecond is one [try](Request::try_acquire), and may take as long.
+    ///
     /// # Errors
     /// As [`Request::acquire_within`].
     pub async fn acquire_within(self, wait: Duration) -> Result<Guard<M>, AcquireError> {

@@ -1,5 +1,7 @@
 //! Uses the locks that only one owner can hold: the mutex and the fair lock.
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -63,16 +65,25 @@ exclusive_lock!(Mutex, leasehold_mutex::Held, |lock, _| Ok(lock));
 exclusive_lock!(FairLock, leasehold_fair_lock::Held, FairLock::wait_for_absent);
 
 /// Takes a place first, and awaits it then.
-struct Enqueuing<M: Mode>(LockRequest<M>);
+struct Enqueuing<M: Mode> {
+    request: LockRequest<M>,
+    has_used_up_its_wait: AtomicBool,
+}
 
 impl<M: Mode> Acquire for Enqueuing<M> {
     type Guard = Guard<M>;
 
     async fn acquire(&self, wait: Option<Duration>) -> Result<Option<Guard<M>>, AcquireError> {
-        let Some(wait) = wait else { return self.0.try_acquire().await };
+        let Some(wait) = wait else { return self.request.try_acquire().await };
         let since = Instant::now();
-        let place = self.0.enqueue().await?;
-        place.acquire_within(wait.saturating_sub(since.elapsed())).await.map(Some)
+        let place = self.request.enqueue().await?;
+        let left = wait.saturating_sub(since.elapsed());
+        self.has_used_up_its_wait.store(!wait.is_zero() && left.as_millis() == 0, Relaxed);
+        place.acquire_within(left).await.map(Some)
+    }
+
+    fn has_added_a_wait_of_zero(&self) -> bool {
+        self.has_used_up_its_wait.load(Relaxed)
     }
 }
 
@@ -94,7 +105,9 @@ impl Client {
         let guard = match self.take_detached() {
             Some(owner) => self.adopt(&request, lock.adopt(&owner)).await,
             None if self.one_in(4) => {
-                self.acquire(&request, "its place", &Enqueuing(lock.by(&Owner::new()))).await
+                let has_used_up_its_wait = AtomicBool::new(false);
+                let lock = Enqueuing { request: lock.by(&Owner::new()), has_used_up_its_wait };
+                self.acquire(&request, "its place", &lock).await
             }
             None => self.acquire(&request, "the lock", &lock.by(&Owner::new())).await,
         };

@@ -62,6 +62,11 @@ pub(super) trait Acquire: Sync {
         &self,
         wait: Option<Duration>,
     ) -> impl Future<Output = Result<Option<Self::Guard>, AcquireError>> + Send;
+
+    /// Whether the latest acquire has made a further call with a wait of zero, which has [its own limit](SHORTEST_WAIT).
+    fn has_added_a_wait_of_zero(&self) -> bool {
+        false
+    }
 }
 
 impl<M: Mode> Acquire for LockRequest<M> {
@@ -142,8 +147,9 @@ impl Client {
         if let Some(wait) = wait {
             let late = frozen + stalled + self.world.checker.suspended_since(since);
             let grace = late.min(LATE_REPLY * self.late_replies());
+            let added = SHORTEST_WAIT * u32::from(lock.has_added_a_wait_of_zero());
             self.world.checker.case(Promise::Timeout).fails_if(
-                took > self.longest_wait(request, *wait, since) + grace,
+                took > self.longest_wait(request, *wait, since) + added + grace,
                 format_args!("{label} waited for {took:?} instead of {wait:?}"),
             );
         }
