@@ -51,10 +51,22 @@ impl Launch {
             command.args(["--log-dir", "stdout", "--workers", "2"]);
         } else {
             command.args(["--save", "", "--appendonly", "no"]);
+            if self.first.is_empty() && !self.arguments.iter().any(|it| it == "--appendonly") {
+                self.reset_log_to_snapshot();
+                command.args(["--appendonly", "yes", "--appendfsync", "no"]);
+            }
         }
         command.arg("--dir").arg(&self.folder).args(&self.arguments);
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         Process::start(command, &self.folder, self.port, self.tls)
+    }
+
+    /// Job queues need an append-only file. Unless a test asks for one, a restart still keeps only the last snapshot.
+    fn reset_log_to_snapshot(&self) {
+        let log = self.folder.join("appendonly.aof");
+        std::fs::remove_dir_all(self.folder.join("appendonlydir")).ok();
+        std::fs::remove_file(&log).ok();
+        std::fs::copy(self.folder.join("dump.rdb"), log).ok(); // A snapshot is a valid beginning.
     }
 }
 

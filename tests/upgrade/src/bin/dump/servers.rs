@@ -82,7 +82,12 @@ impl Servers {
             .spawn()?;
         until("the server answers", async || {
             let Ok(mut connection) = self.connection(index).await else { return Ok(false) };
-            Ok(redis::cmd("PING").exec_async(&mut connection).await.is_ok())
+            // Job queues need the file. As an argument, it would keep the server from loading its snapshot.
+            Ok(redis::cmd("CONFIG")
+                .arg(&["SET", "appendonly", "yes"])
+                .exec_async(&mut connection)
+                .await
+                .is_ok())
         })
         .await?;
         Ok(process)
