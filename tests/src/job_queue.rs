@@ -14,14 +14,20 @@ pub const LASTING_KEYS: [&str; 5] = ["", ":jobs", ":due", ":oldest", ":failed"];
 
 const KEY: &str = "{a:b}=%\n";
 
-/// Returns a queue with the jobs that [`empty`] expects.
+/// The queue of this module.
+#[must_use]
+pub fn open(session: &Session) -> JobQueue {
+    let options = QueueOptions::default().dead_letters();
+    JobQueue::with_options(session, "all {of}", options).expect("valid").on_error(|_| {})
+}
+
+/// Returns that queue with the jobs that [`empty`] expects.
 pub async fn fill(session: &Session) -> JobQueue {
-    let queue = JobQueue::with_options(session, "all {of}", QueueOptions::default().dead_letters())
-        .expect("valid");
+    let queue = open(session);
     for (key, payload) in [(KEY, 0), (KEY, 255), (KEY, 1), ("cleared", 2)] {
         queue.push_once(key, &payload.to_string(), [payload]).await.expect("a push");
     }
-    queue.on_error(|_| {})
+    queue
 }
 
 /// Empties that queue, as a worker and as an operator.

@@ -6,6 +6,7 @@ mod mapping;
 mod quarantine;
 mod tls;
 
+use std::io::{IsTerminal, stderr};
 use std::time::Duration;
 
 use clap::Args;
@@ -15,7 +16,7 @@ use leasehold_runtime::engine::{prefix_warning, unquoted};
 use self::mapping::Rules;
 use self::quarantine::Quarantine;
 use self::tls::Tls;
-use crate::failure::{Failure, is_permanent};
+use crate::failure::{Failure, is_permanent, name_flags};
 use crate::messages::say;
 use crate::times::{self, uptime};
 use crate::variables;
@@ -85,7 +86,7 @@ pub(crate) struct Connection {
         global = true
     )]
     quarantine: Option<Quarantine>,
-    /// Don't wait for the holders of locks after Redis has restarted or failed over. A lock can then have two holders
+    /// Use Redis even if it can lose locks or jobs. A restart, a failover or an eviction can then give a lock two holders
     #[arg(long, env = ACCEPT_DATA_LOSS, hide_env_values = true, value_parser = variables::switch(ACCEPT_DATA_LOSS), global = true)]
     accept_data_loss: bool,
     /// How long one attempt to connect may take
@@ -169,6 +170,10 @@ impl Connection {
         let builder = builder.on_event(|event| {
             if let Event::LimitDiffers { name, server, .. } = event {
                 say(format!("\"{name}\" keeps its limit of {server}"));
+            } else if let Event::CanEvict { .. } = event {
+                say(name_flags(event));
+            } else if matches!(event, Event::Unchecked { .. }) && stderr().is_terminal() {
+                say(event.to_string()); // Cron would mail it after each run, and there may be no remedy.
             }
         });
         Ok(Box::pin(builder.connect()).await?)

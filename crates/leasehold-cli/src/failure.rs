@@ -156,6 +156,20 @@ impl fmt::Display for Failure {
     }
 }
 
+/// The text of an error. If Redis is its cause, the advice names flags instead of the library's options.
+pub(crate) fn with_flags(error: &(dyn Error + 'static)) -> String {
+    let Some(cause) = error.source().and_then(|it| it.downcast_ref::<BackendError>()) else {
+        return error.to_string();
+    };
+    error.to_string().replace(&cause.to_string(), &name_flags(cause))
+}
+
+/// Only for the library's own words, because a user's name has to stay as it is.
+pub(crate) fn name_flags(advice: &dyn fmt::Display) -> String {
+    let text = advice.to_string().replace("accept_data_loss", "--accept-data-loss");
+    text.replace("wait_replicas", "--wait-replicas")
+}
+
 /// The flag that sets an option of the library.
 fn flag(option: &str) -> &str {
     match option {
@@ -228,7 +242,7 @@ impl From<AcquireError> for Failure {
                 return Self::busy(format!("\"{name}\" is busy"));
             }
             AcquireError::TimedOut { .. } => return Self::busy(error.to_string()),
-            AcquireError::Backend { .. } => return Self::of_redis(error.to_string()),
+            AcquireError::Backend { .. } => return Self::of_redis(with_flags(&error)),
             AcquireError::NeverFits { .. } => CONFIG,
             AcquireError::Config(error) => return error.clone().into(),
             _ => BUSY,

@@ -24,7 +24,7 @@ pub struct Verbs {
     pub(crate) renewal_keys: fn(&Keys) -> Words,
     pub(crate) seeks_lowest_limit: bool,
     /// Whether a server at its `maxmemory` accepts acquires without `max_waiters`.
-    pub(crate) ignores_maxmemory: bool,
+    pub ignores_maxmemory: bool,
     /// How the preflight tries its scripts. `None` if they are those of another kind.
     pub(crate) trial: Option<TrialPlan>,
 }

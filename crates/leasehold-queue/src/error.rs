@@ -73,8 +73,8 @@ pub enum PushError {
         /// The queue.
         queue: Name,
     },
-    /// Redis refused the connection or the call, for example because it is out of memory. Or the push gave up
-    /// waiting behind others before it was sent.
+    /// Redis refused the connection or the call, for example because it is out of memory. Or the push was not sent: the
+    /// server [could lose the job](leasehold_runtime::BackendErrorKind::NotDurable), or the push gave up waiting behind others.
     #[error("no job was added to the queue \"{queue}\": {source}")]
     #[non_exhaustive]
     Backend {

@@ -5,6 +5,7 @@ mod file;
 
 use std::time::Duration;
 
+use leasehold_runtime::engine::job_queue::ReplicaChoice;
 use leasehold_runtime::{ConfigError, LockOptions};
 
 use crate::backoff::Backoff;
@@ -106,15 +107,16 @@ impl QueueOptions {
         Self { lease: Some(lease), ..self }
     }
 
-    /// Makes each push and the start of each job wait until `count` replicas have caught up with the master. The default is 0,
-    /// which waits for none.
+    /// Makes each push and the start of each job wait until `count` replicas have caught up with the master.
+    ///
+    /// By default, they wait for one replica if the master has any, and stop waiting 10 s after a sole replica has gone. With
+    /// a `count`, they always wait, and the server needs no append-only file. With 0, they never do.
     ///
     /// A failover then loses no job whose push has succeeded, and starts no job again after a later one of its key. That
-    /// needs this option in every process, and a new master that was among the confirming replicas and has kept its
-    /// data. With a `count` above 1, a replica that reconnects during the wait can be counted twice. Unless you wait for all
-    /// replicas, **jobs can be lost** while a replaced master lives on beside some of them.
-    /// Evictions, migrations of hash slots and operators' calls are not covered, and a run at an isolated master can still
-    /// overlap later jobs.
+    /// needs a new master that was among the confirming replicas and has kept its data. So wait for all replicas if a replaced
+    /// master can live on beside some of them. With a `count` above 1, a replica that reconnects during the wait can be
+    /// counted twice. Migrations of hash slots and operators' calls are not covered, and a run at an isolated master can
+    /// still overlap later jobs.
     ///
     /// The replicas have `within` to answer: 1 ms to half the lease, or 2 s if it is `None`. While too few do, pushes
     /// fail with [`Unknown`](crate::PushError::Unknown), although their jobs are usually stored. Running jobs finish, and
@@ -123,8 +125,8 @@ impl QueueOptions {
     ///
     /// The Redis user needs `+info +wait`. Each combination of `count` and `within` keeps one more connection to each master open.
     pub fn wait_replicas(self, count: u32, within: impl Into<Option<Duration>>) -> Self {
-        let replicas = Replicas { count, within: within.into() };
-        Self { wait_replicas: (count > 0).then_some(replicas), ..self }
+        let within = within.into().filter(|_| count > 0);
+        Self { wait_replicas: Some(Replicas { count, within }), ..self }
     }
 
     /// The options of the workers' locks.
@@ -137,8 +139,9 @@ impl QueueOptions {
     }
 
     /// How many replicas to wait for, and how long, if the locks have this lease.
-    pub(crate) fn replicas(&self, lease: Duration) -> Result<Option<(u32, Duration)>, ConfigError> {
-        let Some(Replicas { count, within }) = self.wait_replicas else { return Ok(None) };
+    pub(crate) fn replicas(&self, lease: Duration) -> Result<ReplicaChoice, ConfigError> {
+        let count = self.wait_replicas.map(|it| it.count);
+        let within = self.wait_replicas.and_then(|it| it.within);
         let longest = MS.max(lease / 2);
         let within = within.unwrap_or(DEFAULT_REPLICA_TIMEOUT.min(longest));
         if !(MS..=longest).contains(&within) {
@@ -148,7 +151,7 @@ impl QueueOptions {
                 format!("{within:?}"),
             ));
         }
-        Ok(Some((count, within)))
+        Ok(ReplicaChoice { count, within })
     }
 
     /// The limit of the dead letters, in bytes.

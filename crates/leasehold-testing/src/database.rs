@@ -22,7 +22,9 @@ pub(crate) struct Database {
     /// Whether the present command or script has written. A full server lets such a script finish.
     pub(crate) has_written: bool,
     pub(crate) history: History,
-    /// The links of replicas that `INFO` lists, dead ones included. If there are none, it only counts the replicas.
+    /// The bytes in use and their limit, if `INFO` shows a policy that evicts.
+    pub(crate) memory: Option<(u64, u64)>,
+    /// The links of replicas that `INFO` lists, dead ones included. If there are none, it lists a healthy one for each replica.
     pub(crate) links: Vec<String>,
 }
 

@@ -9,6 +9,7 @@
 //! [hosted]: hosted
 //! [hot_keys]: hot_keys
 //! [job_queues]: job_queues
+//! [keeping_data]: keeping_data
 //! [leader]: leader
 //! [leases]: leases
 //! [limits]: limits
@@ -54,6 +55,7 @@ macro_rules! pages {
         /// [hosted]: hosted
         /// [hot_keys]: hot_keys
         /// [job_queues]: job_queues
+        /// [keeping_data]: keeping_data
         /// [leader]: leader
         /// [leases]: leases
         /// [limits]: limits
@@ -211,6 +213,7 @@ pages! {
     leader
 
     operations
+    keeping_data
     tls
     topologies
     quarantine

@@ -33,8 +33,8 @@ pub(crate) struct World {
     pub(crate) connects_lazily: bool,
     /// The longest lease, if the clients have a quarantine.
     pub(crate) quarantine: Option<Duration>,
-    /// How many replicas a job queue waits for.
-    pub(crate) queue_replicas: u32,
+    /// The option `wait_replicas` of a job queue.
+    pub(crate) queue_replicas: Option<u32>,
     /// How many partitions it has, if any.
     pub(crate) partitions: Option<usize>,
     pub(crate) overload: Option<Overload>,
@@ -74,11 +74,12 @@ impl World {
             forgets_tokens: seed.is_multiple_of(7),
             connects_lazily: seed.is_multiple_of(3),
             quarantine: None,
-            queue_replicas: match seed % 4 {
-                _ if !matches!(topology, Topology::Sentinel | Topology::Managed) => 0,
-                0 => 0,
-                1 => 1,
-                _ => group - 1,
+            queue_replicas: match seed % 8 {
+                _ if !matches!(topology, Topology::Sentinel | Topology::Managed) => None,
+                0 => Some(0),
+                1 => Some(1),
+                2 | 3 => Some(group - 1),
+                _ => None,
             },
             partitions: (primitive == Primitive::JobQueue && seed % 29 < 10).then_some(3),
             overload: None,

@@ -10,6 +10,7 @@ mod cancelled_work;
 mod causes;
 mod configuration;
 mod connections;
+mod durability;
 mod environment;
 mod events;
 mod forks;

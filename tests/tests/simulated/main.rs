@@ -11,6 +11,7 @@ mod crowds;
 mod drain;
 mod early_ends;
 mod end_of_wait;
+mod evictions;
 mod examples;
 mod exclusion;
 mod grace;

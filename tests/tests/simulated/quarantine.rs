@@ -84,7 +84,7 @@ fn only_an_attachment_voids_a_confirmation() {
                 if attaches {
                     scene.reconnect_replica(Address::Same);
                 } else {
-                    primary.remove(&b"lh1:quarantine"[..].into());
+                    primary.evict(&b"lh1:quarantine"[..].into());
                 }
             };
             let began = Instant::now();

@@ -5,6 +5,7 @@
 mod child;
 mod connection;
 mod crowds;
+mod durability;
 mod fan_in;
 mod flock;
 mod grace;

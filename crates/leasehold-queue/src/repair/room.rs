@@ -19,10 +19,6 @@ const SAFETY_FACTOR: u64 = 2;
 
 const LONGEST_KEY: u64 = 512;
 
-/// The fields of `INFO` for memory that no eviction frees. `used_memory_overhead` would also count the table entries of keys.
-const NOT_EVICTABLE: [&str; 4] =
-    ["used_memory_startup", "used_memory_scripts", "mem_clients_normal", "mem_cluster_links"];
-
 /// The jobs that a repair fetches from another node.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Incoming {
@@ -44,7 +40,7 @@ pub(super) async fn check_if_damaged(queue: &JobQueue) -> Result<(), RepairError
 /// Room is the free memory, and all data that Redis can evict instead of `:jobs`. A server that hides its numbers passes.
 pub(super) async fn check(queue: &JobQueue, incoming: Incoming) -> Result<(), RepairError> {
     let owner = owner_of(queue);
-    let Some(capacity) = owner.memory_info().await?.as_deref().and_then(capacity) else {
+    let Some(capacity) = owner.capacity_for_jobs().await? else {
         return Ok(());
     };
     let Some((jobs, bytes)) = owner.hash_size(queue.shared.calls.jobs_key()).await? else {
@@ -66,20 +62,4 @@ async fn longest_sampled_key(queue: &JobQueue) -> Result<u64, RepairError> {
     let page = JobPage::decode(&needs("hscan", queue.ask(|_| scan).await)?);
     let jobs = page.map_err(BackendError::from)?.jobs;
     Ok(jobs.iter().map(|job| job.key.len() as u64).max().unwrap_or(LONGEST_KEY))
-}
-
-/// How many bytes of data fit into a server, if its `INFO` shows that it can evict jobs.
-fn capacity(info: &str) -> Option<u64> {
-    let text = |name: &str| info.lines().find_map(|it| it.strip_prefix(name)?.strip_prefix(':'));
-    let number = |name: &str| text(name)?.parse::<u64>().ok();
-    let limit = number("maxmemory")?;
-    if limit == 0 || !text("maxmemory_policy")?.starts_with("allkeys") {
-        return None;
-    }
-    let overhead: u64 = NOT_EVICTABLE.into_iter().filter_map(number).sum();
-    // The repair's writes and the evictions themselves make the replication backlog grow, so its full size counts.
-    let backlog = number("repl_backlog_size").filter(|_| number("repl_backlog_active") == Some(1));
-    Some(
-        limit.saturating_sub(overhead + backlog.or(number("mem_replication_backlog")).unwrap_or(0)),
-    )
 }

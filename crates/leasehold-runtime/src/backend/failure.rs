@@ -107,6 +107,11 @@ impl Failure {
         Self::new(BackendError::new(Kind::Grace, "")).because(Cause::Refusal)
     }
 
+    /// The call was not sent, because its connection leads to a replica.
+    pub(crate) fn at_replica() -> Self {
+        Self::caught_by_script("READONLY only a master grants locks and stores jobs")
+    }
+
     /// The call was not sent, because its connection leads to a former master.
     pub(super) fn outdated() -> Self {
         Self::in_grace().because(Cause::Outdated)

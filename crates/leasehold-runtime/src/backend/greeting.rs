@@ -80,8 +80,9 @@ impl Greeter {
         if *observes_grace && topology.shards.have_grace() {
             found = self.find_incarnation(redis).await;
         }
-        if found.as_ref().is_err_and(|failure| self.rules_out_grace(failure)) {
-            health.incarnation.give_up(&topology.shards);
+        if let Some(failure) = found.as_ref().err().filter(|it| self.rules_out_grace(it)) {
+            let is_lasting = failure.error.code() != "ASK";
+            health.incarnation.give_up(&topology.shards, is_lasting.then(|| failure.error.clone()));
             found = Ok(WITHOUT_GRACE);
         }
         if matches!(found, Ok(WITHOUT_GRACE)) {
@@ -198,9 +199,7 @@ impl Greeter {
         };
         let says = |name, value: &str| field(&facts, name) == Some(&Reply::Bytes(value.into()));
         if (says("role", "replica") || says("role", "slave")) && !says("mode", "cluster") {
-            return Err(Failure::caught_by_script(
-                "READONLY only a master grants locks and stores jobs",
-            ));
+            return Err(Failure::at_replica());
         }
         Ok(())
     }

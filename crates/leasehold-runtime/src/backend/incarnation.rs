@@ -16,6 +16,7 @@ use super::address::Address;
 use super::failure::Failure;
 use super::shards::{Anchor, Shard, Shards};
 use crate::clock::{Moment, now};
+use crate::error::BackendError;
 use crate::sync::Mutex;
 
 /// During a grace, the worker repeats the greeting this often, because other sessions may prolong or waive it.
@@ -81,6 +82,7 @@ struct State {
     arrival: Option<Arrival>,
     /// The grace follows a restart or a failover, and is no mere roll call.
     is_long: bool,
+    why_no_grace: Option<BackendError>,
 }
 
 /// A greeting that was answered.
@@ -153,6 +155,16 @@ impl Incarnation {
 
     pub(super) fn is_outdated(&self, number: u64) -> bool {
         (1..self.state.lock().valid_from).contains(&number)
+    }
+
+    /// Changes whenever the address may lead to another incarnation.
+    pub(crate) fn number(&self) -> u64 {
+        self.state.lock().number
+    }
+
+    /// Why the server has refused the latest greeting, if the session goes on without a grace.
+    pub(crate) fn why_no_grace(&self) -> Option<BackendError> {
+        self.state.lock().why_no_grace.clone()
     }
 
     pub(crate) fn phase(&self) -> Phase {
@@ -266,7 +278,7 @@ impl Incarnation {
             } else if reply.epoch != known.epoch {
                 state.arrival = None; // The marker has been replaced, and its past is not that of this master.
             }
-            (state.latest, state.contact) = (reply, Some(contact));
+            (state.latest, state.contact, state.why_no_grace) = (reply, Some(contact), None);
             if let Some(arrival) = &mut state.arrival {
                 arrival.is_waived &= asked.wish != Wish::Waive;
             }
@@ -278,7 +290,8 @@ impl Incarnation {
     }
 
     /// The server refuses greetings for good, so no grace can be known to end.
-    pub(super) fn give_up(&self, shards: &Shards) {
+    pub(super) fn give_up(&self, shards: &Shards, why: Option<BackendError>) {
+        self.state.lock().why_no_grace = why;
         self.change(shards, give_up);
     }
 

@@ -234,7 +234,17 @@ impl Router {
         server: &Address,
         words: &[&[u8]],
     ) -> Result<Reply, Failure> {
-        twice(|| self.at(server, |node| async move { node.command(words).await })).await
+        self.command_within(server, words, self.timeouts.response).await
+    }
+
+    /// The same with another timeout.
+    pub(crate) async fn command_within(
+        &self,
+        server: &Address,
+        words: &[&[u8]],
+        within: Duration,
+    ) -> Result<Reply, Failure> {
+        twice(|| self.at(server, |node| async move { node.command(words, within).await })).await
     }
 
     /// Sends a [`command`](Self::command) of a lookup, which has only a connect timeout for connecting and the reply.

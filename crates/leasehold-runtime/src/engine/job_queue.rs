@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
-pub use self::calls::{ask_confirmed, push};
-pub use crate::ops::QueueAnswer;
+pub use self::calls::{ask_confirmed, push, replicas};
+pub use crate::ops::{QueueAnswer, ReplicaChoice};
 use crate::session::Session;
 
 /// Runs a task on the caller's runtime. In a simulation, the task belongs to the caller's process.

@@ -5,7 +5,7 @@ use std::fmt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use leasehold_lua::{Call, Reply};
 
-use crate::backend::{Address, CLUSTER_SLOTS, claims_slot, twice};
+use crate::backend::{Address, CLUSTER_SLOTS, Info, REPLICATION, claims_slot, twice};
 pub use crate::backend::{NodeList, OpenSlot};
 use crate::error::BackendError;
 use crate::session::Session;
@@ -96,15 +96,15 @@ impl Master {
 
     /// How many replicas are connected to it.
     pub async fn replicas(&self) -> Result<u32, BackendError> {
-        let info = self.text(&[b"INFO", b"replication"]).await?;
-        info.lines()
-            .find_map(|line| line.strip_prefix("connected_slaves:")?.parse().ok())
+        let info = Info::read(&self.command(&REPLICATION).await?);
+        info.connected_replicas()
             .ok_or(BackendError::unexpected("INFO does not count the replicas"))
     }
 
-    /// Its reply to `INFO`, unless it refuses that command. The section `memory` lacks the size of the replication backlog.
-    pub async fn memory_info(&self) -> Result<Option<String>, BackendError> {
-        unless_refused(self.text(&[b"INFO"]).await)
+    /// How many bytes of data fit into it, if it is known to evict jobs.
+    pub async fn capacity_for_jobs(&self) -> Result<Option<u64>, BackendError> {
+        let reply = unless_refused(self.command(&[b"INFO"]).await)?;
+        Ok(reply.and_then(|reply| Info::read(&reply).capacity_for_jobs()))
     }
 
     /// The number of fields in a hash and an estimate of its bytes, unless the master refuses to measure them.

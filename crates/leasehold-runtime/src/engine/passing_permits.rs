@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::fail_open::or_bypass;
+use super::fail_open::{accepting_evictions, or_bypass};
 use super::request::Request;
 use crate::clock::Moment;
 use crate::error::{AcquireError, Lost, ReleaseError};
@@ -45,7 +45,8 @@ impl<M: Mode> PassingRequest<M> {
         &self,
         silence: Duration,
     ) -> Result<Option<PassingPermit>, AcquireError> {
-        or_bypass(&self.request, silence, self.acquire(None)).await
+        let exempt = accepting_evictions(&self.request).map(|request| Self { request, ..*self });
+        or_bypass(&self.request, silence, exempt.as_ref().unwrap_or(self).acquire(None)).await
     }
 
     async fn run(&self, wait: Wait, turn: Duration) -> Result<Option<PassingPermit>, AcquireError> {

@@ -23,7 +23,8 @@ pub enum BackendErrorKind {
     WrongType,
     /// The server is a replica.
     ReadOnly,
-    /// The server has reached its `maxmemory`.
+    /// The server has reached its `maxmemory`. One that evicts keys there counts as full at 95 %, and for a lease after an
+    /// eviction.
     OutOfMemory,
     /// The keys of one call belong to different cluster slots.
     CrossSlot,
@@ -41,11 +42,14 @@ pub enum BackendErrorKind {
     /// The session's thread could not be started, usually because the process has run out of file descriptors or threads.
     /// Share one session instead of opening many.
     NoThread,
-    /// Too few replicas have acknowledged a call of a job queue with `wait_replicas`. The master has run the call.
+    /// Too few replicas have acknowledged a call of a job queue. The master has run the call.
     NotReplicated,
     /// The master has just restarted or taken over, and grants nothing until holders have reclaimed their locks. That
     /// usually takes 3 s; see [`accept_data_loss`](crate::SessionBuilder::accept_data_loss).
     Grace,
+    /// The server could lose a job, so the push was not sent. The message names the setting to change; see also
+    /// [`accept_data_loss`](crate::SessionBuilder::accept_data_loss).
+    NotDurable,
 }
 
 impl fmt::Display for BackendErrorKind {
@@ -63,6 +67,7 @@ impl fmt::Display for BackendErrorKind {
             Self::NoRuntime => "no tokio runtime: call this from a task of one",
             Self::NoThread => "this process cannot run the session's thread",
             Self::NotReplicated => "too few replicas have answered",
+            Self::NotDurable => "redis could lose the job",
             Self::Server => "redis replied with an error",
             Self::Grace => "redis has a new master, which waits for the holders of its locks",
             Self::Closed => "the session is shut down",
@@ -90,6 +95,8 @@ pub(crate) enum Cause {
     Stalled,
     /// The server's memory has no room now, but may have soon.
     Exhausted,
+    /// The server evicts keys, so the session has refused the call.
+    Evicts,
     /// The master has more replicas than were declared for the quarantine. That ends when it notices that a replica's
     /// connection is dead, or when a replica is detached.
     Crowded,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use leasehold_lua::Mode;
 use leasehold_lua::reply::AcquireReply;
 
+use super::durability::{check_room, minds_evictions};
 use super::hold::Hold;
 use super::in_flight::{InFlight, Reply};
 use super::retry::Answer;
@@ -75,6 +76,9 @@ pub(super) async fn ask(session: &SessionHandle, plan: &Arc<Plan>, wait: Wait) -
     if core.deadline(wait.began, u64::MAX, plan.options().lease) <= wait.began {
         // The clock margin is longer than the lease: no grant could be of use.
         return Err(AcquireError::ValidityTooShort { name, remaining: Duration::ZERO });
+    }
+    if minds_evictions(core, &plan.spec) {
+        Box::pin(check_room(core, &plan.spec, wait)).await?;
     }
     let mode = match wait.queues {
         true => Mode::Wait { max_waiters: plan.options().max_waiters },

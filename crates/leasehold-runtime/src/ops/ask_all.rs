@@ -5,6 +5,7 @@ use std::sync::Arc;
 use leasehold_lua::multi::{self, Element, MultiReply};
 
 use super::ask::Entered;
+use super::durability::{check_room, minds_evictions};
 use super::in_flight::{InFlight, Reply};
 use super::retry::Answer;
 use super::wait::Wait;
@@ -19,6 +20,9 @@ pub(super) type AskedAll = Result<Vec<Entered>, AcquireError>;
 
 /// Asks for all members with one call, which never queues.
 pub(super) async fn ask_all(session: &SessionHandle, plans: &[Arc<Plan>], wait: Wait) -> AskedAll {
+    if let Some(plan) = plans.iter().find(|plan| minds_evictions(&session.core, &plan.spec)) {
+        Box::pin(check_room(&session.core, &plan.spec, wait)).await?;
+    }
     let mut flights = Vec::with_capacity(plans.len());
     for plan in plans {
         let closed = || AcquireError::Closed { name: plan.name().clone() };

@@ -1,4 +1,4 @@
-//! A job queue's option `wait_replicas`: sends a call, and confirms that replicas have the state behind its reply (I28).
+//! Sends a call of a job queue, and confirms that replicas have the state behind its reply (I28).
 //!
 //! The worker sends all calls that wait for a master as one pipeline: each queue's calls and a *touch*, and then `WAIT`.
 //! The touch is a write that changes nothing. Redis 7.2 and Valkey wait only for a connection's last write, and the

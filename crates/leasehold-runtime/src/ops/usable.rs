@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::durability::{check_not_evicted, minds_evictions};
 use super::extend::extend;
 use super::hold::{Borrowed, Hold};
 use super::quarantine::admit;
@@ -16,8 +17,11 @@ use crate::error::{AcquireError, BackendError, ExtendError};
 use crate::handle::SessionHandle;
 use crate::state::HoldState;
 
-/// Checks that a grant is of use: it passes the gate, enough of its lease is left, and enough replicas have it.
+/// Checks that a grant is of use: it follows no eviction, passes the gate, has enough of its lease left, and is replicated.
 pub(super) async fn check_usable(hold: &Hold, wait: Wait) -> Result<(), AcquireError> {
+    if minds_evictions(&hold.session.core, &hold.state.plan.spec) {
+        Box::pin(check_not_evicted(hold, wait)).await?;
+    }
     lengthen_grant(hold, wait).await?;
     // This step is boxed, because few locks need it and every caller's future would contain it.
     if hold.state.plan.options().replicas.is_some() {

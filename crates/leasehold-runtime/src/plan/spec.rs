@@ -28,6 +28,9 @@ pub struct Spec {
     limit_reported: Arc<AtomicBool>,
     /// A pool acquires this for other requests. Metrics count only those.
     pub(crate) is_for_asks: bool,
+    /// A server that evicts doesn't count as full: a queue's workers have to empty it, and a limit that fails open would
+    /// rather serve too much.
+    pub(crate) accepts_evictions: bool,
 }
 
 impl Spec {
@@ -55,6 +58,7 @@ impl Spec {
             limit: None,
             limit_reported: Arc::default(),
             is_for_asks: false,
+            accepts_evictions: verbs.ignores_maxmemory,
         })
     }
 
@@ -77,7 +81,7 @@ impl Spec {
     #[must_use]
     pub fn with_verbs(&self, verbs: &'static Verbs) -> Self {
         assert_eq!(verbs.kind, self.verbs.kind, "the verbs of another kind");
-        Self { verbs, ..self.clone() }
+        Self { verbs, accepts_evictions: verbs.ignores_maxmemory, ..self.clone() }
     }
 
     /// The same for the asks of a pool of permits.
@@ -119,7 +123,7 @@ impl Spec {
     /// The values that have to be equal for one acquire of a lock to use the grant of another. The options are listed in
     /// full, so that a new option forces a decision here.
     pub(crate) fn terms_of_grant(&self) -> impl Eq + Hash {
-        let Self { verbs, share, limit, options, .. } = self;
+        let Self { verbs, share, limit, options, accepts_evictions, .. } = self;
         // Each waiter enforces its own `max_wait` and `keep_turn`, which Redis never sees. Only operators see the label.
         let LockOptions {
             max_wait: _,
@@ -135,7 +139,8 @@ impl Spec {
             replicas,
             absence,
         } = options;
-        let request = (std::ptr::from_ref(*verbs), share, limit, max_waiters, absence);
+        let request =
+            (std::ptr::from_ref(*verbs), share, limit, max_waiters, absence, accepts_evictions);
         (request, (lease, renewed, hold_at_most, hold_at_least, class, replicas))
     }
 }

@@ -3,12 +3,14 @@
 mod acquisitions;
 mod breakers;
 mod call_limits;
+mod facts;
 mod hold_state;
 mod inboxes;
 mod pushes;
 mod quarantine;
 mod replication;
 mod schedule;
+mod standby;
 mod topics;
 
 pub(crate) use acquisitions::{
@@ -16,6 +18,7 @@ pub(crate) use acquisitions::{
 };
 pub(crate) use breakers::{CircuitBreaker, CircuitBreakers, HEALTH_CHECK_TIMEOUT, ProbeResult};
 pub(crate) use call_limits::{CallLimits, CallPermit};
+pub(crate) use facts::{Facts, FactsSource, FactsTable};
 pub(crate) use hold_state::{Evidence, HoldState};
 pub(crate) use inboxes::{Expectation, InboxTable};
 pub(crate) use pushes::{PushPermit, Pushes, SendQueueReceiver, SendStep, SentPush};

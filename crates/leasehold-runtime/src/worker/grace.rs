@@ -10,7 +10,7 @@ use futures_util::future::join;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{sleep, timeout};
 
-use super::heartbeat::Master;
+use super::master::Master;
 use super::{reclaim, waiver};
 use crate::backend::{Address, Arrival, Phase};
 use crate::clock::{Backoff, Moment};

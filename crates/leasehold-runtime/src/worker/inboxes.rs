@@ -7,12 +7,12 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{join_all, join3};
+use futures_util::future::{join_all, join3, try_join};
 use tokio::task::AbortHandle;
 
 use super::grants::Grants;
 use super::inbox::{self, Inbox};
-use super::{JoinSet, heartbeat, outages, replacement};
+use super::{JoinSet, facts, heartbeat, outages, replacement};
 use crate::backend::{Address, Failure};
 use crate::clock::{Backoff, now, sleep_until};
 use crate::error::ConnectError;
@@ -35,9 +35,10 @@ pub(super) type Opened = Vec<(Address, Option<Inbox>)>;
 pub(super) async fn open(grants: &Grants) -> Result<Opened, ConnectError> {
     let servers = grants.core.background.masters().await;
     let servers = servers.map_err(|failure| ConnectError::Connect(failure.error))?;
+    grants.core.facts.keep(&servers, |server| grants.core.topology.health(server));
     let results = tokio::select! {
         biased;
-        results = join_all(servers.iter().map(|server| inbox::open(grants, server))) => results,
+        results = join_all(servers.iter().map(|server| open_at(grants, server))) => results,
         () = Box::pin(until_failover(&grants.core, &servers)), if grants.core.topology.opening.error().is_some() => {
             return Err(inbox::refusal(Failure::connecting_timed_out()));
         }
@@ -56,6 +57,12 @@ pub(super) async fn open(grants: &Grants) -> Result<Opened, ConnectError> {
         }
     }
     Ok(opened)
+}
+
+/// Also reads the master's facts, which takes no further round trip.
+async fn open_at(grants: &Grants, server: &Address) -> Result<Inbox, Failure> {
+    let reading = facts::read_first(&grants.core, server).map(Ok);
+    try_join(inbox::open(grants, server), reading).await.map(|(inbox, ())| inbox)
 }
 
 /// Resolves if a master is replaced during a slow TLS handshake. Nothing else looks the masters up until the session is open.
@@ -132,6 +139,7 @@ impl Inboxes {
             core.inbox_is_up(&server, None);
             core.topology.abilities.set_mute(&server, None); // Nobody would test it again.
         }
+        core.facts.keep(&servers, |server| core.topology.health(server));
         for server in servers {
             if !self.tasks.contains_key(&server) {
                 self.add(server, None);

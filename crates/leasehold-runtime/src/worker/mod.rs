@@ -18,13 +18,14 @@
 //! | probe an inbox, and reopen it | every 15 s, or when messages seem to be missing | background, inbox | `worker/inbox.rs` |
 //! | release uncollected grants | a turn after a grant | background | `worker/grants.rs` |
 //! | greet a master | every second while the session holds a lock there (250 ms if it polls), else every 15 s | background | `worker/heartbeat.rs` |
+//! | read a master's facts | every 15 s; every second while it can evict, or a job queue is in use | background | `worker/facts.rs` |
 //! | reclaim holds, and await the end of a grace | a greeting shows a new master | background | `worker/grace.rs`, `worker/reclaim.rs`, `worker/waiver.rs` |
 //! | probe an idle master | 16 s without a script; every second during a lockout | background | `worker/outages.rs` |
 //! | probe a suspected master | a call has failed as in an outage, or a fail-open caller waits | background; new ones while it is down | `worker/health_check.rs` |
 //! | probe a cluster that may be replaced | every second after trouble, until a master runs a script | background | `worker/replacement.rs` |
 //! | confirm holds | each grant and renewal under a quarantine | the quarantine's | `worker/quarantine.rs` |
 //! | read the quarantine's marker | a reconnect, or a third of its lease without a read | the quarantine's | `worker/quarantine.rs` |
-//! | wait for replicas | a hold or a job queue's call has `wait_replicas` | one for each setting | `ops/replicate_holds.rs`, `ops/replicate_calls.rs` |
+//! | wait for replicas | a hold has `wait_replicas`, or a job queue's master has a replica | one for each setting | `ops/replicate_holds.rs`, `ops/replicate_calls.rs` |
 //! | acquire a passed lock | tasks wait for it, and the process doesn't hold it | background | `engine/passing/process.rs` |
 //! | ask for a permit, or inspect its semaphore | requests wait in a pool, or time out there | commands | `ops/permit_pool/ask.rs`, `ops/permit_pool/timeout.rs` |
 //! | release unused permits | a pool has some | background | `ops/permit_pool/pool.rs` |
@@ -33,6 +34,7 @@
 
 mod checks;
 mod cleanup;
+mod facts;
 mod grace;
 mod grants;
 mod health_check;
@@ -40,6 +42,7 @@ mod heartbeat;
 mod inbox;
 mod inboxes;
 mod looks;
+mod master;
 mod opening;
 mod outages;
 mod polling;

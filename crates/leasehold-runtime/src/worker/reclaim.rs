@@ -10,7 +10,7 @@ use leasehold_lua::grace::{self, Claim};
 use leasehold_lua::multi::Element;
 use uuid::Uuid;
 
-use super::heartbeat::Master;
+use super::master::Master;
 use super::watchdog::is_mixed;
 use crate::backend::{Arrival, Failure};
 use crate::clock::Moment;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::heartbeat::Master;
+use super::master::Master;
 use crate::backend::{Arrival, Info};
 
 /// The former master needs a moment to attach.

@@ -21,7 +21,14 @@ pub(super) fn info(database: &mut Database, wanted: Arguments<'_>) -> Outcome {
     let role = if database.is_read_only { "slave" } else { "master" };
     let replicas = replicas.max(database.links.len());
     let line = |(number, link)| format!("slave{number}:{link}\r\n");
-    let links = database.links.iter().enumerate().map(line).collect::<Vec<_>>().concat();
+    let live = |number| format!("ip=replica-{number},port=6379,state=online,offset=1,lag=0");
+    let link_of =
+        |number: usize| database.links.get(number).cloned().unwrap_or_else(|| live(number));
+    let count = if database.links.is_empty() { replicas } else { database.links.len() };
+    let links: String = (0..count).map(|number| line((number, link_of(number)))).collect();
+    let evicting = |(used, limit)| {
+        format!("used_memory:{used}\r\nmaxmemory:{limit}\r\nmaxmemory_policy:volatile-lru")
+    };
     let sections = [
         (
             "Server",
@@ -29,8 +36,11 @@ pub(super) fn info(database: &mut Database, wanted: Arguments<'_>) -> Outcome {
                 "redis_version:7.0.15\r\nredis_mode:standalone\r\nrun_id:{run:040x}\r\nuptime_in_seconds:{uptime}"
             ),
         ),
-        ("Memory", "maxmemory:0\r\nmaxmemory_policy:noeviction".into()),
-        ("Persistence", "aof_enabled:0".into()),
+        (
+            "Memory",
+            database.memory.map_or("maxmemory:0\r\nmaxmemory_policy:noeviction".into(), evicting),
+        ),
+        ("Persistence", "aof_enabled:1".into()),
         ("Stats", format!("sync_full:{attached}\r\nsync_partial_ok:0\r\nevicted_keys:{evictions}")),
         (
             "Replication",

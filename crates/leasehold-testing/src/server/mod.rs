@@ -205,12 +205,19 @@ impl Server {
         self.database.lock().store.clear();
     }
 
-    /// Deletes a key, as an eviction does. Returns whether it existed.
+    /// Deletes a key. Returns whether it existed.
     pub fn remove(&mut self, key: &Bytes) -> bool {
-        let mut database = self.database.lock();
-        let has_existed = database.store.remove(&key.0);
-        database.history.evictions += u64::from(has_existed);
-        has_existed
+        self.database.lock().store.remove(&key.0)
+    }
+
+    /// Lets `INFO` count one more evicted key.
+    pub fn count_eviction(&mut self) {
+        self.database.lock().history.evictions += 1;
+    }
+
+    /// Lets `INFO` show a policy that evicts, and this many bytes in use out of this limit.
+    pub fn show_memory(&mut self, used: u64, limit: u64) {
+        self.database.lock().memory = Some((used, limit));
     }
 
     /// Forgets all scripts, as `SCRIPT FLUSH` and a restart do.

@@ -1,7 +1,7 @@
 //! The jobs of a key run one at a time, in order, and at least once. A job is known by its payload, which is its label.
 //!
 //! A fault that changes the queue's data, a second primary, or a clock that is set forward excuses every promise but the count
-//! of attempts, for the rest of the run. With `wait_replicas`, a failover excuses only exclusion, provided that the former
+//! of attempts, for the rest of the run. Unless the queue waits for no replica, a failover excuses only exclusion, provided that the former
 //! primary could confirm nothing without the new one.
 
 use std::collections::BTreeMap;

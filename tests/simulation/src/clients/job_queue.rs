@@ -121,7 +121,8 @@ impl Client {
         let lease = self.lease_of(&[500, 2_000, 30_000]);
         let options =
             QueueOptions::default().attempts(2).backoff(SECOND / 10, SECOND).max_backlog(50_000);
-        let options = options.wait_replicas(self.world.queue_replicas, None);
+        let options =
+            self.world.queue_replicas.map_or(options.clone(), |it| options.wait_replicas(it, None));
         let (world, name) = (self.world.clone(), self.name.clone());
         AnyQueue::new(
             &self.sessions[0],

@@ -159,7 +159,7 @@ impl Failover {
     /// only the replicas that stay with the former primary can confirm a call without it.
     fn keeps_confirmed_jobs(&self, world: &World) -> bool {
         let staying = self.stragglers.iter().filter(|_| !self.demotion.is_zero()).count();
-        world.queue_replicas as usize > staying && self.relinks.is_none()
+        world.queue_replicas.unwrap_or(1) as usize > staying && self.relinks.is_none()
     }
 
     async fn run(self, world: World, back_at: Instant) {

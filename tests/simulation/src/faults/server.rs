@@ -169,5 +169,9 @@ fn lose_key(world: &World, key: &Bytes) {
         world.checker.outage(Reach::Client(DISTANT), Instant::now());
     }
     world.checker.history_changed([&world.server]);
-    world.upset(|| world.server.remove(key));
+    // Without a quarantine, a session refuses a server that shows evictions. The suite `simulated` checks that.
+    world.upset(|| match world.quarantine {
+        Some(_) => world.server.evict(key),
+        None => world.server.remove(key),
+    });
 }

@@ -65,6 +65,20 @@ impl Server {
         self.show_changes();
     }
 
+    /// Deletes a key, and lets `INFO` show that as an eviction.
+    #[track_caller]
+    pub fn evict(&self, key: &Bytes) {
+        if self.snapshot_with_marker().contains_key(key) {
+            self.0.lock().redis.count_eviction();
+        }
+        self.remove(key);
+    }
+
+    /// Lets `INFO` show a policy that evicts, and this many bytes in use out of this limit.
+    pub fn show_memory(&self, used: u64, limit: u64) {
+        self.0.lock().redis.show_memory(used, limit);
+    }
+
     /// Deletes all expired keys, as a server does from time to time.
     pub fn remove_expired(&self) {
         let mut state = self.0.lock();

@@ -67,6 +67,41 @@ fn queue_rests_without_replicas_and_resumes() {
 }
 
 #[test]
+fn queue_waits_by_default_until_its_replicas_have_left_one_by_one() {
+    for (between, resumes) in [(15 * SECOND, true), (SECOND, false)] {
+        play_replicated(QueueOptions::default(), async move |scene, group| {
+            let replicas = group.replicas();
+            let leave = async |number: usize| {
+                sleep(SECOND + between * number as u32).await;
+                group.restart_replica(&replicas[number], 2 * MINUTE).await;
+            };
+            let push = async {
+                let start = tokio::time::Instant::now();
+                let mut failures = Vec::new();
+                for key in 0.. {
+                    if let Err(error) = scene.queue.push(&format!("{key}"), "").await {
+                        assert_unknown::<()>(Err(error), "accept_data_loss");
+                        failures.push(start.elapsed());
+                    }
+                    if start.elapsed() > 3 * MINUTE {
+                        break;
+                    }
+                    sleep(100 * MS).await;
+                }
+                failures
+            };
+            let ((), (), failures) = tokio::join!(leave(0), leave(1), push);
+            let (first, last) = (failures[0], *failures.last().unwrap());
+            let stopped = if resumes { 8 * SECOND..15 * SECOND } else { 110 * SECOND..2 * MINUTE };
+            assert!(
+                first > between && stopped.contains(&(last - between - SECOND)),
+                "{failures:?}"
+            );
+        });
+    }
+}
+
+#[test]
 fn missing_replicas_delay_no_other_caller() {
     play_replicated(one_replica(10 * SECOND), async |scene, group| {
         let session = connect().await;

@@ -49,7 +49,7 @@ impl Router {
         let endpoint = Endpoint { identity: None, ..self.topology.connection_info(server)? };
         let target = Target { observes_grace: false, ..self.target(server) };
         let node = Node::new(endpoint, target, self.timeouts, false);
-        let reply = node.command(&CLUSTER_SLOTS).await.ok()?;
+        let reply = node.command(&CLUSTER_SLOTS, self.timeouts.response).await.ok()?;
         read_masters(&reply, server).ok()
     }
 

@@ -15,7 +15,8 @@ use crate::engine::topic::{AskError, check_may_ask};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::handle::{Core, SessionHandle};
 use crate::ops::{
-    Answer, Caller, MAX_RESEND_TIME, NoAnswer, QueueAnswer, send_confirmed, send_while,
+    Answer, Caller, MAX_RESEND_TIME, NoAnswer, QueueAnswer, ReplicaChoice, admit_push,
+    replicas_for_start, send_confirmed, send_while,
 };
 use crate::options::Replicas;
 use crate::session::Session;
@@ -25,7 +26,7 @@ use crate::tokio_quirks::unconstrained;
 type PushResult = Result<QueueAnswer, AskError>;
 
 /// Sends a push to the queue with this first `key`, once its master's window has room for a payload of `bytes`. The payload
-/// is the last argument of the `call`. `replicas` are a count and how long to wait for it.
+/// is the last argument of the `call`.
 ///
 /// # Errors
 /// See [`AskError`].
@@ -33,12 +34,15 @@ pub async fn push(
     session: &Session,
     key: &[u8],
     bytes: usize,
-    replicas: Option<(u32, Duration)>,
+    choice: ReplicaChoice,
     call: &(dyn Fn() -> Call + Sync),
 ) -> Result<QueueAnswer, AskError> {
     let core = &session.handle.core;
     check_may_ask(core)?;
-    let replicas = replicas.map(|(count, within)| Replicas { count, within });
+    let replicas = match admit_push(core, key, choice).await {
+        Ok(replicas) => replicas,
+        Err(refusal) => return check_may_ask(core).and(Err(AskError::unsent(refusal))),
+    };
     let master = core.topology.master_of(key);
     let slot = core.topology.slot_of(key);
     let window = core.queues.pushes.window(master, slot, replicas, call_time(core, replicas));
@@ -61,6 +65,19 @@ pub async fn push(
     // Only the end of its runtime drops the task.
     let dropped = |_| Err(AskError::Failed { error: BackendError::timed_out(), doubtful: true });
     unconstrained(result).await.unwrap_or_else(dropped)
+}
+
+/// How many replicas have to confirm the start of a job in the queue with this first `key`, and how soon.
+///
+/// # Errors
+/// [`BackendError`] if its master is new to the session, and doesn't answer.
+pub async fn replicas(
+    session: &Session,
+    key: &[u8],
+    choice: ReplicaChoice,
+) -> Result<Option<(u32, Duration)>, BackendError> {
+    let replicas = replicas_for_start(&session.handle.core, key, choice).await?;
+    Ok(replicas.map(|Replicas { count, within }| (count, within)))
 }
 
 /// Sends a worker's call, and waits until `count` replicas have the state that its reply came from, for up to `within`.

@@ -25,8 +25,8 @@ use crate::error::{AcquireError, BackendErrorKind};
 use crate::guard::{Any, LostFuture, Mode};
 use crate::handle::SessionHandle;
 use crate::ops::{
-    Entered, Hold, Wait, admit, attending, cancel, classify_error, enter_all, is_overloaded,
-    pause_after, replicated, restart_lease,
+    Entered, Hold, Wait, admit, attending, cancel, check_not_evicted, classify_error, enter_all,
+    is_overloaded, minds_evictions, pause_after, replicated, restart_lease,
 };
 use crate::plan::Spec;
 use crate::session::Session;
@@ -314,7 +314,15 @@ async fn one_call(
         return Ok(None);
     }
     let holds = granted.into_iter().map(Entered::into_hold).collect::<Result<Vec<_>, _>>()?;
-    try_join_all(holds.iter().map(|hold| admit(hold, wait))).await?;
-    try_join_all(holds.iter().map(replicated)).await?;
+    // Each step is skipped as a whole, because few locks need it.
+    if holds.iter().any(|hold| minds_evictions(&session.core, &hold.state.plan.spec)) {
+        try_join_all(holds.iter().map(|hold| check_not_evicted(hold, wait))).await?;
+    }
+    if session.core.has_quarantine() {
+        try_join_all(holds.iter().map(|hold| admit(hold, wait))).await?;
+    }
+    if holds.iter().any(|hold| hold.state.plan.options().replicas.is_some()) {
+        try_join_all(holds.iter().map(replicated)).await?;
+    }
     Ok(Some(holds))
 }

@@ -38,7 +38,7 @@ pub enum Severity {
     Good,
     /// Worth knowing, or unknown because the server does not say.
     Note,
-    /// Locks work but can break, or those in some of a cluster's slots are unavailable.
+    /// Locks work but can break, those in some of a cluster's slots are unavailable, or job queues refuse pushes.
     Warning,
     /// Locks do not work.
     Problem,

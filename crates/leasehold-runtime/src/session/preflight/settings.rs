@@ -12,6 +12,7 @@ use super::findings::{Assessment, Subject, unknown};
 use crate::backend::{self, CLUSTER_SLOTS, has_unnamed_node};
 use crate::clock::wall;
 use crate::error::{BackendError, BackendErrorKind};
+use crate::handle::Core;
 
 /// The reply to `INFO`.
 pub(super) struct Info {
@@ -31,11 +32,11 @@ impl Info {
         Ok(Self { fields, why_missing })
     }
 
-    pub(super) fn assessments(&self) -> Vec<(Subject, Assessment)> {
+    pub(super) fn assessments(&self, core: &Core) -> Vec<(Subject, Assessment)> {
         let assessments = [
             (Subject::Server, self.version()),
             (Subject::Role, self.role()),
-            (Subject::Eviction, self.eviction()),
+            (Subject::Eviction, self.eviction(core)),
             (Subject::Persistence, self.persistence()),
             (Subject::Replicas, self.replicas()),
         ];
@@ -61,47 +62,53 @@ impl Info {
     }
 
     fn role(&self) -> Option<Assessment> {
-        match self.get("role")? {
-            "master" => Some((Good, "a master".into())),
-            "slave" | "replica" => {
-                Some((Problem, "a replica, which refuses every acquire and release".into()))
-            }
-            _ => None,
-        }
+        Some(match self.fields.is_replica()? {
+            false => (Good, "a master".into()),
+            true => (Problem, "a replica, which refuses every acquire and release".into()),
+        })
     }
 
-    fn eviction(&self) -> Option<Assessment> {
-        if self.number("maxmemory") == Some(0) {
-            return Some((Good, "no maxmemory, so nothing is evicted".into()));
-        }
-        let policy = self.get("maxmemory_policy")?;
-        let (severity, text) = match policy {
-            "noeviction" => (Good, "acquires and pushes fail while renewals and releases work"),
-            _ => (
-                Warning,
-                "redis may evict a held lock, and without a quarantine somebody else can acquire it; a job queue \
-                 can stand still because its locks are evicted, can forget ids, and with an allkeys policy lose its jobs",
-            ),
+    fn eviction(&self, core: &Core) -> Option<Assessment> {
+        let Some(eviction) = self.fields.eviction() else {
+            let text = match self.number("maxmemory") {
+                Some(0) => "no maxmemory, so nothing is evicted",
+                _ => {
+                    "noeviction: at maxmemory, acquires and pushes fail while renewals and releases work"
+                }
+            };
+            return self.fields.shows_eviction().then(|| (Good, text.into()));
         };
-        Some((severity, format!("{policy}: at maxmemory, {text}")))
+        let (severity, effect) = match eviction.is_full() {
+            _ if core.settings.accepts_data_loss => (Warning, "somebody else can then acquire it"),
+            _ if core.has_quarantine() => (Warning, "each eviction begins a quarantine"),
+            true => (Problem, "it is full, so acquires and pushes are refused"),
+            false => (Warning, "acquires and pushes are refused when it is 95% full"),
+        };
+        let jobs = match eviction.takes_jobs() {
+            true => "; it may also evict jobs, so every push needs accept_data_loss",
+            false => "",
+        };
+        let text = format!("at maxmemory, redis may evict a held lock; {effect}{jobs}");
+        Some((severity, format!("{}: {text}; set maxmemory-policy to noeviction", eviction.policy)))
     }
 
     fn persistence(&self) -> Option<Assessment> {
-        if self.number("aof_enabled")? == 1 {
+        if self.fields.has_log()? {
             let text = "append-only file: a crash forgets only the locks and jobs that were not yet written (one second by default)";
             return Some((Good, text.into()));
         }
-        let text = "no append-only file: a restart loses every queued job that is not in a snapshot, and the locks of holders that are cut off";
-        Some((Note, text.into()))
+        let text = "no append-only file: locks work, but a restart loses every queued job, so a push needs wait_replicas or \
+                    accept_data_loss; for job queues, start it with --appendonly yes";
+        Some((Warning, text.into()))
     }
 
     fn replicas(&self) -> Option<Assessment> {
-        let syncing = self.syncing_replicas();
-        let count = self.number("connected_slaves")?.saturating_sub(syncing);
-        let (severity, others) = match syncing {
-            0 => (Good, String::new()),
-            _ => (Note, format!(" ({syncing} still syncing)")),
-        };
+        let count = self.fields.replica_silences().len();
+        let (severity, others) =
+            match (self.fields.connected_replicas()? as usize).saturating_sub(count) {
+                0 => (Good, String::new()),
+                syncing => (Note, format!(" ({syncing} still syncing)")),
+            };
         if count == 0 {
             let text = "a job queue with wait_replicas would stand still";
             return Some((
@@ -113,17 +120,18 @@ impl Info {
         }
         let limited = self.get("min_slaves_good_slaves").is_some();
         let setting = if limited { "is set, which shortens that time" } else { "is not set" };
-        let text = "without a quarantine, a holder that is cut off during a failover may share its lock with another for a while; without wait_replicas, a job queue can lose acknowledged jobs";
+        let text = "job queues wait for one by default; without a quarantine, a holder that is cut off during a failover may share its lock with another for a while";
         Some((Note, format!("{count} replicas{others}: {text}; min-replicas-to-write {setting}")))
     }
+}
 
-    /// A replica confirms nothing until it has the master's data.
-    fn syncing_replicas(&self) -> u64 {
-        let replicas = (0..).map_while(|number| self.get(&format!("slave{number}")));
-        let states =
-            replicas.filter_map(|it| it.split(',').find_map(|part| part.strip_prefix("state=")));
-        states.filter(|state| *state != "online").count() as u64
-    }
+/// Reports a server that refuses the session's greeting, so that it has no grace.
+pub(super) fn grace(examined: Examined<'_>) -> Option<Assessment> {
+    let why = examined.core.topology.health(examined.server).incarnation.why_no_grace()?;
+    Some((
+        Warning,
+        format!("no grace, so a restart or a failover can give a lock a second holder: {why}"),
+    ))
 }
 
 /// Reports a server or a user that lacks `WAIT`. The check waits for zero replicas, so it returns at once.
