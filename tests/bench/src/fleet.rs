@@ -18,7 +18,7 @@ use tokio::time::{interval, sleep};
 
 use crate::Result;
 use crate::selection::Selection;
-use crate::server::{self, Meter, Server};
+use crate::server::{PERSISTENT, self, Meter, Server};
 use crate::table::Table;
 
 pub const SCRIPTS: &str = "Scripts per second of a fleet";
@@ -85,7 +85,7 @@ pub async fn measure(selection: Selection<'_>) -> Result<Table> {
 
 /// Returns the scripts and the served requests per second.
 async fn rates(load: Load, size: u32) -> Result<[f64; 2]> {
-    let server = Server::start(&[]).await;
+    let server = Server::start(if load == Load::Queue { PERSISTENT } else { &[] }).await;
     let served = Arc::new(AtomicU32::new(0));
     let mut sessions = Vec::new();
     for _ in 0..size {

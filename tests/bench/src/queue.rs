@@ -13,14 +13,14 @@ use crate::Result;
 use crate::build::{LAST_RELEASE, TREE};
 use crate::command::peak_memory;
 use crate::selection::Selection;
-use crate::server::{Meter, Server, busy_machine};
+use crate::server::{PERSISTENT, Meter, Server, busy_machine};
 use crate::table::{Table, quantile, ratio};
 
 pub const NEAR: &str = "The job queue on loopback";
 pub const FAR: &str = "The job queue, 1 ms away";
 pub const OURS: &str = TREE;
 pub const GROUPMQ: &str = "GroupMQ";
-pub const CONFIRMED: &str = "with wait_replicas";
+pub const UNCONFIRMED: &str = "without waiting";
 pub const LARGE_JOBS: &str = "jobs per second, 10 KB each";
 pub const MANY_KEYS: &str = "jobs per second, 20,000 in 2,000 keys";
 pub const ONE_KEY: &str = "jobs per second, all in one key";
@@ -202,7 +202,7 @@ struct Queue {
 
 impl Queue {
     async fn start(section: &'static str, library: &'static str) -> Self {
-        let server = Server::start(&[]).await;
+        let server = Server::start(PERSISTENT).await;
         let url = if section == FAR { server.behind(DISTANCE) } else { server.url() };
         Self { section, library, server, url }
     }
@@ -245,8 +245,8 @@ impl Queue {
 
 /// Pushes a backlog with ten jobs in each key, and moves it to the server that this returns.
 async fn move_backlog(table: &mut Table, column: &str, jobs: usize) -> Result<Server> {
-    let source = Server::start(&[]).await;
-    let server = Server::start(&[]).await;
+    let source = Server::start(PERSISTENT).await;
+    let server = Server::start(PERSISTENT).await;
     Process::push(OURS, &source.url(), jobs, jobs / 10, 0).await?;
     table.add([BACKLOG, MOVE, column], move_keys(&source, &server).await?.as_secs_f64() * 1000.0);
     Ok(server)

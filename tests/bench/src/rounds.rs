@@ -132,7 +132,7 @@ impl Servers {
             without_messages: start(&["--rename-command", "SUBSCRIBE", ""]).await,
             large_listpacks: start(LARGE_LISTPACKS).await,
             cluster: Server::cluster(3).await,
-            replicated: Server::replicated(2, None).await,
+            replicated: Server::replicated(2, None, &[]).await,
             independent: [
                 Server::start(&[]).await,
                 Server::start(&[]).await,

@@ -72,6 +72,9 @@ fn processor() -> Option<String> {
     String::from_utf8(output.stdout).ok().filter(|name| !name.is_empty())
 }
 
+/// Job queues need the append-only file. Peers get the same server.
+pub const PERSISTENT: &[&str] = &["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"];
+
 impl Server {
     pub async fn start(options: &[&str]) -> Self {
         Self::start_under(&[], options).await
@@ -103,12 +106,12 @@ impl Server {
     }
 
     /// Starts a master and its replicas, and waits until they follow it. A `lag` is added to their round trips.
-    pub async fn replicated(replicas: usize, lag: Option<Duration>) -> Vec<Self> {
-        let mut servers = vec![Self::start(&["--repl-diskless-sync-delay", "0"]).await];
+    pub async fn replicated(replicas: usize, lag: Option<Duration>, options: &[&str]) -> Vec<Self> {
+        let mut servers = vec![Self::start(&[&["--repl-diskless-sync-delay", "0"], options].concat()).await];
         let url = lag.map_or(servers[0].url(), |lag| servers[0].behind(lag));
         let port = url.rsplit(':').next().expect("a port");
         for _ in 0..replicas {
-            servers.push(Self::start(&["--replicaof", "127.0.0.1", port]).await);
+            servers.push(Self::start(&[&["--replicaof", "127.0.0.1", port], options].concat()).await);
         }
         let (mut master, mut confirmed) = (connect(&servers[0].url()).await, 0);
         while confirmed < replicas {
@@ -123,7 +126,7 @@ impl Server {
     pub async fn cluster(masters: u32) -> Vec<Self> {
         let mut servers = Vec::new();
         for _ in 0..masters {
-            servers.push(Self::start(&["--cluster-enabled", "yes"]).await);
+            servers.push(Self::start(&[&["--cluster-enabled", "yes"], PERSISTENT].concat()).await);
         }
         for (number, server) in (0..).zip(&servers) {
             let slots = 16384 * number / masters..16384 * (number + 1) / masters;

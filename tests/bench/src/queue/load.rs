@@ -6,7 +6,7 @@
 //! - `workers.rs` describes the loads of a fleet.
 //!
 //! After the last job, each prints a line of JSON. A payload is its number within its key and the time of its push. If
-//! `WAIT_REPLICAS` is set, the queue waits for one replica.
+//! `WAIT_FOR_NO_REPLICA` is set, the queue does as that says.
 
 mod workers;
 
@@ -54,8 +54,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 async fn open(options: QueueOptions) -> JobQueue {
     let url = std::env::var("REDIS_URL").expect("an address");
     let session = Session::connect(&url).await.expect("a server");
-    let options = options
-        .wait_replicas(std::env::var("WAIT_REPLICAS").is_ok().into(), Duration::from_secs(1));
+    let options = match std::env::var("WAIT_FOR_NO_REPLICA") {
+        Ok(_) => options.wait_replicas(0, None),
+        Err(_) => options,
+    };
     JobQueue::with_options(&session, "q", options.max_backlog(1 << 30)).expect("valid options")
 }
 

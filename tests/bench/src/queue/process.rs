@@ -8,7 +8,7 @@ use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::ChildStdout;
 
-use super::{CONFIRMED, GROUPMQ};
+use super::{UNCONFIRMED, GROUPMQ};
 use crate::Result;
 use crate::build::LAST_RELEASE;
 
@@ -99,7 +99,7 @@ impl Process {
             .args(script)
             .args(arguments.split(' '))
             .env("REDIS_URL", url)
-            .envs((library == CONFIRMED).then_some(("WAIT_REPLICAS", "1")))
+            .envs((library == UNCONFIRMED).then_some(("WAIT_FOR_NO_REPLICA", "1")))
             .stdout(Stdio::piped())
             .spawn()?;
         let lines =

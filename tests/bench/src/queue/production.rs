@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use super::process::Process;
-use super::{CONFIRMED, DISTANCE, OURS};
+use super::{DISTANCE, OURS, UNCONFIRMED};
 use crate::Result;
 use crate::build::LAST_RELEASE;
-use crate::server::{Meter, Server};
+use crate::server::{PERSISTENT, Meter, Server};
 use crate::table::{Table, quantile};
 
 pub const BURSTS: &str = "Pushes per second in a burst";
@@ -21,7 +21,7 @@ pub const HANGING: &str = "beside hanging receivers / without them";
 const BESIDE_HANGING: &str = "the sender's median wait beside hanging receivers, in ms";
 const SENDER: &str = "the sender's median wait without hanging receivers, in ms";
 
-pub const REPLICAS: &str = "A master with two replicas";
+pub const REPLICAS: &str = "A master with one replica";
 pub const MANY_PRODUCERS: &str = "pushes per second, 64 producers";
 pub const MANY_KEYS: &str = "jobs per second, 64 keys";
 
@@ -38,7 +38,7 @@ fn rounds(count: usize, [one, other]: [&'static str; 2]) -> impl Iterator<Item =
 }
 
 pub async fn measure_bursts(table: &mut Table) -> Result<()> {
-    let server = Server::start(&[]).await;
+    let server = Server::start(PERSISTENT).await;
     let distant = server.behind(Duration::from_millis(50));
     for (url, suffix, count) in
         [(server.url(), "", NEAR_BURST_ROUNDS), (distant, ", 50 ms away", ROUNDS)]
@@ -59,7 +59,7 @@ pub async fn measure_bursts(table: &mut Table) -> Result<()> {
 
 /// These loads mostly sleep, so both versions run at the same time, each on its own server.
 pub async fn measure_fleet(table: &mut Table) -> Result<()> {
-    let servers = [Server::start(&[]).await, Server::start(&[]).await];
+    let servers = [Server::start(PERSISTENT).await, Server::start(PERSISTENT).await];
     for _ in 0..FLEET_ROUNDS {
         let (ours, last) =
             tokio::try_join!(run_fleet(OURS, &servers[0]), run_fleet(LAST_RELEASE, &servers[1]))?;
@@ -93,14 +93,14 @@ async fn run_fleet(library: &'static str, server: &Server) -> Result<[(&'static 
 
 pub async fn measure_replicas(table: &mut Table) -> Result<()> {
     for (lag, suffix) in [(None, ""), (Some(DISTANCE), ", 1 ms of lag")] {
-        let servers = Server::replicated(2, lag).await;
+        let servers = Server::replicated(1, lag, PERSISTENT).await;
         let url = &servers[0].url();
         for (rows, jobs, keys) in [
             ([MANY_PRODUCERS, MANY_KEYS], 19_200, 64),
             (["pushes per second, 1 producer", "jobs per second, 1 key"], 1_000, 1),
         ] {
             let count = if lag.is_none() && keys > 1 { REPLICA_ROUNDS } else { ROUNDS };
-            for library in rounds(count, [OURS, CONFIRMED]) {
+            for library in rounds(count, [OURS, UNCONFIRMED]) {
                 let pushed = Process::push(library, url, jobs, keys, 0).await?;
                 let worked = Process::work(library, url, jobs).await?.report().await?;
                 for (row, report) in rows.into_iter().zip([pushed, worked]) {
@@ -110,6 +110,6 @@ pub async fn measure_replicas(table: &mut Table) -> Result<()> {
             }
         }
     }
-    table.add_ratio(REPLICAS, CONFIRMED, OURS);
+    table.add_ratio(REPLICAS, OURS, UNCONFIRMED);
     Ok(())
 }
