@@ -97,6 +97,11 @@ impl ReplicaChoice {
         (count > 0).then_some(Replicas { count, within: self.within })
     }
 
+    /// The default depends on whether `WAIT` works, which is tried only once a queue has asked.
+    fn is_decided_by(self, facts: &Facts) -> bool {
+        self.count.is_some() || !facts.standby.is_needed() || facts.wait_trial.is_some()
+    }
+
     /// Adds the remedies to the error of a wait that the user has not asked for.
     pub fn explain(self, error: BackendError) -> BackendError {
         if self.count.is_some() || error.kind() != Kind::NotReplicated {
@@ -118,7 +123,9 @@ pub(crate) async fn admit_push(
     if core.settings.accepts_data_loss {
         return Ok(choice.given(None));
     }
-    let facts = facts_for_queue(core, key, |it| refusal_of_job(it, choice.count).is_none()).await?;
+    let suffice =
+        |it: &Facts| choice.is_decided_by(it) && refusal_of_job(it, choice.count).is_none();
+    let facts = facts_for_queue(core, key, suffice).await?;
     refusal_of_job(&facts, choice.count).map_or(Ok(choice.given(Some(&facts))), Err)
 }
 
@@ -131,7 +138,7 @@ pub(crate) async fn replicas_for_start(
     if core.settings.accepts_data_loss || choice.count.is_some() {
         return Ok(choice.given(None));
     }
-    Ok(choice.given(Some(&*facts_for_queue(core, key, |_| true).await?)))
+    Ok(choice.given(Some(&*facts_for_queue(core, key, |it| choice.is_decided_by(it)).await?)))
 }
 
 fn refusal_of_job(facts: &Facts, chosen: Option<u32>) -> Option<BackendError> {
@@ -158,9 +165,8 @@ async fn facts_for_queue(
     suffice: impl Fn(&Facts) -> bool,
 ) -> Result<Arc<Facts>, BackendError> {
     let is_first = core.facts.note_queue();
-    let is_complete = |facts: &Facts| !facts.standby.is_needed() || facts.wait_trial.is_some();
     if let Some(source) = core.facts.of(&core.topology.master_of(key))
-        && let Some(facts) = source.current().filter(|it| is_complete(it) && suffice(it))
+        && let Some(facts) = source.current().filter(|it| suffice(it))
     {
         if (is_first || facts.age() >= MAX_AGE || facts.may_have_filled())
             && facts.refusal.is_none()
@@ -170,7 +176,7 @@ async fn facts_for_queue(
         return Ok(facts);
     }
     let until = now().plus(core.settings.timeouts.response);
-    Box::pin(facts_of(core, key, until, |facts| is_complete(facts) && suffice(facts))).await
+    Box::pin(facts_of(core, key, until, suffice)).await
 }
 
 /// The known facts about the master of `key` if they `suffice`, and otherwise those of a read that is sent from now on.

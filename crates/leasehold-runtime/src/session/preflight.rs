@@ -86,7 +86,8 @@ fn prefix(core: &Core) -> Option<Finding> {
 async fn check(examined: Examined<'_>) -> Result<Vec<(Subject, Assessment)>, BackendError> {
     let info = settings::Info::of(examined).await?;
     let mut found = info.assessments(examined.core);
-    found.extend(settings::grace(examined).map(|it| (Subject::Persistence, it)));
+    found.extend(settings::grace(examined).await.map(|it| (Subject::Persistence, it)));
+    found.extend(info.missing_permission().map(|it| (Subject::Rights, it)));
     found.extend(settings::wait(examined).await?.map(|assessment| (Subject::Replicas, assessment)));
     let permissions = trials::permissions(examined).await?;
     found.extend(permissions.into_iter().map(|assessment| (Subject::Rights, assessment)));

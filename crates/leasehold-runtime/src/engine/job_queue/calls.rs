@@ -39,6 +39,10 @@ pub async fn push(
 ) -> Result<QueueAnswer, AskError> {
     let core = &session.handle.core;
     check_may_ask(core)?;
+    // New facts and a confirmation need the session's thread, so they delay the end of a drain. A push that begins during
+    // the drain does not, or a steady stream of pushes would make every drain last until its deadline.
+    let is_draining = !core.acquisitions.is_open();
+    let delay = (!is_draining).then(|| core.queues.pushes.delay_drain());
     let replicas = match admit_push(core, key, choice).await {
         Ok(replicas) => replicas,
         Err(refusal) => return check_may_ask(core).and(Err(AskError::unsent(refusal))),
@@ -46,10 +50,7 @@ pub async fn push(
     let master = core.topology.master_of(key);
     let slot = core.topology.slot_of(key);
     let window = core.queues.pushes.window(master, slot, replicas, call_time(core, replicas));
-    // A confirmation needs the session's thread, so it delays the end of a drain. One that begins during the drain does
-    // not, or a steady stream of pushes would make every drain last until its deadline.
-    let is_draining = !core.acquisitions.is_open();
-    let delay = (replicas.is_some() && !is_draining).then(|| core.queues.pushes.delay_drain());
+    let delay = delay.filter(|_| replicas.is_some());
     let session = session.handle.clone();
     if let Some(permit) = window.try_enter(bytes, delay) {
         // Boxed, so that a waiting push stays small.

@@ -19,17 +19,26 @@ pub(super) struct Info {
     fields: backend::Info,
     /// The explanation for a missing field: either `INFO` failed, or its reply omits the field.
     why_missing: String,
+    is_forbidden: bool,
 }
 
 impl Info {
     pub(super) async fn of(examined: Examined<'_>) -> Result<Self, BackendError> {
         let mut fields = backend::Info::default();
         let mut why_missing = "INFO does not say".to_owned();
-        match examined.command(&[b"INFO"]).await {
+        let reply = examined.command(&[b"INFO"]).await;
+        let is_forbidden =
+            reply.as_ref().is_err_and(|it| it.kind() == BackendErrorKind::NoPermission);
+        match reply {
             Ok(reply) => fields = backend::Info::read(&reply),
             Err(error) => why_missing = format!("INFO fails: {}", refusal(error)?),
         }
-        Ok(Self { fields, why_missing })
+        Ok(Self { fields, why_missing, is_forbidden })
+    }
+
+    pub(super) fn missing_permission(&self) -> Option<Assessment> {
+        let text = "the user may not call INFO, so sessions can't check that the server keeps locks and jobs; allow it +info";
+        self.is_forbidden.then(|| (Warning, text.into()))
     }
 
     pub(super) fn assessments(&self, core: &Core) -> Vec<(Subject, Assessment)> {
@@ -126,8 +135,11 @@ impl Info {
 }
 
 /// Reports a server that refuses the session's greeting, so that it has no grace.
-pub(super) fn grace(examined: Examined<'_>) -> Option<Assessment> {
-    let why = examined.core.topology.health(examined.server).incarnation.why_no_grace()?;
+pub(super) async fn grace(Examined { core, server }: Examined<'_>) -> Option<Assessment> {
+    let health = core.topology.health(server);
+    health.incarnation.why_no_grace()?;
+    drop(core.background.greet(server, core.settings.timeouts.response).await); // The cause may be gone.
+    let why = health.incarnation.why_no_grace()?;
     Some((
         Warning,
         format!("no grace, so a restart or a failover can give a lock a second holder: {why}"),
@@ -142,7 +154,9 @@ pub(super) async fn wait(examined: Examined<'_>) -> Result<Option<Assessment>, B
     // Kvrocks has the command, but refuses these numbers.
     let works = if error.kind() == Server { "may not work" } else { "does not work" };
     let is_missing = matches!(error.kind(), Unsupported | Server | NoPermission);
-    Ok(is_missing.then(|| (Note, format!("wait_replicas {works}, because WAIT fails: {error}"))))
+    let severity = if error.kind() == NoPermission { Warning } else { Note };
+    Ok(is_missing
+        .then(|| (severity, format!("wait_replicas {works}, because WAIT fails: {error}"))))
 }
 
 /// Reports a cluster that redirects calls to the host `?`, which no client can follow.
