@@ -131,9 +131,11 @@ fn queue_options_are_read_written_and_checked() {
     });
     assert_eq!(to_value(&options).unwrap(), written);
     assert_eq!(from_value::<QueueOptions>(written).unwrap(), options);
-    for usual in [json!({}), json!({ "wait_replicas": { "count": 0 } })] {
-        assert_eq!(from_value::<QueueOptions>(usual).unwrap(), QueueOptions::default());
-    }
+    assert_eq!(from_value::<QueueOptions>(json!({})).unwrap(), QueueOptions::default());
+    let none = from_value::<QueueOptions>(json!({ "wait_replicas": { "count": 0 } })).unwrap();
+    assert!(
+        none == QueueOptions::default().wait_replicas(0, None) && none != QueueOptions::default()
+    );
     for (wrong, text) in [
         (json!({ "atempts": 3 }), "unknown field"),
         (json!({ "attempts": 0 }), "attempts"),

@@ -43,7 +43,12 @@ async fn prefix_from_an_env_file_is_reported() {
 async fn settings_of_a_server_are_judged() {
     let memory = [("--maxmemory", "100mb"), ("--maxmemory-policy", "volatile-lru")];
     let cases: [(&[_], _, _, _); 4] = [
-        (&[], Subject::Persistence, Severity::Note, "a restart loses every queued job"),
+        (
+            &[("--appendonly", "no")],
+            Subject::Persistence,
+            Severity::Warning,
+            "a restart loses every queued job",
+        ),
         (&[("--appendonly", "yes")], Subject::Persistence, Severity::Good, "not yet written"),
         (&memory, Subject::Eviction, Severity::Warning, "may evict a held lock"),
         (&memory[..1], Subject::Eviction, Severity::Good, "renewals and releases work"),
@@ -261,7 +266,7 @@ async fn closed_connection_is_no_finding() {
     let session = session(&server.url()).await;
     kill_connections(&server, "normal").await;
     let found = session.preflight().await.unwrap();
-    assert_eq!(found.worst(), Severity::Note, "{found}");
+    assert_eq!(found.worst(), Severity::Good, "{found}");
 }
 
 #[tokio::test]

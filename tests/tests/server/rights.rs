@@ -44,7 +44,7 @@ fn documented_rights_are_those_that_scripts_use() {
     let (basic, special): (BTreeSet<_>, BTreeSet<_>) =
         (basic.iter().map(name).collect(), special.iter().map(name).collect());
     let mut needed = used(&[mutex::SCRIPTS, fair::SCRIPTS, latch::SCRIPTS]);
-    needed.extend(["eval", "evalsha", "publish", "subscribe"].map(str::to_owned));
+    needed.extend(["eval", "evalsha", "info", "publish", "subscribe", "wait"].map(str::to_owned));
     assert_eq!(basic, needed);
     let of_jobs = leasehold_lua::scripts()
         .into_iter()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_mutex::{AcquireError, BackendErrorKind, LockOptions, Mutex, Session};
-use leasehold_simulation::{Network, Server, simulate};
+use leasehold_simulation::{Network, Process, Server, simulate};
 use leasehold_tests::units::{MINUTE, MS, SECOND};
 use tokio::time::{Instant, sleep};
 
@@ -31,17 +31,19 @@ fn rivals_get_the_lock_only_after_its_holder_knows() {
             let limit = 2 * room_ms * BYTES_PER_MS;
             server.show_memory(limit / 2, limit);
             network.set_round_trip(random.u32(0..40) * MS);
+            let process = Process::new("test", &network);
             let mut lock = async || {
                 let lease = random.choice([SECOND, 5 * SECOND, 30 * SECOND]).unwrap();
-                let session = Session::connect("redis://server/").await.unwrap();
+                let session =
+                    process.run(Box::pin(Session::connect("redis://server/"))).await.unwrap();
                 Mutex::with_options(&session, "m", LockOptions::default().lease(lease)).unwrap()
             };
             let (holder, trying, waiting) = (lock().await, lock().await, lock().await);
-            let guard = holder.acquire().await.unwrap();
+            let guard = process.run(holder.acquire()).await.unwrap();
             let start = Instant::now();
             let compete = async |lock: &Mutex, wait: Duration| loop {
                 assert!(start.elapsed() < MINUTE, "seed {seed}: the refusals don't end");
-                match lock.acquire_within(wait).await {
+                match process.run(lock.acquire_within(wait)).await {
                     Ok(_) => return assert!(!guard.is_held(), "seed {seed}: two holders"),
                     Err(AcquireError::TimedOut { .. }) => {}
                     Err(AcquireError::Backend { source, .. }) => {

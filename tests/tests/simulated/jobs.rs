@@ -226,7 +226,7 @@ fn cool_down_of_one_run_does_not_delay_the_next() {
         log.options = log.options.hold_at_least(50 * SECOND);
         after_the_hour(rig, SECOND).await;
         let _process = log.start(rig, 1).await;
-        sleep(10 * MINUTE).await;
+        sleep(10 * MINUTE + 55 * SECOND).await; // The last cool-down is over by then.
         let runs = log.runs();
         assert!(
             runs.len() == 10 && runs.iter().all(|run| run.began < run.tick + SECOND),

@@ -334,7 +334,7 @@ fn quiet_inbox_gets_a_message_every_15_seconds() {
         for _ in 0..10 {
             let commands = server.commands();
             sleep(15 * SECOND).await;
-            assert_eq!(server.commands() - commands, 2, "the message and a greeting");
+            assert_eq!(server.commands() - commands, 3, "the message, a greeting and INFO");
         }
         assert_eq!((rig.connections(&client), client.reported(|_| true)), (connections, 0));
 

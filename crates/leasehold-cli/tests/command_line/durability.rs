@@ -23,7 +23,7 @@ async fn plain_server_refuses_a_push() {
 async fn server_that_evicts_is_named_at_once_and_refused_when_it_is_full() {
     let builder = Server::builder().arg("--maxmemory-policy", "volatile-lru");
     let server = builder.arg("--maxmemory", "100mb").start();
-    let (url, run) = (server.url(), "leasehold run accept_data_loss -- sleep 0.1");
+    let (url, run) = (server.url(), "leasehold lock accept_data_loss -- sleep 0.1");
     let (code, _, errors) = sh(&url, run).await;
     assert!(
         code == 0 && errors.contains("can evict") && errors.contains("--accept-data-loss"),

@@ -285,15 +285,15 @@ async fn suspects_are_shown_released_and_skipped() {
 #[tokio::test]
 async fn doctor_names_the_risks_for_jobs() {
     let server = Server::builder()
+        .arg("--appendonly", "no")
         .arg("--maxmemory", "1gb")
         .arg("--maxmemory-policy", "volatile-lru")
         .start();
     let _replica = Server::builder().replica_of(&server.addr().port().to_string()).start();
     let findings = || ended(&server, &["doctor"]).1;
-    eventually(PATIENCE, "the replica attaches", async || findings().contains("acknowledged jobs"))
-        .await;
+    eventually(PATIENCE, "the replica attaches", async || findings().contains("1 replicas:")).await;
     assert!(
-        ["stand still", "every queued job"].iter().all(|it| findings().contains(it)),
+        ["95% full", "every queued job"].iter().all(|it| findings().contains(it)),
         "{}",
         findings()
     );

@@ -162,7 +162,7 @@ async fn unfilled_replication_backlog_is_no_room() {
 
 #[tokio::test]
 async fn room_is_checked_only_with_both_permissions() {
-    for (rules, expected) in [("+info +memory|usage", 1), ("+info", 0), ("+memory|usage", 0)] {
+    for (rules, expected) in [("+memory|usage", 1), ("+info", 0), ("-info +memory|usage", 0)] {
         let server = Server::start();
         strand(&server, "q", 20).await;
         acl::user(&server, "app", "").await;

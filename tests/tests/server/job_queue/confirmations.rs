@@ -121,7 +121,8 @@ async fn preflight_names_a_missing_permission_to_wait() {
     let server = Server::start();
     acl::user(&server, "app", "").await;
     let url = acl::url(&server, "app");
-    assert!(preflight_says(&url, "Note: Replicas: wait_replicas does not work").await);
+    acl::change(&server, "app", "-wait").await;
+    assert!(preflight_says(&url, "Warning: Replicas: wait_replicas does not work").await);
     acl::change(&server, "app", "+wait").await;
     assert!(!preflight_says(&url, "WAIT").await);
 }

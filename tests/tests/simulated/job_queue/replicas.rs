@@ -105,7 +105,8 @@ fn queue_waits_by_default_until_its_replicas_have_left_one_by_one() {
 fn missing_replicas_delay_no_other_caller() {
     play_replicated(one_replica(10 * SECOND), async |scene, group| {
         let session = connect().await;
-        let plain = JobQueue::new(&session, "q").unwrap();
+        let plain = QueueOptions::default().wait_replicas(0, None);
+        let plain = JobQueue::with_options(&session, "q", plain).unwrap();
         let confirmed = JobQueue::with_options(&session, "q", scene.options.clone()).unwrap();
         let brief = leasehold_queue::LockOptions::default().lease(SECOND);
         let guard =

@@ -143,8 +143,8 @@ fn first_request_after_an_outage_is_limited() {
         sleep(MINUTE).await;
         assert_eq!(
             rig.simulation().1.commands() - commands,
-            8,
-            "only tests of the inbox, and greetings"
+            12,
+            "only tests of the inbox, greetings and INFO"
         );
     });
 }
