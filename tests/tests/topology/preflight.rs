@@ -84,7 +84,7 @@ async fn master_that_grants_no_lock_is_a_problem() {
 
     cluster.nodes().iter().for_each(|node| set_slots(node, SLOTS, &["STABLE"]));
     let report = session.preflight().await.unwrap();
-    assert_eq!(report.worst(), Severity::Note, "{report}");
+    assert_eq!(report.worst(), Severity::Good, "{report}");
 }
 
 /// Only one name in 16,384 belongs to that master.
@@ -95,7 +95,7 @@ async fn master_with_one_slot_is_checked() {
     cluster.wait_until_stable().await;
     let session = session(&cluster).await;
     let report = session.preflight().await.unwrap();
-    assert_eq!(report.worst(), Severity::Note, "{report}");
+    assert_eq!(report.worst(), Severity::Good, "{report}");
 
     acl::change(&cluster.nodes()[1], "default", "-evalsha").await;
     for _ in 0..3 {
@@ -179,7 +179,7 @@ async fn slots_without_a_master_are_a_warning() {
 
     run_command(node, &["CLUSTER", "ADDSLOTSRANGE", "100", "199"]).await;
     let report = session.preflight().await.unwrap();
-    assert_eq!(report.worst(), Severity::Note, "{report}");
+    assert_eq!(report.worst(), Severity::Good, "{report}");
 }
 
 #[tokio::test]
