@@ -21,7 +21,7 @@ impl Exclusive for Held {}
 pub type FairLockGuard = Guard<Held>;
 
 /// A mutex on Redis that serves its waiters in order of arrival. By default, [`acquire`](Self::acquire) gives
-/// up after 5 seconds, and a lock that is held for 10 minutes is lost. Both can be changed with [`LockOptions`].
+/// up after 5 seconds, and a guard is told to stop after 10 minutes. Both can be changed with [`LockOptions`].
 ///
 /// Waiters can watch their [position](Self::with_position), and operators can [cancel](Self::cancel) a wait. A fair
 /// lock and a mutex with the same name don't exclude each other.

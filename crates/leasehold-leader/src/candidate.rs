@@ -64,7 +64,12 @@ impl Candidate {
     pub(crate) async fn acquire(&self) -> Result<MutexGuard, Closed> {
         let mut pause = MIN_BACKOFF;
         loop {
-            match self.mutex.acquire().await {
+            let acquired = tokio::select! {
+                biased;
+                acquired = Box::pin(self.mutex.acquire()) => acquired,
+                closed = self.closed() => return Err(closed),
+            };
+            match acquired {
                 Ok(guard) if engine::outlast_shutdown(&guard) => return Ok(guard),
                 Ok(_) => return Err(Closed { name: self.name.clone() }),
                 Err(AcquireError::Closed { name }) => return Err(Closed { name }),

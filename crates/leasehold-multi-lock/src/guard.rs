@@ -9,7 +9,7 @@ use leasehold_runtime::{ExtendError, FencingToken, Lost, Name, ReleaseError};
 
 /// A held [`MultiLock`](crate::MultiLock). Dropping it releases all members.
 ///
-/// If one member is lost, the others are released at once.
+/// If one member is lost, the guard reports that, and keeps the others until you drop it.
 #[must_use = "dropping the guard releases all members"]
 pub struct MultiGuard {
     pub(crate) bundle: Bundle,
@@ -23,7 +23,7 @@ impl MultiGuard {
 
     /// Returns whether all members are still held. No round trip.
     pub fn is_held(&self) -> bool {
-        self.bundle.lost_member().is_none()
+        self.bundle.may_work()
     }
 
     /// Returns how long all members stay held, even if every renewal fails from now on. No round trip.

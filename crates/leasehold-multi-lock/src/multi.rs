@@ -19,8 +19,8 @@ const MAX_MEMBERS: usize = 64;
 /// Clones are cheap.
 ///
 /// # Guarantees
-/// * While a guard reports that it is held, all members are held. If one of them is lost, the others are released at
-///   once.
+/// * While a guard reports that it is held, all members are held. If one of them is lost, the others stay held
+///   until the guard is gone.
 /// * Multi-locks never deadlock, in whatever order you name their members. All of them acquire the members in the same
 ///   [order](#order).
 /// * Each member keeps its options. `hold_at_least`, `hold_at_most` and a fixed lease count from when you get the

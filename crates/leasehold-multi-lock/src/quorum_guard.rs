@@ -24,7 +24,7 @@ impl QuorumGuard {
 
     /// Returns whether a majority of the servers still holds the lock. No round trip.
     pub fn is_held(&self) -> bool {
-        self.quorum.lost().is_none()
+        self.quorum.may_work()
     }
 
     /// Returns how many servers hold the lock. No round trip.

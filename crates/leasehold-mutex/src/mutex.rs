@@ -27,7 +27,7 @@ pub type PassingMutex = Passing<Held>;
 pub type PassingMutexGuard = PassingGuard<Held>;
 
 /// A mutex on Redis: of all processes that use the same name, only one holds the lock at a time. By default,
-/// [`acquire`](Self::acquire) gives up after 5 seconds, and a lock that is held for 10 minutes is lost. Both can be
+/// [`acquire`](Self::acquire) gives up after 5 seconds, and a guard is told to stop after 10 minutes. Both can be
 /// changed with [`LockOptions`].
 ///
 /// The session renews the lock until you release or drop its [guard](MutexGuard). Unlike a local mutex, it can be lost

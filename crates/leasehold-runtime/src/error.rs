@@ -235,13 +235,13 @@ pub enum LostReason {
     Expired,
     /// Somebody else holds the lock: the hold had ended before, or another process adopted it.
     NotOwner,
-    /// The hold lasted as long as [`LockOptions::hold_at_most`](crate::LockOptions::hold_at_most) allows.
+    /// The hold lasted as long as [`LockOptions::hold_at_most`](crate::LockOptions::hold_at_most) allows, or 10 minutes without it.
     HoldLimit,
     /// An operator released it by force.
     ForceReleased,
     /// Redis did not answer, or refused the renewals, until the lease had to be considered over. It may still be held there.
     Unreachable,
-    /// The session was shut down.
+    /// The session was shut down, or has ended otherwise.
     Shutdown,
 }
 

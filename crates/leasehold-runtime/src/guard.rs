@@ -39,8 +39,8 @@ impl Mode for Any {}
 ///
 /// # On loss
 /// A lock can be lost while you still have its guard: Redis was unreachable or the process was paused until the lease
-/// ended (two thirds of a lease can be enough), an operator released the lock by force, or it was held for as long as
-/// [`hold_at_most`](crate::LockOptions::hold_at_most) allows. Then [`is_held`](Self::is_held) returns `false`,
+/// ended (two thirds of a lease can be enough), an operator released the lock by force, you have shut the session down, or
+/// your [`hold_at_most`](crate::LockOptions::hold_at_most) is over. Then [`is_held`](Self::is_held) returns `false`,
 /// [`lost`](Self::lost) resolves, and [`release`](Self::release) returns an error.
 ///
 /// The guard's deadline is a little earlier than the server's. So a guard stops reporting that it is held before
@@ -50,6 +50,12 @@ impl Mode for Any {}
 /// A guard keeps its lock through a restart or a failover of Redis, unless its session is cut off from the new master for
 /// seconds. In that case, after an eviction, or if Redis's clock jumps forward, another guard can get the lock before this
 /// one notices. See [`FencingToken`] and [`quarantine`](crate::SessionBuilder::quarantine).
+///
+/// # Told to stop
+/// The session tells a guard to stop after 10 minutes, unless you set `hold_at_most` or `hold_forever`. It also does when
+/// [`Session::run`](crate::Session::run) ends, and at the deadline of a [drain](crate::Session::drain). Then `is_held`,
+/// `lost` and `while_held` act as after a loss. But the session renews the lock until the guard is gone, so work that can't
+/// be cancelled never runs beside the next holder.
 ///
 /// # Dropping
 /// Dropping a guard releases the lock in the background. That never panics, and never waits for Redis. A process that exits
@@ -90,10 +96,10 @@ impl<M: Mode> Guard<M> {
         self.hold.state.plan.acquisition.trace
     }
 
-    /// Whether the lock is still held, as far as the session knows. It is `false` from shortly before the lease ends. No
-    /// round trip.
+    /// Whether the lock is still held, as far as the session knows. It is `false` from shortly before the lease ends, and
+    /// once the guard is [told to stop](Self#told-to-stop). No round trip.
     pub fn is_held(&self) -> bool {
-        self.hold.state.is_held()
+        self.hold.state.may_work()
     }
 
     /// How long the lock stays held even if no renewal succeeds any more. No round trip.
@@ -101,11 +107,8 @@ impl<M: Mode> Guard<M> {
         self.hold.state.remaining()
     }
 
-    /// Resolves when the lock is lost, with the reason; never if it is released first. The future can outlive the
-    /// guard.
-    ///
-    /// It watches only this guard. After a successful `try_upgrade` or `downgrade` of a read-write lock it never
-    /// resolves, so call `lost` again on the new guard.
+    /// Resolves when the lock is lost or the guard is [told to stop](Self#told-to-stop), with the reason; never if it is
+    /// released first. The future can outlive the guard, and follows an upgrade or a downgrade.
     pub fn lost(&self) -> LostFuture {
         LostFuture::new(&self.hold.state)
     }
@@ -231,10 +234,13 @@ impl Future for LostFuture {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<LostReason> {
         // The deadline counts even if the worker is late.
-        if let Some(reason) = self.state.lost() {
+        if let Some(reason) = self.state.must_stop() {
             return Poll::Ready(reason);
         }
-        self.ended.as_mut().poll(context).map(|()| self.state.lost().unwrap_or(LostReason::Expired))
+        self.ended
+            .as_mut()
+            .poll(context)
+            .map(|()| self.state.must_stop().unwrap_or(LostReason::Expired))
     }
 }
 

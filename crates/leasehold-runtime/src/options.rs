@@ -16,8 +16,8 @@ const DEFAULT_REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How a lock is held and waited for. Create the options once and use them for several locks.
 ///
-/// Two defaults may surprise you: [`max_wait`](Self::max_wait) is 5 seconds, and [`hold_at_most`](Self::hold_at_most)
-/// is 10 minutes.
+/// Two defaults may surprise you: [`max_wait`](Self::max_wait) is 5 seconds, and a guard is told to stop after
+/// 10 minutes, unless you set [`hold_at_most`](Self::hold_at_most).
 ///
 /// Defaults give way to the options that you set. With `hold_at_most` of 5 seconds, the lease is 5 seconds too, and with
 /// a `lease` of an hour, so is `hold_at_most`. Only two options that you have both set can contradict each other.
@@ -67,10 +67,10 @@ pub(crate) struct Given {
     pub(crate) ceiling: Option<Duration>,
 }
 
-/// Always equal, so that comparing `LockOptions` ignores whether a value was set or is a default.
+/// Equal values act alike, whether they were set or are defaults. The exception is `hold_at_most`.
 impl PartialEq for Given {
-    fn eq(&self, _: &Self) -> bool {
-        true
+    fn eq(&self, other: &Self) -> bool {
+        self.hold_at_most == other.hold_at_most
     }
 }
 
@@ -120,7 +120,7 @@ impl LockOptions {
     /// does not.
     ///
     /// The session renews the lock after each third of the lease. With a short lease, the lock of a crashed process is
-    /// free sooner. With a long one, it survives longer outages and pauses. No renewal goes beyond `hold_at_most`, so set
+    /// free sooner. With a long one, it survives longer outages and pauses. A lease doesn't lift `hold_at_most`, so set
     /// that too if the work may outlast a long lease.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.lease = lease;
@@ -143,11 +143,13 @@ impl LockOptions {
         self.with_fitting_defaults()
     }
 
-    /// How long the lock can be held in all, from when the caller gets the guard. Default: 10 minutes, at most 7 days.
+    /// How long the lock can be held in all, from when the caller gets the guard. At most 7 days.
     ///
-    /// After that it is no longer renewed, and its guard reports
+    /// After that the lock is free, even if your work goes on, and its guard reports
     /// [`LostReason::HoldLimit`](crate::LostReason::HoldLimit). So a job that hangs cannot keep the lock forever.
-    /// [`hold_forever`](Self::hold_forever) removes the limit.
+    ///
+    /// Without this option, the guard is only [told to stop](crate::Guard#told-to-stop) after 10 minutes. That cancels work in
+    /// `while_held`, while other work keeps its lock. [`hold_forever`](Self::hold_forever) removes that limit too.
     pub fn hold_at_most(mut self, most: Duration) -> Self {
         self.hold_at_most = Some(most);
         self.given.hold_at_most = true;
@@ -323,7 +325,7 @@ impl LockOptions {
 
     /// How long a hold can last without a renewal, even if it was extended.
     pub(crate) fn longest_lease(&self) -> Duration {
-        if self.renewed { self.longest_hold().min(DAY) } else { DAY }
+        if self.renewed && self.given.hold_at_most { self.longest_hold().min(DAY) } else { DAY }
     }
 
     /// Checks every bound, before anything is sent.

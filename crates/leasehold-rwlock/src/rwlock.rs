@@ -31,7 +31,7 @@ pub type ReadGuard = Guard<Read>;
 pub type WriteGuard = Guard<Write>;
 
 /// A read-write lock on Redis: of all processes that use the same name, many can read or one can write. By default,
-/// acquiring gives up after 5 seconds, and a lock that is held for 10 minutes is lost. Both can be changed with
+/// acquiring gives up after 5 seconds, and a guard is told to stop after 10 minutes. Both can be changed with
 /// [`LockOptions`].
 ///
 /// The session renews the lock until you release or drop its guard. Unlike a local lock, it can be lost while you hold
@@ -144,8 +144,7 @@ impl RwLock {
 
     /// Turns a writer into a reader, without a gap, and admits the readers that wait next. One round trip.
     ///
-    /// If Redis does not reply, the call is repeated until the lease ends. The [`lost`](Guard::lost) futures of the old
-    /// guard never resolve afterwards.
+    /// If Redis does not reply, the call is repeated until the lease ends.
     ///
     /// # Errors
     /// * [`Foreign`](DowngradeError::Foreign): the guard belongs to another lock or another session.
@@ -160,9 +159,6 @@ impl RwLock {
 
     /// Turns a reader into the writer if nobody else reads. It overtakes waiting writers, and never waits itself, so two
     /// readers that try it don't block each other. One round trip, or three with a quarantine.
-    ///
-    /// **A [`lost`](Guard::lost) future from before the upgrade never resolves for the writer.** Call `lost` again on
-    /// the new guard.
     ///
     /// If Redis does not reply, the call is repeated until the lease ends.
     ///

@@ -5,15 +5,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 type Error = Box<dyn std::error::Error>;
 
-// `#[tokio::main]` would wait for blocking work, even after that work has lost its lock.
-pub(crate) fn start() -> Result<(), Error> {
-    let runtime = tokio::runtime::Runtime::new()?;
-    let result = runtime.block_on(run());
-    runtime.shutdown_background();
-    result
-}
-
-async fn run() -> Result<(), Error> {
+#[tokio::main]
+pub(crate) async fn start() -> Result<(), Error> {
     let mut terminated = signal(SignalKind::terminate())?;
     let session = Session::connect(crate::url()).await?;
     let result = tokio::select! {

@@ -5,7 +5,7 @@ mod send_task;
 
 use std::sync::Arc;
 
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 pub use self::calls::{ask_confirmed, push, replicas};
 pub use crate::ops::{QueueAnswer, ReplicaChoice};
@@ -22,7 +22,7 @@ pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
 
 /// Whether a drain or a shutdown has begun.
 pub fn is_closed(session: &Session) -> bool {
-    !session.handle.core.acquisitions.is_open()
+    session.handle.core.acquisitions.stopping.is_cancelled()
 }
 
 /// Resolves when running jobs have to stop: a shutdown has begun, or the deadline of a drain is near.
@@ -33,6 +33,17 @@ pub async fn interrupted(session: &Session) {
 /// Resolves when a drain or a shutdown has ended, or has given up.
 pub async fn stopped(session: &Session) {
     session.handle.stopped().await;
+}
+
+/// While this value exists, a drain lets acquires go on, because a running job may need them.
+pub fn running_job(session: &Session) -> RunningJob {
+    RunningJob { _receiver: session.handle.core.queues.running_jobs.subscribe() }
+}
+
+/// See [`running_job`].
+#[derive(Debug)]
+pub struct RunningJob {
+    _receiver: watch::Receiver<()>,
 }
 
 /// The session's one permit for a job that may crash its process. All its queues share it.

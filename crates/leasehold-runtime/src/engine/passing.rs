@@ -172,7 +172,7 @@ impl<M: Exclusive> PassingGuard<M> {
 
     /// Whether the lock is still held, as far as the session knows: see [`Guard::is_held`]. No round trip.
     pub fn is_held(&self) -> bool {
-        self.state.is_held()
+        self.state.may_work()
     }
 
     /// How long the lock stays held even if no renewal succeeds any more. No round trip.

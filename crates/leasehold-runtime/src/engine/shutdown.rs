@@ -3,7 +3,7 @@
 use crate::guard::{Guard, Mode};
 use crate::handle::Task;
 
-/// A shutdown does not end this hold, but renews it and waits until the guard is released or dropped. The holder learns
+/// Even an explicit shutdown does not end this hold, but renews it and waits until the guard is released or dropped. The holder learns
 /// of the shutdown from [`pause`](super::pause). Returns `false` if a shutdown has begun already.
 #[must_use]
 pub fn outlast_shutdown<M: Mode>(guard: &Guard<M>) -> bool {

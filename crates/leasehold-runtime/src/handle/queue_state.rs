@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::state::{CallRequest, Pushes, Replication};
@@ -14,6 +14,8 @@ pub(crate) struct QueueState {
     pub(crate) pushes: Pushes,
     /// Cancelled when a shutdown begins, or when the deadline of a drain is near.
     pub(crate) interrupted: CancellationToken,
+    /// Each job that is running has a receiver.
+    pub(crate) running_jobs: watch::Sender<()>,
     /// The one permit for a queued job that may crash this process.
     pub(crate) suspects: Arc<Semaphore>,
 }
@@ -24,6 +26,7 @@ impl Default for QueueState {
             replication: Replication::default(),
             pushes: Pushes::default(),
             interrupted: CancellationToken::new(),
+            running_jobs: watch::Sender::default(),
             suspects: Arc::new(Semaphore::new(1)),
         }
     }

@@ -48,7 +48,7 @@ impl Core {
     pub(crate) fn health(&self) -> Result<(), HealthError> {
         let closed = |cause| HealthError { cause, servers: Vec::new() };
         self.opener.check().map_err(closed)?;
-        if !self.acquisitions.is_open() {
+        if self.acquisitions.stopping.is_cancelled() {
             return Err(closed(BackendError::new(BackendErrorKind::Closed, "")));
         }
         let is_open = self.topology.opening.is_open();

@@ -87,6 +87,7 @@ pub(crate) async fn exchange(
                 if !Box::pin(admit_exchanged(&hold, &old)).await {
                     return lost(old, hold.state.known_loss().unwrap_or(LostReason::Unreachable));
                 }
+                hold.state.replaces(&old.state);
                 old.replaced();
                 return Ok(hold.continues());
             }

@@ -20,7 +20,7 @@ pub(crate) async fn extend(
     by: Duration,
 ) -> Result<(), ExtendError> {
     validate_lease(by, session.core.settings.ceiling())?;
-    if let Some(reason) = state.lost() {
+    if let Some(reason) = state.must_stop() {
         return Err(state.loss(reason).into());
     }
     let core = &session.core;

@@ -195,20 +195,6 @@ impl Drop for Borrowed {
     }
 }
 
-/// Ends the holds of a multi-lock or a quorum lock that is lost. They are released, unless a drain has given up on one of
-/// them. Then the work may still be running, so all of them are left to expire (I20).
-pub(crate) fn end_after_loss(holds: Vec<Hold>) {
-    let is_drained = holds.iter().any(|hold| hold.session.core.acquisitions.is_drained());
-    for hold in holds {
-        // The current task may have to cancel its work next, so it must not wait for the end of a span.
-        let _queueing = hold.session.core.events.reporter().enter();
-        if is_drained {
-            hold.state.lose(LostReason::Shutdown);
-        }
-        drop(hold);
-    }
-}
-
 /// Runs a step of an acquire that already has `holds`, and signals every half lease that the acquire is still polled.
 /// Without that signal, the watchdog stops renewing holds that have no guard yet.
 pub(crate) async fn attending<F: Future>(holds: &[Hold], step: F) -> F::Output {

@@ -28,7 +28,9 @@ pub(crate) async fn replicated(hold: &Hold) -> Result<(), AcquireError> {
         () = state.ended.cancelled() => {}
         answer = attending(slice::from_ref(hold), await_replicas(hold, wanted)) => answer?,
     }
-    state.lost().map_or(Ok(()), |reason| Err(AcquireError::lost(state.plan.name().clone(), reason)))
+    state
+        .must_stop()
+        .map_or(Ok(()), |reason| Err(AcquireError::lost(state.plan.name().clone(), reason)))
 }
 
 /// Returns `Ok` also if the hold is lost. This takes two round trips: a renewal, because `WAIT` needs something that

@@ -128,7 +128,7 @@ impl Spec {
         let LockOptions {
             max_wait: _,
             keep_turn: _,
-            given: _,
+            given,
             label: _,
             lease,
             renewed,
@@ -141,7 +141,10 @@ impl Spec {
         } = options;
         let request =
             (std::ptr::from_ref(*verbs), share, limit, max_waiters, absence, accepts_evictions);
-        (request, (lease, renewed, hold_at_most, hold_at_least, class, replicas))
+        (
+            request,
+            (lease, renewed, hold_at_most, given.hold_at_most, hold_at_least, class, replicas),
+        )
     }
 }
 

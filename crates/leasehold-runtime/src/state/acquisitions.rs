@@ -183,7 +183,9 @@ pub(crate) struct Acquisitions {
     schedule: Arc<Schedule>,
     /// Notified when the table becomes empty.
     emptied: Notify,
-    /// Cancelled when a shutdown or a drain begins, for callers that sleep between two acquisitions.
+    /// Cancelled when a shutdown or a drain begins. Roles, periodic jobs and workers stop then.
+    pub(crate) stopping: CancellationToken,
+    /// Cancelled when acquires are refused, for callers that sleep between two acquisitions.
     pub(crate) closed: CancellationToken,
 }
 
@@ -193,6 +195,7 @@ impl Acquisitions {
             table: Mutex::default(),
             schedule,
             emptied: Notify::new(),
+            stopping: CancellationToken::new(),
             closed: CancellationToken::new(),
         }
     }

@@ -58,6 +58,7 @@ pub(super) fn batches(core: &Core, due: Vec<(Uuid, Run)>) -> Vec<Vec<Renewal>> {
             core.schedule.remove(&run.timer);
             continue;
         };
+        state.must_stop(); // Tells a guard whose default limit is over.
         let Some(lease) = state.renewal_lease() else {
             run.next_at(state.next_due(Moment::NEVER));
             continue;

@@ -41,7 +41,7 @@ pub async fn push(
     check_may_ask(core)?;
     // New facts and a confirmation need the session's thread, so they delay the end of a drain. A push that begins during
     // the drain does not, or a steady stream of pushes would make every drain last until its deadline.
-    let is_draining = !core.acquisitions.is_open();
+    let is_draining = core.acquisitions.stopping.is_cancelled();
     let delay = (!is_draining).then(|| core.queues.pushes.delay_drain());
     let replicas = match admit_push(core, key, choice).await {
         Ok(replicas) => replicas,

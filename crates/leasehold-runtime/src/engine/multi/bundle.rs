@@ -1,4 +1,4 @@
-//! The held locks behind a multi-lock's guard. A callback on each member ends the others when it is lost (I16).
+//! The held locks behind a multi-lock's guard.
 
 use std::fmt;
 use std::future::Future;
@@ -10,43 +10,25 @@ use futures_util::future::{join_all, select_all};
 use crate::clock::Moment;
 use crate::error::{AcquireError, ExtendError, Lost, ReleaseError};
 use crate::guard::LostFuture;
-use crate::handle::SessionHandle;
 use crate::name::Name;
 use crate::ops::{self, Hold};
 use crate::state::HoldState;
-use crate::sync::Mutex;
 use crate::token::FencingToken;
 
-/// Several holds that are lost together: if one is lost, the others are released at once. Dropping it releases all.
+/// Several holds in one guard. If one is lost, the others stay until the bundle is dropped, because its work may go on (I20).
 pub struct Bundle {
-    members: Vec<(SessionHandle, Arc<HoldState>)>,
-    holds: Arc<Mutex<Vec<Hold>>>,
-}
-
-fn take(holds: &Mutex<Vec<Hold>>) -> Vec<Hold> {
-    std::mem::take(&mut *holds.lock())
+    holds: Vec<Hold>,
 }
 
 impl Bundle {
     pub(crate) fn new(holds: Vec<Hold>) -> Result<Self, AcquireError> {
         let holds: Vec<_> = holds.into_iter().map(Hold::hand_out).collect();
         holds.iter().try_for_each(|hold| hold.state.check_not_revoked())?;
-        let member = |hold: &Hold| (hold.session.clone(), hold.state.clone());
-        let members: Vec<_> = holds.iter().map(member).collect();
-        let holds = Arc::new(Mutex::new(holds));
-        for (_, state) in &members {
-            let all = Arc::downgrade(&holds);
-            state.on_loss(move || {
-                if let Some(all) = all.upgrade() {
-                    ops::end_after_loss(take(&all));
-                }
-            });
-        }
-        Ok(Self { members, holds })
+        Ok(Self { holds })
     }
 
     fn states(&self) -> impl Iterator<Item = &Arc<HoldState>> {
-        self.members.iter().map(|(_, state)| state)
+        self.holds.iter().map(|hold| &hold.state)
     }
 
     /// The names of the members, in their order.
@@ -63,6 +45,11 @@ impl Bundle {
     /// The first member that is lost, if one is. No round trip.
     pub fn lost_member(&self) -> Option<Lost> {
         self.states().find_map(|state| Some(state.loss(state.lost()?)))
+    }
+
+    /// Whether no member is lost, or told to stop. No round trip.
+    pub fn may_work(&self) -> bool {
+        self.states().all(|state| state.may_work())
     }
 
     /// How long all members stay held without another renewal.
@@ -87,24 +74,26 @@ impl Bundle {
     /// # Errors
     /// The first [`ExtendError`] of a member. The others are extended all the same.
     pub async fn extend(&self, by: Duration) -> Result<(), ExtendError> {
-        let extending = self.members.iter().map(|(session, state)| ops::extend(session, state, by));
+        let extending = self.holds.iter().map(|hold| ops::extend(&hold.session, &hold.state, by));
         join_all(extending).await.into_iter().collect()
     }
 
-    /// Releases all members at once, and returns the result for each. If one was lost before, the others were released
-    /// at that moment.
-    pub async fn release(self) -> Vec<(Name, Result<(), ReleaseError>)> {
-        let holds = take(&self.holds);
-        let released = if holds.is_empty() {
-            let verdict = |state: &Arc<HoldState>| match state.known_loss() {
-                Some(reason) => Err(state.loss(reason).into()),
-                None => Ok(()),
-            };
-            self.states().map(verdict).collect()
-        } else {
-            join_all(holds.into_iter().map(ops::release)).await
-        };
-        self.names().cloned().zip(released).collect()
+    /// Releases all members at once, and returns the result for each.
+    pub async fn release(mut self) -> Vec<(Name, Result<(), ReleaseError>)> {
+        let names = Vec::from_iter(self.names().cloned());
+        let holds = std::mem::take(&mut self.holds);
+        names.into_iter().zip(join_all(holds.into_iter().map(ops::release)).await).collect()
+    }
+}
+
+impl Drop for Bundle {
+    fn drop(&mut self) {
+        // After a loss, the current task may have to cancel its work next, so it must not wait for the end of a span.
+        let is_usable = |hold: &&Hold| !hold.session.core.opener.is_forked_child();
+        let lost =
+            self.holds.iter().filter(is_usable).find(|hold| hold.state.known_loss().is_some());
+        let _queueing = lost.map(|hold| hold.session.core.events.reporter().enter());
+        self.holds.clear();
     }
 }
 

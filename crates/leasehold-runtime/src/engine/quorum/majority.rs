@@ -12,7 +12,7 @@ use super::nodes::{Nodes, majority_until};
 use crate::clock::{Backoff, Moment, now};
 use crate::error::LostReason;
 use crate::handle::{SessionHandle, Task};
-use crate::ops::{Hold, end_after_loss};
+use crate::ops::Hold;
 use crate::state::HoldState;
 use crate::sync::Mutex;
 use crate::token::FencingToken;
@@ -37,7 +37,16 @@ pub(super) struct Majority {
 #[derive(Default)]
 struct MajorityEnd {
     reason: OnceLock<LostReason>,
+    /// Why the guard's work has to stop: that reason, or the one for which its holds were told to.
+    stop: OnceLock<LostReason>,
     reached: CancellationToken,
+}
+
+impl MajorityEnd {
+    fn stop_with(&self, reason: LostReason) {
+        self.stop.get_or_init(|| reason);
+        self.reached.cancel();
+    }
 }
 
 /// The holds, by server. Don't check a state while this table is locked: the check may detect a loss, whose callback
@@ -119,6 +128,20 @@ impl Majority {
         self.end.reason.get().copied()
     }
 
+    /// Why the guard's work has to stop, if it has to. Holds that are only told to stop are kept (I20).
+    pub(super) fn must_stop(&self) -> Option<LostReason> {
+        if self.lost().is_none() && self.end.stop.get().is_none() {
+            let states = self.held_states();
+            let told = Vec::from_iter(states.iter().filter_map(|state| state.must_stop()));
+            if let Some(reason) =
+                told.first().filter(|_| states.len() - told.len() < self.nodes.majority())
+            {
+                self.end.stop_with(*reason);
+            }
+        }
+        self.end.reason.get().or(self.end.stop.get()).copied()
+    }
+
     fn end_with(&self, reason: LostReason) {
         let mut members = self.members.lock();
         if members.over {
@@ -127,8 +150,12 @@ impl Majority {
         self.end.reason.get_or_init(|| reason);
         let holds = members.close();
         drop(members);
-        end_after_loss(holds.into_iter().flatten().collect());
-        self.end.reached.cancel();
+        for hold in holds.into_iter().flatten() {
+            // The current task may have to cancel its work next, so it must not wait for the end of a span.
+            let _queueing = hold.session.core.events.reporter().enter();
+            drop(hold);
+        }
+        self.end.stop_with(reason);
     }
 
     /// Takes all holds. No hold is added any more.
@@ -139,9 +166,11 @@ impl Majority {
     /// Registers a callback for the loss of this hold, which reacquires it if a majority remains.
     fn reacquire_on_loss(self: &Arc<Self>, at: usize, state: &Arc<HoldState>) {
         let this = Arc::downgrade(self);
-        state.on_loss(move || {
+        let (watched, state) = (state, Arc::downgrade(state));
+        watched.on_loss(move || {
             if let Some(this) = this.upgrade()
-                && this.lost().is_none()
+                && this.must_stop().is_none()
+                && state.upgrade().is_some_and(|state| state.known_loss().is_some())
             {
                 this.reacquire(at);
             }
@@ -177,7 +206,7 @@ impl Majority {
         self.reacquire_on_loss(at, &state);
     }
 
-    /// Resolves when the majority is gone. The future may outlive the lock.
+    /// Resolves when the majority is gone or told to stop. The future may outlive the lock.
     pub(super) fn until_lost(self: &Arc<Self>) -> impl Future<Output = LostReason> + Send + use<> {
         let this = Arc::downgrade(self);
         let end = self.end.clone();
@@ -186,12 +215,12 @@ impl Majority {
             std::future::poll_fn(|context| {
                 // The deadlines count even if the worker is late.
                 if let Some(this) = this.upgrade() {
-                    this.lost();
+                    this.must_stop();
                 }
                 reached.as_mut().poll(context)
             })
             .await;
-            end.reason.get().copied().unwrap_or(LostReason::Expired)
+            end.stop.get().copied().unwrap_or(LostReason::Expired)
         }
     }
 }

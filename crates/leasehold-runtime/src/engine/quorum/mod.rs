@@ -93,6 +93,11 @@ impl Quorum {
         self.0.lost().map(|reason| Lost { name: self.name().clone(), reason })
     }
 
+    /// Whether the majority is neither lost nor told to stop. No round trip.
+    pub fn may_work(&self) -> bool {
+        self.0.must_stop().is_none()
+    }
+
     /// How many servers hold it. No round trip.
     pub fn held(&self) -> usize {
         self.0.held()

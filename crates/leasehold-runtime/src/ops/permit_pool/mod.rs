@@ -94,10 +94,10 @@ fn may_share(spec: &Spec) -> bool {
         lease: _,
         hold_at_most: _,
         class: _,
+        given: _,
         // These may differ between the requests of a pool.
         max_wait: _,
         label: _,
-        given: _,
         // Only a fair lock has these.
         absence: _,
         keep_turn: _,

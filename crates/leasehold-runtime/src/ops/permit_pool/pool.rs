@@ -109,7 +109,7 @@ impl Pool {
 
     /// Whether a permit may serve another request. Near the end of its lease, it would be lost during that request.
     pub(crate) fn may_pass_on(&self, hold: &Hold, turn_end: Moment) -> bool {
-        !turn_end.passed() && hold.state.remaining() > self.turn
+        !turn_end.passed() && hold.state.remaining() > self.turn && !hold.state.ended.is_cancelled()
     }
 
     /// Takes a permit back from a request, for the next one.

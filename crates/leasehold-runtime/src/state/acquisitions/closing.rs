@@ -1,8 +1,8 @@
 //! Closes the table of acquisitions when the session ends.
 //!
-//! A drain ends all waits, but lets existing guards finish and their owners re-enter. A shutdown also ends the holds,
-//! except those of leader roles and periodic jobs, whose work has to stop first. Both return the acquisitions that the
-//! worker must then end on the server (I20).
+//! A drain ends all waits, but lets existing guards finish and their owners re-enter. The end of `Session::run` also tells
+//! the guards to stop. Only a shutdown ends their holds, and it leaves that to the library's own guards, whose work has to stop
+//! first. Each returns the acquisitions that the worker must then end on the server (I20).
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -25,14 +25,17 @@ pub(super) enum Status {
     Open,
     Draining,
     Closed,
-    /// Closed by the end of a drain.
-    Drained,
 }
 
 /// An acquisition can join a hold that has the same lock and owner. A semaphore has no re-entry.
 fn reentry_key(plan: &Plan) -> Option<(&[u8], &str)> {
     let is_reentrant = !matches!(plan.spec.share(), Share::Weight(_));
     is_reentrant.then(|| (&**plan.spec.key(), plan.acquisition.owner.as_str()))
+}
+
+/// Whether a guard has the hold, and has not lost it. A grant that has no guard yet is revoked, so that it never gets one.
+fn keeps_guard(tracked: &Tracked) -> bool {
+    matches!(&tracked.phase, AcquisitionPhase::Held(it) if !it.revoke() && it.known_loss().is_none())
 }
 
 impl AcquisitionTable {
@@ -44,7 +47,7 @@ impl AcquisitionTable {
             Status::Draining => {
                 reentry_key(plan).is_some_and(|key| self.reentry_keys().any(|held| held == key))
             }
-            Status::Closed | Status::Drained => false,
+            Status::Closed => false,
         }
     }
 
@@ -62,18 +65,14 @@ impl AcquisitionTable {
 }
 
 impl Acquisitions {
-    /// Whether neither a drain nor a shutdown has begun.
+    /// Whether acquires are accepted. That lasts into a drain, while jobs of a queue are running.
     pub(crate) fn is_open(&self) -> bool {
         self.table.lock().status == Status::Open
     }
 
     /// `false` during a drain, in which holders may still count a latch down.
     pub(crate) fn is_shut_down(&self) -> bool {
-        matches!(self.table.lock().status, Status::Closed | Status::Drained)
-    }
-
-    pub(crate) fn is_drained(&self) -> bool {
-        self.table.lock().status == Status::Drained
+        self.table.lock().status == Status::Closed
     }
 
     /// How many guards have not been released or dropped.
@@ -86,7 +85,7 @@ impl Acquisitions {
     /// Lets [`close`](Self::close) spare this hold. Returns `false` if it is too late for that.
     pub(crate) fn spare(&self, uuid: Uuid) -> bool {
         let mut table = self.table.lock();
-        let is_open = table.status == Status::Open;
+        let is_open = table.status == Status::Open && !self.stopping.is_cancelled();
         let Some(tracked) = table.tracked.get_mut(&uuid).filter(|_| is_open) else { return false };
         tracked.is_spared = true;
         true
@@ -116,19 +115,47 @@ impl Acquisitions {
         self.end_all(table, |tracked| spared.contains(&tracked.plan.uuid()))
     }
 
-    /// From now on nothing can begin. Ends all waits and holds, except those of roles and jobs.
-    pub(crate) fn close(&self) -> Vec<PendingCleanup> {
+    /// From now on nothing can begin. Ends all waits and holds, except those that are spared. With `keeps_guards`, the other
+    /// guards keep their holds too, and are told to stop.
+    pub(crate) fn close(&self, keeps_guards: bool) -> Vec<PendingCleanup> {
         let mut table = self.table.lock();
         table.status = Status::Closed;
-        self.end_all(table, |tracked| tracked.is_spared)
+        let ended = self.end_all(table, |it| it.is_spared || (keeps_guards && keeps_guard(it)));
+        self.tell_guards(|it| !it.is_spared);
+        ended
     }
 
-    /// Closes the table, and spares no hold. Nothing is ended on the server any more.
+    /// Closes the table, and forgets all but the guards, which are told to stop. Returns whether any is left.
+    pub(crate) fn leave_to_guards(&self) -> bool {
+        let mut table = self.table.lock();
+        table.status = Status::Closed;
+        drop(self.end_all(table, keeps_guard));
+        self.tell_guards(|_| true);
+        let mut table = self.table.lock();
+        let is_held = |it: &Tracked| matches!(it.phase, AcquisitionPhase::Held(_));
+        let _dropped_after_unlocking =
+            Vec::from_iter(table.tracked.extract_if(|_, it| !is_held(it)));
+        let is_any_left = !table.tracked.is_empty();
+        drop(table);
+        is_any_left
+    }
+
+    /// Closes the table, and ends every hold. Nothing is ended on the server any more.
     pub(crate) fn abandon(&self) {
         let mut table = self.table.lock();
-        table.status =
-            if table.status == Status::Draining { Status::Drained } else { Status::Closed };
+        table.status = Status::Closed;
         drop(self.end_all(table, |_| false));
+    }
+
+    fn tell_guards(&self, which: impl Fn(&Tracked) -> bool) {
+        let table = self.table.lock();
+        let held = table.tracked.values().filter(|it| which(it)).filter_map(|it| match &it.phase {
+            AcquisitionPhase::Held(state) => Some(state.clone()),
+            AcquisitionPhase::Waiting(_) | AcquisitionPhase::Ending => None,
+        });
+        let held = Vec::from_iter(held);
+        drop(table); // The callbacks may lock it.
+        held.iter().for_each(|state| state.tell(LostReason::Shutdown));
     }
 
     fn end_all(
@@ -146,6 +173,7 @@ impl Acquisitions {
         }
         // The callbacks of a loss may lock the table.
         drop(table);
+        self.stopping.cancel();
         self.closed.cancel();
         // A revoked grant keeps its lock closed, so it must not queue behind the cancellations of thousands of waiters.
         ending.sort_by_key(|(phase, ..)| !matches!(phase, AcquisitionPhase::Held(_)));
