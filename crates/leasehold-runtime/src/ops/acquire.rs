@@ -17,6 +17,7 @@ use super::admission::{Attempt, enter};
 use super::ask::Entered;
 use super::hold::Hold;
 use super::in_flight::{Granted, InFlight};
+use super::own_release::OwnReleases;
 use super::quarantine::{pause_after, release_and_sleep};
 use super::timeout_error::health;
 use super::uncollected::miss_turn;
@@ -41,11 +42,21 @@ pub(crate) async fn acquire(
 ) -> Result<Option<Hold>, AcquireError> {
     let mut earlier = None;
     let mut was_refused_by_gate = false;
+    let mut own_releases = None;
     loop {
         if entered.is_none() {
             let is_cut_short =
                 earlier.is_some() && wait.until.left() < session.core.settings.timeouts.response;
-            entered = match (enter(session, plan(), wait, acquiring).await, earlier) {
+            let plan = plan();
+            let own = own_releases
+                .get_or_insert_with(|| OwnReleases::before(&session.core, [&*plan.spec], wait));
+            let result = enter(session, plan, wait, acquiring).await;
+            if matches!(result, Ok(None) | Err(AcquireError::Saturated { .. }))
+                && own.await_once(wait).await
+            {
+                continue;
+            }
+            entered = match (result, earlier) {
                 // This attempt had too little time to show an outage. Report why the previous attempt failed.
                 (Err(AcquireError::Backend { .. }), Some(earlier))
                     if is_cut_short && wait.until.passed() =>

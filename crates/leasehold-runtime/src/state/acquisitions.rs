@@ -18,6 +18,7 @@
 
 mod checks;
 mod closing;
+mod dropped;
 mod finished;
 
 use std::collections::{BTreeMap, HashMap};
@@ -92,6 +93,8 @@ struct Tracked {
     has_queued: bool,
     /// The server's time of the last grant that a message has announced.
     pushed_us: Option<u64>,
+    /// Cancelled when the acquisition leaves the table, if a refused acquire waits for that.
+    gone: Option<CancellationToken>,
 }
 
 impl Tracked {
@@ -156,6 +159,8 @@ struct AcquisitionTable {
     tracked: FxHashMap<Uuid, Tracked>,
     waiters_by_lock: HashMap<Arc<[u8]>, LockWaiters>,
     finished: Finished,
+    /// For each lock, the latest hold that the worker is releasing.
+    dropped: FxHashMap<Arc<[u8]>, Uuid>,
 }
 
 impl AcquisitionTable {
@@ -226,6 +231,7 @@ impl Acquisitions {
             number: None,
             has_queued: false,
             pushed_us: None,
+            gone: None,
         };
         let is_accepted = table.accepts(plan);
         if is_accepted {
@@ -411,6 +417,7 @@ impl Acquisitions {
     fn remove(&self, table: &mut AcquisitionTable, uuid: Uuid) -> Option<Tracked> {
         self.remove_waiter(table, uuid);
         let removed = table.tracked.remove(&uuid);
+        removed.iter().for_each(|tracked| table.note_released(tracked));
         if table.tracked.is_empty() {
             self.emptied.notify_waiters();
         }

@@ -25,8 +25,8 @@ use crate::error::{AcquireError, BackendErrorKind};
 use crate::guard::{Any, LostFuture, Mode};
 use crate::handle::SessionHandle;
 use crate::ops::{
-    Entered, Hold, Wait, admit, attending, cancel, check_not_evicted, classify_error, enter_all,
-    is_overloaded, minds_evictions, pause_after, replicated, restart_lease,
+    Entered, Hold, OwnReleases, Wait, admit, attending, cancel, check_not_evicted, classify_error,
+    enter_all, is_overloaded, minds_evictions, pause_after, replicated, restart_lease,
 };
 use crate::plan::Spec;
 use crate::session::Session;
@@ -308,11 +308,17 @@ async fn one_call(
     members: &[Member],
     wait: Wait,
 ) -> Result<Option<Vec<Hold>>, AcquireError> {
-    let plans = members.iter().map(|member| member.0.plan(None)).collect();
-    let granted = enter_all(session, plans, wait).await?;
-    if granted.is_empty() {
-        return Ok(None);
-    }
+    let mut own = OwnReleases::before(&session.core, members.iter().map(|it| &*it.0.spec), wait);
+    let granted = loop {
+        let plans = members.iter().map(|member| member.0.plan(None)).collect();
+        let granted = enter_all(session, plans, wait).await?;
+        if !granted.is_empty() {
+            break granted;
+        }
+        if !own.await_once(wait).await {
+            return Ok(None);
+        }
+    };
     let holds = granted.into_iter().map(Entered::into_hold).collect::<Result<Vec<_>, _>>()?;
     // Each step is skipped as a whole, because few locks need it.
     if holds.iter().any(|hold| minds_evictions(&session.core, &hold.state.plan.spec)) {
