@@ -22,6 +22,9 @@ use crate::schedule::Schedule;
 /// A run that hangs loses the job's lock after this time.
 const RUN_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 
+/// Long enough for a restart or a deployment.
+const DEFAULT_CATCH_UP: Duration = Duration::from_secs(600);
+
 /// A periodic job that runs in only one process each time it is due.
 ///
 /// A *tick* is a time at which the [`Schedule`] is due. Start the same job in every process. At each tick, one of them
@@ -35,8 +38,8 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 /// # Guarantees
 /// * At most one run of each tick is completed. Ticks follow the clock of the Redis server, so the clocks of the
 ///   processes do not matter.
-/// * A tick runs if any process has seen it come, even if that process ends before its turn. Other ticks are skipped,
-///   unless you set [`catch_up`](Self::catch_up).
+/// * A tick runs if any process has seen it come, even if that process ends before its turn. A tick that nobody
+///   has seen runs if a process starts within [10 minutes](Self::catch_up).
 /// * Runs don't overlap, as long as the job's mutex has one holder. The ticks that come during a long run, an outage or the
 ///   lease of a crashed process get one run together, afterwards.
 /// * If a run is interrupted, another process **starts the tick again**, before any later one: at once after a
@@ -70,7 +73,6 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 ///
 /// async fn remind(session: &Session) -> Result<(), Box<dyn std::error::Error>> {
 ///     let job = Job::new(session, "reminders", Schedule::every(Duration::from_secs(3600)))?
-///         .catch_up(Duration::from_secs(600))? // a restart on the hour skips no run
 ///         .on_error(|error| eprintln!("reminders: {error}"));
 ///     let reminding = job.run(async |tick| {
 ///         if let Err(error) = send_reminders(tick.fencing_token()).await {
@@ -122,13 +124,13 @@ impl Job {
         }
         let candidate = Candidate::new(session, name.clone(), options.hold_at_most(RUN_TIMEOUT))?;
         let ledger = Ledger { session: session.clone(), name, schedule };
-        Ok(Self { candidate, ledger, catch_up: Duration::ZERO, time_limit: Duration::MAX })
+        Ok(Self { candidate, ledger, catch_up: DEFAULT_CATCH_UP, time_limit: Duration::MAX })
     }
 
-    /// Runs a tick that came while no process was there, if one starts less than `within` after it. By default, such a
-    /// tick is skipped.
+    /// Runs a tick that came while no process was there, if one starts less than `within` after it. The default is 10
+    /// minutes, so a restart skips no tick.
     ///
-    /// Use this if a deployment stops the last old process before it starts a new one. If several ticks were missed,
+    /// Pass zero for a job that must not start late. If several ticks were missed,
     /// only the latest one runs. A job that is deployed for the first time has missed nothing.
     ///
     /// # Errors

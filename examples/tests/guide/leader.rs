@@ -9,7 +9,7 @@ pub(crate) async fn start() -> Result<(), Box<dyn std::error::Error>> {
     Session::run(crate::url(), async |session| {
         let hourly = Schedule::every(Duration::from_secs(1)); // on the hour, UTC
         let job = Job::new(&session, "reminders", hourly)?
-            .catch_up(Duration::from_secs(600))? // a missed tick may start this late
+            .catch_up(Duration::from_secs(1800))? // a missed tick may start this late
             .time_limit(Duration::from_secs(1800))? // a longer run is cancelled
             .on_error(|error| eprintln!("reminders: {error}"));
         let db = String::from("orders"); // stands for your database pool
