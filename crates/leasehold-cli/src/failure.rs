@@ -26,7 +26,7 @@ const INTERNAL: u8 = 70;
 pub(crate) const BUSY: u8 = 75;
 /// A pushed job may or may not have been added.
 pub(crate) const UNKNOWN: u8 = 76;
-/// A certificate file is unusable, or a semaphore's limit conflicts with the request.
+/// A certificate file is unusable, or a semaphore's limit or a latch's count conflicts with the request.
 pub(crate) const CONFIG: u8 = 78;
 /// The lock was lost while the command ran.
 pub(crate) const LOST: u8 = 79;
@@ -269,6 +269,7 @@ impl From<LatchError> for Failure {
         let code = match &error {
             LatchError::Backend { .. } | LatchError::Unknown { .. } => UNAVAILABLE,
             LatchError::Config(error) => return error.clone().into(),
+            LatchError::OtherCount { .. } => CONFIG,
             LatchError::Expired { name } => {
                 let causes = "expired before it opened (--expires), or redis lost its keys";
                 return Self::new(BUSY, format!("the latch \"{name}\" {causes}"));

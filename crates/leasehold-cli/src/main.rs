@@ -42,6 +42,7 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser};
+use leasehold_runtime::engine::excerpt;
 
 use crate::arguments::{Arguments, Verb};
 use crate::failure::{Failure, USAGE};
@@ -82,7 +83,7 @@ fn may_quote_a_password(error: &clap::Error) -> bool {
 fn escape_arguments(error: &mut clap::Error) {
     for kind in USER_INPUT {
         if let Some(ContextValue::String(text)) = error.get(kind)
-            && let shown = printable(text)
+            && let shown = printable(&excerpt(text))
             && shown != *text
         {
             error.insert(kind, ContextValue::String(shown));

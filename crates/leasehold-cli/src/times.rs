@@ -4,9 +4,6 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::messages::say;
-use crate::spelling::printable;
-
 /// No limit.
 pub(crate) const FOREVER: Duration = Duration::MAX;
 
@@ -16,12 +13,10 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
         return Duration::try_from_secs_f64(seconds)
             .map_err(|_| "it is negative or too large".into());
     }
-    let duration = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     if text.contains('M') {
-        let text = printable(text);
-        say(format!("the M in {text} means months; for minutes, write {}", text.replace('M', "m")));
+        return Err("M would be months; minutes are m".into());
     }
-    Ok(duration)
+    humantime::parse_duration(text).map_err(|error| error.to_string())
 }
 
 /// Reads a time, or `forever`.
@@ -71,7 +66,7 @@ mod tests {
         for (text, ms) in [("5", 5000), ("0.5", 500), (".25", 250), ("0", 0), ("1m 1s", 61_000)] {
             assert_eq!(parse(text), Ok(Duration::from_millis(ms)), "{text}");
         }
-        for text in ["", "-1", "NaN", "inf", "1e99", "0,5", "1 apple"] {
+        for text in ["", "-1", "NaN", "inf", "1e99", "0,5", "1 apple", "5M"] {
             assert!(parse(text).is_err(), "{text}");
         }
     }

@@ -70,6 +70,19 @@ pub enum LatchError {
         /// The cause.
         source: BackendError,
     },
+    /// The latch is armed or open with another count, so its waiters would pass too early or never. Nothing has changed.
+    #[error(
+        "the latch \"{name}\" has the count {stored}, not {count}; reset it, or use another name"
+    )]
+    #[non_exhaustive]
+    OtherCount {
+        /// The latch.
+        name: Name,
+        /// The count of this call.
+        count: u32,
+        /// The count that it was armed with.
+        stored: u64,
+    },
 }
 
 leasehold_runtime::debug_as_display!(LatchError);

@@ -130,6 +130,7 @@ impl Latch {
     ///
     /// # Errors
     /// * [`Config`](LatchError::Config): `count` is not 1 to 100 000. With [`LatchOptions::allow_empty`], it may be 0.
+    /// * [`OtherCount`](LatchError::OtherCount): it is armed or open with another count.
     /// * [`Closed`](LatchError::Closed): the session was shut down.
     /// * [`Unknown`](LatchError::Unknown): no reply. The latch may be armed, and then a second call returns `false`.
     /// * [`Backend`](LatchError::Backend): Redis was unreachable, or refused the call.
@@ -145,7 +146,10 @@ impl Latch {
         let uuid = new_id();
         let call = scripts::arm(&self.topic.keys, &uuid, count, self.options.expires_ms());
         let reply = self.change(&call).await?.reply;
-        let ArmReply { armed, generation } = self.read(ArmReply::decode(&reply))?;
+        let ArmReply { armed, generation, count: stored } = self.read(ArmReply::decode(&reply))?;
+        if stored != u64::from(count) {
+            return Err(LatchError::OtherCount { name: self.name().clone(), count, stored });
+        }
         self.generation.store(generation, Ordering::Relaxed);
         Ok(armed)
     }

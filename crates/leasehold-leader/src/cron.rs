@@ -8,6 +8,7 @@ use croner::parser::{CronParser, FixedTimeRule};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{Timestamp, ZonedDateTime};
 use leasehold_runtime::ConfigError;
+use leasehold_runtime::engine::excerpt;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Dialect {
@@ -31,7 +32,7 @@ pub(crate) struct Expression {
 impl Parsed {
     pub(crate) fn of(text: &str, dialect: Dialect) -> Result<Self, ConfigError> {
         let invalid = |why: &dyn Display| {
-            ConfigError::new("schedule", dialect.expects(), format!("{text:?} ({why})"))
+            ConfigError::new("schedule", dialect.expects(), format!("{:?} ({why})", excerpt(text)))
         };
         let mut fields: Vec<_> = text.split_whitespace().collect();
         let first = fields.first().copied().unwrap_or_default();
@@ -59,6 +60,7 @@ impl Dialect {
     }
 
     fn parse(self, mut fields: Vec<&str>) -> Result<Cron, String> {
+        check_steps(&fields)?;
         // The parser would take `0/1` for a list of fixed times.
         let time = &fields[..fields.len().saturating_sub(3).min(3)];
         let has_step = time.iter().any(|field| field.contains('/'));
@@ -103,6 +105,28 @@ impl Dialect {
     }
 }
 
+/// A step begins anew with each round of its field, so one that is larger would silently mean once a round.
+fn check_steps(fields: &[&str]) -> Result<(), String> {
+    let sizes = [
+        (60, "seconds"),
+        (60, "minutes"),
+        (24, "hours"),
+        (31, "days"),
+        (12, "months"),
+        (7, "weekdays"),
+    ];
+    for (field, (size, unit)) in fields.iter().zip(&sizes[usize::from(fields.len() == 5)..]) {
+        let mut steps =
+            field.split(',').filter_map(|part| part.split_once('/')?.1.parse::<u64>().ok());
+        if let Some(step) = steps.find(|step| step > size) {
+            return Err(format!(
+                "its field has only {size} {unit}, so it has no step of {step}: use Schedule::every"
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Whether a field of weekdays has a number that is neither a step nor the week after `#`.
 fn has_numbered_day(field: &str) -> bool {
     let mut days = field.split(',').filter_map(|part| part.split(['/', '#']).next());
@@ -127,8 +151,13 @@ fn parse_period(text: &str) -> Result<Duration, String> {
 }
 
 fn find_zone(name: &str) -> Result<TimeZone, ConfigError> {
-    let unknown =
-        |_| ConfigError::new("time zone", "a name such as Europe/Berlin", format!("{name:?}"));
+    let unknown = |_| {
+        ConfigError::new(
+            "time zone",
+            "a name such as Europe/Berlin",
+            format!("{:?}", excerpt(name)),
+        )
+    };
     TimeZoneDatabase::bundled().get(name).map_err(unknown)
 }
 

@@ -105,8 +105,8 @@ impl Job {
 
     /// The job with this name and these options. No round trip.
     ///
-    /// [`max_wait`](LockOptions::max_wait) and [`hold_at_most`](LockOptions::hold_at_most) have no effect: a run can
-    /// take up to a week, unless you set a [`time_limit`](Self::time_limit).
+    /// A job has no `acquire`, so [`max_wait`](LockOptions::max_wait) doesn't apply. A run can take up to a week, unless you set
+    /// a [`time_limit`](Self::time_limit). [`hold_at_most`](LockOptions::hold_at_most) is refused.
     ///
     /// # Errors
     /// [`ConfigError`] if the name, the schedule or an option is not valid.
@@ -122,6 +122,7 @@ impl Job {
         if bytes == 0 || Name::new(latch_name(&name, u64::MAX)).validate().is_err() {
             return Err(ConfigError::new("name", "1 to 491 bytes", format!("{bytes} bytes")));
         }
+        options.check_without_limit("left out for a job, which has time_limit")?;
         let candidate = Candidate::new(session, name.clone(), options.hold_at_most(RUN_TIMEOUT))?;
         let ledger = Ledger { session: session.clone(), name, schedule };
         Ok(Self { candidate, ledger, catch_up: DEFAULT_CATCH_UP, time_limit: Duration::MAX })

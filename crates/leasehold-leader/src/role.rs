@@ -64,8 +64,8 @@ impl Role {
 
     /// The role with this name and these options. No round trip.
     ///
-    /// [`max_wait`](LockOptions::max_wait) and [`hold_at_most`](LockOptions::hold_at_most) have no effect: a process
-    /// waits, and leads, without a limit.
+    /// A process waits, and leads, without a limit. So [`max_wait`](LockOptions::max_wait) doesn't apply, and
+    /// [`hold_at_most`](LockOptions::hold_at_most) is refused.
     ///
     /// # Errors
     /// [`ConfigError`] if the name or an option is not valid.
@@ -74,6 +74,7 @@ impl Role {
         name: impl Into<Name>,
         options: LockOptions,
     ) -> Result<Self, ConfigError> {
+        options.check_without_limit("left out for a role, which lasts until its work returns")?;
         Ok(Self { candidate: Candidate::new(session, name.into(), options.hold_forever())? })
     }
 

@@ -139,6 +139,8 @@ pub struct ArmReply {
     pub armed: bool,
     /// The armed generation.
     pub generation: u64,
+    /// How many counts open that generation.
+    pub count: u64,
 }
 
 impl ArmReply {
@@ -148,7 +150,7 @@ impl ArmReply {
     /// [`DecodeError`] on anything else.
     pub fn decode(reply: &Reply) -> Result<Self, DecodeError> {
         let mut fields = Fields::of(reply, "arm")?;
-        Ok(Self { armed: fields.flag()?, generation: fields.number()? })
+        Ok(Self { armed: fields.flag()?, generation: fields.number()?, count: fields.number()? })
     }
 }
 

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use crate::escaped::Escaped;
 
+const MAX_GIVEN_CHARS: usize = 400;
+
 /// A name, an option or another setting is not valid. Nothing was sent.
 #[derive(Clone, Eq, thiserror::Error)]
 #[error("{}", self.message_with(|name| name))]
@@ -24,6 +26,8 @@ enum Part {
 impl ConfigError {
     /// The error that says: `setting` must be `expected`, but it was `given`.
     pub fn new(setting: &'static str, expected: &'static str, given: impl fmt::Display) -> Self {
+        // `given` may explain its quote, so it has room for more than that.
+        let given: String = given.to_string().chars().take(MAX_GIVEN_CHARS).collect();
         Self::because(setting, format_args!("must be {expected}, not {given}"))
     }
 

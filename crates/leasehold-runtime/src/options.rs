@@ -289,6 +289,15 @@ impl LockOptions {
         self.with_fitting_defaults()
     }
 
+    /// For a role or a periodic job, which has no use for that limit: fails if `hold_at_most` was set.
+    #[doc(hidden)]
+    pub fn check_without_limit(&self, expected: &'static str) -> Result<(), ConfigError> {
+        let given = self.hold_at_most.filter(|_| self.given.hold_at_most);
+        given.map_or(Ok(()), |most| {
+            Err(ConfigError::new("hold_at_most", expected, format!("{most:?}")))
+        })
+    }
+
     /// For a quorum lock: the lease, after a default one was raised to `least`.
     #[doc(hidden)]
     pub fn fit_lease_to(&mut self, least: Duration) -> Duration {

@@ -8,8 +8,8 @@ ARGV[1]  call_id   text: names this call and its copies
 ARGV[2]  wanted    number: how many counts open it; with 0 it is open at once
 ARGV[3]  lasts_ms  number: how long it lasts after the last count
 
-returns {1, generation}   armed, by this call or an earlier copy of it
-returns {0, generation}   it was armed
+returns {1, generation, count}   armed, by this call or an earlier copy of it
+returns {0, generation, count}   it was armed
 ]]
 local latch, ids = KEYS[1], KEYS[2]
 local call_id, wanted, lasts_ms = ARGV[1], ARGV[2], ARGV[3]
@@ -23,8 +23,8 @@ if armed_as or state() < RESET then
   -- A write that usually changes nothing: a replica answers READONLY instead of an old state. It does not come first,
   -- because after it Redis refuses no write at maxmemory.
   redis.call('ZREMRANGEBYRANK', ids, '0', '-1000001')
-  if armed_as then return { 1, text(tonumber(armed_as)) } end
-  return { 0, text(generation) }
+  if armed_as then return { 1, text(tonumber(armed_as)), wanted } end
+  return { 0, text(generation), text(count) }
 end
 
 record_outcome()
@@ -44,4 +44,4 @@ if refused then
   return refused
 end
 sweep()
-return { 1, fresh }
+return { 1, fresh, wanted }

@@ -35,6 +35,7 @@ use crate::unquoted::unquoted;
 /// | Parameter | Effect |
 /// |---|---|
 /// | `db`, `database` | Refused if it differs from the path, because not every client obeys it. For a Unix socket, `db` chooses the database. |
+/// | `prefix`, `key_prefix`, `namespace` | Refused. Use [`SessionBuilder::prefix`](crate::SessionBuilder::prefix). |
 /// | `password`, `pass`, `username`, `user` | Used. Refused if the address has another one, or a user without a password. |
 /// | `ssl`, `tls` | Refused if it contradicts `redis://` or `rediss://`. |
 /// | `ssl_ca_certs`, `ssl_certfile`, `ssl_keyfile` | These PEM files, of up to 16 MiB each, are read together with the address, and used. |

@@ -101,10 +101,11 @@ impl Latch {
 
     pub(crate) fn arm(&mut self, call: u32, count: u32, lasts_ms: u64) -> ArmReply {
         if let Some(generation) = self.armed.get(&call) {
-            return ArmReply { armed: true, generation: *generation };
+            return ArmReply { armed: true, generation: *generation, count: count.into() };
         }
         if matches!(self.state(), State::Waits | State::Open) {
-            return ArmReply { armed: false, generation: self.number() };
+            let count = self.generation.map_or(0, |it| it.count).into();
+            return ArmReply { armed: false, generation: self.number(), count };
         }
         let last = self.generation.map_or(0, |generation| generation.number);
         let number = self.now_us.max(self.highest + 1).max(last + 1);
@@ -118,7 +119,7 @@ impl Latch {
         if count == 0 {
             self.end(State::Open, None);
         }
-        ArmReply { armed: true, generation: number }
+        ArmReply { armed: true, generation: number, count: count.into() }
     }
 
     /// Each ID counts once in a generation. If the call is repeated, it gets the same reply (I6).

@@ -14,6 +14,7 @@ const FILES: [&str; 3] = ["ssl_ca_certs", "ssl_certfile", "ssl_keyfile"];
 #[derive(Clone, Copy, PartialEq)]
 enum ParameterKind {
     Database,
+    Prefix,
     User,
     Password,
     Encryption,
@@ -33,6 +34,7 @@ impl ParameterKind {
         let has = |words: &[&str]| words.iter().any(|word| name.contains(word));
         Some(match &*name {
             "db" | "database" | "defaultdatabase" | "dbindex" => Self::Database,
+            "prefix" | "keyprefix" | "namespace" => Self::Prefix,
             "user" | "username" => Self::User,
             "pass" | "password" | "passwd" | "pwd" | "auth" => Self::Password,
             "ssl" | "tls" | "secure" | "usessl" | "usetls" | "enablessl" | "enabletls"
@@ -109,6 +111,11 @@ fn check(settings: &ConnectionInfo, name: &str, value: &str) -> Result<(), &'sta
         Some(ParameterKind::Database) => {
             "a parameter names another database, and redis-rs ignores it: remove it, or to change the database, write it in \
              the path, as in redis://host/1, or for a socket as ?db=1"
+        }
+        Some(ParameterKind::Prefix) if value.is_empty() => return Ok(()),
+        // Two deployments that differ only in it would share their locks and jobs.
+        Some(ParameterKind::Prefix) => {
+            "a parameter names a prefix for keys, which would be ignored: remove it, and set the session's prefix (--prefix)"
         }
         Some(ParameterKind::Encryption) if is_encrypted && is_off => {
             "a parameter turns TLS off, but rediss:// turns it on: remove one of them"
