@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold::{ConfigError, Event, Server, Session, SessionBuilder};
-use leasehold_runtime::engine::{prefix_warning, unquoted};
+use leasehold_runtime::engine::{prefix_flaw, unquoted};
 
 use self::mapping::Rules;
 use self::quarantine::Quarantine;
@@ -25,6 +25,7 @@ use crate::variables;
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
 
 const ACCEPT_DATA_LOSS: &str = "LEASEHOLD_ACCEPT_DATA_LOSS";
+const PREFIX: &str = "LEASEHOLD_PREFIX";
 const CLUSTER: &str = "LEASEHOLD_CLUSTER";
 
 /// Where Redis is. The same settings as those of the library's sessions.
@@ -33,14 +34,7 @@ const CLUSTER: &str = "LEASEHOLD_CLUSTER";
 pub(crate) struct Connection {
     /// Address of the server: redis://user:password@host:port/db, rediss://… for TLS, or redis+unix:///path. Several
     /// nodes or sentinels are separated by commas. Percent-encode / ? # and % in a password
-    #[arg(
-        short,
-        long = "url",
-        env = "REDIS_URL",
-        hide_env_values = true,
-        default_value = "redis://127.0.0.1/",
-        global = true
-    )]
+    #[arg(short, long = "url", env = "REDIS_URL", hide_env_values = true, global = true)]
     urls: Vec<String>,
     /// The addresses are nodes of a Redis Cluster
     #[arg(long, env = CLUSTER, hide_env_values = true, value_parser = variables::switch(CLUSTER), global = true)]
@@ -55,16 +49,9 @@ pub(crate) struct Connection {
         global = true
     )]
     sentinel: Option<String>,
-    /// The prefix of all keys. Use the same as your services
-    #[arg(
-        long,
-        env = "LEASEHOLD_PREFIX",
-        hide_env_values = true,
-        default_value = "",
-        hide_default_value = true,
-        global = true
-    )]
-    prefix: String,
+    /// The prefix of all keys, taken literally. Use the same as your services [env: LEASEHOLD_PREFIX]
+    #[arg(long, global = true)]
+    prefix: Option<String>,
     /// Connect to TO where a cluster or a sentinel announces FROM. Each is a host or host:port, and FROM may be * for
     /// any host. The first rule that fits applies
     #[arg(
@@ -130,9 +117,6 @@ impl Connection {
         quarantine: Option<(u32, Duration)>,
         accepts_loss: bool,
     ) -> Result<Session, Failure> {
-        if let Some(warning) = prefix_warning(self.prefix.as_bytes()) {
-            say(warning);
-        }
         let end = uptime().saturating_add(self.wait_for_redis);
         let mut last_message = String::new();
         loop {
@@ -159,7 +143,7 @@ impl Connection {
         // An error means that a crypto provider is already installed.
         #[allow(deprecated, reason = "since rustls 0.23.48, but aws-lc-rs is a large C library")]
         drop(rustls::crypto::ring::default_provider().install_default());
-        let builder = self.builder()?.prefix(&self.prefix).connect_timeout(self.connect_timeout);
+        let builder = self.builder()?.prefix(self.prefix()?).connect_timeout(self.connect_timeout);
         let rules = self.mappings.concat();
         let builder = builder.map_addresses(move |host, port| mapping::apply(&rules, host, port));
         let builder = match quarantine {
@@ -184,7 +168,26 @@ impl Connection {
         self.quarantine.and_then(|it| it.0).map_or(Duration::MAX, |(_, lease)| lease)
     }
 
+    /// An env file can change a value. Another spelling means other locks, so such a prefix is neither used nor corrected.
+    fn prefix(&self) -> Result<Vec<u8>, Failure> {
+        if let Some(prefix) = &self.prefix {
+            return Ok(prefix.clone().into());
+        }
+        let prefix = std::env::var_os(PREFIX).unwrap_or_default().into_encoded_bytes();
+        let Some(flaw) = prefix_flaw(&prefix) else { return Ok(prefix) };
+        Err(Failure::usage(format!(
+            "{PREFIX} {flaw}, perhaps from an env file, and so names other locks than the plain prefix; correct it, or pass \
+             --prefix if your services use exactly this one"
+        )))
+    }
+
     fn builder(&self) -> Result<SessionBuilder, Failure> {
+        // With a default, each machine that lacks the variable would lock on a server of its own.
+        if self.urls.is_empty() {
+            return Err(Failure::usage(
+                "no address: set REDIS_URL or pass --url, such as redis://127.0.0.1/",
+            ));
+        }
         let urls = self.urls.iter().flat_map(|list| split(list));
         let servers =
             urls.map(|url| url.parse().map_err(|error| invalid("--url or REDIS_URL", &error)));

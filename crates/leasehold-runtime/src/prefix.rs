@@ -2,20 +2,16 @@
 
 const QUOTES: [char; 7] = ['"', '\'', '`', '“', '”', '‘', '’'];
 
-/// For the command: a warning if this prefix has characters that its author can hardly have meant.
+/// Names a character of this prefix that its author can hardly have meant.
 ///
 /// Nothing removes them, because running processes may have their locks under exactly this prefix.
-pub fn prefix_warning(prefix: &[u8]) -> Option<String> {
+pub fn prefix_flaw(prefix: &[u8]) -> Option<String> {
     let prefix = String::from_utf8_lossy(prefix);
     let at_edge = |it: Option<char>| it.filter(|it| it.is_whitespace() || QUOTES.contains(it));
-    let flaw = (at_edge(prefix.chars().next()).map(|it| format!("begins with {it:?}")))
+    (at_edge(prefix.chars().next()).map(|it| format!("begins with {it:?}")))
         .or_else(|| at_edge(prefix.chars().next_back()).map(|it| format!("ends with {it:?}")))
         .or_else(|| prefix.chars().find(is_invisible).map(|it| format!("contains {it:?}")))
-        .or_else(|| prefix.contains(" #").then(|| "contains a comment".to_owned()))?;
-    Some(format!(
-        "the prefix {flaw}, perhaps from an env file; it is used as it is, so a process with the plain prefix can hold the \
-         same lock"
-    ))
+        .or_else(|| prefix.contains(" #").then(|| "contains a comment".to_owned()))
 }
 
 fn is_invisible(it: &char) -> bool {
@@ -37,7 +33,7 @@ mod tests {
             ("app\r:jobs:", r"contains '\r'"),
             ("app: # ours", "contains a comment"),
         ] {
-            let warning = prefix_warning(prefix.as_bytes()).unwrap();
+            let warning = prefix_flaw(prefix.as_bytes()).unwrap();
             assert!(warning.contains(flaw) && !warning.contains(char::is_control), "{warning}");
         }
     }
@@ -46,7 +42,7 @@ mod tests {
     fn ordinary_prefixes_pass() {
         for prefix in [&b""[..], b"app:", b"my app:", b"o'brien#1:", "Zürich/".as_bytes(), b"\xff"]
         {
-            assert_eq!(prefix_warning(prefix), None);
+            assert_eq!(prefix_flaw(prefix), None);
         }
     }
 }

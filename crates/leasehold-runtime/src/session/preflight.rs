@@ -25,7 +25,7 @@ use crate::backend::Address;
 use crate::error::BackendError;
 use crate::escaped::Escaped;
 use crate::handle::Core;
-use crate::prefix::prefix_warning;
+use crate::prefix::prefix_flaw;
 
 /// Checks every master. Starts over once if there is a problem and a cluster has lost a master meanwhile: a node that has
 /// given its last slot away may be a replica by now, or shut down.
@@ -78,7 +78,11 @@ fn coverage(core: &Core) -> Option<Finding> {
 }
 
 fn prefix(core: &Core) -> Option<Finding> {
-    let text = prefix_warning(&core.settings.prefix)?;
+    let text = format!(
+        "the prefix {}, perhaps from an env file; it is used as it is, so a process with the plain prefix can hold the \
+         same lock",
+        prefix_flaw(&core.settings.prefix)?
+    );
     Some(Finding { subject: Subject::Server, severity: Severity::Warning, text })
 }
 
