@@ -146,10 +146,11 @@ fn refusal_of_job(facts: &Facts, chosen: Option<u32>) -> Option<BackendError> {
         Some(eviction) if eviction.takes_jobs() => {
             &format!("{} evicts jobs; set maxmemory-policy to noeviction", eviction.policy)
         }
+        // A server that is merely restarted with the file ignores its snapshot, and so loses all its data.
         // Some hosted services have no file, but replace a master instead of restarting it.
         _ if facts.has_log == Some(false) && chosen.unwrap_or(0) == 0 => {
-            "it has no append-only file; start it with --appendonly yes \
-             (on a hosted service without that setting, set wait_replicas)"
+            "it has no append-only file; run CONFIG SET appendonly yes, and from then on \
+             start it with --appendonly yes (on a hosted service without that setting, set wait_replicas)"
         }
         _ if facts.wait_refusal() == Some(Kind::Unsupported) && chosen.is_none() => {
             "it has replicas to fail over to, but no WAIT; set wait_replicas to 0"

@@ -107,7 +107,8 @@ impl Info {
             return Some((Good, text.into()));
         }
         let text = "no append-only file: locks work, but a restart loses every queued job, so a push needs wait_replicas or \
-                    accept_data_loss; for job queues, start it with --appendonly yes";
+                    accept_data_loss; for job queues, run CONFIG SET appendonly yes, and from then on start it with \
+                    --appendonly yes";
         Some((Warning, text.into()))
     }
 
