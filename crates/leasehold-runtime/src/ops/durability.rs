@@ -66,13 +66,12 @@ fn lack_of_room(facts: &Facts) -> Option<BackendError> {
 fn recent_eviction(facts: &Facts, spec: &Spec) -> Option<BackendError> {
     let end = facts.last_eviction?.plus(spec.options.lease.max(MIN_PAUSE_AFTER_EVICTION));
     let seconds = end.left().as_secs() + 1;
-    (!end.passed()).then(|| {
-        evicts(&format!("it may have evicted a held lock, so none is granted for {seconds} s"))
-    })
+    let why = || format!("it may have evicted a held lock, so none is granted for {seconds} s");
+    (!end.passed()).then(|| evicts(&why()))
 }
 
 fn evicts(why: &str) -> BackendError {
-    let remedy = "raise maxmemory, and set maxmemory-policy to noeviction";
+    let remedy = "to prevent this, raise maxmemory and set maxmemory-policy to noeviction";
     let mut error = refusal(Kind::OutOfMemory, &format!("{why}; {remedy}"));
     error.cause = Cause::Evicts;
     error
@@ -139,6 +138,12 @@ pub(crate) async fn replicas_for_start(
         return Ok(choice.given(None));
     }
     Ok(choice.given(Some(&*facts_for_queue(core, key, |it| choice.is_decided_by(it)).await?)))
+}
+
+/// Whether a push that was admitted with one replica by default needs none now, for example after a failover.
+pub(super) async fn needs_no_replica(core: &Core, key: &[u8], until: Moment) -> bool {
+    let facts = facts_of(core, key, until, |_| false).await;
+    facts.is_ok_and(|it| !it.standby.is_needed() && refusal_of_job(&it, None).is_none())
 }
 
 fn refusal_of_job(facts: &Facts, chosen: Option<u32>) -> Option<BackendError> {

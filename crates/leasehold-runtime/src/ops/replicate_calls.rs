@@ -17,6 +17,7 @@ use leasehold_lua::{Call, Reply, queue};
 use tokio::sync::oneshot;
 
 use super::attempts::{MIN_ATTEMPT_TIMEOUT, NoAnswer};
+use super::durability::needs_no_replica;
 use super::retry::check_runtime;
 use crate::backend::{Failure, REPLICATION, Step, check_same_history, key_of};
 use crate::clock::{Backoff, Moment, now, sleep_until};
@@ -41,10 +42,12 @@ pub struct QueueAnswer {
 }
 
 /// Sends a call, and retries transient failures until `until`. Too few replicas are no reason to retry.
+///
+/// If `wanted` is only the default, it is decided again before a retry, which may reach a new master.
 pub(crate) async fn send_confirmed(
     session: &SessionHandle,
     call: &Arc<Call>,
-    wanted: Replicas,
+    (mut wanted, is_default): (Replicas, bool),
     mut until: Moment,
 ) -> Result<QueueAnswer, NoAnswer> {
     let no_answer = |error, doubtful| NoAnswer { error, doubtful, unanswered: doubtful };
@@ -87,6 +90,9 @@ pub(crate) async fn send_confirmed(
         }
         if failure.is_transient() {
             sleep_until(now().plus(backoff.next_delay()).min(until)).await;
+            if is_default && Box::pin(needs_no_replica(&session.core, key_of(call), until)).await {
+                wanted.count = 0;
+            }
         }
         if !failure.is_transient() || until.left() < MIN_ATTEMPT_TIMEOUT {
             return Err(no_answer(failure.error, doubtful));

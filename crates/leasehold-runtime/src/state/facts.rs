@@ -48,6 +48,8 @@ pub(crate) struct Readings {
     pub(crate) running: Option<u64>,
     /// Whether operators were last told that queues wait for a replica. `None` until they first do.
     pub(crate) reported_waiting: Option<bool>,
+    /// The last eviction for which all holds were checked, and the earliest time for the next check.
+    pub(crate) checked_holds: Option<(Option<Moment>, Moment)>,
 }
 
 /// One reply to `INFO`, and what the earlier ones of that incarnation add to it.

@@ -27,6 +27,7 @@ pub(crate) use replication::{
     Acknowledged, CallOutcome, CallRequest, ReplicaWaiters, Replication, ReplicationRequest,
 };
 pub(crate) use schedule::{Run, Schedule, Timer};
+pub(crate) use standby::Standby;
 pub(crate) use topics::{Registration, Topics};
 
 #[cfg(test)]

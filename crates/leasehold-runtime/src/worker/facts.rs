@@ -13,12 +13,15 @@ use crate::clock::{Backoff, now, sleep_until};
 use crate::error::{BackendError, BackendErrorKind as Kind};
 use crate::event::Event;
 use crate::handle::Core;
-use crate::state::{Facts, FactsSource};
+use crate::state::{Facts, FactsSource, Standby};
 
 const INTERVAL: Duration = Duration::from_secs(15);
 
 /// Bounds how late a holder learns that its lock was evicted, and a queue that it need not wait for a replica.
 const SHORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Lets an idle queue notice the loss of a replica in time to resume within 15 s.
+const INTERVAL_WITH_REPLICAS: Duration = Duration::from_secs(3);
 
 /// A server logs each command that it refuses, and some services raise an alert.
 const INTERVAL_AFTER_REFUSAL: Duration = Duration::from_secs(300);
@@ -66,10 +69,18 @@ pub(super) async fn keep(master: Master<'_>) {
 }
 
 fn interval(core: &Core, facts: &Facts) -> Duration {
+    let standby = Some(&facts.standby).filter(|_| core.facts.has_queues());
+    let has_just_evicted =
+        facts.last_eviction.is_some_and(|at| facts.asked < at.plus(SHORT_INTERVAL));
     if facts.refusal.is_some() {
         INTERVAL_AFTER_REFUSAL
-    } else if facts.eviction.is_some() || (core.facts.has_queues() && facts.standby.is_in_doubt()) {
+    } else if facts.eviction.is_some()
+        || has_just_evicted
+        || standby.is_some_and(Standby::is_in_doubt)
+    {
         SHORT_INTERVAL
+    } else if standby.is_some_and(Standby::is_needed) {
+        INTERVAL_WITH_REPLICAS
     } else {
         INTERVAL
     }
@@ -166,8 +177,7 @@ impl Reader<'_> {
         if facts.eviction.is_some() || facts.last_eviction.is_some() {
             core.facts.note_may_evict();
         }
-        if facts.last_eviction != earlier.and_then(|it| it.last_eviction) && !core.has_quarantine()
-        {
+        if !core.has_quarantine() && self.is_time_to_check_holds(facts) {
             core.schedule.make_all_due(); // A renewal reports a hold that is gone.
         }
         let could_evict = earlier.is_some_and(|it| it.eviction.is_some());
@@ -187,6 +197,17 @@ impl Reader<'_> {
                 false => Event::ReplicationDegraded { server },
             });
         }
+    }
+
+    /// After an eviction, but at most once in a short interval: each refused push causes a read.
+    fn is_time_to_check_holds(self, facts: &Facts) -> bool {
+        let mut state = self.source.state.lock();
+        let (eviction, not_before) = state.checked_holds.unwrap_or((None, facts.asked));
+        let is_time = facts.last_eviction != eviction && facts.asked >= not_before;
+        if is_time {
+            state.checked_holds = Some((facts.last_eviction, facts.asked.plus(SHORT_INTERVAL)));
+        }
+        is_time
     }
 
     fn report_gaps(self, facts: &Facts, info: &Info) {

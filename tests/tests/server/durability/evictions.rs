@@ -72,6 +72,22 @@ async fn burst_gives_no_second_holder() {
 }
 
 #[tokio::test]
+async fn refused_pushes_cause_no_storm_of_renewals() {
+    let server = Server::builder().arg("--maxmemory-policy", "allkeys-lru").start();
+    set(&server, "maxmemory", "16mb").await;
+    let (session, _) = open(&server.url()).await;
+    let _guard = mutex(&session, "a", LockOptions::default()).acquire().await.unwrap();
+    let began = std::time::Instant::now();
+    server.reset_stats().await;
+    for number in 0..400 {
+        run_command(&server, &["SETRANGE", &format!("cache {number}"), "100000", "x"]).await;
+        assert!(queue(&session).push("a", "").await.is_err());
+    }
+    let renewals = server.command_calls().await.of(&["evalsha"]);
+    assert!((1..=began.elapsed().as_secs() + 2).contains(&renewals), "{renewals}");
+}
+
+#[tokio::test]
 async fn locks_return_a_lease_after_the_last_eviction() {
     let server = evicting();
     let (session, _) = open(&server.url()).await;

@@ -51,6 +51,31 @@ async fn silent_sole_replica_stops_a_queue_for_at_most_fifteen_seconds() {
 }
 
 #[tokio::test]
+async fn idle_queue_notices_the_loss_of_its_replica_in_time() {
+    let (master, replica) = pair(Server::builder()).await;
+    let (session, events) = open(&master.url()).await;
+    queue(&session).push("a", "").await.unwrap();
+    replica.kill();
+    eventually(15 * SECOND, "the report", async || changes(&events) == [1, 0]).await;
+    queue(&session).push("a", "").await.unwrap();
+}
+
+#[tokio::test]
+async fn push_waits_for_no_replica_at_a_new_master_that_has_none() {
+    let (master, replica) = pair(Server::builder()).await;
+    let (session, _) = open(&master.url()).await;
+    let queue = queue(&session);
+    queue.push("a", "").await.unwrap();
+    replica.kill();
+    master.kill();
+    let (pushed, ()) = tokio::join!(queue.push("a", ""), async {
+        sleep(100 * MS).await;
+        master.restart();
+    });
+    pushed.unwrap();
+}
+
+#[tokio::test]
 async fn queue_can_choose_not_to_wait() {
     let (master, replica) = pair(Server::builder()).await;
     let (session, _) = open(&master.url()).await;

@@ -52,6 +52,7 @@ pub async fn push(
     let window = core.queues.pushes.window(master, slot, replicas, call_time(core, replicas));
     let delay = delay.filter(|_| replicas.is_some());
     let session = session.handle.clone();
+    let replicas = replicas.map(|it| (it, choice.count.is_none()));
     if let Some(permit) = window.try_enter(bytes, delay) {
         // Boxed, so that a waiting push stays small.
         return Box::pin(send_push(session, call().into(), replicas, permit)).await;
@@ -97,7 +98,7 @@ pub async fn ask_confirmed(
     let wanted = Replicas { count, within };
     let until = now().plus(call_time(&session.handle.core, Some(wanted)));
     let lease_end = now().plus(lease_left);
-    let sent = send_confirmed(&session.handle, &call.into(), wanted, until).await;
+    let sent = send_confirmed(&session.handle, &call.into(), (wanted, false), until).await;
     let mut answer = sent.map_err(|failed| failed.error)?;
     if lease_end.passed() && answer.unconfirmed.is_none() {
         let detail = "none before the lease of the key's lock ended";
@@ -110,7 +111,7 @@ pub async fn ask_confirmed(
 fn send_later(
     session: SessionHandle,
     call: Call,
-    replicas: Option<Replicas>,
+    replicas: Option<(Replicas, bool)>,
     caller: oneshot::Sender<PushResult>,
 ) -> impl FnOnce(Result<PushPermit, BackendError>) -> Option<SentPush> {
     let call = session.core.queues.pushes.copies.store(call);
@@ -138,7 +139,7 @@ fn check_after_wait(
 async fn send_push(
     session: SessionHandle,
     call: Arc<Call>,
-    replicas: Option<Replicas>,
+    replicas: Option<(Replicas, bool)>,
     permit: PushPermit,
 ) -> PushResult {
     let answer = match replicas {
