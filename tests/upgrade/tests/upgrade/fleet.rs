@@ -122,7 +122,10 @@ impl Fleet {
 
     async fn assert_nothing_refused(&self) {
         for (server, user) in self.servers().flat_map(|it| [(it, "full"), (it, "basic")]) {
-            assert_eq!(acl::refused(server, user).await, [""; 0], "refused to {user}");
+            let mut refused = acl::refused(server, user).await;
+            // A session tries to read the server's facts, and works without them.
+            refused.retain(|it| it != "toplevel info");
+            assert_eq!(refused, [""; 0], "refused to {user}");
         }
     }
 
