@@ -18,9 +18,11 @@
 //! Deadlines are values of [`uptime`], a clock that the supervisor and the warden share.
 
 mod family;
+mod forwarding;
 mod machine;
 mod processes;
 mod warden;
+mod witness;
 
 use std::ffi::OsString;
 use std::future::pending;

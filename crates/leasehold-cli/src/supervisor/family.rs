@@ -10,7 +10,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsString;
-use std::io::{self, IoSlice, IsTerminal, stdin};
+use std::io::{self, IoSlice, stdin};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::CommandExt;
@@ -23,13 +23,15 @@ use rustix::process::{Pid, Signal, WaitOptions, getpgid, getpid, kill_process_gr
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::time::timeout;
 
+use super::forwarding::Forwarding;
 use super::machine::Event;
 use super::processes::{
     Process, children, descendants, has_usable_procfs, is_in_our_group, kill_family, pid_of, reap,
     send,
 };
-use super::warden::{NAME, Report, Start};
+use super::warden::{NAME, NEVER, Report, Start};
 use crate::failure::Failure;
 use crate::messages::say;
 use crate::signals::{Received, Signals, has_terminal};
@@ -53,6 +55,9 @@ pub(super) struct Family {
     unrelated: Vec<Pid>,
     /// The processes that were already sent SIGTERM.
     sent_sigterm: HashSet<Pid>,
+    forwarding: Forwarding,
+    /// If set, the supervisor itself may have ended the witness.
+    has_terminated_all: bool,
     has_reported_unkillable: bool,
 }
 
@@ -91,7 +96,7 @@ impl Family {
                 return Err(Failure::of_start(&program, &error));
             }
             // The warden was killed, perhaps after it had started the command.
-            Some(Report::Exited { .. }) | None => None,
+            Some(Report::Exited { .. } | Report::Witnessed { .. }) | None => None,
         };
         Ok(Some(Self {
             warden: Some(warden),
@@ -103,6 +108,8 @@ impl Family {
             own_group: (!shares_group).then_some(warden),
             unrelated,
             sent_sigterm: HashSet::new(),
+            forwarding: Forwarding::default(),
+            has_terminated_all: false,
             has_reported_unkillable: false,
         }))
     }
@@ -121,10 +128,25 @@ impl Family {
         uptime() >= self.until
     }
 
-    /// Waits for the next report of the warden.
+    /// Waits for the next report of the warden, or until a signal is due to be forwarded.
     pub(super) async fn report(&mut self) -> Option<Event> {
-        let Some(reports) = &mut self.reports else { return std::future::pending().await };
-        match next_report(reports).await {
+        let delay = self.forwarding.next_due().map_or(NEVER, |due| due.saturating_sub(uptime()));
+        let reported = async {
+            let Some(reports) = &mut self.reports else { return std::future::pending().await };
+            next_report(reports).await
+        };
+        let Ok(report) = timeout(delay, reported).await else {
+            let (received, program) = (self.forwarding.take_next()?, self.program?);
+            self.send_unless_received(vec![program], received);
+            return None;
+        };
+        match report {
+            Some(Report::Witnessed { code }) => {
+                if !self.has_terminated_all {
+                    self.forwarding.witness_died(code, uptime());
+                }
+                None
+            }
             Some(Report::Exited { code }) => self.program.take().map(|_| Event::Exited(code)),
             Some(Report::Expired) => Some(Event::Overdue),
             Some(Report::Started { .. } | Report::NotStarted { .. }) => None,
@@ -166,32 +188,26 @@ impl Family {
         self.is_warden_gone() && self.children().is_empty()
     }
 
-    /// Forwards a signal to the command and to the descendants that are still in its process group.
-    ///
-    /// If standard input is a terminal, only the command gets the signal. Once the command has exited, all remaining
-    /// descendants do. Processes that already got the signal as members of our group are skipped.
-    pub(super) fn forward(&mut self, Received { signal, has_reached_group }: Received) {
-        let is_for_group = self.program.is_some() && !stdin().is_terminal();
-        let mut targets = Vec::from_iter(self.program);
-        // In a shared group, stop descending at the warden of a nested `leasehold`, whose own supervisor forwards
-        // signals.
-        let mut parents: HashSet<_> = self.warden.into_iter().chain([getpid()]).collect();
-        for Process { pid, parent, group, .. } in self.members() {
-            let is_in_group = match self.own_group {
-                Some(_) => group == self.own_group,
-                None => parents.contains(&parent) && is_in_our_group(pid) && parents.insert(pid),
-            };
-            if self.program.is_none() || is_for_group && is_in_group && self.program != Some(pid) {
-                targets.push(pid);
-            }
+    /// Forwards a signal to the command, which would have got it if it ran alone. Once the command has exited, all remaining
+    /// descendants get the signal.
+    pub(super) fn forward(&mut self, received: Received) {
+        if self.program.is_some() {
+            return self.forwarding.add(received, uptime());
         }
-        targets.retain(|pid| !(has_reached_group && is_in_our_group(*pid)));
-        self.send(&targets, is_for_group, signal);
+        let targets = self.members().into_iter().map(|process| process.pid).collect();
+        self.send_unless_received(targets, received);
+    }
+
+    /// Skips the processes that already got the signal as members of our group.
+    fn send_unless_received(&mut self, mut targets: Vec<Pid>, received: Received) {
+        targets.retain(|pid| !(received.has_reached_group && is_in_our_group(*pid)));
+        self.send(&targets, self.program.is_none(), received.signal);
     }
 
     /// Sends SIGTERM to every process that has not been sent one. If `spares_children`, a process that got SIGTERM
     /// earlier is left to stop the descendants in its process group itself, as a service does with its workers.
     pub(super) fn terminate(&mut self, spares_children: bool) {
+        self.has_terminated_all = true;
         let mut spared = HashMap::new();
         let mut targets = Vec::from_iter(self.program);
         for Process { pid, parent, group, .. } in self.members() {
@@ -204,7 +220,7 @@ impl Family {
             }
         }
         targets.retain(|pid| !self.sent_sigterm.contains(pid));
-        self.send(&targets, false, Signal::TERM);
+        self.send(&targets, true, Signal::TERM);
     }
 
     /// Sends SIGKILL to the family. One call may miss a process, so repeat it until [`Self::is_gone`].
@@ -238,12 +254,12 @@ impl Family {
         }
     }
 
-    /// Signals `targets`. Also signals the command's own group, if `is_for_group` or if `/proc` is unusable.
+    /// Signals `targets`. If the signal `is_for_all` and `/proc` is unusable, also signals the command's own group.
     ///
     /// A shell must get the signal no later than its child, or it would run its next step. So `targets` lists parents
     /// first, and a group is signalled with a single call.
-    fn send(&mut self, targets: &[Pid], is_for_group: bool, signal: Signal) {
-        let whole = self.own_group.filter(|_| is_for_group || !has_usable_procfs());
+    fn send(&mut self, targets: &[Pid], is_for_all: bool, signal: Signal) {
+        let whole = self.own_group.filter(|_| is_for_all && !has_usable_procfs());
         let is_outside = |pid: &&Pid| whole.is_none_or(|group| getpgid(Some(**pid)) != Ok(group));
         // Follow up with SIGCONT, because a stopped process cannot act on a request to exit.
         let wakes = [Signal::TERM, Signal::INT, Signal::HUP].contains(&signal);

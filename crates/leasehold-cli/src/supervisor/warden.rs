@@ -27,6 +27,7 @@ use tokio::net::unix::WriteHalf;
 use tokio::time::{sleep, timeout};
 
 use super::processes::{adopt_orphans, has_usable_procfs, kill_family, reap};
+use super::witness::Witness;
 use crate::signals::Signals;
 use crate::times::uptime;
 
@@ -67,6 +68,10 @@ pub(super) enum Report {
     Exited {
         code: u8,
     },
+    /// A signal has ended the witness, which gives this exit code.
+    Witnessed {
+        code: u8,
+    },
     /// The deadline has passed. The warden kills all processes of the command, or does not start it.
     Expired,
 }
@@ -93,11 +98,15 @@ async fn serve() -> io::Result<()> {
     let (orders, mut reports) = socket.split();
     let mut orders = BufReader::new(orders).lines();
     let start: Start = serde_json::from_str(&orders.next_line().await?.unwrap_or_default())?;
+    let mut witness = Witness::start();
     let has_missed_key =
         std::iter::from_fn(|| signals.take()).any(|it| it.has_reached_group && it.is_fatal());
     let program = match spawn(&start, input) {
         Ok(program) => program,
-        Err(failure) => return report(&mut reports, failure).await,
+        Err(failure) => {
+            witness.dismiss();
+            return report(&mut reports, failure).await;
+        }
     };
     // From here on, ignore write errors: they mean that the supervisor is gone, and the warden must kill the command.
     drop(report(&mut reports, Report::Started { pid: program.as_raw_pid(), has_missed_key }).await);
@@ -113,16 +122,22 @@ async fn serve() -> io::Result<()> {
             _ = signals.next() => {}
             () = sleep(KILL_INTERVAL), if is_expired => {}
         }
-        let mut exit = None;
-        let has_children = reap(|pid, code| {
+        let (mut exit, mut witnessed) = (None, None);
+        reap(|pid, code| {
             if program == Some(pid) {
                 program = None;
                 exit = Some(code);
             }
+            witnessed = witness.reaped(pid, code).or(witnessed);
         });
+        if let Some(code) = witnessed {
+            drop(report(&mut reports, Report::Witnessed { code }).await);
+        }
         if let Some(code) = exit {
+            witness.dismiss();
             drop(report(&mut reports, Report::Exited { code }).await);
         }
+        let has_children = program.is_some() || reap(|_, _| ());
         if is_expired && !kill_all(program, start.shares_group) || !has_children {
             return Ok(());
         }
