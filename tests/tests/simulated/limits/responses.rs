@@ -57,6 +57,7 @@ struct Gateway {
     holds_for_body: bool,
     has_all_options: bool,
     is_grpc: bool,
+    content_type: &'static str,
     turn: Duration,
 }
 
@@ -72,6 +73,7 @@ impl Gateway {
             holds_for_body,
             has_all_options,
             is_grpc: false,
+            content_type: "application/json",
             turn: Duration::ZERO,
         }
     }
@@ -79,15 +81,17 @@ impl Gateway {
     /// Sends a request, which the inner service answers with this body.
     async fn get<B: Body + Send + 'static>(&self, body: B) -> Response<PermitBody<B>> {
         let Self { client, name, weight, options, .. } = self.clone();
-        let layer = PermitLayer::new(move |_: &B| {
+        let layer = PermitLayer::new(move |_: &http::Request<B>| {
             Semaphore::with_options(client.session(), name, 1, options.clone())?.many(weight)
         });
         let layer = if self.has_all_options { layer.fail_open().reserve_nothing() } else { layer };
         let layer = layer.passing(self.turn);
         let layer = if self.is_grpc { layer.for_grpc() } else { layer.for_http() };
         let layer = if self.holds_for_body { layer.hold_until_body_ends() } else { layer };
-        let service = layer.layer(service_fn(async |body| Ok::<_, ()>(Response::new(body))));
-        self.client.run(service.oneshot(body)).await.unwrap()
+        let echo =
+            async |request: http::Request<B>| Ok::<_, ()>(Response::new(request.into_body()));
+        let request = http::Request::builder().header("content-type", self.content_type).body(body);
+        self.client.run(layer.layer(service_fn(echo)).oneshot(request.unwrap())).await.unwrap()
     }
 
     async fn status(&self) -> u16 {

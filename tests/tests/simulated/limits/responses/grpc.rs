@@ -4,7 +4,7 @@ use super::*;
 
 impl Gateway {
     fn grpc(client: Client) -> Self {
-        Self { is_grpc: true, ..Self::new(client) }
+        Self { is_grpc: true, content_type: "application/grpc", ..Self::new(client) }
     }
 
     /// The gRPC status and the message of a refusal, which must have only trailers.
@@ -14,7 +14,7 @@ impl Gateway {
         assert!(body.is_end_stream() && next(&mut body).await.is_none());
         let header = |name: &str| head.headers[name].to_str().unwrap().to_owned();
         assert_eq!((head.status.as_u16(), head.headers.len()), (200, 3));
-        assert_eq!(header("content-type"), "application/grpc");
+        assert_eq!(header("content-type"), self.content_type);
         assert!(!header("grpc-message").contains("secret"));
         (header("grpc-status"), header("grpc-message"))
     }
@@ -36,6 +36,19 @@ fn each_cause_has_its_status() {
         assert_eq!(gateway.grpc_refusal().await, ("14".into(), "temporarily unavailable".into()));
         assert!(Gateway { has_all_options: true, ..gateway }.is_served().await);
         rig.start_again();
+    });
+}
+
+#[test]
+fn content_type_chooses_the_refusal() {
+    play(Kind::AllPermits, async |rig| {
+        for is_grpc in [false, true] {
+            let json = Gateway { is_grpc, name: "", ..Gateway::new(rig.client().await) };
+            assert_eq!(json.status().await, 400);
+            for content_type in ["application/grpc", "application/grpc-web+proto"] {
+                assert_eq!(Gateway { content_type, ..json.clone() }.grpc_refusal().await.0, "3");
+            }
+        }
     });
 }
 
