@@ -45,7 +45,7 @@ fn request_passing(
     let layer = PermitLayer::new(move |(): &()| semaphore.many(1)).passing(turn);
     let layer = match silence {
         Some(silence) => layer.fail_open_after(silence),
-        None => layer.fail_open(),
+        None => layer.fail_open_after(Duration::ZERO),
     };
     let served = layer.layer(service_fn(|()| ready(Ok::<_, Infallible>(())))).oneshot(()).boxed();
     async move { client.run(served).await.map(|()| start.elapsed()) }.boxed()
