@@ -119,7 +119,8 @@ move_keys() {
   for db in $(databases "$source"); do
     while keys=$(next_keys "$db") && [ -n "$keys" ]; do
       before=$(restores) || fail "with MIGRATE_TO, $target has to answer INFO" || return
-      reply=$(printf 'MIGRATE %s %s "" %s 60000 %s KEYS %s\n' "${to%:*}" "${to##*:}" "$db" "$login" "$keys" |
+      # A silent target blocks the source, so give up well before the cluster would fail over.
+      reply=$(printf 'MIGRATE %s %s "" %s 5000 %s KEYS %s\n' "${to%:*}" "${to##*:}" "$db" "$login" "$keys" |
         at "$source" -n "$db")
       case $reply in
         NOKEY) ;;
