@@ -139,11 +139,32 @@ pub(super) fn refusal(error: &RedisError) -> Option<String> {
     ];
     let cause = io_error(error)?.get_ref()?.downcast_ref::<rustls::Error>()?;
     let name = format!("{cause:?}");
+    if look_up(&CAUSES, &name) == Some(UNTRUSTED) {
+        reload_system_roots();
+    }
     Some(match (look_up(&FLAWS, &name), look_up(&CAUSES, &name)) {
         (Some(flaw), _) => format!("the server's certificate {flaw}; {}", recipe("server")),
         (None, Some(meaning)) => format!("{meaning} ({cause})"),
         (None, None) => cause.to_string(),
     })
+}
+
+/// Makes redis-rs read the system's root certificates again, because the server may have a new authority. That takes
+/// milliseconds, so the process does it at most once a second.
+#[cfg(feature = "tokio-rustls-comp")]
+#[allow(dead_code, unused_imports, clippy::wildcard_imports, reason = "see the comment below")]
+fn reload_system_roots() {
+    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::time::UNIX_EPOCH;
+
+    static LAST_SECOND: AtomicU64 = AtomicU64::new(0);
+    // redis-rs has this function only with some of its features, which any crate can change. If it does, it hides this one.
+    fn invalidate_cert_bundle() {}
+    let second = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    if LAST_SECOND.swap(second, Ordering::Relaxed) != second {
+        use redis::*;
+        invalidate_cert_bundle();
+    }
 }
 
 /// Native TLS needs no provider.
