@@ -110,8 +110,12 @@ impl PartitionedQueue {
     ///
     /// # Cancel safety
     /// If the future is dropped, the outcome is unknown.
-    pub async fn push(&self, key: &str, payload: impl AsRef<[u8]>) -> Result<(), PushError> {
-        self.partition(key).push(key, payload).await
+    pub async fn push(
+        &self,
+        key: impl AsRef<str>,
+        payload: impl AsRef<[u8]>,
+    ) -> Result<(), PushError> {
+        self.partition(key.as_ref()).push(key, payload).await
     }
 
     /// Adds a job to the end of `key`, unless that key has recently received one with this `id`. One round trip.
@@ -123,11 +127,11 @@ impl PartitionedQueue {
     /// If the future is dropped, the outcome is unknown.
     pub async fn push_once(
         &self,
-        key: &str,
-        id: &str,
+        key: impl AsRef<str>,
+        id: impl AsRef<str>,
         payload: impl AsRef<[u8]>,
     ) -> Result<Pushed, PushError> {
-        self.partition(key).push_once(key, id, payload).await
+        self.partition(key.as_ref()).push_once(key, id, payload).await
     }
 
     /// Runs the jobs of all partitions, up to `slots` at a time in total. Failures, pauses and stopping work as in

@@ -11,6 +11,7 @@ use super::request::Request;
 use crate::clock::Moment;
 use crate::error::{AcquireError, Lost, ReleaseError};
 use crate::guard::{Guard, Mode};
+use crate::holder::Trace;
 use crate::ops::{Pool, PooledPermit, Wait, pool_of};
 use crate::telemetry::Acquiring;
 
@@ -100,6 +101,15 @@ impl PassingPermit {
         self.guard.as_ref().is_some_and(Guard::is_held)
     }
 
+    /// Identifies the permit in logs, as [`Guard::trace`] does. Users to whom it is passed on see the same value.
+    pub fn trace(&self) -> Trace {
+        self.guard().trace()
+    }
+
+    fn guard(&self) -> &Guard {
+        self.guard.as_ref().expect("only a permit that is being given up has no guard")
+    }
+
     /// Runs `work` as long as the permit is held. See [`Guard::while_held`].
     ///
     /// # Errors
@@ -108,10 +118,7 @@ impl PassingPermit {
     /// # Cancel safety
     /// Dropping the future drops the work. The permit stays held.
     pub async fn while_held<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
-        match &self.guard {
-            Some(guard) => guard.while_held(work).await,
-            None => unreachable!("only a permit that is being given up has no guard"),
-        }
+        self.guard().while_held(work).await
     }
 
     /// Gives the permit up, and reports whether it was held until now.
