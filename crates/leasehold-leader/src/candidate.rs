@@ -51,8 +51,15 @@ impl Candidate {
     pub(crate) fn report(&self, error: &(dyn Error + 'static)) {
         #[cfg(feature = "tracing")]
         tracing::warn!(name = %self.name, %error, "a role or job goes on after an error");
-        if let Some(report) = &self.on_error {
-            report(error);
+        match &self.on_error {
+            Some(report) => report(error),
+            #[cfg(feature = "tracing")]
+            None if tracing::enabled!(tracing::Level::WARN) => {}
+            None => {
+                let text =
+                    format!("the role or job \"{}\" goes on after an error: {error}", self.name);
+                engine::report_unheard(&self.session, &text);
+            }
         }
     }
 

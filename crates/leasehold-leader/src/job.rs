@@ -156,8 +156,8 @@ impl Job {
     }
 
     /// Calls `report` with the errors after which [`run`](Self::run) goes on: each [`TickError`], and errors of Redis, for
-    /// example because its user lacks a permission. It does not get every error of an outage. Without it, such errors are
-    /// only logged, and only with the feature `tracing`.
+    /// example because its user lacks a permission. It does not get every error of an outage. If neither a callback nor a log
+    /// takes these errors, they go to standard error.
     #[must_use]
     pub fn on_error(self, report: impl Fn(&(dyn Error + 'static)) + Send + Sync + 'static) -> Self {
         Self { candidate: self.candidate.on_error(report), ..self }

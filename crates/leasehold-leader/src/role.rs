@@ -79,7 +79,7 @@ impl Role {
     }
 
     /// Calls `report` with every error after which [`run`](Self::run) tries again, for example because the Redis user
-    /// lacks a permission. Without it, such errors are only logged, and only with the feature `tracing`.
+    /// lacks a permission. If neither a callback nor a log takes these errors, they go to standard error.
     ///
     /// An outage or a lost role is no such error. The session's `on_event` reports those.
     #[must_use]

@@ -230,6 +230,7 @@ pub enum WorkError {
 }
 
 impl WorkError {
+    #[cfg(feature = "tracing")]
     pub(crate) fn needs_operator(&self) -> bool {
         !matches!(
             self,

@@ -43,7 +43,9 @@ pub async fn run(job: &Job) -> Result<(), Failure> {
         Scenario::Unprotected | Scenario::Transaction | Scenario::Script => job.work(None).await,
         // One session per process: its tasks share the connections and the renewal of their locks.
         Scenario::Lock | Scenario::FrozenWorker => {
-            Session::run(&redis_url()?, async |session| job.work(Some(&session)).await).await
+            // The sale pauses workers on purpose, and counts their losses itself.
+            let builder = Session::builder(&redis_url()?)?.on_event(|_| ());
+            builder.run(async |session| job.work(Some(&session)).await).await
         }
     }
 }
