@@ -162,6 +162,12 @@ impl Incarnation {
         self.state.lock().number
     }
 
+    /// Whether the address has led to another incarnation, and then to a former one again.
+    pub(crate) fn has_returned(&self) -> bool {
+        let state = self.state.lock();
+        state.number > 1 && state.valid_from < state.number
+    }
+
     /// Why the server has refused the latest greeting, if the session goes on without a grace.
     pub(crate) fn why_no_grace(&self) -> Option<BackendError> {
         self.state.lock().why_no_grace.clone()

@@ -50,6 +50,8 @@ pub enum BackendErrorKind {
     /// The server could lose a job, so the push was not sent. The message names the setting to change; see also
     /// [`accept_data_loss`](crate::SessionBuilder::accept_data_loss).
     NotDurable,
+    /// Connections to one address reach different masters, so the session grants nothing there until that has ended.
+    SeveralMasters,
 }
 
 impl fmt::Display for BackendErrorKind {
@@ -67,6 +69,9 @@ impl fmt::Display for BackendErrorKind {
             Self::NoRuntime => "no tokio runtime: call this from a task of one",
             Self::NoThread => "this process cannot run the session's thread",
             Self::NotReplicated => "too few replicas have answered",
+            Self::SeveralMasters => {
+                "the address leads to more than one master, so a lock can have two holders"
+            }
             Self::NotDurable => "redis could lose the job",
             Self::Server => "redis replied with an error",
             Self::Grace => "redis has a new master, which waits for the holders of its locks",
@@ -154,11 +159,19 @@ impl BackendError {
     /// This doesn't say whether the call is safe to repeat, because it may have run. Pause before you retry.
     pub fn is_retryable(&self) -> bool {
         use BackendErrorKind::{
-            Grace, NotReplicated, OutOfMemory, Quarantined, ReadOnly, Server, Unreachable,
+            Grace, NotReplicated, OutOfMemory, Quarantined, ReadOnly, Server, SeveralMasters,
+            Unreachable,
         };
         matches!(
             self.kind,
-            Unreachable | ReadOnly | OutOfMemory | Server | NotReplicated | Quarantined | Grace
+            Unreachable
+                | ReadOnly
+                | OutOfMemory
+                | Server
+                | NotReplicated
+                | Quarantined
+                | Grace
+                | SeveralMasters
         )
     }
 

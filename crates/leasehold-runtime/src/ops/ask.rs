@@ -13,6 +13,7 @@ use super::durability::{check_room, minds_evictions};
 use super::hold::Hold;
 use super::in_flight::{InFlight, Reply};
 use super::retry::Answer;
+use super::same_master::await_one_master;
 use super::usable::check_early;
 use super::wait::Wait;
 use crate::clock::{Sample, now};
@@ -76,6 +77,9 @@ pub(super) async fn ask(session: &SessionHandle, plan: &Arc<Plan>, wait: Wait) -
     if core.deadline(wait.began, u64::MAX, plan.options().lease) <= wait.began {
         // The clock margin is longer than the lease: no grant could be of use.
         return Err(AcquireError::ValidityTooShort { name, remaining: Duration::ZERO });
+    }
+    if core.topology.abilities.several_masters().is_some() {
+        Box::pin(await_one_master(core, &name, wait)).await?;
     }
     if minds_evictions(core, &plan.spec) {
         Box::pin(check_room(core, &plan.spec, wait)).await?;

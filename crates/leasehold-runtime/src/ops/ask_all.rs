@@ -8,6 +8,7 @@ use super::ask::Entered;
 use super::durability::{check_room, minds_evictions};
 use super::in_flight::{InFlight, Reply};
 use super::retry::Answer;
+use super::same_master::await_one_master;
 use super::wait::Wait;
 use crate::clock::Sample;
 use crate::error::AcquireError;
@@ -20,6 +21,9 @@ pub(super) type AskedAll = Result<Vec<Entered>, AcquireError>;
 
 /// Asks for all members with one call, which never queues.
 pub(super) async fn ask_all(session: &SessionHandle, plans: &[Arc<Plan>], wait: Wait) -> AskedAll {
+    if session.core.topology.abilities.several_masters().is_some() {
+        Box::pin(await_one_master(&session.core, plans[0].name(), wait)).await?;
+    }
     if let Some(plan) = plans.iter().find(|plan| minds_evictions(&session.core, &plan.spec)) {
         Box::pin(check_room(&session.core, &plan.spec, wait)).await?;
     }

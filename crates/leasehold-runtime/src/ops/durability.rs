@@ -119,6 +119,9 @@ pub(crate) async fn admit_push(
     key: &[u8],
     choice: ReplicaChoice,
 ) -> Result<Option<Replicas>, BackendError> {
+    if let Some(error) = core.topology.abilities.several_masters() {
+        return Err(error);
+    }
     if core.settings.accepts_data_loss {
         return Ok(choice.given(None));
     }

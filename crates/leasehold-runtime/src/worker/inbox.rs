@@ -9,6 +9,9 @@
 //! A server that delivers no messages is *mute*. There the session has no subscription, its waiters poll, and it
 //! repeats the test with backoff.
 //!
+//! If the subscription and the other connections reach different masters, the server seems mute too. A new session is then
+//! refused, and an open one refuses acquires and pushes until the address leads to one master again.
+//!
 //! A full server may refuse subscriptions. A new session counts it as mute, because it cannot rule out a proxy that hides
 //! shards (I1). To an open session the inbox is merely down: with a quarantine, a mute server would cost it its holds.
 //! The tests of a full server don't back off, because it may have room at any moment.
@@ -27,11 +30,13 @@ use tokio::time::timeout;
 
 use super::grants::Grants;
 use super::probe::{probe, publish_by_script};
+use super::several_masters::refuse_while_several_masters;
 use crate::backend::{Address, Failure, Subscription, SubscriptionEvent};
 use crate::clock::{Backoff, Moment, now, sleep_until};
 use crate::error::{BackendErrorKind, Cause, ConnectError};
 use crate::event::Event;
 use crate::handle::Core;
+use crate::ops::find_several_masters;
 use crate::random::random;
 
 /// While messages seem to be missing, the inbox is tested no more often than this.
@@ -53,6 +58,8 @@ const MIN_FULL_TEST_INTERVAL: Duration = Duration::from_millis(100);
 /// During a failover, a server may seem mute for a moment. So an open session needs this many failed tests in a row. So
 /// does a new session with a quarantine, which would refuse a mute server.
 const MAX_FAILED_TESTS: u32 = 3;
+
+const UNSEEN: &str = "PUBLISH does not see the subscription";
 
 /// What the subscription reports to the task that maintains it.
 pub(super) enum Signal {
@@ -104,6 +111,11 @@ pub(super) async fn open(grants: &Grants, server: &Address) -> Result<Inbox, Fai
     let core = &grants.core;
     let inbox = &grants.core.identity.inbox;
     let mut opened = listen(grants, server, inbox).await;
+    if opened.as_ref().is_err_and(is_unseen)
+        && let Some(error) = Box::pin(find_several_masters(core, server)).await
+    {
+        return Err(Failure::new(error));
+    }
     for _ in 1..MAX_FAILED_TESTS {
         if core.has_quarantine() && opened.as_ref().is_err_and(Failure::is_mute) {
             opened = listen(grants, server, inbox).await;
@@ -141,6 +153,10 @@ async fn reopen(grants: &Grants, server: &Address) -> Inbox {
             Err(failure) => failure,
         };
         mute_tests = if failure.is_mute() { mute_tests + 1 } else { 0 };
+        // After a failover, the first test often fails because of an old connection.
+        if mute_tests == 2 && is_unseen(&failure) {
+            Box::pin(refuse_while_several_masters(core, server)).await;
+        }
         if mute_tests == MAX_FAILED_TESTS {
             return fall_back_to_polling(core, server, failure);
         }
@@ -154,6 +170,10 @@ async fn reopen(grants: &Grants, server: &Address) -> Inbox {
             () = tokio::time::sleep(backoff.next_delay()) => {}
         }
     }
+}
+
+fn is_unseen(failure: &Failure) -> bool {
+    failure.is_mute() && failure.error.detail().contains(UNSEEN)
 }
 
 async fn sign_of_room(core: &Core, earliest: Moment) {
@@ -297,7 +317,7 @@ async fn test(
     if receivers? == 0 {
         // Nobody listens where grants are published, even if the message arrives by way of a replica.
         core.background.disconnect(server);
-        return Err(Failure::mute("PUBLISH does not see the subscription"));
+        return Err(Failure::mute(UNSEEN));
     }
     arrival(core, signals, &nonce, 1 + probed?).await
 }

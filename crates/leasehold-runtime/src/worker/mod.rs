@@ -52,6 +52,7 @@ mod reclaim;
 mod replacement;
 mod routine;
 mod run;
+mod several_masters;
 mod waiver;
 mod watchdog;
 
