@@ -37,7 +37,7 @@ pub fn takes(call: &Call) -> bool {
 /// How many of a call's last arguments are its own.
 fn own_words(call: &Call) -> Option<usize> {
     if queue::is_small_push(call) {
-        return Some(4);
+        return Some(5);
     }
     kinds().find_map(|verbs| {
         let (acquires, releases) =

@@ -67,7 +67,7 @@ fn queue_counts_a_backlog_of_five_gigabytes() {
     }
     let by = Claimant { key: "a", lock, token: 7, dead_bytes: 0 };
     // The new job is as large as the finished one.
-    server.call(&calls.push("call", "a", Some(("id", 1000)), 100 * LARGE, b"p")).unwrap();
+    server.call(&calls.push(("call", ""), "a", Some(("id", 1000)), 100 * LARGE, b"p")).unwrap();
     server.call(&calls.claim(by, 5, 1000, false)).unwrap();
     server.call(&calls.finish(by, 5, "id", Outcome::Next)).unwrap();
 

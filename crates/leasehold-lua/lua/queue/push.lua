@@ -4,11 +4,12 @@ are those of lib/queue_keys. Its first two arguments only serve the client's gro
 
 ARGV[3]   id_ms       number: how long a user's id is remembered
 ARGV[4]   most_bytes  number: limit of the backlog
-ARGV[5…]  words       a column for each of: job key, id of the call and its copies, the user's id or nothing, payload
+ARGV[5…]  words       a column for each of: job key, id of the call and its copies, the user's id or nothing,
+                      id of the call that has to come first or nothing, payload
 
 For each call, it
 returns {ADDED} or {KNOWN}
-returns {KEY_FULL}, {KEY_FAILING}, {BACKLOG_FULL} or {TOO_MANY_IDS}, which change nothing
+returns {KEY_FULL}, {KEY_FAILING}, {BACKLOG_FULL}, {TOO_MANY_IDS} or {TOO_EARLY}, which change nothing
 ]]
 local id_ms = tonumber(ARGV[3])
 local most_bytes = tonumber(ARGV[4])
@@ -20,6 +21,7 @@ local words = ARGV
 local KNOWN = 0
 local ADDED = 1
 local TOO_MANY_IDS = 4
+local TOO_EARLY = 6
 local MOST_SEEN = 2000000
 local MEMBERS_PER_TRIM = 64
 
@@ -41,9 +43,11 @@ local function is_known(key, id)
   return not (entry and is_cleared(entry))
 end
 
-local function push(key, call, id, payload)
+local last_added
+local function push(key, call, id, after, payload)
   local answer = earlier_answer(call)
   if answer then return { answer } end
+  if after ~= '' and after ~= last_added and not earlier_answer(after) then return { TOO_EARLY } end
   if is_known(key, id) then
     -- A caller that repeats a push has to learn this even if there is no room to remember the answer.
     local has_remembered = can_remember and pcall(remember_answer, call, KNOWN)
@@ -58,15 +62,15 @@ local function push(key, call, id, payload)
   if id ~= '' then
     remember(id_member(key, id), id_ms)
   end
-  has_written = true
+  has_written, last_added = true, call
   return remember_answer(call, ADDED)
 end
 
-local calls = math.floor((#words - 4) / 4)
+local calls = math.floor((#words - 4) / 5)
 local replies = {}
 for call = 1, calls do
   local at = 4 + call
-  replies[call] = push(words[at], words[at + calls], words[at + 2 * calls], words[at + 3 * calls])
+  replies[call] = push(words[at], words[at + calls], words[at + 2 * calls], words[at + 3 * calls], words[at + 4 * calls])
 end
 -- Trimming comes last, because a full server would accept any write after it. A call adds up to two members.
 local is_trim_due = is_crowded or seen_count % MEMBERS_PER_TRIM + 2 * calls >= MEMBERS_PER_TRIM

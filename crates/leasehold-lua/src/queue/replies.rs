@@ -33,6 +33,8 @@ pub enum PushReply {
     TooManyIds,
     /// Its key keeps failing, and only the reserve for other keys has room.
     KeyFailing,
+    /// Redis has not accepted the push that has to come first.
+    TooEarly,
 }
 
 impl PushReply {
@@ -49,6 +51,7 @@ impl PushReply {
             3 => Self::BacklogFull,
             4 => Self::TooManyIds,
             5 => Self::KeyFailing,
+            6 => Self::TooEarly,
             _ => return Err(fields.unknown_code()),
         })
     }

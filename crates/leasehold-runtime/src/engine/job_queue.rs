@@ -1,13 +1,15 @@
 //! What `leasehold-queue` needs from its session.
 
 mod calls;
+mod in_order;
 mod send_task;
 
 use std::sync::Arc;
 
 use tokio::sync::{Semaphore, watch};
 
-pub use self::calls::{ask_confirmed, push, replicas};
+pub use self::calls::{ask_confirmed, replicas};
+pub use self::in_order::{Push, push};
 pub use crate::ops::{QueueAnswer, ReplicaChoice};
 use crate::session::Session;
 

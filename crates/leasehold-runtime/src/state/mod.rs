@@ -21,7 +21,7 @@ pub(crate) use call_limits::{CallLimits, CallPermit};
 pub(crate) use facts::{Facts, FactsSource, FactsTable};
 pub(crate) use hold_state::{Evidence, HoldState};
 pub(crate) use inboxes::{Expectation, InboxTable};
-pub(crate) use pushes::{PushPermit, Pushes, SendQueueReceiver, SendStep, SentPush};
+pub(crate) use pushes::{PushPermit, Pushes, Refusal, SendQueueReceiver, SendStep, SentPush};
 pub(crate) use quarantine::{ConfirmationRequest, Gate, Unconfirmed};
 pub(crate) use replication::{
     Acknowledged, CallOutcome, CallRequest, ReplicaWaiters, Replication, ReplicationRequest,

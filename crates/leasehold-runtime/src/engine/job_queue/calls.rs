@@ -27,10 +27,7 @@ type PushResult = Result<QueueAnswer, AskError>;
 
 /// Sends a push to the queue with this first `key`, once its master's window has room for a payload of `bytes`. The payload
 /// is the last argument of the `call`.
-///
-/// # Errors
-/// See [`AskError`].
-pub async fn push(
+pub(super) async fn send_one(
     session: &Session,
     key: &[u8],
     bytes: usize,

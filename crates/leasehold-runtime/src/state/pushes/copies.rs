@@ -58,7 +58,7 @@ mod tests {
         loom::model(|| {
             let copies = Copies::default();
             let calls = [("1", b"a"), ("2", b"a"), ("3", b"a"), ("4", b"b")]
-                .map(|(id, payload)| Calls::new(b"", b"q").push(id, id, None, 1000, payload));
+                .map(|(id, payload)| Calls::new(b"", b"q").push((id, ""), id, None, 1000, payload));
             let stored = calls.clone().map(|call| copies.store(call));
             let is_whole = stored.each_ref().map(|it| matches!(it, StoredCall::Whole(_)));
             assert_eq!(is_whole, [true, false, false, true]);
