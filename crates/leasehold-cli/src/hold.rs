@@ -53,12 +53,9 @@ pub(crate) struct LockArgs {
 
 #[derive(Args)]
 pub(crate) struct Semaphore {
-    /// The number of permits. Without --lowest-limit, only the first use of the semaphore sets it
+    /// The number of permits. The lowest number of the live processes applies
     #[arg(short = 'N', long, value_parser = clap::value_parser!(u32).range(1..=999_999_999))]
     limit: u32,
-    /// Let the lowest --limit of the live processes apply, so that a new number takes effect
-    #[arg(long)]
-    lowest_limit: bool,
     /// How many permits the command needs
     #[arg(long, default_value = "1", value_parser = clap::value_parser!(u32).range(1..=999_999_999))]
     permits: u32,
@@ -132,11 +129,11 @@ pub(crate) async fn lock(connection: &Connection, lock: LockArgs) -> Result<u8, 
 
 /// Runs a command with permits of a semaphore, and returns the exit code.
 pub(crate) async fn semaphore(connection: &Connection, it: Semaphore) -> Result<u8, Failure> {
-    let Semaphore { limit, lowest_limit, permits, common, wait } = it;
+    let Semaphore { limit, permits, common, wait } = it;
     if permits > limit {
         return Err(Failure::new(CONFIG, "--permits is larger than --limit"));
     }
-    once(connection, &common, &wait, Wanted::Permits { limit, lowest_limit, permits }).await
+    once(connection, &common, &wait, Wanted::Permits { limit, permits }).await
 }
 
 /// Runs a command in each term as the leader, and returns its exit code as soon as it ends by itself.

@@ -23,8 +23,8 @@ pub(crate) struct Limit {
     /// semaphore stays in use. Nobody loses a permit
     #[arg(value_parser = clap::value_parser!(u32).range(1..=999_999_999))]
     limit: Option<u32>,
-    /// Undo a limit that was set. The lowest number of the services that use `with_lowest_limit` applies again. If there
-    /// are none, LIMIT (by default the current limit) applies until the semaphore has been idle for a minute
+    /// Undo a limit that was set. The lowest number of the live processes applies again. If there are
+    /// none, LIMIT (by default the current limit) applies until the semaphore has been idle for a minute
     #[arg(long)]
     reset: bool,
     #[command(flatten)]

@@ -31,7 +31,7 @@ pub static VERBS: Verbs = Verbs {
     force_release: &FORCE_RELEASE,
     keys: Keys::exclusive,
     renewal_keys: holds_and_gone,
-    seeks_lowest_limit: false,
+    limit_sign: None,
     ignores_maxmemory: false,
     trial: Some(TrialPlan { whose: "", shares: [Share::Exclusive; 2], limit: None }),
 };

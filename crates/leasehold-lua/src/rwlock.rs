@@ -32,7 +32,7 @@ pub static VERBS: Verbs = Verbs {
     force_release: &FORCE_RELEASE,
     keys: Keys::all,
     renewal_keys: |keys| Words::from([&*keys.holds, &keys.gone, &keys.notes]),
-    seeks_lowest_limit: false,
+    limit_sign: None,
     ignores_maxmemory: false,
     trial: Some(TrialPlan {
         whose: "a read-write lock's ",

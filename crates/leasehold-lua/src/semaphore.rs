@@ -51,7 +51,7 @@ pub static VERBS: Verbs = Verbs {
     force_release: &FORCE_RELEASE,
     keys: Keys::permits,
     renewal_keys: part_keys,
-    seeks_lowest_limit: false,
+    limit_sign: None,
     ignores_maxmemory: false,
     trial: Some(TrialPlan {
         whose: "a semaphore's ",
@@ -62,7 +62,10 @@ pub static VERBS: Verbs = Verbs {
 
 /// The same verbs for the same keys, but the limit in a call is the number of its process. The lowest number of the live
 /// processes applies.
-pub static LOWEST: Verbs = Verbs { seeks_lowest_limit: true, ..VERBS };
+pub static LOWEST: Verbs = Verbs { limit_sign: Some(b'-'), ..VERBS };
+
+/// For the acquires of a process whose number [`LOWEST`] has counted a moment ago. They cost no more than those of [`VERBS`].
+pub static COUNTED: Verbs = Verbs { limit_sign: Some(b'+'), ..VERBS };
 
 /// The keys of a script that grants nothing.
 fn part_keys(keys: &Keys) -> Words {

@@ -92,17 +92,15 @@ pub(crate) fn alone(terms: impl Word) -> Words {
     Words::new().with(terms).with("1")
 }
 
-/// A limit as the scripts read it: negative if it is the number of one process, and the lowest of those applies.
+/// A limit as the scripts read it: with a sign if it is the number of one process, and the lowest of those applies.
 pub(crate) struct Limit {
     pub(crate) number: u32,
-    pub(crate) seeks_lowest: bool,
+    pub(crate) sign: Option<u8>,
 }
 
 impl Word for Limit {
     fn write_to(&self, buffer: &mut Vec<u8>) {
-        if self.seeks_lowest {
-            buffer.push(b'-');
-        }
+        buffer.extend(self.sign);
         self.number.write_to(buffer);
     }
 }

@@ -22,7 +22,7 @@ pub struct Verbs {
     pub(crate) force_release: &'static Script,
     pub(crate) keys: fn(&Keys) -> Words,
     pub(crate) renewal_keys: fn(&Keys) -> Words,
-    pub(crate) seeks_lowest_limit: bool,
+    pub(crate) limit_sign: Option<u8>,
     /// Whether a server at its `maxmemory` accepts acquires without `max_waiters`.
     pub ignores_maxmemory: bool,
     /// How the preflight tries its scripts. `None` if they are those of another kind.
@@ -52,7 +52,7 @@ impl Verbs {
     }
 
     pub(crate) fn limit(&self, number: u32) -> Limit {
-        Limit { number, seeks_lowest: self.seeks_lowest_limit }
+        Limit { number, sign: self.limit_sign }
     }
 
     /// Acquires, or enters the queue.

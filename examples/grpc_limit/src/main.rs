@@ -85,7 +85,7 @@ async fn main() -> Result<(), Error> {
             let tenant = request.headers().get("x-tenant").map_or(&b"none"[..], |it| it.as_bytes());
             let name = [b"tenant:", tenant].concat();
             let limit = Semaphore::with_options(&session, name, 4, options.clone())?;
-            limit.with_lowest_limit().many(1).map(Some)
+            limit.many(1).map(Some)
         });
         let server = Server::builder()
             .initial_connection_window_size(256 << 20) // room for the messages of waiting calls

@@ -31,9 +31,7 @@ async fn main() -> Result<(), Error> {
     Session::run(&url, async |session| {
         let options =
             LockOptions::default().max_wait(Duration::from_secs(60)).lease(Duration::from_secs(10)); // the permits of a killed process are free after this time
-        // With `with_lowest_limit`, a deployment can change the limit. Otherwise the first use sets it.
-        let permits =
-            Semaphore::with_options(&session, "geocoding-api", LIMIT, options)?.with_lowest_limit();
+        let permits = Semaphore::with_options(&session, "geocoding-api", LIMIT, options)?;
 
         let mut calls = JoinSet::new();
         for number in 1..=CALLS {

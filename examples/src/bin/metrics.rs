@@ -95,8 +95,7 @@ async fn buy_a_product(session: Session, round: u64) -> Result<(), Error> {
 
 async fn write_a_report(session: Session, round: u64) -> Result<(), Error> {
     let printers =
-        Semaphore::with_options(&session, "printers", 2, LockOptions::default().class("reports"))?
-            .with_lowest_limit();
+        Semaphore::with_options(&session, "printers", 2, LockOptions::default().class("reports"))?;
     let permit = printers.acquire().await?;
     Ok(permit.while_held(work(round, 400 * MS)).await?)
 }
@@ -119,7 +118,7 @@ async fn update_the_catalogue(session: Session, round: u64) -> Result<(), Error>
 /// Asks for permits faster than they are released, so the session throttles: most mails wait in the process, not in Redis.
 async fn send_a_newsletter(session: Session, _: u64) -> Result<(), Error> {
     let options = LockOptions::default().class("newsletter").max_wait(200 * MS);
-    let relays = Semaphore::with_options(&session, "relays", 4, options)?.with_lowest_limit();
+    let relays = Semaphore::with_options(&session, "relays", 4, options)?;
     let mut mails = JoinSet::<Result<(), Error>>::new();
     for recipient in 0..2000 {
         let acquire = relays.acquire();

@@ -76,7 +76,7 @@ fn service(session: &Session) -> Router {
         // Use the authenticated tenant here: a client can send any header, and each name keeps two keys for an hour.
         let tenant = request.headers().get("x-tenant").map_or(&b"none"[..], |it| it.as_bytes());
         let name = [b"tenant:", tenant].concat();
-        Semaphore::with_options(&session, name, 4, options.clone())?.with_lowest_limit().many(1)
+        Semaphore::with_options(&session, name, 4, options.clone())?.many(1)
     });
     let limit = limit
         .passing(Duration::from_millis(100)) // pass permits from request to request, without asking Redis

@@ -11,7 +11,7 @@ fn service(session: Session) -> Router {
     let limit = PermitLayer::new(move |request: &Request| {
         let tenant = request.headers().get("x-tenant").map_or(&b"none"[..], |it| it.as_bytes());
         let name = [b"tenant:", tenant].concat();
-        Semaphore::with_options(&session, name, 4, options.clone())?.with_lowest_limit().many(1)
+        Semaphore::with_options(&session, name, 4, options.clone())?.many(1)
     });
     Router::new().route("/", get(crate::cancellable_work)).layer(limit.for_http())
 }

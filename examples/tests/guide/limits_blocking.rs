@@ -17,7 +17,7 @@ async fn render(State(limit): State<Semaphore>) -> Result<(), StatusCode> {
 pub(crate) async fn start() -> Result<(), Box<dyn std::error::Error>> {
     let mut terminated = signal(SignalKind::terminate())?;
     let session = Session::connect(crate::url()).await?;
-    let limit = Semaphore::new(&session, "renders", 4)?.with_lowest_limit();
+    let limit = Semaphore::new(&session, "renders", 4)?;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     println!("listening on {}", listener.local_addr()?);
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();

@@ -16,6 +16,7 @@
 //! `Lock` for it in `locks/others.rs`, and add its name in `locks.rs`.
 
 mod build;
+mod lowest_limit;
 mod command;
 mod coordination;
 mod count;

@@ -29,7 +29,7 @@ async fn main() {
             ("submit", job) => {
                 let options = LockOptions::default().lease(lease).wait_forever().label(job);
                 let semaphore = Semaphore::with_options(&session, name, number, options);
-                let semaphore = semaphore.expect("legal options").with_lowest_limit();
+                let semaphore = semaphore.expect("legal options");
                 jobs.insert(job.to_owned(), tokio::spawn(semaphore.acquire()));
             }
             ("holds", job) => println!("{}", jobs[job].is_finished()),

@@ -124,7 +124,7 @@ async fn assert_usage(restored: &Restored, name: &str, used: u32, limit: u32) {
 
 /// Uses the semaphore with this number and `with_lowest_limit`, and returns the limit in force.
 async fn limit_with(restored: &Restored, name: &str, number: u32) -> u32 {
-    let semaphore = semaphore(restored, name, number).with_lowest_limit();
+    let semaphore = semaphore(restored, name, number);
     if let Some(permit) = semaphore.try_acquire().await.expect("a reply") {
         permit.release().await.expect("a permit");
     }

@@ -58,9 +58,7 @@ pub(crate) async fn every_primitive_works(rig: &Rig) {
 pub(crate) async fn fast_paths_of_a_limit_answer_as_usual(rig: &Rig) {
     let connect = async |max_waiters| {
         let options = LockOptions::default().max_waiters(max_waiters);
-        Semaphore::with_options(rig.client().await.session(), "limit", 2, options)
-            .unwrap()
-            .with_lowest_limit()
+        Semaphore::with_options(rig.client().await.session(), "limit", 2, options).unwrap()
     };
     let (impatient, patient, late) = (connect(0).await, connect(1).await, connect(1).await);
     let is_refused = async |limit: &Semaphore| {

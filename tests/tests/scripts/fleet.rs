@@ -114,7 +114,8 @@ fn play(twins: &mut [InMemory; 2], seed: u64, steps: &[u64]) -> Outcome {
 /// The `seed` decides whether the fleet waits, and whether it seeks the lowest limit. No queue outgrows a sample.
 fn draw_call(random: &mut Rng, seed: u64, clients: &mut Vec<Client>) -> Call {
     let (keys, terms) = (keys(SEMAPHORE), terms_above(0));
-    let verbs = if seed.is_multiple_of(3) { &semaphore::VERBS } else { &semaphore::LOWEST };
+    let lowest = if random.bool() { &semaphore::LOWEST } else { &semaphore::COUNTED };
+    let verbs = if seed.is_multiple_of(3) { &semaphore::VERBS } else { lowest };
     let number = random.u32(100..1_000_000_000);
     let share = Share::Weight([1, 1, 1, 2, 2, 4][random.usize(..6)]);
     let lease_ms = [1_000, 30_000][random.usize(..2)];

@@ -37,7 +37,7 @@ pub(super) enum LockKind {
 #[derive(Clone, Copy)]
 pub(super) enum Wanted {
     Lock(LockKind),
-    Permits { limit: u32, lowest_limit: bool, permits: u32 },
+    Permits { limit: u32, permits: u32 },
 }
 
 impl Wanted {
@@ -137,11 +137,8 @@ impl Acquirer {
                 LockKind::Read => RwLock::with_options(session, name, options)?.read().member(),
                 LockKind::Write => RwLock::with_options(session, name, options)?.write().member(),
             },
-            Wanted::Permits { limit, lowest_limit, permits } => {
-                let semaphore = Semaphore::with_options(session, name, limit, options)?;
-                let semaphore =
-                    if lowest_limit { semaphore.with_lowest_limit() } else { semaphore };
-                semaphore.many(permits)?.member()
+            Wanted::Permits { limit, permits } => {
+                Semaphore::with_options(session, name, limit, options)?.many(permits)?.member()
             }
         })
     }

@@ -52,8 +52,7 @@ async fn lowest_limit_applies_while_others_run() {
     let server = Server::start();
     let _one = holding(&server, &["semaphore", "a", "-N", "3"]).await;
     let lower = ["semaphore", "a", "-N", "1", "-n", "--", "true"];
-    assert_eq!(ended(&server, &lower).0, 0);
-    assert_eq!(ended(&server, &[&lower[..4], &["--lowest-limit"], &lower[4..]].concat()).0, 75);
+    assert_eq!(ended(&server, &lower).0, 75);
 }
 
 #[test]

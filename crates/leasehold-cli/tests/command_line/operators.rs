@@ -149,7 +149,7 @@ async fn limit_is_shown_set_and_taken_back() {
     let (code, _, said) = ended(&server, &["limit", "gpu"]);
     assert!(code == 1 && said.contains("its next use sets one"), "{code} {said}");
     assert_eq!(ended(&server, &["limit", "gpu", "--reset"]).0, 1);
-    let service = ["semaphore", "gpu", "-N", "1", "--lowest-limit"];
+    let service = ["semaphore", "gpu", "-N", "1"];
     let mut first = start(&server, &service).await;
     assert_eq!(first.hear().await.unwrap(), "ready");
     assert_eq!(limit(&[]), 1);

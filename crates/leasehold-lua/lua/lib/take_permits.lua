@@ -27,13 +27,15 @@ local function has_any(values)
 end
 
 -- Returns how many of the calls from `first` to `last` now hold until `ends`, and the limit. It changes nothing if
--- somebody waits, a hold has expired, or one of the ids or owners is known. `add_holds` writes the members.
-local function take_permits(group, at, first, last, ends, add_holds)
+-- somebody waits, a hold has expired, the limit exceeds `ceiling`, or one of the ids or owners is known. `add_holds` writes
+-- the members.
+local function take_permits(group, at, first, last, ends, ceiling, add_holds)
   local holds, queue, gone, _, notes = keys_of(group, at)
   if redis.call('EXISTS', queue) == 1 then return 0 end
   if redis.call('ZCOUNT', holds, LEAST_DEADLINE, since_text) ~= 0 then return 0 end
   local found = redis.call('ZMSCORE', holds, '#u', '#l')
   local limit = (found[2] or 0) + 0
+  if limit > ceiling then return 0 end
   local plan = plan_holds(group, first, last, (found[1] or 0) + 0, limit, ends)
   if not plan.takers[1] then return 0 end
   if has_any(redis.call('ZMSCORE', holds, unpack(plan.known_as))) then return 0 end -- I6

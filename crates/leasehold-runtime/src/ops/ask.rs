@@ -19,7 +19,7 @@ use super::wait::Wait;
 use crate::clock::{Sample, now};
 use crate::error::AcquireError;
 use crate::handle::{Core, SessionHandle};
-use crate::plan::Plan;
+use crate::plan::{Plan, Spec};
 use crate::state::{Cleanup, HoldState, Outcome, QueuePlace, Timer};
 
 /// The longest delay before a waiter's first check, if the session receives no Pub/Sub messages.
@@ -78,17 +78,12 @@ pub(super) async fn ask(session: &SessionHandle, plan: &Arc<Plan>, wait: Wait) -
         // The clock margin is longer than the lease: no grant could be of use.
         return Err(AcquireError::ValidityTooShort { name, remaining: Duration::ZERO });
     }
-    if core.topology.abilities.several_masters().is_some() {
-        Box::pin(await_one_master(core, &name, wait)).await?;
-    }
-    if minds_evictions(core, &plan.spec) {
-        Box::pin(check_room(core, &plan.spec, wait)).await?;
-    }
+    check_master(core, &plan.spec, wait).await?;
     let mode = match wait.queues {
         true => Mode::Wait { max_waiters: plan.options().max_waiters },
         false => Mode::Try,
     };
-    let call = Arc::new(plan.acquire(mode, core.terms()));
+    let call = Arc::new(plan.acquire(mode, core.terms(), is_counted(core, &plan.spec, wait)));
     let begun = InFlight::begin(session, plan.clone(), Cleanup::Cancel);
     let mut flight = begun.ok_or_else(|| AcquireError::Closed { name: name.clone() })?;
     let (answer, reply, other_limit) = loop {
@@ -176,4 +171,20 @@ fn first_check(core: &Core, plan: &Plan, check_ms: u64) -> Duration {
     let heard = core.inboxes.is_up_for(plan.spec.key());
     let longest = if heard { plan.options().lease } else { FIRST_POLL_INTERVAL };
     Duration::from_millis(check_ms).min(longest)
+}
+
+/// Fails if the session knows that the master of this lock can't be trusted with a grant.
+async fn check_master(core: &Core, spec: &Spec, wait: Wait) -> Result<(), AcquireError> {
+    if core.topology.abilities.several_masters().is_some() {
+        Box::pin(await_one_master(core, spec.name(), wait)).await?;
+    }
+    if minds_evictions(core, spec) {
+        Box::pin(check_room(core, spec, wait)).await?;
+    }
+    Ok(())
+}
+
+/// Whether the session has stated its number for this semaphore a moment ago. If not, this acquire does.
+fn is_counted(core: &Core, spec: &Spec, wait: Wait) -> bool {
+    spec.limit.is_some_and(|number| !core.stated_limits.is_news(spec.key(), number, wait.began))
 }

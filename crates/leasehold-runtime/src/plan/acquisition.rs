@@ -208,8 +208,10 @@ impl Plan {
         }
     }
 
-    pub(crate) fn acquire(&self, mode: Mode, terms: Terms) -> Call {
+    /// `is_counted` says that the session has stated its number for this semaphore a moment ago.
+    pub(crate) fn acquire(&self, mode: Mode, terms: Terms, is_counted: bool) -> Call {
         let Spec { verbs, limit, .. } = *self.spec;
+        let verbs = if is_counted { &leasehold_lua::semaphore::COUNTED } else { verbs };
         let terms = WaiterTerms { terms, absent_ms: self.absent_ms(terms), promised_ms: 0 };
         verbs.acquire(self.spec.keys(), limit, self.acquisition.wire(), mode, terms)
     }

@@ -11,6 +11,7 @@ mod quarantine;
 mod replication;
 mod schedule;
 mod standby;
+mod stated_limits;
 mod topics;
 
 pub(crate) use acquisitions::{
@@ -28,6 +29,7 @@ pub(crate) use replication::{
 };
 pub(crate) use schedule::{Run, Schedule, Timer};
 pub(crate) use standby::Standby;
+pub(crate) use stated_limits::StatedLimits;
 pub(crate) use topics::{Registration, Topics};
 
 #[cfg(test)]

@@ -46,7 +46,7 @@ impl Semaphore {
     ///
     /// | Option | Effect |
     /// |---|---|
-    /// | `lease`, `class`, [`with_lowest_limit`](Self::with_lowest_limit) | must be equal too |
+    /// | `lease`, `class` | must be equal too |
     /// | `hold_at_most`, `hold_forever` | must be equal too; it counts for each request anew |
     /// | `max_wait`, `wait_forever` | may differ; each request has its own wait |
     /// | `label` | may differ; operators see the label of an earlier request |

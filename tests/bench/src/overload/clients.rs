@@ -14,6 +14,8 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 use tower::{Layer, ServiceExt, service_fn};
 
+#[allow(unused_imports, reason = "earlier releases have the method")]
+use crate::lowest_limit::LowestLimit;
 use super::arrivals::{Service, count_loss, count_outage};
 use super::bare::BareSemaphore;
 use super::load::{Limiter, Load, LockKind, Setting, Subject};

@@ -13,6 +13,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
+#[allow(unused_imports, reason = "earlier releases have the method")]
+use crate::lowest_limit::LowestLimit;
 use crate::load::{Load, Sample};
 
 const INTERVAL: Duration = Duration::from_millis(1);

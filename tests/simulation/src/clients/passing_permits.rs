@@ -44,7 +44,7 @@ impl Hold for PassingPermit {
 struct Group {
     /// The label and the options of all their holds at the server.
     shared: Request,
-    number: Option<u32>,
+    number: u32,
     turn: Duration,
     began: Instant,
     /// When each permit was first used, by its description, which has its trace.
@@ -53,14 +53,12 @@ struct Group {
 
 impl Client {
     /// Starts some tasks that acquire permits a few times each, and hold them briefly.
-    pub(super) async fn pass_permits(&mut self, number: Option<u32>) {
+    pub(super) async fn pass_permits(&mut self, number: u32) {
         let mut shared = self.draw_request();
         // No other group may get these permits, because the checker knows them by their label.
         let unique = Duration::from_secs(600) + Duration::from_nanos(self.random.u64(..1 << 30));
         shared.options = shared.options.hold_at_most(unique);
-        if let Some(number) = number {
-            self.world.checker.seeks_limit(&shared.label, number);
-        }
+        self.world.checker.seeks_limit(&shared.label, number);
         let (label, count) = (shared.label.clone(), self.random.usize(2..12));
         let turn = self.one_of(&[5, 100, 100, 3_600_000]);
         let first_uses = Shared::default();

@@ -33,9 +33,7 @@ impl Client {
         let guard = match self.take_detached() {
             Some(owner) => self.adopt(&request, semaphore.adopt(&owner)).await,
             None => {
-                if let Some(number) = number {
-                    self.world.checker.seeks_limit(&request.label, number);
-                }
+                self.world.checker.seeks_limit(&request.label, number);
                 self.acquire(
                     &request,
                     &format!("{permits} permits"),
@@ -51,7 +49,7 @@ impl Client {
     }
 
     /// Ends two holds at the same moment. An acquire is on its way, so the releases travel as a group.
-    async fn release_together(&mut self, number: Option<u32>) {
+    async fn release_together(&mut self, number: u32) {
         let Some(first) = self.hold_one_permit(number).await else { return };
         let Some(second) = self.hold_one_permit(number).await else {
             return self.end_hold(first).await;
@@ -63,27 +61,24 @@ impl Client {
         tokio::join!(biased; acquire, self.end_hold(first), other.end_hold(second));
     }
 
-    async fn hold_one_permit(&mut self, number: Option<u32>) -> Option<Held<Permits>> {
+    async fn hold_one_permit(&mut self, number: u32) -> Option<Held<Permits>> {
         let request = self.draw_request();
         let semaphore = self.semaphore(&request, number);
-        if let Some(number) = number {
-            self.world.checker.seeks_limit(&request.label, number);
-        }
+        self.world.checker.seeks_limit(&request.label, number);
         let guard = self.acquire(&request, "1 permit", &semaphore.many(1).expect("legal")).await?;
         Some(self.report_hold(&request, Share::Weight(1), None, guard))
     }
 
-    /// The number of a client that lets the lowest one apply, as three of four do. It changes now and then.
-    fn own_limit(&self) -> Option<u32> {
+    /// The number of this client. For three of four, it changes now and then.
+    fn own_limit(&self) -> u32 {
         let process: u32 = self.process.name().bytes().map(u32::from).sum();
-        (!process.is_multiple_of(4)).then_some(2 + (process + self.attempts / 15) % 4)
+        if process.is_multiple_of(4) { 3 } else { 2 + (process + self.attempts / 15) % 4 }
     }
 
-    pub(super) fn semaphore(&self, request: &Request, number: Option<u32>) -> Semaphore {
-        let (limit, options) = (number.unwrap_or(3), request.options.clone());
+    pub(super) fn semaphore(&self, request: &Request, limit: u32) -> Semaphore {
+        let options = request.options.clone();
         let semaphore = Semaphore::with_options(&self.sessions[0], LOCK, limit, options);
-        let semaphore = semaphore.expect("legal options");
-        if number.is_some() { semaphore.with_lowest_limit() } else { semaphore }
+        semaphore.expect("legal options")
     }
 
     /// Pauses the semaphore. Half of the pauses end by themselves.

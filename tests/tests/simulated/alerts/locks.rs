@@ -149,13 +149,13 @@ fn long_waits_alert() {
 fn request_above_the_limit_alerts() {
     play(async |stage| {
         let service = stage.start().await;
-        let small = Semaphore::new(&service.session, "printers", 2).unwrap().with_lowest_limit();
+        let small = Semaphore::new(&service.session, "printers", 2).unwrap();
         service.every(MINUTE, small, |small, _| async move {
             let _permit = small.acquire().await;
             sleep(10 * SECOND).await;
         });
         let other = stage.start().await;
-        let large = Semaphore::new(&other.session, "printers", 8).unwrap().with_lowest_limit();
+        let large = Semaphore::new(&other.session, "printers", 8).unwrap();
         other.every(
             MINUTE,
             large,

@@ -15,8 +15,7 @@ use super::{CROWD, FINISHED, MOST_RUNNING, assert_published, at_once, with_fleet
 
 async fn convert(session: &Session, video: &str) -> Result<(), Box<dyn std::error::Error>> {
     let options = LockOptions::default().label("converter").wait_forever().max_waiters(100);
-    let conversions =
-        Semaphore::with_options(session, "conversions", 8, options)?.with_lowest_limit();
+    let conversions = Semaphore::with_options(session, "conversions", 8, options)?;
 
     match conversions.many(3)?.acquire().await {
         Ok(permits) => permits.while_held(run_converter(video)).await?,
@@ -38,7 +37,7 @@ fn get(session: Session, path: &str) -> BoxFuture<'static, bool> {
         // A large request needs a longer wait than the small ones, or it times out under overload.
         let (weight, wait) = if request.uri().path() == "/export" { (5, 1000) } else { (1, 200) };
         let options = LockOptions::default().max_wait(Duration::from_millis(wait));
-        Semaphore::with_options(&session, "reports", 20, options)?.with_lowest_limit().many(weight)
+        Semaphore::with_options(&session, "reports", 20, options)?.many(weight)
     });
     let handler = service_fn(|_| work(100 * MS).map(Ok::<(), BoxError>));
     let request = Request::get(path).body(String::new()).unwrap();

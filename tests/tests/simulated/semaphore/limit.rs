@@ -199,7 +199,7 @@ fn lower_limit_of_a_rollout_is_reported_once() {
         for _ in 0..5 {
             for (client, limit) in [(&old, 10), (&new, 2)] {
                 let semaphore = leasehold_semaphore::Semaphore::new(client.session(), "api", limit);
-                let permit = client.run(semaphore.unwrap().with_lowest_limit().acquire()).await;
+                let permit = client.run(semaphore.unwrap().acquire()).await;
                 client.run(permit.unwrap().release()).await.unwrap();
             }
         }

@@ -122,7 +122,7 @@ fn huge_limit_is_refused_only_during_a_pause() {
             pool.set_limit(PAUSE_WEIGHT).await.unwrap_err().to_string(),
             pool.reset_limit().await.unwrap_err().to_string(),
             pool.acquire().await.unwrap_err().to_string(),
-            pool.semaphore.clone().with_lowest_limit().acquire().await.unwrap_err().to_string(),
+            pool.semaphore.clone().acquire().await.unwrap_err().to_string(),
         ] {
             assert!(error.contains("paused semaphore must be below 500000000"), "{error}");
         }
@@ -137,9 +137,7 @@ fn lowest_limit_from_a_pause_outlasts_it() {
         let pool = Pool::new(rig, 3).await;
         pool.pause(2 * HOUR).await.unwrap();
         let lowest = Pool::new(rig, 2).await;
-        assert!(
-            lowest.semaphore.clone().with_lowest_limit().try_acquire().await.unwrap().is_none()
-        );
+        assert!(lowest.semaphore.clone().try_acquire().await.unwrap().is_none());
         pool.resume().await.unwrap();
         sleep(10 * MINUTE).await;
         assert_eq!(pool.state().await, (2, 0, 0));
@@ -150,7 +148,7 @@ fn lowest_limit_from_a_pause_outlasts_it() {
 fn pause_prolongs_no_limit_of_unknown_origin() {
     play(Kind::AllPermits, async |rig| {
         release_all([Pool::new(rig, 2).await.take(1).await]).await;
-        let raised = Pool::new(rig, 5).await.semaphore.clone().with_lowest_limit();
+        let raised = Pool::new(rig, 5).await.semaphore.clone();
         raised.acquire().await.unwrap().release().await.unwrap();
         raised.pause(2 * HOUR).await.unwrap();
         raised.resume().await.unwrap();

@@ -14,7 +14,7 @@ impl Pool {
     /// Starts a process that lets the lowest number apply. It has not acquired anything yet.
     async fn deployed(rig: &Rig, number: u32) -> Self {
         let Self { client, semaphore } = Self::new(rig, number).await;
-        Self { client, semaphore: semaphore.with_lowest_limit() }
+        Self { client, semaphore: semaphore }
     }
 
     /// How many permits it can get.
@@ -108,7 +108,7 @@ fn process_can_change_its_own_number() {
         let before = Pool::deployed(rig, 2).await;
         assert_eq!(before.granted().await, 2);
         let semaphore = Semaphore::new(before.client.session(), "pool", 10).unwrap();
-        let after = Pool { semaphore: semaphore.with_lowest_limit(), ..before };
+        let after = Pool { semaphore: semaphore, ..before };
         assert_eq!(after.granted_during(80).await, [2, 10]);
     });
 }

@@ -66,6 +66,11 @@ impl Fleet {
         Client::start(Path::new(CURRENT), &self.urls(kind), &self.name(kind)).await
     }
 
+    /// The same for the last release.
+    pub(crate) async fn released(&self, kind: &str) -> Client {
+        Client::start(&Release::last().client, &self.urls(kind), &self.name(kind)).await
+    }
+
     /// Starts a process of B that is connected through a proxy.
     pub(crate) async fn b_through(&self, proxy: &FaultProxy, kind: &str) -> Client {
         let (server, proxy) = (self.server.addr().to_string(), proxy.addr().to_string());

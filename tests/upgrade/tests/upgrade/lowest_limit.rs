@@ -61,12 +61,12 @@ async fn set_limit_wins_until_the_other_version_resets() {
     .await;
 }
 
-/// The first use without the option stores a limit of 2, which only the notes remember while it is lowered.
+/// The last release's first use without the option stores a limit of 2, which only the notes remember while it is lowered.
 #[tokio::test]
 async fn upper_bound_survives_in_a_snapshot() {
     both_ways(async |fleet| {
+        fleet.released("permit").await.hold("acquire permit").await;
         let mut a = fleet.a("permit").await;
-        a.hold("acquire permit").await;
         a.run("lowest 1").await;
         assert_eq!(later_usage(fleet, &mut a).await, "1 of 1");
         drop(a);
@@ -76,6 +76,21 @@ async fn upper_bound_survives_in_a_snapshot() {
         b.run("lowest 5").await;
         assert_eq!(b.ask("try permit").await, "busy");
         assert_eq!(later_usage(fleet, &mut b).await, "1 of 2");
+    })
+    .await;
+}
+
+/// The upgrade step for a semaphore that the last release has used without the option.
+#[tokio::test]
+async fn limit_of_the_last_release_rises_after_a_reset() {
+    both_ways(async |fleet| {
+        let mut old = fleet.released("permit").await;
+        old.hold("acquire permit").await;
+        let mut new = fleet.current("permit").await;
+        new.run("lowest 5").await;
+        assert_eq!(later_usage(fleet, &mut new).await, "1 of 2");
+        new.run("reset-limit").await;
+        assert_eq!(old.ask("usage").await, "1 of 5");
     })
     .await;
 }

@@ -21,7 +21,7 @@
 //! | `leader` | the process id of the leader |
 //! | `quarantine SERVERS` | `ok`; from now on, the locks use a session with a quarantine of an hour |
 //! | `quarantine-left` | the minutes until the quarantine ends, rounded up |
-//! | `lowest N` | `ok`; from now on, the semaphore has this number and `with_lowest_limit` |
+//! | `lowest N` | `ok`; from now on, the semaphore has this number, and follows the lowest one |
 //! | `reset-limit` | `ok` |
 //! | `last-run` | `TICK ATTEMPTS OUTCOME BEGAN ENDED` of the job, or `none` |
 //! | `catch-up` | `ok`; a later `job` also runs a tick of the last hour that nobody was there for |
@@ -31,6 +31,7 @@
 //! `queue.rs` lists the commands of the job queue.
 
 mod locks;
+mod lowest_limit;
 mod queue;
 mod settings;
 mod work;

@@ -5,6 +5,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use leasehold::{AcquireError, Job, LockOptions, Name, Semaphore, Session};
 
 use crate::locks::Locks;
+#[allow(unused_imports, reason = "earlier releases have the method")]
+use crate::lowest_limit::LowestLimit;
 use crate::{HOUR, MINUTE, Result, builder};
 
 pub(crate) struct Commands<'a> {

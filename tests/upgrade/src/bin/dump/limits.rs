@@ -2,6 +2,8 @@
 
 use leasehold::{Semaphore, Session};
 
+#[allow(unused_imports, reason = "earlier releases have the method")]
+use crate::lowest_limit::LowestLimit;
 use crate::writer::{Writer, keep, options};
 use crate::{HOUR, Result};
 

@@ -9,6 +9,8 @@ mod jobs;
 mod latches;
 mod limits;
 mod locks;
+#[path = "../client/lowest_limit.rs"]
+mod lowest_limit;
 mod quarantine;
 mod queues;
 mod servers;
