@@ -36,7 +36,11 @@ pub(crate) async fn holds_of_many_names_are_renewed(rig: &Rig) {
         );
     }
     join_all(holds.into_iter().map(|hold| hold.release())).await;
-    assert_eq!(client.reported(|event| !matches!(event, Event::Polling { .. })), 0);
+    let is_unexpected = |event: &Event| {
+        println!("{event}");
+        !matches!(event, Event::Polling { .. })
+    };
+    assert_eq!(client.reported(is_unexpected), 0);
 }
 
 /// Latches and multi-locks have no other scenarios that run on a real server.

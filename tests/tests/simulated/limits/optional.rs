@@ -8,16 +8,17 @@ use leasehold_tower::{ConfigError, Event, Permits};
 
 use super::*;
 
+type Weight = http::Request<u32>;
 type Chosen = Result<Option<leasehold_tower::Request<Permits>>, ConfigError>;
 
 /// A request is its weight, and zero needs no permit.
-fn by_weight(client: &Client) -> impl Fn(&u32) -> Chosen + Clone + use<> {
+fn by_weight(client: &Client) -> impl Fn(&Weight) -> Chosen + Clone + use<> {
     let options = LockOptions::default().max_wait(200 * MS);
     let limit = Semaphore::with_options(client.session(), "a", 1, options).unwrap();
-    move |weight| if *weight == 0 { Ok(None) } else { limit.many(*weight).map(Some) }
+    move |weight| if *weight.body() == 0 { Ok(None) } else { limit.many(*weight.body()).map(Some) }
 }
 
-async fn respond(_: u32) -> Result<Response<String>, Infallible> {
+async fn respond(_: Weight) -> Result<Response<String>, Infallible> {
     Ok(Response::new("done".into()))
 }
 
@@ -30,8 +31,11 @@ fn exempt_request_neither_waits_nor_calls_redis() {
         let http = layer.passing(100 * MS).for_http().hold_until_body_ends();
         let http = http.layer(service_fn(respond));
         let assert_is_exempt = || {
-            assert!(plain.clone().oneshot(0).now_or_never().unwrap().is_ok());
-            assert_eq!(http.clone().oneshot(0).now_or_never().unwrap().unwrap().status(), 200);
+            assert!(plain.clone().oneshot(Weight::new(0)).now_or_never().unwrap().is_ok());
+            assert_eq!(
+                http.clone().oneshot(Weight::new(0)).now_or_never().unwrap().unwrap().status(),
+                200
+            );
         };
         let held = Semaphore::new(other.session(), "a", 1).unwrap();
         let held = other.run(held.acquire()).await.unwrap();
@@ -40,11 +44,11 @@ fn exempt_request_neither_waits_nor_calls_redis() {
         sleep(HAND_OVER).await;
         assert_eq!(rig.simulation().1.calls(), calls);
 
-        let refused = client.run(plain.clone().oneshot(1)).await.map(drop);
+        let refused = client.run(plain.clone().oneshot(Weight::new(1))).await.map(drop);
         assert!(matches!(limit_error(refused), LimitError::Overloaded { .. }));
-        assert_eq!(client.run(http.clone().oneshot(1)).await.unwrap().status(), 503);
+        assert_eq!(client.run(http.clone().oneshot(Weight::new(1))).await.unwrap().status(), 503);
         other.run(held.release()).await.unwrap();
-        assert_eq!(client.run(http.clone().oneshot(1)).await.unwrap().status(), 200);
+        assert_eq!(client.run(http.clone().oneshot(Weight::new(1))).await.unwrap().status(), 200);
         sleep(SECOND).await;
 
         rig.stop();
@@ -61,16 +65,23 @@ fn exempt_request_neither_waits_nor_calls_redis() {
 fn code_that_is_generic_over_the_function_compiles() {
     async fn status<F>(layer: PermitLayer<F>) -> u16
     where
-        F: Fn(&u32) -> Result<leasehold_tower::Request<Permits>, ConfigError> + Clone,
+        F: Fn(&Weight) -> Result<leasehold_tower::Request<Permits>, ConfigError> + Clone,
     {
-        layer.layer(service_fn(respond)).oneshot(1).await.unwrap();
-        layer.for_http().layer(service_fn(respond)).oneshot(1).await.unwrap().status().as_u16()
+        layer.layer(service_fn(respond)).oneshot(Weight::new(1)).await.unwrap();
+        layer
+            .for_http()
+            .layer(service_fn(respond))
+            .oneshot(Weight::new(1))
+            .await
+            .unwrap()
+            .status()
+            .as_u16()
     }
 
     play(Kind::AllPermits, async |rig| {
         let client = rig.client().await;
         let limit = Semaphore::new(client.session(), "a", 1).unwrap();
-        let layer = PermitLayer::new(move |weight: &u32| limit.many(*weight));
+        let layer = PermitLayer::new(move |weight: &Weight| limit.many(*weight.body()));
         assert_eq!(client.run(Box::pin(status(layer))).await, 200);
     });
 }

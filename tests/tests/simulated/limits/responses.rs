@@ -229,11 +229,14 @@ fn inner_error_keeps_its_type() {
     play(Kind::AllPermits, async |rig| {
         let client = rig.client().await;
         let semaphore = Semaphore::new(client.session(), "a", 1).unwrap();
-        let layer = PermitLayer::new(move |(): &()| semaphore.many(1));
-        let failing = service_fn(|()| std::future::ready(Err::<Response<String>, _>(7)));
+        let layer = PermitLayer::new(move |_: &http::Request<()>| semaphore.many(1));
+        let failing = service_fn(|_| std::future::ready(Err::<Response<String>, _>(7)));
         let service = layer.for_http().hold_until_body_ends().layer(failing);
         for _ in 0..2 {
-            assert_eq!(client.run(service.clone().oneshot(())).await.unwrap_err(), 7);
+            assert_eq!(
+                client.run(service.clone().oneshot(http::Request::new(()))).await.unwrap_err(),
+                7
+            );
         }
     });
 }

@@ -36,9 +36,11 @@ async fn replicas(rig: &Rig, options: LockOptions) -> [Gateway; 2] {
 async fn echo(gateway: &Gateway, response: Response<Stream>) -> Response<PermitBody<Stream>> {
     let Gateway { client, name, options, .. } = gateway.clone();
     let limit = Semaphore::with_options(client.session(), name, 1, options).unwrap();
-    let layer = PermitLayer::new(move |_: &Response<_>| limit.many(1)).for_http();
-    let service = layer.hold_until_body_ends().layer(service_fn(|it| ready(Ok::<_, ()>(it))));
-    client.run(service.oneshot(response)).await.unwrap()
+    let layer = PermitLayer::new(move |_: &http::Request<_>| limit.many(1)).for_http();
+    let service = layer
+        .hold_until_body_ends()
+        .layer(service_fn(|it: http::Request<_>| ready(Ok::<_, ()>(it.into_body()))));
+    client.run(service.oneshot(http::Request::new(response))).await.unwrap()
 }
 
 #[test]
