@@ -83,7 +83,9 @@ async fn stopped_command_can_still_be_ended() {
     let mut running =
         Running::start(&mut leasehold(&server.url(), &["lock", "a", "-c", "echo; exec sleep 60"]));
     running.hear().await.unwrap();
-    kill_process(only_child(only_child(running.pid())), Signal::STOP).unwrap();
+    let find = || children(only_child(running.pid())).into_iter().find(|(_, name)| name == "sleep");
+    eventually(PATIENCE, "the command sleeps", async || find().is_some()).await;
+    kill_process(find().unwrap().0, Signal::STOP).unwrap();
     running.signal(Signal::TERM);
     assert_eq!(running.end().await.code(), Some(128 + 15));
 }
@@ -118,8 +120,12 @@ async fn orphans_are_reaped() {
         Running::start(&mut leasehold(&server.url(), &["lead", "a", "sh", "-c", script]));
     running.hear().await.unwrap();
     let warden = only_child(running.pid());
-    eventually(PATIENCE, "only the command is left", async || child_names(warden) == ["sleep"])
-        .await;
+    eventually(PATIENCE, "only it and the witness are left", async || {
+        let mut names = child_names(warden);
+        names.sort();
+        names == ["sh", "sleep"]
+    })
+    .await;
     assert_eq!(child_names(running.pid()), ["lock-warden"]);
 }
 

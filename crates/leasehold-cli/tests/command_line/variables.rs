@@ -95,14 +95,18 @@ fn empty_variables_with_quotes_count_as_unset() {
 }
 
 #[tokio::test]
-async fn suspicious_prefix_is_reported_and_kept() {
+async fn suspicious_prefix_is_refused_unless_it_is_a_flag() {
     let server = Server::start();
     assert_runs_quietly(&server.url(), &[("LEASEHOLD_PREFIX", "app:")]);
     for prefix in spellings("app:") {
         server.flushall().await;
         let (code, _, said) = run(leasehold(&server.url(), &LOCK).env("LEASEHOLD_PREFIX", &prefix));
-        assert!(code == 0 && said.starts_with("leasehold: the prefix "), "{said}");
-        assert_eq!(said.lines().count(), 1, "{said}");
+        assert!(
+            code == 64 && said.contains("LEASEHOLD_PREFIX") && said.contains("--prefix"),
+            "{said}"
+        );
+        let (code, _, said) = run(leasehold(&server.url(), &["--prefix", &prefix]).args(LOCK));
+        assert_eq!((code, &*said), (0, ""));
         assert_eq!(server.keys().await, [format!("{prefix}lh1:mutex:{{a}}:token").into_bytes()]);
     }
 }

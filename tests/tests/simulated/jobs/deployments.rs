@@ -108,14 +108,14 @@ fn rolling_deployment_loses_no_tick_and_completes_none_twice() {
 }
 
 #[test]
-fn missed_tick_runs_only_with_the_option_and_within_its_deadline() {
+fn missed_tick_runs_within_ten_minutes_unless_that_is_turned_off() {
     for (catches_up, gap, runs) in
         [(false, 2, 0), (true, 9, 1), (true, 11, 0), (true, 3 * 60 + 9, 1)]
     {
         play(async move |rig: &Rig| {
             let mut log = Log::new(Schedule::every(HOUR), SECOND);
-            if catches_up {
-                log.set = |job| job.catch_up(10 * MINUTE).unwrap();
+            if !catches_up {
+                log.set = |job| job.catch_up(std::time::Duration::ZERO).unwrap();
             }
             after_the_hour(rig, MINUTE).await;
             let old = log.start(rig, 1).await;
