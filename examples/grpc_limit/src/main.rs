@@ -70,6 +70,7 @@ async fn main() -> Result<(), Error> {
         tokio::time::sleep(grace).await;
     };
     Session::run(&url, async |session| {
+        let ending = session.clone();
         let listener = TcpListener::bind(&address).await;
         let listener = listener.map_err(|error| format!("cannot listen on {address}: {error}"))?;
         println!("listening on {}", listener.local_addr()?);
@@ -95,7 +96,10 @@ async fn main() -> Result<(), Error> {
             .serve_with_incoming_shutdown(incoming, async { stopped.await.unwrap_or_default() });
         tokio::select! {
             served = server => served?,
-            () = deadline => eprintln!("cutting the calls that are still running"),
+            () = deadline => {
+                eprintln!("cutting the calls that are still running");
+                ending.shutdown(Duration::from_secs(5)).await?; // releases their permits
+            }
         }
         Ok(())
     })

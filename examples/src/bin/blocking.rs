@@ -55,7 +55,7 @@ fn drain_on_signal(runtime: &Runtime, session: Session) -> Result<(), Error> {
         }
         if let Err(error) = session.drain(Duration::from_secs(25)).await {
             eprintln!("{error}");
-            std::process::exit(1); // the lock is no longer renewed, so its work must not go on
+            std::process::exit(1); // the export takes too long; its lock is free when the lease ends
         }
     });
     Ok(())

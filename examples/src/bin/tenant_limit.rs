@@ -60,7 +60,10 @@ async fn main() -> Result<(), Error> {
             .with_graceful_shutdown(async { stopped.await.unwrap_or_default() });
         tokio::select! {
             served = server => served?,
-            () = deadline => eprintln!("cutting the requests that are still running"),
+            () = deadline => {
+                eprintln!("cutting the requests that are still running");
+                session.shutdown(Duration::from_secs(5)).await?; // releases their permits
+            }
         }
         Ok(())
     })

@@ -3,7 +3,7 @@
 use leasehold_multi_lock::MultiLock;
 use leasehold_runtime::AcquireError;
 use leasehold_semaphore::Semaphore;
-use leasehold_tests::scenarios::{Kind, Rig};
+use leasehold_tests::scenarios::Kind;
 use leasehold_tests::units::{HOUR, MINUTE, SECOND};
 use tokio::time::{Instant, sleep};
 
