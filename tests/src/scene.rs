@@ -77,7 +77,11 @@ pub async fn keys_left(server: &Server) -> Vec<String> {
     for key in server.keys().await {
         let ttl: i64 = connection.pttl(&key).await.expect("PTTL");
         assert_ne!(ttl, -1, "{} never expires", key.escape_ascii());
-        if !key.ends_with(b":token") && !key.ends_with(b":gone") {
+        let is_origin = key.ends_with(b":notes") && {
+            let fields: Vec<Vec<u8>> = connection.hkeys(&key).await.expect("HKEYS");
+            fields.iter().all(|field| field.starts_with(b"#"))
+        };
+        if !key.ends_with(b":token") && !key.ends_with(b":gone") && !is_origin {
             left.push(key.escape_ascii().to_string());
         }
     }

@@ -329,11 +329,21 @@ impl Rig {
     async fn leftovers(&self) -> Vec<String> {
         let keys = match &self.server {
             AnyServer::Simulated(_, server) => {
-                let keys = server.snapshot().into_iter().filter_map(|(Bytes(key), item)| {
+                let (snapshot, now_ms) = (server.snapshot(), server.time().as_secs_f64() * 1000.0);
+                let has_live_hold = |key: &[u8]| {
+                    let holds = snapshot.get(&Bytes(key.to_vec())).map(|item| &item.value);
+                    matches!(holds, Some(Value::SortedSet(it)) if it.values().any(|end| *end > now_ms))
+                };
+                let keys = snapshot.iter().filter_map(|(Bytes(key), item)| {
                     assert!(item.expires_ms.is_some(), "{} never expires", key.escape_ascii());
-                    let is_origin = key.ends_with(b":notes")
-                        && matches!(&item.value, Value::Hash(fields) if fields.keys().all(|it| it.0.starts_with(b"#")));
-                    (!is_origin).then(|| key.escape_ascii().to_string())
+                    // The notes of a semaphore last as long as its limit. Those of ended holds wait for its next use.
+                    let is_limit = match (key.strip_suffix(b":notes"), &item.value) {
+                        (Some(holds), Value::Hash(fields)) => {
+                            fields.contains_key(&Bytes(b"#".to_vec())) && !has_live_hold(holds)
+                        }
+                        _ => false,
+                    };
+                    (!is_limit).then(|| key.escape_ascii().to_string())
                 });
                 keys.collect()
             }

@@ -122,8 +122,12 @@ async fn assert_usage(restored: &Restored, name: &str, used: u32, limit: u32) {
     assert_eq!((usage.used, usage.limit), (used, limit), "{name}");
 }
 
-/// Uses the semaphore with this number and `with_lowest_limit`, and returns the limit in force.
+/// Uses the semaphore with this number, and returns the limit in force.
 async fn limit_with(restored: &Restored, name: &str, number: u32) -> u32 {
+    // Only the server's clock is moved. So another number has to make the session state this one again.
+    if let Some(permit) = semaphore(restored, name, 99).try_acquire().await.expect("a reply") {
+        permit.release().await.expect("a permit");
+    }
     let semaphore = semaphore(restored, name, number);
     if let Some(permit) = semaphore.try_acquire().await.expect("a reply") {
         permit.release().await.expect("a permit");

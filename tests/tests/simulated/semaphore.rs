@@ -41,6 +41,13 @@ impl Pool {
         [Self::new(rig, limit).await, Self::new(rig, limit).await]
     }
 
+    /// Stores a limit as releases up to 0.1.8 did at a first use.
+    fn store_unknown_limit(rig: &Rig, limit: &str) {
+        let server = rig.simulation().1;
+        server.run(&["ZADD", "lh1:semaphore:{pool}", limit, "#l"]);
+        server.run(&["PEXPIRE", "lh1:semaphore:{pool}", "75000"]);
+    }
+
     /// The limit, the number of used permits, and the number of waiters.
     async fn state(&self) -> (u32, u32, u64) {
         let usage = self.usage().await.unwrap();

@@ -96,7 +96,8 @@ impl Servers {
     fn keys(&self) -> Vec<String> {
         let keys = self.all.iter().flat_map(|server| server.snapshot().into_keys());
         let mut keys: Vec<_> = keys.map(|key| key.0.escape_ascii().to_string()).collect();
-        let may_remain = ["lh1:semaphore:{s}", ":token", ":gone", ":quarantine"];
+        let may_remain =
+            ["lh1:semaphore:{s}", "lh1:semaphore:{s}:notes", ":token", ":gone", ":quarantine"];
         keys.retain(|key| !may_remain.iter().any(|end| key.ends_with(end)));
         keys
     }

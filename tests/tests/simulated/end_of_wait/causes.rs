@@ -47,7 +47,7 @@ fn hung_holder_is_named_instead_of_healthy_jobs() {
         {
             let limit = hung + healthy;
             let exports = semaphore(&rig.client().await, limit, labelled("export"));
-            exports.reset_limit().await.unwrap();
+            exports.set_limit(limit).await.unwrap();
             let permits = join_all((0..hung).map(|_| exports.acquire())).await;
             sleep(5 * MINUTE).await;
             let fetches = semaphore(&rig.client().await, limit, labelled("fetch").max_wait(wait));

@@ -11,24 +11,6 @@ use tokio::time::{Instant, sleep};
 use super::{Pool, release_all};
 use crate::client::{assert_after, play, silence_inbox, spawn};
 
-/// The limit is forgotten one minute after the last use.
-#[test]
-fn first_use_sets_the_limit() {
-    play(Kind::AllPermits, async |rig| {
-        let [ours, other] = [Pool::new(rig, 3).await, Pool::new(rig, 7).await];
-        assert_eq!(other.state().await, (7, 0, 0), "the limit that this client would set");
-        let all = ours.take(3).await;
-        assert!(other.try_acquire().await.unwrap().is_none());
-        assert_eq!(other.state().await, (3, 3, 0));
-        all.release().await.unwrap();
-        sleep(58 * SECOND).await;
-        assert_eq!(other.state().await.0, 3);
-        sleep(20 * SECOND).await;
-        other.take(7).await.release().await.unwrap();
-        assert_eq!(ours.state().await, (7, 0, 0));
-    });
-}
-
 /// Semaphores that were created with another limit report the difference.
 #[test]
 fn set_limit_holds_for_all_processes() {
@@ -48,8 +30,8 @@ fn set_limit_holds_for_all_processes() {
         }
         let differs =
             |event: &Event| matches!(event, Event::LimitDiffers { ours: 25, server: 60, .. });
-        assert_eq!(client.reported(differs), 3, "each semaphore reports it once");
-        assert_eq!(client.reported(|_| true), 3);
+        assert_eq!(client.reported(differs), 1, "the session reports it once");
+        assert_eq!(client.reported(|_| true), 1);
     });
 }
 
@@ -130,12 +112,12 @@ fn late_refusal_leaves_no_waiter_in_the_queue() {
     });
 }
 
-/// The limit is kept for a minute, or for 30 days if it was set with `set_limit`.
+/// The limit is kept for an hour, or for 30 days if it was set with `set_limit`.
 #[test]
 fn unused_semaphore_leaves_nothing() {
     play(Kind::AllPermits, async |rig| {
         let (_, server) = rig.simulation();
-        for (is_set, span) in [(false, MINUTE), (true, 30 * 24 * HOUR)] {
+        for (is_set, span) in [(false, HOUR), (true, 30 * 24 * HOUR)] {
             let pool = Pool::new(rig, 5).await;
             if is_set {
                 pool.set_limit(6).await.unwrap();
@@ -143,11 +125,7 @@ fn unused_semaphore_leaves_nothing() {
             release_all([pool.take(2).await, pool.take(1).await]).await;
             server.set_time(server.time() + span - SECOND);
             server.remove_expired();
-            assert_eq!(
-                server.snapshot().len(),
-                1 + usize::from(is_set),
-                "the limit and its origin"
-            );
+            assert_eq!(server.snapshot().len(), 2, "the limit and its origin");
             server.set_time(server.time() + 2 * MINUTE);
             server.remove_expired();
             assert!(server.snapshot().is_empty());

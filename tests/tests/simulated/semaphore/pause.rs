@@ -147,7 +147,7 @@ fn lowest_limit_from_a_pause_outlasts_it() {
 #[test]
 fn pause_prolongs_no_limit_of_unknown_origin() {
     play(Kind::AllPermits, async |rig| {
-        release_all([Pool::new(rig, 2).await.take(1).await]).await;
+        Pool::store_unknown_limit(rig, "2");
         let raised = Pool::new(rig, 5).await.semaphore.clone();
         raised.acquire().await.unwrap().release().await.unwrap();
         raised.pause(2 * HOUR).await.unwrap();

@@ -11,12 +11,6 @@ use super::{Pool, release_all};
 use crate::client::{play, spawn};
 
 impl Pool {
-    /// Starts a process that lets the lowest number apply. It has not acquired anything yet.
-    async fn deployed(rig: &Rig, number: u32) -> Self {
-        let Self { client, semaphore } = Self::new(rig, number).await;
-        Self { client, semaphore: semaphore }
-    }
-
     /// How many permits it can get.
     async fn granted(&self) -> usize {
         let mut permits = Vec::new();
@@ -47,7 +41,7 @@ impl Pool {
 #[test]
 fn lower_number_applies_at_once_and_stays() {
     play(Kind::AllPermits, async |rig| {
-        let (old, new) = (Pool::deployed(rig, 10).await, Pool::deployed(rig, 2).await);
+        let (old, new) = (Pool::new(rig, 10).await, Pool::new(rig, 2).await);
         assert_eq!(old.granted().await, 10);
         assert_eq!(new.granted().await, 2);
         assert_eq!(old.granted_during(300).await, [2], "the new process is idle");
@@ -60,9 +54,9 @@ fn lower_number_applies_at_once_and_stays() {
 #[test]
 fn higher_number_applies_after_the_last_old_process() {
     play(Kind::AllPermits, async |rig| {
-        let [ending, crashing] = [Pool::deployed(rig, 2).await, Pool::deployed(rig, 2).await];
+        let [ending, crashing] = [Pool::new(rig, 2).await, Pool::new(rig, 2).await];
         assert_eq!([crashing.granted().await, ending.granted().await], [2, 2]);
-        let new = Pool::deployed(rig, 10).await;
+        let new = Pool::new(rig, 10).await;
         ending.shut_down().await;
         assert_eq!(new.granted_during(300).await, [2], "an old process is idle");
         rig.kill(&crashing.client);
@@ -75,7 +69,7 @@ fn higher_number_applies_after_the_last_old_process() {
 #[test]
 fn idle_process_counts_through_pauses_and_reconnections() {
     play(Kind::AllPermits, async |rig| {
-        let (old, new) = (Pool::deployed(rig, 2).await, Pool::deployed(rig, 10).await);
+        let (old, new) = (Pool::new(rig, 2).await, Pool::new(rig, 10).await);
         assert_eq!(old.granted().await, 2);
         sleep(59 * MINUTE).await;
         assert_eq!(new.granted().await, 2);
@@ -93,7 +87,7 @@ fn idle_process_counts_through_pauses_and_reconnections() {
 fn only_calls_count_without_the_right_to_ask() {
     play(Kind::AllPermits, async |rig| {
         rig.simulation().1.forbid(Some("pubsub"));
-        let (old, new) = (Pool::deployed(rig, 2).await, Pool::deployed(rig, 10).await);
+        let (old, new) = (Pool::new(rig, 2).await, Pool::new(rig, 10).await);
         for _ in 0..5 {
             assert_eq!(old.granted().await, 2);
             assert_eq!(new.granted_during(40).await, [2]);
@@ -105,7 +99,7 @@ fn only_calls_count_without_the_right_to_ask() {
 #[test]
 fn process_can_change_its_own_number() {
     play(Kind::AllPermits, async |rig| {
-        let before = Pool::deployed(rig, 2).await;
+        let before = Pool::new(rig, 2).await;
         assert_eq!(before.granted().await, 2);
         let semaphore = Semaphore::new(before.client.session(), "pool", 10).unwrap();
         let after = Pool { semaphore: semaphore, ..before };
@@ -119,14 +113,14 @@ fn large_fleet_changes_its_limit_once() {
     play(Kind::AllPermits, async |rig| {
         let mut fleet = Vec::new();
         for _ in 0..40 {
-            fleet.push(Pool::deployed(rig, 2).await);
+            fleet.push(Pool::new(rig, 2).await);
         }
         for replaced in 0..40 {
             for process in &fleet {
                 assert_eq!(process.granted().await, 2, "after {replaced} processes");
             }
             fleet.remove(0).shut_down().await;
-            fleet.push(Pool::deployed(rig, 3).await);
+            fleet.push(Pool::new(rig, 3).await);
             sleep(20 * SECOND).await;
         }
         assert_eq!(fleet[0].granted_during(90).await, [2, 3]);
@@ -136,7 +130,7 @@ fn large_fleet_changes_its_limit_once() {
 #[test]
 fn higher_number_admits_waiters_without_a_release() {
     play(Kind::AllPermits, async |rig| {
-        let (old, new) = (Pool::deployed(rig, 1).await, Pool::deployed(rig, 3).await);
+        let (old, new) = (Pool::new(rig, 1).await, Pool::new(rig, 3).await);
         assert_eq!(old.granted().await, 1);
         let (held, waiter) = (new.take(1).await, new.waiter(1).await);
         old.shut_down().await;
@@ -150,7 +144,7 @@ fn higher_number_admits_waiters_without_a_release() {
 #[test]
 fn lower_number_refuses_only_waiters_that_never_fit() {
     play(Kind::AllPermits, async |rig| {
-        let (old, new) = (Pool::deployed(rig, 10).await, Pool::deployed(rig, 2).await);
+        let (old, new) = (Pool::new(rig, 10).await, Pool::new(rig, 2).await);
         let (held, five) = (old.take(10).await, old.many(5).unwrap());
         let large = spawn(&old.client, async move { five.acquire_within(HOUR).await });
         sleep(SECOND).await;
@@ -166,23 +160,23 @@ fn lower_number_refuses_only_waiters_that_never_fit() {
 #[test]
 fn limit_of_unknown_origin_is_never_exceeded() {
     play(Kind::AllPermits, async |rig| {
-        let plain = Pool::new(rig, 5).await;
-        let (low, high) = (Pool::deployed(rig, 2).await, Pool::deployed(rig, 10).await);
-        assert_eq!(plain.granted().await, 5);
+        Pool::store_unknown_limit(rig, "5");
+        let (low, high) = (Pool::new(rig, 2).await, Pool::new(rig, 10).await);
         assert_eq!(high.granted_during(300).await, [5]);
-        assert_eq!([low.granted().await, plain.granted().await], [2, 2]);
+        assert_eq!([low.granted().await, high.granted().await], [2, 2]);
         low.shut_down().await;
         assert_eq!(high.granted_during(300).await, [2, 5]);
-        plain.reset_limit().await.unwrap();
-        assert_eq!([plain.granted().await, high.granted().await], [10, 10]);
+        high.reset_limit().await.unwrap();
+        assert_eq!(high.granted().await, 10);
     });
 }
 
 #[test]
 fn limit_of_unknown_origin_ends_after_a_pause() {
     play(Kind::AllPermits, async |rig| {
-        let (plain, high) = (Pool::new(rig, 5).await, Pool::deployed(rig, 10).await);
-        assert_eq!([plain.granted().await, high.granted().await], [5, 5]);
+        Pool::store_unknown_limit(rig, "5");
+        let high = Pool::new(rig, 10).await;
+        assert_eq!(high.granted().await, 5);
         sleep(76 * SECOND).await;
         assert_eq!(high.granted().await, 10);
     });
@@ -191,7 +185,7 @@ fn limit_of_unknown_origin_ends_after_a_pause() {
 #[test]
 fn set_limit_wins_until_it_is_taken_back() {
     play(Kind::AllPermits, async |rig| {
-        let (operator, service) = (Pool::new(rig, 99).await, Pool::deployed(rig, 4).await);
+        let (operator, service) = (Pool::new(rig, 99).await, Pool::new(rig, 4).await);
         for limit in [7, 1] {
             operator.set_limit(limit).await.unwrap();
             assert_eq!(service.granted_during(300).await, [limit as usize]);
@@ -205,13 +199,13 @@ fn set_limit_wins_until_it_is_taken_back() {
 }
 
 #[test]
-fn reset_without_the_option_restores_the_configured_limit() {
+fn reset_restores_the_configured_limit() {
     play(Kind::AllPermits, async |rig| {
         let ((_, server), pool) = (rig.simulation(), Pool::new(rig, 3).await);
         pool.set_limit(7).await.unwrap();
         pool.reset_limit().await.unwrap();
         assert_eq!(pool.granted().await, 3);
-        sleep(76 * SECOND).await;
+        sleep(HOUR + SECOND).await;
         server.remove_expired();
         assert!(server.snapshot().is_empty());
     });
@@ -220,7 +214,7 @@ fn reset_without_the_option_restores_the_configured_limit() {
 #[test]
 fn member_of_a_multi_lock_brings_its_number() {
     play(Kind::AllPermits, async |rig| {
-        let (old, new) = (Pool::deployed(rig, 10).await, Pool::deployed(rig, 2).await);
+        let (old, new) = (Pool::new(rig, 10).await, Pool::new(rig, 2).await);
         assert_eq!(old.granted().await, 10);
         let other = Semaphore::new(new.client.session(), "other", 1).unwrap();
         let both = MultiLock::of(&*new).and(&other).acquire().await.unwrap();

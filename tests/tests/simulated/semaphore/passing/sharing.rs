@@ -64,7 +64,6 @@ fn other_differences_keep_requests_apart() {
             (semaphore("b", 9).many(1).unwrap(), TURN),
             (semaphore("a", 8).many(1).unwrap(), TURN),
             (semaphore("a", 9).many(2).unwrap(), TURN),
-            (semaphore("a", 9).many(1).unwrap(), TURN),
             (semaphore("a", 9).many(1).unwrap(), 2 * TURN),
         ];
         for (number, other) in others.into_iter().enumerate() {
