@@ -104,25 +104,21 @@ async fn drain_ends_waits_and_finishes_blocking_work() {
 }
 
 #[tokio::test]
-async fn failed_drain_exits_before_the_lock_is_free() {
-    let server = Server::start();
-    let (holder, _work) = start("cancel_safety", &server, "0");
-    holder.line("the work begins").await;
-    holder.signal(Signal::TERM);
-    let (success, printed) = holder.exit().await;
-    assert!(!success && printed.contains("guards in use: 1"), "{printed}");
-    assert!(export_lock(&server).await.is_locked().await.unwrap());
-}
-
-#[tokio::test]
-async fn failed_drain_exits_during_an_outage() {
-    let server = Server::start();
-    let (holder, _work) = start("cancel_safety", &server, "0");
-    holder.line("the work begins").await;
-    server.freeze();
-    holder.signal(Signal::TERM);
-    let (success, printed) = holder.exit().await;
-    assert!(!success && printed.contains("guards in use: 1"), "{printed}");
+async fn failed_drain_keeps_the_lock_until_the_work_ends() {
+    for has_outage in [false, true] {
+        let server = Server::start();
+        let (holder, work) = start("cancel_safety", &server, "0");
+        holder.line("the work begins").await;
+        holder.signal(Signal::TERM);
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        assert!(export_lock(&server).await.is_locked().await.unwrap());
+        if has_outage {
+            server.freeze();
+        }
+        drop(work);
+        let (success, printed) = holder.exit().await;
+        assert!(!success && printed.contains("guards in use: 1"), "{printed}");
+    }
 }
 
 #[tokio::test]

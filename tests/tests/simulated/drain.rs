@@ -68,23 +68,22 @@ fn idle_session_drains_at_once() {
 }
 
 #[test]
-fn deadline_loses_guards_without_releasing_them() {
+fn deadline_stops_guards_and_keeps_their_locks() {
     simulated(Kind::EXCLUSIVE, async |rig| {
         let lock = rig.lock().await;
         let next = rig.lock().await;
-        let start = Instant::now();
         let hold = lock.acquire().await;
         let next = waiter(&next);
         let error = lock.client().session().drain(15 * SECOND).await.unwrap_err();
         assert_eq!((error.guards, error.unanswered), (1, 0));
         assert_eq!(hold.lost().await, LostReason::Shutdown);
-        assert_eq!(lock.client().reported(|event| matches!(event, Event::Lost { .. })), 1);
-        hold.try_release().await.unwrap_err();
+        assert_eq!(lock.client().reported(|it| matches!(it, Event::StopRequested { .. })), 1);
         assert_stays_failed(rig, lock.client(), &error).await;
-
-        // The last renewal was after 10 s.
-        let waited = next.await.unwrap().1 - start;
-        assert!(waited.abs_diff(40 * SECOND) < SECOND / 5, "{waited:?}");
+        sleep(40 * SECOND).await; // longer than the lease
+        assert!(!hold.is_held() && !next.is_finished());
+        let start = Instant::now();
+        drop(hold);
+        assert_after(start, next.await.unwrap().1, Duration::ZERO);
     });
 }
 
@@ -96,11 +95,12 @@ fn deadline_releases_no_member_of_a_multi_lock() {
         let guard = client.run(MultiLock::of(&a).and(&b).acquire()).await.unwrap();
         let error = client.session().drain(SECOND).await.unwrap_err();
         assert_eq!(error.guards, 2);
-        drop(guard);
         assert_stays_failed(rig, &client, &error).await;
-        sleep(SECOND).await;
+        sleep(5 * MINUTE).await;
         assert!(a.is_locked().await.unwrap() && b.is_locked().await.unwrap());
-        sleep(MINUTE).await;
+        drop(guard);
+        sleep(SECOND).await;
+        assert!(!a.is_locked().await.unwrap() && !b.is_locked().await.unwrap());
     });
 }
 
@@ -238,9 +238,10 @@ fn deadline_releases_no_member_in_another_session() {
         let guard = MultiLock::of(&a).and(&b).acquire().await.unwrap();
         let error = drained.session().drain(SECOND).await.unwrap_err();
         assert_stays_failed(rig, &drained, &error).await;
-        sleep(SECOND).await;
+        sleep(5 * MINUTE).await;
         assert!(!guard.is_held() && b.is_locked().await.unwrap());
-        sleep(MINUTE).await;
+        drop(guard);
+        sleep(SECOND).await;
         assert!(!b.is_locked().await.unwrap());
     });
 }

@@ -108,13 +108,11 @@ fn defaults_give_way_to_the_options_that_are_set() {
                 defaults().hold_at_most(SECOND).hold_at_most(hour),
                 defaults().lease(30 * SECOND).hold_at_most(hour),
             ),
-            (defaults().lease(hour), defaults().hold_at_most(hour).lease(hour)),
             (
                 defaults().hold_at_most(SECOND).hold_forever(),
                 defaults().hold_forever().lease(30 * SECOND),
             ),
             (defaults().hold_forever().hold_at_most(hour), defaults().hold_at_most(hour)),
-            (defaults().hold_at_least(hour), defaults().hold_at_most(hour).hold_at_least(hour)),
             (defaults().wait_replicas(1, hour), defaults().lease(2 * hour).wait_replicas(1, hour)),
             (
                 defaults().wait_replicas(1, None).lease(80 * MS),
@@ -122,6 +120,9 @@ fn defaults_give_way_to_the_options_that_are_set() {
             ),
         ] {
             assert_eq!(given, meant);
+        }
+        for given in [defaults().lease(hour), defaults().hold_at_least(hour)] {
+            assert!(format!("{given:?}").contains("hold_at_most: Some(3600s)"), "{given:?}");
         }
         let client = rig.client_with(|it| it.grant_lease(SECOND)).await;
         let others = [rig.client_with(|it| it.waiter_deadline(SECOND)).await, rig.client().await];

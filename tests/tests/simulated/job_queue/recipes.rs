@@ -138,7 +138,7 @@ mod limit {
             }
             sleep(7500 * MS).await;
             sessions[0].drain(SECOND).await.unwrap();
-            assert!(!scene.queue.failed_jobs(None).await.unwrap().jobs.is_empty());
+            assert_eq!(scene.queue.failed_jobs(None).await.unwrap().jobs, []);
             scene.server.restart(10 * SECOND);
             sleep(2 * MINUTE).await;
             scene.assert_empty();

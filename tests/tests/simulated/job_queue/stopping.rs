@@ -83,7 +83,7 @@ fn blocking_work_keeps_its_lock_beyond_a_drain() {
         assert_eq!(worker.session.drain(SECOND).await.unwrap_err().guards, 1);
         assert_put_back(scene).await;
         scene.worker(1, succeed).await;
-        assert_eq!(scene.begun_after(27 * SECOND).await, "");
+        assert_eq!(scene.begun_after(57 * SECOND).await, "");
         assert!(worker.work.is_finished());
         assert_eq!(scene.begun_after(2 * SECOND).await, "a1…");
     });

@@ -178,7 +178,12 @@ fn sized_body_ends_with_its_last_byte() {
 #[test]
 fn stream_goes_on_after_hold_at_most() {
     play(Kind::AllPermits, async |rig| {
-        let (gateway, (sender, body)) = (Gateway::new(rig.client().await), stream());
+        let (mut gateway, (sender, body)) = (Gateway::new(rig.client().await), stream());
+        let by_default = gateway.get(stream().1).await;
+        sleep(30 * MINUTE).await;
+        assert_eq!(gateway.status().await, 503);
+        drop(by_default);
+        gateway.options = gateway.options.hold_at_most(10 * MINUTE);
         let mut body = gateway.get(body).await.into_body();
         sleep(10 * MINUTE - SECOND).await;
         assert_eq!(gateway.status().await, 503);
