@@ -240,7 +240,8 @@ fn script_cost_does_not_grow_with_the_crowd() {
         cmd("FLUSHALL").exec(&mut meter.connection).expect("FLUSHALL");
         let keys = LatchKeys::new(object("latch"));
         let (armed, ..) = meter.run(&latch::arm(&keys, "first", count + 10, 900_000));
-        let (_, generation): (u64, u64) = redis::from_redis_value(armed).expect("a generation");
+        let (_, generation, _): (u64, u64, u64) =
+            redis::from_redis_value(armed).expect("a generation");
         let names: Vec<String> = (0..count).map(|number| number.to_string()).collect();
         meter.send(
             names.iter().map(|name| latch::count_down(&keys, generation, Counter::Call(name))),

@@ -20,7 +20,7 @@ checks! {
 async fn latch_counts_on_and_wakes_its_waiter(dump: &Dump) {
     let (restored, latch) = restore(dump, "counted").await;
     let mut listener = restored.listen().await;
-    assert!(!latch.arm(9).await.expect("a reply"));
+    assert!(!latch.arm(4).await.expect("a reply"));
     assert_eq!(latch.count_down_as(b"x|\xff").await.expect("a latch"), 3, "as the first time");
     assert_eq!(latch.count().await.expect("a latch"), 2, "an id counts once");
     assert_eq!(latch.count_down_as("y").await.expect("a latch"), 1);
@@ -31,7 +31,7 @@ async fn latch_counts_on_and_wakes_its_waiter(dump: &Dump) {
 
 async fn opened_latch_stays_open(dump: &Dump) {
     let (_restored, latch) = restore(dump, "opened").await;
-    assert!(!latch.arm(9).await.expect("a reply"));
+    assert!(!latch.arm(1).await.expect("a reply"));
     latch.wait_within(PATIENCE).await.expect("an open latch");
 }
 

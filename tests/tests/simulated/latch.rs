@@ -126,11 +126,13 @@ fn unarmed_latch_is_an_error() {
             }
             assert!(!gate.reset().await.unwrap());
             assert!(gate.arm(count).await.unwrap());
-            assert!(!gate.arm(3).await.unwrap());
+            assert!(!gate.arm(count).await.unwrap());
+            let other = gate.arm(3).await;
+            assert!(matches!(other, Err(LatchError::OtherCount { count: 3, .. })), "{other:?}");
             for left in (0..count).rev() {
                 assert_eq!(gate.count_down().await.unwrap(), u64::from(left));
             }
-            assert!(!gate.arm(3).await.unwrap(), "it is open");
+            assert!(!gate.arm(count).await.unwrap(), "it is open");
             assert!(gate.reset().await.unwrap());
         }
     });

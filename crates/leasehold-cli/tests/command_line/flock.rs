@@ -234,5 +234,5 @@ fn errors_name_the_flag() {
         );
     }
     let (code, _, said) = ended(&server, &["lock", "a", "-w", "1M", "true"]);
-    assert!(code == 0 && said.contains("means months"), "{said}");
+    assert!(code == 64 && said.contains("would be months"), "{said}");
 }

@@ -33,14 +33,12 @@ async fn watch(role: &Role) -> Result<(), BackendError> {
 
 async fn report(session: &Session) -> Result<(), Box<dyn std::error::Error>> {
     let job = Job::new(session, "report", Schedule::every(Duration::from_secs(3600)))?
-        .catch_up(Duration::from_secs(600))? // a restart on the hour skips no report
         .on_error(|error| eprintln!("report: {error}"));
     Ok(job.run(write_report).await?)
 }
 
 async fn remind(session: &Session) -> Result<(), Box<dyn std::error::Error>> {
     let job = Job::new(session, "reminders", Schedule::every(Duration::from_secs(3600)))?
-        .catch_up(Duration::from_secs(600))? // a restart on the hour skips no run
         .on_error(|error| eprintln!("reminders: {error}"));
     let reminding = job.run(async |tick| {
         if let Err(error) = send_reminders(tick.fencing_token()).await {

@@ -43,7 +43,7 @@ fn panic_and_time_limit_use_attempts() {
 }
 
 #[test]
-fn named_delay_uses_no_attempt_and_lasts_at_most_a_day() {
+fn named_delay_uses_no_attempt_and_lasts_as_long_as_it_says() {
     play_with(QueueOptions::default().attempts(1), async |scene| {
         scene.push("a b").await;
         scene
@@ -57,7 +57,7 @@ fn named_delay_uses_no_attempt_and_lasts_at_most_a_day() {
         assert_eq!(scene.begun_after(800 * MS).await, "a b a a");
         let job = scene.first("b").await;
         assert!(
-            matches!(job.state, JobState::Delayed(it) if it.as_secs() == 86_399)
+            matches!(job.state, JobState::Delayed(it) if it.as_secs() == 99 * 3600 - 1)
                 && job.attempts == 0,
             "{job:?}"
         );

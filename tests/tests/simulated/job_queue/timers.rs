@@ -88,7 +88,7 @@ fn delay_is_clamped() {
         let runs = scene.begun_after(SECOND).await.matches('a').count();
         assert!((50..=101).contains(&runs), "{runs}");
         let JobState::Delayed(left) = scene.first("b").await.state else { panic!("not delayed") };
-        assert!(left > 23 * HOUR && left <= 24 * HOUR);
+        assert!(left > 99 * 365 * 24 * HOUR);
     });
 }
 

@@ -193,7 +193,8 @@ fn dropped_job_records_its_run_after_an_outage() {
 #[test]
 fn due_tick_that_is_too_old_to_begin_is_reported() {
     play(async |rig| {
-        let slow = Log::new(Schedule::every(MINUTE), HOUR);
+        let mut slow = Log::new(Schedule::every(MINUTE), HOUR);
+        slow.set = |job| job.catch_up(std::time::Duration::ZERO).unwrap();
         after_the_hour(rig, SECOND).await;
         let old = slow.start(rig, 1).await;
         sleep(2 * MINUTE).await;

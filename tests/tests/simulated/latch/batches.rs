@@ -77,7 +77,7 @@ fn empty_batch_is_open_at_once() {
         let other = Gate::new(rig).await;
         for jobs in [0, 2, 0] {
             assert!(batch.arm(jobs).await.unwrap());
-            assert!(!batch.arm(1).await.unwrap());
+            assert!(!batch.arm(jobs).await.unwrap());
             assert_eq!(other.count().await.unwrap(), u64::from(jobs));
             for _ in 0..jobs {
                 other.count_down().await.unwrap();
