@@ -25,9 +25,11 @@ mod rights;
 mod rollout;
 mod runtimes;
 mod scenarios;
+mod several_masters;
 mod stalled_log;
 mod tls;
 mod tools;
+mod unheard;
 mod writable_replicas;
 
 use leasehold::{Session, SessionBuilder};

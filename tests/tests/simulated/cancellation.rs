@@ -202,3 +202,17 @@ fn shutdown_waits_for_releases_under_way() {
         assert!(!seen.is_locked().await);
     });
 }
+
+#[test]
+fn try_finds_the_lock_of_a_dropped_guard_free() {
+    use leasehold_tests::scenarios::{Kind, simulated};
+    simulated(Kind::EXCLUSIVE, async |rig| {
+        let (lock, other) = (rig.lock().await, rig.lock().await);
+        for _ in 0..100 {
+            drop(lock.try_acquire().await.unwrap().unwrap());
+        }
+        let hold = other.acquire().await;
+        assert!(lock.try_acquire().await.unwrap().is_none());
+        hold.release().await;
+    });
+}

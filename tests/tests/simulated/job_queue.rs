@@ -7,6 +7,7 @@ mod failures;
 mod isolation;
 mod operators;
 mod partitions;
+mod push_order;
 mod pushing;
 mod recipes;
 mod repair;

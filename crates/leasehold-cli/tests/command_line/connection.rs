@@ -231,3 +231,25 @@ fn lack_of_file_descriptors_is_named() {
     assert!(errors.contains("this process cannot run the session's thread"), "{errors}");
     assert!(!errors.contains("redis lacks"), "{errors}");
 }
+
+#[tokio::test]
+async fn holder_keeps_its_lock_at_a_server_with_a_new_authority() {
+    let authorities = [Authority::new(), Authority::new()];
+    let [first, second] = authorities.each_ref().map(|it| Server::builder().tls(it).start());
+    let [old, new] = authorities.map(|it| String::from_utf8(it.root_pem()).unwrap());
+    let address = leasehold_tests::fake::Switch::to(&first);
+    let url = first.url().replace(&first.addr().port().to_string(), &address.port().to_string());
+    let script = format!(
+        "echo '{old}' >ca.pem; echo '{new}' >new.pem; export SSL_CERT_FILE=ca.pem; unset SSL_CERT_DIR
+        exec leasehold lock a --ttl 9s --grace 0s -c 'mv new.pem ca.pem; sleep 10'"
+    );
+    let replace = async {
+        let is_held = async || first.dbsize().await > 1;
+        leasehold_tests::eventually(crate::running::PATIENCE, "the lock is held", is_held).await;
+        tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+        address.switch_to(&second);
+        first.kill();
+    };
+    let ((code, _, said), ()) = tokio::join!(sh(&url, &script), replace);
+    assert_eq!(code, 0, "{said}");
+}

@@ -248,3 +248,46 @@ async fn other_group_below_a_waiting_shell_is_asked_to_end() {
     running.end().await;
     assert!(pipe.count("stopped") > 0 && pipe.is_closed(), "{}", pipe.heard);
 }
+
+#[tokio::test]
+async fn stop_spares_the_child_that_runs_a_job() {
+    let server = Server::start();
+    let service = "trap 'echo stopping' TERM; sh -c 'echo ready; exec sleep 1' && echo finished";
+    for setting in [Setting::NoTerminal, Setting::Redirected] {
+        let (mut running, _keys) =
+            setting.start(&server.url(), &[PROGRAM, "lock", "a", "-c", service]);
+        running.hear().await.unwrap();
+        running.signal(Signal::TERM);
+        assert_eq!(running.hear().await.unwrap().trim(), "stopping");
+        assert_eq!(running.hear().await.unwrap().trim(), "finished");
+        running.end().await;
+    }
+}
+
+/// systemd signals every process, and `pidof leasehold` finds the warden too.
+#[tokio::test]
+async fn signal_arrives_once_whoever_else_gets_it() {
+    let server = Server::start();
+    let service = "trap 'echo term' TERM; trap 'echo usr1' USR1
+        (trap '' TERM; echo ready; exec sleep 60 >&-) & while :; do wait; done";
+    let mut running = Running::start(&mut leasehold(&server.url(), &["lock", "a", "-c", service]));
+    running.hear().await.unwrap();
+    let warden = only_child(running.pid());
+    for reaches_all in [true, false, true] {
+        let others = children(warden).into_iter().map(|(pid, _)| pid).filter(|_| reaches_all);
+        for pid in Vec::from_iter([running.pid(), warden].into_iter().chain(others)) {
+            kill_process(pid, Signal::TERM).unwrap();
+        }
+        assert_eq!(running.hear().await.unwrap(), "term");
+        running.signal(Signal::USR1);
+        assert_eq!(running.hear().await.unwrap(), "usr1", "and no second term");
+    }
+}
+
+#[tokio::test]
+async fn end_is_noticed_although_sigchld_is_blocked() {
+    let server = Server::start();
+    let mut command = std::process::Command::new("env");
+    command.args(["--block-signal=CHLD", PROGRAM, "lock", "a", "sleep", "0.2"]);
+    assert!(Running::start(command.env("REDIS_URL", server.url())).end().await.success());
+}

@@ -155,3 +155,9 @@ fn missing_file_is_named_by_its_flag() {
         "{said}"
     );
 }
+
+#[test]
+fn there_is_no_default_address() {
+    let (code, out, said) = run(leasehold("", &LOCK).env_remove("REDIS_URL"));
+    assert!(code == 64 && out.is_empty() && said.contains("set REDIS_URL"), "{said}");
+}

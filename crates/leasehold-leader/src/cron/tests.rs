@@ -166,3 +166,15 @@ fn error_repeats_no_control_character() {
     let error = Schedule::cron("0 9 * * *\x1b[2J").unwrap_err();
     assert!(!error.to_string().contains('\x1b'), "{error:?}");
 }
+
+#[test]
+fn step_beyond_its_field_is_refused() {
+    for text in ["*/90 * * * *", "0 */36 * * *", "0 0 1,*/45 * *"] {
+        assert!(
+            Schedule::cron(text).unwrap_err().to_string().contains("Schedule::every"),
+            "{text}"
+        );
+    }
+    let hourly = Schedule::cron("*/60 * * * *").unwrap();
+    assert_eq!(times(&hourly, "2027-01-01T00:30", 2), ["01 01:00", "01 02:00"]);
+}

@@ -117,3 +117,22 @@ fn job_that_finishes_in_an_outage_fails_the_drain_and_runs_again() {
         assert_eq!(scene.begun_after(MINUTE).await, "a1…");
     });
 }
+
+#[test]
+fn running_job_acquires_during_a_drain() {
+    play(async |scene| {
+        scene.push("a1").await;
+        let own = Arc::new(std::sync::OnceLock::<Session>::new());
+        let session = own.clone();
+        let handler = async move |_| {
+            sleep(2 * SECOND).await;
+            let limit = leasehold_semaphore::Semaphore::new(session.get().unwrap(), "api", 1)?;
+            Ok(limit.acquire().await?.release().await?)
+        };
+        let worker = scene.worker(1, handler).await;
+        own.set(worker.session.clone()).unwrap();
+        sleep(SECOND).await;
+        worker.session.drain(MINUTE).await.unwrap();
+        assert_eq!((scene.reported(""), scene.queue.first_job("a").await.unwrap()), (0, None));
+    });
+}

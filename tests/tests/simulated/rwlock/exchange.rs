@@ -227,3 +227,17 @@ fn upgrade_that_is_refused_for_a_lease_reports_the_loss() {
         server.answer_scripts(None);
     });
 }
+
+#[test]
+fn lost_follows_an_upgrade_and_a_downgrade() {
+    play(Kind::Read, async |rig| {
+        let [lock, _] = Lock::two(rig).await;
+        let reading = lock.read().acquire().await.unwrap();
+        let mut lost = pin!(reading.lost());
+        let writing = lock.try_upgrade(reading).await.unwrap();
+        let reading = lock.downgrade(writing).await.unwrap();
+        assert!(timeout(MINUTE, &mut lost).await.is_err());
+        rig.lose_data().await;
+        assert_eq!(timeout(MINUTE, lost).await.unwrap(), reading.lost().await);
+    });
+}
