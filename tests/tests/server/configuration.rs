@@ -87,11 +87,26 @@ async fn builder_shuts_its_session_down_after_an_error() {
     let failed = builder.run(async |session| {
         let guard = Mutex::new(&session, "a")?.acquire().await?;
         assert!(server.keys().await.contains(&b"app:lh1:mutex:{a}".to_vec()));
-        std::mem::forget(guard);
+        drop(guard);
         Err::<(), Box<dyn Error>>("the work fails".into())
     });
     assert_eq!(failed.await.unwrap_err().to_string(), "the work fails");
     assert_eq!(server.keys().await, [b"app:lh1:mutex:{a}:token"]);
+}
+
+#[tokio::test]
+async fn guard_that_outlives_run_keeps_its_lock() {
+    let server = Server::start();
+    let options = leasehold::LockOptions::default().lease(2 * SECOND);
+    let work = async |session| {
+        Ok::<_, Box<dyn Error>>(Mutex::with_options(&session, "a", options)?.acquire().await?)
+    };
+    let guard = Session::run(server.url(), work).await.unwrap();
+    assert_eq!(guard.lost().await, leasehold::LostReason::Shutdown);
+    let rival = Mutex::new(&session(&server.url()).await, "a").unwrap();
+    assert!(rival.acquire_within(3 * SECOND).await.is_err());
+    drop(guard);
+    drop(rival.acquire_within(SECOND).await.unwrap());
 }
 
 /// `main` prints its error with `Debug`.
