@@ -36,11 +36,9 @@ pub(crate) async fn holds_of_many_names_are_renewed(rig: &Rig) {
         );
     }
     join_all(holds.into_iter().map(|hold| hold.release())).await;
-    let is_unexpected = |event: &Event| {
-        println!("{event}");
-        !matches!(event, Event::Polling { .. })
-    };
-    assert_eq!(client.reported(is_unexpected), 0);
+    // Some services hide whether they evict.
+    let is_expected = |it: &Event| matches!(it, Event::Polling { .. } | Event::Unchecked { .. });
+    assert_eq!(client.reported(|event| !is_expected(event)), 0);
 }
 
 /// Latches and multi-locks have no other scenarios that run on a real server.

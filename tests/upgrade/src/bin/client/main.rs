@@ -66,7 +66,7 @@ async fn main() -> Result<()> {
         &name.split_once('/').map_or(name.as_str().into(), |(it, name)| Name::in_group(it, name));
     let latch =
         Latch::with_options(&session, name.clone(), LatchOptions::default().wait_forever())?;
-    let mut work = Work::new(&session, name, &options)?;
+    let mut work = Work::new(&session, name, &options.clone().hold_forever())?;
     let mut locks = Locks::new(sessions, name, options.clone())?;
     let settings = settings::Commands { url: urls, session: &session, name, options: &options };
 

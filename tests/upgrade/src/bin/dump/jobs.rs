@@ -33,7 +33,7 @@ pub(crate) async fn write(writer: &mut Writer, servers: &Servers) -> Result {
     until("the tick is done", async || Ok(matches!(latch.count().await, Ok(0)))).await?;
     writer.until_reply("EXISTS", "mutex:{done}", 0).await?;
 
-    let role = Role::with_options(&writer.session, "role", options("holder"))?;
+    let role = Role::with_options(&writer.session, "role", options("holder").hold_forever())?;
     let lead = move |term: Term| {
         tokens.send(term.fencing_token()).ok();
         pending::<()>()
@@ -44,8 +44,12 @@ pub(crate) async fn write(writer: &mut Writer, servers: &Servers) -> Result {
 }
 
 fn job(writer: &Writer, name: &str) -> Result<Job> {
-    let job =
-        Job::with_options(&writer.session, name, Schedule::every(24 * HOUR), options("holder"));
+    let job = Job::with_options(
+        &writer.session,
+        name,
+        Schedule::every(24 * HOUR),
+        options("holder").hold_forever(),
+    );
     Ok(job?.on_error(|_| {}))
 }
 
@@ -63,7 +67,7 @@ async fn miss_tick(writer: &Writer) -> Result {
 
 /// Leaves a record with each outcome other than a completion, and one whose tick is due while its mutex is busy.
 async fn spoil_ticks(writer: &Writer) -> Result {
-    let gate = Mutex::with_options(&writer.session, "due", options("holder"))?;
+    let gate = Mutex::with_options(&writer.session, "due", options("holder").hold_forever())?;
     keep(gate.acquire().await?);
     let time_limit = Duration::from_millis(1);
     let endless = [
