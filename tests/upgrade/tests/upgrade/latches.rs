@@ -15,7 +15,7 @@ async fn counts_of_both_versions_add_up() {
     both_ways(async |fleet| {
         let (mut a, mut b) = (fleet.a("latch").await, fleet.b("latch").await);
         assert_eq!(a.ask("arm 3").await, "true");
-        assert_eq!(b.ask("arm 5").await, "false");
+        assert_eq!(b.ask("arm 3").await, "false");
         assert_eq!(a.ask("count-down x").await, "2");
         assert_eq!(b.ask("count-down x").await, "2", "an id counts once");
         assert_eq!(b.ask("count-down y").await, "1");

@@ -11,6 +11,8 @@ use crate::fleet::{Client, Fleet, PATIENCE, both_ways};
 async fn later_usage(fleet: &Fleet, client: &mut Client) -> String {
     for _ in 0..2 {
         fleet.pass_minutes(2).await;
+        // By its own clock, a session states its number once in 5 s.
+        tokio::time::sleep(std::time::Duration::from_secs(5)).await;
         let answer = client.ask("try permit").await;
         if answer != "busy" {
             assert!(answer.starts_with("held "), "{answer}");
