@@ -16,12 +16,13 @@ async fn open(url: &str) -> (Session, EventLog) {
 }
 
 async fn accepting_loss(server: &Server) -> Session {
-    let builder = Session::builder(server.url()).unwrap().connect_timeout(TIMEOUT);
-    builder.accept_data_loss().connect().await.unwrap()
+    let builder =
+        Session::builder(server.url()).expect("a working server").connect_timeout(TIMEOUT);
+    builder.accept_data_loss().connect().await.expect("a working server")
 }
 
 fn queue(session: &Session) -> JobQueue {
-    JobQueue::new(session, "q").unwrap()
+    JobQueue::new(session, "q").expect("a working server")
 }
 
 async fn set(server: &Server, name: &str, value: &str) {

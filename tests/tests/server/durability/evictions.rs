@@ -29,10 +29,18 @@ async fn empty(server: &Server) {
 async fn nearly_fill(server: &Server) {
     set(server, "maxmemory", "0").await;
     run_command(server, &["SETRANGE", "cache", "100000000", "x"]).await;
-    let info: redis::InfoDict =
-        redis::cmd("INFO").query_async(&mut server.connection().await).await.unwrap();
+    let info: redis::InfoDict = redis::cmd("INFO")
+        .query_async(&mut server.connection().await)
+        .await
+        .expect("a working server");
     let [used, exempt] = ["used_memory", "mem_not_counted_for_evict"].map(|it| info.get::<u64>(it));
-    set(server, "maxmemory", &((used.unwrap() - exempt.unwrap()) / 97 * 100).to_string()).await;
+    set(
+        server,
+        "maxmemory",
+        &((used.expect("a working server") - exempt.expect("a working server")) / 97 * 100)
+            .to_string(),
+    )
+    .await;
 }
 
 #[track_caller]

@@ -14,8 +14,9 @@ pub(super) async fn pair(master: ServerBuilder) -> (Server, Server) {
     wait_for_replicas(&replicas).await;
     run_command(&master, &["PUBLISH", "any", "write"]).await;
     let session = open(&master.url()).await.0;
-    let is_counted =
-        async || session.preflight().await.unwrap().to_string().contains("1 replicas:");
+    let is_counted = async || {
+        session.preflight().await.expect("a working server").to_string().contains("1 replicas:")
+    };
     eventually(TIMEOUT, "the replica has acknowledged", is_counted).await;
     let [replica] = replicas;
     (master, replica)

@@ -72,7 +72,7 @@ fn queue_waits_by_default_until_its_replicas_have_left_one_by_one() {
         play_replicated(QueueOptions::default(), async move |scene, group| {
             let replicas = group.replicas();
             let leave = async |number: usize| {
-                sleep(SECOND + between * number as u32).await;
+                sleep(SECOND + between * u32::try_from(number).unwrap()).await;
                 group.restart_replica(&replicas[number], 2 * MINUTE).await;
             };
             let push = async {

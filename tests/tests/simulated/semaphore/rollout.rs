@@ -102,7 +102,7 @@ fn process_can_change_its_own_number() {
         let before = Pool::new(rig, 2).await;
         assert_eq!(before.granted().await, 2);
         let semaphore = Semaphore::new(before.client.session(), "pool", 10).unwrap();
-        let after = Pool { semaphore: semaphore, ..before };
+        let after = Pool { semaphore, ..before };
         assert_eq!(after.granted_during(80).await, [2, 10]);
     });
 }
