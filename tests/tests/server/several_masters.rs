@@ -4,7 +4,7 @@ use leasehold::{AcquireError, BackendErrorKind, ConnectError, LockOptions, Sessi
 use leasehold_queue::PushError;
 use leasehold_tests::fake::Switch;
 use leasehold_tests::observe::kill_connections;
-use leasehold_tests::scene::{TIMEOUT, mutex, session};
+use leasehold_tests::scene::{TIMEOUT, keys_left, mutex, session};
 use leasehold_tests::{Server, eventually, job_queue};
 
 #[tokio::test]
@@ -15,7 +15,7 @@ async fn new_session_is_refused() {
     let refused = Session::connect(address.url()).await.map(drop);
     let Err(ConnectError::Connect(error)) = refused else { panic!("{refused:?}") };
     assert_eq!(error.kind(), BackendErrorKind::SeveralMasters, "{error}");
-    assert_eq!((first.dbsize().await, second.dbsize().await), (0, 0));
+    assert!(keys_left(&first).await.is_empty() && keys_left(&second).await.is_empty());
 }
 
 #[tokio::test]
@@ -34,5 +34,6 @@ async fn open_session_is_refused_until_one_master_is_left() {
     let pushed = job_queue::open(&session).push("a", "").await;
     assert!(matches!(pushed, Err(PushError::Backend { .. })), "{pushed:?}");
     address.balance_over(&[&first]);
+    let lock = mutex(&session, "b", LockOptions::default());
     eventually(2 * TIMEOUT, "locks are back", async || lock.acquire().await.is_ok()).await;
 }
