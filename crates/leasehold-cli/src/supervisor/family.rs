@@ -32,6 +32,7 @@ use super::processes::{
     send,
 };
 use super::warden::{NAME, NEVER, Report, Start};
+use super::witness::Reach;
 use crate::failure::Failure;
 use crate::messages::say;
 use crate::signals::{Received, Signals, has_terminal};
@@ -56,7 +57,7 @@ pub(super) struct Family {
     /// The processes that were already sent SIGTERM.
     sent_sigterm: HashSet<Pid>,
     forwarding: Forwarding,
-    /// If set, the supervisor itself may have ended the witness.
+    /// If set, the supervisor itself may have ended the witnesses.
     has_terminated_all: bool,
     has_reported_unkillable: bool,
 }
@@ -136,14 +137,18 @@ impl Family {
             next_report(reports).await
         };
         let Ok(report) = timeout(delay, reported).await else {
-            let (received, program) = (self.forwarding.take_next()?, self.program?);
-            self.send_unless_received(vec![program], received);
+            let ((received, reach), program) = (self.forwarding.take_next()?, self.program?);
+            match (reach, self.own_group) {
+                (Reach::Everybody, _) => {}
+                (Reach::Group, Some(group)) => self.send_to_group(group, program, received.signal),
+                _ => self.send_unless_received(vec![program], received),
+            }
             return None;
         };
         match report {
-            Some(Report::Witnessed { code }) => {
+            Some(Report::Witnessed { code, reach }) => {
                 if !self.has_terminated_all {
-                    self.forwarding.witness_died(code, uptime());
+                    self.forwarding.witness_died(code, reach, uptime());
                 }
                 None
             }
@@ -198,10 +203,19 @@ impl Family {
         self.send_unless_received(targets, received);
     }
 
+    /// Signals the group in which the command started, and the command if it has left that.
+    fn send_to_group(&mut self, group: Pid, program: Pid, signal: Signal) {
+        let members =
+            self.members().into_iter().filter(|it| it.group == Some(group) && it.pid != program);
+        let targets = Vec::from_iter([program].into_iter().chain(members.map(|it| it.pid)));
+        self.send(&targets, Some(group), signal);
+    }
+
     /// Skips the processes that already got the signal as members of our group.
     fn send_unless_received(&mut self, mut targets: Vec<Pid>, received: Received) {
         targets.retain(|pid| !(received.has_reached_group && is_in_our_group(*pid)));
-        self.send(&targets, self.program.is_none(), received.signal);
+        let group = self.group_without_procfs().filter(|_| self.program.is_none());
+        self.send(&targets, group, received.signal);
     }
 
     /// Sends SIGTERM to every process that has not been sent one. If `spares_children`, a process that got SIGTERM
@@ -220,7 +234,7 @@ impl Family {
             }
         }
         targets.retain(|pid| !self.sent_sigterm.contains(pid));
-        self.send(&targets, true, Signal::TERM);
+        self.send(&targets, self.group_without_procfs(), Signal::TERM);
     }
 
     /// Sends SIGKILL to the family. One call may miss a process, so repeat it until [`Self::is_gone`].
@@ -254,12 +268,16 @@ impl Family {
         }
     }
 
-    /// Signals `targets`. If the signal `is_for_all` and `/proc` is unusable, also signals the command's own group.
+    /// The command's own group, if there is no other way to find its descendants.
+    fn group_without_procfs(&self) -> Option<Pid> {
+        self.own_group.filter(|_| !has_usable_procfs())
+    }
+
+    /// Signals `targets`, and the `whole` group.
     ///
     /// A shell must get the signal no later than its child, or it would run its next step. So `targets` lists parents
     /// first, and a group is signalled with a single call.
-    fn send(&mut self, targets: &[Pid], is_for_all: bool, signal: Signal) {
-        let whole = self.own_group.filter(|_| is_for_all && !has_usable_procfs());
+    fn send(&mut self, targets: &[Pid], whole: Option<Pid>, signal: Signal) {
         let is_outside = |pid: &&Pid| whole.is_none_or(|group| getpgid(Some(**pid)) != Ok(group));
         // Follow up with SIGCONT, because a stopped process cannot act on a request to exit.
         let wakes = [Signal::TERM, Signal::INT, Signal::HUP].contains(&signal);

@@ -1,43 +1,50 @@
-//! Holds each signal back for a moment, and drops it if the witness (`witness.rs`) has got it too.
+//! Holds each signal back for a moment, until the witnesses (`witness.rs`) have shown who else has got it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::witness::Reach;
 use crate::failure::by_signal;
 use crate::signals::Received;
 
-/// How far apart a signal and the report about the witness may arrive.
+/// How far apart a signal and the report about a witness may arrive.
 const WINDOW: Duration = Duration::from_millis(100);
 
 /// All times are uptimes.
 #[derive(Default)]
 pub(super) struct Forwarding {
-    /// Each signal, with the time at which it is due.
-    waiting: VecDeque<(Received, Duration)>,
-    /// The exit code of a witness that has died before the supervisor got its signal, and until when that counts.
-    witnessed: Option<(u8, Duration)>,
+    waiting: VecDeque<Waiting>,
+    /// The exit codes of witnesses that have died before the supervisor got their signal, and until when they count.
+    witnessed: Vec<(u8, Reach, Duration)>,
+}
+
+struct Waiting {
+    received: Received,
+    reach: Reach,
+    due: Duration,
 }
 
 impl Forwarding {
     pub(super) fn add(&mut self, received: Received, now: Duration) {
-        if self.witnessed.take_if(|it| it.0 == code_of(received) && now < it.1).is_none() {
-            self.waiting.push_back((received, now + WINDOW));
-        }
+        let early = self.witnessed.extract_if(.., |it| it.0 == code_of(received));
+        let reach = early.filter(|it| now < it.2).map(|it| it.1).max().unwrap_or(Reach::Supervisor);
+        self.waiting.push_back(Waiting { received, reach, due: now + WINDOW });
     }
 
-    pub(super) fn witness_died(&mut self, code: u8, now: Duration) {
-        match self.waiting.iter().position(|it| code_of(it.0) == code) {
-            Some(at) => drop(self.waiting.remove(at)),
-            None => self.witnessed = Some((code, now + WINDOW)),
+    pub(super) fn witness_died(&mut self, code: u8, reach: Reach, now: Duration) {
+        self.witnessed.retain(|it| now < it.2);
+        match self.waiting.iter_mut().find(|it| code_of(it.received) == code) {
+            Some(waiting) => waiting.reach = waiting.reach.max(reach),
+            None => self.witnessed.push((code, reach, now + WINDOW)),
         }
     }
 
     pub(super) fn next_due(&self) -> Option<Duration> {
-        self.waiting.front().map(|it| it.1)
+        self.waiting.front().map(|it| it.due)
     }
 
-    pub(super) fn take_next(&mut self) -> Option<Received> {
-        self.waiting.pop_front().map(|it| it.0)
+    pub(super) fn take_next(&mut self) -> Option<(Received, Reach)> {
+        self.waiting.pop_front().map(|it| (it.received, it.reach))
     }
 }
 

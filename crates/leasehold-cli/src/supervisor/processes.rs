@@ -51,12 +51,17 @@ pub(super) fn has_usable_procfs() -> bool {
 
 /// Whether `pid` is in our process group. On Linux without a usable `/proc`, assumes that it is.
 pub(super) fn is_in_our_group(pid: Pid) -> bool {
+    let is_unknown = cfg!(target_os = "linux") && !has_usable_procfs();
+    is_unknown || group_of(pid) == group_of(getpid())
+}
+
+/// `None` if it is unknown, or outside this PID namespace.
+pub(super) fn group_of(pid: Pid) -> Option<Pid> {
     if cfg!(target_os = "linux") {
         // Use `/proc`: in a container, `getpgid` and `getsid` may return 0, which rustix does not expect.
-        let group = |pid: Pid| read(pid.as_raw_pid())?.group;
-        return !has_usable_procfs() || group(pid) == group(getpid());
+        return has_usable_procfs().then(|| read(pid.as_raw_pid())?.group)?;
     }
-    getpgid(Some(pid)) == getpgid(None)
+    getpgid(Some(pid)).ok()
 }
 
 /// Whether this process is a session leader. When a terminal is closed, the kernel signals only the leader.

@@ -19,15 +19,15 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
-use rustix::process::{Pid, Signal, getpid, kill_current_process_group, setsid};
+use rustix::process::{Pid, Signal, getpid, getppid, kill_current_process_group, setsid};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::UnixStream;
 use tokio::net::unix::WriteHalf;
 use tokio::time::{sleep, timeout};
 
-use super::processes::{adopt_orphans, has_usable_procfs, kill_family, reap};
-use super::witness::Witness;
+use super::processes::{adopt_orphans, group_of, has_usable_procfs, kill_family, reap};
+use super::witness::{Reach, Witness};
 use crate::signals::Signals;
 use crate::times::uptime;
 
@@ -68,9 +68,10 @@ pub(super) enum Report {
     Exited {
         code: u8,
     },
-    /// A signal has ended the witness, which gives this exit code.
+    /// A signal has ended a witness, which gives this exit code.
     Witnessed {
         code: u8,
+        reach: Reach,
     },
     /// The deadline has passed. The warden kills all processes of the command, or does not start it.
     Expired,
@@ -98,13 +99,13 @@ async fn serve() -> io::Result<()> {
     let (orders, mut reports) = socket.split();
     let mut orders = BufReader::new(orders).lines();
     let start: Start = serde_json::from_str(&orders.next_line().await?.unwrap_or_default())?;
-    let mut witness = Witness::start();
+    let mut witnesses = Witness::all(getppid().and_then(group_of).filter(|_| !start.shares_group));
     let has_missed_key =
         std::iter::from_fn(|| signals.take()).any(|it| it.has_reached_group && it.is_fatal());
     let program = match spawn(&start, input) {
         Ok(program) => program,
         Err(failure) => {
-            witness.dismiss();
+            witnesses.clear();
             return report(&mut reports, failure).await;
         }
     };
@@ -122,19 +123,20 @@ async fn serve() -> io::Result<()> {
             _ = signals.next() => {}
             () = sleep(KILL_INTERVAL), if is_expired => {}
         }
-        let (mut exit, mut witnessed) = (None, None);
+        let (mut exit, mut witnessed) = (None, Vec::new());
         reap(|pid, code| {
             if program == Some(pid) {
                 program = None;
                 exit = Some(code);
             }
-            witnessed = witness.reaped(pid, code).or(witnessed);
+            let reach = witnesses.iter_mut().find_map(|it| it.reaped(pid, code));
+            witnessed.extend(reach.map(|reach| Report::Witnessed { code, reach }));
         });
-        if let Some(code) = witnessed {
-            drop(report(&mut reports, Report::Witnessed { code }).await);
+        for death in witnessed {
+            drop(report(&mut reports, death).await);
         }
         if let Some(code) = exit {
-            witness.dismiss();
+            witnesses.clear();
             drop(report(&mut reports, Report::Exited { code }).await);
         }
         let has_children = program.is_some() || reap(|_, _| ());

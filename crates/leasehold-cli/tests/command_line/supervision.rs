@@ -123,6 +123,7 @@ async fn orphans_are_reaped() {
     eventually(PATIENCE, "only it and the witness are left", async || {
         let mut names = child_names(warden);
         names.sort();
+        names.dedup();
         names == ["sh", "sleep"]
     })
     .await;
@@ -262,6 +263,18 @@ async fn stop_spares_the_child_that_runs_a_job() {
         assert_eq!(running.hear().await.unwrap().trim(), "finished");
         running.end().await;
     }
+}
+
+#[tokio::test]
+async fn signal_for_the_group_reaches_the_children() {
+    let server = Server::start();
+    let script = "trap 'echo cleaned; exit' TERM; sh -c 'echo ready; exec sleep 600'; echo next";
+    let (mut running, _keys) =
+        Setting::NoTerminal.start(&server.url(), &[PROGRAM, "lock", "a", "-c", script]);
+    running.hear().await.unwrap();
+    kill_process_group(running.pid(), Signal::TERM).unwrap();
+    assert_eq!(running.hear().await.unwrap(), "cleaned");
+    assert_eq!(running.hear().await, None);
 }
 
 /// systemd signals every process, and `pidof leasehold` finds the warden too.
