@@ -67,7 +67,13 @@ pub async fn push(
         answer.doubtful = doubtful;
         match PushReply::decode(&answer.reply) {
             Ok(PushReply::TooEarly) => {}
-            Ok(PushReply::Added | PushReply::Known) | Err(_) => return Ok(answer),
+            Ok(PushReply::Added | PushReply::Known) | Err(_) => {
+                // A failover may lose the job, and the next one must not take its place.
+                if let Some(error) = &answer.unconfirmed {
+                    place.end_in_doubt(Refusal::Error(error.clone()));
+                }
+                return Ok(answer);
+            }
             Ok(_) => break Refusal::Reply(answer.reply),
         }
         let until =
@@ -75,7 +81,10 @@ pub async fn push(
         match timeout(until.left(), place.turn()).await {
             Ok(Ok(before)) if !until.passed() => after = before,
             Ok(Err(refusal)) => break refusal,
-            Ok(Ok(_)) | Err(_) => break Refusal::Error(BackendError::timed_out()),
+            Ok(Ok(_)) | Err(_) => {
+                let why = "an earlier push of this task for the key has not ended, or is not being polled";
+                break Refusal::Error(BackendError::new(BackendErrorKind::Unreachable, why));
+            }
         }
     };
     match doubtful {
