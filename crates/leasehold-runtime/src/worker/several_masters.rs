@@ -16,6 +16,9 @@ use crate::ops::find_several_masters;
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_INTERVAL: Duration = Duration::from_secs(5);
 
+/// A balancer may send few connections to one of the masters, so one check can miss it.
+const CLEAN_CHECKS: usize = 4;
+
 /// Runs until it is aborted.
 pub(super) async fn watch(Master { core, server, incarnation }: Master<'_>) {
     let mut checked = 0;
@@ -34,9 +37,14 @@ pub(super) async fn watch(Master { core, server, incarnation }: Master<'_>) {
 pub(super) async fn refuse_while_several_masters(core: &Core, server: &Address) {
     let abilities = &core.topology.abilities;
     let mut backoff = Backoff::new(MIN_INTERVAL, MAX_INTERVAL);
-    while let Some(error) = find_several_masters(core, server).await {
-        abilities.set_several_masters(Some(error));
-        sleep(backoff.next_delay()).await;
+    let mut checks_left = 1;
+    while checks_left > 0 {
+        checks_left -= 1;
+        if let Some(error) = find_several_masters(core, server).await {
+            abilities.set_several_masters(Some(error));
+            checks_left = CLEAN_CHECKS;
+            sleep(backoff.next_delay()).await;
+        }
     }
     if abilities.several_masters().is_some() {
         // The old connections may lead to the master that has been taken out.
