@@ -212,8 +212,8 @@ async fn count(row: &str, load: Load, build: Build) -> Result<Counts> {
     // What Redis does on a timer, and for slow commands, would count more on a busy machine.
     let without_timer = ["--toggle-collect=serverCron".into(), "--collect-atstart=yes".into()];
     let watched = [&callgrind("echoCommand", &redis)[..], &without_timer].concat();
-    let file = if matches!(load, Load::Jobs(_) | Load::LoneJobs) { PERSISTENT } else { &[] };
-    let options = [&["--hz", "1", "--slowlog-log-slower-than", "-1"], file].concat();
+    let persistence = if matches!(load, Load::Jobs(_) | Load::LoneJobs) { PERSISTENT } else { &[] };
+    let options = [&["--hz", "1", "--slowlog-log-slower-than", "-1"], persistence].concat();
     let server = Server::start_under(&watched, &options).await;
     let [valgrind, options @ ..] = callgrind("end_of_slice", &client);
     let mut command = Command::new(valgrind);
