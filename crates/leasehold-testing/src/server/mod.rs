@@ -211,11 +211,13 @@ impl Server {
     }
 
     /// Lets `INFO` count one more evicted key.
+    #[doc(hidden)]
     pub fn count_eviction(&mut self) {
         self.database.lock().history.evictions += 1;
     }
 
     /// Lets `INFO` show a policy that evicts, and this many bytes in use out of this limit.
+    #[doc(hidden)]
     pub fn show_memory(&mut self, used: u64, limit: u64) {
         self.database.lock().memory = Some((used, limit));
     }
