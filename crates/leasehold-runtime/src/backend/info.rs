@@ -21,7 +21,11 @@ const NOT_EVICTABLE: [&str; 4] =
 
 /// What a server says about itself. The default has no fields.
 #[derive(Debug, Default)]
-pub(crate) struct Info(String);
+pub(crate) struct Info {
+    text: String,
+    /// Where each line begins. A reply has some 200 lines, and is searched for many fields.
+    starts: Vec<usize>,
+}
 
 /// What a server does at its `maxmemory`, if it can evict.
 #[derive(Debug, Clone)]
@@ -50,11 +54,15 @@ impl Eviction {
 impl Info {
     pub(crate) fn read(reply: &Reply) -> Self {
         let Reply::Bytes(text) = reply else { return Self::default() };
-        Self(String::from_utf8_lossy(text).into_owned())
+        let text = String::from_utf8_lossy(text).into_owned();
+        let starts =
+            [0].into_iter().chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect();
+        Self { text, starts }
     }
 
     pub(crate) fn get(&self, field: &str) -> Option<&str> {
-        let value = self.0.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
+        let after_name = |start: &usize| self.text[*start..].strip_prefix(field)?.strip_prefix(':');
+        let value = self.starts.iter().find_map(after_name)?.lines().next();
         value.filter(|value| !value.is_empty())
     }
 
@@ -142,7 +150,7 @@ mod tests {
     use super::*;
 
     fn info(fields: &str) -> Info {
-        Info(fields.replace('|', "\r\n"))
+        Info::read(&Reply::Bytes(fields.replace('|', "\r\n").into()))
     }
 
     #[test]
