@@ -279,7 +279,7 @@ fn doctor_fails_for_an_address_of_two_masters() {
     let address = Switch::to(&first);
     address.balance_over(&[&first, &second]);
     let (code, out, said) = crate::read(&leasehold(&address.url(), &["doctor"]).output().unwrap());
-    assert!(code == 1 && out.contains("more than one master"), "{code} {out} {said}");
+    assert!(code == 69 && said.contains("more than one master"), "{code} {out} {said}");
 }
 
 #[test]
