@@ -6,7 +6,7 @@
 //! - The *supervisor* (this process) holds the lock, and forwards signals to the command.
 //! - The *warden* (`warden.rs`) is the supervisor's child. It kills the command when a deadline passes or the
 //!   supervisor dies. The supervisor moves that deadline forward as the lease is renewed.
-//! - The command is the warden's child.
+//! - The command is the warden's child. Idle siblings (`witness.rs`) show whether a signal has reached it too.
 //!
 //! [`Supervisor::run`] is an event loop. It feeds signals, the warden's reports and timers into a state machine
 //! (`machine.rs`), and applies the resulting actions to the command's process tree, the *family* (`family.rs`).
