@@ -35,7 +35,7 @@ use tokio::process::Command;
 
 use crate::Result;
 use crate::build::{Build, LAST_RELEASE, TREE};
-use crate::server::{PERSISTENT, self, Server};
+use crate::server::{self, PERSISTENT, Server};
 use crate::table::Table;
 use coordination::Operation;
 use fleet::Case;

@@ -18,7 +18,7 @@ use tokio::time::{interval, sleep};
 
 use crate::Result;
 use crate::selection::Selection;
-use crate::server::{PERSISTENT, self, Meter, Server};
+use crate::server::{self, Meter, PERSISTENT, Server};
 use crate::table::Table;
 
 pub const SCRIPTS: &str = "Scripts per second of a fleet";

@@ -145,10 +145,12 @@ fn target(cell: &Cell) -> Option<Bound> {
         (queue::NEAR, queue::IDLE, TREE) => AtMost(1.2),
         (queue::BACKLOG, queue::RATE, _) if divides(queue::LARGE, queue::SMALL) => AtLeast(0.8),
         (queue::BACKLOG, queue::MEMORY, _) if divides(queue::LARGE, queue::SMALL) => AtMost(1.1),
-        (production::REPLICAS, production::MANY_PRODUCERS, _) if divides(TREE, queue::UNCONFIRMED) => AtLeast(0.8),
-        (production::REPLICAS, production::MANY_KEYS, _)
+        (production::REPLICAS, production::MANY_PRODUCERS, _)
             if divides(TREE, queue::UNCONFIRMED) =>
         {
+            AtLeast(0.8)
+        }
+        (production::REPLICAS, production::MANY_KEYS, _) if divides(TREE, queue::UNCONFIRMED) => {
             AtLeast(0.7)
         }
         (production::FLEET, production::SCRIPTS, TREE) => AtMost(15.0),

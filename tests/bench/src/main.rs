@@ -16,7 +16,6 @@
 //! `Lock` for it in `locks/others.rs`, and add its name in `locks.rs`.
 
 mod build;
-mod lowest_limit;
 mod command;
 mod coordination;
 mod count;
@@ -25,6 +24,7 @@ mod guide;
 mod limits;
 mod load;
 mod locks;
+mod lowest_limit;
 mod overload;
 mod partitions;
 mod plan;

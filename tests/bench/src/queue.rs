@@ -13,7 +13,7 @@ use crate::Result;
 use crate::build::{LAST_RELEASE, TREE};
 use crate::command::peak_memory;
 use crate::selection::Selection;
-use crate::server::{PERSISTENT, Meter, Server, busy_machine};
+use crate::server::{Meter, PERSISTENT, Server, busy_machine};
 use crate::table::{Table, quantile, ratio};
 
 pub const NEAR: &str = "The job queue on loopback";

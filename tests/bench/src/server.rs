@@ -107,11 +107,13 @@ impl Server {
 
     /// Starts a master and its replicas, and waits until they follow it. A `lag` is added to their round trips.
     pub async fn replicated(replicas: usize, lag: Option<Duration>, options: &[&str]) -> Vec<Self> {
-        let mut servers = vec![Self::start(&[&["--repl-diskless-sync-delay", "0"], options].concat()).await];
+        let mut servers =
+            vec![Self::start(&[&["--repl-diskless-sync-delay", "0"], options].concat()).await];
         let url = lag.map_or(servers[0].url(), |lag| servers[0].behind(lag));
         let port = url.rsplit(':').next().expect("a port");
         for _ in 0..replicas {
-            servers.push(Self::start(&[&["--replicaof", "127.0.0.1", port], options].concat()).await);
+            servers
+                .push(Self::start(&[&["--replicaof", "127.0.0.1", port], options].concat()).await);
         }
         let (mut master, mut confirmed) = (connect(&servers[0].url()).await, 0);
         while confirmed < replicas {

@@ -14,11 +14,11 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 use tower::{Layer, ServiceExt, service_fn};
 
-#[allow(unused_imports, reason = "earlier releases have the method")]
-use crate::lowest_limit::LowestLimit;
 use super::arrivals::{Service, count_loss, count_outage};
 use super::bare::BareSemaphore;
 use super::load::{Limiter, Load, LockKind, Setting, Subject};
+#[allow(unused_imports, reason = "earlier releases have the method")]
+use crate::lowest_limit::LowestLimit;
 use crate::{Result, locks};
 
 /// How long a request waits for the limiter.

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::ChildStdout;
 
-use super::{UNCONFIRMED, GROUPMQ};
+use super::{GROUPMQ, UNCONFIRMED};
 use crate::Result;
 use crate::build::LAST_RELEASE;
 

@@ -9,7 +9,7 @@ use super::process::Process;
 use super::{DISTANCE, OURS, UNCONFIRMED};
 use crate::Result;
 use crate::build::LAST_RELEASE;
-use crate::server::{PERSISTENT, Meter, Server};
+use crate::server::{Meter, PERSISTENT, Server};
 use crate::table::{Table, quantile};
 
 pub const BURSTS: &str = "Pushes per second in a burst";

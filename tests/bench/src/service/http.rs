@@ -13,9 +13,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
+use crate::load::{Load, Sample};
 #[allow(unused_imports, reason = "earlier releases have the method")]
 use crate::lowest_limit::LowestLimit;
-use crate::load::{Load, Sample};
 
 const INTERVAL: Duration = Duration::from_millis(1);
 const WARM_UP: Duration = Duration::from_millis(100);

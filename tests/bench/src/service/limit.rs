@@ -9,9 +9,9 @@ use leasehold::{PermitLayer, Semaphore, Session};
 use tokio::task::JoinSet;
 use tower::{Layer, ServiceExt, service_fn};
 
+use crate::load::{Load, Sample, Work};
 #[allow(unused_imports, reason = "earlier releases have the method")]
 use crate::lowest_limit::LowestLimit;
-use crate::load::{Load, Sample, Work};
 use crate::overload::bare::BareSemaphore;
 use crate::server::Meter;
 
