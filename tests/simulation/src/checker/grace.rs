@@ -3,6 +3,8 @@
 //! A hold that a new master has forgotten may not overlap with others, and that of a keeper has to last. That is excused if
 //! another outage reaches its client, if there are two primaries, or if a later fault changes the data or the clock.
 //!
+//! A holder may also be told of a loss if a whole master has come and gone meanwhile.
+//!
 //! A grace itself excuses the same as an outage that ends no holds.
 
 use std::collections::BTreeMap;
@@ -43,6 +45,10 @@ pub(super) struct Grace {
     damaged_at: Option<Instant>,
     /// When a reclaim could last fail although its session was in time.
     spoiled_at: Option<Instant>,
+    /// When each master has ended its grace, by its epoch. `None` if no restart or failover had come before.
+    opened: BTreeMap<Vec<u8>, Option<Instant>>,
+    /// When the latest part of a restart or a failover began.
+    changed_at: Option<Instant>,
     /// The holds that new masters have forgotten, by their ids.
     forgotten: BTreeMap<String, Forgotten>,
 }
@@ -89,6 +95,14 @@ impl State {
             && own.all(|it| it.is_protected && !self.excuses.was_hit_otherwise(label, it.at))
     }
 
+    /// Whether a new master has granted locks since this request began, and was replaced in turn. A session that has missed
+    /// it can't rule out a rival, even if the next master has its hold.
+    pub(super) fn may_have_missed_a_master(&self, label: &str) -> bool {
+        let Grace { opened, changed_at, .. } = &self.grace;
+        let began = self.excuses.began(label);
+        opened.values().any(|at| at.is_some() && began <= *at && at <= changed_at)
+    }
+
     /// Whether a session may still keep its calls from serving the queue. It learns of the end with its next greeting.
     pub(super) fn may_be_in_grace(&self, label: &str) -> bool {
         self.grace.back_at.max(self.grace.until).is_some()
@@ -101,6 +115,7 @@ impl Checker {
     pub(crate) fn new_master(&self, back_at: Instant, fault: impl FnOnce()) {
         let mut state = self.state.lock();
         state.grace.is_new_master = true;
+        state.grace.changed_at = Some(Instant::now());
         let end = state.grace.back_at.max(state.grace.until);
         if end.is_none_or(|end| end + Duration::from_secs(1) < Instant::now()) {
             state.grace.since = Some(Instant::now());
@@ -126,6 +141,10 @@ impl Checker {
         {
             state.grace.spoiled_at = Some(now);
             state.grace.forgotten.values_mut().for_each(|it| it.is_protected = false);
+        }
+        let open = MARKERS.iter().filter(|key| data.field(key, b"open") == Some(b"1"));
+        for epoch in open.filter_map(|key| data.field(key, b"epoch")) {
+            state.grace.opened.entry(epoch.to_vec()).or_insert(since.map(|_| now));
         }
         drop(state);
         for key in MARKERS.iter().filter(|key| data.field(key, b"open") == Some(b"0")) {

@@ -1,6 +1,6 @@
 //! A release returns the right result, and a released hold never comes back.
 
-use leasehold_runtime::{Lost, Owner, ReleaseError};
+use leasehold_runtime::{Lost, LostReason, Owner, ReleaseError};
 use tokio::time::Instant;
 
 use super::{Checker, State};
@@ -40,6 +40,8 @@ impl Checker {
         self.release_ended(label, *since, result.as_ref().err());
         let had_two_primaries = self.state.lock().excuses.had_two_primaries(*since);
         let case = self.case(Promise::ReleaseResult).excused_if(had_two_primaries);
+        let is_void = matches!(result, Err(ReleaseError::Lost(it)) if it.reason == LostReason::Expired)
+            && self.state.lock().may_have_missed_a_master(label);
         let State { released, vanished, detached, excuses, .. } = &mut *self.state.lock();
         if result.is_ok() && vanished.values().any(|lost| lost == label) {
             return case.fails_with(Some(format!(
@@ -62,7 +64,7 @@ impl Checker {
             _ => None,
         };
         case.excused_if(excuses.forgotten.contains(label) || excuses.revived.contains(label))
-            .excused_if(detached.contains(owner))
+            .excused_if(detached.contains(owner) || is_void)
             .fails_with(problem.map(|problem| format!("the release of {label} {problem}")));
     }
 
