@@ -62,7 +62,7 @@ pub enum LatchError {
         /// The last error.
         source: BackendError,
     },
-    /// Redis was unreachable, or refused the call. The latch was not changed.
+    /// Redis was unreachable or overloaded, or refused the call. The latch was not changed.
     #[error("the latch \"{name}\" cannot be used: {source}")]
     Backend {
         /// The latch.

@@ -48,7 +48,6 @@ pub(crate) const MIN_WAIT: Duration = Duration::from_millis(1);
 /// * If the latch is reset and armed again while a worker is still busy with an old job, that job counts as one of the
 ///   new ones.
 /// * A count gives up after about 2 seconds without Redis, and the latch then stays shut. Repeat the count, as below.
-/// * Tens of thousands of simultaneous counts time out. Send a few hundred at a time.
 ///
 /// **Use a new name for each run.** A latch that is still open from the last run ignores `arm`, and lets its waiters pass
 /// before any job has run. A new name also needs no reset.
@@ -133,7 +132,8 @@ impl Latch {
     /// * [`OtherCount`](LatchError::OtherCount): it is armed or open with another count.
     /// * [`Closed`](LatchError::Closed): the session was shut down.
     /// * [`Unknown`](LatchError::Unknown): no reply. The latch may be armed, and then a second call returns `false`.
-    /// * [`Backend`](LatchError::Backend): Redis was unreachable, or refused the call.
+    /// * [`Backend`](LatchError::Backend): Redis was unreachable, or refused the call. If it is overloaded, counts go first,
+    ///   and this call gives up after 2 seconds without its turn.
     ///
     /// # Cancel safety
     /// If the future is dropped, the latch may or may not be armed.
@@ -145,7 +145,7 @@ impl Latch {
         }
         let uuid = new_id();
         let call = scripts::arm(&self.topic.keys, &uuid, count, self.options.expires_ms());
-        let reply = self.change(&call).await?.reply;
+        let reply = self.changed(self.line.begin_round(&call).await)?.reply;
         let ArmReply { armed, generation, count: stored } = self.read(ArmReply::decode(&reply))?;
         if stored != u64::from(count) {
             return Err(LatchError::OtherCount { name: self.name().clone(), count, stored });
@@ -340,9 +340,14 @@ impl Latch {
         self.line.ask(call).await.map(|answer| answer.reply).map_err(|error| self.unchanged(error))
     }
 
-    /// Sends a call that changes the latch. If it got no reply, but may have run, the error is `Unknown`.
+    /// Sends a call that changes the latch.
     pub(crate) async fn change(&self, call: &Call) -> Result<Answer, LatchError> {
-        match self.line.ask(call).await {
+        self.changed(self.line.ask(call).await)
+    }
+
+    /// If such a call got no reply, but may have run, the error is `Unknown`.
+    fn changed(&self, answer: Result<Answer, AskError>) -> Result<Answer, LatchError> {
+        match answer {
             Err(AskError::Failed { error: source, doubtful: true }) => {
                 Err(LatchError::Unknown { name: self.name(), source })
             }

@@ -114,6 +114,25 @@ impl AtomicMoment {
     }
 }
 
+/// A duration that threads share, in whole microseconds.
+pub(crate) struct AtomicDuration(AtomicU64);
+
+impl AtomicDuration {
+    pub(crate) fn new(duration: Duration) -> Self {
+        let new = Self(0.into());
+        new.set(duration);
+        new
+    }
+
+    pub(crate) fn get(&self) -> Duration {
+        Duration::from_micros(self.0.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set(&self, duration: Duration) {
+        self.0.store(duration.as_micros().try_into().unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+}
+
 /// Sleeps until `moment`. Timers stand still while the machine is suspended, so a suspend delays the wake-up.
 pub(crate) async fn sleep_until(moment: Moment) {
     if moment == Moment::NEVER {

@@ -9,6 +9,7 @@ mod onset;
 mod patience;
 mod per_request;
 mod reports;
+mod saturation;
 mod stall;
 
 use std::sync::Arc;

@@ -1,6 +1,7 @@
 //! Routine checks give way while a nearby server has a backlog, and are on time again soon after it (I25).
 
 mod causes;
+mod end_of_wait;
 mod exemptions;
 mod heartbeats;
 mod latches;

@@ -10,6 +10,8 @@
 local function release(lock, late, at_least_ms, id)
   begin_writing(lock)
   lock:read_hold()
+  -- Its checks may have given way, so a waiter that leaves may not know that the lock has become free.
+  if not at_least_ms and lock:fits(id) == 1 then pcall(settle, lock, { [id] = true }) end
   local reply
   if lock:cools(id) then
     reply = { RELEASED, 0 }

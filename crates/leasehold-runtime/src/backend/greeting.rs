@@ -173,8 +173,12 @@ impl Greeter {
                 Ok(reply) => {
                     let (server, shard) = (server.clone(), shard.clone());
                     let contact = Contact { server, shard, sent, answered: now() };
+                    let former = health.incarnation.number();
                     let number =
                         health.incarnation.record(&topology.shards, contact, &greeting, reply);
+                    if former > 0 && number > Some(former) {
+                        health.forget_distance();
+                    }
                     return number.ok_or_else(Failure::outdated);
                 }
                 Err(NeedsWitness { stored, candidate }) if greeting.witnesses[0].is_empty() => {

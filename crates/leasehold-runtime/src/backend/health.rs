@@ -1,11 +1,17 @@
 //! Passive health tracking: whether a server replies to this session's calls, on any of its connections.
 //!
-//! A timeout alone does not distinguish an outage from overload. So calls record their start and their outcome here,
-//! and higher layers read three signals:
+//! A timeout alone does not distinguish an outage from overload. So calls record their start and their outcome here.
+//! Two signals show an outage:
 //!
 //! - [`silence`](ServerHealth::silence): how long the server has owed a reply without giving any,
-//! - [`refuses`](ServerHealth::refuses): whether there is direct evidence of an outage,
-//! - [`is_behind`](ServerHealth::is_behind): whether a recent batch of calls was slow.
+//! - [`refuses`](ServerHealth::refuses): whether there is direct evidence of an outage.
+//!
+//! Four judge the latency:
+//!
+//! - [`is_near`](ServerHealth::is_near): whether few calls in flight are enough to keep the server busy,
+//! - [`recent_round_trip`](ServerHealth::recent_round_trip): how long a call would take now,
+//! - [`admit_routine_check`](ServerHealth::admit_routine_check): whether checks queue, so that most of them give way,
+//! - [`pace`](ServerHealth::pace): whether all calls queue, so that new work gives way too.
 //!
 //! Only scripts count, because a server that is out of service still answers some plain commands.
 //!
@@ -13,7 +19,7 @@
 //! whether an acquire without a reply has merely timed out (`ops/timeout_error.rs`), whether a request may go on without its
 //! lock (`engine/fail_open.rs`), and whether a master counts as down (`worker/health_check.rs`).
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::runtime;
@@ -22,15 +28,19 @@ use super::address::Address;
 use super::backlog::BacklogDetector;
 use super::failure::Failure;
 use super::incarnation::Incarnation;
-use crate::clock::{AtomicMoment, Moment, now};
+use super::saturation::{Pace, SaturationDetector};
+use crate::clock::{AtomicDuration, AtomicMoment, Moment, now};
 use crate::error::BackendError;
 use crate::sync::Mutex;
 
-/// After concurrent calls have taken longer than this, the server counts as behind for this long.
+/// After a call has taken longer than this, the server counts as behind for this long.
 pub(crate) const MAX_HEALTHY_LATENCY: Duration = Duration::from_millis(250);
 
-/// A server is near if it has ever answered this fast.
+/// A server is near if its baseline is this short.
 const MAX_NEARBY_LATENCY: Duration = Duration::from_millis(10);
+
+/// After a check has shown a saturation, no routine check is sent for this long.
+const CHECK_RECOVERY_TIME: Duration = Duration::from_secs(2);
 
 /// The outcomes of recent calls to one server. Every call updates them, so only a failure or a check takes a lock.
 pub(crate) struct ServerHealth {
@@ -39,18 +49,18 @@ pub(crate) struct ServerHealth {
     answered: AtomicMoment,
     /// When the server last ran a call successfully.
     served: AtomicMoment,
-    /// How long the latest successful call took, in microseconds.
-    round_trip_us: AtomicU64,
+    /// The [recent round trip](Self::recent_round_trip), and when it is no longer recent.
+    round_trip: AtomicDuration,
+    round_trip_expires: AtomicMoment,
     /// The server's latest slot map belonged to another cluster.
     is_foreign: AtomicBool,
     /// When the oldest call known to be unanswered was sent, or [`Moment::NEVER`]. Every answer resets this.
     asked: AtomicMoment,
     /// Since its last answer, the server has refused a connection or reported that it is out of service.
     refuses: AtomicBool,
-    /// Until when the server counts as [behind](Self::is_behind).
-    behind_until: AtomicMoment,
-    is_near: AtomicBool,
-    has_short_round_trip: AtomicBool,
+    saturation: SaturationDetector,
+    /// Until when [checks were saturated](Self::checks_were_saturated).
+    checks_recover: AtomicMoment,
     backlog: Mutex<BacklogDetector>,
     /// The latest transient error other than a timeout, and when it occurred.
     failure: Mutex<Option<(Moment, BackendError)>>,
@@ -72,11 +82,11 @@ impl ServerHealth {
             answered: AtomicMoment::new(Moment::FIRST),
             asked: AtomicMoment::new(if is_unknown { Moment::FIRST } else { Moment::NEVER }),
             served: AtomicMoment::new(Moment::FIRST),
-            round_trip_us: 0.into(),
+            round_trip: AtomicDuration::new(Duration::ZERO),
+            round_trip_expires: AtomicMoment::new(Moment::FIRST),
             is_foreign: false.into(),
-            behind_until: AtomicMoment::new(Moment::FIRST),
-            is_near: false.into(),
-            has_short_round_trip: false.into(),
+            saturation: SaturationDetector::new(),
+            checks_recover: AtomicMoment::new(Moment::FIRST),
             backlog: Mutex::new(BacklogDetector::new()),
             refuses: is_unknown.into(),
             failure: Mutex::default(),
@@ -96,9 +106,9 @@ impl ServerHealth {
         self.served.get()
     }
 
-    /// How long the latest successful call took.
-    pub(crate) fn last_round_trip(&self) -> Duration {
-        Duration::from_micros(self.round_trip_us.load(Ordering::Relaxed))
+    /// The longest round trip among the latest replies, which cover up to [`MAX_HEALTHY_LATENCY`].
+    pub(crate) fn recent_round_trip(&self) -> Duration {
+        self.round_trip.get()
     }
 
     /// Whether the server has run a script since `moment`, and belongs to the session's cluster.
@@ -131,28 +141,45 @@ impl ServerHealth {
 
     /// Whether a call that is sent now would probably have no answer within [`MAX_HEALTHY_LATENCY`].
     pub(crate) fn is_behind(&self) -> bool {
-        !self.behind_until.get().passed()
+        self.recent_round_trip() > MAX_HEALTHY_LATENCY && !self.round_trip_expires.get().passed()
     }
 
-    /// Whether no concurrent calls so far have been answered within [`MAX_NEARBY_LATENCY`].
-    pub(crate) fn is_distant(&self) -> bool {
-        !self.is_near.load(Ordering::Relaxed)
+    pub(crate) fn is_near(&self) -> bool {
+        self.saturation.baseline() <= MAX_NEARBY_LATENCY
     }
 
-    /// Whether any call has been answered within [`MAX_NEARBY_LATENCY`]. Unlike [`is_distant`](Self::is_distant), this is
-    /// known before the session's first burst.
-    pub(crate) fn has_short_round_trip(&self) -> bool {
-        self.has_short_round_trip.load(Ordering::Relaxed)
+    /// Judges a reply that has taken this long (`saturation.rs`).
+    pub(crate) fn pace(&self, latency: Duration) -> Pace {
+        self.saturation.pace(latency)
+    }
+
+    /// The same for the reply that the server owes now.
+    pub(crate) fn next_pace(&self) -> Pace {
+        if self.saturation.is_saturated() { Pace::Saturated } else { self.pace(self.silence()) }
+    }
+
+    /// Whether a check has shown a saturation lately. The worker times those, so a busy caller doesn't count.
+    pub(crate) fn checks_were_saturated(&self) -> bool {
+        !self.checks_recover.get().passed()
+    }
+
+    /// The address leads to a new incarnation.
+    pub(super) fn forget_distance(&self) {
+        self.saturation.forget();
     }
 
     /// Whether a routine check may be sent now. A nearby server with a backlog gets only a few (`backlog.rs`).
     pub(crate) fn admit_routine_check(&self) -> bool {
-        !self.has_short_round_trip() || self.backlog.lock().admit(now())
+        !self.is_near() || (!self.checks_were_saturated() && self.backlog.lock().admit(now()))
     }
 
     /// Records the reply to a check, which had waited for a permit from `began` until it was `sent`.
     pub(crate) fn note_check(&self, began: Moment, sent: Moment) {
-        self.backlog.lock().record(began, sent, now());
+        let at = now();
+        self.backlog.lock().record(began, sent, at);
+        if self.is_near() && self.saturation.pace(at.since(began)) == Pace::Saturated {
+            self.checks_recover.set(at.plus(CHECK_RECOVERY_TIME));
+        }
     }
 
     /// The latest transient error, unless the server has answered since. Otherwise the calling runtime's failure to
@@ -185,22 +212,16 @@ impl ServerHealth {
         self.asked.lower_to(at);
     }
 
-    /// Records the latency of concurrent calls that were sent at `asked` and answered at `at`.
-    pub(super) fn took(&self, asked: Moment, at: Moment) {
-        self.is_near.fetch_or(at.since(asked) <= MAX_NEARBY_LATENCY, Ordering::Relaxed);
-        if at.since(asked) > MAX_HEALTHY_LATENCY {
-            self.behind_until.set(at.plus(MAX_HEALTHY_LATENCY));
-        }
-    }
-
-    /// Records the round trip of a successful call.
+    /// Records the round trip of a call or a batch that was sent at `asked` and answered at `at`.
     pub(super) fn note_round_trip(&self, asked: Moment, at: Moment) {
         let took = at.since(asked);
-        self.round_trip_us
-            .store(took.as_micros().try_into().unwrap_or(u64::MAX), Ordering::Relaxed);
-        if !self.has_short_round_trip() && took <= MAX_NEARBY_LATENCY {
-            self.has_short_round_trip.store(true, Ordering::Relaxed);
+        if took >= self.round_trip.get().min(MAX_HEALTHY_LATENCY)
+            || at >= self.round_trip_expires.get()
+        {
+            self.round_trip.set(took);
+            self.round_trip_expires.set(at.plus(MAX_HEALTHY_LATENCY));
         }
+        self.saturation.record(asked, at);
     }
 
     /// Records that a call sent at `asked` has ended at `at`, with a reply or with `failure`.

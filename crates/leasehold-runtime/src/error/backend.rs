@@ -52,6 +52,8 @@ pub enum BackendErrorKind {
     NotDurable,
     /// Connections to one address reach different masters, so the session grants nothing there until that has ended.
     SeveralMasters,
+    /// Redis answers, but gets more calls than it can run. The call has changed nothing.
+    Overloaded,
 }
 
 impl fmt::Display for BackendErrorKind {
@@ -72,6 +74,7 @@ impl fmt::Display for BackendErrorKind {
             Self::SeveralMasters => {
                 "the address leads to more than one master, so a lock can have two holders"
             }
+            Self::Overloaded => "redis is overloaded",
             Self::NotDurable => "redis could lose the job",
             Self::Server => "redis replied with an error",
             Self::Grace => "redis has a new master, which waits for the holders of its locks",
@@ -153,14 +156,14 @@ impl BackendError {
         self.kind
     }
 
-    /// Whether the cause can pass without a change to the program or the setup: Redis is down, failing over, full, in
-    /// quarantine or short of replicas. A wrong password or a missing permission is not retryable.
+    /// Whether the cause can pass without a change to the program or the setup: Redis is down, failing over, full,
+    /// overloaded, in quarantine or short of replicas. A wrong password or a missing permission is not retryable.
     ///
     /// This doesn't say whether the call is safe to repeat, because it may have run. Pause before you retry.
     pub fn is_retryable(&self) -> bool {
         use BackendErrorKind::{
-            Grace, NotReplicated, OutOfMemory, Quarantined, ReadOnly, Server, SeveralMasters,
-            Unreachable,
+            Grace, NotReplicated, OutOfMemory, Overloaded, Quarantined, ReadOnly, Server,
+            SeveralMasters, Unreachable,
         };
         matches!(
             self.kind,
@@ -172,6 +175,7 @@ impl BackendError {
                 | Quarantined
                 | Grace
                 | SeveralMasters
+                | Overloaded
         )
     }
 

@@ -57,7 +57,7 @@ impl CallPermits {
         // Thousands of waiters give up when the server is slowest, and renewals wait behind their cancellations. So
         // each takes four permits. Only a distant server that keeps up needs the full concurrency.
         let server = self.topology.health(&master);
-        let count = if server.is_distant() && !server.is_behind() { 1 } else { 4 };
+        let count = if server.is_near() || server.is_behind() { 4 } else { 1 };
         self.cancels.take_many(master, count).await
     }
 
@@ -74,13 +74,18 @@ impl CallPermits {
     pub(crate) async fn for_periodic_job(&self, key: &[u8], holds_lock: bool) -> [CallPermit; 2] {
         let master = self.topology.master_of(key);
         // With the full concurrency, a busy worker claims the grants of their locks too late. Only a distant server needs it.
-        let count = if self.topology.health(&master).has_short_round_trip() { 4 } else { 1 };
+        let count = if self.topology.health(&master).is_near() { 4 } else { 1 };
         let caller = (master, runtime::Handle::try_current().ok().map(|it| it.id()));
         let place = match holds_lock {
             true => None,
             false => self.unlocked_jobs.take_many(caller.clone(), count).await,
         };
         [place, self.jobs.take_many(caller, count).await]
+    }
+
+    /// Whether another call of the worker to the server of this key would have to wait for a permit.
+    pub(crate) fn calls_wait(&self, key: &[u8]) -> bool {
+        self.calls.is_exhausted(&self.topology.master_of(key))
     }
 
     /// Whether another cancellation at the server of this key would have to wait for a permit.

@@ -121,8 +121,10 @@ pub(crate) struct QueuePlace {
     /// The server's time until which a fair lock has promised to wait for this waiter if it is absent, or else 0.
     pub(crate) promised_ms: u64,
     /// When the call was sent. A busy caller may read its reply much later. `None` if no check may skip the waiter, because
-    /// it is first (I25), lacks a place or must renew a promise.
+    /// it lacks a place or must renew a promise.
     confirmed: Option<Moment>,
+    /// It watches for the end of the hold (I25).
+    is_first: bool,
 }
 
 impl QueuePlace {
@@ -136,8 +138,14 @@ impl QueuePlace {
     ) -> Self {
         let now_ms = time.server_us / 1000;
         let promised_ms = if absent_ms == 0 { 0 } else { now_ms + absent_ms };
-        let confirmed = (position > 0 && absent_ms == 0).then_some(time.sent);
-        Self { ticket, first_end_ms: now_ms + check_ms, promised_ms, confirmed }
+        let confirmed = (absent_ms == 0).then_some(time.sent);
+        Self {
+            ticket,
+            first_end_ms: now_ms + check_ms,
+            promised_ms,
+            confirmed,
+            is_first: position == 0,
+        }
     }
 
     /// Sorts like the queue, so the tail comes last.

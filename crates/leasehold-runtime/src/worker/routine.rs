@@ -13,7 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::grants::Grants;
+use crate::backend::ServerHealth;
 use crate::clock::{Moment, jittered, now};
+use crate::handle::Core;
 use crate::plan::Plan;
 
 /// A session that waits for at most this many locks, as for roles and periodic jobs, checks all of them on time. Topics
@@ -23,50 +25,51 @@ const MAX_NAMES_ALWAYS_CHECKED: usize = 48;
 /// A check stops giving way once a waiter has gone unchecked for this long.
 const MAX_UNCHECKED: Duration = Duration::from_secs(6);
 
-/// It also stops this long before a waiter's deadline, which leaves time for two attempts. A share of the deadline would not
-/// do, because a short deadline makes no reply faster.
-const MIN_HEARTBEAT_MARGIN: Duration = Duration::from_secs(4);
-
-/// Users choose such a short lease for a quick take-over.
-const MAX_SHORT_LEASE: Duration = Duration::from_secs(2);
+/// It also stops this long before a waiter's deadline, or the end of a grant whose message was lost. That leaves time for two
+/// attempts. A share of those times would not do, because a short one makes no reply faster.
+const MIN_MARGIN: Duration = Duration::from_secs(4);
 
 /// The poll of a topic that expires this soon doesn't give way. Otherwise a latch could open and then expire unnoticed.
 pub(super) const EXPIRY_LOOKAHEAD_MS: u64 = 10_000;
 
 /// Decides whether the check of these waiters gives way. If so, returns when to decide again.
 pub(super) fn postpone_check(grants: &Grants, key: &[u8], plans: &[Arc<Plan>]) -> Option<Moment> {
-    let acquisitions = &grants.core.acquisitions;
-    let has_few = acquisitions.count_awaited_locks() <= MAX_NAMES_ALWAYS_CHECKED;
-    if has_few || plans.iter().any(|plan| expects_expiry(plan)) {
+    let Core { acquisitions, settings, .. } = &*grants.core;
+    let health = health(&grants.core, key);
+    let spares = !health.checks_were_saturated();
+    // Only a check notices the end of a cool-down. The holders probably have the same options as the waiters.
+    let cools_down = || plans.iter().any(|plan| !plan.options().hold_at_least.is_zero());
+    if spares && (acquisitions.count_awaited_locks() <= MAX_NAMES_ALWAYS_CHECKED || cools_down()) {
         return None;
     }
-    postpone(grants, key, acquisitions.oldest_confirmation(plans)?)
+    let grant = plans.iter().map(|plan| settings.first_lease(plan.options())).min()?;
+    postpone(grants, key, acquisitions.oldest_confirmation(plans, spares)?, grant)
 }
 
 /// The same for the poll of a topic.
 pub(super) fn postpone_poll(grants: &Grants, key: &[u8]) -> Option<Moment> {
     let topics = &grants.core.topics;
-    if topics.count_awaited() <= MAX_NAMES_ALWAYS_CHECKED {
+    if topics.count_awaited() <= MAX_NAMES_ALWAYS_CHECKED
+        && !health(&grants.core, key).checks_were_saturated()
+    {
         return None;
     }
-    postpone(grants, key, topics.last_confirmation(key)?)
+    let next = postpone(grants, key, topics.last_confirmation(key)?, Duration::MAX)?;
+    topics.give_way(key).then_some(next)
 }
 
-fn postpone(grants: &Grants, key: &[u8], confirmed: Moment) -> Option<Moment> {
+fn postpone(grants: &Grants, key: &[u8], confirmed: Moment, grant: Duration) -> Option<Moment> {
     let core = &grants.core;
     let max_age =
-        core.settings.waiter_deadline.saturating_sub(MIN_HEARTBEAT_MARGIN).min(MAX_UNCHECKED);
+        core.settings.waiter_deadline.min(grant).saturating_sub(MIN_MARGIN).min(MAX_UNCHECKED);
     let latest = confirmed.plus(max_age);
-    if latest.passed() || !grants.gets_messages(key) {
+    if latest.passed() || !grants.gets_messages(key) || health(core, key).admit_routine_check() {
         return None;
     }
-    let is_admitted = core.topology.health(&core.topology.master_of(key)).admit_routine_check();
-    (!is_admitted).then(|| now().plus(jittered(core.settings.check_every)).min(latest))
+    mark!("a routine check gave way");
+    Some(now().plus(jittered(core.settings.check_every)).min(latest))
 }
 
-/// Whether the holds of this lock are likely to expire, which only a check notices. Its holders probably have the same options
-/// as this waiter.
-fn expects_expiry(plan: &Plan) -> bool {
-    let options = plan.options();
-    !options.hold_at_least.is_zero() || options.lease <= MAX_SHORT_LEASE
+fn health(core: &Core, key: &[u8]) -> Arc<ServerHealth> {
+    core.topology.health(&core.topology.master_of(key))
 }

@@ -85,7 +85,7 @@ impl QuorumNode {
         let backoff = Duration::from_secs((1 << self.relapses.load(Ordering::Relaxed).min(7)) / 2);
         self.failed_at.get().plus(backoff).passed()
             && health.has_served_since(self.failed_at.get())
-            && health.last_round_trip() < timeout
+            && health.recent_round_trip() < timeout
             && (core.inboxes.is_up_for(key) || core.topology.is_mute_at(key))
     }
 

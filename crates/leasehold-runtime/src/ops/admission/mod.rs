@@ -11,6 +11,8 @@
 //! A multi-lock's single call takes its turn in the local queue of its first member. A multi-lock that waits skips that
 //! call if the waiters of a member already lack places.
 //!
+//! The calls of latches share the fast path, and have queues of their own (`topic_calls`).
+//!
 //! The calls of one task for one lock keep their order: see [`flush_task`].
 
 mod call;
@@ -18,6 +20,7 @@ mod cause;
 mod controller;
 mod dispatcher;
 mod report;
+mod topic_calls;
 mod waiting;
 
 use std::sync::Arc;
@@ -27,15 +30,19 @@ use tokio::{runtime, task};
 
 use self::call::AcquireCall;
 pub(crate) use self::cause::share_cause;
-use self::controller::{MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, Setback, Shares};
+use self::controller::{
+    MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, OVERDUE_WINDOW, SATURATED_WINDOW, Setback, Shares,
+};
 use self::dispatcher::Dispatcher;
 use self::report::Episode;
+use self::topic_calls::TopicCalls;
+pub(crate) use self::topic_calls::{Work, send_for_topic};
 use self::waiting::wait_in_queue;
 use super::ask::{Asked, ask};
 use super::ask_all::{AskedAll, ask_all};
 use super::retry::Caller;
 use super::wait::Wait;
-use crate::backend::Address;
+use crate::backend::{Address, Pace};
 use crate::clock::{Moment, now};
 use crate::error::AcquireError;
 use crate::handle::{Core, SessionHandle};
@@ -57,6 +64,7 @@ pub(crate) struct Admission {
     /// How many dispatchers have a task. Usually none has, and then there is no local queue to look for.
     running: Arc<AtomicUsize>,
     dispatchers: PruningMap<ConnectionKey, Dispatcher>,
+    topic_calls: TopicCalls,
     episode: Episode,
 }
 
@@ -136,8 +144,8 @@ enum Route<'a> {
 
 fn route<'a>(core: &'a Core, spec: &Spec, wait: Wait) -> Route<'a> {
     let running = running_dispatcher(core, spec);
-    let direct = DirectCall(&core.admission.direct_calls);
-    let has_room = direct.0.fetch_add(1, Ordering::Relaxed) < MAX_DIRECT_CALLS
+    let (direct, has_room) = DirectCall::begin(core, spec.key());
+    let has_room = has_room
         && core.topology.opening.is_open()
         && !running.as_ref().is_some_and(|it| it.holds_back(spec.key()));
     // The worker's calls have their own bound, and their own connection. In an outage, a try fails without a call.
@@ -153,6 +161,25 @@ fn route<'a>(core: &'a Core, spec: &Spec, wait: Wait) -> Route<'a> {
 
 /// Counts a call on the fast path until it is dropped.
 struct DirectCall<'a>(&'a AtomicUsize);
+
+impl<'a> DirectCall<'a> {
+    /// Also returns whether the fast path has room for this call to the master of `key`.
+    fn begin(core: &'a Core, key: &[u8]) -> (Self, bool) {
+        let call = Self(&core.admission.direct_calls);
+        let others = call.0.fetch_add(1, Ordering::Relaxed);
+        let limit = || match core.topology.health(&core.topology.master_of(key)).next_pace() {
+            Pace::Timely => MAX_DIRECT_CALLS,
+            Pace::Late => OVERDUE_WINDOW,
+            Pace::Saturated => SATURATED_WINDOW,
+        };
+        (call, others < SATURATED_WINDOW || others < limit())
+    }
+}
+
+/// The calls on the fast path, if at this pace a window has to close its unused part.
+fn in_use_if_slow(core: &Core, pace: Pace) -> Option<usize> {
+    (pace != Pace::Timely).then(|| core.admission.direct_calls.load(Ordering::Relaxed))
+}
 
 impl Drop for DirectCall<'_> {
     fn drop(&mut self) {

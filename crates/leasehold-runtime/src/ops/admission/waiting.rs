@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use super::call::AcquireCall;
 use super::controller::{Id, Shares};
 use super::dispatcher::{Departure, Dispatcher, QueuedAcquire};
+use super::in_use_if_slow;
 use super::report::Throttled;
 use crate::clock::{now, sleep_until};
 use crate::error::{AcquireError, BackendError, BackendErrorKind};
@@ -117,7 +118,11 @@ impl<'a> PendingAnswer<'a> {
             reply_to,
             throttled,
         };
+        let in_use = in_use_if_slow(&session.core, health(&session.core, spec).next_pace());
         let id = dispatcher.update_and_send(|table| {
+            if let Some(direct) = in_use {
+                table.controller.close_unused(direct);
+            }
             let is_open = session.core.topology.opening.is_open();
             let (id, flushed) = table.controller.join(
                 spec.key(),

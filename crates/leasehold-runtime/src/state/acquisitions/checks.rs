@@ -43,11 +43,13 @@ impl Acquisitions {
         }
     }
 
-    /// Since when the server has confirmed the places of all these waiters. `None` if their check must not give way.
-    pub(crate) fn oldest_confirmation(&self, plans: &[Arc<Plan>]) -> Option<Moment> {
+    /// Since when the server has confirmed the places of all these waiters. `None` if their check must not give way, or if
+    /// one of them is first and that is `spared`.
+    pub(crate) fn oldest_confirmation(&self, plans: &[Arc<Plan>], spared: bool) -> Option<Moment> {
         let table = self.table.lock();
         let waiters = plans.iter().filter_map(|plan| table.tracked.get(&plan.uuid()));
-        waiters.map(|it| it.place.confirmed.filter(|_| !it.needs_check)).min()?
+        let is_routine = |it: &Tracked| !(it.needs_check || (spared && it.place.is_first));
+        waiters.map(|it| it.place.confirmed.filter(|_| is_routine(it))).min()?
     }
 
     /// For how many locks the session has waiters.
@@ -72,6 +74,7 @@ impl Acquisitions {
                 |tracked: &&mut Tracked| matches!(tracked.phase, AcquisitionPhase::Waiting(_));
             let is_due = |tracked: &&mut Tracked| {
                 waiting.is_empty()
+                    || tracked.place.is_first
                     || tracked.place.confirmed.is_none_or(|it| at.since(it) >= min_age)
             };
             if let Some(tracked) = tracked.filter(still_waits).filter(is_due) {

@@ -16,7 +16,8 @@
 //! **The congestion window** (`window.rs`) bounds the calls in flight on the connection, between [`MIN_WINDOW`] and
 //! [`MAX_WINDOW`]. It shrinks while replies take [`MAX_QUEUEING_DELAY`] longer than the baseline latency, or if the first
 //! one takes a [`STALL_TIMEOUT`], and grows otherwise. The local queues take turns in it, and that of a busy lock gets
-//! only a part. While cancellations pile up, the window shrinks further, to half of its usual minimum.
+//! only a part. While cancellations pile up, the window shrinks further, to half of its usual minimum. At a saturated
+//! server it shrinks to [`SATURATED_WINDOW`], and so does the fast path.
 //!
 //! If [`FAILURE_THRESHOLD`] acquires of a class fail within an [`OBSERVATION_INTERVAL`], the class *coalesces*: all of
 //! its acquires join the local queue, and one call serves several of them (`class.rs`). One of two limits applies then:
@@ -58,9 +59,10 @@ mod feedback;
 mod patience;
 mod queue;
 mod throttle;
+mod turns;
 mod window;
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,8 +73,12 @@ pub(crate) use self::feedback::{Setback, Verdict};
 use self::queue::LocalQueue;
 pub(crate) use self::throttle::OBSERVATION_INTERVAL;
 use self::throttle::Timer;
-pub(crate) use self::window::{LatencySample, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, Permit};
-use self::window::{MAX_WINDOW, Window};
+use self::turns::Turns;
+use self::window::MAX_WINDOW;
+pub(crate) use self::window::{
+    LatencySample, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, OVERDUE_WINDOW, Permit, SATURATED_WINDOW,
+    Window,
+};
 use crate::clock::Moment;
 use crate::holder::Sighting;
 
@@ -97,16 +103,14 @@ pub(crate) enum DispatchStep {
     TakePlace { call: Id, permit: Permit, waiter: u64 },
     /// Report when the timer has [fired](Controller::timer_fired).
     Sleep(Id, Timer, Duration),
+    /// Report when the window's pause has [ended](Controller::pause_ended).
+    Pause(Duration),
 }
 
 /// The admission control of one connection. `K` is the key that equal acquires have in common, and `T` names a task.
 pub(crate) struct Controller<K, T> {
     queues: HashMap<LockKey, LocalQueue<K, T>>,
-    /// The queues that have a call to send, in the order in which they became ready, each with the `latest_wait` of that time.
-    ready: BTreeMap<u64, (LockKey, Range<Moment>)>,
-    /// The start and the deadline of the acquire that joined last.
-    latest_wait: Range<Moment>,
-    is_newest_next: bool,
+    ready: Turns,
     window: Window,
     timers: VecDeque<DispatchStep>,
     last_number: u64,
@@ -116,9 +120,7 @@ impl<K, T> Default for Controller<K, T> {
     fn default() -> Self {
         Self {
             queues: HashMap::new(),
-            ready: BTreeMap::new(),
-            latest_wait: Moment::FIRST..Moment::NEVER,
-            is_newest_next: false,
+            ready: Turns::default(),
             window: Window::default(),
             timers: VecDeque::new(),
             last_number: 0,
@@ -164,7 +166,11 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         is_session_open: bool,
     ) -> (Id, Vec<DispatchStep>) {
         let queue = self.queues.entry(lock.clone()).or_default();
-        self.latest_wait = wait.clone();
+        self.ready.latest_wait = wait.clone();
+        queue.half_time = queue.half_time.max(wait.start.plus(wait.end.since(wait.start) / 2));
+        if let Some(deferred) = queue.turn.take_if(|turn| turn.is_deferred) {
+            self.ready.remove(deferred);
+        }
         queue.is_opening |= !is_session_open;
         let class = queue.class_for(shares);
         // Within its own class, the acquire stays behind the earlier ones of its task.
@@ -172,7 +178,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
             && queue.class_of_task(task).is_some_and(|earlier| earlier != class);
         let flushed = if may_overtake { self.flush_task(lock, task) } else { Vec::new() };
         let waiter = self.new_id(lock, class);
-        self.update(lock, class, |class| class.join(waiter.number, task, wait));
+        self.update_queue(lock, class, true, |class| class.join(waiter.number, task, wait));
         (waiter, flushed)
     }
 
@@ -208,6 +214,11 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         self.window.stalled();
     }
 
+    /// See [`Window::close_unused`].
+    pub(crate) fn close_unused(&mut self, direct: usize) {
+        self.window.close_unused(direct);
+    }
+
     /// A call has had no answer in time. A shared place shows that by being wasted, so it does not count here.
     pub(crate) fn timed_out(&mut self, call: &Id) {
         self.update(&call.lock, call.class, |class| {
@@ -227,7 +238,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
     ) -> Vec<u64> {
         let Some(queue) = self.queues.get_mut(&call.lock) else { return Vec::new() };
         if verdict != Verdict::Failed {
-            self.window.adjust(sample);
+            self.timers.extend(self.window.adjust(sample).map(DispatchStep::Pause));
         }
         if verdict == Verdict::Granted {
             queue.granted();
@@ -256,24 +267,23 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         self.update(&id.lock, id.class, |class| class.timer_fired(timer));
     }
 
+    pub(crate) fn pause_ended(&mut self) {
+        self.window.release(!self.ready.is_empty());
+    }
+
     pub(crate) fn has_step(&self) -> bool {
         !self.timers.is_empty() || self.window.room() > 0 && !self.ready.is_empty()
     }
 
-    /// Serves the queues in order. If the window lacks room for all of them, the newest gets every other turn, provided
-    /// that its wait began later or ends sooner. Within one burst, it would only make earlier acquires time out.
+    /// Serves the queues in the order of `turns.rs`.
     pub(crate) fn next_step(&mut self) -> Option<DispatchStep> {
         if !self.timers.is_empty() || !self.has_step() {
             return self.timers.pop_front();
         }
-        let (_, (lock, wait)) =
-            if self.is_newest_next { self.ready.pop_last() } else { self.ready.pop_first() }?;
-        let newest = self.ready.last_key_value().map_or(&wait, |(_, (_, newest))| newest);
-        let gap = newest.start.since(wait.start).max(wait.end.since(newest.end));
-        let may_overtake = gap > MAX_QUEUEING_DELAY && self.ready.len() >= self.window.room();
-        self.is_newest_next = !self.is_newest_next && may_overtake;
+        self.defer_expiring_queues();
+        let lock = self.ready.take_next(self.window.room())?;
         let queue = self.queues.get_mut(&lock)?;
-        queue.ready_key = None;
+        queue.turn = None;
         let (waiter, class) = queue.next_waiter()?;
         if !queue.classes[class].owns_places() {
             return Some(self.send_own(&lock, class, waiter));
@@ -288,6 +298,16 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         *self = Self { last_number: self.last_number, ..Self::default() };
     }
 
+    fn defer_expiring_queues(&mut self) {
+        while self.window.is_narrow()
+            && let Some((turn, lock)) = self.ready.oldest()
+            && let Some(queue) = self.queues.get_mut(lock)
+            && queue.half_time < self.ready.latest_wait.start
+        {
+            queue.turn = Some(self.ready.defer(turn));
+        }
+    }
+
     fn send_own(&mut self, lock: &LockKey, class: usize, waiter: u64) -> DispatchStep {
         self.update(lock, class, |class| class.send_own(waiter));
         DispatchStep::Send { call: self.new_id(lock, class), permit: self.window.acquire(), waiter }
@@ -298,12 +318,22 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         Id { lock: lock.clone(), class, number: self.last_number }
     }
 
-    /// Changes a class, and starts the timers that it needs. Its queue then waits for the congestion window if it has a
-    /// call to send, and is removed if it is unused.
     fn update<R>(
         &mut self,
         lock: &LockKey,
         class: usize,
+        change: impl FnOnce(&mut Class<K, T>) -> R,
+    ) -> Option<R> {
+        self.update_queue(lock, class, false, change)
+    }
+
+    /// Changes a class, and starts the timers that it needs. Its queue then waits for the congestion window if it has a
+    /// call to send, and is removed if it is unused.
+    fn update_queue<R>(
+        &mut self,
+        lock: &LockKey,
+        class: usize,
+        is_join: bool,
         change: impl FnOnce(&mut Class<K, T>) -> R,
     ) -> Option<R> {
         let queue = self.queues.get_mut(lock)?;
@@ -314,15 +344,11 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
             let id = Id { lock: lock.clone(), class, number: self.last_number };
             self.timers.push_back(DispatchStep::Sleep(id, timer, duration));
         }
-        match (queue.ready_key, queue.next_waiter()) {
-            (None, Some(_)) => {
-                self.last_number += 1;
-                queue.ready_key = Some(self.last_number);
-                self.ready.insert(self.last_number, (lock.clone(), self.latest_wait.clone()));
-            }
-            (Some(ready_key), None) => {
-                queue.ready_key = None;
-                self.ready.remove(&ready_key);
+        match (queue.turn, queue.next_waiter()) {
+            (None, Some(_)) => queue.turn = Some(self.ready.add(lock, is_join)),
+            (Some(turn), None) => {
+                queue.turn = None;
+                self.ready.remove(turn);
             }
             (None, None) | (Some(_), Some(_)) => {}
         }

@@ -5,7 +5,9 @@
 use std::sync::Arc;
 
 use super::class::{Class, Shares};
+use super::turns::Turn;
 use super::window::MAX_WINDOW;
+use crate::clock::Moment;
 use crate::holder::Sighting;
 
 /// If a queue has this many classes, further kinds of acquires share nothing. Each event scans all classes.
@@ -13,8 +15,10 @@ pub(super) const MAX_CLASSES: usize = 16;
 
 pub(super) struct LocalQueue<K, T> {
     pub(super) classes: Vec<Class<K, T>>,
-    /// This queue's key in `Controller::ready`, while it waits for room in the congestion window.
-    pub(super) ready_key: Option<u64>,
+    /// Set while the queue waits for room in the congestion window.
+    pub(super) turn: Option<Turn>,
+    /// When all acquires that have joined so far have used up half of their time.
+    pub(super) half_time: Moment,
     /// A call may still be waiting for a lazy session to open. Several such calls would resume in any order, so the queue
     /// has one class and one call in flight until the open session has answered.
     pub(super) is_opening: bool,
@@ -28,7 +32,8 @@ impl<K, T> Default for LocalQueue<K, T> {
     fn default() -> Self {
         Self {
             classes: Vec::new(),
-            ready_key: None,
+            turn: None,
+            half_time: Moment::FIRST,
             is_opening: false,
             max_in_flight: MAX_WINDOW,
             sighting: None,

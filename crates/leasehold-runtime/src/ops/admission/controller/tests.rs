@@ -21,6 +21,7 @@ use super::{
     Controller, DispatchStep, Id, LatencySample, LockKey, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY,
     Permit, Setback, Shares, Vacancy, Verdict,
 };
+use crate::backend::Pace;
 use crate::clock::Moment;
 
 const OWN: Shares<u8> = Shares::Nothing;
@@ -201,6 +202,9 @@ impl Rig {
             DispatchStep::Sleep(id, timer, duration) => {
                 self.effects.push(format!("sleep {duration:?}"));
                 return self.timers.push((id, timer));
+            }
+            DispatchStep::Pause(duration) => {
+                return self.effects.push(format!("pause {duration:?}"));
             }
         }
         self.unanswered.push(number);
@@ -497,6 +501,21 @@ fn window_shrinks_while_cancellations_wait() {
     let mut rig = rig_with_full_window();
     let in_flight = rig.in_flight_after(|_| LatencySample { cancels_wait: true, ..at_once() });
     assert_eq!(in_flight, MIN_WINDOW / 2);
+    assert_eq!(rig.in_flight_after(|_| at_once()), MAX_WINDOW);
+}
+
+#[test]
+fn window_closes_and_pauses_at_a_saturated_server() {
+    let mut rig = rig_with_full_window();
+    let saturated = LatencySample { pace: Pace::Saturated, ..late(Duration::from_millis(450)) };
+    for _ in 0..=MAX_WINDOW {
+        rig.answer(rig.unanswered[0], Granted, saturated);
+        rig.run_steps();
+    }
+    assert!(rig.unanswered.is_empty() && rig.effects.last().unwrap() == "pause 900ms");
+    rig.controller.pause_ended();
+    rig.run_steps();
+    assert_eq!(rig.unanswered.len(), SATURATED_WINDOW);
     assert_eq!(rig.in_flight_after(|_| at_once()), MAX_WINDOW);
 }
 

@@ -4,10 +4,15 @@
 //! large window. The baseline latency tells them apart. As in BBR and in gradient limiters, it is measured again
 //! whenever few calls are in flight. So if the server moves away, the window shrinks at most once, and then reopens.
 //!
+//! That is not enough for a fleet: its windows add up at the server, and the others' calls raise the baseline. So at a
+//! *saturated* server (`backend/saturation.rs`), every window closes almost completely, and then grows again.
+//!
 //! A window belongs to the address of a master, so it starts afresh when the session finds another master. The acquires
 //! of a passing mutex count against the worker's own bound instead.
 
 use std::time::Duration;
+
+use crate::backend::Pace;
 
 /// How many acquires of a session may be on the fast path at a time.
 pub(crate) const MAX_DIRECT_CALLS: usize = 128;
@@ -17,6 +22,14 @@ pub(super) const MAX_WINDOW: usize = 1024;
 
 /// Late replies shrink the window down to one batch. With less, a busy process could not keep a semaphore fully used.
 pub(super) const MIN_WINDOW: usize = 32;
+
+/// The smallest window at a saturated server, and the bound of the fast path there.
+pub(crate) const SATURATED_WINDOW: usize = 1;
+
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+
+/// The bound of the fast path while a reply is overdue.
+pub(crate) const OVERDUE_WINDOW: usize = 4;
 
 /// A reply is late if it takes this much longer than the baseline. Releases wait as long behind the acquires.
 pub(crate) const MAX_QUEUEING_DELAY: Duration = Duration::from_millis(25);
@@ -28,7 +41,7 @@ pub(super) const STALL_TIMEOUT: Duration = Duration::from_millis(125);
 /// How much a timely reply may add to the window. That restores the fast path's number of calls in one round trip.
 const MAX_GROWTH: usize = MAX_DIRECT_CALLS / MIN_WINDOW - 1;
 
-pub(super) struct Window {
+pub(crate) struct Window {
     size: usize,
     in_flight: usize,
     /// The lowest latency since the latest call that was sent with at most [`MIN_WINDOW`] in flight.
@@ -36,12 +49,16 @@ pub(super) struct Window {
     /// The window was not fully open after the latest reply. A stall does not set this: the connection may just be
     /// dead.
     is_congested: bool,
+    /// Counts up to the size of a narrow window.
+    late_replies: usize,
 }
 
 /// One call's share of the window.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Permit {
     measures_baseline: bool,
+    /// The window had closed as far as it can.
+    is_only_one: bool,
 }
 
 impl Permit {
@@ -63,22 +80,34 @@ pub(crate) struct LatencySample {
     pub(crate) futile_wait: Option<Duration>,
     /// Cancellations have a backlog: dropped callers join the queues in Redis faster than they leave them.
     pub(crate) cancels_wait: bool,
+    pub(crate) pace: Pace,
 }
 
 impl Default for Window {
     fn default() -> Self {
-        Self { size: MAX_WINDOW, in_flight: 0, baseline: Duration::MAX, is_congested: false }
+        Self {
+            size: MAX_WINDOW,
+            in_flight: 0,
+            baseline: Duration::MAX,
+            is_congested: false,
+            late_replies: 0,
+        }
     }
 }
 
 impl Window {
     /// How many more calls may be sent.
-    pub(super) fn room(&self) -> usize {
+    pub(crate) fn room(&self) -> usize {
         self.size.saturating_sub(self.in_flight)
     }
 
     pub(super) fn is_congested(&self) -> bool {
         self.is_congested
+    }
+
+    /// Whether the window has given way, and has not recovered yet.
+    pub(super) fn is_narrow(&self) -> bool {
+        self.size < MIN_WINDOW
     }
 
     /// How many calls may be in flight for a lock whose acquires have to queue. These are in no hurry, and would delay
@@ -88,13 +117,16 @@ impl Window {
     }
 
     /// A call is sent.
-    pub(super) fn acquire(&mut self) -> Permit {
+    pub(crate) fn acquire(&mut self) -> Permit {
         self.in_flight += 1;
-        Permit { measures_baseline: self.in_flight <= MIN_WINDOW }
+        Permit {
+            measures_baseline: self.in_flight <= MIN_WINDOW,
+            is_only_one: self.size == SATURATED_WINDOW,
+        }
     }
 
     /// A call has ended. An idle connection is not congested, so its next burst gets the whole window.
-    pub(super) fn release(&mut self, has_waiters: bool) {
+    pub(crate) fn release(&mut self, has_waiters: bool) {
         self.in_flight -= 1;
         if self.in_flight == 0 && !has_waiters {
             self.size = MAX_WINDOW;
@@ -104,20 +136,42 @@ impl Window {
 
     /// A late reply shrinks the window to one less than the part in use, because only that part has an effect. A timely
     /// reply grows it. The steps are larger for a distant server, whose replies take longer to come.
-    pub(super) fn adjust(&mut self, sample: LatencySample) {
+    ///
+    /// For a large fleet, even one call at a time is too much. So if that call still finds the server saturated, a *pause*
+    /// follows, which counts as a call in flight. Returns its length. Call [`release`](Self::release) at its end.
+    #[must_use]
+    pub(crate) fn adjust(&mut self, sample: LatencySample) -> Option<Duration> {
         if sample.permit.measures_baseline || sample.latency < self.baseline {
             self.baseline = sample.latency;
         }
         let smaller = self.size.min(self.in_flight) - 1;
-        if sample.cancels_wait {
+        let shrunk_to = |floor: usize| smaller.max(floor.min(self.size));
+        let gives_way = sample.pace == Pace::Saturated && !sample.was_blocked;
+        if gives_way {
+            mark!("new work gave way");
+            self.size = shrunk_to(SATURATED_WINDOW);
+        } else if sample.cancels_wait {
             // New waiters would only queue behind dead ones.
-            self.size = smaller.max(MIN_WINDOW / 2);
+            self.size = shrunk_to(MIN_WINDOW / 2);
+        } else if sample.pace == Pace::Late && self.is_narrow() {
+            // One more call in each round trip. Doubling would overshoot before a saturation shows.
+            self.late_replies = (self.late_replies + 1) % self.size;
+            self.size += usize::from(self.late_replies == 0);
         } else if sample.latency <= self.baseline + MAX_QUEUEING_DELAY {
             self.size = (self.size + self.distance().min(MAX_GROWTH)).min(MAX_WINDOW);
         } else if !sample.was_blocked {
-            self.size = smaller.max(MIN_WINDOW);
+            self.size = shrunk_to(MIN_WINDOW);
         }
         self.is_congested = self.size < MAX_WINDOW;
+        let pauses = gives_way && sample.permit.is_only_one;
+        self.in_flight += usize::from(pauses);
+        pauses.then(|| (sample.latency * 2).min(MAX_PAUSE))
+    }
+
+    /// A reply is overdue, with `direct` calls on the fast path. So the unused part of the window closes, and replies have to
+    /// open it again. Otherwise a fleet would send seconds of work before any reply could show a saturation.
+    pub(crate) fn close_unused(&mut self, direct: usize) {
+        self.size = self.size.min((self.in_flight + direct).max(OVERDUE_WINDOW));
     }
 
     pub(super) fn stalled(&mut self) {

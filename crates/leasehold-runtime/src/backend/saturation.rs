@@ -1,0 +1,177 @@
+//! Detects that a server has more work than it can do, so that new work can give way (`ops/admission`).
+//!
+//! The signal is how much longer a call takes than the *baseline*, the shortest round trip to this incarnation of the server.
+//! The threshold is far above what noise, a busy runtime or another application's slow scripts usually add.
+//!
+//! A server that has moved far away exceeds it too, but giving way doesn't make that one any faster. So the baseline starts
+//! afresh if the round trip stays the same, or at the latest after [`MAX_SATURATION`].
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use crate::clock::{AtomicDuration, Moment};
+use crate::sync::Mutex;
+
+/// A reply is late if it takes this much longer than one and a half times the baseline.
+const LATE: Duration = Duration::from_millis(50);
+
+/// With this much, it shows a saturation. A queue can still grow severalfold before calls time out.
+const SATURATED: Duration = Duration::from_millis(400);
+
+/// Fewer round trips may be equal by chance.
+const MIN_STEADY_REPLIES: u32 = 8;
+
+/// The queue of a fleet that gives way drains much sooner.
+const MAX_SATURATION: Duration = Duration::from_secs(10);
+
+/// How a reply compares with what its server can do.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) enum Pace {
+    #[default]
+    Timely,
+    Late,
+    Saturated,
+}
+
+/// What one session's calls show about one server. It takes a lock only during a saturation.
+pub(super) struct SaturationDetector {
+    baseline: AtomicDuration,
+    /// Whether there is a `streak`.
+    is_saturated: AtomicBool,
+    streak: Mutex<Option<Streak>>,
+}
+
+/// The latest replies, all of which have shown a saturation.
+struct Streak {
+    began: Moment,
+    replies: u32,
+    shortest: Duration,
+    longest: Duration,
+}
+
+impl SaturationDetector {
+    pub(super) fn new() -> Self {
+        let baseline = AtomicDuration::new(Duration::MAX);
+        Self { baseline, is_saturated: false.into(), streak: Mutex::default() }
+    }
+
+    pub(super) fn baseline(&self) -> Duration {
+        self.baseline.get()
+    }
+
+    /// Whether the latest reply has shown a saturation.
+    pub(super) fn is_saturated(&self) -> bool {
+        self.is_saturated.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn pace(&self, latency: Duration) -> Pace {
+        if latency <= LATE {
+            return Pace::Timely;
+        }
+        match latency.saturating_sub(self.baseline() * 3 / 2) {
+            delay if delay <= LATE => Pace::Timely,
+            delay if delay <= SATURATED => Pace::Late,
+            _ => Pace::Saturated,
+        }
+    }
+
+    /// Another server has taken over the address, and may be much further away.
+    pub(super) fn forget(&self) {
+        self.baseline.set(Duration::MAX);
+    }
+
+    pub(super) fn record(&self, sent: Moment, answered: Moment) {
+        let took = answered.since(sent);
+        if took < self.baseline() {
+            self.baseline.set(took);
+        }
+        let is_saturated = self.pace(took) == Pace::Saturated;
+        if !is_saturated && !self.is_saturated() {
+            return;
+        }
+        let mut streak = self.streak.lock();
+        let first = Streak { began: answered, replies: 0, shortest: took, longest: took };
+        *streak = is_saturated.then(|| streak.take().unwrap_or(first).with(took));
+        if let Some(streak) = streak.take_if(|it| it.shows_distance(sent)) {
+            mark!("a server had moved far away");
+            self.baseline.set(streak.shortest);
+        }
+        self.is_saturated.store(streak.is_some(), Ordering::Relaxed);
+    }
+}
+
+impl Streak {
+    fn with(self, took: Duration) -> Self {
+        let (shortest, longest) = (self.shortest.min(took), self.longest.max(took));
+        Self { replies: self.replies + 1, shortest, longest, ..self }
+    }
+
+    /// `sent` is the time of the latest call. Only one that was sent during the streak shows what giving way achieves.
+    fn shows_distance(&self, sent: Moment) -> bool {
+        let is_steady =
+            self.replies >= MIN_STEADY_REPLIES && self.longest <= self.shortest * 11 / 10;
+        sent >= self.began && (is_steady || sent.since(self.began) >= MAX_SATURATION)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn ms(count: u64) -> Duration {
+        Duration::from_millis(count)
+    }
+
+    /// Records a reply every 100 ms after a quick one. Returns after which of them the server counts as saturated.
+    fn verdicts(
+        detector: &SaturationDetector,
+        round_trips: impl Iterator<Item = u64>,
+    ) -> Vec<bool> {
+        let start = Moment::FIRST.plus(ms(10_000));
+        detector.record(start, start.plus(ms(1)));
+        let record = |(number, took)| {
+            let answered = start.plus(ms(100) * number);
+            detector.record(answered.minus(ms(took)), answered);
+            detector.is_saturated()
+        };
+        (10..).zip(round_trips).map(record).collect()
+    }
+
+    #[test]
+    fn saturation_lasts_while_replies_are_very_late() {
+        loom::model(|| {
+            let found = verdicts(&SaturationDetector::new(), [60, 300, 450, 900, 300].into_iter());
+            assert_eq!(found, [false, false, true, true, false]);
+        });
+    }
+
+    #[test]
+    fn steady_round_trip_becomes_the_baseline() {
+        loom::model(|| {
+            let detector = SaturationDetector::new();
+            let found = verdicts(&detector, (0..20).map(|number| 600 + number));
+            assert_eq!(found.iter().filter(|it| **it).count(), 7);
+            assert_eq!((detector.baseline(), detector.pace(ms(900))), (ms(600), Pace::Timely));
+        });
+    }
+
+    #[test]
+    fn varying_round_trip_counts_for_ten_seconds() {
+        loom::model(|| {
+            let found = verdicts(&SaturationDetector::new(), (0..200).map(|it| 500 + it % 2 * 200));
+            assert_eq!(found.iter().position(|it| !it), Some(106));
+            assert!(!found[106..].contains(&true));
+        });
+    }
+
+    #[test]
+    fn new_incarnation_may_be_distant() {
+        loom::model(|| {
+            let detector = SaturationDetector::new();
+            assert_eq!(verdicts(&detector, [500].into_iter()), [true]);
+            detector.forget();
+            detector.record(Moment::FIRST, Moment::FIRST.plus(ms(500)));
+            assert!(!detector.is_saturated() && detector.pace(ms(700)) == Pace::Timely);
+        });
+    }
+}

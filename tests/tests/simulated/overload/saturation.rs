@@ -1,0 +1,243 @@
+//! New work gives way to a saturated server, and to no other.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use leasehold_latch::{Latch, LatchError};
+use leasehold_runtime::{AcquireError, Event, LockOptions};
+use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
+use leasehold_tests::units::{MS, SECOND};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::client::spawn;
+
+/// The server runs 250 calls a second. So it can serve at most 125 requests for a lock, and 62 for a latch.
+const COST: Duration = Duration::from_millis(4);
+
+#[derive(Default)]
+struct Tally {
+    served: AtomicU32,
+    /// Errors that speak of an outage, or leave the outcome unknown.
+    failed: AtomicU32,
+}
+
+async fn fleet(rig: &Rig, sessions: usize) -> Vec<Client> {
+    let mut clients = Vec::new();
+    for _ in 0..sessions {
+        let client = rig.client().await;
+        client.lock().acquire().await.release().await;
+        clients.push(client);
+    }
+    rig.simulation().1.set_cost(COST);
+    clients
+}
+
+/// Starts `per_second` requests, which get their numbers. Returns how many are served in each second.
+async fn offer(
+    per_second: u32,
+    seconds: u32,
+    tally: &Tally,
+    mut request: impl FnMut(usize),
+) -> Vec<u32> {
+    let mut served = Vec::new();
+    for second in 0..seconds {
+        let start = Instant::now();
+        for number in 1..=per_second {
+            request((second * per_second + number) as usize);
+            sleep_until(start + SECOND * number / per_second).await;
+        }
+        served.push(tally.served.swap(0, Relaxed));
+    }
+    served
+}
+
+fn mean(served: &[u32]) -> f64 {
+    f64::from(served.iter().sum::<u32>()) / served.len() as f64
+}
+
+/// `load` offers a rate for some seconds. The server can just serve the `usual` rate.
+async fn serves_and_recovers(usual: u32, seconds: u32, load: impl AsyncFn(u32, u32) -> Vec<u32>) {
+    let before = mean(&load(usual, 6).await[2..]);
+    assert!(before >= 0.9 * f64::from(usual), "{before}");
+    let served = load(5 * usual, seconds).await;
+    assert!(mean(&served) >= 0.8 * before, "{served:?} after {before}");
+    assert!(served.windows(5).all(|it| mean(it) >= 0.5 * before), "{served:?} after {before}");
+    let after = load(usual / 2, 10).await;
+    let share = mean(&after[5..]) / f64::from(usual / 2);
+    assert!((0.9..1.2).contains(&share), "{after:?}");
+}
+
+async fn locks_stay_in_use(rig: &Rig, seconds: u32) {
+    let (clients, tally) = (fleet(rig, 16).await, Arc::new(Tally::default()));
+    let load = async |per_second: u32, seconds| {
+        let mut random = fastrand::Rng::with_seed(per_second.into());
+        let request = |number: usize| {
+            let name = random.u32(..1000).to_string();
+            let lock = clients[number % clients.len()].lock_with(&name, LockOptions::default());
+            let (work, tally) = (Duration::from_millis(random.u64(250..=750)), tally.clone());
+            tokio::spawn(async move {
+                match lock.acquire_within(5 * SECOND).await {
+                    Ok(_hold) => {
+                        tally.served.fetch_add(1, Relaxed);
+                        sleep(work).await;
+                    }
+                    Err(AcquireError::TimedOut { .. }) => {}
+                    Err(_) => _ = tally.failed.fetch_add(1, Relaxed),
+                }
+            });
+        };
+        offer(per_second, seconds, &tally, request).await
+    };
+    serves_and_recovers(100, seconds, load).await;
+    assert_eq!(tally.failed.load(Relaxed), 0);
+    for client in &clients {
+        client.is_idle().await;
+        assert_eq!(
+            client.reported(|it| matches!(it, Event::Lost { .. } | Event::Outage { .. })),
+            0
+        );
+    }
+    rig.simulation().1.set_cost(Duration::ZERO);
+    rig.lose_data().await;
+}
+
+#[test]
+fn saturated_server_keeps_serving_a_fleet() {
+    simulated(&[Kind::Mutex], async |rig| locks_stay_in_use(rig, 15).await);
+}
+
+#[test]
+fn saturation_of_each_kind_lasts_a_minute() {
+    let kinds = [Kind::Mutex, Kind::FairLock, Kind::Write, Kind::OnePermit];
+    simulated(&kinds, async |rig| locks_stay_in_use(rig, 60).await);
+}
+
+/// Each request arms a latch and waits for it. Another session counts it down half a second later.
+#[test]
+fn saturated_server_keeps_opening_latches() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (clients, tally) = (fleet(rig, 4).await, Arc::new(Tally::default()));
+        let latches = AtomicU32::new(0);
+        let request = |number: usize| {
+            let name = latches.fetch_add(1, Relaxed).to_string();
+            let [waiter, worker] = [number, number + 1].map(|it| &clients[it % clients.len()]);
+            let [awaited, counted] =
+                [waiter, worker].map(|it| Latch::new(it.session(), &name).unwrap());
+            let (armed, is_armed) = tokio::sync::oneshot::channel();
+            let counts = tally.clone();
+            spawn(worker, async move {
+                if is_armed.await.is_ok() {
+                    sleep(500 * MS).await;
+                    counts.failed.fetch_add(counted.count_down().await.is_err().into(), Relaxed);
+                }
+            });
+            let tally = tally.clone();
+            spawn(waiter, async move {
+                match awaited.arm(1).await {
+                    Ok(_) => {
+                        armed.send(()).unwrap();
+                        tally.served.fetch_add(awaited.wait().await.is_ok().into(), Relaxed);
+                    }
+                    Err(LatchError::Backend { source, .. })
+                        if source.to_string().contains("overloaded") => {}
+                    Err(_) => _ = tally.failed.fetch_add(1, Relaxed),
+                }
+            });
+        };
+        serves_and_recovers(50, 30, async |rate, seconds| {
+            offer(rate, seconds, &tally, request).await
+        })
+        .await;
+        assert_eq!(tally.failed.load(Relaxed), 0);
+        sleep(5 * SECOND).await;
+        rig.lose_data().await;
+    });
+}
+
+/// The server needs five response timeouts for them.
+#[test]
+fn each_count_of_a_burst_gets_its_result() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let client = rig.client().await;
+        let latch = Latch::new(client.session(), "batch").unwrap();
+        client.run(latch.arm(10_000)).await.unwrap();
+        rig.simulation().1.set_cost(MS);
+        let counts = client.run(join_all((0..10_000).map(|_| latch.count_down()))).await;
+        let mut left = Vec::from_iter(counts.into_iter().map(Result::unwrap));
+        left.sort_unstable();
+        assert!(left.into_iter().eq(0..10_000));
+        rig.lose_data().await;
+    });
+}
+
+#[test]
+fn queued_counts_fail_unsent_in_an_outage() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let client = rig.client().await;
+        let latch = Latch::new(client.session(), "batch").unwrap();
+        client.run(latch.arm(10_000)).await.unwrap();
+        rig.simulation().1.freeze(10 * SECOND);
+        let began = Instant::now();
+        let counts = client.run(join_all((0..3_000).map(|_| latch.count_down()))).await;
+        assert!(began.elapsed() < 5 * SECOND, "{:?}", began.elapsed());
+        let unsent =
+            counts.iter().filter(|it| matches!(it, Err(LatchError::Backend { .. }))).count() as u64;
+        sleep(10 * SECOND).await;
+        assert!(unsent >= 1_000, "{unsent}");
+        assert!(client.run(latch.count_down()).await.unwrap() >= 7_000 + unsent - 1);
+        rig.lose_data().await;
+    });
+}
+
+/// Returns how many locks 100 tasks acquire and release in 20 s, with some work in between.
+async fn throughput(client: &Client) -> u32 {
+    let end = Instant::now() + 20 * SECOND;
+    let task = async |number: u64| {
+        let lock = client.lock_with(&number.to_string(), LockOptions::default());
+        let mut count = 0;
+        while Instant::now() < end {
+            let hold = lock.acquire().await;
+            sleep(Duration::from_millis(number % 30)).await;
+            hold.release().await;
+            count += 1;
+        }
+        count
+    };
+    join_all((0..100).map(task)).await.into_iter().sum()
+}
+
+/// A task needs two of the neighbour's scripts for each lock.
+#[test]
+fn slow_scripts_of_a_neighbour_throttle_nothing() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let client = rig.client().await;
+        client.lock().acquire().await.release().await;
+        let server = rig.simulation().1.clone();
+        let _neighbour = JoinSet::from_iter([async move {
+            loop {
+                server.freeze(149 * MS);
+                sleep(150 * MS).await;
+            }
+        }]);
+        let served = throughput(&client).await;
+        assert!(f64::from(served) >= 0.9 * 100.0 * 20.0 / 0.3, "{served}");
+    });
+}
+
+#[test]
+fn server_that_moves_away_throttles_nothing() {
+    for round_trip in [80 * MS, 300 * MS] {
+        simulated(&[Kind::Mutex], async move |rig| {
+            let client = rig.client().await;
+            client.lock().acquire().await.release().await;
+            rig.simulation().0.set_round_trip(round_trip);
+            let served = throughput(&client).await;
+            let possible = 100.0 * (20 * SECOND).div_duration_f64(2 * round_trip + 15 * MS);
+            assert!(f64::from(served) >= 0.9 * possible, "{served} of {possible}");
+            rig.simulation().0.set_round_trip(MS);
+        });
+    }
+}
