@@ -20,6 +20,11 @@ pub fn marker(prefix: &[u8], number: u32) -> Vec<u8> {
     [prefix, format!("{LAYOUT}:grace:{{{number}}}").as_bytes()].concat()
 }
 
+/// A key that exists for a few seconds after a session has found that the address leads to several masters.
+pub fn several_masters_warning(prefix: &[u8]) -> Vec<u8> {
+    [prefix, format!("{LAYOUT}:grace:several-masters").as_bytes()].concat()
+}
+
 /// What a session asks of the grace.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Wish {

@@ -2,7 +2,7 @@
 //! it.
 
 /// All situations that `leasehold-runtime`, the checker or a server reports.
-pub(crate) const RARE: [&str; 18] = [
+pub(crate) const RARE: [&str; 20] = [
     "a reclaim put a hold back",
     "a holder had missed a master",
     "a grace was waived",
@@ -21,4 +21,6 @@ pub(crate) const RARE: [&str; 18] = [
     "a wait ended in a quarantine",
     "a run had a group of five",
     "WAIT counted a replica twice",
+    "a routine check gave way",
+    "new work gave way",
 ];

@@ -39,7 +39,7 @@ pub(crate) const MAX_HEALTHY_LATENCY: Duration = Duration::from_millis(250);
 /// A server is near if its baseline is this short.
 const MAX_NEARBY_LATENCY: Duration = Duration::from_millis(10);
 
-/// After a check has shown a saturation, no routine check is sent for this long.
+/// After a check has shown a saturation, routine checks give way for this long.
 const CHECK_RECOVERY_TIME: Duration = Duration::from_secs(2);
 
 /// The outcomes of recent calls to one server. Every call updates them, so only a failure or a check takes a lock.
@@ -170,7 +170,7 @@ impl ServerHealth {
 
     /// Whether a routine check may be sent now. A nearby server with a backlog gets only a few (`backlog.rs`).
     pub(crate) fn admit_routine_check(&self) -> bool {
-        !self.is_near() || (!self.checks_were_saturated() && self.backlog.lock().admit(now()))
+        !self.is_near() || self.backlog.lock().admit(now())
     }
 
     /// Records the reply to a check, which had waited for a permit from `began` until it was `sent`.

@@ -4,7 +4,7 @@
 //! The threshold is far above what noise, a busy runtime or another application's slow scripts usually add.
 //!
 //! A server that has moved far away exceeds it too, but giving way doesn't make that one any faster. So the baseline starts
-//! afresh if the round trip stays the same, or at the latest after [`MAX_SATURATION`].
+//! afresh if the shortest round trip keeps recurring, or at the latest after [`MAX_SATURATION`].
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -19,7 +19,7 @@ const LATE: Duration = Duration::from_millis(50);
 const SATURATED: Duration = Duration::from_millis(400);
 
 /// Fewer round trips may be equal by chance.
-const MIN_STEADY_REPLIES: u32 = 8;
+const MIN_STEADY_REPLIES: u32 = 6;
 
 /// The queue of a fleet that gives way drains much sooner.
 const MAX_SATURATION: Duration = Duration::from_secs(10);
@@ -44,9 +44,9 @@ pub(super) struct SaturationDetector {
 /// The latest replies, all of which have shown a saturation.
 struct Streak {
     began: Moment,
-    replies: u32,
     shortest: Duration,
-    longest: Duration,
+    /// How many of them were about as short. Others may have needed a new connection, or a script's source.
+    steady_replies: u32,
 }
 
 impl SaturationDetector {
@@ -90,10 +90,9 @@ impl SaturationDetector {
             return;
         }
         let mut streak = self.streak.lock();
-        let first = Streak { began: answered, replies: 0, shortest: took, longest: took };
+        let first = Streak { began: answered, shortest: took, steady_replies: 0 };
         *streak = is_saturated.then(|| streak.take().unwrap_or(first).with(took));
-        if let Some(streak) = streak.take_if(|it| it.shows_distance(sent)) {
-            mark!("a server had moved far away");
+        if let Some(streak) = streak.take_if(|it| it.shows_distance(sent, took)) {
             self.baseline.set(streak.shortest);
         }
         self.is_saturated.store(streak.is_some(), Ordering::Relaxed);
@@ -102,16 +101,23 @@ impl SaturationDetector {
 
 impl Streak {
     fn with(self, took: Duration) -> Self {
-        let (shortest, longest) = (self.shortest.min(took), self.longest.max(took));
-        Self { replies: self.replies + 1, shortest, longest, ..self }
+        let steady_replies = match (is_about(took, self.shortest), took < self.shortest) {
+            (true, _) => self.steady_replies + 1,
+            (false, true) => 1,
+            (false, false) => self.steady_replies,
+        };
+        Self { shortest: self.shortest.min(took), steady_replies, ..self }
     }
 
-    /// `sent` is the time of the latest call. Only one that was sent during the streak shows what giving way achieves.
-    fn shows_distance(&self, sent: Moment) -> bool {
-        let is_steady =
-            self.replies >= MIN_STEADY_REPLIES && self.longest <= self.shortest * 11 / 10;
+    /// Judges by the latest call. Only one that was `sent` during the streak shows what giving way achieves.
+    fn shows_distance(&self, sent: Moment, took: Duration) -> bool {
+        let is_steady = self.steady_replies >= MIN_STEADY_REPLIES && is_about(took, self.shortest);
         sent >= self.began && (is_steady || sent.since(self.began) >= MAX_SATURATION)
     }
+}
+
+fn is_about(one: Duration, other: Duration) -> bool {
+    one.abs_diff(other) <= other / 32
 }
 
 #[cfg(test)]
@@ -156,11 +162,12 @@ mod tests {
     }
 
     #[test]
-    fn varying_round_trip_counts_for_ten_seconds() {
+    fn saturation_counts_for_ten_seconds_at_most() {
         loom::model(|| {
-            let found = verdicts(&SaturationDetector::new(), (0..200).map(|it| 500 + it % 2 * 200));
-            assert_eq!(found.iter().position(|it| !it), Some(106));
-            assert!(!found[106..].contains(&true));
+            let found =
+                verdicts(&SaturationDetector::new(), (0..200).map(|it| 500 + it.min(1) * 200));
+            assert_eq!(found.iter().position(|it| !it), Some(107));
+            assert!(!found[107..].contains(&true));
         });
     }
 

@@ -4,14 +4,18 @@
 //! one master, so all other checks pass. This check acquires a lock, and renews it over several new connections: a
 //! renewal that finds no lock has reached another master. The check uses the ordinary lock scripts, so it needs no
 //! further permission, and a proxy routes its calls like those of real locks.
+//!
+//! A session whose few connections happen to agree sees no reason for the check. So a failed check leaves a *warning* at each
+//! master, and a session that opens and finds one makes the check too.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use leasehold_lua::grace::several_masters_warning;
 use leasehold_lua::mutex::VERBS;
 use leasehold_lua::reply::RenewReply;
 use leasehold_lua::wire::acquisition_id;
-use leasehold_lua::{Acquisition, Call, Keys, Mode, ObjectName, Share, Terms};
+use leasehold_lua::{Acquisition, Call, Keys, Mode, ObjectName, Reply, Share, Terms};
 
 use super::wait::Wait;
 use crate::backend::{Address, Router, twice};
@@ -26,6 +30,9 @@ const CONNECTIONS: usize = 8;
 
 /// Long enough for all calls, even if the server is far away.
 const LEASE_MS: u64 = 5_000;
+
+/// Sessions that are refused repeat the check sooner.
+const WARNING_MS: &[u8] = b"30000";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -47,6 +54,13 @@ pub(super) async fn await_one_master(
     Ok(())
 }
 
+/// Whether another session has lately found several masters at this address.
+pub(crate) async fn has_warning(core: &Core, server: &Address) -> bool {
+    let key = several_masters_warning(&core.settings.prefix);
+    !core.topology.is_cluster()
+        && matches!(core.background.command(server, &[b"EXISTS", &key]).await, Ok(Reply::Int(1)))
+}
+
 /// The error for an address that leads to several masters. `None` if it doesn't, or if the check has failed.
 pub(crate) async fn find_several_masters(core: &Core, server: &Address) -> Option<BackendError> {
     if core.topology.is_cluster() {
@@ -55,8 +69,14 @@ pub(crate) async fn find_several_masters(core: &Core, server: &Address) -> Optio
     let (prefix, name) = (&core.settings.prefix, format!("preflight-{}", new_id()));
     let keys =
         Keys::new(ObjectName { prefix, kind: VERBS.kind, group: None, name: name.as_bytes() });
-    let checked = check_one_master(core, server, &new_router(core), &keys).await;
-    checked?.err().filter(|error| error.kind() == BackendErrorKind::SeveralMasters)
+    let holder = new_router(core);
+    let others = connect_others(core, server).await;
+    let checked = compare(core, server, &holder, &others, &keys).await;
+    let error = checked?.err().filter(|error| error.kind() == BackendErrorKind::SeveralMasters)?;
+    let key = several_masters_warning(prefix);
+    let warn: [&[u8]; 5] = [b"SET", &key, b"1", b"PX", WARNING_MS];
+    join_all(others.iter().flatten().chain([&holder]).map(|it| it.command(server, &warn))).await;
+    Some(error)
 }
 
 /// Fails with the kind `SeveralMasters` if new connections see other data than `holder` does. Other errors leave that open.
@@ -67,12 +87,25 @@ pub(crate) async fn check_one_master(
     holder: &Router,
     keys: &Keys,
 ) -> Option<Result<(), BackendError>> {
-    // Connecting may be slow, so it is done before the lease begins.
+    compare(core, server, holder, &connect_others(core, server).await, keys).await
+}
+
+/// Connecting may be slow, so it is done before the lease begins.
+async fn connect_others(core: &Core, server: &Address) -> Vec<Result<Router, BackendError>> {
     let connect = async |_| {
         let router = new_router(core);
         router.connect(server).await.map(|()| router).map_err(|failure| failure.error)
     };
-    let routers = join_all((0..CONNECTIONS).map(connect)).await;
+    join_all((0..CONNECTIONS).map(connect)).await
+}
+
+async fn compare(
+    core: &Core,
+    server: &Address,
+    holder: &Router,
+    routers: &[Result<Router, BackendError>],
+    keys: &Keys,
+) -> Option<Result<(), BackendError>> {
     let id = acquisition_id(&new_id(), LEASE_MS, Share::Exclusive, &core.identity.inbox);
     let acquisition = Acquisition { id: &id, owner: "preflight", note: b"", lease_ms: LEASE_MS };
     let terms = Terms { fence_ms: 0, ..core.terms() };

@@ -36,7 +36,7 @@ use crate::clock::{Backoff, Moment, now, sleep_until};
 use crate::error::{BackendErrorKind, Cause, ConnectError};
 use crate::event::Event;
 use crate::handle::Core;
-use crate::ops::find_several_masters;
+use crate::ops::{find_several_masters, has_warning};
 use crate::random::random;
 
 /// While messages seem to be missing, the inbox is tested no more often than this.
@@ -110,8 +110,9 @@ pub(super) async fn keep(grants: Grants, server: Address, mut opened: Option<Inb
 pub(super) async fn open(grants: &Grants, server: &Address) -> Result<Inbox, Failure> {
     let core = &grants.core;
     let inbox = &grants.core.identity.inbox;
-    let mut opened = listen(grants, server, inbox).await;
-    if opened.as_ref().is_err_and(is_unseen)
+    let (mut opened, is_warned) =
+        join(listen(grants, server, inbox), has_warning(core, server)).await;
+    if (opened.as_ref().is_err_and(is_unseen) || (opened.is_ok() && is_warned))
         && let Some(error) = Box::pin(find_several_masters(core, server)).await
     {
         return Err(Failure::new(error));

@@ -7,6 +7,8 @@
 //! That applies only to *routine* checks, which are unlikely to find anything. A check with a cause, such as a reminder, a
 //! failure or a new subscription, is always sent. So are the checks of a waiter that knows that it is first, because it watches
 //! for the end of a lease or pause (I25). With short holds, few waiters of a busy lock ever learn that they are first.
+//! Only a saturated server (`backend/saturation.rs`) makes that check give way too, and those of a session with few names.
+//!
 //! The tables of waiters record the causes. The poll of a latch counts as a check here.
 
 use std::sync::Arc;
@@ -35,35 +37,42 @@ pub(super) const EXPIRY_LOOKAHEAD_MS: u64 = 10_000;
 /// Decides whether the check of these waiters gives way. If so, returns when to decide again.
 pub(super) fn postpone_check(grants: &Grants, key: &[u8], plans: &[Arc<Plan>]) -> Option<Moment> {
     let Core { acquisitions, settings, .. } = &*grants.core;
-    let health = health(&grants.core, key);
-    let spares = !health.checks_were_saturated();
+    let has_few = acquisitions.count_awaited_locks() <= MAX_NAMES_ALWAYS_CHECKED;
+    let spares = !health(&grants.core, key).checks_were_saturated();
     // Only a check notices the end of a cool-down. The holders probably have the same options as the waiters.
-    let cools_down = || plans.iter().any(|plan| !plan.options().hold_at_least.is_zero());
-    if spares && (acquisitions.count_awaited_locks() <= MAX_NAMES_ALWAYS_CHECKED || cools_down()) {
+    if spares && (has_few || plans.iter().any(|plan| !plan.options().hold_at_least.is_zero())) {
         return None;
     }
     let grant = plans.iter().map(|plan| settings.first_lease(plan.options())).min()?;
-    postpone(grants, key, acquisitions.oldest_confirmation(plans, spares)?, grant)
+    postpone(grants, key, acquisitions.oldest_confirmation(plans, spares)?, grant, has_few)
 }
 
 /// The same for the poll of a topic.
 pub(super) fn postpone_poll(grants: &Grants, key: &[u8]) -> Option<Moment> {
     let topics = &grants.core.topics;
-    if topics.count_awaited() <= MAX_NAMES_ALWAYS_CHECKED
-        && !health(&grants.core, key).checks_were_saturated()
-    {
+    let has_few = topics.count_awaited() <= MAX_NAMES_ALWAYS_CHECKED;
+    if has_few && !health(&grants.core, key).checks_were_saturated() {
         return None;
     }
-    let next = postpone(grants, key, topics.last_confirmation(key)?, Duration::MAX)?;
+    let next = postpone(grants, key, topics.last_confirmation(key)?, Duration::MAX, has_few)?;
     topics.give_way(key).then_some(next)
 }
 
-fn postpone(grants: &Grants, key: &[u8], confirmed: Moment, grant: Duration) -> Option<Moment> {
+/// A session with many names sends some checks as probes, or all would be due at once. In a fleet with few each, all checks
+/// would be probes.
+fn postpone(
+    grants: &Grants,
+    key: &[u8],
+    confirmed: Moment,
+    grant: Duration,
+    has_few: bool,
+) -> Option<Moment> {
     let core = &grants.core;
     let max_age =
         core.settings.waiter_deadline.min(grant).saturating_sub(MIN_MARGIN).min(MAX_UNCHECKED);
     let latest = confirmed.plus(max_age);
-    if latest.passed() || !grants.gets_messages(key) || health(core, key).admit_routine_check() {
+    let is_probe = || !has_few && health(core, key).admit_routine_check();
+    if latest.passed() || !grants.gets_messages(key) || is_probe() {
         return None;
     }
     mark!("a routine check gave way");

@@ -66,8 +66,9 @@ async fn serves_and_recovers(usual: u32, seconds: u32, load: impl AsyncFn(u32, u
     assert!(mean(&served) >= 0.8 * before, "{served:?} after {before}");
     assert!(served.windows(5).all(|it| mean(it) >= 0.5 * before), "{served:?} after {before}");
     let after = load(usual / 2, 10).await;
-    let share = mean(&after[5..]) / f64::from(usual / 2);
-    assert!((0.9..1.2).contains(&share), "{after:?}");
+    // The requests of the overload have ended after 5 s. Those that have waited beside them follow.
+    let share = |from: usize| mean(&after[from..]) / f64::from(usual / 2);
+    assert!(share(5) >= 0.9 && (0.9..1.1).contains(&share(7)), "{after:?}");
 }
 
 async fn locks_stay_in_use(rig: &Rig, seconds: u32) {
@@ -96,7 +97,7 @@ async fn locks_stay_in_use(rig: &Rig, seconds: u32) {
     for client in &clients {
         client.is_idle().await;
         assert_eq!(
-            client.reported(|it| matches!(it, Event::Lost { .. } | Event::Outage { .. })),
+            client.reported(|it| matches!(it, Event::Lost { .. } | Event::OutageStarted { .. })),
             0
         );
     }

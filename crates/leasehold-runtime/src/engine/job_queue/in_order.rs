@@ -13,11 +13,11 @@ use super::calls::send_one;
 use crate::clock::now;
 use crate::engine::topic::AskError;
 use crate::error::{BackendError, BackendErrorKind};
-use crate::ops::{QueueAnswer, ReplicaChoice};
+use crate::ops::{MAX_RESEND_TIME, QueueAnswer, ReplicaChoice};
 use crate::session::Session;
 use crate::state::Refusal;
 
-/// How long a push waits for those before it. With its wait in the send queue, a resend stays within Redis's memory of a call.
+/// How long a push waits for those before it.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 
 /// A push, as far as the session has to know it.
@@ -54,15 +54,21 @@ pub async fn push(
     let (mut doubtful, mut give_up) = (false, None);
     let refusal = loop {
         let call = || call(after.as_deref().unwrap_or_default());
-        let mut answer = match send_one(session, push.queue, push.bytes, push.replicas, &call).await
-        {
-            Ok(answer) => answer,
-            Err(AskError::Closed) => break Refusal::Closed,
-            Err(AskError::Failed { error, doubtful: may_have_run }) => {
-                doubtful |= may_have_run;
-                break Refusal::Error(error);
-            }
+        let sending = send_one(session, push.queue, push.bytes, push.replicas, &call);
+        let sent = match doubtful {
+            // I6: with a long response timeout, the send queue could hold a resend until Redis has forgotten the first copy.
+            true => Box::pin(timeout(place.began.plus(MAX_RESEND_TIME).left(), sending)).await,
+            false => Ok(sending.await),
         };
+        let mut answer =
+            match sent.unwrap_or_else(|_| Err(AskError::unsent(BackendError::timed_out()))) {
+                Ok(answer) => answer,
+                Err(AskError::Closed) => break Refusal::Closed,
+                Err(AskError::Failed { error, doubtful: may_have_run }) => {
+                    doubtful |= may_have_run;
+                    break Refusal::Error(error);
+                }
+            };
         doubtful |= answer.doubtful;
         answer.doubtful = doubtful;
         match PushReply::decode(&answer.reply) {

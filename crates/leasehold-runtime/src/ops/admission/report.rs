@@ -3,9 +3,11 @@
 
 use std::time::Duration;
 
+use super::controller::MAX_QUEUEING_DELAY;
 use crate::clock::{Moment, now, sleep_until};
 use crate::event::{Event, REPORT_INTERVAL};
 use crate::handle::{SessionHandle, Task};
+use crate::ops::timeout_error::health;
 use crate::plan::Spec;
 use crate::sync::Mutex;
 use crate::telemetry::GaugeGuard;
@@ -29,16 +31,17 @@ impl Episode {
 
 /// Counts an acquire as throttled until dropped: it has neither a call in flight nor a place in the queue in Redis.
 pub(super) struct Throttled {
-    /// [`Moment::NEVER`] if the acquire waits for the session to open, which is no overload.
+    /// [`Moment::NEVER`] if the acquire waits for the session to open or for a silent server, which is no overload.
     since: Moment,
     _gauge: GaugeGuard,
 }
 
 impl Throttled {
     pub(super) fn new(session: &SessionHandle, spec: &Spec) -> Self {
-        let is_open = session.core.topology.opening.is_open();
+        let is_served = session.core.topology.opening.is_open()
+            && health(&session.core, spec).silence() < MAX_QUEUEING_DELAY * 2;
         Self {
-            since: if is_open { now() } else { Moment::NEVER },
+            since: if is_served { now() } else { Moment::NEVER },
             _gauge: GaugeGuard::throttled(spec),
         }
     }

@@ -17,7 +17,7 @@ use tokio::runtime;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 
-use super::controller::{LatencySample, Permit, Window};
+use super::controller::{LatencySample, MAX_DIRECT_CALLS, Permit, Window};
 use super::{DirectCall, in_use_if_slow};
 use crate::backend::{Address, Pace, ServerHealth, key_of};
 use crate::clock::{Moment, jittered, now};
@@ -79,8 +79,8 @@ pub(crate) async fn send_for_topic(core: &Arc<Core>, call: Arc<Call>, work: Work
                 core: core.clone(),
                 connection,
                 arrivals,
-                begun: Lane::default(),
-                new: Lane::default(),
+                begun: Lane::new(),
+                new: Lane::new(),
             });
             task
         });
@@ -107,7 +107,6 @@ struct SendTask {
 }
 
 /// The calls of one kind of [`Work`].
-#[derive(Default)]
 struct Lane {
     queue: VecDeque<QueuedCall>,
     window: Window,
@@ -176,6 +175,13 @@ impl SendTask {
 }
 
 impl Lane {
+    /// The window begins small, because each of the first calls may have to send its script's source.
+    fn new() -> Self {
+        let mut window = Window::default();
+        window.close_unused(MAX_DIRECT_CALLS);
+        Self { queue: VecDeque::new(), window }
+    }
+
     /// Removes the first calls, as long as they have to give up or their callers are gone.
     fn expire(&mut self, core: &Core) {
         while let Some(first) = self.queue.front() {
