@@ -18,6 +18,21 @@ async fn new_session_is_refused() {
     assert!(keys_left(&first).await.is_empty() && keys_left(&second).await.is_empty());
 }
 
+/// The first two connections of the second session agree, so only the warning makes it look further.
+#[tokio::test]
+async fn warning_refuses_a_session_whose_connections_agree() {
+    let (first, second) = (Server::start(), Server::start());
+    let address = Switch::to(&first);
+    address.balance_over(&[&first, &second]);
+    Session::connect(address.url()).await.map(drop).unwrap_err();
+    let address = Switch::to(&first);
+    address.balance_over(&[&first, &first, &first, &first, &second]);
+    let refused = Session::connect(address.url()).await.map(drop);
+    let Err(ConnectError::Connect(error)) = refused else { panic!("{refused:?}") };
+    assert_eq!(error.kind(), BackendErrorKind::SeveralMasters, "{error}");
+    Session::connect(first.url()).await.expect("a warning alone refuses nobody");
+}
+
 #[tokio::test]
 async fn open_session_is_refused_until_one_master_is_left() {
     let (first, second) = (Server::start(), Server::start());

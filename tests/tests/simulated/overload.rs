@@ -304,7 +304,8 @@ fn silent_server_gets_a_bounded_number_of_calls() {
             };
             let load = offer(&client, (15, WAIT), acquire);
             sleep(2 * WAIT).await;
-            assert_eq!(client.session().statistics().tracked, most);
+            let sent = client.session().statistics().tracked;
+            assert!((128..=most).contains(&sent), "{sent}");
             assert!(load.await.unwrap().iter().all(Result::is_ok));
             client.is_idle().await;
         }

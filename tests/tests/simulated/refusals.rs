@@ -207,8 +207,8 @@ fn missing_right_is_reported_and_blocks_no_lock() {
             unnoticed.push(command);
         }
     }
-    // Without these rights, waiters poll instead of receiving messages.
-    assert_eq!(unnoticed, ["subscribe", "publish", "pubsub"]);
+    // Without these rights, waiters poll instead of receiving messages, and the session can't check its server.
+    assert_eq!(unnoticed, ["subscribe", "publish", "pubsub", "info", "wait"]);
 }
 
 /// This counts the renewals, extensions and checks of all callers together.

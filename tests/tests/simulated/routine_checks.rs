@@ -57,14 +57,14 @@ fn releases_hand_over_while_checks_give_way() {
     });
 }
 
-/// By then the grant has expired, so the check finds the lock free. Among fewer names, a probe would often find it first.
+/// Among fewer names, a probe would often find the grant first.
 #[test]
 fn lost_message_delays_a_waiter_by_six_seconds_at_most() {
     simulated(&[Kind::Mutex], async |rig| {
         let scene = Scene::new(rig, rig.client().await, Trouble::SlowServer, 300).await;
         let mut latest = Duration::ZERO;
-        for name in ["a", "b", "c", "d", "e"] {
-            let (hold, waiting) = scene.queue_up(name, LockOptions::default()).await;
+        for name in 'a'..='t' {
+            let (hold, waiting) = scene.queue_up(&name.to_string(), LockOptions::default()).await;
             rig.lose_message(&scene.client);
             hold.release().await;
             let released = Instant::now();
