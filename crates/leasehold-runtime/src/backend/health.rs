@@ -36,7 +36,7 @@ use crate::sync::Mutex;
 /// After a call has taken longer than this, the server counts as behind for this long.
 pub(crate) const MAX_HEALTHY_LATENCY: Duration = Duration::from_millis(250);
 
-/// A server is near if its baseline is this short.
+/// A server is near if its present incarnation has ever answered this fast.
 const MAX_NEARBY_LATENCY: Duration = Duration::from_millis(10);
 
 /// After a check has shown a saturation, routine checks give way for this long.
@@ -58,6 +58,7 @@ pub(crate) struct ServerHealth {
     asked: AtomicMoment,
     /// Since its last answer, the server has refused a connection or reported that it is out of service.
     refuses: AtomicBool,
+    is_near: AtomicBool,
     saturation: SaturationDetector,
     /// Until when [checks were saturated](Self::checks_were_saturated).
     checks_recover: AtomicMoment,
@@ -85,6 +86,7 @@ impl ServerHealth {
             round_trip: AtomicDuration::new(Duration::ZERO),
             round_trip_expires: AtomicMoment::new(Moment::FIRST),
             is_foreign: false.into(),
+            is_near: false.into(),
             saturation: SaturationDetector::new(),
             checks_recover: AtomicMoment::new(Moment::FIRST),
             backlog: Mutex::new(BacklogDetector::new()),
@@ -145,7 +147,7 @@ impl ServerHealth {
     }
 
     pub(crate) fn is_near(&self) -> bool {
-        self.saturation.baseline() <= MAX_NEARBY_LATENCY
+        self.is_near.load(Ordering::Relaxed)
     }
 
     /// Judges a reply that has taken this long (`saturation.rs`).
@@ -165,6 +167,7 @@ impl ServerHealth {
 
     /// The address leads to a new incarnation.
     pub(super) fn forget_distance(&self) {
+        self.is_near.store(false, Ordering::Relaxed);
         self.saturation.forget();
     }
 
@@ -220,6 +223,9 @@ impl ServerHealth {
         {
             self.round_trip.set(took);
             self.round_trip_expires.set(at.plus(MAX_HEALTHY_LATENCY));
+        }
+        if took <= MAX_NEARBY_LATENCY && !self.is_near() {
+            self.is_near.store(true, Ordering::Relaxed);
         }
         self.saturation.record(asked, at);
     }

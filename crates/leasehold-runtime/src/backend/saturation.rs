@@ -3,8 +3,8 @@
 //! The signal is how much longer a call takes than the *baseline*, the shortest round trip to this incarnation of the server.
 //! The threshold is far above what noise, a busy runtime or another application's slow scripts usually add.
 //!
-//! A server that has moved far away exceeds it too, but giving way doesn't make that one any faster. So the baseline starts
-//! afresh if the shortest round trip keeps recurring, or at the latest after [`MAX_SATURATION`].
+//! A server that has moved away is slow too, but giving way doesn't make that one any faster. So the baseline starts afresh if
+//! the shortest of a streak of slow replies keeps recurring, or if all have shown a saturation for [`MAX_SATURATION`].
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -33,15 +33,15 @@ pub(crate) enum Pace {
     Saturated,
 }
 
-/// What one session's calls show about one server. It takes a lock only during a saturation.
+/// What one session's calls show about one server. Timely replies take no lock.
 pub(super) struct SaturationDetector {
     baseline: AtomicDuration,
-    /// Whether there is a `streak`.
     is_saturated: AtomicBool,
+    has_streak: AtomicBool,
     streak: Mutex<Option<Streak>>,
 }
 
-/// The latest replies, all of which have shown a saturation.
+/// The latest replies, none of which was timely.
 struct Streak {
     began: Moment,
     shortest: Duration,
@@ -52,10 +52,15 @@ struct Streak {
 impl SaturationDetector {
     pub(super) fn new() -> Self {
         let baseline = AtomicDuration::new(Duration::MAX);
-        Self { baseline, is_saturated: false.into(), streak: Mutex::default() }
+        Self {
+            baseline,
+            is_saturated: false.into(),
+            has_streak: false.into(),
+            streak: Mutex::default(),
+        }
     }
 
-    pub(super) fn baseline(&self) -> Duration {
+    fn baseline(&self) -> Duration {
         self.baseline.get()
     }
 
@@ -85,17 +90,27 @@ impl SaturationDetector {
         if took < self.baseline() {
             self.baseline.set(took);
         }
-        let is_saturated = self.pace(took) == Pace::Saturated;
-        if !is_saturated && !self.is_saturated() {
+        let is_slow = self.pace(took) != Pace::Timely;
+        if !is_slow && !self.has_streak.load(Ordering::Relaxed) {
             return;
         }
         let mut streak = self.streak.lock();
         let first = Streak { began: answered, shortest: took, steady_replies: 0 };
-        *streak = is_saturated.then(|| streak.take().unwrap_or(first).with(took));
-        if let Some(streak) = streak.take_if(|it| it.shows_distance(sent, took)) {
+        *streak = is_slow.then(|| streak.take().unwrap_or(first).with(took));
+        if let Some(streak) = streak.take_if(|it| self.shows_distance(it, sent, took)) {
             self.baseline.set(streak.shortest);
         }
-        self.is_saturated.store(streak.is_some(), Ordering::Relaxed);
+        self.has_streak.store(streak.is_some(), Ordering::Relaxed);
+        self.is_saturated.store(self.pace(took) == Pace::Saturated, Ordering::Relaxed);
+    }
+
+    /// Judges by the latest call. It shows what giving way achieves only if it was `sent` well after the streak began.
+    fn shows_distance(&self, streak: &Streak, sent: Moment, took: Duration) -> bool {
+        let lasted = sent.since(streak.began);
+        let is_steady =
+            streak.steady_replies >= MIN_STEADY_REPLIES && is_about(took, streak.shortest);
+        (is_steady && lasted >= streak.shortest / 2)
+            || (lasted >= MAX_SATURATION && self.pace(streak.shortest) == Pace::Saturated)
     }
 }
 
@@ -107,12 +122,6 @@ impl Streak {
             (false, false) => self.steady_replies,
         };
         Self { shortest: self.shortest.min(took), steady_replies, ..self }
-    }
-
-    /// Judges by the latest call. Only one that was `sent` during the streak shows what giving way achieves.
-    fn shows_distance(&self, sent: Moment, took: Duration) -> bool {
-        let is_steady = self.steady_replies >= MIN_STEADY_REPLIES && is_about(took, self.shortest);
-        sent >= self.began && (is_steady || sent.since(self.began) >= MAX_SATURATION)
     }
 }
 
@@ -156,7 +165,7 @@ mod tests {
         loom::model(|| {
             let detector = SaturationDetector::new();
             let found = verdicts(&detector, (0..20).map(|number| 600 + number));
-            assert_eq!(found.iter().filter(|it| **it).count(), 7);
+            assert_eq!(found.iter().filter(|it| **it).count(), 10);
             assert_eq!((detector.baseline(), detector.pace(ms(900))), (ms(600), Pace::Timely));
         });
     }
@@ -168,6 +177,16 @@ mod tests {
                 verdicts(&SaturationDetector::new(), (0..200).map(|it| 500 + it.min(1) * 200));
             assert_eq!(found.iter().position(|it| !it), Some(107));
             assert!(!found[107..].contains(&true));
+        });
+    }
+
+    /// The round trips of a growing queue pass the threshold, and stay just above it.
+    #[test]
+    fn steady_queue_is_no_distance() {
+        loom::model(|| {
+            let found =
+                verdicts(&SaturationDetector::new(), (1..200).map(|it| (it * 100).min(450)));
+            assert!(!found[4..].contains(&false));
         });
     }
 

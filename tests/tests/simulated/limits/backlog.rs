@@ -275,10 +275,12 @@ fn wait_for_replicas_is_no_outage_for_a_throttled_waiter() {
 fn refusal_before_a_wait_for_replicas_ends_the_silence_for_a_throttled_waiter() {
     play(Kind::AllPermits, async |rig| {
         let server = rig.simulation().1;
-        // The grant has run after 2 ms, and the renewal follows on a new connection.
+        // The renewal follows the grant on a new connection.
         let refuse_the_renewal = async {
             server.set_cost(2 * MS);
-            sleep(3 * MS).await;
+            while !server.snapshot().iter().any(|(key, _)| key.0.ends_with(b"{b}")) {
+                sleep(MS).await;
+            }
             server.answer_scripts(Some("-NOREPLICAS Not enough good replicas to write."));
             sleep(30 * MS).await;
             server.answer_scripts(None);

@@ -147,9 +147,13 @@ fn waiter_leaves_with_one_call_if_the_server_is_behind() {
 #[test]
 fn distant_server_gets_more_cancellations_at_a_time() {
     simulated(&[Kind::Mutex], async |rig| {
-        rig.simulation().0.set_round_trip(50 * MS);
-        let (holder, client) = (rig.lock().await, rig.client().await);
-        let (_hold, lock) = (holder.acquire().await, client.lock());
+        let (holder, (network, server)) = (rig.lock().await, rig.simulation());
+        let _hold = holder.acquire().await;
+        network.set_round_trip(50 * MS); // It has never been near.
+        let client = rig.client().await;
+        network.set_round_trip(MS);
+        rig.connections(&client).into_iter().for_each(|id| server.delay(id, 25 * MS));
+        let lock = client.lock();
         timeout(2 * SECOND, join_all((0..2000).map(|_| lock.acquire())))
             .await
             .map(drop)

@@ -1,7 +1,7 @@
 //! New work gives way to a saturated server, and to no other.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -21,7 +21,13 @@ const COST: Duration = Duration::from_millis(4);
 struct Tally {
     served: AtomicU32,
     /// Errors that speak of an outage, or leave the outcome unknown.
-    failed: AtomicU32,
+    errors: Mutex<Vec<String>>,
+}
+
+impl Tally {
+    fn note(&self, error: impl ToString) {
+        self.errors.lock().unwrap().push(error.to_string());
+    }
 }
 
 async fn fleet(rig: &Rig, sessions: usize) -> Vec<Client> {
@@ -50,6 +56,11 @@ async fn offer(
             sleep_until(start + SECOND * number / per_second).await;
         }
         served.push(tally.served.swap(0, Relaxed));
+        println!(
+            "{second}: {:?} served, {} errors",
+            served.last(),
+            tally.errors.lock().unwrap().len()
+        );
     }
     served
 }
@@ -86,14 +97,14 @@ async fn locks_stay_in_use(rig: &Rig, seconds: u32) {
                         sleep(work).await;
                     }
                     Err(AcquireError::TimedOut { .. }) => {}
-                    Err(_) => _ = tally.failed.fetch_add(1, Relaxed),
+                    Err(error) => tally.note(error),
                 }
             });
         };
         offer(per_second, seconds, &tally, request).await
     };
     serves_and_recovers(100, seconds, load).await;
-    assert_eq!(tally.failed.load(Relaxed), 0);
+    assert_eq!(*tally.errors.lock().unwrap(), [""; 0]);
     for client in &clients {
         client.is_idle().await;
         assert_eq!(
@@ -132,7 +143,7 @@ fn saturated_server_keeps_opening_latches() {
             spawn(worker, async move {
                 if is_armed.await.is_ok() {
                     sleep(500 * MS).await;
-                    counts.failed.fetch_add(counted.count_down().await.is_err().into(), Relaxed);
+                    counted.count_down().await.map(drop).unwrap_or_else(|error| counts.note(error));
                 }
             });
             let tally = tally.clone();
@@ -144,7 +155,7 @@ fn saturated_server_keeps_opening_latches() {
                     }
                     Err(LatchError::Backend { source, .. })
                         if source.to_string().contains("overloaded") => {}
-                    Err(_) => _ = tally.failed.fetch_add(1, Relaxed),
+                    Err(error) => tally.note(error),
                 }
             });
         };
@@ -152,7 +163,7 @@ fn saturated_server_keeps_opening_latches() {
             offer(rate, seconds, &tally, request).await
         })
         .await;
-        assert_eq!(tally.failed.load(Relaxed), 0);
+        assert_eq!(*tally.errors.lock().unwrap(), [""; 0]);
         sleep(5 * SECOND).await;
         rig.lose_data().await;
     });

@@ -261,7 +261,8 @@ fn next_pace(core: &Core, call: &Call) -> Pace {
 
 /// Whether the polls of new latches would queue without a bound. They use the worker's connection, so the callers' stays quick.
 fn polls_wait(core: &Core, call: &Call) -> bool {
-    core.permits.calls_wait(key_of(call)) && health(core, call).is_near()
+    let health = health(core, call);
+    health.is_near() && core.permits.calls_wait(key_of(call))
 }
 
 fn health(core: &Core, call: &Call) -> Arc<ServerHealth> {
