@@ -14,7 +14,7 @@ use crate::overload::{self, Row, TENANTS_RATE, busy_names};
 use crate::queue::{self, production};
 use crate::service::limit::{PASSING, PLAIN};
 use crate::table::{Cell, Kind, Table, ratio, readable};
-use crate::{command, count, fleet, partitions, plan, quarantine, service};
+use crate::{command, count, fleet, partitions, plan, quarantine, saturation, service};
 use Bound::{AtLeast, AtMost};
 
 #[derive(Debug, Clone, Copy)]
@@ -134,6 +134,12 @@ fn target(cell: &Cell) -> Option<Bound> {
         (service::WITH_ROOM, service::LONG_REQUESTS, PASSING) => AtMost(0.55),
         (service::WITH_ROOM, service::QUIET, _) if divides(PLAIN, PASSING) => AtLeast(1.0 / 1.25),
         (overload::NEIGHBOUR, row, _) if !slows_other_locks(row) => NEVER,
+
+        (saturation::LOST | saturation::FAILED, ..) => NEVER,
+        (saturation::MEAN, ..) => AtLeast(0.8),
+        (saturation::WORST, ..) => AtLeast(0.5),
+        (saturation::RECOVERY, ..) => AtLeast(0.9),
+        (saturation::GAIN, _, "4") => AtLeast(1.5),
 
         (fleet::SCRIPTS, _, fleet::LARGEST) => AtMost(1600.0),
         (fleet::restart::SECTION, ..) => AtMost(70.0),

@@ -6,7 +6,7 @@
 //! - `plan.rs` times locks beside the last version and other crates, and `service.rs` what services do with them.
 //! - `coordination.rs` times latches, multi-locks, quorum locks, and readers behind a writer.
 //! - `count.rs` counts instructions.
-//! - `overload.rs` offers more requests than a limit can serve.
+//! - `overload.rs` offers more requests than a limit can serve, and `saturation.rs` more than Redis can.
 //! - `fleet.rs` counts what up to 1,000 sessions cost Redis, and restarts it under them.
 //! - `command.rs` measures the command, `quarantine.rs` that option, and `queue.rs` and `partitions.rs` the job queue.
 //!
@@ -35,6 +35,7 @@ mod quarantine;
 mod queue;
 mod rounds;
 mod run;
+mod saturation;
 mod selection;
 mod server;
 mod service;
@@ -58,18 +59,20 @@ const COORDINATION: &str = "coordination";
 const SERVICE: &str = "service";
 const COUNT: &str = "count";
 const OVERLOAD: &str = "overload";
+const SATURATION: &str = "saturation";
 const COMMAND: &str = "command";
 const QUARANTINE: &str = "quarantine";
 const JOBS: &str = "jobs";
 const QUEUE: &str = "queue";
 const PARTITIONS: &str = "partitions";
 const FLEET: &str = "fleet";
-const PARTS: [&str; 12] = [
+const PARTS: [&str; 13] = [
     COMPARE,
     DISTANT,
     COORDINATION,
     SERVICE,
     OVERLOAD,
+    SATURATION,
     COMMAND,
     QUARANTINE,
     JOBS,
@@ -127,6 +130,7 @@ async fn run(arguments: &[&str]) -> Result<()> {
         (["--update"], "") => return guide::update(),
         (["load", lock], _) => return rounds::put_load(lock).await,
         (["restart", row], _) => return fleet::restart::put_load(row).await,
+        (["saturate", load], _) => return saturation::load::put_load(load).await,
         (["waits"], _) => return count::waits::put_load().await,
         (["offer"], _) => return overload::arrivals::put_load().await,
         (["count", row, url], _) => return count::put_load(row, url).await,
@@ -188,6 +192,7 @@ async fn run_part(part: &str, selection: Selection<'_>) -> Result<bool> {
         (COORDINATION, _) => coordination::measure(selection).await?,
         (SERVICE, _) => service::measure(selection).await?,
         (OVERLOAD, _) => overload::measure(selection).await?,
+        (SATURATION, _) => saturation::measure(selection).await?,
         (COMMAND, "") => command::measure(selection).await?,
         (QUARANTINE, _) => quarantine::measure(selection).await?,
         (JOBS, "") => queue::measure_loopback(selection).await?,

@@ -2,14 +2,16 @@
 
 use std::fmt::Write;
 
+use crate::build::TREE;
 use crate::locks::{
     BARE, DISTRIBUTED_LOCK, EAGER_RSLOCK, MUTEX, OTHERS, PYTHON, REDIS_LOCK, REDLOCK, RSLOCK,
 };
 use crate::overload::load::{Limiter, Setting};
 use crate::overload::{RATES, Row, SERVED};
 use crate::plan::{COMMANDS, FREE, HAND_OVER, count};
+use crate::saturation::load::Kind;
 use crate::table::{Table, readable};
-use crate::{COMPARE, DISTANT, OVERLOAD};
+use crate::{COMPARE, DISTANT, OVERLOAD, SATURATION, saturation};
 
 /// The background is transparent. The texts are readable on both white and black, in case a browser picks the wrong
 /// scheme.
@@ -83,6 +85,7 @@ pub fn draw(part: &str, table: &Table) -> Vec<(&'static str, String)> {
         DISTANT => vec![(NAMES[0], hand_over(table))],
         COMPARE => vec![(NAMES[1], commands.draw(table)), (NAMES[2], free_locks.draw(table))],
         OVERLOAD => vec![(NAMES[3], overload(table))],
+        SATURATION => vec![(SATURATION, saturated_server(table))],
         _ => Vec::new(),
     }
 }
@@ -190,6 +193,45 @@ fn overload(table: &Table) -> String {
         Curve { class, name, points: RATES.into_iter().filter_map(point).collect() }
     };
     curves(&mut svg, &OVERLOAD_CURVES.map(curve), |(rate, served)| (x.place(rate), y(served)));
+    svg + "</svg>\n"
+}
+
+/// The same where Redis is the limit.
+fn saturated_server(table: &Table) -> String {
+    let curve = |class, name, sessions, who| {
+        let point = |(column, _): (&str, f64)| {
+            let value = |section, who| {
+                table.value(section, &saturation::row(Kind::Mutex, sessions, who), column)
+            };
+            value(saturation::OFFERED, TREE).zip(value(saturation::SERVED, who))
+        };
+        Curve { class, name, points: saturation::LOADS.into_iter().filter_map(point).collect() }
+    };
+    let lines = [
+        curve("a", "rslock, 4 clients", 4, Kind::Rslock.name()),
+        curve("b", "rslock, 64 clients", 64, Kind::Rslock.name()),
+        curve("d", "leasehold, 64 sessions", 64, TREE),
+        curve("ours", "leasehold, 4 sessions", 4, TREE),
+    ];
+    let points = || lines.iter().flat_map(|it| it.points.iter().copied());
+    let (offered, served) = (|| points().map(|it| it.0), points().map(|it| it.1));
+    let x = Axis {
+        from: (offered().fold(f64::MAX, f64::min), 80.0),
+        to: (offered().fold(1.0, f64::max), 520.0),
+    };
+    let top = (served.fold(1.0, f64::max) / 1000.0).ceil() * 1000.0;
+    let y = |served: f64| 262.0 - 186.0 * served / top;
+    let mut svg = begin(
+        "Requests for mutexes that a saturated Redis serves per second",
+        "The horizontal axis has the requests that are offered, and is logarithmic.",
+    );
+    for tick in (0..=4).map(|quarter| top * f64::from(quarter) / 4.0) {
+        grid_line(&mut svg, y(tick), tick);
+    }
+    for (rate, _) in &lines[lines.len() - 1].points {
+        text(&mut svg, "middle", (x.place(*rate), 285.0), &readable(*rate));
+    }
+    curves(&mut svg, &lines, |(rate, served)| (x.place(rate), y(served)));
     svg + "</svg>\n"
 }
 

@@ -461,5 +461,5 @@ fn count_arguments(command: &[u8]) -> Option<usize> {
 /// Whether this is the key of a grace's marker.
 #[must_use]
 pub fn is_marker(key: &[u8]) -> bool {
-    key.windows(11).any(|part| part == b"lh1:grace:{")
+    key.windows(10).any(|part| part == b"lh1:grace:")
 }

@@ -1,0 +1,122 @@
+//! Offers from a quarter to four times as many requests as Redis can serve. It gets only a part of a core, so that the clients
+//! have time to spare.
+//!
+//! Work takes 500 ms on average, and each name gets a quarter more requests than it can serve. So a larger load has more names.
+//! What Redis can serve is measured first, for each kind of lock.
+
+pub mod load;
+mod quota;
+
+use std::process::Stdio;
+
+use self::load::{Kind, Load, Outcome};
+use crate::Result;
+use crate::build::{Build, LAST_RELEASE, TREE};
+use crate::selection::Selection;
+use crate::server;
+use crate::table::Table;
+
+pub const SERVED: &str = "Requests per second that a saturated Redis serves";
+pub const OFFERED: &str = "Requests per second that it is offered";
+pub const MEAN: &str = "What it serves, as a share of the best with a smaller load";
+pub const WORST: &str = "The same in the worst five seconds";
+pub const RECOVERY: &str = "The share of a small load that it serves 5 s after the excess";
+pub const GAIN: &str = "What it serves, as a multiple of the last version";
+pub const LOST: &str = "Guards that were lost at a saturated Redis";
+pub const FAILED: &str = "Outages and unknown outcomes at a saturated Redis";
+
+/// The columns, each with its multiple of what Redis can serve.
+pub const LOADS: [(&str, f64); 5] =
+    [("1/4", 0.25), ("1/2", 0.5), ("1", 1.0), ("2", 2.0), ("4", 4.0)];
+
+const KINDS: [Kind; 5] = [Kind::Mutex, Kind::FairLock, Kind::Writer, Kind::Semaphore, Kind::Latch];
+const SESSIONS: [usize; 3] = [4, 16, 64];
+
+/// The loads that fit get this long. The others get a minute, or `BENCH_SATURATION_SECONDS`.
+const SHORT_SECONDS: usize = 10;
+
+/// The capacity is measured by doubling this rate until under half of it is served.
+const FIRST_RATE: f64 = 1000.0;
+
+/// The name of a row. `who` is a build, or rslock.
+pub fn row(kind: Kind, sessions: usize, who: &str) -> String {
+    format!("{}, {sessions} sessions, {who}", kind.name())
+}
+
+/// Measures the selected rows.
+pub async fn measure(selection: Selection<'_>) -> Result<Table> {
+    let text = selection.text();
+    let seconds = std::env::var("BENCH_SATURATION_SECONDS").map_or(Ok(60), |it| it.parse())?;
+    let mut table = Table::new(format!(
+        "{}. Redis gets {} % of a core.",
+        server::busy_machine()?,
+        quota::PERCENT
+    ));
+    for kind in KINDS {
+        let is_selected =
+            |sessions: &usize| text.split('|').any(|it| row(kind, *sessions, TREE).contains(it));
+        let fleets = Vec::from_iter(SESSIONS.into_iter().filter(is_selected));
+        if fleets.is_empty() {
+            continue;
+        }
+        let capacity = capacity(kind).await?;
+        for sessions in fleets {
+            sweep(&mut table, Load { kind, sessions, rate: capacity, seconds, calm_rate: None })
+                .await?;
+        }
+    }
+    if table.cells.is_empty() { Err(format!("no row contains {text:?}").into()) } else { Ok(table) }
+}
+
+async fn capacity(kind: Kind) -> Result<f64> {
+    let mut load =
+        Load { kind, sessions: SESSIONS[0], rate: FIRST_RATE, seconds: 6, calm_rate: None };
+    loop {
+        let served = run(Build::Tree, load).await?.steady_rate();
+        if served < load.rate / 2.0 {
+            return Ok(served.max(1.0));
+        }
+        load.rate *= 2.0;
+    }
+}
+
+/// Fills a row. `full` has the rate that Redis can serve. Mutexes take turns with the last version and rslock.
+async fn sweep(table: &mut Table, full: Load) -> Result<()> {
+    let name = |who| row(full.kind, full.sessions, who);
+    let (ours, mut best) = (name(TREE), 0.0_f64);
+    for (column, factor) in LOADS {
+        eprintln!("{ours}: {column}");
+        let is_excess = factor > 1.0;
+        let seconds = if is_excess { full.seconds } else { SHORT_SECONDS };
+        let load = Load { rate: full.rate * factor, seconds, ..full };
+        let outcome =
+            run(Build::Tree, Load { calm_rate: is_excess.then_some(full.rate / 4.0), ..load })
+                .await?;
+        let served = outcome.steady_rate();
+        table.add([OFFERED, &ours, column], load.rate);
+        table.add([SERVED, &ours, column], served);
+        table.add_incidents([LOST, &ours, column], outcome.lost.into());
+        table.add_incidents([FAILED, &ours, column], outcome.failed.into());
+        if is_excess {
+            table.add([MEAN, &ours, column], outcome.mean_rate() / best);
+            table.add([WORST, &ours, column], outcome.worst_rate() / best);
+            table.add([RECOVERY, &ours, column], outcome.recovery);
+        }
+        best = best.max(served);
+        if full.kind == Kind::Mutex {
+            let before = run(Build::LastRelease, load).await?.steady_rate();
+            let peer = run(Build::Tree, Load { kind: Kind::Rslock, ..load }).await?.steady_rate();
+            table.add([SERVED, &name(LAST_RELEASE), column], before);
+            table.add([SERVED, &name(Kind::Rslock.name()), column], peer);
+            table.add([GAIN, &ours, column], served / before.max(1.0));
+        }
+    }
+    Ok(())
+}
+
+async fn run(build: Build, load: Load) -> Result<Outcome> {
+    let mut command = build.command(&["saturate", &serde_json::to_string(&load)?])?;
+    let output = command.stderr(Stdio::inherit()).output().await?;
+    serde_json::from_slice(&output.stdout)
+        .map_err(|_| format!("{load:?} has failed: {}", output.status).into())
+}
