@@ -61,8 +61,9 @@ pub fn report_if_asked(arguments: &[&str]) -> bool {
     println!("{}\n{}", report.simulated.as_millis(), report.commands);
     println!("{}", report.problem.unwrap_or_default());
     for promise in Promise::ALL {
-        let Cases { checked, excused } = report.tally.get(promise).copied().unwrap_or_default();
-        println!("{checked} {excused}");
+        let Cases { checked, excused, broken } =
+            report.tally.get(promise).copied().unwrap_or_default();
+        println!("{checked} {excused} {broken}");
     }
     for (situation, count) in report.marks {
         println!("{count} {situation}");
@@ -78,8 +79,11 @@ fn read(text: &str) -> Option<Report> {
     let commands = lines.next()?.parse().ok()?;
     let problem = Some(lines.next()?.to_owned()).filter(|problem| !problem.is_empty());
     let cases = |(promise, line): (&Promise, &str)| {
-        let (checked, excused) = line.split_once(' ')?;
-        Some((*promise, Cases { checked: checked.parse().ok()?, excused: excused.parse().ok()? }))
+        let mut counts = line.split(' ').map(|count| count.parse().ok());
+        Some((
+            *promise,
+            Cases { checked: counts.next()??, excused: counts.next()??, broken: counts.next()?? },
+        ))
     };
     let tally = Promise::ALL.iter().zip(&mut lines).map(cases).collect::<Option<_>>()?;
     let mark = |line: &str| {

@@ -122,12 +122,6 @@ impl Overload {
         self.locks == 1 && self.primitive != Primitive::RwLock
     }
 
-    /// The main key of a lock, if it is one of the overloaded ones.
-    pub(crate) fn key_of(&self, name: &Name) -> Option<String> {
-        let mut locks = (0..self.locks).map(|number| lock(self.primitive, number));
-        locks.find(|(it, _)| it == name).map(|(_, key)| key)
-    }
-
     fn rate_for_a_lock(&self) -> f64 {
         f64::from(self.rate) / f64::from(self.clients * self.locks)
     }

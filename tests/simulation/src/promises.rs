@@ -106,6 +106,8 @@ pub struct Cases {
     pub checked: u64,
     /// A fault might have broken the promise.
     pub excused: u64,
+    /// It did, among those. An excuse that a long search never needs can go.
+    pub broken: u64,
 }
 
 /// The cases of each promise that has applied.

@@ -70,9 +70,11 @@ impl Summary {
         for (situation, count) in report.marks {
             *self.marks.entry(situation).or_default() += count;
         }
-        for (promise, Cases { checked, excused }) in report.tally {
+        for (promise, Cases { checked, excused, broken }) in report.tally {
             let sum = self.tally.entry(promise).or_default();
-            *sum = Cases { checked: sum.checked + checked, excused: sum.excused + excused };
+            sum.checked += checked;
+            sum.excused += excused;
+            sum.broken += broken;
         }
         self.problems.extend(report.problem.map(|problem| (report.simulated, seed, problem)));
     }
@@ -95,11 +97,11 @@ impl fmt::Display for Summary {
                 None => writeln!(f, "          NEVER: {situation}")?,
             }
         }
-        writeln!(f, "\n  checked   excused   share  promise")?;
+        writeln!(f, "\n  checked   excused   share    broken  promise")?;
         for promise in Promise::ALL {
-            let Cases { checked, excused } = self.cases(*promise);
+            let Cases { checked, excused, broken } = self.cases(*promise);
             let percent = 100.0 * excused as f64 / (checked + excused).max(1) as f64;
-            writeln!(f, "{checked:>9} {excused:>9} {percent:>5.1} %  {promise}")?;
+            writeln!(f, "{checked:>9} {excused:>9} {percent:>5.1} % {broken:>9}  {promise}")?;
         }
         Ok(())
     }
@@ -110,7 +112,8 @@ mod tests {
     use super::*;
 
     fn thorough() -> Summary {
-        let enough = |it: &Promise| (*it, Cases { checked: it.least_checked(), excused: 0 });
+        let enough =
+            |it: &Promise| (*it, Cases { checked: it.least_checked(), ..Cases::default() });
         let (marks, tally) = (RARE.map(|it| (it, 1)).into(), Promise::ALL.iter().map(enough));
         Summary { marks, tally: tally.collect(), ..Summary::default() }
     }
@@ -121,7 +124,7 @@ mod tests {
 
         let (mut summary, least) = (thorough(), Promise::Tokens.least_checked());
         summary.marks.remove(RARE[0]);
-        summary.tally.insert(Promise::Tokens, Cases { checked: 0, excused: least });
+        summary.tally.insert(Promise::Tokens, Cases { checked: 0, excused: least, broken: 0 });
         let unchecked = format!("checked 0 times, not {least}: fencing tokens grow");
         assert_eq!(summary.blind_spots(), [format!("never reached: {}", RARE[0]), unchecked]);
     }

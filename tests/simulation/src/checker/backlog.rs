@@ -14,7 +14,7 @@
 //! - `enqueue` may fail if the backlog outlasts it. So may a try, if several locks or a read-write lock are overloaded.
 //! - With a quarantine, equal readers and permits may get their guards out of order, by at most the longest delay of a call.
 //! - If the backlog reaches a third of a quarantine's short lease, holds may be lost, locks hardly used, and free locks not
-//!   confirmed, for the rest of the run. A waiter may then be passed if its session fails to renew that lock meanwhile.
+//!   confirmed, for the rest of the run. A waiter may then be passed if a call of its process waits that long meanwhile.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -51,8 +51,8 @@ pub(super) struct Backlog {
     replies: BTreeMap<String, VecDeque<Instant>>,
     /// The longest time that a call has waited for the server, other than in an outage.
     pub(super) longest_delay: Duration,
-    /// When a renewal last failed, by its process and the key of its lock.
-    failed_renewals: BTreeMap<(String, String), Instant>,
+    /// When a call of each process last waited for a third of a quarantine's lease.
+    long_delays: BTreeMap<String, Instant>,
 }
 
 impl Backlog {
@@ -68,22 +68,23 @@ impl Checker {
         quarantine.longest_lease().is_some_and(|lease| backlog.longest_delay >= lease / 3)
     }
 
-    /// A session has reported a failed renewal of the overloaded lock with this key.
-    pub(crate) fn renewal_failed(&self, process: &str, key: String) {
-        self.state.lock().backlog.failed_renewals.insert((process.to_owned(), key), Instant::now());
-    }
-
     /// Whether the backlog may have kept a waiter's grant from being confirmed in time. It then joins the queue again.
-    pub(super) fn may_have_lost_grant(&self, Arrival { name, class, since, .. }: &Arrival) -> bool {
-        self.outlasts_renewals()
-            && self.state.lock().backlog.failed_renewals.iter().any(|((process, key), at)| {
-                at >= since && *key == class.key && name.starts_with(&format!("{process} "))
-            })
+    pub(super) fn may_have_lost_grant(&self, Arrival { name, since, .. }: &Arrival) -> bool {
+        let is_own = |process: &String| name.starts_with(&format!("{process} "));
+        self.state
+            .lock()
+            .backlog
+            .long_delays
+            .iter()
+            .any(|(process, at)| at >= since && is_own(process))
     }
 
     /// Notes how long a call has waited, and that its process gets a reply.
     pub(super) fn note_delay(&self, Call { process, sent, .. }: &Call<'_>) {
-        let State { backlog, excuses, .. } = &mut *self.state.lock();
+        let State { backlog, excuses, quarantine, .. } = &mut *self.state.lock();
+        if quarantine.longest_lease().is_some_and(|lease| sent.elapsed() >= lease / 3) {
+            backlog.long_delays.insert((*process).to_owned(), Instant::now());
+        }
         if !excuses.calls_hit(&format!("{process} "), *sent) {
             backlog.longest_delay = backlog.longest_delay.max(sent.elapsed());
         }

@@ -61,6 +61,7 @@ impl Case<'_> {
         let mut tally = self.checker.tally.lock();
         let cases = tally.entry(self.promise).or_default();
         *if self.is_excused { &mut cases.excused } else { &mut cases.checked } += 1;
+        cases.broken += u64::from(self.is_excused && problem.is_some());
         if let Some(problem) = problem.filter(|_| !self.is_excused) {
             self.checker.fail(&problem);
         }

@@ -145,7 +145,10 @@ impl Client {
             _ => None,
         };
         if is_late && source.is_some_and(|it| it.kind() == BackendErrorKind::Unreachable) {
-            checker.case(Promise::AcquiresWork).excused_if(true).fails_with(None);
+            checker
+                .case(Promise::AcquiresWork)
+                .excused_if(true)
+                .fails_with(error.map(ToString::to_string));
         } else {
             checker.acquire_ended(name, *since, error);
         }

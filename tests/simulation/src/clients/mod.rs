@@ -302,12 +302,6 @@ async fn connect(world: &World, process: &Process, number: usize) -> Session {
             if matches!(event, Event::Connected) {
                 listener.checker.connected(&name);
             }
-            if let (Event::RenewalFailed { name: lock, .. }, Some(overload)) =
-                (event, listener.overload)
-                && let Some(key) = overload.key_of(lock)
-            {
-                listener.checker.renewal_failed(&name, key);
-            }
             listener.user_log.write();
         });
         if world.connects_lazily {
