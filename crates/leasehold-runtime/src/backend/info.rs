@@ -22,7 +22,7 @@ const NOT_EVICTABLE: [&str; 4] =
 /// What a server says about itself. The default has no fields.
 #[derive(Debug, Default)]
 pub(crate) struct Info {
-    text: String,
+    text: Vec<u8>,
     /// Where each line begins. A reply has some 200 lines, and is searched for many fields.
     starts: Vec<usize>,
 }
@@ -54,16 +54,18 @@ impl Eviction {
 impl Info {
     pub(crate) fn read(reply: &Reply) -> Self {
         let Reply::Bytes(text) = reply else { return Self::default() };
-        let text = String::from_utf8_lossy(text).into_owned();
-        let starts =
-            [0].into_iter().chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect();
-        Self { text, starts }
+        let starts = [0].into_iter().chain(memchr::memchr_iter(b'\n', text).map(|at| at + 1));
+        Self { text: text.clone(), starts: starts.collect() }
     }
 
     pub(crate) fn get(&self, field: &str) -> Option<&str> {
-        let after_name = |start: &usize| self.text[*start..].strip_prefix(field)?.strip_prefix(':');
-        let value = self.starts.iter().find_map(after_name)?.lines().next();
-        value.filter(|value| !value.is_empty())
+        // Comparing one byte rules out most lines.
+        let may_match = |start: &&usize| self.text.get(**start + field.len()) == Some(&b':');
+        let after_name =
+            |start: &usize| self.text[*start..].strip_prefix(field.as_bytes())?.get(1..);
+        let rest = self.starts.iter().filter(may_match).find_map(after_name)?;
+        let value = rest.split(|byte| matches!(byte, b'\r' | b'\n')).next()?;
+        str::from_utf8(value).ok().filter(|value| !value.is_empty())
     }
 
     pub(crate) fn number(&self, field: &str) -> Option<u64> {
