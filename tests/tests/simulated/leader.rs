@@ -304,3 +304,17 @@ fn shutdown_waits_for_the_work_but_not_beyond_its_limit() {
         });
     }
 }
+
+#[test]
+fn roles_and_jobs_refuse_a_limit_that_takes_the_lock() {
+    play(Kind::Mutex, async |rig| {
+        let (client, options) = (rig.client().await, LockOptions::default().hold_at_most(MINUTE));
+        let schedule = leasehold_leader::Schedule::every(MINUTE);
+        let role = Role::with_options(client.session(), "a", options.clone()).map(drop);
+        let job =
+            leasehold_leader::Job::with_options(client.session(), "a", schedule, options).map(drop);
+        for refusal in [role, job].map(Result::unwrap_err) {
+            assert!(refusal.to_string().contains("hold_at_most"), "{refusal}");
+        }
+    });
+}

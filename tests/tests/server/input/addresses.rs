@@ -61,6 +61,8 @@ fn contradictory_addresses_are_refused_with_their_cause() {
         ("redis://h?a=b&amp;Database=3", "write it in the path"),
         ("redis://h?db=0&db=x", "another database"),
         ("unix:///r.sock?database=3", "for a socket as ?db="),
+        ("redis://h?prefix=shop:", "set the session's prefix"),
+        ("redis://h?keyPrefix=shop:", "set the session's prefix"),
         ("redis://h?ssl=true", "rediss://"),
         ("redis://h?tls", "rediss://"),
         ("redis://h?x=1?db=3", "separated by &"),

@@ -101,6 +101,22 @@ async fn assert_limit_applies(client: &Client) {
 }
 
 #[test]
+fn plain_fail_open_tolerates_two_seconds_of_silence() {
+    play(Kind::AllPermits, async |rig| {
+        let client = rig.client().await;
+        let semaphore = semaphore(&client, brief());
+        let layer = PermitLayer::new(move |(): &()| semaphore.many(1)).fail_open();
+        let service = layer.layer(service_fn(|()| ready(Ok::<_, Infallible>(()))));
+        client.run(service.clone().oneshot(())).await.unwrap();
+        rig.simulation().1.freeze(10 * SECOND);
+        let start = Instant::now();
+        while client.run(service.clone().oneshot(())).await.is_err() {}
+        assert!((2 * SECOND..3 * SECOND).contains(&start.elapsed()), "{:?}", start.elapsed());
+        sleep(2 * MINUTE).await;
+    });
+}
+
+#[test]
 fn only_the_first_requests_of_an_outage_wait() {
     play(Kind::AllPermits, async |rig| {
         let waits = [brief(), LockOptions::default(), LockOptions::default().wait_forever()];

@@ -293,3 +293,18 @@ fn names_beyond_the_bound_take_the_plain_path() {
         assert!(is_passed(5002).await);
     });
 }
+
+#[test]
+fn permit_keeps_its_trace_when_it_is_passed_on() {
+    play(Kind::AllPermits, async |rig| {
+        let client = rig.client().await;
+        let semaphore = passing(&client, 2);
+        let [first, other] =
+            client.run(join_all([(); 2].map(|()| semaphore.acquire()))).await.try_into().unwrap();
+        let (first, other) = (first.unwrap(), other.unwrap());
+        let trace = first.trace();
+        assert_ne!(trace, other.trace());
+        drop(first);
+        assert_eq!(client.run(semaphore.acquire()).await.unwrap().trace(), trace);
+    });
+}
