@@ -166,7 +166,9 @@ async fn work() {
     sleep(Duration::from_millis(fastrand::u64(250..750))).await;
 }
 
-async fn serve<M>(acquire: impl Future<Output = std::result::Result<Guard<M>, AcquireError>>) {
+async fn serve<M: leasehold::Mode>(
+    acquire: impl Future<Output = std::result::Result<Guard<M>, AcquireError>>,
+) {
     match acquire.await {
         Ok(guard) => {
             SERVED.fetch_add(1, Relaxed);
