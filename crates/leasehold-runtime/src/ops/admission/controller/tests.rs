@@ -12,6 +12,7 @@ use self::Input::{
     Answer, Congest, Fail, Fire, GaveUp, Grant, Join, Leave, Pass, Refused, Release, SetLimit,
     SetOpen, TimedOut,
 };
+use super::SATURATED_WINDOW;
 use super::Verdict::{Failed, Granted, Queued};
 use super::queue::MAX_CLASSES;
 use super::throttle::FAILURE_THRESHOLD;
@@ -144,7 +145,7 @@ impl Rig {
             }
             Congest => {
                 let sample = LatencySample { cancels_wait: true, ..at_once() };
-                self.controller.window.adjust(sample);
+                _ = self.controller.window.adjust(sample);
             }
             Fire(kind) => {
                 for (id, timer) in self.timers.extract_if(.., |(_, timer)| *timer == kind) {
