@@ -132,7 +132,7 @@ impl Latch {
     /// * [`OtherCount`](LatchError::OtherCount): it is armed or open with another count.
     /// * [`Closed`](LatchError::Closed): the session was shut down.
     /// * [`Unknown`](LatchError::Unknown): no reply. The latch may be armed, and then a second call returns `false`.
-    /// * [`Backend`](LatchError::Backend): Redis was unreachable, or refused the call. If it is overloaded, counts go first,
+    /// * [`Backend`](LatchError::Backend): Redis was unreachable, or refused the call. If it is saturated, counts go first,
     ///   and this call gives up after 2 seconds without its turn.
     ///
     /// # Cancel safety
@@ -203,7 +203,7 @@ impl Latch {
     /// Waits until the latch opens, for up to [`LatchOptions::max_wait`]: 5 seconds by default.
     ///
     /// All tasks of the session that begin to wait at the same time share one round trip. After that, Redis sends a
-    /// message when the latch opens.
+    /// message when the latch opens. If Redis is slow, a wait may take one more round trip before it times out.
     ///
     /// It waits for the latch as it is armed now. A worker that has counted in a latch that others may reset should
     /// wait with its [`Arrival`](crate::Arrival) instead.

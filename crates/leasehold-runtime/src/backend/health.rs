@@ -157,7 +157,7 @@ impl ServerHealth {
 
     /// The same for the reply that the server owes now.
     pub(crate) fn next_pace(&self) -> Pace {
-        if self.saturation.is_saturated() { Pace::Saturated } else { self.pace(self.silence()) }
+        self.saturation.next_pace(self.silence())
     }
 
     /// Whether a check has shown a saturation lately. The worker times those, so a busy caller doesn't count.

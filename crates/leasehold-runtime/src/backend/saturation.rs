@@ -1,192 +1,199 @@
 //! Detects that a server has more work than it can do, so that new work can give way (`ops/admission`).
 //!
-//! The signal is how much longer a call takes than the *baseline*, the shortest round trip to this incarnation of the server.
-//! The threshold is far above what noise, a busy runtime or another application's slow scripts usually add.
+//! Slow replies alone don't show that: the server may have moved away, another application may block it, or this process may be
+//! too busy to read. Giving way would cure none of these. But such delays stay the same however much is sent, and a queue grows.
 //!
-//! A server that has moved away is slow too, but giving way doesn't make that one any faster. So the baseline starts afresh if
-//! the shortest of a streak of slow replies keeps recurring, or if all have shown a saturation for [`MAX_SATURATION`].
+//! So the first of a *streak* of slow replies sets a *level*, and only later replies that are
+//! well above that level show a saturation. A timely reply ends the streak.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::clock::{AtomicDuration, Moment};
+use crate::clock::{AtomicDuration, AtomicMoment, Moment};
 use crate::sync::Mutex;
 
-/// A reply is late if it takes this much longer than one and a half times the baseline.
-const LATE: Duration = Duration::from_millis(50);
+/// A reply is slow if it takes this much longer than one and a half times the shortest round trip. That is its *delay*.
+const MAX_TIMELY_DELAY: Duration = Duration::from_millis(50);
 
-/// With this much, it shows a saturation. A queue can still grow severalfold before calls time out.
-const SATURATED: Duration = Duration::from_millis(400);
+/// A shorter delay shows no saturation.
+const MIN_SATURATED_DELAY: Duration = Duration::from_millis(400);
 
-/// Fewer round trips may be equal by chance.
-const MIN_STEADY_REPLIES: u32 = 6;
+/// A longer one always does, because calls are about to time out.
+const MAX_UNSATURATED_DELAY: Duration = Duration::from_millis(1400);
 
-/// The queue of a fleet that gives way drains much sooner.
-const MAX_SATURATION: Duration = Duration::from_secs(10);
+/// After a saturation, no reply counts as steady for this long. Otherwise a fleet would overshoot in each new streak.
+const CAUTION_TIME: Duration = Duration::from_secs(10);
+
+/// A saturation lasts until giving way has shortened the delay to this, to a third of the longest, or to the level.
+const MAX_RELIEVED_DELAY: Duration = Duration::from_millis(200);
+
+/// If that takes longer, the cause is another one, and the longest delay becomes the level.
+const RELIEF_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How a reply compares with what its server can do.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) enum Pace {
     #[default]
     Timely,
+    /// Slow, but at the level of its streak.
+    Steady,
+    /// Above that level, or soon after a saturation.
     Late,
     Saturated,
 }
 
-/// What one session's calls show about one server. Timely replies take no lock.
+/// What one session's calls show about one server. Timely replies usually take no lock.
 pub(super) struct SaturationDetector {
-    baseline: AtomicDuration,
+    /// The shortest round trip to this incarnation of the server.
+    shortest: AtomicDuration,
+    /// Zero if there is no streak.
+    level: AtomicDuration,
+    cautious_until: AtomicMoment,
+    /// Whether there is a `saturation`.
     is_saturated: AtomicBool,
-    has_streak: AtomicBool,
-    streak: Mutex<Option<Streak>>,
+    saturation: Mutex<Option<Saturation>>,
 }
 
-/// The latest replies, none of which was timely.
-struct Streak {
+#[derive(Clone, Copy)]
+struct Saturation {
     began: Moment,
-    shortest: Duration,
-    /// How many of them were about as short. Others may have needed a new connection, or a script's source.
-    steady_replies: u32,
+    longest: Duration,
 }
 
 impl SaturationDetector {
     pub(super) fn new() -> Self {
-        let baseline = AtomicDuration::new(Duration::MAX);
         Self {
-            baseline,
+            shortest: AtomicDuration::new(Duration::MAX),
+            level: AtomicDuration::new(Duration::ZERO),
+            cautious_until: AtomicMoment::new(Moment::FIRST),
             is_saturated: false.into(),
-            has_streak: false.into(),
-            streak: Mutex::default(),
+            saturation: Mutex::default(),
         }
     }
 
-    fn baseline(&self) -> Duration {
-        self.baseline.get()
-    }
-
-    /// Whether the latest reply has shown a saturation.
-    pub(super) fn is_saturated(&self) -> bool {
-        self.is_saturated.load(Ordering::Relaxed)
-    }
-
+    /// Judges a reply that has been [recorded](Self::record).
     pub(super) fn pace(&self, latency: Duration) -> Pace {
-        if latency <= LATE {
-            return Pace::Timely;
+        let delay = self.delay(latency);
+        if delay <= MAX_TIMELY_DELAY {
+            Pace::Timely
+        } else if self.is_saturated.load(Ordering::Relaxed) || delay > self.threshold() {
+            Pace::Saturated
+        } else if delay > self.level.get() * 5 / 4 || !self.cautious_until.get().passed() {
+            Pace::Late
+        } else {
+            Pace::Steady
         }
-        match latency.saturating_sub(self.baseline() * 3 / 2) {
-            delay if delay <= LATE => Pace::Timely,
-            delay if delay <= SATURATED => Pace::Late,
-            _ => Pace::Saturated,
+    }
+
+    /// Judges a reply that has been owed for this long. Alone, it shows no saturation: it may be the first of a streak.
+    pub(super) fn next_pace(&self, silence: Duration) -> Pace {
+        if self.is_saturated.load(Ordering::Relaxed) {
+            return Pace::Saturated;
+        }
+        match self.pace(silence) {
+            Pace::Late | Pace::Saturated => Pace::Late,
+            Pace::Timely | Pace::Steady => Pace::Timely,
         }
     }
 
     /// Another server has taken over the address, and may be much further away.
     pub(super) fn forget(&self) {
-        self.baseline.set(Duration::MAX);
+        self.shortest.set(Duration::MAX);
     }
 
     pub(super) fn record(&self, sent: Moment, answered: Moment) {
         let took = answered.since(sent);
-        if took < self.baseline() {
-            self.baseline.set(took);
+        if took < self.shortest.get() {
+            self.shortest.set(took);
         }
-        let is_slow = self.pace(took) != Pace::Timely;
-        if !is_slow && !self.has_streak.load(Ordering::Relaxed) {
+        let (delay, level) = (self.delay(took), self.level.get());
+        if delay <= MAX_TIMELY_DELAY && level.is_zero() {
             return;
         }
-        let mut streak = self.streak.lock();
-        let first = Streak { began: answered, shortest: took, steady_replies: 0 };
-        *streak = is_slow.then(|| streak.take().unwrap_or(first).with(took));
-        if let Some(streak) = streak.take_if(|it| self.shows_distance(it, sent, took)) {
-            self.baseline.set(streak.shortest);
+        let mut saturation = self.saturation.lock();
+        if delay <= MAX_TIMELY_DELAY {
+            self.level.set(Duration::ZERO);
+        } else if self.level.get().is_zero() {
+            self.level.set(delay);
         }
-        self.has_streak.store(streak.is_some(), Ordering::Relaxed);
-        self.is_saturated.store(self.pace(took) == Pace::Saturated, Ordering::Relaxed);
+        let new =
+            (delay > self.threshold()).then_some(Saturation { began: answered, longest: delay });
+        *saturation = saturation.or(new).and_then(|it| self.prolong(it, delay, sent..answered));
+        self.is_saturated.store(saturation.is_some(), Ordering::Relaxed);
     }
 
-    /// Judges by the latest call. It shows what giving way achieves only if it was `sent` well after the streak began.
-    fn shows_distance(&self, streak: &Streak, sent: Moment, took: Duration) -> bool {
-        let lasted = sent.since(streak.began);
-        let is_steady =
-            streak.steady_replies >= MIN_STEADY_REPLIES && is_about(took, streak.shortest);
-        (is_steady && lasted >= streak.shortest / 2)
-            || (lasted >= MAX_SATURATION && self.pace(streak.shortest) == Pace::Saturated)
+    /// Returns `None` if the reply to this `call` ends the saturation.
+    fn prolong(
+        &self,
+        saturation: Saturation,
+        delay: Duration,
+        call: Range<Moment>,
+    ) -> Option<Saturation> {
+        let Saturation { began, longest } = saturation;
+        let at_level = (self.level.get() * 5 / 4).min(MAX_UNSATURATED_DELAY);
+        if delay <= MAX_RELIEVED_DELAY.max(longest / 3).max(at_level) {
+            return None;
+        }
+        let longest = longest.max(delay);
+        // Only a recent call shows what giving way achieves.
+        if call.end.since(began) > RELIEF_TIMEOUT && call.start.since(began) > RELIEF_TIMEOUT / 2 {
+            self.level.set(longest);
+            self.cautious_until.set(Moment::FIRST);
+            return None;
+        }
+        self.cautious_until.set(call.end.plus(CAUTION_TIME));
+        Some(Saturation { began, longest })
     }
-}
 
-impl Streak {
-    fn with(self, took: Duration) -> Self {
-        let steady_replies = match (is_about(took, self.shortest), took < self.shortest) {
-            (true, _) => self.steady_replies + 1,
-            (false, true) => 1,
-            (false, false) => self.steady_replies,
-        };
-        Self { shortest: self.shortest.min(took), steady_replies, ..self }
+    fn delay(&self, latency: Duration) -> Duration {
+        if latency <= MAX_TIMELY_DELAY {
+            return Duration::ZERO;
+        }
+        latency.saturating_sub(self.shortest.get() * 3 / 2)
     }
-}
 
-fn is_about(one: Duration, other: Duration) -> bool {
-    one.abs_diff(other) <= other / 32
+    /// A call takes two round trips if it has to send its script's source.
+    fn threshold(&self) -> Duration {
+        (self.level.get() * 9 / 4).clamp(MIN_SATURATED_DELAY, MAX_UNSATURATED_DELAY)
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::Pace::{Late, Saturated, Steady, Timely};
     use super::*;
 
-    const fn ms(count: u64) -> Duration {
-        Duration::from_millis(count)
-    }
-
-    /// Records a reply every 100 ms after a quick one. Returns after which of them the server counts as saturated.
-    fn verdicts(
-        detector: &SaturationDetector,
-        round_trips: impl Iterator<Item = u64>,
-    ) -> Vec<bool> {
-        let start = Moment::FIRST.plus(ms(10_000));
-        detector.record(start, start.plus(ms(1)));
-        let record = |(number, took)| {
-            let answered = start.plus(ms(100) * number);
-            detector.record(answered.minus(ms(took)), answered);
-            detector.is_saturated()
+    /// Makes one call after the other, which take these milliseconds.
+    fn paces(detector: &SaturationDetector, round_trips: &[u64]) -> Vec<Pace> {
+        let mut at = crate::clock::now();
+        let call = |took: &u64| {
+            let (sent, took) = (at, Duration::from_millis(*took));
+            at = at.plus(took);
+            detector.record(sent, at);
+            detector.pace(took)
         };
-        (10..).zip(round_trips).map(record).collect()
+        round_trips.iter().map(call).collect()
     }
 
     #[test]
-    fn saturation_lasts_while_replies_are_very_late() {
+    fn only_a_growing_delay_shows_a_saturation() {
         loom::model(|| {
-            let found = verdicts(&SaturationDetector::new(), [60, 300, 450, 900, 300].into_iter());
-            assert_eq!(found, [false, false, true, true, false]);
+            for (round_trips, expected) in [
+                (&[1, 100, 200, 450, 200, 1], [Timely, Steady, Late, Saturated, Late, Timely]),
+                (&[1, 600, 300, 700, 600, 600], [Timely, Steady, Steady, Steady, Steady, Steady]),
+                (&[1, 100, 1, 900, 1, 1500], [Timely, Steady, Timely, Steady, Timely, Saturated]),
+            ] {
+                assert_eq!(paces(&SaturationDetector::new(), round_trips), expected);
+            }
         });
     }
 
     #[test]
-    fn steady_round_trip_becomes_the_baseline() {
+    fn saturation_that_never_eases_becomes_the_level() {
         loom::model(|| {
-            let detector = SaturationDetector::new();
-            let found = verdicts(&detector, (0..20).map(|number| 600 + number));
-            assert_eq!(found.iter().filter(|it| **it).count(), 10);
-            assert_eq!((detector.baseline(), detector.pace(ms(900))), (ms(600), Pace::Timely));
-        });
-    }
-
-    #[test]
-    fn saturation_counts_for_ten_seconds_at_most() {
-        loom::model(|| {
-            let found =
-                verdicts(&SaturationDetector::new(), (0..200).map(|it| 500 + it.min(1) * 200));
-            assert_eq!(found.iter().position(|it| !it), Some(107));
-            assert!(!found[107..].contains(&true));
-        });
-    }
-
-    /// The round trips of a growing queue pass the threshold, and stay just above it.
-    #[test]
-    fn steady_queue_is_no_distance() {
-        loom::model(|| {
-            let found =
-                verdicts(&SaturationDetector::new(), (1..200).map(|it| (it * 100).min(450)));
-            assert!(!found[4..].contains(&false));
+            let found = paces(&SaturationDetector::new(), &[&[1, 100][..], &[500; 30]].concat());
+            assert_eq!(found[2..], [&[Saturated; 7][..], &[Steady; 23]].concat());
         });
     }
 
@@ -194,10 +201,9 @@ mod tests {
     fn new_incarnation_may_be_distant() {
         loom::model(|| {
             let detector = SaturationDetector::new();
-            assert_eq!(verdicts(&detector, [500].into_iter()), [true]);
+            assert_eq!(paces(&detector, &[1, 100, 500]), [Timely, Steady, Saturated]);
             detector.forget();
-            detector.record(Moment::FIRST, Moment::FIRST.plus(ms(500)));
-            assert!(!detector.is_saturated() && detector.pace(ms(700)) == Pace::Timely);
+            assert_eq!(paces(&detector, &[500, 700]), [Timely, Timely]);
         });
     }
 }

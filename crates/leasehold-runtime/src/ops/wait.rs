@@ -31,7 +31,7 @@ pub(crate) const MIN_WAIT: Duration = Duration::from_millis(1);
 pub(crate) const CONFIRM_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// When its time is up, a waiter has this long to leave the queue, and to learn who holds the lock.
-pub(crate) const LEAVE_TIMEOUT: Duration = MAX_HEALTHY_LATENCY;
+pub(super) const LEAVE_TIMEOUT: Duration = MAX_HEALTHY_LATENCY;
 
 /// [`LEAVE_TIMEOUT`], capped at the session's response timeout.
 pub(super) fn leave_timeout(core: &Core) -> Duration {

@@ -7,7 +7,7 @@
 //! That applies only to *routine* checks, which are unlikely to find anything. A check with a cause, such as a reminder, a
 //! failure or a new subscription, is always sent. So are the checks of a waiter that knows that it is first, because it watches
 //! for the end of a lease or pause (I25). With short holds, few waiters of a busy lock ever learn that they are first.
-//! Only a saturated server (`backend/saturation.rs`) makes that check give way too, and those of a session with few names.
+//! Only a saturated server (`backend/saturation.rs`) makes a first waiter's check give way too, and those of a session with few names.
 //!
 //! The tables of waiters record the causes. The poll of a latch counts as a check here.
 

@@ -253,3 +253,55 @@ fn server_that_moves_away_throttles_nothing() {
         });
     }
 }
+
+/// Returns how many of 1,000 requests for free locks are served. They arrive within ten seconds.
+async fn served_of_a_light_load(client: &Client) -> usize {
+    let request = async |number: u32| {
+        sleep(10 * MS * number).await;
+        let lock = client.lock_with(&number.to_string(), LockOptions::default());
+        tokio::spawn(async move { lock.acquire_within(5 * SECOND).await.is_ok() }).await.unwrap()
+    };
+    join_all((0..1000).map(request)).await.into_iter().filter(|it| *it).count()
+}
+
+#[test]
+fn long_stalls_refuse_no_light_load() {
+    for (stall, gap) in [(500 * MS, 2 * MS), (900 * MS, 20 * MS)] {
+        simulated(&[Kind::Mutex], async move |rig| {
+            let client = rig.client().await;
+            client.lock().acquire().await.release().await;
+            let server = rig.simulation().1.clone();
+            let neighbour = JoinSet::from_iter([async move {
+                loop {
+                    server.freeze(stall);
+                    sleep(stall + gap).await;
+                }
+            }]);
+            assert_eq!(served_of_a_light_load(&client).await, 1000, "{stall:?}");
+            drop(neighbour);
+            client.is_idle().await;
+        });
+    }
+}
+
+#[test]
+fn moved_server_with_jitter_refuses_no_light_load() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let client = rig.client().await;
+        client.lock().acquire().await.release().await;
+        let (network, mut random) = (rig.simulation().0, fastrand::Rng::with_seed(1));
+        let jitter = async {
+            loop {
+                network.set_round_trip(Duration::from_millis(random.u64(300..700)));
+                sleep(50 * MS).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = jitter => {}
+            served = served_of_a_light_load(&client) => assert_eq!(served, 1000),
+        }
+        network.set_round_trip(MS);
+        client.is_idle().await;
+    });
+}

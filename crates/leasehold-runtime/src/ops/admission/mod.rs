@@ -168,7 +168,7 @@ impl<'a> DirectCall<'a> {
         let call = Self(&core.admission.direct_calls);
         let others = call.0.fetch_add(1, Ordering::Relaxed);
         let limit = || match core.topology.health(&core.topology.master_of(key)).next_pace() {
-            Pace::Timely => MAX_DIRECT_CALLS,
+            Pace::Timely | Pace::Steady => MAX_DIRECT_CALLS,
             Pace::Late => OVERDUE_WINDOW,
             Pace::Saturated => SATURATED_WINDOW,
         };

@@ -4,7 +4,7 @@
 //! congestion window, so a caller that is no longer polled occupies no room. The response timeout begins when a call is sent,
 //! so a burst of any size leaves no outcome unknown.
 //!
-//! Each latch that is armed causes further calls. So those go first, and [new work](Work::New) gives up sooner.
+//! Each latch that is armed causes further calls. So those go first, and at a saturated server [new work](Work::New) gives up.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -36,7 +36,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 /// What a call is for.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Work {
-    /// It waits in the queue for one response timeout at most.
+    /// At a saturated server, it waits in the queue for one response timeout at most.
     New,
     /// It waits for as long as the server answers.
     Begun,
@@ -110,6 +110,8 @@ struct SendTask {
 struct Lane {
     queue: VecDeque<QueuedCall>,
     window: Window,
+    /// When a reply last showed a saturation.
+    gave_way: Moment,
 }
 
 impl SendTask {
@@ -129,7 +131,10 @@ impl SendTask {
             tokio::select! {
                 biased;
                 Some((work, sample)) = in_flight.next() => {
-                    let Lane { queue, window } = self.lane(work);
+                    let Lane { queue, window, gave_way } = self.lane(work);
+                    if sample.is_some_and(|it| it.pace == Pace::Saturated) {
+                        *gave_way = now();
+                    }
                     if let Some(pause) = sample.and_then(|sample| window.adjust(sample)) {
                         in_flight.push(sleep(jittered(pause)).map(move |()| (work, None)).right_future());
                     }
@@ -179,13 +184,13 @@ impl Lane {
     fn new() -> Self {
         let mut window = Window::default();
         window.close_unused(MAX_DIRECT_CALLS);
-        Self { queue: VecDeque::new(), window }
+        Self { queue: VecDeque::new(), window, gave_way: Moment::FIRST }
     }
 
     /// Removes the first calls, as long as they have to give up or their callers are gone.
     fn expire(&mut self, core: &Core) {
         while let Some(first) = self.queue.front() {
-            let refusal = first.refusal(core);
+            let refusal = first.refusal(core, self.gave_way);
             if refusal.is_none() && !first.reply_to.is_closed() {
                 break;
             }
@@ -210,8 +215,8 @@ impl Drop for SendTask {
 }
 
 impl QueuedCall {
-    /// Why the call has to give up unsent, if it does.
-    fn refusal(&self, core: &Core) -> Option<BackendError> {
+    /// Why the call has to give up unsent, if it does. Its lane last `gave_way` at that time.
+    fn refusal(&self, core: &Core, gave_way: Moment) -> Option<BackendError> {
         if core.acquisitions.is_shut_down() {
             return Some(BackendError::new(BackendErrorKind::Closed, ""));
         }
@@ -220,10 +225,10 @@ impl QueuedCall {
             return None;
         }
         let health = health(core, &self.call);
-        if health.last_success().plus(response).passed() {
+        if health.last_success().plus(response).passed() && health.silence() >= response / 2 {
             return Some(health.last_failure().unwrap_or_else(BackendError::timed_out));
         }
-        (matches!(self.work, Work::New) || waited >= MAX_QUEUE_TIME)
+        (gave_way >= self.since || waited >= MAX_QUEUE_TIME)
             .then(|| BackendError::new(BackendErrorKind::Overloaded, "the call was not sent"))
     }
 }
@@ -262,7 +267,7 @@ fn next_pace(core: &Core, call: &Call) -> Pace {
 /// Whether the polls of new latches would queue without a bound. They use the worker's connection, so the callers' stays quick.
 fn polls_wait(core: &Core, call: &Call) -> bool {
     let health = health(core, call);
-    health.is_near() && core.permits.calls_wait(key_of(call))
+    health.checks_were_saturated() && core.permits.calls_wait(key_of(call))
 }
 
 fn health(core: &Core, call: &Call) -> Arc<ServerHealth> {

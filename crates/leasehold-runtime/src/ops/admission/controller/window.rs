@@ -153,6 +153,9 @@ impl Window {
         } else if sample.cancels_wait {
             // New waiters would only queue behind dead ones.
             self.size = shrunk_to(MIN_WINDOW / 2);
+        } else if sample.pace == Pace::Steady && self.is_narrow() {
+            // It doubles in each round trip, however distant the server seems.
+            self.size += 1;
         } else if sample.pace == Pace::Late && self.is_narrow() {
             // One more call in each round trip. Doubling would overshoot before a saturation shows.
             self.late_replies = (self.late_replies + 1) % self.size;
