@@ -219,10 +219,10 @@ fn broken_barrier_starts_again_under_new_names() {
     });
 }
 
-/// The server is slow, so that 3,000 counts are too many.
+/// The server needs three response timeouts for these counts.
 #[test]
-fn large_batch_is_counted_hundreds_at_a_time() {
-    for (tasks, fails) in [(3000, true), (200, false)] {
+fn large_batch_is_counted_by_any_number_of_tasks() {
+    for tasks in [3000, 200] {
         with_fleet(async move |fleet| {
             let latch = join(fleet.session(0), "large", 3000).await.unwrap();
             fleet.servers[0].set_cost(2 * MS);
@@ -234,7 +234,7 @@ fn large_batch_is_counted_hundreds_at_a_time() {
                 }
             })
             .await;
-            assert_eq!(failures.get() > 0, fails, "{failures:?} with {tasks} tasks");
+            assert_eq!(failures.get(), 0, "with {tasks} tasks");
         });
     }
 }

@@ -509,11 +509,12 @@ fn window_shrinks_while_cancellations_wait() {
 fn window_closes_and_pauses_at_a_saturated_server() {
     let mut rig = rig_with_full_window();
     let saturated = LatencySample { pace: Pace::Saturated, ..late(Duration::from_millis(450)) };
+    let mut effects = String::new();
     for _ in 0..=MAX_WINDOW {
         rig.answer(rig.unanswered[0], Granted, saturated);
-        rig.run_steps();
+        effects = rig.run_steps();
     }
-    assert!(rig.unanswered.is_empty() && rig.effects.last().unwrap() == "pause 900ms");
+    assert_eq!((rig.unanswered.len(), &*effects), (0, "pause 900ms"));
     rig.controller.pause_ended();
     rig.run_steps();
     assert_eq!(rig.unanswered.len(), SATURATED_WINDOW);
