@@ -333,14 +333,18 @@ async fn stray_keys_stay_until_the_owner_and_its_replica_have_all() {
     scene.strand(&LASTING_KEYS).await;
     scene.queue.pause(PATIENCE).await.unwrap();
     let (replica, before) = (&scene.cluster.nodes()[1], scene.stray_keys());
+    let replication = || ask::<String>(scene.owner(), ("INFO", "replication"));
     let fails_with = async |text| {
         let (code, _, said) = scene.leasehold("job-queue repair webhooks --from $NODE").await;
-        assert!(code == 69 && said.contains(text) && said.contains("before you resume"), "{said}");
+        let is_refused = code == 69 && said.contains(text) && said.contains("before you resume");
+        assert!(is_refused, "no \"{text}\" in {said}{}", replication());
         assert_eq!(scene.stray_keys(), before);
     };
     ask::<()>(scene.owner(), ("CONFIG", "SET", "maxmemory", 1));
     fails_with("memory").await;
     ask::<()>(scene.owner(), ("CONFIG", "SET", "maxmemory", 0));
+    eventually(PATIENCE, "the replica is linked", async || replication().contains("state=online"))
+        .await;
     replica.freeze();
     fails_with("0 of 1").await;
     replica.thaw();

@@ -26,7 +26,7 @@ impl Repair<'_> {
         self.check_importing(node).await?;
         needs("unlink", unlink(node, &unused_key).await)?;
         needs("scan", node.scan(&mut None, &lock_keys).await)?;
-        needs("info", owner_of(self.queue).replicas().await)?;
+        let connected = needs("info", owner_of(self.queue).replicas().await)?;
         needs("wait", self.wait_for_replicas(0).await)?;
 
         let (strays, bytes) = needs("hscan", self.list_strays(node).await)?;
@@ -42,7 +42,8 @@ impl Repair<'_> {
         }
         // A copy that has filled a gap in its key was not stranded.
         self.restored = self.restored.max(copied);
-        let connected = owner_of(self.queue).replicas().await?;
+        // A replica that has lost its link meanwhile lacks the copies, and may still be promoted.
+        let connected = owner_of(self.queue).replicas().await?.max(connected);
         self.wait_for_replicas(connected).await?;
         self.remove_stray_keys(node, &lock_keys).await
     }
