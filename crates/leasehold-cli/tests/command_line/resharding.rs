@@ -345,6 +345,8 @@ async fn stray_keys_stay_until_the_owner_and_its_replica_have_all() {
     ask::<()>(scene.owner(), ("CONFIG", "SET", "maxmemory", 0));
     eventually(PATIENCE, "the replica is linked", async || replication().contains("state=online"))
         .await;
+    // Beside the tests of signals, a frozen process can get a SIGCONT. A paused replica still applies nothing.
+    ask::<()>(replica, ("CLIENT", "PAUSE", 16_000, "ALL"));
     replica.freeze();
     fails_with("0 of 1").await;
     replica.thaw();
