@@ -13,13 +13,14 @@ use std::time::Duration;
 use crate::clock::{AtomicDuration, AtomicMoment, Moment};
 use crate::sync::Mutex;
 
-/// A reply is slow if it takes this much longer than one and a half times the shortest round trip. That is its *delay*.
+/// A reply's *delay* is the time that it takes beyond one and a half times the shortest round trip. With more than this, the
+/// reply is slow.
 const MAX_TIMELY_DELAY: Duration = Duration::from_millis(50);
 
 /// A shorter delay shows no saturation.
 const MIN_SATURATED_DELAY: Duration = Duration::from_millis(400);
 
-/// A longer one always does, because calls are about to time out.
+/// A longer delay always shows a saturation, because calls are about to time out.
 const MAX_UNSATURATED_DELAY: Duration = Duration::from_millis(1400);
 
 /// After a saturation, no reply counts as steady for this long. Otherwise a fleet would overshoot in each new streak.
@@ -28,7 +29,7 @@ const CAUTION_TIME: Duration = Duration::from_secs(10);
 /// A saturation lasts until giving way has shortened the delay to this, to a third of the longest, or to the level.
 const MAX_RELIEVED_DELAY: Duration = Duration::from_millis(200);
 
-/// If that takes longer, the cause is another one, and the longest delay becomes the level.
+/// If giving way has not helped within this time, the delay has another cause. The longest delay then becomes the level.
 const RELIEF_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How a reply compares with what its server can do.

@@ -31,7 +31,7 @@ const CONNECTIONS: usize = 8;
 /// Long enough for all calls, even if the server is far away.
 const LEASE_MS: u64 = 5_000;
 
-/// Sessions that are refused repeat the check sooner.
+/// How long a warning lasts. A session that is refused repeats its check within this time, which renews the warning.
 const WARNING_MS: &[u8] = b"30000";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

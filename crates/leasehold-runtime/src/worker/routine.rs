@@ -7,7 +7,8 @@
 //! That applies only to *routine* checks, which are unlikely to find anything. A check with a cause, such as a reminder, a
 //! failure or a new subscription, is always sent. So are the checks of a waiter that knows that it is first, because it watches
 //! for the end of a lease or pause (I25). With short holds, few waiters of a busy lock ever learn that they are first.
-//! Only a saturated server (`backend/saturation.rs`) makes a first waiter's check give way too, and those of a session with few names.
+//! At a saturated server (`backend/saturation.rs`), the checks of first waiters give way too. So do those of a session that
+//! waits for few names.
 //!
 //! The tables of waiters record the causes. The poll of a latch counts as a check here.
 
@@ -58,8 +59,8 @@ pub(super) fn postpone_poll(grants: &Grants, key: &[u8]) -> Option<Moment> {
     topics.give_way(key).then_some(next)
 }
 
-/// A session with many names sends some checks as probes, or all would be due at once. In a fleet with few each, all checks
-/// would be probes.
+/// A session with many names still sends some checks, as probes. Otherwise all of its checks would be due at once. A session
+/// with few names sends no probes, because in a fleet of such sessions nearly every check would be one.
 fn postpone(
     grants: &Grants,
     key: &[u8],

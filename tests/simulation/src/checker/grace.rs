@@ -3,7 +3,7 @@
 //! A hold that a new master has forgotten may not overlap with others, and that of a keeper has to last. That is excused if
 //! another outage reaches its client, if there are two primaries, or if a later fault changes the data or the clock.
 //!
-//! A holder may also be told of a loss if a whole master has come and gone meanwhile.
+//! A release may also report a loss if, during its hold, a new master has ended its grace and was then replaced by another.
 //!
 //! A grace itself excuses the same as an outage that ends no holds.
 

@@ -84,7 +84,7 @@ impl Turns {
         deferred
     }
 
-    /// Removes the queue whose turn it is, if the window has `room` for so many calls.
+    /// Removes the queue that goes next, and returns its lock. `room` is the number of calls that the window still allows.
     pub(super) fn take_next(&mut self, room: usize) -> Option<LockKey> {
         let newest = self.new.last().filter(|_| self.is_newest_next);
         let (lock, wait) = self.remove(*newest.or_else(|| self.ready.keys().next())?)?;

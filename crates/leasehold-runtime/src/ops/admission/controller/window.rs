@@ -26,6 +26,7 @@ pub(super) const MIN_WINDOW: usize = 32;
 /// The smallest window at a saturated server, and the bound of the fast path there.
 pub(crate) const SATURATED_WINDOW: usize = 1;
 
+/// The longest pause between two calls to a saturated server.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// The bound of the fast path while a reply is overdue.
