@@ -11,13 +11,14 @@ use crate::plan::Spec;
 pub(crate) struct OwnReleases(Vec<CancellationToken>);
 
 impl OwnReleases {
-    /// An acquire that may always queue needs none, because the release hands it the lock.
+    /// An acquire that may queue needs none, because the release hands it the lock. If others fill the queue, a second call
+    /// would let later acquires overtake it.
     pub(crate) fn before<'a>(
         core: &Core,
         specs: impl IntoIterator<Item = &'a Spec>,
         wait: Wait,
     ) -> Self {
-        let may_be_refused = |spec: &&Spec| !wait.queues || spec.options.max_waiters.is_some();
+        let may_be_refused = |spec: &&Spec| !wait.queues || spec.options.max_waiters == Some(0);
         let specs = specs.into_iter().filter(may_be_refused);
         Self(specs.filter_map(|spec| core.acquisitions.pending_release(spec.key())).collect())
     }
