@@ -60,7 +60,7 @@ pub(crate) struct ServerHealth {
     refuses: AtomicBool,
     is_near: AtomicBool,
     saturation: SaturationDetector,
-    /// Until when [checks were saturated](Self::checks_were_saturated).
+    /// Until when a check [has shown a saturation](Self::is_too_busy_for_checks).
     checks_recover: AtomicMoment,
     backlog: Mutex<BacklogDetector>,
     /// The latest transient error other than a timeout, and when it occurred.
@@ -160,9 +160,18 @@ impl ServerHealth {
         self.saturation.next_pace(self.silence())
     }
 
-    /// Whether a check has shown a saturation lately. The worker times those, so a busy caller doesn't count.
-    pub(crate) fn checks_were_saturated(&self) -> bool {
+    /// Whether the server is saturated, or was a short while ago.
+    pub(crate) fn is_strained(&self) -> bool {
+        self.saturation.is_strained()
+    }
+
+    /// Whether all routine checks give way: a nearby server's delay is growing, or a check has shown a saturation lately.
+    pub(crate) fn is_too_busy_for_checks(&self) -> bool {
+        let is_growing =
+            || matches!(self.pace(self.recent_round_trip()), Pace::Late | Pace::Saturated);
         !self.checks_recover.get().passed()
+            || (self.is_near()
+                && (self.next_pace() == Pace::Saturated || (self.is_behind() && is_growing())))
     }
 
     /// The address leads to a new incarnation.

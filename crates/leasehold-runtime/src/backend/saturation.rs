@@ -3,8 +3,11 @@
 //! Slow replies alone don't show that: the server may have moved away, another application may block it, or this process may be
 //! too busy to read. Giving way would cure none of these. But such delays stay the same however much is sent, and a queue grows.
 //!
-//! So the first of a *streak* of slow replies sets a *level*, and only later replies that are
-//! well above that level show a saturation. A timely reply ends the streak.
+//! So the first of a *streak* of slow replies sets a *level*, and only later replies that are well above that level show a
+//! saturation. A timely reply ends the streak.
+//!
+//! If giving way then brings relief, the load was the cause, and a time of *caution* begins, in which levels don't count. In a
+//! fleet, the sessions with the highest levels would otherwise crowd out the others, until those raise their levels too.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,13 +26,17 @@ const MIN_SATURATED_DELAY: Duration = Duration::from_millis(400);
 /// A longer delay always shows a saturation, because calls are about to time out.
 const MAX_UNSATURATED_DELAY: Duration = Duration::from_millis(1400);
 
-/// After a saturation, no reply counts as steady for this long. Otherwise a fleet would overshoot in each new streak.
-const CAUTION_TIME: Duration = Duration::from_secs(10);
+/// Up to this delay, a saturation may be the jitter of a network. It then ends with the first reply at the level.
+const MAX_JITTER: Duration = Duration::from_secs(1);
 
-/// A saturation lasts until giving way has shortened the delay to this, to a third of the longest, or to the level.
+/// Otherwise a saturation lasts until giving way has shortened the delay to this.
 const MAX_RELIEVED_DELAY: Duration = Duration::from_millis(200);
 
-/// If giving way has not helped within this time, the delay has another cause. The longest delay then becomes the level.
+/// How long a level counts after its streak, and caution lasts. It also follows a backlog that came close to the timeouts.
+const MEMORY: Duration = Duration::from_secs(10);
+
+/// If giving way has not helped within this time, and caution has ended, the delay has another cause. The longest recent delay
+/// then becomes the level.
 const RELIEF_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How a reply compares with what its server can do.
@@ -39,7 +46,7 @@ pub(crate) enum Pace {
     Timely,
     /// Slow, but at the level of its streak.
     Steady,
-    /// Above that level, or soon after a saturation.
+    /// Above that level, or in a time of caution.
     Late,
     Saturated,
 }
@@ -48,8 +55,9 @@ pub(crate) enum Pace {
 pub(super) struct SaturationDetector {
     /// The shortest round trip to this incarnation of the server.
     shortest: AtomicDuration,
-    /// Zero if there is no streak.
     level: AtomicDuration,
+    /// [`Moment::NEVER`] during a streak.
+    level_expires: AtomicMoment,
     cautious_until: AtomicMoment,
     /// Whether there is a `saturation`.
     is_saturated: AtomicBool,
@@ -60,6 +68,8 @@ pub(super) struct SaturationDetector {
 struct Saturation {
     began: Moment,
     longest: Duration,
+    /// A call that was sent after the beginning was slow too. So this is more than one stall.
+    has_lasted: bool,
 }
 
 impl SaturationDetector {
@@ -67,6 +77,7 @@ impl SaturationDetector {
         Self {
             shortest: AtomicDuration::new(Duration::MAX),
             level: AtomicDuration::new(Duration::ZERO),
+            level_expires: AtomicMoment::new(Moment::FIRST),
             cautious_until: AtomicMoment::new(Moment::FIRST),
             is_saturated: false.into(),
             saturation: Mutex::default(),
@@ -80,7 +91,7 @@ impl SaturationDetector {
             Pace::Timely
         } else if self.is_saturated.load(Ordering::Relaxed) || delay > self.threshold() {
             Pace::Saturated
-        } else if delay > self.level.get() * 5 / 4 || !self.cautious_until.get().passed() {
+        } else if delay > self.level() * 5 / 4 {
             Pace::Late
         } else {
             Pace::Steady
@@ -98,6 +109,11 @@ impl SaturationDetector {
         }
     }
 
+    /// Whether the server is saturated, or was a short while ago.
+    pub(super) fn is_strained(&self) -> bool {
+        self.is_saturated.load(Ordering::Relaxed) || self.is_cautious()
+    }
+
     /// Another server has taken over the address, and may be much further away.
     pub(super) fn forget(&self) {
         self.shortest.set(Duration::MAX);
@@ -108,18 +124,23 @@ impl SaturationDetector {
         if took < self.shortest.get() {
             self.shortest.set(took);
         }
-        let (delay, level) = (self.delay(took), self.level.get());
-        if delay <= MAX_TIMELY_DELAY && level.is_zero() {
+        let delay = self.delay(took);
+        let is_in_streak = || self.level_expires.get() == Moment::NEVER;
+        if delay <= MAX_TIMELY_DELAY && !is_in_streak() {
             return;
         }
         let mut saturation = self.saturation.lock();
         if delay <= MAX_TIMELY_DELAY {
-            self.level.set(Duration::ZERO);
-        } else if self.level.get().is_zero() {
+            self.level_expires.set(answered.plus(MEMORY));
+        } else if !is_in_streak() {
             self.level.set(delay);
+            self.level_expires.set(Moment::NEVER);
         }
-        let new =
-            (delay > self.threshold()).then_some(Saturation { began: answered, longest: delay });
+        let new = (delay > self.threshold()).then_some(Saturation {
+            began: answered,
+            longest: delay,
+            has_lasted: false,
+        });
         *saturation = saturation.or(new).and_then(|it| self.prolong(it, delay, sent..answered));
         self.is_saturated.store(saturation.is_some(), Ordering::Relaxed);
     }
@@ -131,20 +152,27 @@ impl SaturationDetector {
         delay: Duration,
         call: Range<Moment>,
     ) -> Option<Saturation> {
-        let Saturation { began, longest } = saturation;
-        let at_level = (self.level.get() * 5 / 4).min(MAX_UNSATURATED_DELAY);
-        if delay <= MAX_RELIEVED_DELAY.max(longest / 3).max(at_level) {
-            return None;
-        }
+        let Saturation { began, longest, has_lasted } = saturation;
+        let is_relieved = delay <= MAX_RELIEVED_DELAY;
+        let has_lasted = has_lasted || (call.start >= began && delay > MAX_TIMELY_DELAY);
         let longest = longest.max(delay);
-        // Only a recent call shows what giving way achieves.
-        if call.end.since(began) > RELIEF_TIMEOUT && call.start.since(began) > RELIEF_TIMEOUT / 2 {
-            self.level.set(longest);
-            self.cautious_until.set(Moment::FIRST);
+        if has_lasted && (is_relieved || longest > MAX_UNSATURATED_DELAY) {
+            self.cautious_until.set(call.end.plus(MEMORY));
+        }
+        if is_relieved || (longest < MAX_JITTER && delay <= self.level() * 5 / 4) {
             return None;
         }
-        self.cautious_until.set(call.end.plus(CAUTION_TIME));
-        Some(Saturation { began, longest })
+        // Only a recent call shows what giving way achieves.
+        let is_futile =
+            call.end.since(began) > RELIEF_TIMEOUT && call.start.since(began) > RELIEF_TIMEOUT / 2;
+        if !is_futile {
+            return Some(Saturation { began, longest, has_lasted });
+        }
+        if self.is_cautious() {
+            return Some(Saturation { began: call.end, longest: delay, has_lasted });
+        }
+        self.level.set(longest);
+        None
     }
 
     fn delay(&self, latency: Duration) -> Duration {
@@ -154,9 +182,19 @@ impl SaturationDetector {
         latency.saturating_sub(self.shortest.get() * 3 / 2)
     }
 
+    fn is_cautious(&self) -> bool {
+        !self.cautious_until.get().passed()
+    }
+
+    /// The level that counts now, or zero.
+    fn level(&self) -> Duration {
+        let counts = !self.is_cautious() && !self.level_expires.get().passed();
+        if counts { self.level.get() } else { Duration::ZERO }
+    }
+
     /// A call takes two round trips if it has to send its script's source.
     fn threshold(&self) -> Duration {
-        (self.level.get() * 9 / 4).clamp(MIN_SATURATED_DELAY, MAX_UNSATURATED_DELAY)
+        (self.level() * 9 / 4).clamp(MIN_SATURATED_DELAY, MAX_UNSATURATED_DELAY)
     }
 }
 
@@ -195,6 +233,24 @@ mod tests {
         loom::model(|| {
             let found = paces(&SaturationDetector::new(), &[&[1, 100][..], &[500; 30]].concat());
             assert_eq!(found[2..], [&[Saturated; 7][..], &[Steady; 23]].concat());
+        });
+    }
+
+    #[test]
+    fn no_level_counts_after_a_relief() {
+        loom::model(|| {
+            let found = paces(&SaturationDetector::new(), &[1, 100, 500, 500, 1, 600, 450, 100]);
+            assert_eq!(found[3..], [Saturated, Timely, Saturated, Saturated, Late]);
+            let found = paces(&SaturationDetector::new(), &[1, 100, 500, 1, 600]);
+            assert_eq!(found[2..], [Saturated, Timely, Steady], "one stall");
+        });
+    }
+
+    #[test]
+    fn backlog_near_the_timeout_gets_time_to_drain() {
+        loom::model(|| {
+            let found = paces(&SaturationDetector::new(), &[&[1, 1800][..], &[600; 30]].concat());
+            assert_eq!(found[1..], [&[Saturated; 21][..], &[Steady; 10]].concat());
         });
     }
 

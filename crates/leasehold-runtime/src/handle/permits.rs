@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::runtime;
 
-use crate::backend::{Address, Topology};
+use crate::backend::{Address, Pace, Topology};
 use crate::state::{CallLimits, CallPermit, Cleanup};
 
 /// Jobs keep their permits while their runtime is blocked. So each runtime has its own limits, like its own connections.
@@ -18,6 +18,8 @@ pub(crate) struct CallPermits {
     /// Limits cancellations, as `releases` does releases. A cleanup keeps its permit between retries.
     cancels: CallLimits,
     releases: CallLimits,
+    /// Allows four cancellations at a saturated server. More would add up over a fleet, until calls time out.
+    saturated_cancels: CallLimits,
     /// Limits the calls with which timed-out waiters leave their queues.
     leaves: CallLimits,
     /// Limits the periodic jobs that read or write their records.
@@ -33,6 +35,7 @@ impl CallPermits {
             calls: CallLimits::default(),
             cancels: CallLimits::default(),
             releases: CallLimits::default(),
+            saturated_cancels: CallLimits::default(),
             leaves: CallLimits::default(),
             jobs: CallLimits::default(),
             unlocked_jobs: CallLimits::default(),
@@ -49,16 +52,20 @@ impl CallPermits {
 
     /// Waits until the worker may begin another cleanup at the server of this key. Without a limit, all cleanups would
     /// keep calling a server that is down. Releases have their own limit, so they never wait for cancellations.
-    pub(crate) async fn for_cleanup(&self, key: &[u8], cleanup: Cleanup) -> CallPermit {
+    pub(crate) async fn for_cleanup(&self, key: &[u8], cleanup: Cleanup) -> [CallPermit; 2] {
         let master = self.topology.master_of(key);
         if cleanup != Cleanup::Cancel {
-            return self.releases.take(master).await;
+            return [self.releases.take(master).await, None];
         }
         // Thousands of waiters give up when the server is slowest, and renewals wait behind their cancellations. So
         // each takes four permits. Only a distant server that keeps up needs the full concurrency.
         let server = self.topology.health(&master);
         let count = if server.is_near() || server.is_behind() { 4 } else { 1 };
-        self.cancels.take_many(master, count).await
+        let permit = self.cancels.take_many(master.clone(), count).await;
+        if server.next_pace() != Pace::Saturated {
+            return [permit, None];
+        }
+        [permit, self.saturated_cancels.take_many(master, 64).await]
     }
 
     /// Waits until another waiter may ask to leave. Thousands may give up at once, and all other calls of their

@@ -1,7 +1,8 @@
 //! Chooses the error of an acquire that runs out of time without a reply.
 //!
 //! If the server still answers other calls, it only has a backlog, and the error is `TimedOut`. If it has gone silent,
-//! the error is `Backend`. A caller that wakes up late needs a longer silence, up to a whole response timeout.
+//! the error is `Backend`. A caller that wakes up late needs a longer silence, up to a whole response timeout. So does
+//! a server that was saturated a short while ago.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +64,7 @@ fn is_silent(core: &Core, spec: &Spec, wait: Wait) -> bool {
     let master = health(core, spec);
     let response = core.settings.timeouts.response;
     let half = wait.until.since(wait.began).min(response) / 2;
+    let half = if master.is_strained() { response } else { half };
     let lag = if master.refuses() { Duration::ZERO } else { reply_lag(wait.until) };
     master.silence() >= (half + lag).min(response)
 }

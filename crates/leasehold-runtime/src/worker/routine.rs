@@ -8,7 +8,7 @@
 //! failure or a new subscription, is always sent. So are the checks of a waiter that knows that it is first, because it watches
 //! for the end of a lease or pause (I25). With short holds, few waiters of a busy lock ever learn that they are first.
 //! At a saturated server (`backend/saturation.rs`), the checks of first waiters give way too. So do those of a session that
-//! waits for few names.
+//! waits for few names, or has short leases. A grant whose message is lost may then be missed.
 //!
 //! The tables of waiters record the causes. The poll of a latch counts as a check here.
 
@@ -39,12 +39,13 @@ pub(super) const EXPIRY_LOOKAHEAD_MS: u64 = 10_000;
 pub(super) fn postpone_check(grants: &Grants, key: &[u8], plans: &[Arc<Plan>]) -> Option<Moment> {
     let Core { acquisitions, settings, .. } = &*grants.core;
     let has_few = acquisitions.count_awaited_locks() <= MAX_NAMES_ALWAYS_CHECKED;
-    let spares = !health(&grants.core, key).checks_were_saturated();
+    let spares = !health(&grants.core, key).is_too_busy_for_checks();
     // Only a check notices the end of a cool-down. The holders probably have the same options as the waiters.
     if spares && (has_few || plans.iter().any(|plan| !plan.options().hold_at_least.is_zero())) {
         return None;
     }
     let grant = plans.iter().map(|plan| settings.first_lease(plan.options())).min()?;
+    let grant = if spares { grant } else { Duration::MAX };
     postpone(grants, key, acquisitions.oldest_confirmation(plans, spares)?, grant, has_few)
 }
 
@@ -52,7 +53,7 @@ pub(super) fn postpone_check(grants: &Grants, key: &[u8], plans: &[Arc<Plan>]) -
 pub(super) fn postpone_poll(grants: &Grants, key: &[u8]) -> Option<Moment> {
     let topics = &grants.core.topics;
     let has_few = topics.count_awaited() <= MAX_NAMES_ALWAYS_CHECKED;
-    if has_few && !health(&grants.core, key).checks_were_saturated() {
+    if has_few && !health(&grants.core, key).is_too_busy_for_checks() {
         return None;
     }
     let next = postpone(grants, key, topics.last_confirmation(key)?, Duration::MAX, has_few)?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use leasehold_latch::{Latch, LatchError};
-use leasehold_runtime::{AcquireError, Event, LockOptions};
+use leasehold_runtime::{AcquireError, BackendErrorKind, Event, LockOptions};
 use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
 use leasehold_tests::units::{MS, SECOND};
 use tokio::task::JoinSet;
@@ -181,6 +181,46 @@ fn each_count_of_a_burst_gets_its_result() {
         let mut left = Vec::from_iter(counts.into_iter().map(Result::unwrap));
         left.sort_unstable();
         assert!(left.into_iter().eq(0..10_000));
+        rig.lose_data().await;
+    });
+}
+
+#[test]
+fn arm_gives_up_unsent_at_a_saturated_server() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let clients = fleet(rig, 1).await;
+        let latches = (0..5_000).map(|it| Latch::new(clients[0].session(), it.to_string()));
+        let latches = Vec::from_iter(latches.map(Result::unwrap));
+        let arm = async |(number, latch): (u32, &Latch)| {
+            sleep(MS * number).await;
+            latch.arm(1).await.err()
+        };
+        let errors = clients[0].run(join_all((0..).zip(&latches).map(arm))).await;
+        rig.simulation().1.set_cost(Duration::ZERO);
+        assert!(errors.iter().flatten().count() >= 1_000);
+        for (latch, error) in latches.iter().zip(errors) {
+            let Some(error) = error else { continue };
+            let LatchError::Backend { source, .. } = error else { panic!("{error}") };
+            assert_eq!(source.kind(), BackendErrorKind::Overloaded);
+            assert!(matches!(clients[0].run(latch.arm(2)).await, Ok(true)), "it was not armed");
+        }
+        rig.lose_data().await;
+    });
+}
+
+#[test]
+fn burst_of_arms_at_a_distant_server_takes_few_round_trips() {
+    simulated(&[Kind::Mutex], async |rig| {
+        rig.simulation().0.set_round_trip(200 * MS);
+        let client = rig.client().await;
+        let latches = (0..10_000).map(|it| Latch::new(client.session(), it.to_string()));
+        let latches = Vec::from_iter(latches.map(Result::unwrap));
+        client.run(latches[0].arm(1)).await.unwrap();
+        let began = Instant::now();
+        let armed = client.run(join_all(latches.iter().map(|it| it.arm(1)))).await;
+        assert!(armed.iter().all(Result::is_ok));
+        assert!(began.elapsed() < 4 * 200 * MS, "{:?}", began.elapsed());
+        rig.simulation().0.set_round_trip(MS);
         rig.lose_data().await;
     });
 }

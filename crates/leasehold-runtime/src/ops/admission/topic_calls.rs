@@ -17,7 +17,7 @@ use tokio::runtime;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 
-use super::controller::{LatencySample, MAX_DIRECT_CALLS, Permit, Window};
+use super::controller::{LatencySample, Permit, Window};
 use super::{DirectCall, in_use_if_slow};
 use crate::backend::{Address, Pace, ServerHealth, key_of};
 use crate::clock::{Moment, jittered, now};
@@ -180,11 +180,8 @@ impl SendTask {
 }
 
 impl Lane {
-    /// The window begins small, because each of the first calls may have to send its script's source.
     fn new() -> Self {
-        let mut window = Window::default();
-        window.close_unused(MAX_DIRECT_CALLS);
-        Self { queue: VecDeque::new(), window, gave_way: Moment::FIRST }
+        Self { queue: VecDeque::new(), window: Window::elastic(), gave_way: Moment::FIRST }
     }
 
     /// Removes the first calls, as long as they have to give up or their callers are gone.
@@ -246,7 +243,9 @@ async fn send_queued(
         send_while(core, Caller::User, &call, until, || !reply_to.is_closed(), || ()).await;
     let latency = now().since(sent);
     let pace = match work {
-        Work::Begun => Pace::Timely, // Like a release, it ends waits.
+        // Like a release, it ends waits, so it never gives way.
+        Work::Begun if health(core, &call).pace(latency) == Pace::Timely => Pace::Timely,
+        Work::Begun => Pace::Steady,
         Work::New if polls_wait(core, &call) => Pace::Saturated,
         Work::New => health(core, &call).pace(latency),
     };
@@ -267,7 +266,7 @@ fn next_pace(core: &Core, call: &Call) -> Pace {
 /// Whether the polls of new latches would queue without a bound. They use the worker's connection, so the callers' stays quick.
 fn polls_wait(core: &Core, call: &Call) -> bool {
     let health = health(core, call);
-    health.checks_were_saturated() && core.permits.calls_wait(key_of(call))
+    health.is_too_busy_for_checks() && core.permits.calls_wait(key_of(call))
 }
 
 fn health(core: &Core, call: &Call) -> Arc<ServerHealth> {

@@ -17,7 +17,8 @@
 //! [`MAX_WINDOW`]. It shrinks while replies take [`MAX_QUEUEING_DELAY`] longer than the baseline latency, or if the first
 //! one takes a [`STALL_TIMEOUT`], and grows otherwise. The local queues take turns in it, and that of a busy lock gets
 //! only a part. While cancellations pile up, the window shrinks further, to half of its usual minimum. At a saturated
-//! server it shrinks to [`SATURATED_WINDOW`], and so does the fast path.
+//! server it shrinks to [`SATURATED_WINDOW`], and so does the fast path. With few local queues, each still gets one call at a
+//! time, so a free lock doesn't wait behind an overloaded one.
 //!
 //! If [`FAILURE_THRESHOLD`] acquires of a class fail within an [`OBSERVATION_INTERVAL`], the class *coalesces*: all of
 //! its acquires join the local queue, and one call serves several of them (`class.rs`). One of two limits applies then:
@@ -73,7 +74,7 @@ pub(crate) use self::feedback::{Setback, Verdict};
 use self::queue::LocalQueue;
 pub(crate) use self::throttle::OBSERVATION_INTERVAL;
 use self::throttle::Timer;
-use self::turns::Turns;
+use self::turns::{Turn, Turns};
 use self::window::MAX_WINDOW;
 pub(crate) use self::window::{
     LatencySample, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, OVERDUE_WINDOW, Permit, SATURATED_WINDOW,
@@ -272,7 +273,9 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
     }
 
     pub(crate) fn has_step(&self) -> bool {
-        !self.timers.is_empty() || self.window.room() > 0 && !self.ready.is_empty()
+        !self.timers.is_empty()
+            || self.window.room() > 0 && !self.ready.is_empty()
+            || self.turn_without_call().is_some()
     }
 
     /// Serves the queues in the order of `turns.rs`.
@@ -281,7 +284,10 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
             return self.timers.pop_front();
         }
         self.defer_expiring_queues();
-        let lock = self.ready.take_next(self.window.room())?;
+        let lock = match self.turn_without_call() {
+            Some(turn) => self.ready.remove(turn)?.0,
+            None => self.ready.take_next(self.window.room())?,
+        };
         let queue = self.queues.get_mut(&lock)?;
         queue.turn = None;
         let (waiter, class) = queue.next_waiter()?;
@@ -296,6 +302,18 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
     /// Resets the controller when no dispatcher runs its steps any more. The counter is kept, so ids are never reused.
     pub(crate) fn clear(&mut self) {
         *self = Self { last_number: self.last_number, ..Self::default() };
+    }
+
+    /// If the window has given way and there are few queues, the first one that has no call in flight.
+    fn turn_without_call(&self) -> Option<Turn> {
+        if !self.window.is_narrow() || self.queues.len() > OVERDUE_WINDOW {
+            return None;
+        }
+        self.queues
+            .values()
+            .filter(|queue| queue.in_flight() == 0)
+            .filter_map(|queue| queue.turn)
+            .min()
     }
 
     fn defer_expiring_queues(&mut self) {

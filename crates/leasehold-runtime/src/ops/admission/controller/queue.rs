@@ -50,6 +50,10 @@ impl<K: PartialEq, T: Ord + Copy> LocalQueue<K, T> {
         self.is_opening || self.classes.iter().any(Class::has_unsent)
     }
 
+    pub(super) fn in_flight(&self) -> usize {
+        self.classes.iter().map(Class::in_flight).sum()
+    }
+
     /// A grant shows that a pause is over.
     pub(super) fn granted(&mut self) {
         self.sighting.take_if(|sighting| sighting.holder.paused);
@@ -80,7 +84,7 @@ impl<K: PartialEq, T: Ord + Copy> LocalQueue<K, T> {
     /// The oldest waiter whose class may send a call, and that class.
     pub(super) fn next_waiter(&self) -> Option<(u64, usize)> {
         let max_in_flight = if self.is_opening { 1 } else { self.max_in_flight };
-        if self.classes.iter().map(Class::in_flight).sum::<usize>() >= max_in_flight {
+        if self.in_flight() >= max_in_flight {
             return None;
         }
         let classes = self.classes.iter().enumerate();

@@ -52,6 +52,8 @@ pub(crate) struct Window {
     is_congested: bool,
     /// Counts up to the size of a narrow window.
     late_replies: usize,
+    /// The calls go in no batches, so a distant server may get more than [`MAX_WINDOW`].
+    is_elastic: bool,
 }
 
 /// One call's share of the window.
@@ -92,11 +94,18 @@ impl Default for Window {
             baseline: Duration::MAX,
             is_congested: false,
             late_replies: 0,
+            is_elastic: false,
         }
     }
 }
 
 impl Window {
+    /// A window for calls that go in no batches. It begins small, because each of the first calls may have to send its script's
+    /// source.
+    pub(crate) fn elastic() -> Self {
+        Self { size: MAX_DIRECT_CALLS, is_elastic: true, ..Self::default() }
+    }
+
     /// How many more calls may be sent.
     pub(crate) fn room(&self) -> usize {
         self.size.saturating_sub(self.in_flight)
@@ -162,7 +171,12 @@ impl Window {
             self.late_replies = (self.late_replies + 1) % self.size;
             self.size += usize::from(self.late_replies == 0);
         } else if sample.latency <= self.baseline + MAX_QUEUEING_DELAY {
-            self.size = (self.size + self.distance().min(MAX_GROWTH)).min(MAX_WINDOW);
+            self.size = match self.is_elastic && sample.pace == Pace::Timely {
+                true => {
+                    (self.size + self.distance()).min(MAX_WINDOW.saturating_mul(self.distance()))
+                }
+                false => (self.size + self.distance().min(MAX_GROWTH)).min(MAX_WINDOW),
+            };
         } else if !sample.was_blocked {
             self.size = shrunk_to(MIN_WINDOW);
         }
