@@ -3,9 +3,9 @@
 //! Simulated time is cheap, but calls are not. So the server is some dozen times slower than a real one, and rates and
 //! holds are scaled to match.
 //!
-//! One to four clients get 300 to 2,000 requests a second, for 1, 5 or 100 locks. Half of the runs have faults. Each client also
-//! has a waiter without a time limit, and uses a free lock beside a single overloaded one. Half of the clients shut down in the
-//! middle of the load.
+//! One to four clients get 300 to 2,000 requests a second, for 1, 5 or 100 locks. In a few runs, a fleet of 24 saturates
+//! its server. Half of the runs have faults. Each client also has a waiter without a time limit, and uses a free lock beside
+//! a single overloaded one. Half of the clients shut down in the middle of the load.
 
 use std::time::Duration;
 
@@ -19,6 +19,9 @@ pub const SEEDS_PER_OVERLOAD: u64 = 67;
 
 /// A session owns the places if four equal waiters give up within 250 ms. At this many a second, chance cannot prevent that.
 const IN_NUMBERS: f64 = 100.0;
+
+/// The usual windows of this many sessions add up to 1.5 s of a server's time.
+const FLEET: u32 = 24;
 
 /// How the requests of a run give up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,7 +64,12 @@ impl Overload {
     pub(crate) const PRIMITIVES: [Primitive; 4] =
         [Primitive::Mutex, Primitive::FairLock, Primitive::RwLock, Primitive::Semaphore];
 
-    pub(crate) fn draw(primitive: Primitive, random: &mut fastrand::Rng) -> Self {
+    /// A run with a quarantine has no fleet, whose short leases would need all of the server's time for renewals.
+    pub(crate) fn draw(
+        primitive: Primitive,
+        has_quarantine: bool,
+        random: &mut fastrand::Rng,
+    ) -> Self {
         use Way::{FailsOpen, IsDropped, MaxWaiters, TimesOut, Tries};
         const WAYS: [Way; 5] = [TimesOut, IsDropped, FailsOpen, Tries, MaxWaiters];
         let way = random.usize(0..=WAYS.len());
@@ -91,6 +99,17 @@ impl Overload {
         };
         let drawn = match one_of(&[1, 1, 1, 1, 5, 100]) {
             1 => one_lock,
+            100 if !has_quarantine && one_of(&[0, 1]) == 1 => Self {
+                cost: ms(2),
+                clients: FLEET,
+                rate: 600, // three times what the server can serve
+                wait: ms(2_000),
+                hold: ms(1_000) * one_lock.limit,
+                locks: 150,
+                // So slow a server needs longer to reconnect a fleet than a fault excuses.
+                faults: Duration::ZERO,
+                ..one_lock
+            },
             locks => Self {
                 cost: ms(1),
                 clients: clients.min(2),
@@ -124,6 +143,11 @@ impl Overload {
 
     fn rate_for_a_lock(&self) -> f64 {
         f64::from(self.rate) / f64::from(self.clients * self.locks)
+    }
+
+    /// The server becomes slow after this time. Otherwise it would need seconds just to open the sessions of a fleet.
+    pub(crate) fn opening(&self) -> Duration {
+        Duration::from_millis(if self.clients == FLEET { 500 } else { 0 })
     }
 
     /// Overload shows only when the first waiters give up. By this time, those of the first wait have left the queue.

@@ -84,6 +84,7 @@ promises! {
     NoBypass, 14_000: "`fail_open` takes no backlog for an outage",
     NoStarving, 15: "no waiter without a time limit starves",
     FewUnanswered, 26_000: "a session has few unanswered acquires",
+    GivesWay, 4: "new work gives way to a saturated server",
     FewPlaces, 2: "a session has few places in an overloaded queue",
     FewCalls, 2: "its calls don't grow with the offered load",
     OwnPlace, 3_800: "a grant comes from an equal call, sent since the request began",

@@ -108,7 +108,7 @@ fn run_one(
         let drawn = if uses_queue { (Primitive::JobQueue, drawn.1) } else { drawn };
         let (primitive, topology) = given.unwrap_or(drawn);
         let overload = (wants_overload && Overload::PRIMITIVES.contains(&primitive))
-            .then(|| Overload::draw(primitive, &mut seeds));
+            .then(|| Overload::draw(primitive, wants_quarantine, &mut seeds));
         let clients = overload
             .map_or_else(|| seeds.usize(2..=max_clients(primitive)), |it| it.clients as usize);
         let quarantine = (wants_quarantine && allows_quarantine((primitive, topology)))
@@ -212,7 +212,6 @@ async fn run_clients(world: &World, count: usize, mut seeds: fastrand::Rng) {
     let mut others = JoinSet::new();
     if let Some(overload) = world.overload {
         log!(world, "{overload:?}");
-        world.deployment.servers().iter().for_each(|server| server.set_cost(overload.cost));
         drop(tokio::spawn(watch_overload(world.clone(), overload)));
     } else if seeds.u32(0..RUNS_PER_DISTANT_CLIENT) == 0 {
         others.spawn(Client::run_distant(world.clone(), seeds.u64(..), start + work));
@@ -276,12 +275,15 @@ async fn watch_overload(world: World, overload: Overload) {
     let shares_places = overload.locks == 1
         && world.primitive != Primitive::FairLock
         && overload.ways.iter().all(|way| !matches!(way, Way::Tries | Way::MaxWaiters));
-    sleep(overload.onset()).await;
+    sleep(overload.opening()).await;
+    world.deployment.servers().iter().for_each(|server| server.set_cost(overload.cost));
+    sleep(overload.onset() - overload.opening()).await;
     while Instant::now() + overload.period() <= end {
         let since = Instant::now();
         world.checker.period_begins();
         sleep(overload.period()).await;
         world.checker.check_use(&overload, since);
+        world.checker.check_giving_way(since);
         let (lock, processes) = (world.lock_state(), world.processes.lock().clone());
         for process in processes.iter().filter(|_| shares_places) {
             world.checker.check_work(&overload, process.name(), &lock, since);

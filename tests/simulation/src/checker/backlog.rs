@@ -38,6 +38,9 @@ const MOST_PLACES: f64 = 32.0;
 /// A server whose calls wait this long cannot keep up with them.
 const SATURATED: Duration = Duration::from_millis(100);
 
+/// Sessions give way at 400 ms, and need a round trip to notice.
+const LONGEST_USUAL_DELAY: Duration = Duration::from_millis(800);
+
 /// How long a waiter may take to leave the queue.
 const LEAVING: Duration = Duration::from_millis(250);
 
@@ -51,6 +54,10 @@ pub(super) struct Backlog {
     replies: BTreeMap<String, VecDeque<Instant>>,
     /// The longest time that a call has waited for the server, other than in an outage.
     pub(super) longest_delay: Duration,
+    /// A call has waited for so long that all routine checks may give way.
+    pub(super) may_postpone_checks: bool,
+    /// How long each call of this period has waited.
+    pub(super) delays: Vec<Duration>,
     /// When a call of each process last waited for a third of a quarantine's lease.
     long_delays: BTreeMap<String, Instant>,
 }
@@ -88,6 +95,8 @@ impl Checker {
         if !excuses.calls_hit(&format!("{process} "), *sent) {
             backlog.longest_delay = backlog.longest_delay.max(sent.elapsed());
         }
+        backlog.delays.push(sent.elapsed());
+        backlog.may_postpone_checks |= sent.elapsed() > 2 * SATURATED;
         let replies = backlog.replies.entry((*process).to_owned()).or_default();
         replies.push_back(Instant::now());
         replies.drain(..replies.partition_point(|at| at.elapsed() > LONGEST_REPLY).max(1) - 1);
@@ -124,6 +133,18 @@ impl Checker {
                 count > MOST_UNANSWERED,
                 format_args!("{process} has {count} unanswered acquires"),
             );
+    }
+
+    /// Checks the median time that calls have waited for the server, in the period that began at `since`.
+    pub(crate) fn check_giving_way(&self, since: Instant) {
+        let mut delays = self.state.lock().backlog.delays.clone();
+        delays.sort_unstable();
+        let median = delays.get(delays.len() / 2).copied().unwrap_or_default();
+        self.log.add(format_args!("calls have usually waited for {median:?}"));
+        self.case(Promise::GivesWay).excused_if(self.was_disturbed(since)).fails_if(
+            median > LONGEST_USUAL_DELAY,
+            format_args!("new work does not give way: calls usually wait for {median:?}"),
+        );
     }
 
     /// Checks a process whose equal requests share their places, at the end of the period that began at `since`.

@@ -11,10 +11,14 @@ use crate::promises::Promise;
 /// The longest time that a waiter may overlook a free lock. In case a message was lost, it asks once a second (I11).
 pub(super) const LONGEST: Duration = Duration::from_millis(1200);
 
+/// While the server has a backlog, checks give way for up to this long.
+const LONGEST_UNCHECKED: Duration = Duration::from_secs(6);
+
 impl Checker {
     /// Checks the lock at this moment. The simulation calls this several times a second.
     pub(crate) fn check_idle(&self, lock: &LockState) {
-        let State { idle, excuses, .. } = &mut *self.state.lock();
+        let State { idle, excuses, backlog, .. } = &mut *self.state.lock();
+        let longest = LONGEST + LONGEST_UNCHECKED * backlog.may_postpone_checks.into();
         let (now, stuck) = (Instant::now(), lock.stuck_waiter());
         // The stand-in for lost waiters has no client that could check.
         let Some((label, waiter)) =
@@ -31,7 +35,7 @@ impl Checker {
         let since = idle.take().filter(|(id, _)| *id == waiter.id).map_or(now, |(_, since)| since);
         *idle = (stuck.is_some() && !is_excused).then(|| (waiter.id.clone(), since));
         self.case(Promise::NoIdleLock).excused_if(is_excused).fails_if(
-            stuck.is_some() && since.elapsed() > LONGEST,
+            stuck.is_some() && since.elapsed() > longest,
             format_args!("{label} waits although it could hold the lock"),
         );
     }

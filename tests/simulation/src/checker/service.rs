@@ -52,6 +52,7 @@ impl Checker {
         let State { usage, backlog, .. } = &mut *self.state.lock();
         usage.holds.retain(|(held, _)| held.end > Instant::now());
         backlog.acquires.clear();
+        backlog.delays.clear();
     }
 
     /// Checks what the locks have served in the period that began at `since`.
