@@ -32,7 +32,8 @@ pub const LOADS: [(&str, f64); 5] =
 const KINDS: [Kind; 5] = [Kind::Mutex, Kind::FairLock, Kind::Writer, Kind::Semaphore, Kind::Latch];
 const SESSIONS: [usize; 3] = [4, 16, 64];
 
-/// The loads that fit get this long. The others get a minute, or `BENCH_SATURATION_SECONDS`.
+/// The loads that fit get this long, and the others twice as long. With the working tree, the largest gets a minute, or
+/// `BENCH_SATURATION_SECONDS`.
 const SHORT_SECONDS: usize = 10;
 
 /// The capacity is measured by doubling this rate until under half of it is served.
@@ -87,11 +88,11 @@ async fn sweep(table: &mut Table, full: Load) -> Result<()> {
     for (column, factor) in LOADS {
         eprintln!("{ours}: {column}");
         let is_excess = factor > 1.0;
-        let seconds = if is_excess { full.seconds } else { SHORT_SECONDS };
+        let seconds = if is_excess { 2 * SHORT_SECONDS } else { SHORT_SECONDS };
         let load = Load { rate: full.rate * factor, seconds, ..full };
-        let outcome =
-            run(Build::Tree, Load { calm_rate: is_excess.then_some(full.rate / 4.0), ..load })
-                .await?;
+        let seconds = if factor > 2.0 { full.seconds } else { seconds };
+        let calm_rate = is_excess.then_some(full.rate / 4.0);
+        let outcome = run(Build::Tree, Load { seconds, calm_rate, ..load }).await?;
         let served = outcome.steady_rate();
         table.add([OFFERED, &ours, column], load.rate);
         table.add([SERVED, &ours, column], served);

@@ -19,7 +19,7 @@ use crate::tokio_quirks::reply_lag;
 /// no call, pass [`BackendError::timed_out`].
 ///
 /// A waiting acquire has merely timed out, unless its master has left all calls of the session unanswered for half of
-/// the wait, or half of the response timeout if that is shorter. Any `error` other than a timeout or a grace, such as a refused
+/// the wait, or half of the response timeout if that is shorter. After a saturation, it takes a whole response timeout. Any `error` other than a timeout or a grace, such as a refused
 /// connection, is kept. An acquire that doesn't queue always gets `Backend`. So does `enqueue`, which does not call
 /// this function.
 pub(crate) fn unanswered(
