@@ -28,7 +28,7 @@ use super::address::Address;
 use super::backlog::BacklogDetector;
 use super::failure::Failure;
 use super::incarnation::Incarnation;
-use super::saturation::{Pace, SaturationDetector};
+use super::saturation::{DelayCause, Pace, SaturationDetector};
 use crate::clock::{AtomicDuration, AtomicMoment, Moment, now};
 use crate::error::BackendError;
 use crate::sync::Mutex;
@@ -158,6 +158,20 @@ impl ServerHealth {
     /// The same for the reply that the server owes now.
     pub(crate) fn next_pace(&self) -> Pace {
         self.saturation.next_pace(self.silence())
+    }
+
+    /// How much longer than necessary a reply has taken.
+    pub(crate) fn delay(&self, latency: Duration) -> Duration {
+        self.saturation.delay(latency)
+    }
+
+    /// Resolves when replies have been slow enough to ask the server for the [`DelayCause`].
+    pub(crate) async fn needs_cause(&self) {
+        self.saturation.needs_cause.notified().await;
+    }
+
+    pub(crate) fn explain_delay(&self, cause: DelayCause) {
+        self.saturation.explain(cause, now());
     }
 
     /// Whether the server is saturated, or was a short while ago.

@@ -72,6 +72,13 @@ impl Info {
         self.get(field)?.parse().ok()
     }
 
+    /// From the section `commandstats`: how often a command has run, and for how many microseconds.
+    pub(crate) fn usage(&self, command: &str) -> Option<[u64; 2]> {
+        let line = self.get(&format!("cmdstat_{command}"))?;
+        let field = |name| line.split(',').find_map(|it| it.strip_prefix(name)?.parse().ok());
+        Some([field("calls=")?, field("usec=")?])
+    }
+
     pub(crate) fn is_replica(&self) -> Option<bool> {
         self.get("role").map(|role| role != "master")
     }

@@ -1,17 +1,17 @@
 //! Detects that a server has more work than it can do, so that new work can give way (`ops/admission`).
 //!
 //! Slow replies alone don't show that: the server may have moved away, another application may block it, or this process may be
-//! too busy to read. Giving way would cure none of these. But such delays stay the same however much is sent, and a queue grows.
+//! too busy to read. Giving way would cure none of these. So the worker asks the server for the [`DelayCause`] (`worker/load.rs`).
 //!
-//! So the first of a *streak* of slow replies sets a *level*, and only later replies that are well above that level show a
-//! saturation. A timely reply ends the streak.
-//!
-//! If giving way then brings relief, the load was the cause, and a time of *caution* begins, in which levels don't count. In a
-//! fleet, the sessions with the highest levels would otherwise crowd out the others, until those raise their levels too.
+//! That takes two slow round trips, and not every server can tell. Until the cause is known, only a delay that grows counts: the
+//! first of a *streak* of slow replies sets a *level*, and later ones have to be well above it. That alone is not stable in a
+//! fleet, where the sessions with the highest levels crowd out the others, until those raise their levels too.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+
+use tokio::sync::Notify;
 
 use crate::clock::{AtomicDuration, AtomicMoment, Moment};
 use crate::sync::Mutex;
@@ -23,30 +23,41 @@ const MAX_TIMELY_DELAY: Duration = Duration::from_millis(50);
 /// A shorter delay shows no saturation.
 const MIN_SATURATED_DELAY: Duration = Duration::from_millis(400);
 
-/// A longer delay always shows a saturation, because calls are about to time out.
+/// A longer delay of unknown cause always shows a saturation, because calls are about to time out.
 const MAX_UNSATURATED_DELAY: Duration = Duration::from_millis(1400);
 
-/// Up to this delay, a saturation may be the jitter of a network. It then ends with the first reply at the level.
-const MAX_JITTER: Duration = Duration::from_secs(1);
-
-/// Otherwise a saturation lasts until giving way has shortened the delay to this.
+/// A saturation lasts until giving way has shortened the delay to this, or to the level.
 const MAX_RELIEVED_DELAY: Duration = Duration::from_millis(200);
 
-/// How long a level counts after its streak, and caution lasts. It also follows a backlog that came close to the timeouts.
+/// A longer delay is worth asking for its cause.
+pub(crate) const MAX_UNEXPLAINED_DELAY: Duration = Duration::from_millis(100);
+
+/// A session with fewer such replies has too little to hold back.
+const SLOW_REPLIES_PER_QUESTION: u64 = 8;
+
+/// How long a cause counts, a level after its streak, and a saturation without further replies.
 const MEMORY: Duration = Duration::from_secs(10);
 
-/// If giving way has not helped within this time, and caution has ended, the delay has another cause. The longest recent delay
-/// then becomes the level.
+/// If the cause is unknown and giving way has not helped within this time, the longest delay becomes the level.
 const RELIEF_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Why replies are slow.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum DelayCause {
+    /// The server is busy with many short scripts. No level counts then.
+    Load,
+    /// The server had time to spare, or spent it on something else. No delay shows a saturation then.
+    Other,
+}
 
 /// How a reply compares with what its server can do.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) enum Pace {
     #[default]
     Timely,
-    /// Slow, but at the level of its streak.
+    /// Slow, but at the level of its streak, or not for the load.
     Steady,
-    /// Above that level, or in a time of caution.
+    /// Above that level, or slow for the load.
     Late,
     Saturated,
 }
@@ -58,18 +69,21 @@ pub(super) struct SaturationDetector {
     level: AtomicDuration,
     /// [`Moment::NEVER`] during a streak.
     level_expires: AtomicMoment,
-    cautious_until: AtomicMoment,
-    /// Whether there is a `saturation`.
-    is_saturated: AtomicBool,
+    /// Until when each [`DelayCause`] counts. Only one is in the future.
+    loaded_until: AtomicMoment,
+    excused_until: AtomicMoment,
+    /// In the future while there is a `saturation`.
+    saturated_until: AtomicMoment,
     saturation: Mutex<Option<Saturation>>,
+    /// How many replies had a delay above [`MAX_UNEXPLAINED_DELAY`].
+    slow_replies: AtomicU64,
+    pub(super) needs_cause: Notify,
 }
 
 #[derive(Clone, Copy)]
 struct Saturation {
     began: Moment,
     longest: Duration,
-    /// A call that was sent after the beginning was slow too. So this is more than one stall.
-    has_lasted: bool,
 }
 
 impl SaturationDetector {
@@ -78,9 +92,12 @@ impl SaturationDetector {
             shortest: AtomicDuration::new(Duration::MAX),
             level: AtomicDuration::new(Duration::ZERO),
             level_expires: AtomicMoment::new(Moment::FIRST),
-            cautious_until: AtomicMoment::new(Moment::FIRST),
-            is_saturated: false.into(),
+            loaded_until: AtomicMoment::new(Moment::FIRST),
+            excused_until: AtomicMoment::new(Moment::FIRST),
+            saturated_until: AtomicMoment::new(Moment::FIRST),
             saturation: Mutex::default(),
+            slow_replies: AtomicU64::new(0),
+            needs_cause: Notify::new(),
         }
     }
 
@@ -89,7 +106,9 @@ impl SaturationDetector {
         let delay = self.delay(latency);
         if delay <= MAX_TIMELY_DELAY {
             Pace::Timely
-        } else if self.is_saturated.load(Ordering::Relaxed) || delay > self.threshold() {
+        } else if is_ahead(&self.excused_until) {
+            Pace::Steady
+        } else if is_ahead(&self.saturated_until) || delay > self.threshold() {
             Pace::Saturated
         } else if delay > self.level() * 5 / 4 {
             Pace::Late
@@ -100,7 +119,7 @@ impl SaturationDetector {
 
     /// Judges a reply that has been owed for this long. Alone, it shows no saturation: it may be the first of a streak.
     pub(super) fn next_pace(&self, silence: Duration) -> Pace {
-        if self.is_saturated.load(Ordering::Relaxed) {
+        if is_ahead(&self.saturated_until) {
             return Pace::Saturated;
         }
         match self.pace(silence) {
@@ -109,14 +128,25 @@ impl SaturationDetector {
         }
     }
 
-    /// Whether the server is saturated, or was a short while ago.
+    /// Whether the server is saturated, or was slow for its load a short while ago.
     pub(super) fn is_strained(&self) -> bool {
-        self.is_saturated.load(Ordering::Relaxed) || self.is_cautious()
+        is_ahead(&self.saturated_until) || is_ahead(&self.loaded_until)
     }
 
     /// Another server has taken over the address, and may be much further away.
     pub(super) fn forget(&self) {
         self.shortest.set(Duration::MAX);
+    }
+
+    pub(super) fn explain(&self, cause: DelayCause, at: Moment) {
+        let mut saturation = self.saturation.lock();
+        let until = |it| if cause == it { at.plus(MEMORY) } else { Moment::FIRST };
+        self.loaded_until.set(until(DelayCause::Load));
+        self.excused_until.set(until(DelayCause::Other));
+        if cause == DelayCause::Other {
+            *saturation = None;
+            self.saturated_until.set(Moment::FIRST);
+        }
     }
 
     pub(super) fn record(&self, sent: Moment, answered: Moment) {
@@ -129,6 +159,12 @@ impl SaturationDetector {
         if delay <= MAX_TIMELY_DELAY && !is_in_streak() {
             return;
         }
+        if delay > MAX_UNEXPLAINED_DELAY
+            && (self.slow_replies.fetch_add(1, Ordering::Relaxed) + 1)
+                .is_multiple_of(SLOW_REPLIES_PER_QUESTION)
+        {
+            self.needs_cause.notify_one();
+        }
         let mut saturation = self.saturation.lock();
         if delay <= MAX_TIMELY_DELAY {
             self.level_expires.set(answered.plus(MEMORY));
@@ -136,13 +172,10 @@ impl SaturationDetector {
             self.level.set(delay);
             self.level_expires.set(Moment::NEVER);
         }
-        let new = (delay > self.threshold()).then_some(Saturation {
-            began: answered,
-            longest: delay,
-            has_lasted: false,
-        });
+        let begins = delay > self.threshold() && !is_ahead(&self.excused_until);
+        let new = begins.then_some(Saturation { began: answered, longest: delay });
         *saturation = saturation.or(new).and_then(|it| self.prolong(it, delay, sent..answered));
-        self.is_saturated.store(saturation.is_some(), Ordering::Relaxed);
+        self.saturated_until.set(saturation.map_or(Moment::FIRST, |_| answered.plus(MEMORY)));
     }
 
     /// Returns `None` if the reply to this `call` ends the saturation.
@@ -152,43 +185,32 @@ impl SaturationDetector {
         delay: Duration,
         call: Range<Moment>,
     ) -> Option<Saturation> {
-        let Saturation { began, longest, has_lasted } = saturation;
-        let is_relieved = delay <= MAX_RELIEVED_DELAY;
-        let has_lasted = has_lasted || (call.start >= began && delay > MAX_TIMELY_DELAY);
-        let longest = longest.max(delay);
-        if has_lasted && (is_relieved || longest > MAX_UNSATURATED_DELAY) {
-            self.cautious_until.set(call.end.plus(MEMORY));
-        }
-        if is_relieved || (longest < MAX_JITTER && delay <= self.level() * 5 / 4) {
+        let Saturation { began, longest } = saturation;
+        let at_level = (self.level() * 5 / 4).min(MAX_UNSATURATED_DELAY);
+        if delay <= MAX_RELIEVED_DELAY.max(at_level) {
             return None;
         }
+        let longest = longest.max(delay);
         // Only a recent call shows what giving way achieves.
         let is_futile =
             call.end.since(began) > RELIEF_TIMEOUT && call.start.since(began) > RELIEF_TIMEOUT / 2;
-        if !is_futile {
-            return Some(Saturation { began, longest, has_lasted });
+        if is_futile && !is_ahead(&self.loaded_until) {
+            self.level.set(longest);
+            return None;
         }
-        if self.is_cautious() {
-            return Some(Saturation { began: call.end, longest: delay, has_lasted });
-        }
-        self.level.set(longest);
-        None
+        Some(Saturation { began, longest })
     }
 
-    fn delay(&self, latency: Duration) -> Duration {
+    pub(super) fn delay(&self, latency: Duration) -> Duration {
         if latency <= MAX_TIMELY_DELAY {
             return Duration::ZERO;
         }
         latency.saturating_sub(self.shortest.get() * 3 / 2)
     }
 
-    fn is_cautious(&self) -> bool {
-        !self.cautious_until.get().passed()
-    }
-
     /// The level that counts now, or zero.
     fn level(&self) -> Duration {
-        let counts = !self.is_cautious() && !self.level_expires.get().passed();
+        let counts = !is_ahead(&self.loaded_until) && is_ahead(&self.level_expires);
         if counts { self.level.get() } else { Duration::ZERO }
     }
 
@@ -196,6 +218,12 @@ impl SaturationDetector {
     fn threshold(&self) -> Duration {
         (self.level() * 9 / 4).clamp(MIN_SATURATED_DELAY, MAX_UNSATURATED_DELAY)
     }
+}
+
+/// Usually doesn't read the clock.
+fn is_ahead(end: &AtomicMoment) -> bool {
+    let end = end.get();
+    end != Moment::FIRST && !end.passed()
 }
 
 #[cfg(test)]
@@ -237,20 +265,15 @@ mod tests {
     }
 
     #[test]
-    fn no_level_counts_after_a_relief() {
+    fn known_cause_decides() {
         loom::model(|| {
-            let found = paces(&SaturationDetector::new(), &[1, 100, 500, 500, 1, 600, 450, 100]);
-            assert_eq!(found[3..], [Saturated, Timely, Saturated, Saturated, Late]);
-            let found = paces(&SaturationDetector::new(), &[1, 100, 500, 1, 600]);
-            assert_eq!(found[2..], [Saturated, Timely, Steady], "one stall");
-        });
-    }
-
-    #[test]
-    fn backlog_near_the_timeout_gets_time_to_drain() {
-        loom::model(|| {
-            let found = paces(&SaturationDetector::new(), &[&[1, 1800][..], &[600; 30]].concat());
-            assert_eq!(found[1..], [&[Saturated; 21][..], &[Steady; 10]].concat());
+            let detector = SaturationDetector::new();
+            detector.explain(DelayCause::Load, crate::clock::now());
+            let found = paces(&detector, &[&[1, 100, 1][..], &[600; 10]].concat());
+            assert_eq!(found, [&[Timely, Late, Timely][..], &[Saturated; 10]].concat());
+            detector.explain(DelayCause::Other, crate::clock::now());
+            assert_eq!(paces(&detector, &[1, 100, 1900]), [Timely, Steady, Steady]);
+            assert!(!detector.is_strained());
         });
     }
 

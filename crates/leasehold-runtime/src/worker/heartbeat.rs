@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join3;
+use futures_util::future::join4;
 use tokio::time::sleep;
 
 use super::master::{INTERVAL, INTERVAL_WITHOUT_MESSAGES, Master};
-use super::{facts, several_masters};
+use super::{facts, load, several_masters};
 use crate::backend::Address;
 use crate::clock::{Moment, now, sleep_until};
 use crate::error::BackendErrorKind;
@@ -22,7 +22,13 @@ const INTERVAL_WITHOUT_HOLDS: Duration = Duration::from_secs(15);
 pub(super) async fn keep(core: Arc<Core>, server: Address) {
     let health = core.topology.health(&server);
     let master = Master { core: &core, server: &server, incarnation: &health.incarnation };
-    join3(beat(master), facts::keep(master), several_masters::watch(master)).await;
+    join4(
+        beat(master),
+        facts::keep(master),
+        several_masters::watch(master),
+        load::watch(master, &health),
+    )
+    .await;
 }
 
 async fn beat(master: Master<'_>) {

@@ -41,6 +41,7 @@ mod health_check;
 mod heartbeat;
 mod inbox;
 mod inboxes;
+mod load;
 mod looks;
 mod master;
 mod opening;

@@ -29,7 +29,9 @@ pub(super) fn info(database: &mut Database, wanted: Arguments<'_>) -> Outcome {
     let evicting = |(used, limit)| {
         format!("used_memory:{used}\r\nmaxmemory:{limit}\r\nmaxmemory_policy:volatile-lru")
     };
+    let (calls, us) = database.script_usage;
     let sections = [
+        ("Commandstats", format!("cmdstat_evalsha:calls={calls},usec={us}")),
         (
             "Server",
             format!(

@@ -216,6 +216,13 @@ impl Server {
         self.database.lock().history.evictions += 1;
     }
 
+    /// Adds to the calls and microseconds that `INFO` shows for scripts.
+    #[doc(hidden)]
+    pub fn show_script_usage(&mut self, calls: u64, us: u64) {
+        let usage = &mut self.database.lock().script_usage;
+        *usage = (usage.0 + calls, usage.1 + us);
+    }
+
     /// Lets `INFO` show a policy that evicts, and this many bytes in use out of this limit.
     #[doc(hidden)]
     pub fn show_memory(&mut self, used: u64, limit: u64) {

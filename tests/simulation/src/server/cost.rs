@@ -16,7 +16,7 @@ pub(super) struct Cost {
     per_byte: Duration,
     /// Timers count whole milliseconds. This rest is added to the next calls.
     unpaid: Duration,
-    calls: u64,
+    pub(super) calls: u64,
 }
 
 impl Server {

@@ -225,15 +225,18 @@ impl Server {
 
     /// Adds work for the commands in these packets, and waits until it is done.
     async fn work(&self, packets: &[(Vec<u8>, Instant)]) {
-        let free = {
+        let (free, calls, work) = {
             let mut state = self.0.lock();
+            let before = state.cost.calls;
             let work: Duration = packets.iter().map(|(bytes, _)| state.cost.charge(bytes)).sum();
             state.busy_until = state.busy_until.max(state.frozen_until).max(Instant::now()) + work;
-            state.busy_until
+            (state.busy_until, state.cost.calls - before, work)
         };
         if free > Instant::now() {
             sleep_until(free).await;
         }
+        let us = work.as_micros().try_into().unwrap_or(u64::MAX);
+        self.0.lock().redis.show_script_usage(calls, us);
     }
 
     fn show_calls(&self, id: ConnectionId, sent: Instant, bytes: &[u8]) {

@@ -345,3 +345,37 @@ fn moved_server_with_jitter_refuses_no_light_load() {
         client.is_idle().await;
     });
 }
+
+/// Each of these delays grows as a queue would. Only the server can tell that it has time to spare.
+#[test]
+fn growing_delays_of_an_idle_server_refuse_no_light_load() {
+    for (first, least, most) in [(1600, 500, 500), (100, 20, 900), (100, 900, 900)] {
+        simulated(&[Kind::Mutex], async move |rig| {
+            let client = rig.client().await;
+            client.lock().acquire().await.release().await;
+            let (network, mut random) = (rig.simulation().0, fastrand::Rng::with_seed(1));
+            let delays = async {
+                network.set_round_trip(Duration::from_millis(first));
+                sleep(SECOND).await;
+                loop {
+                    network.set_round_trip(Duration::from_millis(random.u64(least..=most)));
+                    sleep(300 * MS).await;
+                }
+            };
+            let three_loads = async {
+                let mut served = Vec::new();
+                for _ in 0..3 {
+                    served.push(served_of_a_light_load(&client).await);
+                }
+                served
+            };
+            tokio::select! {
+                biased;
+                () = delays => {}
+                served = three_loads => assert!(served[0] >= 800 && served[1..] == [1000; 2], "{least} to {most}: {served:?}"),
+            }
+            network.set_round_trip(MS);
+            client.is_idle().await;
+        });
+    }
+}
