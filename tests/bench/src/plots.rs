@@ -38,7 +38,7 @@ text.d, circle.d { fill: #1b9aaa } path.d { stroke: #1b9aaa }
 "#;
 
 /// The plots, in the order of the guide.
-pub const NAMES: [&str; 4] = ["hand_over", "commands", "free_locks", "overload"];
+pub const NAMES: [&str; 5] = ["hand_over", "commands", "free_locks", "overload", SATURATION];
 
 /// The rows of the plot of commands begin with this.
 const PER_LOCK: &str = "per acquired lock, ";

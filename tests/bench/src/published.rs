@@ -21,9 +21,10 @@ use crate::plan::{self, BUSY, COMMANDS, COST, FREE, HAND_OVER, POLLING};
 use crate::queue::{self, GROUPMQ};
 use crate::service::{self, limit};
 use crate::{
-    COMMAND, COMPARE, COORDINATION, DISTANT, FLEET, JOBS, OVERLOAD, PARTITIONS, QUEUE, SERVICE,
+    COMMAND, COMPARE, COORDINATION, DISTANT, FLEET, JOBS, OVERLOAD, PARTITIONS, QUEUE, SATURATION,
+    SERVICE,
 };
-use crate::{command, partitions, plots, quarantine};
+use crate::{command, partitions, plots, quarantine, saturation};
 
 pub const MEASUREMENTS: &str = "crates/leasehold/src/guide/measurements.md";
 
@@ -41,6 +42,7 @@ pub static EXCERPTS: LazyLock<Vec<Excerpt>> = LazyLock::new(|| {
         overload(),
         cost_of_overload(),
         many_busy_names(),
+        saturated_server(),
         job_queue(),
         moved_queue(),
         partitions(),
@@ -112,7 +114,7 @@ fn headline() -> Excerpt {
     let titles = [TREE, "rslock, default retry delay of up to 200 ms", "rslock, up to 10 ms"];
     let mut table = Excerpt::new(
         "headline",
-        &[DISTANT, OVERLOAD],
+        &[COMPARE, DISTANT, OVERLOAD],
         "With 1 ms added to each round trip",
         &titles,
     );
@@ -132,11 +134,12 @@ fn headline() -> Excerpt {
         ),
         ("uncontended locks per second, 1 task", FREE, "1 task, 1 ms away"),
         ("uncontended locks per second, 64 tasks", FREE, "64 tasks, 1 ms away"),
+        ("without that delay: uncontended locks per second, 1 task", FREE, "1 task"),
     ] {
         table.row(title, section, row, &[MUTEX, RSLOCK, EAGER_RSLOCK]);
     }
     table.row(
-        "a limit with `passing` and 4 sessions (rslock has no semaphore): served per second, of 10,000 offered and 1,000 possible",
+        "an overloaded semaphore: served per second, of 1,000 possible",
         SERVED,
         &overload::Row::distant(Semaphore, 10_000).name(),
         &[Passing.name(), BLANK, BLANK],
@@ -306,6 +309,24 @@ fn many_busy_names() -> Excerpt {
         table.rows(SHARE, &[&busy_names::title(row, limiter)]);
     }
     table.incidents = &[LOST];
+    table
+}
+
+fn saturated_server() -> Excerpt {
+    use saturation::load::Kind;
+    use saturation::{FAILED, KINDS, LOST, MEAN, OFFERED, SERVED, SESSIONS, WORST};
+    let columns = ["offered at 1", "served at 1/2", "at 1", "at 4", "mean at 4", "worst 5 s"];
+    let mut table = Excerpt::new("saturation", &[SATURATION], "Requests per second", &columns);
+    let places =
+        [(OFFERED, "1"), (SERVED, "1/2"), (SERVED, "1"), (SERVED, "4"), (MEAN, "4"), (WORST, "4")];
+    let ours = KINDS.into_iter().flat_map(|kind| SESSIONS.map(|sessions| (kind, sessions, TREE)));
+    let rivals = SESSIONS.map(|sessions| (Kind::Mutex, sessions, Kind::Rslock.name()));
+    for (kind, sessions, who) in ours.chain(rivals) {
+        let row = saturation::row(kind, sessions, who);
+        let title = format!("{}, {sessions} sessions", if who == TREE { kind.name() } else { who });
+        table.line(&title, places.map(|(section, column)| [section, &*row, column]));
+    }
+    table.incidents = &[LOST, FAILED];
     table
 }
 

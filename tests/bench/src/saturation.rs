@@ -29,12 +29,13 @@ pub const FAILED: &str = "Outages and unknown outcomes at a saturated Redis";
 pub const LOADS: [(&str, f64); 5] =
     [("1/4", 0.25), ("1/2", 0.5), ("1", 1.0), ("2", 2.0), ("4", 4.0)];
 
-const KINDS: [Kind; 5] = [Kind::Mutex, Kind::FairLock, Kind::Writer, Kind::Semaphore, Kind::Latch];
-const SESSIONS: [usize; 3] = [4, 16, 64];
+pub const KINDS: [Kind; 5] =
+    [Kind::Mutex, Kind::FairLock, Kind::Writer, Kind::Semaphore, Kind::Latch];
+pub const SESSIONS: [usize; 3] = [4, 16, 64];
 
 /// The loads that fit get this long, and the others twice as long. With the working tree, the largest gets a minute, or
 /// `BENCH_SATURATION_SECONDS`.
-const SHORT_SECONDS: usize = 10;
+const SHORT_SECONDS: usize = 8;
 
 /// The capacity is measured by doubling this rate until under half of it is served.
 const FIRST_RATE: f64 = 1000.0;
@@ -90,8 +91,8 @@ async fn sweep(table: &mut Table, full: Load) -> Result<()> {
         let is_excess = factor > 1.0;
         let seconds = if is_excess { 2 * SHORT_SECONDS } else { SHORT_SECONDS };
         let load = Load { rate: full.rate * factor, seconds, ..full };
-        let seconds = if factor > 2.0 { full.seconds } else { seconds };
-        let calm_rate = is_excess.then_some(full.rate / 4.0);
+        let calm_rate = (factor > 2.0).then_some(full.rate / 4.0);
+        let seconds = if calm_rate.is_some() { full.seconds } else { seconds };
         let outcome = run(Build::Tree, Load { seconds, calm_rate, ..load }).await?;
         let served = outcome.steady_rate();
         table.add([OFFERED, &ours, column], load.rate);
@@ -101,6 +102,8 @@ async fn sweep(table: &mut Table, full: Load) -> Result<()> {
         if is_excess {
             table.add([MEAN, &ours, column], outcome.mean_rate() / best);
             table.add([WORST, &ours, column], outcome.worst_rate() / best);
+        }
+        if calm_rate.is_some() {
             table.add([RECOVERY, &ours, column], outcome.recovery);
         }
         best = best.max(served);
