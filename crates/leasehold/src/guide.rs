@@ -113,6 +113,7 @@ macro_rules! pages {
         /// [measured-names]: measurements#many-busy-names
         /// [measured-overload]: measurements#overload
         /// [measured-partitions]: measurements#partitions
+        /// [measured-saturation]: measurements#a-saturated-server
         /// [measured-speed]: measurements#speed
         /// [alerts]: metrics#alerts
         /// [labels]: metrics#labels

@@ -19,6 +19,7 @@
 //! | release uncollected grants | a turn after a grant | background | `worker/grants.rs` |
 //! | greet a master | every second while the session holds a lock there (250 ms if it polls), else every 15 s | background | `worker/heartbeat.rs` |
 //! | read a master's facts | every 15 s; every second while it can evict, or a job queue is in use | background | `worker/facts.rs` |
+//! | ask why a master is slow | several slow replies | background | `worker/load.rs` |
 //! | reclaim holds, and await the end of a grace | a greeting shows a new master | background | `worker/grace.rs`, `worker/reclaim.rs`, `worker/waiver.rs` |
 //! | probe an idle master | 16 s without a script; every second during a lockout | background | `worker/outages.rs` |
 //! | probe a suspected master | a call has failed as in an outage, or a fail-open caller waits | background; new ones while it is down | `worker/health_check.rs` |
