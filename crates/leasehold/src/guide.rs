@@ -5,6 +5,7 @@
 //! [concepts]: concepts
 //! [errors]: errors
 //! [fleets]: fleets
+//! [guarantees]: guarantees
 //! [health]: health
 //! [hosted]: hosted
 //! [hot_keys]: hot_keys
@@ -186,6 +187,7 @@ macro_rules! pages {
 
 pages! {
     leases
+    guarantees
     when_to_lock
     primitives
     loss_and_fencing
