@@ -36,7 +36,7 @@ Exit codes: that of the command, or 128 + N if signal N ended it; otherwise
   69  no reply from Redis, or an error    79  the lock was lost while the command ran
   70  internal error                     126  the command cannot be executed
   75  the lock was busy                  127  there is no such command
-  76  a push has an unknown outcome";
+  76  a push has an unknown outcome        1  nothing was found, or a problem";
 
 #[derive(Subcommand)]
 pub(crate) enum Verb {

@@ -40,7 +40,7 @@ pub type FairLockGuard = Guard<Held>;
 ///   reaches Redis. The calls of one task do so in the order in which their futures are first polled. For jobs that are
 ///   spawned, use [`enqueue`](Self::enqueue).
 /// * If a process crashes, its lock is free when the lease ends, and its waiting calls are skipped. Frozen processes in
-///   the queue delay the others by 13 seconds in total, with default options.
+///   the queue delay the others by 21 seconds in total with default options, or 26 under overload.
 /// * You learn when the lock is lost: from the guard, from its release and from an [event](crate::Event).
 /// * Each grant has a larger [fencing token](crate::FencingToken) than every grant before it.
 /// * You can drop futures and guards at any time. The lock is then released.

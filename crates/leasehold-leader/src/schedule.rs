@@ -31,6 +31,7 @@ use crate::cron::{Dialect, Expression, Parsed};
 /// | Spring | `0 0 9 * * */2` | Monday, Wednesday, Friday, Sunday | Sunday, Tuesday, Thursday, Saturday | names |
 /// | Unix cron | `30 0-23/2 * * *`, when the clocks change | run once for 2:30, because no time field begins with `*` | **skipped, or due twice** | a list of hours |
 /// | Unix cron | `0,30 2 * * *`, when the clocks skip both times | run twice after the jump | due once | |
+/// | Unix cron | `30 23 * * SAT` in Greenland, whose clocks jump into Sunday | run after the jump | skipped | an earlier time |
 #[derive(Debug, Clone)]
 pub struct Schedule(Rule);
 

@@ -71,11 +71,11 @@ async fn adjusted_alert_spares_waiting_timers() {
     };
     let test = json!({"rule_files": ["alerts.yml"], "tests": [{
         "interval": "1m",
-        "input_series": [series("reminders", "258000+60x60 0x5"), series("webhooks", "0+60x60 0x5")],
+        "input_series": [series("reminders", "258000+60x60 0x5"), series("reminders.0of4.1", "258000+60x60 0x5"), series("webhooks", "0+60x60 0x5")],
         "promql_expr_test": [
             firing("20m", &[]),
             firing("45m", &["webhooks"]),
-            firing("55m", &["reminders", "webhooks"]),
+            firing("55m", &["reminders", "reminders.0of4.1", "webhooks"]),
             firing("65m", &[]),
         ],
     }]});

@@ -14,7 +14,7 @@ impl Semaphore {
     /// The limit stays exact, because each permit is an ordinary one and serves one request at a time. Processes with and
     /// without `passing` can use the same semaphore.
     ///
-    /// **A good turn is 100 ms.** Keep it below half of the shortest [`max_wait`](crate::LockOptions::max_wait) of any user
+    /// **A good turn is 100 ms.** Use at most half of the shortest [`max_wait`](crate::LockOptions::max_wait) of any user
     /// of the semaphore. A turn of zero passes nothing. A turn is capped at a quarter of the lease, and at 500 ms. If you set the
     /// session's [`grant_lease`](crate::SessionBuilder::grant_lease), a quarter of that replaces the 500 ms.
     ///
