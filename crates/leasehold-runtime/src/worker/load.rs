@@ -42,13 +42,12 @@ pub(super) async fn watch(master: Master<'_>, health: &ServerHealth) {
     let mut distrusts_until = Moment::FIRST;
     loop {
         health.needs_cause().await;
-        let (Ok(found) | Err(found)) = Box::pin(investigate(master, health)).await;
-        let pause = match found {
+        let pause = match Box::pin(investigate(master, health)).await {
             Finding::Load if distrusts_until.passed() => {
                 health.explain_delay(DelayCause::Load);
                 PAUSE
             }
-            Finding::SlowScripts | Finding::NoLoad => {
+            found @ (Finding::SlowScripts | Finding::NoLoad) => {
                 if found == Finding::SlowScripts {
                     distrusts_until = now().plus(SLOW_SCRIPT_MEMORY);
                 }
@@ -72,34 +71,26 @@ enum Finding {
     Hidden,
 }
 
-async fn investigate(master: Master<'_>, health: &ServerHealth) -> Result<Finding, Finding> {
+async fn investigate(master: Master<'_>, health: &ServerHealth) -> Finding {
+    let Master { core, server, .. } = master;
     let mut earlier: Option<(Usage, Moment)> = None;
     for _ in 0..MAX_READS {
         let sent = now();
-        let (usage, answered) = (read(master).await?, now());
+        let reply = core.background.command_within(server, &[b"INFO", b"commandstats"], TIMEOUT);
+        let usage = match reply.await {
+            Err(failure) if failure.is_transient() => return Finding::Nothing,
+            reply => reply.ok().and_then(|reply| Usage::read(&Info::read(&reply))),
+        };
+        let (Some(usage), answered) = (usage, now()) else { return Finding::Hidden };
         if let Some((before, at)) = earlier.replace((usage, answered)) {
-            let delay = health.delay(answered.since(sent));
-            let found = match usage.judge(before, answered.since(at), delay) {
-                // Redis replies at the end of a turn of its event loop. Only the next read shows the rest of that turn.
-                Some(Finding::NoLoad | Finding::SlowScripts) => {
-                    read(master).await?.judge(before, now().since(at), delay)
-                }
-                found => found,
-            };
+            let found = usage.judge(before, answered.since(at), health.delay(answered.since(sent)));
             if let Some(found) = found {
-                return Ok(found);
+                return found;
             }
         }
         sleep_until(sent.plus(SPACING)).await;
     }
-    Ok(Finding::Nothing)
-}
-
-async fn read(Master { core, server, .. }: Master<'_>) -> Result<Usage, Finding> {
-    match core.background.command_within(server, &[b"INFO", b"commandstats"], TIMEOUT).await {
-        Err(failure) if failure.is_transient() => Err(Finding::Nothing),
-        reply => reply.ok().and_then(|it| Usage::read(&Info::read(&it))).ok_or(Finding::Hidden),
-    }
+    Finding::Nothing
 }
 
 /// The calls and microseconds of `EVALSHA` and of `EVAL`, since the server's start.
