@@ -83,7 +83,7 @@ promises! {
     Neighbours, 110: "a free lock works beside an overloaded one",
     NoBypass, 14_000: "`fail_open` takes no backlog for an outage",
     NoStarving, 15: "no waiter without a time limit starves",
-    FewUnanswered, 26_000: "a session has few unanswered acquires",
+    FewUnanswered, 12_000: "a session has few unanswered acquires",
     GivesWay, 4: "new work gives way to a saturated server",
     FewPlaces, 2: "a session has few places in an overloaded queue",
     FewCalls, 2: "its calls don't grow with the offered load",
