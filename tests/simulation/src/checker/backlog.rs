@@ -54,7 +54,7 @@ pub(super) struct Backlog {
     replies: BTreeMap<String, VecDeque<Instant>>,
     /// The longest time that a call has waited for the server, other than in an outage.
     pub(super) longest_delay: Duration,
-    /// A call has waited for so long that all routine checks may give way.
+    /// Some call has waited over 200 ms for the server. Sessions may then check their waiters up to 6 s late.
     pub(super) may_postpone_checks: bool,
     /// How long each call of this period has waited.
     pub(super) delays: Vec<Duration>,
