@@ -51,6 +51,16 @@ impl Eviction {
     }
 }
 
+/// Reads the reply to `TIME`: seconds and microseconds.
+pub(crate) fn read_time(reply: &Reply) -> Option<Duration> {
+    let Reply::List(parts) = reply else { return None };
+    let number = |at: usize| match parts.get(at)? {
+        Reply::Bytes(text) => String::from_utf8_lossy(text).parse().ok(),
+        Reply::Nil | Reply::Int(_) | Reply::List(_) => None,
+    };
+    Duration::from_secs(number(0)?).checked_add(Duration::from_micros(number(1)?))
+}
+
 impl Info {
     pub(crate) fn read(reply: &Reply) -> Self {
         let Reply::Bytes(text) = reply else { return Self::default() };

@@ -68,7 +68,7 @@ pub(crate) use credentials::Credentials;
 pub(crate) use failure::{Failure, ReplyFuture};
 pub(crate) use health::{MAX_HEALTHY_LATENCY, ServerHealth};
 pub(crate) use incarnation::{Arrival, Incarnation, Phase};
-pub(crate) use info::{Eviction, Info, REPLICATION, check_same_history};
+pub(crate) use info::{Eviction, Info, REPLICATION, check_same_history, read_time};
 pub(crate) use moved_slots::MovedSlots;
 pub use node_list::{NodeList, OpenSlot};
 pub(crate) use router::{Router, key_of, twice};

@@ -2,13 +2,18 @@
 //!
 //! Two reads of `INFO commandstats` show how long the server has spent in scripts between them. If the second read was slow,
 //! that tells whether it has waited behind scripts. The time includes any in which a CPU quota has stopped a script.
+//!
+//! The interval between the reads comes from the server's clock. Redis replies at the end of a turn of its event loop, which
+//! takes long under load. So a read can be slow although it ran at once, and its statistics then lack the scripts that delayed it.
 
 use std::time::Duration;
 
+use futures_util::future::try_join;
+use leasehold_lua::Reply;
 use tokio::time::sleep;
 
 use super::master::Master;
-use crate::backend::{DelayCause, Info, MAX_UNEXPLAINED_DELAY, ServerHealth};
+use crate::backend::{DelayCause, Info, MAX_UNEXPLAINED_DELAY, ServerHealth, read_time};
 use crate::clock::{Moment, jittered, now, sleep_until};
 
 /// The least time between the beginnings of two reads.
@@ -73,42 +78,49 @@ enum Finding {
 
 async fn investigate(master: Master<'_>, health: &ServerHealth) -> Finding {
     let Master { core, server, .. } = master;
-    let mut earlier: Option<(Usage, Moment)> = None;
+    let ask = |words| core.background.command_within(server, words, TIMEOUT);
+    let mut earlier: Option<Usage> = None;
     for _ in 0..MAX_READS {
         let sent = now();
-        let reply = core.background.command_within(server, &[b"INFO", b"commandstats"], TIMEOUT);
-        let usage = match reply.await {
+        let usage = match try_join(ask(&[b"TIME"]), ask(&[b"INFO", b"commandstats"])).await {
             Err(failure) if failure.is_transient() => return Finding::Nothing,
-            reply => reply.ok().and_then(|reply| Usage::read(&Info::read(&reply))),
+            replies => replies.ok().and_then(|(time, info)| Usage::read(&time, &info)),
         };
-        let (Some(usage), answered) = (usage, now()) else { return Finding::Hidden };
-        if let Some((before, at)) = earlier.replace((usage, answered)) {
-            let found = usage.judge(before, answered.since(at), health.delay(answered.since(sent)));
-            if let Some(found) = found {
-                return found;
-            }
+        let Some(usage) = usage else { return Finding::Hidden };
+        let delay = health.delay(now().since(sent));
+        if let Some(found) = earlier.replace(usage).and_then(|before| usage.judge(before, delay)) {
+            return found;
         }
         sleep_until(sent.plus(SPACING)).await;
     }
     Finding::Nothing
 }
 
-/// The calls and microseconds of `EVALSHA` and of `EVAL`, since the server's start.
+/// What one read shows.
 #[derive(Clone, Copy)]
-struct Usage([[u64; 2]; 2]);
+struct Usage {
+    /// The server's clock.
+    time: Duration,
+    /// The calls and microseconds of `EVALSHA` and of `EVAL`, since the server's start.
+    scripts: [[u64; 2]; 2],
+}
 
 impl Usage {
-    fn read(info: &Info) -> Option<Self> {
-        Some(Self([info.usage("evalsha")?, info.usage("eval").unwrap_or_default()]))
+    fn read(time: &Reply, info: &Reply) -> Option<Self> {
+        let info = Info::read(info);
+        let scripts = [info.usage("evalsha")?, info.usage("eval").unwrap_or_default()];
+        Some(Self { time: read_time(time)?, scripts })
     }
 
-    /// `before` was read `elapsed` earlier. This read had the `delay`.
-    fn judge(self, before: Self, elapsed: Duration, delay: Duration) -> Option<Finding> {
-        if delay <= MAX_UNEXPLAINED_DELAY {
+    /// This read had the `delay`.
+    fn judge(self, before: Self, delay: Duration) -> Option<Finding> {
+        let interval = self.time.checked_sub(before.time)?;
+        if delay <= MAX_UNEXPLAINED_DELAY || interval < delay / 3 {
             return None;
         }
         let [mut short, mut own, mut all] = [Duration::ZERO; 3];
-        for ([calls, us], [calls_before, us_before]) in self.0.into_iter().zip(before.0) {
+        for ([calls, us], [calls_before, us_before]) in self.scripts.into_iter().zip(before.scripts)
+        {
             let time = Duration::from_micros(us.checked_sub(us_before)?);
             let calls = u32::try_from(calls.checked_sub(calls_before)?).ok()?;
             let at_most = |each: Duration| if time <= each * calls { time } else { Duration::ZERO };
@@ -116,11 +128,13 @@ impl Usage {
             own += at_most(MAX_OWN_SCRIPT_TIME);
             all += time;
         }
-        if short >= elapsed / 2 {
+        // Scripts get a third to four fifths of a saturated server's time. The rest goes into its connections.
+        let too_little = interval.min(delay) / 4;
+        if short >= interval / 2 {
             Some(Finding::Load)
-        } else if own >= delay / 3 || delay <= 2 * MAX_UNEXPLAINED_DELAY {
+        } else if own >= too_little || delay <= 2 * MAX_UNEXPLAINED_DELAY {
             None // A quota can stop the server for this long outside of any script.
-        } else if all >= delay / 3 {
+        } else if all >= too_little {
             Some(Finding::SlowScripts)
         } else {
             Some(Finding::NoLoad)
@@ -130,33 +144,48 @@ impl Usage {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_lua::Reply;
-
     use super::*;
 
-    fn usage(evalsha: [u64; 2], eval: [u64; 2]) -> Usage {
+    fn usage(at_ms: u64, evalsha: [u64; 2], eval: [u64; 2]) -> Usage {
         let line = |name, [calls, ms]: [u64; 2]| {
             format!("cmdstat_{name}:calls={calls},usec={},usec_per_call=1.00\r\n", ms * 1000)
         };
         let text = format!("# Commandstats\r\n{}{}", line("evalsha", evalsha), line("eval", eval));
-        Usage::read(&Info::read(&Reply::Bytes(text.into()))).unwrap()
+        let time =
+            [at_ms / 1000, at_ms % 1000 * 1000].map(|it| Reply::Bytes(it.to_string().into()));
+        Usage::read(&Reply::List(time.into()), &Reply::Bytes(text.into())).unwrap()
+    }
+
+    fn finding(after: Usage, delay_ms: u64) -> Option<Finding> {
+        after.judge(usage(1000, [10, 10], [10, 10]), Duration::from_millis(delay_ms))
     }
 
     #[test]
     fn time_in_short_scripts_shows_the_cause() {
-        let (before, ms) = (usage([10, 10], [10, 10]), Duration::from_millis);
-        for (after, delay, expected) in [
-            (usage([1010, 610], [10, 10]), 500, Some(Finding::Load)),
-            (usage([1010, 610], [10, 10]), 50, None),
-            (usage([1010, 260], [10, 10]), 500, None),
-            (usage([1010, 30], [10, 10]), 500, Some(Finding::NoLoad)),
-            (usage([1010, 30], [10, 10]), 150, None),
-            (usage([1010, 30], [11, 610]), 500, Some(Finding::SlowScripts)),
-            (usage([15, 610], [10, 10]), 500, Some(Finding::SlowScripts)),
-            (usage([30, 610], [10, 10]), 500, None),
-            (usage([0, 0], [0, 0]), 500, None),
+        for (evalsha, eval, delay, expected) in [
+            ([1010, 610], [10, 10], 500, Some(Finding::Load)),
+            ([1010, 610], [10, 10], 50, None),
+            ([1010, 260], [10, 10], 500, None),
+            ([1010, 30], [10, 10], 500, Some(Finding::NoLoad)),
+            ([1010, 30], [10, 10], 150, None),
+            ([1010, 30], [11, 610], 500, Some(Finding::SlowScripts)),
+            ([15, 610], [10, 10], 500, Some(Finding::SlowScripts)),
+            ([30, 610], [10, 10], 500, None),
+            ([0, 0], [0, 0], 500, None),
         ] {
-            assert_eq!(after.judge(before, ms(750), ms(delay)), expected);
+            assert_eq!(finding(usage(1750, evalsha, eval), delay), expected);
         }
+    }
+
+    #[test]
+    fn read_that_runs_early_in_a_long_turn_shows_no_spare_time() {
+        assert_eq!(finding(usage(1153, [110, 60], [10, 10]), 357), None);
+        assert_eq!(finding(usage(1176, [210, 114], [10, 10]), 316), Some(Finding::Load));
+        assert_eq!(finding(usage(1020, [10, 10], [10, 10]), 900), None);
+    }
+
+    #[test]
+    fn clock_that_steps_back_shows_nothing() {
+        assert_eq!(finding(usage(500, [1010, 30], [10, 10]), 500), None);
     }
 }

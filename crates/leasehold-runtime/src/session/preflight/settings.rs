@@ -4,12 +4,10 @@
 
 use std::time::Duration;
 
-use leasehold_lua::Reply;
-
 use super::examined::{Examined, refusal};
 use super::findings::Severity::{Good, Note, Problem, Warning};
 use super::findings::{Assessment, Subject, unknown};
-use crate::backend::{self, CLUSTER_SLOTS, has_unnamed_node};
+use crate::backend::{self, CLUSTER_SLOTS, has_unnamed_node, read_time};
 use crate::clock::wall;
 use crate::error::{BackendError, BackendErrorKind};
 use crate::handle::Core;
@@ -184,18 +182,8 @@ pub(super) async fn clock(examined: Examined<'_>) -> Result<Assessment, BackendE
         Err(error) => return Ok(unknown(format_args!("TIME fails: {}", refusal(error)?))),
     };
     let ours = before + wall().saturating_sub(before) / 2;
-    let Some(theirs) = time(&reply) else { return Ok(unknown("TIME returns no time")) };
+    let Some(theirs) = read_time(&reply) else { return Ok(unknown("TIME returns no time")) };
     let apart = theirs.abs_diff(ours);
     let severity = if apart > Duration::from_secs(5) { Note } else { Good };
     Ok((severity, format!("{apart:?} from the local clock; locks use only the server's")))
-}
-
-/// Reads the reply to `TIME`: seconds and microseconds.
-fn time(reply: &Reply) -> Option<Duration> {
-    let Reply::List(parts) = reply else { return None };
-    let number = |at: usize| match parts.get(at)? {
-        Reply::Bytes(text) => String::from_utf8_lossy(text).parse().ok(),
-        Reply::Nil | Reply::Int(_) | Reply::List(_) => None,
-    };
-    Duration::from_secs(number(0)?).checked_add(Duration::from_micros(number(1)?))
 }
