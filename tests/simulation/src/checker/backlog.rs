@@ -54,8 +54,8 @@ pub(super) struct Backlog {
     replies: BTreeMap<String, VecDeque<Instant>>,
     /// The longest time that a call has waited for the server, other than in an outage.
     pub(super) longest_delay: Duration,
-    /// Some call has waited over 200 ms for the server. Sessions may then check their waiters up to 6 s late.
-    pub(super) may_postpone_checks: bool,
+    /// When a call last waited over 200 ms for the server. Sessions may then check their waiters up to 6 s late.
+    pub(super) postponed_checks: Option<Instant>,
     /// How long each call of this period has waited.
     pub(super) delays: Vec<Duration>,
     /// When a call of each process last waited for a third of a quarantine's lease.
@@ -96,7 +96,9 @@ impl Checker {
             backlog.longest_delay = backlog.longest_delay.max(sent.elapsed());
         }
         backlog.delays.push(sent.elapsed());
-        backlog.may_postpone_checks |= sent.elapsed() > 2 * SATURATED;
+        if sent.elapsed() > 2 * SATURATED {
+            backlog.postponed_checks = Some(Instant::now());
+        }
         let replies = backlog.replies.entry((*process).to_owned()).or_default();
         replies.push_back(Instant::now());
         replies.drain(..replies.partition_point(|at| at.elapsed() > LONGEST_REPLY).max(1) - 1);

@@ -18,7 +18,6 @@ impl Checker {
     /// Checks the lock at this moment. The simulation calls this several times a second.
     pub(crate) fn check_idle(&self, lock: &LockState) {
         let State { idle, excuses, backlog, .. } = &mut *self.state.lock();
-        let longest = LONGEST + LONGEST_UNCHECKED * backlog.may_postpone_checks.into();
         let (now, stuck) = (Instant::now(), lock.stuck_waiter());
         // The stand-in for lost waiters has no client that could check.
         let Some((label, waiter)) =
@@ -34,6 +33,9 @@ impl Checker {
             || excuses.stalled_until.get(label).is_some_and(|end| now < *end + AFTERMATH);
         let since = idle.take().filter(|(id, _)| *id == waiter.id).map_or(now, |(_, since)| since);
         *idle = (stuck.is_some() && !is_excused).then(|| (waiter.id.clone(), since));
+        let is_unchecked =
+            backlog.postponed_checks.is_some_and(|at| since < at + LONGEST_UNCHECKED);
+        let longest = LONGEST + LONGEST_UNCHECKED * is_unchecked.into();
         self.case(Promise::NoIdleLock).excused_if(is_excused).fails_if(
             stuck.is_some() && since.elapsed() > longest,
             format_args!("{label} waits although it could hold the lock"),
