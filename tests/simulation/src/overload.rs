@@ -49,6 +49,7 @@ pub(crate) struct Overload {
     /// Whether some requests wait only half as long.
     pub(crate) has_short_waits: bool,
     pub(crate) hold: Duration,
+    pub(crate) lease: Duration,
     /// The number of locks among which the requests are spread.
     pub(crate) locks: u32,
     /// How many requests each lock serves at a time.
@@ -92,6 +93,7 @@ impl Overload {
             wait: ms(one_of(&[400, 600, 1_000])),
             has_short_waits: one_of(&[0, 0, 1]) == 1,
             hold: ms(one_of(&[200, 400])),
+            lease: ms(5_000),
             locks: 1,
             limit: if primitive == Primitive::Semaphore { one_of(&[2, 5]) } else { 1 },
             length,
@@ -105,6 +107,8 @@ impl Overload {
                 rate: 600, // three times what the server can serve
                 wait: ms(2_000),
                 hold: ms(1_000) * one_lock.limit,
+                // With short leases, the renewals of so many holds would alone need all of the server's time.
+                lease: ms(30_000),
                 locks: 150,
                 // So slow a server needs longer to reconnect a fleet than a fault excuses.
                 faults: Duration::ZERO,

@@ -22,7 +22,6 @@ use crate::overload::{Overload, Way, lock};
 use crate::primitive::Primitive;
 use crate::promises::Promise;
 
-const LEASE: Duration = Duration::from_secs(5);
 const MAX_WAITERS: u32 = 4;
 
 /// On average, one of this many requests differs in each of the ways of [`Odd`].
@@ -263,8 +262,8 @@ impl Client {
         label: String,
         number: u32,
     ) -> Prepared {
-        let Overload { ways, wait, limit, .. } = equal.overload;
-        let options = LockOptions::default().label(&label).lease(self.world.allowed(LEASE));
+        let Overload { ways, wait, limit, lease, .. } = equal.overload;
+        let options = LockOptions::default().label(&label).lease(self.world.allowed(lease));
         let (options, mode) = match way {
             Way::MaxWaiters => {
                 (options.max_wait(wait).max_waiters(MAX_WAITERS), MAX_WAITERS.to_string())
