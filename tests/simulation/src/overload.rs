@@ -104,7 +104,7 @@ impl Overload {
             100 if !has_quarantine && one_of(&[0, 1]) == 1 => Self {
                 cost: ms(2),
                 clients: FLEET,
-                rate: 600, // three times what the server can serve
+                rate: 800, // four times what the server can serve
                 wait: ms(2_000),
                 hold: ms(1_000) * one_lock.limit,
                 // With short leases, the renewals of so many holds would alone need all of the server's time.
