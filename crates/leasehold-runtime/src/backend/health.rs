@@ -157,7 +157,12 @@ impl ServerHealth {
 
     /// The same for the reply that the server owes now.
     pub(crate) fn next_pace(&self) -> Pace {
-        self.saturation.next_pace(self.silence())
+        self.pace_after(self.silence())
+    }
+
+    /// The same for a reply that has been owed for this long.
+    pub(crate) fn pace_after(&self, silence: Duration) -> Pace {
+        self.saturation.next_pace(silence)
     }
 
     /// How much longer than necessary a reply has taken.
@@ -179,13 +184,28 @@ impl ServerHealth {
         self.saturation.is_strained()
     }
 
-    /// Whether all routine checks give way: a nearby server's delay is growing, or a check has shown a saturation lately.
+    /// Whether the server has shown lately that it is slow for its load.
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.saturation.is_loaded()
+    }
+
+    /// Whether the server has so much work that calls time out.
+    pub(crate) fn is_overwhelmed(&self) -> bool {
+        self.saturation.is_overwhelmed()
+    }
+
+    /// Whether all routine checks give way: the server is saturated, a check has shown that lately, or its delay is growing.
     pub(crate) fn is_too_busy_for_checks(&self) -> bool {
         let is_growing =
             || matches!(self.pace(self.recent_round_trip()), Pace::Late | Pace::Saturated);
         !self.checks_recover.get().passed()
-            || (self.is_near()
-                && (self.next_pace() == Pace::Saturated || (self.is_behind() && is_growing())))
+            || self.next_pace() == Pace::Saturated
+            || (self.spares_checks() && self.is_behind() && is_growing())
+    }
+
+    /// Whether a small delay is a reason to send fewer checks. The replies of a distant server vary anyway.
+    fn spares_checks(&self) -> bool {
+        self.is_near() || self.is_strained()
     }
 
     /// The address leads to a new incarnation.
@@ -194,16 +214,16 @@ impl ServerHealth {
         self.saturation.forget();
     }
 
-    /// Whether a routine check may be sent now. A nearby server with a backlog gets only a few (`backlog.rs`).
+    /// Whether a routine check may be sent now. A backlog admits only a few (`backlog.rs`).
     pub(crate) fn admit_routine_check(&self) -> bool {
-        !self.is_near() || self.backlog.lock().admit(now())
+        !self.spares_checks() || self.backlog.lock().admit(now(), self.is_too_busy_for_checks())
     }
 
     /// Records the reply to a check, which had waited for a permit from `began` until it was `sent`.
     pub(crate) fn note_check(&self, began: Moment, sent: Moment) {
         let at = now();
         self.backlog.lock().record(began, sent, at);
-        if self.is_near() && self.saturation.pace(at.since(began)) == Pace::Saturated {
+        if self.saturation.pace(at.since(began)) == Pace::Saturated {
             self.checks_recover.set(at.plus(CHECK_RECOVERY_TIME));
         }
     }
@@ -266,6 +286,9 @@ impl ServerHealth {
         }
         if let Some(failure) = failure.filter(|it| it.error.is_lockout()) {
             *self.rejection.lock() = Some((at, failure.error.clone()));
+        }
+        if failure.is_some_and(Failure::has_timed_out) {
+            self.saturation.timed_out(at);
         }
         if failure.is_none() {
             self.served.set(at);

@@ -41,6 +41,9 @@ const MEMORY: Duration = Duration::from_secs(10);
 /// If the cause is unknown and giving way has not helped within this time, the longest delay becomes the level.
 const RELIEF_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// For how long a timeout counts. It has to cover the next timeout of the calls that are sent again.
+const TIMEOUT_MEMORY: Duration = Duration::from_secs(4);
+
 /// Why replies are slow.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum DelayCause {
@@ -75,6 +78,8 @@ pub(super) struct SaturationDetector {
     /// In the future while there is a `saturation`.
     saturated_until: AtomicMoment,
     saturation: Mutex<Option<Saturation>>,
+    /// In the future if a call has timed out lately, or nearly.
+    overdue_until: AtomicMoment,
     /// How many replies had a delay above [`MAX_UNEXPLAINED_DELAY`].
     slow_replies: AtomicU64,
     pub(super) needs_cause: Notify,
@@ -96,6 +101,7 @@ impl SaturationDetector {
             excused_until: AtomicMoment::new(Moment::FIRST),
             saturated_until: AtomicMoment::new(Moment::FIRST),
             saturation: Mutex::default(),
+            overdue_until: AtomicMoment::new(Moment::FIRST),
             slow_replies: AtomicU64::new(0),
             needs_cause: Notify::new(),
         }
@@ -130,7 +136,21 @@ impl SaturationDetector {
 
     /// Whether the server is saturated, or was slow for its load a short while ago.
     pub(super) fn is_strained(&self) -> bool {
-        is_ahead(&self.saturated_until) || is_ahead(&self.loaded_until)
+        is_ahead(&self.saturated_until) || self.is_loaded()
+    }
+
+    /// Whether the cause of delays is known to be [`DelayCause::Load`].
+    pub(super) fn is_loaded(&self) -> bool {
+        is_ahead(&self.loaded_until)
+    }
+
+    /// Whether the server has so much work that calls time out.
+    pub(super) fn is_overwhelmed(&self) -> bool {
+        is_ahead(&self.overdue_until) && self.is_strained()
+    }
+
+    pub(super) fn timed_out(&self, at: Moment) {
+        self.overdue_until.set(at.plus(TIMEOUT_MEMORY));
     }
 
     /// Another server has taken over the address, and may be much further away.
@@ -165,6 +185,9 @@ impl SaturationDetector {
         {
             self.needs_cause.notify_one();
         }
+        if delay > MAX_UNSATURATED_DELAY {
+            self.timed_out(answered);
+        }
         let mut saturation = self.saturation.lock();
         if delay <= MAX_TIMELY_DELAY {
             self.level_expires.set(answered.plus(MEMORY));
@@ -194,7 +217,7 @@ impl SaturationDetector {
         // Only a recent call shows what giving way achieves.
         let is_futile =
             call.end.since(began) > RELIEF_TIMEOUT && call.start.since(began) > RELIEF_TIMEOUT / 2;
-        if is_futile && !is_ahead(&self.loaded_until) {
+        if is_futile && !self.is_loaded() {
             self.level.set(longest);
             return None;
         }
@@ -210,7 +233,7 @@ impl SaturationDetector {
 
     /// The level that counts now, or zero.
     fn level(&self) -> Duration {
-        let counts = !is_ahead(&self.loaded_until) && is_ahead(&self.level_expires);
+        let counts = !self.is_loaded() && is_ahead(&self.level_expires);
         if counts { self.level.get() } else { Duration::ZERO }
     }
 
@@ -274,6 +297,23 @@ mod tests {
             detector.explain(DelayCause::Other, crate::clock::now());
             assert_eq!(paces(&detector, &[1, 100, 1900]), [Timely, Steady, Steady]);
             assert!(!detector.is_strained());
+        });
+    }
+
+    #[test]
+    fn cause_and_timeouts_are_forgotten() {
+        loom::model(|| {
+            let (detector, now) = (SaturationDetector::new(), crate::clock::now());
+            detector.timed_out(now);
+            assert!(!detector.is_overwhelmed(), "an outage is no load");
+            detector.explain(DelayCause::Load, now);
+            assert!(detector.is_overwhelmed());
+            detector.timed_out(now.minus(TIMEOUT_MEMORY));
+            assert!(detector.is_loaded() && !detector.is_overwhelmed());
+            detector.explain(DelayCause::Load, now.minus(MEMORY));
+            assert!(!detector.is_strained());
+            detector.explain(DelayCause::Other, now.minus(MEMORY));
+            assert_eq!(paces(&detector, &[1, 100, 450]), [Timely, Steady, Saturated]);
         });
     }
 

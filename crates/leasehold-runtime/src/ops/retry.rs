@@ -92,7 +92,12 @@ pub(crate) async fn send_while(
                 Break(answer) => Ok(answer),
             };
             match answered {
-                Ok(answer) if is_current(&answer) => return Ok(answer),
+                Ok(answer) if is_current(&answer) => {
+                    if caller != Caller::Worker {
+                        core.admission.slow_start.answered();
+                    }
+                    return Ok(answer);
+                }
                 Ok(_) => (Sent::now(core), Failure { may_have_run: true, ..Failure::in_grace() }),
                 Err(failed) => failed,
             }

@@ -1,7 +1,7 @@
 //! Routine checks give way to the calls that end waits, such as releases.
 //!
 //! Thousands of busy names need thousands of checks a second. If those delayed the releases, the waits would grow and need
-//! even more checks. So while a nearby server has a backlog (`backend/backlog.rs`), the worker skips checks for as long as the
+//! even more checks. So while a nearby or strained server has a backlog (`backend/backlog.rs`), the worker skips checks for as long as the
 //! waiters' heartbeat allows. It only sets their timers again, so no queue of checks builds up.
 //!
 //! That applies only to *routine* checks, which are unlikely to find anything. A check with a cause, such as a reminder, a

@@ -82,27 +82,32 @@ async fn serves_and_recovers(usual: u32, seconds: u32, load: impl AsyncFn(u32, u
     assert!(share(5) >= 0.9 && (0.9..1.1).contains(&share(7)), "{after:?}");
 }
 
+/// Starts a request for one of 1,000 locks.
+fn request_lock(client: &Client, random: &mut fastrand::Rng, tally: &Arc<Tally>) {
+    let lock = client.lock_with(&random.u32(..1000).to_string(), LockOptions::default());
+    let (work, tally) = (Duration::from_millis(random.u64(250..=750)), tally.clone());
+    tokio::spawn(async move {
+        match lock.acquire_within(5 * SECOND).await {
+            Ok(_hold) => {
+                tally.served.fetch_add(1, Relaxed);
+                sleep(work).await;
+            }
+            Err(AcquireError::TimedOut { .. }) => {}
+            Err(error) => tally.note(error),
+        }
+    });
+}
+
+async fn offer_locks(clients: &[Client], tally: &Arc<Tally>, rate: u32, seconds: u32) -> Vec<u32> {
+    let mut random = fastrand::Rng::with_seed(rate.into());
+    let request =
+        |number: usize| request_lock(&clients[number % clients.len()], &mut random, tally);
+    offer(rate, seconds, tally, request).await
+}
+
 async fn locks_stay_in_use(rig: &Rig, seconds: u32) {
     let (clients, tally) = (fleet(rig, 16).await, Arc::new(Tally::default()));
-    let load = async |per_second: u32, seconds| {
-        let mut random = fastrand::Rng::with_seed(per_second.into());
-        let request = |number: usize| {
-            let name = random.u32(..1000).to_string();
-            let lock = clients[number % clients.len()].lock_with(&name, LockOptions::default());
-            let (work, tally) = (Duration::from_millis(random.u64(250..=750)), tally.clone());
-            tokio::spawn(async move {
-                match lock.acquire_within(5 * SECOND).await {
-                    Ok(_hold) => {
-                        tally.served.fetch_add(1, Relaxed);
-                        sleep(work).await;
-                    }
-                    Err(AcquireError::TimedOut { .. }) => {}
-                    Err(error) => tally.note(error),
-                }
-            });
-        };
-        offer(per_second, seconds, &tally, request).await
-    };
+    let load = async |rate, seconds| offer_locks(&clients, &tally, rate, seconds).await;
     serves_and_recovers(100, seconds, load).await;
     assert_eq!(*tally.errors.lock().unwrap(), [""; 0]);
     for client in &clients {
@@ -125,6 +130,60 @@ fn saturated_server_keeps_serving_a_fleet() {
 fn saturation_of_each_kind_lasts_a_minute() {
     let kinds = [Kind::Mutex, Kind::FairLock, Kind::Write, Kind::OnePermit];
     simulated(&kinds, async |rig| locks_stay_in_use(rig, 60).await);
+}
+
+/// Five times the load that the server can serve keeps coming. It has to serve most of that again after `seconds`.
+async fn keeps_serving_after(rig: &Rig, clients: &[Client], tally: &Arc<Tally>, seconds: u32) {
+    let served = offer_locks(clients, tally, 500, seconds + 10).await;
+    assert!(mean(&served[seconds as usize..]) >= 70.0, "{served:?}");
+    rig.simulation().1.set_cost(Duration::ZERO);
+    for client in clients {
+        client.is_idle().await;
+    }
+    rig.lose_data().await;
+}
+
+#[test]
+fn fleet_that_opens_under_overload_keeps_serving() {
+    simulated(&[Kind::Mutex], async |rig| {
+        rig.simulation().1.set_cost(COST);
+        let mut clients = Vec::new();
+        for _ in 0..16 {
+            clients.push(rig.lazy_client(|it| it).await);
+        }
+        keeps_serving_after(rig, &clients, &Arc::default(), 5).await;
+    });
+}
+
+/// A flood of requests often makes the callers' runtimes late too.
+#[test]
+fn fleet_with_late_runtimes_gives_way() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let clients = fleet(rig, 16).await;
+        let processes = Vec::from_iter(clients.iter().map(|it| it.process().clone()));
+        let _blocking = JoinSet::from_iter([async move {
+            loop {
+                for process in &processes {
+                    process.block_runtime(60 * MS);
+                }
+                sleep(200 * MS).await;
+            }
+        }]);
+        keeps_serving_after(rig, &clients, &Arc::default(), 10).await;
+    });
+}
+
+/// The server needs four response timeouts for the burst.
+#[test]
+fn fleet_recovers_from_a_burst_that_times_out() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (clients, tally) = (fleet(rig, 32).await, Arc::default());
+        let mut random = fastrand::Rng::with_seed(1);
+        for client in clients.iter().cycle().take(2_000) {
+            request_lock(client, &mut random, &tally);
+        }
+        keeps_serving_after(rig, &clients, &tally, 40).await;
+    });
 }
 
 /// Each request arms a latch and waits for it. Another session counts it down half a second later.

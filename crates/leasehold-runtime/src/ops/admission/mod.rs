@@ -20,6 +20,7 @@ mod cause;
 mod controller;
 mod dispatcher;
 mod report;
+mod slow_start;
 mod topic_calls;
 mod waiting;
 
@@ -35,6 +36,7 @@ use self::controller::{
 };
 use self::dispatcher::Dispatcher;
 use self::report::Episode;
+use self::slow_start::SlowStart;
 use self::topic_calls::TopicCalls;
 pub(crate) use self::topic_calls::{Work, send_for_topic};
 use self::waiting::wait_in_queue;
@@ -66,6 +68,7 @@ pub(crate) struct Admission {
     dispatchers: PruningMap<ConnectionKey, Dispatcher>,
     topic_calls: TopicCalls,
     episode: Episode,
+    pub(super) slow_start: SlowStart,
 }
 
 impl Admission {
@@ -167,13 +170,20 @@ impl<'a> DirectCall<'a> {
     fn begin(core: &'a Core, key: &[u8]) -> (Self, bool) {
         let call = Self(&core.admission.direct_calls);
         let others = call.0.fetch_add(1, Ordering::Relaxed);
-        let limit = || match core.topology.health(&core.topology.master_of(key)).next_pace() {
+        core.admission.slow_start.asked();
+        let limit = || match next_pace(core, key) {
             Pace::Timely | Pace::Steady => MAX_DIRECT_CALLS,
             Pace::Late => OVERDUE_WINDOW,
             Pace::Saturated => SATURATED_WINDOW,
         };
         (call, others < SATURATED_WINDOW || others < limit())
     }
+}
+
+/// Judges the reply that callers are waiting for from the master of `key`.
+fn next_pace(core: &Core, key: &[u8]) -> Pace {
+    let health = core.topology.health(&core.topology.master_of(key));
+    health.pace_after(health.silence().max(core.admission.slow_start.silence()))
 }
 
 /// The calls on the fast path, if at this pace a window has to close its unused part.

@@ -13,8 +13,8 @@ use tokio::time::timeout;
 use super::call::AcquireCall;
 use super::controller::{Id, Shares};
 use super::dispatcher::{Departure, Dispatcher, QueuedAcquire};
-use super::in_use_if_slow;
 use super::report::Throttled;
+use super::{in_use_if_slow, next_pace};
 use crate::clock::{now, sleep_until};
 use crate::error::{AcquireError, BackendError, BackendErrorKind};
 use crate::handle::{Core, SessionHandle};
@@ -118,7 +118,7 @@ impl<'a> PendingAnswer<'a> {
             reply_to,
             throttled,
         };
-        let in_use = in_use_if_slow(&session.core, health(&session.core, spec).next_pace());
+        let in_use = in_use_if_slow(&session.core, next_pace(&session.core, spec.key()));
         let id = dispatcher.update_and_send(|table| {
             if let Some(direct) = in_use {
                 table.controller.close_unused(direct);

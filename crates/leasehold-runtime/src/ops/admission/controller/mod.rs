@@ -80,6 +80,7 @@ pub(crate) use self::window::{
     LatencySample, MAX_DIRECT_CALLS, MAX_QUEUEING_DELAY, OVERDUE_WINDOW, Permit, SATURATED_WINDOW,
     Window,
 };
+use crate::backend::Pace;
 use crate::clock::Moment;
 use crate::holder::Sighting;
 
@@ -238,7 +239,7 @@ impl<K: PartialEq, T: Ord + Copy> Controller<K, T> {
         is_session_open: bool,
     ) -> Vec<u64> {
         let Some(queue) = self.queues.get_mut(&call.lock) else { return Vec::new() };
-        if verdict != Verdict::Failed {
+        if verdict != Verdict::Failed || sample.pace == Pace::Saturated {
             self.timers.extend(self.window.adjust(sample).map(DispatchStep::Pause));
         }
         if verdict == Verdict::Granted {

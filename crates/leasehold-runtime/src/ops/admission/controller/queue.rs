@@ -72,6 +72,7 @@ impl<K: PartialEq, T: Ord + Copy> LocalQueue<K, T> {
         if self.classes.len() >= MAX_CLASSES && shares != Shares::Nothing {
             return self.class_for(Shares::Nothing);
         }
+        self.classes.reserve_exact(1); // A class is large, and most queues have only one.
         self.classes.push(Class::new(shares));
         self.classes.len() - 1
     }
