@@ -26,6 +26,7 @@ use tokio::runtime;
 
 use super::address::Address;
 use super::backlog::BacklogDetector;
+use super::batching::RestartWindow;
 use super::failure::Failure;
 use super::incarnation::Incarnation;
 use super::saturation::{DelayCause, Pace, SaturationDetector};
@@ -45,6 +46,7 @@ const CHECK_RECOVERY_TIME: Duration = Duration::from_secs(2);
 /// The outcomes of recent calls to one server. Every call updates them, so only a failure or a check takes a lock.
 pub(crate) struct ServerHealth {
     pub(crate) incarnation: Incarnation,
+    pub(super) restart: RestartWindow,
     /// When the server last ran a call, or refused it for a reason that is no outage.
     answered: AtomicMoment,
     /// When the server last ran a call successfully.
@@ -80,6 +82,7 @@ impl ServerHealth {
         let is_unknown = *server == Address::default();
         Self {
             incarnation: Incarnation::default(),
+            restart: RestartWindow::default(),
             answered: AtomicMoment::new(Moment::FIRST),
             asked: AtomicMoment::new(if is_unknown { Moment::FIRST } else { Moment::NEVER }),
             served: AtomicMoment::new(Moment::FIRST),
@@ -189,9 +192,9 @@ impl ServerHealth {
         self.saturation.is_loaded()
     }
 
-    /// Whether the server has so much work that calls time out.
+    /// Whether that load has made a batch time out, and few replies have been quick since.
     pub(crate) fn is_overwhelmed(&self) -> bool {
-        self.saturation.is_overwhelmed()
+        self.restart.is_narrow() && self.is_loaded()
     }
 
     /// Whether all routine checks give way: the server is saturated, a check has shown that lately, or its delay is growing.
@@ -271,6 +274,7 @@ impl ServerHealth {
             self.is_near.store(true, Ordering::Relaxed);
         }
         self.saturation.record(asked, at);
+        self.restart.replied(|| self.pace(took));
     }
 
     /// Records that a call sent at `asked` has ended at `at`, with a reply or with `failure`.
@@ -286,9 +290,6 @@ impl ServerHealth {
         }
         if let Some(failure) = failure.filter(|it| it.error.is_lockout()) {
             *self.rejection.lock() = Some((at, failure.error.clone()));
-        }
-        if failure.is_some_and(Failure::has_timed_out) {
-            self.saturation.timed_out(at);
         }
         if failure.is_none() {
             self.served.set(at);

@@ -41,9 +41,6 @@ const MEMORY: Duration = Duration::from_secs(10);
 /// If the cause is unknown and giving way has not helped within this time, the longest delay becomes the level.
 const RELIEF_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// For how long a timeout counts. It has to cover the next timeout of the calls that are sent again.
-const TIMEOUT_MEMORY: Duration = Duration::from_secs(4);
-
 /// Why replies are slow.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum DelayCause {
@@ -78,8 +75,6 @@ pub(super) struct SaturationDetector {
     /// In the future while there is a `saturation`.
     saturated_until: AtomicMoment,
     saturation: Mutex<Option<Saturation>>,
-    /// In the future if a call has timed out lately, or nearly.
-    overdue_until: AtomicMoment,
     /// How many replies had a delay above [`MAX_UNEXPLAINED_DELAY`].
     slow_replies: AtomicU64,
     pub(super) needs_cause: Notify,
@@ -101,7 +96,6 @@ impl SaturationDetector {
             excused_until: AtomicMoment::new(Moment::FIRST),
             saturated_until: AtomicMoment::new(Moment::FIRST),
             saturation: Mutex::default(),
-            overdue_until: AtomicMoment::new(Moment::FIRST),
             slow_replies: AtomicU64::new(0),
             needs_cause: Notify::new(),
         }
@@ -144,15 +138,6 @@ impl SaturationDetector {
         is_ahead(&self.loaded_until)
     }
 
-    /// Whether the server has so much work that calls time out.
-    pub(super) fn is_overwhelmed(&self) -> bool {
-        is_ahead(&self.overdue_until) && self.is_strained()
-    }
-
-    pub(super) fn timed_out(&self, at: Moment) {
-        self.overdue_until.set(at.plus(TIMEOUT_MEMORY));
-    }
-
     /// Another server has taken over the address, and may be much further away.
     pub(super) fn forget(&self) {
         self.shortest.set(Duration::MAX);
@@ -184,9 +169,6 @@ impl SaturationDetector {
                 .is_multiple_of(SLOW_REPLIES_PER_QUESTION)
         {
             self.needs_cause.notify_one();
-        }
-        if delay > MAX_UNSATURATED_DELAY {
-            self.timed_out(answered);
         }
         let mut saturation = self.saturation.lock();
         if delay <= MAX_TIMELY_DELAY {
@@ -301,15 +283,11 @@ mod tests {
     }
 
     #[test]
-    fn cause_and_timeouts_are_forgotten() {
+    fn cause_is_forgotten() {
         loom::model(|| {
             let (detector, now) = (SaturationDetector::new(), crate::clock::now());
-            detector.timed_out(now);
-            assert!(!detector.is_overwhelmed(), "an outage is no load");
             detector.explain(DelayCause::Load, now);
-            assert!(detector.is_overwhelmed());
-            detector.timed_out(now.minus(TIMEOUT_MEMORY));
-            assert!(detector.is_loaded() && !detector.is_overwhelmed());
+            assert!(detector.is_strained());
             detector.explain(DelayCause::Load, now.minus(MEMORY));
             assert!(!detector.is_strained());
             detector.explain(DelayCause::Other, now.minus(MEMORY));

@@ -47,11 +47,10 @@ impl CallPermits {
     /// There may be tens of thousands of releases and checks at a time, and they share a connection with the renewals,
     /// which must not wait behind all of them.
     ///
-    /// An overwhelmed server gets only eight at a time. Redis reads from every connection before it replies to any. So a
-    /// fleet's repeated calls could make each such turn outlast the response timeout, and would never end.
+    /// An overwhelmed server gets four at a time. More would use up their timeouts in the connection's queue, and be sent too late.
     pub(crate) async fn for_call(&self, key: &[u8]) -> CallPermit {
         let master = self.topology.master_of(key);
-        let count = if self.topology.health(&master).is_overwhelmed() { 32 } else { 1 };
+        let count = if self.topology.health(&master).is_overwhelmed() { 64 } else { 1 };
         self.calls.take_many(master, count).await
     }
 

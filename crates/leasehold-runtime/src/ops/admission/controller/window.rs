@@ -76,8 +76,7 @@ impl Permit {
 pub(crate) struct LatencySample {
     pub(crate) permit: Permit,
     pub(crate) latency: Duration,
-    /// A caller has blocked the thread meanwhile, so the reply may have arrived much earlier. Not set if the server has shown
-    /// that it is slow for its load: a flood of requests often makes the runtime late too.
+    /// A caller has blocked the thread meanwhile, so the reply may have arrived much earlier. Not set if the server is slow anyway.
     pub(crate) was_blocked: bool,
     /// If the caller has given up, the time that it has spent in the local queue. Only a latency that is long beside it
     /// counts. Otherwise throttling would sustain itself: each call is for the oldest waiter, whose time is almost up.

@@ -1,0 +1,69 @@
+//! After a batch has timed out, few calls may be in flight, and replies raise that limit again, as in TCP's slow start.
+//!
+//! Redis reads from every connection before it replies to any. If a fleet resent all of its unanswered calls, each such turn could
+//! outlast the response timeout, and the resends would never end. In an outage, the limit costs a round trip or two at its end.
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use super::{MAX_BATCH_SIZE, MAX_BATCHES_IN_FLIGHT};
+use crate::backend::Pace;
+
+const FIRST: usize = 2;
+
+/// From here on, only the number of batches is limited.
+const LAST: usize = MAX_BATCH_SIZE * MAX_BATCHES_IN_FLIGHT;
+
+/// How many batched calls may be in flight on each connection to one server. It outlives the connections, which timeouts replace.
+pub(in crate::backend) struct RestartWindow(AtomicUsize);
+
+impl Default for RestartWindow {
+    fn default() -> Self {
+        Self(AtomicUsize::new(LAST))
+    }
+}
+
+impl RestartWindow {
+    /// How many more calls a connection may send.
+    pub(super) fn room(&self, in_flight: usize) -> usize {
+        self.0.load(Relaxed).saturating_sub(in_flight)
+    }
+
+    /// Whether it has no room for a whole batch.
+    pub(in crate::backend) fn is_narrow(&self) -> bool {
+        self.room(0) < MAX_BATCH_SIZE
+    }
+
+    pub(super) fn timed_out(&self) {
+        self.0.store(FIRST, Relaxed);
+    }
+
+    /// A reply has come at this `pace`.
+    pub(in crate::backend) fn replied(&self, pace: impl FnOnce() -> Pace) {
+        if self.0.load(Relaxed) < LAST {
+            let growth = match pace() {
+                Pace::Timely => MAX_BATCH_SIZE,
+                Pace::Steady | Pace::Late => 1,
+                Pace::Saturated => 0,
+            };
+            self.0.fetch_add(growth, Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeout_closes_the_window_and_quick_replies_open_it() {
+        let window = RestartWindow::default();
+        assert_eq!(window.room(0), LAST);
+        window.timed_out();
+        window.replied(|| Pace::Saturated);
+        assert_eq!([0, 1, 5].map(|it| window.room(it)), [2, 1, 0]);
+        for _ in 0..MAX_BATCHES_IN_FLIGHT {
+            window.replied(|| Pace::Timely);
+        }
+        assert!(window.room(0) >= LAST);
+    }
+}
