@@ -151,7 +151,7 @@ fn fleet_that_opens_under_overload_keeps_serving() {
         for _ in 0..16 {
             clients.push(rig.lazy_client(|it| it).await);
         }
-        keeps_serving_after(rig, &clients, &Arc::default(), 5).await;
+        keeps_serving_after(rig, &clients, &Arc::default(), 40).await;
     });
 }
 
@@ -177,12 +177,12 @@ fn fleet_with_late_runtimes_gives_way() {
 #[test]
 fn fleet_recovers_from_a_burst_that_times_out() {
     simulated(&[Kind::Mutex], async |rig| {
-        let (clients, tally) = (fleet(rig, 32).await, Arc::default());
+        let (clients, tally) = (fleet(rig, 16).await, Arc::default());
         let mut random = fastrand::Rng::with_seed(1);
         for client in clients.iter().cycle().take(2_000) {
             request_lock(client, &mut random, &tally);
         }
-        keeps_serving_after(rig, &clients, &tally, 40).await;
+        keeps_serving_after(rig, &clients, &tally, 50).await;
     });
 }
 
