@@ -47,17 +47,19 @@ impl Default for Crew {
 }
 
 impl Crew {
-    /// Starts this program again, with these arguments, as another worker. Returns the worker's number.
+    /// Starts this program again, with these arguments, as another worker for this server. Returns the worker's number.
     ///
     /// # Errors
     /// The process cannot be started.
     pub fn start<A: AsRef<OsStr>>(
         &mut self,
+        redis_url: &str,
         arguments: impl IntoIterator<Item = A>,
     ) -> Result<usize, Failure> {
         let index = self.workers.len();
         let mut child = Command::new(std::env::current_exe()?)
             .args(arguments)
+            .env("REDIS_URL", redis_url)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true)

@@ -9,6 +9,7 @@ pub mod database;
 pub mod message;
 pub mod orders;
 pub mod program;
+pub mod redis;
 pub mod report;
 pub mod run;
 pub mod scenario;

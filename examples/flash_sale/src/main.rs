@@ -1,6 +1,8 @@
 //! A flash sale of music CDs: four processes fill orders from the same stock, which is too small for all of them. The
-//! sale runs five times: without protection, with a lock, with one transaction, with one Lua script, and with a worker
-//! that is frozen while it holds a lock. `scripts/demo` starts the servers and runs this program.
+//! sale runs six times: without protection, with a lock, with one transaction, with one Lua script, with a worker that
+//! is frozen while it holds a lock, and with a Redis that is killed. `scripts/demo` starts the servers and runs this program.
+//!
+//! The last run starts a server of its own from `REDIS_SERVER_BIN`. The others use the one in `REDIS_URL`.
 //!
 //! The database is the PostgreSQL server in `POSTGRES_URL`, or SQLite if that is not set. The exit status is 0 if every
 //! run had the expected result.

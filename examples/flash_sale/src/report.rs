@@ -20,18 +20,18 @@ pub struct Record {
     pub latencies: Vec<Duration>,
     /// How long all orders took together.
     pub elapsed: Duration,
-    /// How a worker was frozen, if one was.
-    pub freeze: Option<Freeze>,
+    /// What went wrong on purpose, if anything did.
+    pub fault: Option<Fault>,
     /// The shop's books at the end, one for each product.
     pub books: Vec<Book>,
 }
 
-/// Describes how a worker was frozen while it held a lock, until another worker had acquired it.
+/// A worker was frozen, or Redis was killed, while that worker held a lock.
 #[derive(Clone, Debug)]
-pub struct Freeze {
+pub struct Fault {
     /// The product that the worker had locked.
     pub product: String,
-    /// How long it was frozen.
+    /// How long the worker was frozen, or Redis granted nothing.
     pub lasted: Duration,
 }
 
@@ -45,7 +45,7 @@ impl Record {
             locks_lost: 0,
             latencies: Vec::new(),
             elapsed: Duration::ZERO,
-            freeze: None,
+            fault: None,
             books: Vec::new(),
         }
     }
@@ -87,7 +87,9 @@ impl Record {
             wrong.filter(|_| !is_unprotected).map(|book| format!("the books are wrong: {book:?}")),
             (is_frozen != (self.stale_writes > 0))
                 .then(|| format!("{} stale writes were refused", self.stale_writes)),
-            (!is_frozen && self.locks_lost > 0).then(|| format!("{} locks lost", self.locks_lost)),
+            // A lock whose release is on its way when Redis dies counts as lost, although its work is done.
+            (!self.scenario.has_fault() && self.locks_lost > 0)
+                .then(|| format!("{} locks lost", self.locks_lost)),
         ];
         let title = self.scenario.title();
         faults.into_iter().flatten().map(|fault| format!("{title}: {fault}")).collect()
@@ -120,7 +122,7 @@ pub fn table(records: &[Record]) -> String {
 
 /// One or more sentences about each scenario.
 pub fn explanation(records: &[Record]) -> String {
-    let lines = records.iter().map(|record| match (record.scenario, &record.freeze) {
+    let lines = records.iter().map(|record| match (record.scenario, &record.fault) {
         (Scenario::Unprotected, _) => {
             "Two workers read the same stock, and both sell it.".to_owned()
         }
@@ -131,8 +133,16 @@ pub fn explanation(records: &[Record]) -> String {
         (Scenario::Script, _) => {
             "Redis runs the whole order as one step. No worker waits for a lock.".to_owned()
         }
-        (Scenario::FrozenWorker, None) => "No worker was frozen.".to_owned(),
-        (Scenario::FrozenWorker, Some(Freeze { product, lasted })) => format!(
+        (Scenario::FrozenWorker | Scenario::KilledRedis, None) => "Nothing went wrong.".to_owned(),
+        (Scenario::KilledRedis, Some(Fault { product, lasted })) => format!(
+            "Redis was killed while a worker held the lock on {product}, and restarted empty.\n{:21}\
+             It granted nothing for {:.1} s, and the worker put its lock back meanwhile.\n{:21}\
+             The lock kept its one holder, so the database had no write to refuse.",
+            "",
+            lasted.as_secs_f64(),
+            "",
+        ),
+        (Scenario::FrozenWorker, Some(Fault { product, lasted })) => format!(
             "A worker was frozen for {:.1} s while it held the lock on {product}.\n{:21}\
              Its lease, short in this demo, ended and another took over. When it continued,\n{:21}\
              the database refused its late write, because its fencing token was too old.",
@@ -193,6 +203,7 @@ mod tests {
         assert_eq!(faults(Scenario::Lock, 10, 4, |record| record.sold = 2), 1, "not in the books");
         assert_eq!(faults(Scenario::Lock, 10, 4, |record| record.locks_lost = 1), 1);
         assert_eq!(faults(Scenario::Lock, 10, 4, |record| record.stale_writes = 1), 1);
+        assert_eq!(faults(Scenario::KilledRedis, 10, 4, |record| record.stale_writes = 1), 1);
         assert_eq!(faults(Scenario::FrozenWorker, 10, 4, |record| record.stale_writes = 0), 1);
     }
 

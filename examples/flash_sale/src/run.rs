@@ -1,10 +1,12 @@
-//! The parent's side of the flash sale: it starts the workers, collects their results, and freezes one of them.
+//! The parent's side of the flash sale: it starts the workers, collects their results, freezes one of them, and
+//! kills Redis.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use leasehold::{Mutex, Session};
 use rustix::process::Signal;
 
 use crate::Failure;
@@ -14,16 +16,17 @@ use crate::database::Database;
 use crate::message::Message;
 use crate::orders::{self, Order};
 use crate::program::redis_url;
-use crate::report::{Freeze, Record};
+use crate::redis::OwnRedis;
+use crate::report::{Fault, Record};
 use crate::scenario::{STOCK_PERCENT, Scenario, WORKERS};
 use crate::script::ScriptShop;
 use crate::shop::{Book, Shop};
-use crate::worker::VICTIM;
+use crate::worker::{VICTIM, lock_name};
 
 /// The first argument of a worker process.
 pub const WORKER: &str = "worker";
 
-/// All scenarios except the last run in turns, each with a part of the orders. That way, other load on the machine
+/// The scenarios without a fault run in turns, each with a part of the orders. That way, other load on the machine
 /// slows all of them alike.
 const TURNS: usize = 5;
 
@@ -59,19 +62,21 @@ impl<'a> FlashSale<'a> {
         let count = self.orders.len();
         let board = Board::new(Scenario::ALL.map(|scenario| (scenario.title(), count)));
         let mut records = Scenario::ALL.map(Record::new);
-        let last = records.len() - 1;
+        let healthy = records.iter().take_while(|it| !it.scenario.has_fault()).count();
         for record in &records {
             self.create(record.scenario).await?;
         }
         let turn = count.div_ceil(TURNS);
         for begin in (0..count).step_by(turn) {
-            for (row, record) in records[..last].iter_mut().enumerate() {
+            for (row, record) in records[..healthy].iter_mut().enumerate() {
                 self.sell(begin..count.min(begin + turn), record, crew).await?;
                 board.set_progress(row, record.latencies.len());
             }
         }
-        self.sell(0..count, &mut records[last], crew).await?;
-        board.set_progress(last, count);
+        for (row, record) in records.iter_mut().enumerate().skip(healthy) {
+            self.sell(0..count, record, crew).await?;
+            board.set_progress(row, count);
+        }
         for record in &mut records {
             record.books = self.books(record.scenario).await?;
         }
@@ -87,13 +92,19 @@ impl<'a> FlashSale<'a> {
         let folder = self.folder.to_str().ok_or("the path is not valid UTF-8")?;
         let [begin, end] = [orders.start, orders.end].map(|index| index.to_string());
         let (scenario, shop) = (record.scenario, shop_name(record.scenario));
+        let mut redis = match scenario {
+            Scenario::KilledRedis => Some(OwnRedis::start(self.folder).await?),
+            _ => None,
+        };
+        let url = redis.as_ref().map_or_else(redis_url, |it| Ok(it.url()))?;
         let mut workers = Vec::new();
         for worker in 0..WORKERS {
             let worker = worker.to_string();
             let job = [WORKER, scenario.key(), &worker, &begin, &end, folder, &shop];
-            workers.push(crew.start(job)?);
+            workers.push(crew.start(&url, job)?);
         }
-        tokio::time::timeout(TIMEOUT, self.collect(crew, &workers, orders.len(), record))
+        let collecting = self.collect(crew, &workers, orders.len(), record, redis.as_mut());
+        tokio::time::timeout(TIMEOUT, collecting)
             .await
             .map_err(|_| format!("{}: not finished after {TIMEOUT:?}", scenario.title()))??;
         // Otherwise the workers of all turns would stay, and their pipes exceed a low limit of open files.
@@ -106,13 +117,16 @@ impl<'a> FlashSale<'a> {
         workers: &[usize],
         orders: usize,
         record: &mut Record,
+        own_redis: Option<&mut OwnRedis>,
     ) -> Result<(), Failure> {
         for _ in workers {
             expect(crew, &Message::Ready).await?;
         }
         let begin = Instant::now();
-        if record.scenario == Scenario::FrozenWorker {
-            record.freeze = Some(self.freeze_a_worker(crew, workers).await?);
+        if let Some(redis) = own_redis {
+            record.fault = Some(kill_redis(redis, crew, workers).await?);
+        } else if record.scenario == Scenario::FrozenWorker {
+            record.fault = Some(self.freeze_a_worker(crew, workers).await?);
         } else {
             resume(crew, workers).await?;
         }
@@ -137,12 +151,9 @@ impl<'a> FlashSale<'a> {
     }
 
     /// Freezes a worker between its read and its write, until another worker has acquired the same lock.
-    async fn freeze_a_worker(&self, crew: &mut Crew, workers: &[usize]) -> Result<Freeze, Failure> {
+    async fn freeze_a_worker(&self, crew: &mut Crew, workers: &[usize]) -> Result<Fault, Failure> {
         let (victim, others) = (workers[VICTIM], &workers[VICTIM + 1..]);
-        resume(crew, &[victim]).await?;
-        let Message::Inside { product, token } = crew.next_line().await?.1.parse()? else {
-            return Err("the worker to freeze did not stop before its write".into());
-        };
+        let (product, token) = stop_inside(crew, victim).await?;
         crew.signal(victim, Signal::STOP)?;
         let begin = Instant::now();
         resume(crew, others).await?;
@@ -154,7 +165,7 @@ impl<'a> FlashSale<'a> {
         crew.signal(victim, Signal::CONT)?;
         let lasted = begin.elapsed();
         resume(crew, &[victim]).await?;
-        Ok(Freeze { product, lasted })
+        Ok(Fault { product, lasted })
     }
 
     async fn database(&self, scenario: Scenario) -> Result<Database, Failure> {
@@ -196,6 +207,39 @@ impl<'a> FlashSale<'a> {
         }
         Ok(())
     }
+}
+
+/// Lets a worker run until it is between its read and its write. Returns the product that it has locked, and its token.
+async fn stop_inside(crew: &mut Crew, worker: usize) -> Result<(String, i64), Failure> {
+    resume(crew, &[worker]).await?;
+    match crew.next_line().await?.1.parse()? {
+        Message::Inside { product, token } => Ok((product, token)),
+        _ => Err("the worker did not stop before its write".into()),
+    }
+}
+
+/// Kills Redis while a worker holds a lock and others want it. That worker writes only when the new server grants locks again.
+async fn kill_redis(
+    redis: &mut OwnRedis,
+    crew: &mut Crew,
+    workers: &[usize],
+) -> Result<Fault, Failure> {
+    let (victim, others) = (workers[VICTIM], &workers[VICTIM + 1..]);
+    let (product, _) = stop_inside(crew, victim).await?;
+    resume(crew, others).await?;
+    redis.crash().await?;
+    let begin = Instant::now();
+    let lasted = Session::run(redis.url(), async |session| {
+        Mutex::new(&session, "a free lock")?.acquire_within(TIMEOUT).await?.release().await?;
+        let lasted = begin.elapsed();
+        match Mutex::new(&session, lock_name(&product))?.try_acquire().await? {
+            None => Ok(lasted),
+            Some(_) => Err(Failure::from(format!("the lock on {product} has two holders"))),
+        }
+    });
+    let lasted = lasted.await?;
+    resume(crew, &[victim]).await?;
+    Ok(Fault { product, lasted })
 }
 
 async fn script_shop() -> Result<ScriptShop, Failure> {

@@ -1,4 +1,4 @@
-//! The five scenarios of the flash sale.
+//! The six scenarios of the flash sale.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -16,7 +16,7 @@ pub const TASKS: usize = 4;
 /// The stock of a product, in percent of its demand.
 pub const STOCK_PERCENT: i64 = 60;
 
-/// How the stock is protected, and whether a worker is frozen.
+/// How the stock is protected, and what goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
     /// Nothing protects the stock.
@@ -29,12 +29,25 @@ pub enum Scenario {
     Script,
     /// As [`Lock`](Self::Lock), but one worker is frozen while it holds a lock, for longer than its lease.
     FrozenWorker,
+    /// As [`Lock`](Self::Lock), but Redis is killed while a worker holds a lock, and restarts without its data.
+    KilledRedis,
 }
 
 impl Scenario {
     /// All scenarios, in the order of the report.
-    pub const ALL: [Self; 5] =
-        [Self::Unprotected, Self::Lock, Self::Transaction, Self::Script, Self::FrozenWorker];
+    pub const ALL: [Self; 6] = [
+        Self::Unprotected,
+        Self::Lock,
+        Self::Transaction,
+        Self::Script,
+        Self::FrozenWorker,
+        Self::KilledRedis,
+    ];
+
+    /// Whether one worker stops between a read and its write, so that something can go wrong there.
+    pub fn has_fault(self) -> bool {
+        matches!(self, Self::FrozenWorker | Self::KilledRedis)
+    }
 
     /// The name in the report.
     pub fn title(self) -> &'static str {
@@ -44,6 +57,7 @@ impl Scenario {
             Self::Transaction => "one transaction",
             Self::Script => "one Lua script",
             Self::FrozenWorker => "lock, worker frozen",
+            Self::KilledRedis => "lock, Redis killed",
         }
     }
 
@@ -55,6 +69,7 @@ impl Scenario {
             Self::Transaction => "transaction",
             Self::Script => "script",
             Self::FrozenWorker => "frozen",
+            Self::KilledRedis => "killed",
         }
     }
 

@@ -16,7 +16,7 @@ use crate::scenario::{Scenario, TASKS, WORKERS};
 use crate::script::ScriptShop;
 use crate::shop::{Sale, Shop};
 
-/// The worker that is frozen in [`Scenario::FrozenWorker`].
+/// The worker that holds a lock when [something goes wrong](Scenario::has_fault).
 pub const VICTIM: usize = 0;
 
 /// The job that a worker gets on its command line.
@@ -34,6 +34,11 @@ pub struct Job {
     pub shop: String,
 }
 
+/// The name of a product's lock.
+pub fn lock_name(product: &str) -> String {
+    format!("flash-sale:{product}")
+}
+
 /// Sells this worker's share of the orders.
 ///
 /// # Errors
@@ -42,7 +47,7 @@ pub async fn run(job: &Job) -> Result<(), Failure> {
     match job.scenario {
         Scenario::Unprotected | Scenario::Transaction | Scenario::Script => job.work(None).await,
         // One session per process: its tasks share the connections and the renewal of their locks.
-        Scenario::Lock | Scenario::FrozenWorker => {
+        Scenario::Lock | Scenario::FrozenWorker | Scenario::KilledRedis => {
             // The sale pauses workers on purpose, and counts their losses itself.
             let builder = Session::builder(&redis_url()?)?.on_event(|_| ());
             builder.run(async |session| job.work(Some(&session)).await).await
@@ -63,7 +68,7 @@ impl Job {
         }
         let mut shares = self.shares();
         let mut sales = Vec::new();
-        if let (Scenario::FrozenWorker, VICTIM) = (self.scenario, self.worker) {
+        if self.scenario.has_fault() && self.worker == VICTIM {
             // Before the other tasks begin, because one of them could be frozen in the middle of a transaction.
             sales.push(clerks[0].sell(shares[0].remove(0), Some(&mut instructions)).await?);
         }
@@ -153,8 +158,7 @@ impl Desk {
             return Ok(self.read_and_write(order, None, freeze).await? == Sale::Sold);
         };
         // One lock per product, not one for the whole shop.
-        let mutex =
-            Mutex::with_options(&session, format!("flash-sale:{}", order.product), options)?;
+        let mutex = Mutex::with_options(&session, lock_name(order.product), options)?;
         loop {
             let guard = match mutex.acquire().await {
                 Ok(guard) => guard,
@@ -188,7 +192,7 @@ impl Desk {
         };
         if let (Some(instructions), Some(token)) = (freeze, token) {
             Message::Inside { product: order.product.to_owned(), token }.send()?;
-            instructions.next().await?; // the parent freezes this process here
+            instructions.next().await?; // the parent freezes this process here, or kills Redis
         }
         // A service would do some work here. Let other tasks run.
         yield_now().await;

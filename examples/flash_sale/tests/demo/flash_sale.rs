@@ -45,11 +45,18 @@ async fn small_flash_sale_oversells_only_without_protection() {
         row.split_whitespace().next_back().and_then(|word| word.parse().ok()).expect(run)
     };
     assert!(oversold("no protection") > 0, "{text}");
-    for run in ["lock and database", "one transaction", "one Lua script", "lock, worker frozen"] {
+    for run in [
+        "lock and database",
+        "one transaction",
+        "one Lua script",
+        "lock, worker frozen",
+        "lock, Redis killed",
+    ] {
         assert_eq!(oversold(run), 0, "{text}");
     }
     let (_, after_the_freeze) = text.split_once("frozen for").expect(&text);
     assert!(after_the_freeze.contains("the database refused its late write"), "{text}");
+    assert!(after_the_freeze.contains("The lock kept its one holder"), "{text}");
     eventually(TIMEOUT, "no lock is left", async || keys_left(&server).await.is_empty()).await;
 }
 
