@@ -84,6 +84,8 @@ fn examples_stand_alone_and_are_listed() {
         include_str!("metrics.rs"),
         include_str!("switch_over.rs"),
         include_str!("tenant_limit.rs"),
+        include_str!("tenant_queue.rs"),
+        include_str!("shared_partitions.rs"),
     ];
     for Example { name, header, code } in examples() {
         for other_file in [
