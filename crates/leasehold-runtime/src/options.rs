@@ -228,16 +228,8 @@ impl LockOptions {
     /// The guide's page *Overload and hot keys* compares the cases.
     ///
     /// # What refusals cost
-    /// With dozens of processes, nearly every refusal is a script call. Each rate below takes up to half of a 2 GHz core of
-    /// the Redis server, and all locks on that server share this budget:
-    ///
-    /// | Refusal | Each second |
-    /// |---|--:|
-    /// | a semaphore's `try_acquire`, `max_wait` of zero or `max_waiters(0)`, while nobody waits | 6,000 |
-    /// | the same while others wait, or a caller beyond `max_waiters(50)` | 1,200 |
-    /// | a mutex's `try_acquire`, while nobody waits | 3,000 |
-    ///
-    /// These are estimates from `INFO cpu` on Redis 7.0 and 8.8, so watch your own server's CPU time.
+    /// With dozens of processes, nearly every refusal is a script call, and all locks on a server share its one core. A refusal
+    /// costs most while others wait. So watch the server's CPU time if you refuse thousands of callers a second.
     pub fn max_waiters(mut self, most: u32) -> Self {
         self.max_waiters = Some(most);
         self
