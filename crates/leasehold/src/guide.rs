@@ -52,6 +52,7 @@ macro_rules! pages {
         /// [concepts]: concepts
         /// [errors]: errors
         /// [fleets]: fleets
+        /// [guarantees]: guarantees
         /// [health]: health
         /// [hosted]: hosted
         /// [hot_keys]: hot_keys
