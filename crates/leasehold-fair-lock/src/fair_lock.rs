@@ -56,7 +56,7 @@ pub type FairLockGuard = Guard<Held>;
 /// # Examples
 /// Show a job how many are ahead of it:
 /// ```no_run
-/// use leasehold_fair_lock::{FairLock, LockOptions, Session};
+/// use leasehold::{FairLock, LockOptions, Session};
 ///
 /// async fn post_booking(session: &Session) -> Result<(), Box<dyn std::error::Error>> {
 ///     let options = LockOptions::default().label("booking 17").wait_forever().max_waiters(100);
@@ -262,7 +262,7 @@ impl FairLock {
     ///
     /// # Examples
     /// ```no_run
-    /// use leasehold_fair_lock::{AcquireError, FairLock};
+    /// use leasehold::{AcquireError, FairLock};
     ///
     /// async fn submit(account: &FairLock, bookings: Vec<String>) -> Result<(), AcquireError> {
     ///     for booking in bookings {

@@ -56,7 +56,7 @@ pub(crate) const MIN_WAIT: Duration = Duration::from_millis(1);
 /// ```no_run
 /// use std::time::Duration;
 ///
-/// use leasehold_latch::{Latch, LatchError, Session};
+/// use leasehold::{Latch, LatchError, Session};
 /// use tokio::time::{Instant, sleep};
 ///
 /// /// Every process begins with this. Each run needs its own name, such as "2024-05-17T09".

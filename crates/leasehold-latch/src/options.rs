@@ -12,7 +12,7 @@ const MAX_LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// How long a latch lives, how long [`wait`](crate::Latch::wait) waits for it, and whether a batch may be empty.
 ///
 /// ```
-/// use leasehold_latch::LatchOptions;
+/// use leasehold::LatchOptions;
 /// use std::time::Duration;
 ///
 /// let nightly = LatchOptions::default()

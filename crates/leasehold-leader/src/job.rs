@@ -69,7 +69,7 @@ const DEFAULT_CATCH_UP: Duration = Duration::from_secs(600);
 /// ```no_run
 /// # async fn send_reminders(_token: leasehold_leader::FencingToken) -> Result<(), String> { Ok(()) }
 /// use std::time::Duration;
-/// use leasehold_leader::{Job, Schedule, Session};
+/// use leasehold::{Job, Schedule, Session};
 ///
 /// async fn remind(session: &Session) -> Result<(), Box<dyn std::error::Error>> {
 ///     let job = Job::new(session, "reminders", Schedule::every(Duration::from_secs(3600)))?

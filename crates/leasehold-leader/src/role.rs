@@ -34,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// ```no_run
 /// # async fn send_invoices(_token: leasehold_leader::FencingToken) {}
 /// # async fn terminated() {}
-/// use leasehold_leader::{Role, Session};
+/// use leasehold::{Role, Session};
 ///
 /// # async fn main_() -> Result<(), Box<dyn std::error::Error>> {
 /// Session::run("redis://127.0.0.1/", async |session| {

@@ -66,7 +66,7 @@ impl Schedule {
     ///   [`every`](Self::every).
     ///
     /// ```
-    /// use leasehold_leader::Schedule;
+    /// use leasehold::Schedule;
     ///
     /// let workdays_at_two = Schedule::cron("0 2 * * MON-FRI")?;
     /// let nine_in_berlin = Schedule::cron("CRON_TZ=Europe/Berlin 0 9 * * *")?;

@@ -34,7 +34,7 @@ const MAX_MEMBERS: usize = 64;
 ///
 /// # Examples
 /// ```no_run
-/// use leasehold_multi_lock::{Lockable, MultiGuard, MultiLock};
+/// use leasehold::{MultiGuard, MultiLock, multi_lock::Lockable};
 ///
 /// /// Both accounts are mutexes, for example.
 /// async fn transfer(from: impl Lockable, to: impl Lockable) -> Result<(), Box<dyn std::error::Error>> {
@@ -69,7 +69,7 @@ const MAX_MEMBERS: usize = 64;
 /// names, can deadlock with another multi-lock until one of them times out. Each part is lost by itself, so check all
 /// guards.
 /// ```no_run
-/// use leasehold_multi_lock::{AcquireError, Lockable, MultiGuard, MultiLock};
+/// use leasehold::{AcquireError, MultiGuard, MultiLock, multi_lock::Lockable};
 ///
 /// /// The locks belong to one session, and none is named twice.
 /// async fn lock_all(mut locks: Vec<impl Lockable>) -> Result<Vec<MultiGuard>, AcquireError> {

@@ -58,7 +58,7 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(50);
 /// ```no_run
 /// use std::time::Duration;
 ///
-/// use leasehold_multi_lock::{AcquireError, LockOptions, QuorumLock, QuorumOptions, Session};
+/// use leasehold::{AcquireError, LockOptions, QuorumLock, QuorumOptions, Session};
 ///
 /// type Error = Box<dyn std::error::Error>;
 ///

@@ -50,7 +50,7 @@ pub type PassingMutexGuard = PassingGuard<Held>;
 /// # Examples
 /// Send the invoices from one machine at a time, and stop if the lock is lost:
 /// ```no_run
-/// use leasehold_mutex::{FencingToken, Mutex, ReleaseError, Session};
+/// use leasehold::{FencingToken, Mutex, ReleaseError, Session};
 ///
 /// async fn send_invoices(session: &Session) -> Result<(), Box<dyn std::error::Error>> {
 ///     let mutex = Mutex::new(session, "invoices")?;
@@ -193,7 +193,7 @@ impl Mutex {
     /// faster.
     /// ```no_run
     /// # async fn run(session: leasehold_mutex::Session) -> Result<(), Box<dyn std::error::Error>> {
-    /// let counter = leasehold_mutex::Mutex::new(&session, "counter")?.passing();
+    /// let counter = leasehold::Mutex::new(&session, "counter")?.passing();
     /// let for_another_task = counter.clone();
     ///
     /// let guard = counter.acquire().await?;

@@ -23,7 +23,7 @@ use crate::worker::work;
 /// # async fn deliver(_: &str, _: &[u8]) -> std::io::Result<()> { Ok(()) }
 /// use std::time::Duration;
 ///
-/// use leasehold_queue::{PartitionedQueue, Session};
+/// use leasehold::{PartitionedQueue, Session};
 ///
 /// async fn serve_all(session: &Session, stop: impl Future) -> Result<(), Box<dyn std::error::Error>> {
 ///     let queue = PartitionedQueue::new(session, "webhooks", 12)?.on_error(|error| eprintln!("{error}"));

@@ -26,7 +26,7 @@ const DEFAULT_REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
 ///
 /// ```
 /// use std::time::Duration;
-/// use leasehold_runtime::LockOptions;
+/// use leasehold::LockOptions;
 ///
 /// let nightly = LockOptions::default()
 ///     .lease(Duration::from_secs(10))

@@ -60,7 +60,7 @@ pub type WriteGuard = Guard<Write>;
 /// # Examples
 /// In an outage, this refresh can fail at any step. Call it again after a pause: it doesn't repeat a finished update.
 /// ```no_run
-/// use leasehold_rwlock::{FencingToken, RwLock, Session, UpgradeError};
+/// use leasehold::{FencingToken, RwLock, Session, rwlock::UpgradeError};
 ///
 /// async fn refresh_prices(session: &Session) -> Result<(), Box<dyn std::error::Error>> {
 ///     let prices = RwLock::new(session, "price list")?;

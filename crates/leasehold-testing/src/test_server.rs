@@ -28,7 +28,7 @@ use crate::{ConnectionId, Server};
 /// ```
 /// use std::time::Duration;
 ///
-/// use leasehold_mutex::{Mutex, ReleaseError, Session};
+/// use leasehold::{Mutex, ReleaseError, Session};
 /// use leasehold_testing::TestServer;
 ///
 /// # #[tokio::main(flavor = "current_thread")]

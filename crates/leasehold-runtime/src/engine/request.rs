@@ -307,7 +307,7 @@ impl<M: Mode> fmt::Debug for Request<M> {
 ///
 /// # Examples
 /// ```no_run
-/// use leasehold_runtime::{AcquireError, Mode, Request};
+/// use leasehold::{AcquireError, Mode, Request};
 ///
 /// async fn submit<M: Mode>(lock: &Request<M>, jobs: Vec<String>) -> Result<(), AcquireError> {
 ///     for job in jobs {

@@ -46,7 +46,7 @@ use crate::unquoted::unquoted;
 /// Parse an address to learn what is wrong with it. The error never contains a password.
 ///
 /// ```
-/// use leasehold_runtime::Server;
+/// use leasehold::Server;
 ///
 /// let error = "redis://:pass/word@10.0.0.1/".parse::<Server>().unwrap_err();
 /// assert!(error.to_string().contains("percent-encoded"));

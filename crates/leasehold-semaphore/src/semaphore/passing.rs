@@ -60,7 +60,7 @@ impl Semaphore {
     /// ```no_run
     /// # async fn render(session: &leasehold_semaphore::Session) -> Result<(), Box<dyn std::error::Error>> {
     /// use std::time::Duration;
-    /// use leasehold_semaphore::Semaphore;
+    /// use leasehold::Semaphore;
     ///
     /// let renders = Semaphore::new(session, "renders", 4)?.passing(Duration::from_millis(100));
     ///

@@ -38,7 +38,7 @@ impl Semaphore {
     /// ```
     /// use std::time::Duration;
     ///
-    /// use leasehold_semaphore::{PauseError, Semaphore};
+    /// use leasehold::{Semaphore, semaphore::PauseError};
     ///
     /// async fn back_off(vendor: &Semaphore, retry_after: Duration) -> Result<(), PauseError> {
     ///     if vendor.usage().await?.resumes_in.unwrap_or_default() < retry_after {
