@@ -52,7 +52,9 @@ async fn partitions_follow_the_members() {
     for program in programs {
         assert_eq!(owned(&program.stop(Signal::INT).await), [].into());
     }
-    eventually(TIMEOUT, "no lock is left", async || keys_left(&server).await.is_empty()).await;
+    // An idle semaphore keeps its limit.
+    let is_free = async || keys_left(&server).await.iter().all(|it| it.contains("members"));
+    eventually(TIMEOUT, "no partition is locked", is_free).await;
 }
 
 #[tokio::test]
