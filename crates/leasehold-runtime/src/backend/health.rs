@@ -116,6 +116,10 @@ impl ServerHealth {
         self.round_trip.get()
     }
 
+    pub(crate) fn shortest_round_trip(&self) -> Duration {
+        self.saturation.shortest.get()
+    }
+
     /// Whether the server has run a script since `moment`, and belongs to the session's cluster.
     pub(crate) fn has_served_since(&self, moment: Moment) -> bool {
         self.served.get() > moment && !self.is_foreign.load(Ordering::Relaxed)
@@ -274,7 +278,9 @@ impl ServerHealth {
             self.is_near.store(true, Ordering::Relaxed);
         }
         self.saturation.record(asked, at);
-        self.restart.replied(|| self.pace(took));
+        if !self.restart.is_open() {
+            self.restart.replied(self.pace(took), self.is_loaded());
+        }
     }
 
     /// Records that a call sent at `asked` has ended at `at`, with a reply or with `failure`.

@@ -65,7 +65,7 @@ pub(crate) enum Pace {
 /// What one session's calls show about one server. Timely replies usually take no lock.
 pub(super) struct SaturationDetector {
     /// The shortest round trip to this incarnation of the server.
-    shortest: AtomicDuration,
+    pub(super) shortest: AtomicDuration,
     level: AtomicDuration,
     /// [`Moment::NEVER`] during a streak.
     level_expires: AtomicMoment,

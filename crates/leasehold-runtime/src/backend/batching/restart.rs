@@ -1,7 +1,8 @@
 //! After a batch has timed out, few calls may be in flight, and replies raise that limit again, as in TCP's slow start.
 //!
 //! Redis reads from every connection before it replies to any. If a fleet resent all of its unanswered calls, each such turn could
-//! outlast the response timeout, and the resends would never end. In an outage, the limit costs a round trip or two at its end.
+//! outlast the response timeout, and the resends would never end. After a stall or an outage, the first quick reply lifts the
+//! limit. That is usually the greeting of a new connection, so the limit costs nothing.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -37,16 +38,20 @@ impl RestartWindow {
         self.0.store(FIRST, Relaxed);
     }
 
-    /// A reply has come at this `pace`.
-    pub(in crate::backend) fn replied(&self, pace: impl FnOnce() -> Pace) {
-        if self.0.load(Relaxed) < LAST {
-            let growth = match pace() {
-                Pace::Timely => MAX_BATCH_SIZE,
-                Pace::Steady | Pace::Late => 1,
-                Pace::Saturated => 0,
-            };
-            self.0.fetch_add(growth, Relaxed);
-        }
+    /// A call or a batch has got its reply. One quick reply proves little if the server `is_loaded`.
+    pub(in crate::backend) fn replied(&self, pace: Pace, is_loaded: bool) {
+        let growth = match pace {
+            Pace::Timely if !is_loaded => LAST,
+            Pace::Timely => MAX_BATCH_SIZE,
+            Pace::Steady | Pace::Late => 1,
+            Pace::Saturated => 0,
+        };
+        self.0.fetch_add(growth, Relaxed);
+    }
+
+    /// Whether it limits nothing.
+    pub(in crate::backend) fn is_open(&self) -> bool {
+        self.room(0) >= LAST
     }
 }
 
@@ -57,13 +62,13 @@ mod tests {
     #[test]
     fn timeout_closes_the_window_and_quick_replies_open_it() {
         let window = RestartWindow::default();
-        assert_eq!(window.room(0), LAST);
+        assert!(window.is_open());
         window.timed_out();
-        window.replied(|| Pace::Saturated);
+        window.replied(Pace::Saturated, false);
         assert_eq!([0, 1, 5].map(|it| window.room(it)), [2, 1, 0]);
-        for _ in 0..MAX_BATCHES_IN_FLIGHT {
-            window.replied(|| Pace::Timely);
-        }
-        assert!(window.room(0) >= LAST);
+        window.replied(Pace::Timely, true);
+        assert!(!window.is_narrow() && !window.is_open());
+        window.replied(Pace::Timely, false);
+        assert!(window.is_open());
     }
 }

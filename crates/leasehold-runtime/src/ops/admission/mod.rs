@@ -170,7 +170,8 @@ impl<'a> DirectCall<'a> {
     fn begin(core: &'a Core, key: &[u8]) -> (Self, bool) {
         let call = Self(&core.admission.direct_calls);
         let others = call.0.fetch_add(1, Ordering::Relaxed);
-        core.admission.slow_start.asked();
+        let is_alone = || others == 0 && core.admission.running.load(Ordering::Relaxed) == 0;
+        core.admission.slow_start.asked(is_alone);
         let limit = || match next_pace(core, key) {
             Pace::Timely | Pace::Steady => MAX_DIRECT_CALLS,
             Pace::Late => OVERDUE_WINDOW,
@@ -183,7 +184,7 @@ impl<'a> DirectCall<'a> {
 /// Judges the reply that callers are waiting for from the master of `key`.
 fn next_pace(core: &Core, key: &[u8]) -> Pace {
     let health = core.topology.health(&core.topology.master_of(key));
-    health.pace_after(health.silence().max(core.admission.slow_start.silence()))
+    health.pace_after(health.silence().max(core.admission.slow_start.silence(&health)))
 }
 
 /// The calls on the fast path, if at this pace a window has to close its unused part.

@@ -2,10 +2,16 @@
 //!
 //! The replies of its opening make the server look timely, although no caller has had one yet. A fleet that starts under load
 //! would then send seconds of work at once. So until a caller gets a reply, the silence counts from the first caller's request.
+//!
+//! Opening takes long at a distant server anyway, so there it applies only if the replies have slowed down.
 
 use std::time::Duration;
 
+use crate::backend::ServerHealth;
 use crate::clock::{AtomicMoment, Moment, now};
+
+/// Up to this distance, a slow start costs little.
+const MAX_CHEAP_ROUND_TRIP: Duration = Duration::from_millis(100);
 
 /// When the first request began: [`Moment::NEVER`] before that, and [`Moment::FIRST`] after the first reply.
 pub(crate) struct SlowStart(AtomicMoment);
@@ -17,10 +23,11 @@ impl Default for SlowStart {
 }
 
 impl SlowStart {
-    /// A caller's request begins.
-    pub(super) fn asked(&self) {
-        if self.0.get() == Moment::NEVER {
-            self.0.lower_to(now());
+    /// A caller's request begins. If it `is_alone`, the earlier ones have been given up.
+    pub(super) fn asked(&self, is_alone: impl FnOnce() -> bool) {
+        let asked = self.0.get();
+        if asked == Moment::NEVER || (asked != Moment::FIRST && is_alone()) {
+            self.0.set(now());
         }
     }
 
@@ -32,8 +39,16 @@ impl SlowStart {
     }
 
     /// How long callers have waited for their first reply; zero once it has come.
-    pub(super) fn silence(&self) -> Duration {
+    pub(super) fn silence(&self, server: &ServerHealth) -> Duration {
         let asked = self.0.get();
-        if asked == Moment::FIRST { Duration::ZERO } else { now().since(asked) }
+        // A call that has to send its script's source takes two round trips.
+        let is_steady = || server.delay(server.recent_round_trip() / 2).is_zero();
+        if asked == Moment::FIRST
+            || (server.shortest_round_trip() > MAX_CHEAP_ROUND_TRIP && is_steady())
+        {
+            Duration::ZERO
+        } else {
+            now().since(asked)
+        }
     }
 }
