@@ -5,13 +5,15 @@
 //!
 //! Opening takes long at a distant server anyway, so there it applies only if the replies have slowed down.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::backend::ServerHealth;
 use crate::clock::{AtomicMoment, Moment, now};
 
-/// Up to this distance, a slow start costs little.
-const MAX_CHEAP_ROUND_TRIP: Duration = Duration::from_millis(100);
+/// The shortest round trips of a distant server. Nearer, a slow start costs little. A longer one is more likely a queue that was
+/// there before the session.
+const DISTANT: Range<Duration> = Duration::from_millis(100)..Duration::from_millis(400);
 
 /// When the first request began: [`Moment::NEVER`] before that, and [`Moment::FIRST`] after the first reply.
 pub(crate) struct SlowStart(AtomicMoment);
@@ -44,7 +46,7 @@ impl SlowStart {
         // A call that has to send its script's source takes two round trips.
         let is_steady = || server.delay(server.recent_round_trip() / 2).is_zero();
         if asked == Moment::FIRST
-            || (server.shortest_round_trip() > MAX_CHEAP_ROUND_TRIP && is_steady())
+            || (DISTANT.contains(&server.shortest_round_trip()) && is_steady())
         {
             Duration::ZERO
         } else {
