@@ -26,8 +26,10 @@ pub(crate) struct Acquire<'a> {
 }
 
 /// The number of calls in a packet: one for each acquisition that a command names, and at least one for each command.
+/// `TIME` counts as none, because it takes Redis under a fiftieth of the time of a script.
 pub(super) fn count(bytes: &[u8]) -> usize {
-    commands(bytes).map(|words| words.iter().filter(|word| is_id(word)).count().max(1)).sum()
+    let costly = commands(bytes).filter(|words| words[..] != [b"TIME"]);
+    costly.map(|words| words.iter().filter(|word| is_id(word)).count().max(1)).sum()
 }
 
 /// The acquires and releases in a packet, in the order in which they run.
