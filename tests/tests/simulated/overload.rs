@@ -10,6 +10,7 @@ mod patience;
 mod per_request;
 mod reports;
 mod saturation;
+mod slow_start;
 mod stall;
 
 use std::sync::Arc;
