@@ -132,6 +132,33 @@ fn saturation_of_each_kind_lasts_a_minute() {
     simulated(&kinds, async |rig| locks_stay_in_use(rig, 60).await);
 }
 
+/// Releases come one at a time. A real Redis runs them faster in groups.
+#[test]
+fn calls_linger_for_larger_groups_only_while_the_server_is_loaded() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (clients, tally) = (fleet(rig, 1).await, Arc::default());
+        let server = rig.simulation().1;
+        server.set_cost(MS);
+        let calls_per_script = async |rate| {
+            offer_locks(&clients, &tally, rate, 12).await;
+            server.start_recording();
+            let before = server.calls();
+            offer_locks(&clients, &tally, rate, 3).await;
+            let sent = server.take_recording();
+            let scripts = sent.windows(9).filter(|it| it == b"\nEVALSHA\r").count();
+            (server.calls() - before) as f64 / scripts as f64
+        };
+        let found = [
+            calls_per_script(100).await,
+            calls_per_script(2500).await,
+            calls_per_script(100).await,
+        ];
+        assert!(found[0] < 1.2 && found[1] > 5.0 && found[2] < 1.2, "{found:?}");
+        clients[0].is_idle().await;
+        rig.lose_data().await;
+    });
+}
+
 /// Five times the load that the server can serve keeps coming. It has to serve most of that again after `seconds`.
 async fn keeps_serving_after(rig: &Rig, clients: &[Client], tally: &Arc<Tally>, seconds: u32) {
     let served = offer_locks(clients, tally, 500, seconds + 10).await;
