@@ -202,12 +202,13 @@ impl ServerHealth {
     }
 
     /// Whether all routine checks give way: the server is saturated, a check has shown that lately, or its delay is growing.
+    /// If the load is known to be the cause, any slow reply counts.
     pub(crate) fn is_too_busy_for_checks(&self) -> bool {
         let is_growing =
             || matches!(self.pace(self.recent_round_trip()), Pace::Late | Pace::Saturated);
         !self.checks_recover.get().passed()
             || self.next_pace() == Pace::Saturated
-            || (self.spares_checks() && self.is_behind() && is_growing())
+            || ((self.is_loaded() || (self.spares_checks() && self.is_behind())) && is_growing())
     }
 
     /// Whether a small delay is a reason to send fewer checks. The replies of a distant server vary anyway.
@@ -229,8 +230,13 @@ impl ServerHealth {
     /// Records the reply to a check, which had waited for a permit from `began` until it was `sent`.
     pub(crate) fn note_check(&self, began: Moment, sent: Moment) {
         let at = now();
-        self.backlog.lock().record(began, sent, at);
-        if self.saturation.pace(at.since(began)) == Pace::Saturated {
+        let pace = self.pace(at.since(began));
+        if self.is_loaded() && pace != Pace::Timely {
+            self.backlog.lock().record_slow(at);
+        } else {
+            self.backlog.lock().record(began, sent, at);
+        }
+        if pace == Pace::Saturated {
             self.checks_recover.set(at.plus(CHECK_RECOVERY_TIME));
         }
     }
