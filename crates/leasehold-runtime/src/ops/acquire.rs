@@ -7,6 +7,10 @@
 //!
 //! A waiter that times out leaves the queue, but keeps a grant that races with the timeout. Every attempt is owned by
 //! an [`InFlight`] or a [`Hold`], so dropping the future cleans up (I9).
+//!
+//! A grant that races with a timeout passes the same checks as any other, such as the gate of a quarantine. This does not prolong the
+//! acquire: the 250 ms that those checks may add to a wait count from when the waiter began to leave. The session falls back to
+//! a plain release if no reply comes within 250 ms, if less than a third of the grant is left, or if the future is dropped (I9).
 
 use std::time::Duration;
 

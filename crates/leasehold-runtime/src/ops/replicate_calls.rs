@@ -8,6 +8,13 @@
 //!
 //! For the same reason, the pipeline begins and ends with a read of the replication ID. The master may be demoted and promoted
 //! again while the pipeline arrives in parts, or while Valkey keeps its `WAIT` blocked.
+//!
+//! A reply is confirmed only if both the touch and `WAIT` have succeeded. An unconfirmed push has an unknown outcome, and an
+//! unconfirmed job is put back. Renewals are not confirmed, so a job is also put back if its confirmation arrives after the lease
+//! that its lock had when the call began. Picks, releases and a turn's last finish are not confirmed either. If such a finish returns
+//! a job after a failover, it is repeated in the pipeline.
+//!
+//! The documentation of `QueueOptions::wait_replicas` states the resulting promise, and its conditions.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,6 +2,10 @@
 //!
 //! Otherwise a connection that has died in silence would hide the change until the next renewal. So would one that stays
 //! open while its server is demoted. The heartbeat also keeps the marker from expiring.
+//!
+//! A session sends it every second while it holds a lock, and otherwise every 15 s. A holder without
+//! Pub/Sub does so every 250 ms, because no subscription tells it of a restart. If a holder's heartbeat is overdue, its connection may
+//! have died in silence. So the session also greets over a second connection, and keeps the first in case the server only stalls.
 
 use std::sync::Arc;
 use std::time::Duration;

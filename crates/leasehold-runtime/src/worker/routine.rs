@@ -7,8 +7,10 @@
 //! That applies only to *routine* checks, which are unlikely to find anything. A check with a cause, such as a reminder, a
 //! failure or a new subscription, is always sent. So are the checks of a waiter that knows that it is first, because it watches
 //! for the end of a lease or pause (I25). With short holds, few waiters of a busy lock ever learn that they are first.
-//! At a saturated server (`backend/saturation.rs`), the checks of first waiters give way too. So do those of a session that
+//! At a server that is slow for its load (`backend/saturation.rs`), the checks of first waiters give way too. So do those of a session that
 //! waits for few names, or has short leases. A grant whose message is lost may then be missed.
+//!
+//! The checks of a waiter that polls, or has `wait_for_absent`, never give way.
 //!
 //! The tables of waiters record the causes. The poll of a latch counts as a check here.
 

@@ -1,4 +1,8 @@
 //! Keeps the order of the pushes that one task begins for one key, without a round trip between them.
+//!
+//! The *predecessor* is the last unfinished push of the same task for the same key. Unless `:seen` has its answer, the script
+//! replies `TOO_EARLY`. The client then resends the push right after its predecessor, or fails it if that has failed.
+//! If an attempt may have run, such a resend begins within 10 s of the push, and has its own 30 s. It may first wait 20 s for room.
 
 use std::hash::BuildHasher;
 use std::sync::Arc;
