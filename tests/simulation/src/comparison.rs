@@ -2,6 +2,13 @@
 //!
 //! `scripts/simulate --same-as COMMIT` needs Linux, and a commit that has `--trace`. Afterwards,
 //! `scripts/simulate --trace S` prints the whole trace of a seed, and `target/same-as/HASH --trace S` that of the commit.
+//!
+//! A difference can be harmless. Another random draw, hash map, task or unbiased `select!` changes the trace, and so does any
+//! edit of a Lua script or of the simulation's own behaviour. Put such a change into a commit of its own.
+//!
+//! Equal traces show nothing about code that the seeds don't reach. They push too few jobs to fill the push window, and they use no
+//! threads, TLS, forks, tower layer or command. A trace also lacks metrics, spans, and the `tracing` events of other crates.
+//! So run `scripts/test --all` too, and `scripts/bench --count` for a hot path.
 
 use std::collections::BTreeMap;
 use std::fmt;
