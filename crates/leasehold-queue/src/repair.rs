@@ -4,8 +4,7 @@
 //! `import.rs` first fetches them from another node. `room.rs` checks the server's memory.
 //!
 //! The steps find the stranded jobs, renumber them to precede their key's first job, and correct the totals and the indexes.
-//! Each key's newest jobs come
-//! back first. So an unfinished repair leaves only older jobs stranded, and can be repeated.
+//! Each key's newest jobs come back first. So an unfinished repair leaves only older jobs stranded, and can be repeated.
 //!
 //! With `repair_from`, `import.rs` first copies the jobs that the owner lacks from the importing node. It unlinks that
 //! node's keys only after a scan has found every job at the owner, and `WAIT` has succeeded.

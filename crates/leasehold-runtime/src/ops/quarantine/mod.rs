@@ -14,8 +14,8 @@
 //! # Checking the numbers
 //!
 //! Each session declares N servers, and the longest lease Q. The script `quarantine/marker` checks N as far as a master can:
-//! it refuses every confirmation while N or more replicas are *in service*.
-//! Such a replica is online, has reported within the last 3 s, and has a port or has acknowledged a write. Links with the
+//! it refuses every confirmation while N or more replicas are *in service*. Such a replica is online, has reported within
+//! the last 3 s, and has a port or has acknowledged a write. Links with the
 //! same address count once. That includes every link that has just answered `WAIT`, but neither a backup nor, after 3 s, a
 //! dead link, which only the replica has closed. Meanwhile the marker follows the history as usual, so the quarantine for a
 //! replaced replica runs while its dead link still counts.
