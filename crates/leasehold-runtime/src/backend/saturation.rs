@@ -44,7 +44,7 @@ const RELIEF_TIMEOUT: Duration = Duration::from_secs(3);
 /// Why replies are slow.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum DelayCause {
-    /// The server is busy with many short scripts. No level counts then.
+    /// The server is busy with many short scripts of leasehold. No level counts then.
     Load,
     /// The server had time to spare, or spent it on something else. No delay shows a saturation then.
     Other,

@@ -3,6 +3,8 @@
 //! Two reads of `INFO commandstats` show how long the server has spent in scripts between them. If the second read was slow,
 //! that tells whether it has waited behind scripts. The time includes any in which a CPU quota has stopped a script.
 //!
+//! Giving way relieves a server only if the scripts are those of leasehold. The counts of the commands in [`SIGNS`] show that.
+//!
 //! The interval between the reads comes from the server's clock. Redis replies at the end of a turn of its event loop, which
 //! takes long under load. So a read can be slow although it ran at once, and its statistics then lack the scripts that delayed it.
 
@@ -39,8 +41,16 @@ const MAX_SHORT_SCRIPT_TIME: Duration = Duration::from_millis(10);
 /// Scripts that take longer on average belong to another application.
 const MAX_OWN_SCRIPT_TIME: Duration = Duration::from_millis(50);
 
-/// Among many short scripts, a few slow ones look like load. So for this long after seeing such, no load is believed.
-const SLOW_SCRIPT_MEMORY: Duration = Duration::from_secs(60);
+/// Each frequent script of leasehold calls a command of both lists. Those of other applications, such as rate limiters, rarely do.
+const SIGNS: [&[&str]; 2] =
+    [&["time", "hlen"], &["exists", "zscore", "zmscore", "zrem", "zremrangebyrank"]];
+
+/// With more scripts for each call of one list, most of them belong to another application.
+const MAX_SCRIPTS_PER_SIGN: u64 = 4;
+
+/// Among many of leasehold's scripts, those of another application look like load. So for this long after seeing such, no load
+/// is believed.
+const FOREIGN_SCRIPT_MEMORY: Duration = Duration::from_secs(60);
 
 /// Runs until it is aborted.
 pub(super) async fn watch(master: Master<'_>, health: &ServerHealth) {
@@ -52,9 +62,9 @@ pub(super) async fn watch(master: Master<'_>, health: &ServerHealth) {
                 health.explain_delay(DelayCause::Load);
                 PAUSE
             }
-            found @ (Finding::SlowScripts | Finding::NoLoad) => {
-                if found == Finding::SlowScripts {
-                    distrusts_until = now().plus(SLOW_SCRIPT_MEMORY);
+            found @ (Finding::ForeignScripts | Finding::NoLoad) => {
+                if found == Finding::ForeignScripts {
+                    distrusts_until = now().plus(FOREIGN_SCRIPT_MEMORY);
                 }
                 health.explain_delay(DelayCause::Other);
                 PAUSE_AFTER_OTHER_CAUSE
@@ -70,7 +80,7 @@ pub(super) async fn watch(master: Master<'_>, health: &ServerHealth) {
 enum Finding {
     Load,
     NoLoad,
-    SlowScripts,
+    ForeignScripts,
     Nothing,
     /// The server doesn't tell.
     Hidden,
@@ -103,13 +113,16 @@ struct Usage {
     time: Duration,
     /// The calls and microseconds of `EVALSHA` and of `EVAL`, since the server's start.
     scripts: [[u64; 2]; 2],
+    /// The calls of each list in [`SIGNS`].
+    signs: [u64; 2],
 }
 
 impl Usage {
     fn read(time: &Reply, info: &Reply) -> Option<Self> {
         let info = Info::read(info);
         let scripts = [info.usage("evalsha")?, info.usage("eval").unwrap_or_default()];
-        Some(Self { time: read_time(time)?, scripts })
+        let signs = SIGNS.map(|list| list.iter().filter_map(|it| Some(info.usage(it)?[0])).sum());
+        Some(Self { time: read_time(time)?, scripts, signs })
     }
 
     /// This read had the `delay`.
@@ -119,6 +132,7 @@ impl Usage {
             return None;
         }
         let [mut short, mut own, mut all] = [Duration::ZERO; 3];
+        let mut count = 0;
         for ([calls, us], [calls_before, us_before]) in self.scripts.into_iter().zip(before.scripts)
         {
             let time = Duration::from_micros(us.checked_sub(us_before)?);
@@ -127,15 +141,21 @@ impl Usage {
             short += at_most(MAX_SHORT_SCRIPT_TIME);
             own += at_most(MAX_OWN_SCRIPT_TIME);
             all += time;
+            count += u64::from(calls);
         }
         // Scripts get a third to four fifths of a saturated server's time. The rest goes into its connections.
         let too_little = interval.min(delay) / 4;
+        let signs = |list: usize| self.signs[list].checked_sub(before.signs[list]);
         if short >= interval / 2 {
-            Some(Finding::Load)
+            // The second list also counts the calls within a group. A few heavy scripts show once leasehold has given way.
+            let most = MAX_SHORT_SCRIPT_TIME * u32::try_from(signs(1)?).ok()?;
+            let are_foreign =
+                count / MAX_SCRIPTS_PER_SIGN > signs(0)?.min(signs(1)?) || short > most;
+            Some(if are_foreign { Finding::ForeignScripts } else { Finding::Load })
         } else if own >= too_little || delay <= 2 * MAX_UNEXPLAINED_DELAY {
             None // A quota can stop the server for this long outside of any script.
         } else if all >= too_little {
-            Some(Finding::SlowScripts)
+            Some(Finding::ForeignScripts)
         } else {
             Some(Finding::NoLoad)
         }
@@ -150,7 +170,13 @@ mod tests {
         let line = |name, [calls, ms]: [u64; 2]| {
             format!("cmdstat_{name}:calls={calls},usec={},usec_per_call=1.00\r\n", ms * 1000)
         };
-        let text = format!("# Commandstats\r\n{}{}", line("evalsha", evalsha), line("eval", eval));
+        let lines = [
+            line("evalsha", evalsha),
+            line("eval", eval),
+            line("exists", [evalsha[0], 0]),
+            line("hlen", [evalsha[0], 0]),
+        ];
+        let text = format!("# Commandstats\r\n{}", lines.concat());
         let time =
             [at_ms / 1000, at_ms % 1000 * 1000].map(|it| Reply::Bytes(it.to_string().into()));
         Usage::read(&Reply::List(time.into()), &Reply::Bytes(text.into())).unwrap()
@@ -168,12 +194,31 @@ mod tests {
             ([1010, 260], [10, 10], 500, None),
             ([1010, 30], [10, 10], 500, Some(Finding::NoLoad)),
             ([1010, 30], [10, 10], 150, None),
-            ([1010, 30], [11, 610], 500, Some(Finding::SlowScripts)),
-            ([15, 610], [10, 10], 500, Some(Finding::SlowScripts)),
+            ([1010, 30], [11, 610], 500, Some(Finding::ForeignScripts)),
+            ([15, 610], [10, 10], 500, Some(Finding::ForeignScripts)),
             ([30, 610], [10, 10], 500, None),
             ([0, 0], [0, 0], 500, None),
         ] {
             assert_eq!(finding(usage(1750, evalsha, eval), delay), expected);
+        }
+    }
+
+    #[test]
+    fn short_scripts_of_another_application_are_no_load() {
+        use Finding::{ForeignScripts, Load};
+        for (scripts, signs, expected) in [
+            (1000, [2, 0], ForeignScripts),
+            (1000, [1000, 240], ForeignScripts),
+            (1000, [240, 1000], ForeignScripts),
+            (1000, [260, 260], Load),
+            (120, [50, 50], ForeignScripts),
+            (120, [120, 120], Load),
+        ] {
+            let after = Usage {
+                signs: signs.map(|it| 10 + it),
+                ..usage(1750, [10 + scripts, 610], [10, 10])
+            };
+            assert_eq!(finding(after, 500), Some(expected), "{scripts} with {signs:?}");
         }
     }
 

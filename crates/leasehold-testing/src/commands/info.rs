@@ -30,8 +30,10 @@ pub(super) fn info(database: &mut Database, wanted: Arguments<'_>) -> Outcome {
         format!("used_memory:{used}\r\nmaxmemory:{limit}\r\nmaxmemory_policy:volatile-lru")
     };
     let (calls, us) = database.script_usage;
+    // As if each script ran both commands once.
+    let usage = |command, us| format!("cmdstat_{command}:calls={calls},usec={us}");
     let sections = [
-        ("Commandstats", format!("cmdstat_evalsha:calls={calls},usec={us}")),
+        ("Commandstats", [usage("evalsha", us), usage("time", 0), usage("exists", 0)].join("\r\n")),
         (
             "Server",
             format!(

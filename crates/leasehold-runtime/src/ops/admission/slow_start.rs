@@ -3,7 +3,7 @@
 //! The replies of its opening make the server look timely, although no caller has had one yet. A fleet that starts under load
 //! would then send seconds of work at once. So until a caller gets a reply, the silence counts from the first caller's request.
 //!
-//! Opening takes long at a distant server anyway, so there it applies only if the replies have slowed down.
+//! Opening takes long at a distant server anyway, so at a [`DISTANT`] one it applies only if the replies have slowed down.
 
 use std::ops::Range;
 use std::time::Duration;
