@@ -121,7 +121,9 @@ impl Dispatch {
             Verdict::Failed if server.is_strained() => server.pace(latency),
             Verdict::Failed => Pace::Timely,
             // The latency includes the attempts that have timed out, as in a stall.
-            _ => server.pace(latency.min(server.recent_round_trip())),
+            Verdict::Granted | Verdict::Queued | Verdict::Busy | Verdict::QueueFull { .. } => {
+                server.pace(latency.min(server.recent_round_trip()))
+            }
         };
         gaps.wake();
         // A flood of requests often makes the runtime late too. That must not hide a saturation.
