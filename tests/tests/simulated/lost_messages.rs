@@ -343,3 +343,22 @@ fn waiter_outlasts_a_silent_network() {
         waiting.await.unwrap().0.release().await;
     });
 }
+
+/// Each new subscription is closed before the session's test of it reaches the server.
+#[test]
+fn closed_subscriptions_do_not_make_a_server_mute() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (client, (network, server)) = (rig.client().await, rig.simulation());
+        network.set_round_trip(100 * MS);
+        for _ in 0..300 {
+            for id in server.connections().into_iter().filter(|id| server.is_subscribed(*id)) {
+                server.cut(id);
+            }
+            sleep(20 * MS).await;
+        }
+        network.set_round_trip(MS);
+        sleep(2 * SECOND).await;
+        assert_eq!(client.reported(|it| matches!(it, Event::Polling { .. })), 0);
+        assert_eq!(client.reported(|it| matches!(it, Event::InboxUp)), 1);
+    });
+}

@@ -316,11 +316,22 @@ async fn test(
         }
     };
     if receivers? == 0 {
+        // A subscription that was closed meanwhile says nothing about messages. A new session polls instead: this server may
+        // close every one.
+        let mut reported = std::iter::from_fn(|| signals.try_recv().ok());
+        if core.topology.opening.is_open() && reported.any(|it| matches!(it, Signal::Down)) {
+            return Err(closed(signals));
+        }
         // Nobody listens where grants are published, even if the message arrives by way of a replica.
         core.background.disconnect(server);
         return Err(Failure::mute(UNSEEN));
     }
     arrival(core, signals, &nonce, 1 + probed?).await
+}
+
+fn closed(signals: &mut Signals) -> Failure {
+    signals.close(); // The next reader has to learn that too.
+    Failure::no_master("the server closed the subscription")
 }
 
 fn new_nonce() -> String {
@@ -338,10 +349,7 @@ async fn arrival(
         while missing > 0 {
             match signals.recv().await {
                 Some(Signal::Proof(arrived)) => missing -= usize::from(arrived == nonce),
-                Some(Signal::Down) | None => {
-                    signals.close(); // The next reader has to learn that too.
-                    return Err(Failure::no_master("the server closed the subscription"));
-                }
+                Some(Signal::Down) | None => return Err(closed(signals)),
             }
         }
         Ok(())
