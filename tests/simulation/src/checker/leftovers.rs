@@ -41,6 +41,7 @@ impl Checker {
         let is_excused = |label: &str, at, entry: Option<&Entry>| {
             excuses.cleanup_hit(label, at)
                 || backlog.was_saturated()
+                || backlog.postponed_checks.is_some_and(|late_call| late_call >= at)
                 || excuses.may_outlast(label, entry)
                 || excuses.may_return(label, entry)
         };
