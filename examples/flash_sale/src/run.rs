@@ -92,10 +92,8 @@ impl<'a> FlashSale<'a> {
         let folder = self.folder.to_str().ok_or("the path is not valid UTF-8")?;
         let [begin, end] = [orders.start, orders.end].map(|index| index.to_string());
         let (scenario, shop) = (record.scenario, shop_name(record.scenario));
-        let mut redis = match scenario {
-            Scenario::KilledRedis => Some(OwnRedis::start(self.folder).await?),
-            _ => None,
-        };
+        let kills_redis = matches!(scenario, Scenario::KilledRedis);
+        let mut redis = if kills_redis { Some(OwnRedis::start(self.folder).await?) } else { None };
         let url = redis.as_ref().map_or_else(redis_url, |it| Ok(it.url()))?;
         let mut workers = Vec::new();
         for worker in 0..WORKERS {
@@ -212,10 +210,10 @@ impl<'a> FlashSale<'a> {
 /// Lets a worker run until it is between its read and its write. Returns the product that it has locked, and its token.
 async fn stop_inside(crew: &mut Crew, worker: usize) -> Result<(String, i64), Failure> {
     resume(crew, &[worker]).await?;
-    match crew.next_line().await?.1.parse()? {
-        Message::Inside { product, token } => Ok((product, token)),
-        _ => Err("the worker did not stop before its write".into()),
-    }
+    let Message::Inside { product, token } = crew.next_line().await?.1.parse()? else {
+        return Err("the worker did not stop before its write".into());
+    };
+    Ok((product, token))
 }
 
 /// Kills Redis while a worker holds a lock and others want it. That worker writes only when the new server grants locks again.
