@@ -26,9 +26,9 @@ use tokio::runtime;
 
 use super::address::Address;
 use super::backlog::BacklogDetector;
-use super::batching::RestartWindow;
 use super::failure::Failure;
 use super::incarnation::Incarnation;
+use super::restart::RestartWindow;
 use super::saturation::{DelayCause, Pace, SaturationDetector};
 use crate::clock::{AtomicDuration, AtomicMoment, Moment, now};
 use crate::error::BackendError;

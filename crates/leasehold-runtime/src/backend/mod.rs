@@ -46,6 +46,7 @@ mod node_list;
 mod opening;
 mod resend;
 mod resolver;
+mod restart;
 mod roster;
 mod router;
 mod saturation;

@@ -19,6 +19,7 @@ mod call;
 mod cause;
 mod controller;
 mod dispatcher;
+mod gaps;
 mod report;
 mod slow_start;
 mod topic_calls;

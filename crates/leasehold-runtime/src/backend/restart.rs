@@ -1,3 +1,5 @@
+//! The bounds on the batched calls of a connection.
+//!
 //! After a batch has timed out, few calls may be in flight, and replies raise that limit again, as in TCP's slow start.
 //!
 //! Redis reads from every connection before it replies to any. If a fleet resent all of its unanswered calls, each such turn could
@@ -6,8 +8,13 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use super::{MAX_BATCH_SIZE, MAX_BATCHES_IN_FLIGHT};
-use crate::backend::Pace;
+use super::saturation::Pace;
+
+/// I18: a script that runs this many calls usually takes less than a millisecond.
+pub(super) const MAX_BATCH_SIZE: usize = 32;
+
+/// Further calls stay in the queue, where they are dropped unsent if their callers give up.
+pub(super) const MAX_BATCHES_IN_FLIGHT: usize = 32;
 
 const FIRST: usize = 2;
 
@@ -15,7 +22,7 @@ const FIRST: usize = 2;
 const LAST: usize = MAX_BATCH_SIZE * MAX_BATCHES_IN_FLIGHT;
 
 /// How many batched calls may be in flight on each connection to one server. It outlives the connections, which timeouts replace.
-pub(in crate::backend) struct RestartWindow(AtomicUsize);
+pub(super) struct RestartWindow(AtomicUsize);
 
 impl Default for RestartWindow {
     fn default() -> Self {
@@ -30,7 +37,7 @@ impl RestartWindow {
     }
 
     /// Whether it has no room for a whole batch.
-    pub(in crate::backend) fn is_narrow(&self) -> bool {
+    pub(super) fn is_narrow(&self) -> bool {
         self.room(0) < MAX_BATCH_SIZE
     }
 
@@ -39,7 +46,7 @@ impl RestartWindow {
     }
 
     /// A call or a batch has got its reply. One quick reply proves little if the server `is_loaded`.
-    pub(in crate::backend) fn replied(&self, pace: Pace, is_loaded: bool) {
+    pub(super) fn replied(&self, pace: Pace, is_loaded: bool) {
         let growth = match pace {
             Pace::Timely if !is_loaded => LAST,
             Pace::Timely => MAX_BATCH_SIZE,
@@ -50,7 +57,7 @@ impl RestartWindow {
     }
 
     /// Whether it limits nothing.
-    pub(in crate::backend) fn is_open(&self) -> bool {
+    pub(super) fn is_open(&self) -> bool {
         self.room(0) >= LAST
     }
 }
