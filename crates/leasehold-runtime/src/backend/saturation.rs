@@ -288,9 +288,12 @@ mod tests {
             let (detector, now) = (SaturationDetector::new(), crate::clock::now());
             detector.explain(DelayCause::Load, now);
             assert!(detector.is_strained());
-            detector.explain(DelayCause::Load, now.minus(MEMORY));
+            assert_eq!(detector.loaded_until.get(), now.plus(MEMORY));
+            detector.loaded_until.set(now);
             assert!(!detector.is_strained());
-            detector.explain(DelayCause::Other, now.minus(MEMORY));
+            detector.explain(DelayCause::Other, now);
+            assert_eq!(detector.excused_until.get(), now.plus(MEMORY));
+            detector.excused_until.set(now);
             assert_eq!(paces(&detector, &[1, 100, 450]), [Timely, Steady, Saturated]);
         });
     }
