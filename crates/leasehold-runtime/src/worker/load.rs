@@ -147,7 +147,8 @@ impl Usage {
         let too_little = interval.min(delay) / 4;
         let signs = |list: usize| self.signs[list].checked_sub(before.signs[list]);
         if short >= interval / 2 {
-            // The second list also counts the calls within a group. A few heavy scripts show once leasehold has given way.
+            // Another application may run a few heavy scripts, which the ratio of the counts misses. So the time must also
+            // fit the second list, whose count grows with the number of locks in a group.
             let most = MAX_SHORT_SCRIPT_TIME * u32::try_from(signs(1)?).ok()?;
             let are_foreign =
                 count / MAX_SCRIPTS_PER_SIGN > signs(0)?.min(signs(1)?) || short > most;

@@ -7,6 +7,7 @@
 //!   is full, during a quarantine, and until 12 s after any fault that may make waiters look absent.
 //! - Once a call has waited for 100 ms, a fair lock may be hardly used, and dropped guards may be released late, until the
 //!   requests have ended.
+//! - In any run, a cleanup may be late if a call has waited for 200 ms since the request gave up.
 //! - A batch of calls may keep the server silent for half of a wait. The waits that end before its next reply may fail, or
 //!   bypass the lock.
 //! - A connection may be replaced during such a batch, or because it broke while it was idle. The requests that its process
