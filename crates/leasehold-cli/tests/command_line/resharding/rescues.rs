@@ -305,7 +305,7 @@ async fn failed_migration_names_the_keys_that_a_foreign_server_may_have() {
     let (scene, foreign) = (Scene::start(0).await, Server::start());
     scene.push(0..2).await;
     scene.half_move(&[]).await;
-    let keys = ask::<Vec<String>>(scene.owner(), ("KEYS", "*"));
+    let keys = ask::<Vec<String>>(scene.owner(), ("KEYS", "*:jobs"));
     ask::<()>(&foreign, ("SET", &keys[0], "taken"));
     let address = format!("export MIGRATE_TO={}", foreign.addr());
     let (code, said) = scene.try_guide(FINISH, &address).await;
