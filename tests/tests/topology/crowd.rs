@@ -10,7 +10,7 @@ use leasehold_mutex::{LockOptions, Mutex, Name, Session};
 use leasehold_rwlock::RwLock;
 use leasehold_semaphore::Semaphore;
 use leasehold_tests::eventually;
-use leasehold_tests::scene::{TIMEOUT, inboxes};
+use leasehold_tests::scene::TIMEOUT;
 use leasehold_tests::topology::Topology;
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -38,7 +38,6 @@ fn locks(session: &Session, name: &Name) -> [(&'static str, MultiLock); 4] {
 pub(crate) struct Crowd<'a> {
     topology: &'a Topology,
     lines: Vec<Line>,
-    inboxes: usize,
     latch: Latch,
     waits: JoinHandle<Result<(), LatchError>>,
     /// The session that waits for the latch.
@@ -82,9 +81,8 @@ impl<'a> Crowd<'a> {
         assert_eq!(latch.count_down_as("before").await.expect("an answer"), 2);
         let waits = tokio::spawn(async move { theirs.wait_within(6 * TIMEOUT).await });
         eventually(TIMEOUT, "it waits", async || sessions[1].statistics().listening == 1).await;
-        let inboxes = inboxes(topology.master_of(&lines[0].queue).await).await;
         let listener = sessions[1].clone();
-        Self { topology, lines, inboxes, latch, waits, listener, counts: JoinSet::new() }
+        Self { topology, lines, latch, waits, listener, counts: JoinSet::new() }
     }
 
     /// Counts the latch down in the background, even if no server can answer at the moment.
@@ -105,11 +103,19 @@ impl<'a> Crowd<'a> {
     pub(crate) async fn wait_until_restored(&self) {
         let is_restored = async || {
             let master = self.topology.master_of(&self.lines[0].queue).await;
-            if !master.is_running() || inboxes(master).await < self.inboxes {
+            if !master.is_running() {
                 return false;
             }
+            let mut channels = redis::cmd("PUBSUB");
+            let inboxes: Vec<String> = (channels.arg("CHANNELS"))
+                .query_async(&mut master.connection().await)
+                .await
+                .expect("PUBSUB CHANNELS");
+            let listens = |id: &String| inboxes.iter().any(|inbox| id.ends_with(inbox));
             for line in &self.lines {
-                if self.topology.sorted_set(&line.queue).await != line.waiters {
+                if !line.waiters.iter().all(listens)
+                    || self.topology.sorted_set(&line.queue).await != line.waiters
+                {
                     return false;
                 }
             }
