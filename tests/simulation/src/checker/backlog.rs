@@ -33,7 +33,7 @@ use crate::server::Call;
 /// the order of their tasks.
 const MOST_UNANSWERED: usize = 1178;
 
-/// The most places that a session owns in a queue: these locks grant only a few within one wait.
+/// The most places that a session owns in the queue of a lock that grants only a few within one wait.
 const MOST_PLACES: f64 = 32.0;
 
 /// A server whose calls wait this long cannot keep up with them.
@@ -161,8 +161,10 @@ impl Checker {
         let (label, is_excused) = (shared_label(process, "equal"), self.was_disturbed(since));
         let places = lock.waiters.iter().filter(|(waiter, _)| waiter.starts_with(&label)).count();
         let own_places = |time: Duration| overload.own_places() * (time + LEAVING).as_secs_f64();
+        // The place window grows with each grant, and the first place that was too many is wasted only a whole wait later.
+        let grants = f64::from(overload.limit) * overload.wait.div_duration_f64(overload.hold);
         self.case(Promise::FewPlaces).excused_if(is_excused).fails_if(
-            places as f64 > MOST_PLACES + own_places(overload.wait),
+            places as f64 > MOST_PLACES.max(2.0 * grants) + own_places(overload.wait),
             format_args!("{process} has {places} places in the queue"),
         );
         // A place is replaced when it is granted, and when all have given up that began before it was taken.
