@@ -252,6 +252,38 @@ fn script_cost_does_not_grow_with_the_crowd() {
     assert_same_costs("waiting for a latch", &few, &many);
 }
 
+/// By these commands, a session tells its own load from that of another application (`worker/load.rs` in `leasehold-runtime`).
+#[test]
+fn frequent_scripts_leave_their_signs_in_the_statistics() {
+    let signs: [&[&str]; 2] =
+        [&["time", "hlen"], &["exists", "zscore", "zmscore", "zrem", "zremrangebyrank"]];
+    let server = Server::start();
+    let mut meter = Meter { connection: server.client().get_connection().expect("a connection") };
+    let check = |meter: &mut Meter, call: &Call| {
+        let (reply, _) = meter.run(call);
+        let stats = meter.info("commandstats");
+        let has_run = |name: &&str| stats.contains(&format!("cmdstat_{name}:"));
+        assert!(signs.iter().all(|it| it.iter().any(has_run)), "{}: {stats}", call.script.name());
+        reply
+    };
+    for crowd in CROWDS {
+        cmd("FLUSHALL").exec(&mut meter.connection).expect("FLUSHALL");
+        let acquire = |member| crowd.acquire(member, Mode::Wait { max_waiters: None });
+        let renew = crowd.verbs.renew(&crowd.keys(), &crowd.id(0), 950_000);
+        let (busy, queued) = (crowd.acquire(2, Mode::Try), crowd.check(1..2));
+        for call in
+            [acquire(0), acquire(1), busy, queued, renew, crowd.release(0), crowd.release(1)]
+        {
+            check(&mut meter, &call);
+        }
+    }
+    let keys = LatchKeys::new(object("latch"));
+    let armed = check(&mut meter, &latch::arm(&keys, "first", 1, 900_000));
+    let (_, generation, _): (u64, u64, u64) = redis::from_redis_value(armed).expect("a generation");
+    check(&mut meter, &latch::wait(&keys, "waiter", b"inbox", 900_000, 1_000));
+    check(&mut meter, &latch::count_down(&keys, generation, Counter::Call("last")));
+}
+
 /// The list of an owner stays whole, so an adoption takes all of its permits.
 #[test]
 fn permits_of_one_owner_need_no_more_commands() {
