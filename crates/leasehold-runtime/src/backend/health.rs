@@ -182,6 +182,16 @@ impl ServerHealth {
         self.saturation.needs_cause.notified().await;
     }
 
+    /// Records the reply to such a question, and returns its delay. A quick one ends a saturation that was only presumed, which an
+    /// idle session would otherwise keep until its next call.
+    pub(crate) fn note_question(&self, sent: Moment) -> Duration {
+        let at = now();
+        if !self.is_loaded() {
+            self.saturation.record(sent, at);
+        }
+        self.delay(at.since(sent))
+    }
+
     pub(crate) fn explain_delay(&self, cause: DelayCause) {
         self.saturation.explain(cause, now());
     }

@@ -97,7 +97,7 @@ async fn investigate(master: Master<'_>, health: &ServerHealth) -> Finding {
             replies => replies.ok().and_then(|(time, info)| Usage::read(&time, &info)),
         };
         let Some(usage) = usage else { return Finding::Hidden };
-        let delay = health.delay(now().since(sent));
+        let delay = health.note_question(sent);
         if let Some(found) = earlier.replace(usage).and_then(|before| usage.judge(before, delay)) {
             return found;
         }
