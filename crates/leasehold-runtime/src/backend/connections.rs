@@ -24,6 +24,7 @@ use super::connection_id::ConnectionId;
 use super::endpoint::Endpoint;
 use super::failure::Failure;
 use super::greeting::{Greeter, Target};
+use super::health::ServerHealth;
 use super::screening::Connection;
 use crate::clock::{Moment, now};
 use crate::sync::Mutex;
@@ -35,6 +36,9 @@ const MIN_SILENCE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A distant server may be silent for this many times as long as connecting to it took.
 const SILENCE_PER_CONNECT: u32 = 2;
+
+/// A server that is short of CPU time may be silent for this long. A new connection to it costs several slow round trips.
+const LOADED_SILENCE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The greeting of a distant server may take this many times as long as connecting to it took.
 const GREETING_PER_CONNECT: u32 = 8;
@@ -300,16 +304,21 @@ impl OpenConnection {
     }
 
     /// Resolves if a connection that was idle still has not replied after a fraction of the call's remaining `time`.
-    pub(super) async fn until_stale(&self, time: Duration) {
-        sleep_in_steps(self.silence_timeout.max(time / CALL_TIMEOUT_DIVISOR)).await;
+    pub(super) async fn until_stale(&self, time: Duration, server: &ServerHealth) {
+        sleep_in_steps(self.silence_timeout(server).max(time / CALL_TIMEOUT_DIVISOR)).await;
         if !self.silence.lock().was_idle {
             std::future::pending().await
         }
     }
 
     /// Whether to presume that the connection is dead, if a call on it has got no reply.
-    pub(super) fn is_silent(&self) -> bool {
-        now().since(self.silence.lock().since) >= self.silence_timeout
+    pub(super) fn is_silent(&self, server: &ServerHealth) -> bool {
+        now().since(self.silence.lock().since) >= self.silence_timeout(server)
+    }
+
+    fn silence_timeout(&self, server: &ServerHealth) -> Duration {
+        let least = if server.is_loaded() { LOADED_SILENCE_TIMEOUT } else { Duration::ZERO };
+        self.silence_timeout.max(least)
     }
 }
 
