@@ -165,6 +165,7 @@ impl<M: Mode> Request<M> {
                     Ok(Place { parked: entered.map(Parked::new), request, acquiring, position })
                 }
                 Err(error) => {
+                    let error = ops::name_overload(&session.core, spec, error);
                     acquiring.ended(Err(&error));
                     Err(error)
                 }
@@ -193,7 +194,8 @@ impl<M: Mode> Request<M> {
         wait: impl FnOnce(&Core) -> Wait + Send,
     ) -> Result<Option<Guard<M>>, AcquireError> {
         let wait = wait(&self.session.handle.core);
-        self.hold(wait, None).await?.map(Guard::granted).transpose()
+        let named = |error| ops::name_overload(&self.session.handle.core, &self.spec, error);
+        self.hold(wait, None).await.map_err(named)?.map(Guard::granted).transpose()
     }
 
     /// Acquires a hold that is not in a guard yet. Without `uuid`, each attempt gets a new one.

@@ -52,7 +52,7 @@ pub enum BackendErrorKind {
     NotDurable,
     /// Connections to one address reach different masters, so the session grants nothing there until that has ended.
     SeveralMasters,
-    /// Redis answers, but gets more calls than it can run. The call has changed nothing.
+    /// Redis answers, but gets more calls than it can run. The call leaves nothing behind.
     Overloaded,
 }
 

@@ -54,6 +54,19 @@ pub(crate) fn classify_error(
     unanswered(core, spec, wait, source)
 }
 
+/// A try or an `enqueue` has no `TimedOut`. If it runs out of time at a loaded server that still answers, that is no outage either.
+pub(crate) fn name_overload(core: &Core, spec: &Spec, error: AcquireError) -> AcquireError {
+    let AcquireError::Backend { name, source } = error else { return error };
+    let master = health(core, spec);
+    let answers = !master.refuses() && master.silence() < core.settings.timeouts.response;
+    let source = if source.is_timeout() && master.is_loaded() && answers {
+        BackendError::new(BackendErrorKind::Overloaded, "no reply in time")
+    } else {
+        source
+    };
+    AcquireError::Backend { name, source }
+}
+
 /// Whether [`unanswered`] reports a timeout.
 pub(super) fn is_backlog(core: &Core, spec: &Spec, wait: Wait, error: &BackendError) -> bool {
     let is_grace = error.kind() == BackendErrorKind::Grace;

@@ -8,7 +8,9 @@ use leasehold_fair_lock::FairLock;
 use leasehold_lua::Share;
 use leasehold_mutex::{Held, Mutex};
 use leasehold_runtime::engine::{Lockable, acquire_or_bypass_after};
-use leasehold_runtime::{AcquireError, BackendErrorKind, Guard, LockOptions, Owner, Request};
+use leasehold_runtime::{
+    AcquireError, BackendError, BackendErrorKind, Guard, LockOptions, Owner, Request,
+};
 use leasehold_rwlock::RwLock;
 use leasehold_semaphore::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -143,7 +145,10 @@ impl Client {
             Some(AcquireError::Backend { source, .. }) => Some(source),
             _ => None,
         };
-        if is_late && source.is_some_and(|it| it.kind() == BackendErrorKind::Unreachable) {
+        let kind = source.map(BackendError::kind);
+        if is_late
+            && matches!(kind, Some(BackendErrorKind::Unreachable | BackendErrorKind::Overloaded))
+        {
             checker
                 .case(Promise::AcquiresWork)
                 .excused_if(true)

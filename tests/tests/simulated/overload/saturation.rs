@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use leasehold_latch::{Latch, LatchError};
 use leasehold_runtime::{AcquireError, BackendErrorKind, Event, LockOptions};
 use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
@@ -130,6 +130,64 @@ fn saturated_server_keeps_serving_a_fleet() {
 fn saturation_of_each_kind_lasts_a_minute() {
     let kinds = [Kind::Mutex, Kind::FairLock, Kind::Write, Kind::OnePermit];
     simulated(&kinds, async |rig| locks_stay_in_use(rig, 60).await);
+}
+
+#[test]
+fn loaded_server_gets_new_connections_only_for_dead_ones() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (clients, tally) = (fleet(rig, 16).await, Arc::default());
+        let server = rig.simulation().1;
+        offer_locks(&clients, &tally, 500, 8).await;
+        let before = server.accepted();
+        offer_locks(&clients, &tally, 500, 15).await;
+        assert_eq!(server.accepted(), before);
+
+        let carries_calls = |id: &_| {
+            server.process_of(*id).as_deref() == Some(clients[0].process().name())
+                && !server.is_subscribed(*id)
+        };
+        let connections = || server.connections().into_iter().filter(carries_calls);
+        let dying = Vec::from_iter(connections());
+        dying.iter().for_each(|id| server.silence(*id, 20 * SECOND));
+        offer_locks(&clients, &tally, 500, 5).await;
+        let new = connections().filter(|id| !dying.contains(id));
+        assert_eq!((dying.len(), new.count()), (2, 2));
+        keeps_serving_after(rig, &clients, &tally, 15).await;
+    });
+}
+
+/// These cannot end in `TimedOut`, so the kind has to tell an overload from an outage.
+#[test]
+fn late_tries_and_places_call_no_outage() {
+    simulated(&[Kind::FairLock], async |rig| {
+        let (clients, tally) = (fleet(rig, 16).await, Arc::default());
+        offer_locks(&clients, &tally, 500, 8).await;
+        let options = LockOptions::default().max_wait(100 * MS);
+        let lock = clients[0].lock_with("late", options);
+        let kinds = async || {
+            let (tried, placed) =
+                clients[0].run(join(lock.fair().try_acquire(), lock.fair().enqueue())).await;
+            [tried.err(), placed.err()].map(|error| match error {
+                Some(AcquireError::Backend { source, .. }) => Some(source.kind()),
+                other => other.map(|error| panic!("{error}")),
+            })
+        };
+        let ask_often = async {
+            let mut found = Vec::new();
+            for _ in 0..8 {
+                found.extend(kinds().await.into_iter().flatten());
+            }
+            found
+        };
+        let (found, _) = join(ask_often, offer_locks(&clients, &tally, 500, 20)).await;
+        assert!(found.len() >= 4, "{found:?}");
+        assert!(found.iter().all(|it| *it == BackendErrorKind::Overloaded), "{found:?}");
+
+        rig.simulation().1.freeze(8 * SECOND);
+        sleep(3 * SECOND).await;
+        assert_eq!(kinds().await, [Some(BackendErrorKind::Unreachable); 2]);
+        keeps_serving_after(rig, &clients, &tally, 50).await;
+    });
 }
 
 /// Releases come one at a time. A real Redis runs them faster in groups.
