@@ -1,13 +1,13 @@
-//! Writes the results into the documentation: the tables of `published.rs`, the missed limits, and the plots.
+//! Writes the results into the documentation: the tables of `published.rs`, and the plots.
 
 use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use crate::published::{EXCERPTS, Excerpt, Line, MEASUREMENTS};
+use crate::published::{EXCERPTS, Excerpt, Line};
 use crate::table::{Cell, Table};
-use crate::{PARTS, Result, limits, plots};
+use crate::{PARTS, Result, plots};
 
 /// A block of a page ends before this line.
 const END: &str = "<!-- End of the measurements -->\n";
@@ -26,11 +26,10 @@ pub fn update() -> Result<()> {
             }
             None => {
                 let text = render(excerpt, &results)?;
-                replace_block(&root.join(excerpt.page), excerpt.name, |_| text)?;
+                replace_block(&root.join(excerpt.page), excerpt.name, &text)?;
             }
         }
     }
-    replace_block(&root.join(MEASUREMENTS), "missed limits", |old| missed_limits(old, &results))?;
     let folder = root.join("crates/leasehold/src/guide/plots");
     for (name, svg) in results.iter().flat_map(|(part, table)| plots::draw(part, table)) {
         fs::write(folder.join(format!("{name}.svg")), svg)?;
@@ -116,35 +115,13 @@ fn caption(table: &Table) -> String {
     format!("Version {} with {}.", table.versions.tree, machine.trim_end_matches('.'))
 }
 
-/// A table with a line for each miss. A part without results keeps its old lines.
-fn missed_limits(old: &str, results: &Results) -> String {
-    let mut list = String::new();
-    for part in PARTS {
-        let start = format!("| `--{part}`");
-        match results.get(part) {
-            Some(table) => {
-                for missed in limits::check(table).iter().filter(|verdict| !verdict.is_met) {
-                    let columns = missed.published.join(" | ");
-                    list += &format!("{start} | {} | {columns} |\n", table.versions.tree);
-                }
-            }
-            None => list.extend(old.split_inclusive('\n').filter(|line| line.starts_with(&start))),
-        }
-    }
-    if list.is_empty() {
-        return "The measured loads have met their limits.\n".into();
-    }
-    format!("| Part | Version | Figure | Measured | Limit |\n|---|---|---|--:|--:|\n{list}")
-}
-
-/// Replaces the text of a block with what `write` makes of it.
-fn replace_block(page: &Path, name: &str, write: impl FnOnce(&str) -> String) -> Result<()> {
+fn replace_block(page: &Path, name: &str, block: &str) -> Result<()> {
     let begin = format!("<!-- Written by scripts/bench --update: {name} -->\n");
     let text = fs::read_to_string(page)?;
     let missing = || format!("{} has no block for {name:?}", page.display());
     let (before, rest) = text.split_once(&begin).ok_or_else(missing)?;
-    let (old, after) = rest.split_once(END).ok_or_else(missing)?;
-    Ok(fs::write(page, format!("{before}{begin}\n{}\n{END}{after}", write(old)))?)
+    let (_, after) = rest.split_once(END).ok_or_else(missing)?;
+    Ok(fs::write(page, format!("{before}{begin}\n{block}\n{END}{after}"))?)
 }
 
 /// rustdoc copies no files, so it gets the plots as definitions of links.

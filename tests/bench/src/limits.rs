@@ -2,6 +2,15 @@
 //!
 //! Counts, and ratios to the last version in the same run, guard against regressions. A figure that is too noisy for
 //! their bounds gets no limit, never a wider one. A load under which leasehold fails counts as a missed limit.
+//!
+//! Something steadier guards each noisy figure:
+//!
+//! | Too noisy | Guarded by |
+//! |---|---|
+//! | hand-overs and a busy lock on loopback; the latency of an axum service | the instructions of hand-overs and permits |
+//! | dropped guards with 1 task | the same with 64 tasks |
+//! | the heaviest overloads | their geometric mean |
+//! | the job queue's rates on loopback, and with 2,000 keys at a distance | the instructions of a job |
 
 use std::fmt;
 
@@ -33,24 +42,16 @@ const SAME_MEAN: Bound = AtLeast(0.95);
 
 const NEVER: Bound = AtMost(0.0);
 
-const REGRESSION: &str = "worse than the previous version";
-
 #[derive(Debug)]
 pub struct Verdict {
     pub is_met: bool,
     text: String,
-    /// How the documentation shows a miss: the figure, its value and its limit. It shows no value of the last version.
-    pub published: [String; 3],
 }
 
 /// Checks every limit whose figure was measured.
 pub fn check(table: &Table) -> Vec<Verdict> {
     let failures = table.failures.iter().filter(|failure| failure.is_ours);
-    let failures = failures.map(|failure| Verdict {
-        is_met: false,
-        text: failure.to_string(),
-        published: [failure.to_string(), "no figure".into(), "–".into()],
-    });
+    let failures = failures.map(|failure| Verdict { is_met: false, text: failure.to_string() });
     table
         .cells
         .iter()
@@ -64,12 +65,10 @@ pub fn check(table: &Table) -> Vec<Verdict> {
 fn judge(cell: &Cell) -> Option<Verdict> {
     let bound = beside_the_last_version(cell).or_else(|| target(cell))?;
     let is_met = bound.allows(cell.value());
-    let figure = format!("{}: {} ({})", cell.section, cell.row, cell.column);
-    let text = format!("{figure}: {cell}; has to be {bound}");
-    let value = beside_the_last_version(cell).map_or(cell.to_string(), |_| REGRESSION.into());
-    let published = [figure, value, bound.to_string()];
+    let text =
+        format!("{}: {} ({}): {cell}; has to be {bound}", cell.section, cell.row, cell.column);
     // The results say in one sentence that there were no incidents.
-    (!is_met || cell.kind != Kind::Incidents).then_some(Verdict { is_met, text, published })
+    (!is_met || cell.kind != Kind::Incidents).then_some(Verdict { is_met, text })
 }
 
 fn beside_the_last_version(cell: &Cell) -> Option<Bound> {
@@ -211,11 +210,6 @@ fn mean_under_overload(
     (shares.len() > 1).then(|| Verdict {
         is_met: bound.allows(mean),
         text: format!("served / {LAST_RELEASE}, mean of {title}: {mean:.3}; has to be {bound}"),
-        published: [
-            format!("{}, mean of {title}", overload::SERVED),
-            REGRESSION.into(),
-            bound.to_string(),
-        ],
     })
 }
 

@@ -26,7 +26,7 @@ use crate::{
 };
 use crate::{command, partitions, plots, quarantine, saturation};
 
-pub const MEASUREMENTS: &str = "crates/leasehold/src/guide/measurements.md";
+const MEASUREMENTS: &str = "crates/leasehold/src/guide/measurements.md";
 
 pub static EXCERPTS: LazyLock<Vec<Excerpt>> = LazyLock::new(|| {
     vec![
