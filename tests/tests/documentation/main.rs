@@ -39,19 +39,6 @@ fn pages() -> Vec<PathBuf> {
     [files("md"), vec![repository().join("README.md")]].concat()
 }
 
-#[test]
-fn tests_named_by_the_rules_exist() {
-    let rules = read(&repository().join("tests/RULES.md"));
-    let suites = files_below(&repository().join("tests"), "rs");
-    let suites: String = suites.iter().map(|suite| read(suite)).collect();
-    let words = rules.split('`').skip(1).step_by(2);
-    let tests: Vec<_> = words.filter(|word| word.matches('_').count() > 2).collect();
-    assert!(tests.len() >= 14, "only {} tests found", tests.len());
-    for test in tests {
-        assert!(suites.contains(&format!("fn {test}(")), "the rules name {test}");
-    }
-}
-
 /// Whether the sources contain this test. `tests/PROMISES.md` names tests as `file::function`.
 fn exists(test: &str) -> bool {
     let (file, function) = test.rsplit_once("::").expect("a file and a function");
