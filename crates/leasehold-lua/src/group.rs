@@ -1,6 +1,19 @@
 //! Acquires, releases and pushes that travel together: one run of a script serves all calls that have the same options.
 //!
 //! `lib/group.lua` describes the order of keys and arguments.
+//!
+//! The scripts `acquire` and `release` try fast paths first, which handle one usual case with fewer commands. The slow
+//! path handles a lock in any state. (The scripts call them *short* and *general*.) A fast path has the same effect as the slow
+//! path, or changes nothing. It may differ only in these ways:
+//!
+//! - It leaves expired holds, or the `:timeout` of a lost queue, to a later call.
+//! - It leaves a token unstored, or leaves out a reminder that the same group outdates.
+//! - It reports a full queue on a full server.
+//! - It releases a mutex in the millisecond in which that expires.
+//! - It keeps an idle semaphore 15 s longer, or its `:notes` only for the usual minute.
+//!
+//! Redis does not roll a script back if it refuses a command. So on a fast path, a waiter leaves the queue only when its
+//! hold is stored, and the message comes last.
 
 use std::ptr;
 

@@ -1,4 +1,10 @@
 //! The countdown latch: its scripts, calls and replies.
+//!
+//! A latch's hash lists how its last 32 generations (uses) have ended, so a waiter that has missed the end of its generation still
+//! learns whether it opened. The list can have gaps. A generation that is missing from it is reported as forgotten.
+//!
+//! An *arrival* is a count whose caller wants to know whether it has opened the latch. If it has, the id of its call goes into
+//! that list. So a duplicate of the call gets the same answer, but a second run of the same work, which is another call, does not.
 
 use crate::call::{Call, Reply, Words};
 use crate::fields::{DecodeError, Fields};

@@ -1,4 +1,12 @@
 //! Inspecting and pausing a queue, and acting on its jobs.
+//!
+//! `queue/resolve` retries, deletes or skips a job. This script and `queue/pause` store their answers in `:seen`.
+//!
+//! `queue/clear` gets the range of numbers that the client has read before, so a late call spares later pushes. It marks the
+//! whole range as cleared, removes a bounded part, and makes the key due, which ends any claim or block. If the client stops
+//! repeating the call, claims remove the rest. Until then, pushes to that key skip no id.
+//!
+//! A job that is deleted, cleared or dead removes its id from `:seen`, unless the score shows that a later job has it.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Rebuilds a damaged queue from its stored jobs. `PROTOCOL.md` in `leasehold-lua` has the outline.
+//! Rebuilds a damaged queue from its stored jobs.
 //!
 //! `steps.rs` holds the lock and sends the calls. `inventory.rs` sorts the stranded jobs, `rebuild.rs` brings them back, and
 //! `import.rs` first fetches them from another node. `room.rs` checks the server's memory.
@@ -8,6 +8,13 @@
 //!
 //! With `repair_from`, `import.rs` first copies the jobs that the owner lacks from the importing node. It unlinks that
 //! node's keys only after a scan has found every job at the owner, and `WAIT` has succeeded.
+//!
+//! A job is *stranded* if it is in `:jobs`, is no dead letter, and its key's entry is missing or doesn't cover its number. The scripts
+//! in `lua/repair` of `leasehold-lua` bring such jobs back, while the queue is paused and pushes go on.
+//!
+//! The client holds the fair lock `\xffrepair` in the queue's group, and sends one bounded *step* at a time. Each step checks the
+//! pause and the lock's token. It also replaces the previous step in `:seen`, as the call `repair-<token>-<step>`. If a failover has lost
+//! that one, the repair ends (I29).
 
 mod import;
 mod inventory;

@@ -1,4 +1,9 @@
 //! Waiting for work, as a topic of the session. Its only round ends whenever a key is due.
+//!
+//! A delayed job must not wake all sessions. So only one of them *watches* the time when the next key is due, by looking again at
+//! that time (`lib/watch.lua`). The scores in `:idle` show whether a session already does. If none does, a finish that delays a
+//! job wakes one, and so does a pick that fills its worker's slots. A watcher that freezes or leaves delays the key until another
+//! session's next look (I11).
 
 use std::sync::Arc;
 

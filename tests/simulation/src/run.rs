@@ -1,4 +1,12 @@
 //! One run: clients, faults and the checker, all derived from one seed.
+//!
+//! To extend the runs:
+//!
+//! - For a primitive, write its file in `clients/`, add it to `primitive.rs`, and make `lock_state.rs` read its keys.
+//! - For a fault, write a method in `faults/` that causes it and reports to the checker what it excuses, and add it to a list there.
+//!   If it changes the data or the clock, do that inside `World::upset`.
+//! - For a promise, add it to `promises.rs`, and call `Checker::case` wherever it applies.
+//! - For a rare situation that the seeds have to reach, write `mark!("…")` in the runtime, and add the same text to `marks.rs`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,12 @@
 //! Reads the files in `tests/upgrade/dumps`.
+//!
+//! A dump has one JSON value on each line. The first has the server's time and ids, the subscribed inboxes, and the owners and
+//! tokens that the release has reported. Each other line is `[key, type, expiry in ms, value]`. Bytes that are not printable are
+//! escaped, as in `\xFF`.
+//!
+//! The suite loads a dump into a `TestServer` and moves the clock to the dump's time. That clock only moves forward, so the time of
+//! each dump is in the year 2100. Each check lists the releases and the keys that it covers. The suite fails if a dump has a key
+//! that no check lists, or lacks one that a check lists.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -23,7 +23,7 @@ local function full(lock, id, most)
   return length >= most, again
 end
 
--- `mode` is wait, try, or a number: wait only if fewer than that many are waiting. PROTOCOL.md lists `lock`'s methods.
+-- `mode` is wait, try, or a number: wait only if fewer than that many are waiting. src/kinds.rs lists `lock`'s methods.
 local function acquire(lock, lease_ms, mode, id, owner, note)
   lock:read_hold()
   if lock:holds_id(id) then return taken(lock, id) end

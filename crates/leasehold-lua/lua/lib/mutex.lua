@@ -1,4 +1,4 @@
--- The kind of a mutex or a fair lock: one owner holds it. PROTOCOL.md lists the methods of a kind.
+-- The kind of a mutex or a fair lock: one owner holds it. src/kinds.rs lists the methods of a kind.
 -- `lock.holds` is a hash: `owner`, `token`, and for each acquisition of that owner id -> deadline_ms|since_ms|note. In a
 -- cool-down, `cooling` is the id that was released. `lock.hold` has what was read from it.
 -- I4, I6: each acquisition has an entry of its own. A repeated call finds its entry and never counts twice.

@@ -1,4 +1,4 @@
--- What read-write locks and semaphores have in common: several can hold them. PROTOCOL.md lists the methods of a kind.
+-- What read-write locks and semaphores have in common: several can hold them. src/kinds.rs lists the methods of a kind.
 -- `lock.holds` is a zset: id -> deadline_ms, so each hold has a deadline of its own (I13). In a cool-down the member is
 -- `-id`: it takes room, but nobody holds it. Members without a | are values of the kind.
 -- `lock.notes` is a hash: id -> since_ms|token|owner|note, and =owner -> the ids of that owner, packed. A hold that has

@@ -15,6 +15,8 @@
 //! a job after a failover, it is repeated in the pipeline.
 //!
 //! The documentation of `QueueOptions::wait_replicas` states the resulting promise, and its conditions.
+//!
+//! Replication keeps its order, so a confirmed claim also confirms the job's push, its lock and every earlier finish.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -32,6 +32,20 @@
 //! | release unused permits | a pool has some | background | `ops/permit_pool/pool.rs` |
 //! | restore a quorum lock | a server lacks its hold | commands | `engine/quorum/majority.rs` |
 //! | report | an outage, throttling, or warnings that were held back | none | `worker/outages.rs`, `ops/admission/report.rs`, `telemetry/warnings.rs` |
+//!
+//! These run on the caller's runtime instead. They use that runtime's connection, except for calls that wait for replicas:
+//!
+//! | Task | Trigger | File |
+//! |---|---|---|
+//! | send a batch | several calls are made at once | `backend/batching/mod.rs` |
+//! | dispatch acquires | they wait in a local queue | `ops/admission/dispatcher.rs` |
+//! | send waiting calls of latches | the fast path has no room | `ops/admission/topic_calls.rs` |
+//! | send waiting pushes | a burst of pushes | `engine/job_queue/send_task.rs` |
+//! | run a key's jobs | the key is due, and a slot is free | `worker/turn.rs` in `leasehold-queue` |
+//! | release a request's permit | its response ends | `engine/prompt_release.rs` |
+//!
+//! A name lookup (`backend/resolver.rs`) and a credentials provider (`backend/credentials.rs`) can block, so each has a thread of its own.
+//! So can the event callback and the log. The worker therefore queues its events in `reporter.rs`, whose thread exists only while there are any.
 
 mod checks;
 mod cleanup;

@@ -10,6 +10,9 @@
 //!
 //! One seed can miss a harm that is close to its bound, or a backlog that grows too slowly to cause a timeout in the measured time.
 //! The workloads use no cluster, replicas or quarantine, and latches, roles and periodic jobs are uncontended.
+//!
+//! In a control, every acquire sends its own call at once. Only the simulation can do that. The fixed seeds are 1 to 25, and `--seed`
+//! prints a workload with its grants in each second.
 
 mod callers;
 mod comparison;

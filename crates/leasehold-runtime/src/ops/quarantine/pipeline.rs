@@ -1,8 +1,25 @@
 //! Sends a quarantine's *confirmation*, which proves that a majority of the servers has some holds (I24).
 //!
-//! It is one pipeline on one connection: the renewals, a write, `WAIT`, and a read of the *marker*. That key records
-//! when the server last may have lost data. It also stores the *numbers* that all processes must agree on: the count of
-//! servers and the longest lease. A *link* is a replica's connection, as its master lists it.
+//! The *marker* is a key that records when the server last may have lost data. It also stores the *numbers* that all processes
+//! must agree on: the count of servers, N, and the longest lease.
+//!
+//! A *confirmation* is one pipeline on one connection, for any number of holds:
+//!
+//! 1. their renewals;
+//! 2. if N is 4 or more, `quarantine/marker`, for its count of *attachments*: `sync_full` plus `sync_partial_ok`;
+//! 3. `PEXPIRE` of the marker, because a renewal may have nothing to write, and `WAIT` would then count old
+//!    acknowledgements;
+//! 4. `WAIT` for N/2 replicas, rounded down, which with the master are a majority;
+//! 5. `quarantine/marker`, which refuses on a replica. It comes last, so it sees a replica that has attached during the
+//!    wait.
+//!
+//! `WAIT` counts links, not servers. A *link* is a replica's connection, as its master lists it. A replica can acknowledge the
+//! write, lose its link without the master noticing, attach again and acknowledge once more. So if more than one replica has to
+//! answer, a confirmation counts only if steps 2 and 5 show the same number of attachments. Otherwise it is repeated.
+//!
+//! With equal numbers, every link is older than the write. A replica gives up one link before it opens the next, so only its
+//! latest link can have carried the write, and the links that `WAIT` has counted are different servers. One link needs no such
+//! check, because it is one server. Comparing the markers would be too strict, because an eviction must fail no renewal.
 
 use std::time::Duration;
 
