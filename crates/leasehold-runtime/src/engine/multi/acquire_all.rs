@@ -26,7 +26,8 @@ use crate::guard::{Any, LostFuture, Mode};
 use crate::handle::SessionHandle;
 use crate::ops::{
     Entered, Hold, OwnReleases, Wait, admit, attending, cancel, check_not_evicted, classify_error,
-    enter_all, is_overloaded, minds_evictions, pause_after, replicated, restart_lease,
+    enter_all, is_overloaded, minds_evictions, name_overload, pause_after, replicated,
+    restart_lease,
 };
 use crate::plan::Spec;
 use crate::session::Session;
@@ -129,6 +130,16 @@ impl fmt::Debug for Member {
 /// # Cancel safety
 /// Dropping the future releases what was acquired.
 pub async fn try_acquire_all(members: &[Member]) -> Result<Option<Bundle>, AcquireError> {
+    try_all(members).await.map_err(|error| {
+        let is_named = |it: &&Member| matches!(&error, AcquireError::Backend { name, .. } if name == it.spec().name());
+        match members.iter().find(is_named) {
+            Some(member) => name_overload(&member.handle().core, member.spec(), error),
+            None => error,
+        }
+    })
+}
+
+async fn try_all(members: &[Member]) -> Result<Option<Bundle>, AcquireError> {
     for member in members {
         member.0.check_process()?;
     }
