@@ -40,6 +40,9 @@ const SILENCE_PER_CONNECT: u32 = 2;
 /// A server that is short of CPU time may be silent for this long. A new connection to it costs several slow round trips.
 const LOADED_SILENCE_TIMEOUT: Duration = Duration::from_millis(1500);
 
+/// But only for this many recent round trips: a server counts as loaded for a while after its load has ended.
+const SILENCE_PER_ROUND_TRIP: u32 = 4;
+
 /// The greeting of a distant server may take this many times as long as connecting to it took.
 const GREETING_PER_CONNECT: u32 = 8;
 
@@ -317,8 +320,8 @@ impl OpenConnection {
     }
 
     fn silence_timeout(&self, server: &ServerHealth) -> Duration {
-        let least = if server.is_loaded() { LOADED_SILENCE_TIMEOUT } else { Duration::ZERO };
-        self.silence_timeout.max(least)
+        let most = if server.is_loaded() { LOADED_SILENCE_TIMEOUT } else { Duration::ZERO };
+        self.silence_timeout.max(most.min(server.recent_round_trip() * SILENCE_PER_ROUND_TRIP))
     }
 }
 
