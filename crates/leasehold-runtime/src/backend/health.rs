@@ -19,6 +19,7 @@
 //! whether an acquire without a reply has merely timed out (`ops/timeout_error.rs`), whether a request may go on without its
 //! lock (`engine/fail_open.rs`), and whether a master counts as down (`worker/health_check.rs`).
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ use super::failure::Failure;
 use super::incarnation::Incarnation;
 use super::restart::RestartWindow;
 use super::saturation::{DelayCause, Pace, SaturationDetector};
-use crate::clock::{AtomicDuration, AtomicMoment, Moment, now};
+use crate::clock::{AtomicDuration, AtomicMoment, Moment, jittered, now, sleep_until};
 use crate::error::BackendError;
 use crate::sync::Mutex;
 
@@ -43,10 +44,15 @@ const MAX_NEARBY_LATENCY: Duration = Duration::from_millis(10);
 /// After a check has shown a saturation, routine checks give way for this long.
 const CHECK_RECOVERY_TIME: Duration = Duration::from_secs(2);
 
+/// How often a pause looks whether it is still needed.
+const PAUSE_STEP: Duration = Duration::from_millis(100);
+
 /// The outcomes of recent calls to one server. Every call updates them, so only a failure or a check takes a lock.
 pub(crate) struct ServerHealth {
     pub(crate) incarnation: Incarnation,
     pub(super) restart: RestartWindow,
+    /// The number of an incarnation, and the batched scripts that have run there.
+    pub(super) scripts: Mutex<(u64, Vec<&'static str>)>,
     /// When the server last ran a call, or refused it for a reason that is no outage.
     answered: AtomicMoment,
     /// When the server last ran a call successfully.
@@ -83,6 +89,7 @@ impl ServerHealth {
         Self {
             incarnation: Incarnation::default(),
             restart: RestartWindow::default(),
+            scripts: Mutex::default(),
             answered: AtomicMoment::new(Moment::FIRST),
             asked: AtomicMoment::new(if is_unknown { Moment::FIRST } else { Moment::NEVER }),
             served: AtomicMoment::new(Moment::FIRST),
@@ -170,6 +177,14 @@ impl ServerHealth {
     /// The same for a reply that has been owed for this long.
     pub(crate) fn pace_after(&self, silence: Duration) -> Pace {
         self.saturation.next_pace(silence)
+    }
+
+    /// Leaves a saturated server alone for about this long, or until the reply to another call ends the saturation.
+    pub(crate) async fn pause(self: Arc<Self>, duration: Duration) {
+        let end = now().plus(jittered(duration));
+        while !end.passed() && self.next_pace() == Pace::Saturated {
+            sleep_until(end.min(now().plus(PAUSE_STEP))).await;
+        }
     }
 
     /// How much longer than necessary a reply has taken.

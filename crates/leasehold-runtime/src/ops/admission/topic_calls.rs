@@ -20,7 +20,7 @@ use tokio::time::sleep;
 use super::controller::{LatencySample, Permit, Window};
 use super::{DirectCall, in_use_if_slow};
 use crate::backend::{Address, Pace, ServerHealth, key_of};
-use crate::clock::{Moment, jittered, now};
+use crate::clock::{Moment, now};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::handle::Core;
 use crate::ops::{Answer, Caller, NoAnswer, send, send_while};
@@ -117,6 +117,7 @@ struct Lane {
 impl SendTask {
     async fn run(mut self) {
         let core = self.core.clone();
+        let server = core.topology.health(&self.connection.1);
         let mut in_flight = FuturesUnordered::new();
         loop {
             while let Ok(call) = self.arrivals.try_recv() {
@@ -136,7 +137,8 @@ impl SendTask {
                         *gave_way = now();
                     }
                     if let Some(pause) = sample.and_then(|sample| window.adjust(sample)) {
-                        in_flight.push(sleep(jittered(pause)).map(move |()| (work, None)).right_future());
+                        let pause = server.clone().pause(pause);
+                        in_flight.push(pause.map(move |()| (work, None)).right_future());
                     }
                     window.release(!queue.is_empty());
                 }

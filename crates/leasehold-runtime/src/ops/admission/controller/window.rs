@@ -148,7 +148,7 @@ impl Window {
     /// reply grows it. The steps are larger for a distant server, whose replies take longer to come.
     ///
     /// For a large fleet, even one call at a time is too much. So if that call still finds the server saturated, a *pause*
-    /// follows, which counts as a call in flight. Returns its length. Call [`release`](Self::release) at its end.
+    /// follows, which counts as a call in flight. Returns its longest time. Call [`release`](Self::release) at its end.
     #[must_use]
     pub(crate) fn adjust(&mut self, sample: LatencySample) -> Option<Duration> {
         if sample.permit.measures_baseline || sample.latency < self.baseline {
