@@ -65,6 +65,11 @@ impl Greeter {
         self.number.load(Ordering::Acquire)
     }
 
+    /// The number, if a greeting has identified the incarnation.
+    pub(super) fn incarnation(&self) -> Option<u64> {
+        Some(self.number()).filter(|it| (1..WITHOUT_GRACE).contains(it))
+    }
+
     /// Fails if the connection leads to a former incarnation.
     pub(super) fn check_current(&self) -> Result<(), Failure> {
         let is_outdated = self.target.health.incarnation.is_outdated(self.number());

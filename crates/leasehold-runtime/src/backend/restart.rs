@@ -4,7 +4,7 @@
 //!
 //! Redis reads from every connection before it replies to any. If a fleet resent all of its unanswered calls, each such turn could
 //! outlast the response timeout, and the resends would never end. After a stall or an outage, the first quick reply lifts the
-//! limit. That is usually the greeting of a new connection, so the limit costs nothing.
+//! limit, so it costs at most one round trip.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 

@@ -4,8 +4,9 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{join, join_all, join3};
 use leasehold_latch::{Latch, LatchError};
+use leasehold_multi_lock::MultiLock;
 use leasehold_runtime::{AcquireError, BackendErrorKind, Event, LockOptions};
 use leasehold_tests::scenarios::{Client, Kind, Rig, simulated};
 use leasehold_tests::units::{MS, SECOND};
@@ -156,6 +157,27 @@ fn loaded_server_gets_new_connections_only_for_dead_ones() {
     });
 }
 
+/// The session still remembers the load.
+#[test]
+fn dead_connection_is_replaced_at_once_after_a_load() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (clients, tally) = (fleet(rig, 4).await, Arc::default());
+        let server = rig.simulation().1;
+        offer_locks(&clients, &tally, 500, 8).await;
+        server.set_cost(Duration::ZERO);
+        offer_locks(&clients, &tally, 20, 2).await;
+        let lock = clients[0].lock_with("short", LockOptions::default().lease(2 * SECOND));
+        let hold = lock.acquire().await;
+        sleep(600 * MS).await;
+        for id in server.connections().into_iter().filter(|id| !server.is_subscribed(*id)) {
+            server.silence(id, 5 * SECOND);
+        }
+        sleep(6 * SECOND).await;
+        hold.release().await;
+        keeps_serving_after(rig, &clients, &tally, 0).await;
+    });
+}
+
 /// These cannot end in `TimedOut`, so the kind has to tell an overload from an outage.
 #[test]
 fn late_tries_and_places_call_no_outage() {
@@ -165,9 +187,10 @@ fn late_tries_and_places_call_no_outage() {
         let options = LockOptions::default().max_wait(100 * MS);
         let lock = clients[0].lock_with("late", options);
         let kinds = async || {
-            let (tried, placed) =
-                clients[0].run(join(lock.fair().try_acquire(), lock.fair().enqueue())).await;
-            [tried.err(), placed.err()].map(|error| match error {
+            let (fair, all) = (lock.fair(), MultiLock::of(lock.fair()));
+            let asking = join3(fair.try_acquire(), all.try_acquire(), fair.enqueue());
+            let (tried, tried_all, placed) = clients[0].run(asking).await;
+            [tried.err(), tried_all.err(), placed.err()].map(|error| match error {
                 Some(AcquireError::Backend { source, .. }) => Some(source.kind()),
                 other => other.map(|error| panic!("{error}")),
             })
@@ -185,7 +208,7 @@ fn late_tries_and_places_call_no_outage() {
 
         rig.simulation().1.freeze(8 * SECOND);
         sleep(3 * SECOND).await;
-        assert_eq!(kinds().await, [Some(BackendErrorKind::Unreachable); 2]);
+        assert_eq!(kinds().await, [Some(BackendErrorKind::Unreachable); 3]);
         keeps_serving_after(rig, &clients, &tally, 50).await;
     });
 }
@@ -366,6 +389,30 @@ fn burst_of_arms_at_a_distant_server_takes_few_round_trips() {
         assert!(began.elapsed() < 4 * 200 * MS, "{:?}", began.elapsed());
         rig.simulation().0.set_round_trip(MS);
         rig.lose_data().await;
+    });
+}
+
+/// Stalls replace connections. Only at a new incarnation does the first call of a script have to travel alone.
+#[test]
+fn new_connection_to_the_same_server_knows_its_scripts() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let client = rig.client().await;
+        rig.simulation().0.set_round_trip(200 * MS);
+        let reconnect_and_try = async |count: u32| {
+            rig.simulation().1.cut_process(client.process().name());
+            sleep(5 * SECOND).await;
+            let locks =
+                (0..count).map(|it| client.lock_with(&it.to_string(), LockOptions::default()));
+            let (locks, began) = (Vec::from_iter(locks), Instant::now());
+            let holds = join_all(locks.iter().map(|it| it.acquire())).await;
+            let took = began.elapsed();
+            join_all(holds.into_iter().map(|it| it.release())).await;
+            took
+        };
+        reconnect_and_try(20).await;
+        let (one, many) = (reconnect_and_try(1).await, reconnect_and_try(20).await);
+        assert!(many < one + 100 * MS, "{many:?} against {one:?}");
+        rig.simulation().0.set_round_trip(MS);
     });
 }
 
