@@ -30,7 +30,7 @@ use super::backlog::BacklogDetector;
 use super::failure::Failure;
 use super::incarnation::Incarnation;
 use super::restart::RestartWindow;
-use super::saturation::{DelayCause, Pace, SaturationDetector};
+use super::saturation::{DelayCause, MAX_UNEXPLAINED_DELAY, Pace, SaturationDetector};
 use crate::clock::{AtomicDuration, AtomicMoment, Moment, jittered, now, sleep_until};
 use crate::error::BackendError;
 use crate::sync::Mutex;
@@ -201,10 +201,11 @@ impl ServerHealth {
     /// idle session would otherwise keep until its next call.
     pub(crate) fn note_question(&self, sent: Moment) -> Duration {
         let at = now();
-        if !self.is_loaded() {
+        let delay = self.delay(at.since(sent));
+        if delay <= MAX_UNEXPLAINED_DELAY && !self.is_loaded() {
             self.saturation.record(sent, at);
         }
-        self.delay(at.since(sent))
+        delay
     }
 
     pub(crate) fn explain_delay(&self, cause: DelayCause) {
