@@ -50,7 +50,7 @@ impl RestartWindow {
         let growth = match pace {
             Pace::Timely if !is_loaded => LAST,
             Pace::Timely => MAX_BATCH_SIZE,
-            Pace::Steady | Pace::Late => 1,
+            Pace::Excused | Pace::Steady | Pace::Late => 1,
             Pace::Saturated => 0,
         };
         self.0.fetch_add(growth, Relaxed);

@@ -55,7 +55,9 @@ pub(crate) enum DelayCause {
 pub(crate) enum Pace {
     #[default]
     Timely,
-    /// Slow, but at the level of its streak, or not for the load.
+    /// Slow, but known not to be so for the load.
+    Excused,
+    /// Slow, but at the level of its streak.
     Steady,
     /// Above that level, or slow for the load.
     Late,
@@ -107,7 +109,7 @@ impl SaturationDetector {
         if delay <= MAX_TIMELY_DELAY {
             Pace::Timely
         } else if is_ahead(&self.excused_until) {
-            Pace::Steady
+            Pace::Excused
         } else if is_ahead(&self.saturated_until) || delay > self.threshold() {
             Pace::Saturated
         } else if delay > self.level() * 5 / 4 {
@@ -124,7 +126,7 @@ impl SaturationDetector {
         }
         match self.pace(silence) {
             Pace::Late | Pace::Saturated => Pace::Late,
-            Pace::Timely | Pace::Steady => Pace::Timely,
+            Pace::Timely | Pace::Excused | Pace::Steady => Pace::Timely,
         }
     }
 
@@ -233,7 +235,7 @@ fn is_ahead(end: &AtomicMoment) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::Pace::{Late, Saturated, Steady, Timely};
+    use super::Pace::{Excused, Late, Saturated, Steady, Timely};
     use super::*;
 
     /// Makes one call after the other, which take these milliseconds.
@@ -277,7 +279,7 @@ mod tests {
             let found = paces(&detector, &[&[1, 100, 1][..], &[600; 10]].concat());
             assert_eq!(found, [&[Timely, Late, Timely][..], &[Saturated; 10]].concat());
             detector.explain(DelayCause::Other, crate::clock::now());
-            assert_eq!(paces(&detector, &[1, 100, 1900]), [Timely, Steady, Steady]);
+            assert_eq!(paces(&detector, &[1, 100, 1900]), [Timely, Excused, Excused]);
             assert!(!detector.is_strained());
         });
     }

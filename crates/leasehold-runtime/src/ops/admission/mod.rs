@@ -174,7 +174,7 @@ impl<'a> DirectCall<'a> {
         let is_alone = || others == 0 && core.admission.running.load(Ordering::Relaxed) == 0;
         core.admission.slow_start.asked(is_alone);
         let limit = || match next_pace(core, key) {
-            Pace::Timely | Pace::Steady => MAX_DIRECT_CALLS,
+            Pace::Timely | Pace::Excused | Pace::Steady => MAX_DIRECT_CALLS,
             Pace::Late => OVERDUE_WINDOW,
             Pace::Saturated => SATURATED_WINDOW,
         };

@@ -163,6 +163,9 @@ impl Window {
         } else if sample.cancels_wait {
             // New waiters would only queue behind dead ones.
             self.size = shrunk_to(MIN_WINDOW / 2);
+        } else if sample.pace == Pace::Excused && self.is_narrow() {
+            // Giving way was a mistake, and doubling would take seconds at a distant server.
+            self.size = MAX_DIRECT_CALLS;
         } else if sample.pace == Pace::Steady && self.is_narrow() {
             // It doubles in each round trip, however distant the server seems.
             self.size += 1;
