@@ -30,7 +30,7 @@ use super::backlog::BacklogDetector;
 use super::failure::Failure;
 use super::incarnation::Incarnation;
 use super::restart::RestartWindow;
-use super::saturation::{DelayCause, MAX_UNEXPLAINED_DELAY, Pace, SaturationDetector};
+use super::saturation::{DelayCause, MAX_RELIEVED_DELAY, Pace, SaturationDetector};
 use crate::clock::{AtomicDuration, AtomicMoment, Moment, jittered, now, sleep_until};
 use crate::error::BackendError;
 use crate::sync::Mutex;
@@ -202,8 +202,9 @@ impl ServerHealth {
     pub(crate) fn note_question(&self, sent: Moment) -> Duration {
         let at = now();
         let delay = self.delay(at.since(sent));
-        if delay <= MAX_UNEXPLAINED_DELAY && !self.is_loaded() {
+        if delay <= MAX_RELIEVED_DELAY && !self.is_loaded() {
             self.saturation.record(sent, at);
+            self.checks_recover.set(Moment::FIRST);
         }
         delay
     }

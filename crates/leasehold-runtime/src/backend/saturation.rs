@@ -27,7 +27,7 @@ const MIN_SATURATED_DELAY: Duration = Duration::from_millis(400);
 const MAX_UNSATURATED_DELAY: Duration = Duration::from_millis(1400);
 
 /// A saturation lasts until giving way has shortened the delay to this, or to the level.
-const MAX_RELIEVED_DELAY: Duration = Duration::from_millis(200);
+pub(super) const MAX_RELIEVED_DELAY: Duration = Duration::from_millis(200);
 
 /// A longer delay is worth asking for its cause.
 pub(crate) const MAX_UNEXPLAINED_DELAY: Duration = Duration::from_millis(100);
