@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use leasehold_runtime::AcquireError;
+use leasehold_runtime::{AcquireError, BackendErrorKind};
 use tokio::time::Instant;
 
 use super::{Arrival, Checker, State};
@@ -99,10 +99,13 @@ impl Checker {
         error: Option<&AcquireError>,
     ) {
         let is_too_slow = self.outlasts_renewals();
+        let is_unreachable = matches!(error, Some(AcquireError::Backend { source, .. })
+            if source.kind() == BackendErrorKind::Unreachable);
         let State { excuses, quarantine, .. } = &*self.state.lock();
         self.case(Promise::Neighbours)
             .excused_if(is_too_slow)
             .excused_if(excuses.calls_hit(label, since) || excuses.was_full(since))
+            .excused_if(is_unreachable && excuses.could_not_connect(label, since))
             .excused_if(quarantine.was_in_force(since))
             .fails_with(error.map(|error| format!("{label} does not get a free lock: {error}")));
     }
