@@ -80,7 +80,8 @@ impl Client {
             sleep(round_trip * 2).await;
             // A check may have to connect and to load its script, and a pause follows it.
             let within = round_trip * 3 + Duration::from_secs(1);
-            let recovery = RESPONSE_TIMEOUT + Duration::from_secs(1);
+            // At a new master, checks wait for the greeting and the reclaim. Each of these has to load its script.
+            let recovery = RESPONSE_TIMEOUT + Duration::from_secs(1) + round_trip * 4;
             self.world.checker.expect_check(&label, &self.sessions[0], within, recovery).await;
         };
         tokio::select! {
