@@ -113,6 +113,30 @@ fn lock_stays_in_use_and_the_work_of_the_server_does_not_grow() {
     });
 }
 
+/// Full batches of tries would keep the latency high, but steady. Each release would wait behind one of them.
+#[test]
+fn tries_leave_a_slow_server_time_for_releases() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let lock = rig.lock().await;
+        rig.simulation().1.set_cost(2 * MS);
+        let trying = lock.clone();
+        let load = offer(lock.client(), (2, 10 * SECOND), move |_| {
+            let lock = trying.clone();
+            async move {
+                let hold = lock.acquire_within(Duration::ZERO).await.ok()?;
+                sleep(200 * MS).await;
+                hold.release().await;
+                Some(())
+            }
+        });
+        let served = load.await.unwrap().into_iter().flatten().count();
+        assert!(served >= 33, "{served} of at most 50");
+        let since = Instant::now();
+        lock.acquire_within(Duration::ZERO).await.unwrap().release().await;
+        assert!(since.elapsed() < 300 * MS, "{:?}", since.elapsed());
+    });
+}
+
 /// Each has a place of its own, so the server is as busy as it can be. The oldest reach it with no time left.
 #[test]
 fn fair_lock_stays_in_use_although_the_server_cannot_keep_up() {

@@ -3,18 +3,20 @@
 //! A refused call is of no use, except that it shows when the lock has room again. One session can afford a thousand of
 //! them a second, but a fleet cannot. No congestion window notices that, because each session has few calls in flight. Nor
 //! does latency alone, because a distant server is slow too. But the latency of a distant server is steady, and that of
-//! a saturated one jumps.
+//! a saturated one jumps. The calls of one full batch all take the same time, so a reply that is late (`backend/saturation.rs`)
+//! counts like a jump.
 //!
 //! Even the longest backoff can be too little for a large fleet, because a call whose caller is gone also costs a
 //! cancellation and a probe. So after two *wasted rounds* in a row, the next call needs three refills. A round ends when
 //! no call is in flight. It is wasted if its last call found the lock busy after its caller had given up, and the latency
-//! has jumped and exceeds a quarter of that caller's time in the local queue.
+//! shows a queue and exceeds a quarter of that caller's time in the local queue.
 
 use std::mem::replace;
 use std::time::Duration;
 
 use super::feedback::Verdict;
 use super::window::LatencySample;
+use crate::backend::Pace;
 
 /// The budget gains one call per interval, unless it has backed off. So the session soon notices when a lock has room.
 pub(super) const MIN_REFILL_INTERVAL: Duration = Duration::from_millis(1);
@@ -72,6 +74,8 @@ impl CallBudget {
         let is_busy = matches!(verdict, Verdict::Queued | Verdict::QueueFull { .. });
         let verdict = if is_late(1) { Verdict::Failed } else { verdict };
         let has_jumped = last.is_some_and(|last| last.abs_diff(latency) > MAX_JITTER);
+        let has_grown = matches!(sample.pace, Pace::Late | Pace::Saturated) && !sample.was_blocked;
+        let has_queued = has_jumped || has_grown;
         let doubled = self.refill_interval * 2;
         match verdict {
             // The lock had room, so it may have stood idle for lack of calls.
@@ -79,24 +83,24 @@ impl CallBudget {
                 self.refill_interval = (self.refill_interval / 4).max(MIN_REFILL_INTERVAL);
                 self.add(2);
             }
-            Verdict::Queued if has_jumped => self.add(1),
+            Verdict::Queued if has_queued => self.add(1),
             Verdict::Queued => {
                 self.recover();
                 self.add(2);
             }
             // Latency also jumps on a noisy network. So the backoff is capped: in proportion to the sessions that keep
             // the queue full, or at two round trips for a try.
-            Verdict::QueueFull { sessions } if has_jumped => {
+            Verdict::QueueFull { sessions } if has_queued => {
                 self.back_off(doubled.min(MAX_JITTER * sessions))
             }
-            Verdict::Busy | Verdict::Failed if has_jumped => {
+            Verdict::Busy | Verdict::Failed if has_queued => {
                 self.back_off(doubled.min(latency * 2))
             }
             Verdict::QueueFull { .. } | Verdict::Busy => self.recover(),
             Verdict::Failed => {}
         }
         // One wasted round may be a stall. After two, the budget goes into debt for their cancellations and probes.
-        let is_wasted = is_busy && is_late(4) && has_jumped && self.has_backed_off();
+        let is_wasted = is_busy && is_late(4) && has_queued && self.has_backed_off();
         if ends_round && replace(&mut self.last_round_was_wasted, is_wasted) && is_wasted {
             self.calls = -2;
         }
@@ -143,6 +147,17 @@ mod tests {
         assert_eq!(interval_after(&mut budget, FULL, [10, 20]), 250);
         assert_eq!(budget.calls, 1);
         assert_eq!(interval_after(&mut budget, FULL, [100, 104]), 1);
+    }
+
+    #[test]
+    fn late_replies_cause_a_backoff_although_their_latency_is_steady() {
+        for (pace, expected) in [(Pace::Late, 250), (Pace::Steady, 1), (Pace::Excused, 1)] {
+            let (mut budget, latency) = (budget(), Duration::from_millis(250));
+            let sample = LatencySample { latency, pace, ..LatencySample::default() };
+            (0..50).for_each(|_| budget.answered(Verdict::Busy, sample, true));
+            assert_eq!(budget.refill_interval.as_millis(), expected, "{pace:?}");
+            assert_eq!(interval_after(&mut budget, Verdict::Busy, [1, 1]), 1);
+        }
     }
 
     /// The refills that a budget needs after a timeout, and after these answers to callers that have given up.
