@@ -542,6 +542,23 @@ fn window_of_a_distant_server_reopens_in_fewer_round_trips() {
 }
 
 #[test]
+fn window_grows_by_one_call_in_a_round_trip_only_at_a_loaded_server() {
+    for (shows_load, expected) in [(true, 64), (false, MAX_WINDOW)] {
+        let sample =
+            LatencySample { pace: Pace::Late, shows_load, ..late(Duration::from_millis(200)) };
+        let mut rig = rig_with_full_window();
+        let closed = rig.in_flight_after(|_| LatencySample { cancels_wait: true, ..sample });
+        rig.add_burst(2 * MAX_WINDOW);
+        for _ in 0..(closed..64).sum() {
+            rig.answer(rig.unanswered[0], Granted, sample);
+            rig.run_steps();
+        }
+        assert_eq!(rig.unanswered.len(), expected);
+        assert_eq!(rig.in_flight_after(|_| at_once()), MAX_WINDOW);
+    }
+}
+
+#[test]
 fn blocked_thread_is_no_congestion() {
     let blocked = |calls| LatencySample {
         latency: MAX_QUEUEING_DELAY * calls,

@@ -84,6 +84,8 @@ pub(crate) struct LatencySample {
     /// Cancellations have a backlog: dropped callers join the queues in Redis faster than they leave them.
     pub(crate) cancels_wait: bool,
     pub(crate) pace: Pace,
+    /// The reply is slow, and the server has named its load as the cause.
+    pub(crate) shows_load: bool,
 }
 
 impl Default for Window {
@@ -156,6 +158,7 @@ impl Window {
         }
         let smaller = self.size.min(self.in_flight) - 1;
         let shrunk_to = |floor: usize| smaller.max(floor.min(self.size));
+        let is_timely = sample.latency <= self.baseline + MAX_QUEUEING_DELAY;
         let gives_way = sample.pace == Pace::Saturated && !sample.was_blocked;
         if gives_way {
             mark!("new work gave way");
@@ -169,11 +172,13 @@ impl Window {
         } else if sample.pace == Pace::Steady && self.is_narrow() {
             // It doubles in each round trip, however distant the server seems.
             self.size += 1;
-        } else if sample.pace == Pace::Late && self.is_narrow() {
-            // One more call in each round trip. Doubling would overshoot before a saturation shows.
+        } else if sample.pace == Pace::Late && (self.is_narrow() || sample.shows_load && is_timely)
+        {
+            // One more call in each round trip. Doubling would overshoot before a saturation shows, and the baseline may
+            // include the others' calls.
             self.late_replies = (self.late_replies + 1) % self.size;
-            self.size += usize::from(self.late_replies == 0);
-        } else if sample.latency <= self.baseline + MAX_QUEUEING_DELAY {
+            self.size += usize::from(self.late_replies == 0 && self.size < MAX_WINDOW);
+        } else if is_timely {
             self.size = match self.is_elastic && sample.pace == Pace::Timely {
                 true => {
                     (self.size + self.distance()).min(MAX_WINDOW.saturating_mul(self.distance()))
