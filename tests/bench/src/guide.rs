@@ -5,6 +5,8 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
+
 use crate::published::{EXCERPTS, Excerpt, Line};
 use crate::table::{Cell, Table};
 use crate::{PARTS, Result, plots};
@@ -128,15 +130,8 @@ fn replace_block(page: &Path, name: &str, block: &str) -> Result<()> {
 fn embed_plots(folder: &Path) -> Result<()> {
     let mut embedded = String::new();
     for name in plots::NAMES {
-        let svg = fs::read_to_string(folder.join(format!("{name}.svg")))?;
-        embedded += &format!("[{name}]: <data:image/svg+xml,{}>\n", encode(&svg));
+        let svg = BASE64_STANDARD.encode(fs::read(folder.join(format!("{name}.svg")))?);
+        embedded += &format!("[{name}]: data:image/svg+xml;base64,{svg}\n");
     }
     Ok(fs::write(folder.join("embedded.md"), embedded)?)
-}
-
-/// Replaces what has a meaning in a URL or ends it.
-fn encode(svg: &str) -> String {
-    let replaced =
-        [("%", "%25"), ("#", "%23"), ("<", "%3C"), (">", "%3E"), ("\"", "'"), ("\n", " ")];
-    replaced.iter().fold(svg.trim().to_owned(), |text, (from, to)| text.replace(from, to))
 }
