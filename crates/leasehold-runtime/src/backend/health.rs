@@ -213,6 +213,11 @@ impl ServerHealth {
         self.saturation.explain(cause, now());
     }
 
+    /// Whether the server's load has delayed every reply for a while.
+    pub(crate) fn has_standing_queue(&self) -> bool {
+        self.saturation.has_standing_queue()
+    }
+
     /// Whether the server is saturated, or was a short while ago.
     pub(crate) fn is_strained(&self) -> bool {
         self.saturation.is_strained()

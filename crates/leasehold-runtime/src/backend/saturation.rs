@@ -41,6 +41,10 @@ const MEMORY: Duration = Duration::from_secs(10);
 /// If the cause is unknown and giving way has not helped within this time, the longest delay becomes the level.
 const RELIEF_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// A loaded server has a *standing queue* if no reply has been timely for this long. Another application's scripts can pass for a
+/// load, but leave gaps.
+const MIN_STANDING_TIME: Duration = Duration::from_millis(750);
+
 /// Why replies are slow.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum DelayCause {
@@ -71,6 +75,8 @@ pub(super) struct SaturationDetector {
     level: AtomicDuration,
     /// [`Moment::NEVER`] during a streak.
     level_expires: AtomicMoment,
+    /// When the streak becomes a standing queue. [`Moment::NEVER`] outside of one.
+    stands_from: AtomicMoment,
     /// Until when each [`DelayCause`] counts. Only one is in the future.
     loaded_until: AtomicMoment,
     excused_until: AtomicMoment,
@@ -94,6 +100,7 @@ impl SaturationDetector {
             shortest: AtomicDuration::new(Duration::MAX),
             level: AtomicDuration::new(Duration::ZERO),
             level_expires: AtomicMoment::new(Moment::FIRST),
+            stands_from: AtomicMoment::new(Moment::NEVER),
             loaded_until: AtomicMoment::new(Moment::FIRST),
             excused_until: AtomicMoment::new(Moment::FIRST),
             saturated_until: AtomicMoment::new(Moment::FIRST),
@@ -140,6 +147,11 @@ impl SaturationDetector {
         is_ahead(&self.loaded_until)
     }
 
+    /// See [`MIN_STANDING_TIME`].
+    pub(super) fn has_standing_queue(&self) -> bool {
+        self.is_loaded() && self.stands_from.get().passed()
+    }
+
     /// Another server has taken over the address, and may be much further away.
     pub(super) fn forget(&self) {
         self.shortest.set(Duration::MAX);
@@ -175,9 +187,11 @@ impl SaturationDetector {
         let mut saturation = self.saturation.lock();
         if delay <= MAX_TIMELY_DELAY {
             self.level_expires.set(answered.plus(MEMORY));
+            self.stands_from.set(Moment::NEVER);
         } else if !is_in_streak() {
             self.level.set(delay);
             self.level_expires.set(Moment::NEVER);
+            self.stands_from.set(answered.plus(MIN_STANDING_TIME));
         }
         let begins = delay > self.threshold() && !is_ahead(&self.excused_until);
         let new = begins.then_some(Saturation { began: answered, longest: delay });
@@ -281,6 +295,21 @@ mod tests {
             detector.explain(DelayCause::Other, crate::clock::now());
             assert_eq!(paces(&detector, &[1, 100, 1900]), [Timely, Excused, Excused]);
             assert!(!detector.is_strained());
+        });
+    }
+
+    #[test]
+    fn queue_stands_only_while_no_reply_is_timely() {
+        loom::model(|| {
+            let (detector, now) = (SaturationDetector::new(), crate::clock::now());
+            paces(&detector, &[1, 200]);
+            detector.explain(DelayCause::Load, now);
+            assert!(!detector.has_standing_queue());
+            detector.stands_from.set(now);
+            paces(&detector, &[200]);
+            assert!(detector.has_standing_queue());
+            paces(&detector, &[1, 200]);
+            assert!(!detector.has_standing_queue());
         });
     }
 

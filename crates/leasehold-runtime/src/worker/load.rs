@@ -2,6 +2,7 @@
 //!
 //! Two reads of `INFO commandstats` show how long the server has spent in scripts between them. If the second read was slow,
 //! that tells whether it has waited behind scripts. The time includes any in which a CPU quota has stopped a script.
+//! Connections take turns, so a read is quick if only one of them has a backlog. Then scripts have to fill most of the time.
 //!
 //! Giving way relieves a server only if the scripts are those of leasehold. The counts of the commands in [`SIGNS`] show that.
 //!
@@ -128,7 +129,7 @@ impl Usage {
     /// This read had the `delay`.
     fn judge(self, before: Self, delay: Duration) -> Option<Finding> {
         let interval = self.time.checked_sub(before.time)?;
-        if delay <= MAX_UNEXPLAINED_DELAY || interval < delay / 3 {
+        if interval < delay / 3 {
             return None;
         }
         let [mut short, mut own, mut all] = [Duration::ZERO; 3];
@@ -146,7 +147,8 @@ impl Usage {
         // Scripts get a third to four fifths of a saturated server's time. The rest goes into its connections.
         let too_little = interval.min(delay) / 4;
         let signs = |list: usize| self.signs[list].checked_sub(before.signs[list]);
-        if short >= interval / 2 {
+        let is_quick = delay <= MAX_UNEXPLAINED_DELAY;
+        if short >= if is_quick { interval.max(SPACING) * 3 / 4 } else { interval / 2 } {
             // Another application may run a few heavy scripts, which the ratio of the counts misses. So the time must also
             // fit the second list, whose count grows with the number of locks in a group.
             let most = MAX_SHORT_SCRIPT_TIME * u32::try_from(signs(1)?).ok()?;
@@ -191,7 +193,8 @@ mod tests {
     fn time_in_short_scripts_shows_the_cause() {
         for (evalsha, eval, delay, expected) in [
             ([1010, 610], [10, 10], 500, Some(Finding::Load)),
-            ([1010, 610], [10, 10], 50, None),
+            ([1010, 510], [10, 10], 50, None),
+            ([1010, 610], [10, 10], 50, Some(Finding::Load)),
             ([1010, 260], [10, 10], 500, None),
             ([1010, 30], [10, 10], 500, Some(Finding::NoLoad)),
             ([1010, 30], [10, 10], 150, None),

@@ -4,7 +4,9 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::{join, join_all, join3};
+use futures_util::stream::FuturesUnordered;
 use leasehold_latch::{Latch, LatchError};
 use leasehold_multi_lock::MultiLock;
 use leasehold_runtime::{AcquireError, BackendErrorKind, Event, LockOptions};
@@ -483,6 +485,30 @@ fn server_that_moves_away_throttles_nothing() {
             rig.simulation().0.set_round_trip(MS);
         });
     }
+}
+
+/// The first slow reply sets a low level, so all later ones are late. They are too quick to be excused.
+#[test]
+fn server_that_moves_away_gradually_throttles_nothing() {
+    simulated(&[Kind::Mutex], async |rig| {
+        let (client, network) = (rig.client().await, rig.simulation().0);
+        client.lock().acquire().await.release().await;
+        let moves = async {
+            for round_trip in (20..=180).step_by(10) {
+                network.set_round_trip(round_trip * MS);
+                sleep(60 * MS).await;
+            }
+        };
+        let request = async |number: u32| {
+            sleep(MS * number).await;
+            let lock = client.lock_with(&number.to_string(), LockOptions::default());
+            lock.acquire_within(2 * SECOND).await.is_ok()
+        };
+        let requests: FuturesUnordered<_> = (0..5000).map(request).collect();
+        let ((), served) = tokio::join!(moves, requests.collect::<Vec<_>>());
+        assert_eq!(served.into_iter().filter(|it| *it).count(), 5000);
+        network.set_round_trip(MS);
+    });
 }
 
 /// Returns how many of 1,000 requests for free locks are served. They arrive within ten seconds.

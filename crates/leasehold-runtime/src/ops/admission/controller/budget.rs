@@ -3,8 +3,8 @@
 //! A refused call is of no use, except that it shows when the lock has room again. One session can afford a thousand of
 //! them a second, but a fleet cannot. No congestion window notices that, because each session has few calls in flight. Nor
 //! does latency alone, because a distant server is slow too. But the latency of a distant server is steady, and that of
-//! a saturated one jumps. The calls of one full batch all take the same time, so a reply that is late (`backend/saturation.rs`)
-//! counts like a jump.
+//! a saturated one jumps. The calls of one full batch all take the same time, so a reply that is slow for the server's
+//! load (`backend/saturation.rs`) counts like a jump.
 //!
 //! Even the longest backoff can be too little for a large fleet, because a call whose caller is gone also costs a
 //! cancellation and a probe. So after two *wasted rounds* in a row, the next call needs three refills. A round ends when
@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use super::feedback::Verdict;
 use super::window::LatencySample;
-use crate::backend::Pace;
 
 /// The budget gains one call per interval, unless it has backed off. So the session soon notices when a lock has room.
 pub(super) const MIN_REFILL_INTERVAL: Duration = Duration::from_millis(1);
@@ -74,8 +73,7 @@ impl CallBudget {
         let is_busy = matches!(verdict, Verdict::Queued | Verdict::QueueFull { .. });
         let verdict = if is_late(1) { Verdict::Failed } else { verdict };
         let has_jumped = last.is_some_and(|last| last.abs_diff(latency) > MAX_JITTER);
-        let has_grown = matches!(sample.pace, Pace::Late | Pace::Saturated) && !sample.was_blocked;
-        let has_queued = has_jumped || has_grown;
+        let has_queued = has_jumped || sample.shows_load;
         let doubled = self.refill_interval * 2;
         match verdict {
             // The lock had room, so it may have stood idle for lack of calls.
@@ -150,12 +148,12 @@ mod tests {
     }
 
     #[test]
-    fn late_replies_cause_a_backoff_although_their_latency_is_steady() {
-        for (pace, expected) in [(Pace::Late, 250), (Pace::Steady, 1), (Pace::Excused, 1)] {
+    fn steady_latency_causes_a_backoff_only_if_it_comes_from_a_load() {
+        for (shows_load, expected) in [(true, 250), (false, 1)] {
             let (mut budget, latency) = (budget(), Duration::from_millis(250));
-            let sample = LatencySample { latency, pace, ..LatencySample::default() };
+            let sample = LatencySample { latency, shows_load, ..LatencySample::default() };
             (0..50).for_each(|_| budget.answered(Verdict::Busy, sample, true));
-            assert_eq!(budget.refill_interval.as_millis(), expected, "{pace:?}");
+            assert_eq!(budget.refill_interval.as_millis(), expected);
             assert_eq!(interval_after(&mut budget, Verdict::Busy, [1, 1]), 1);
         }
     }

@@ -28,7 +28,7 @@
 //!   the oldest waiter wastes a place. Waiters that can outlast those that give up get extra places (`patience.rs`).
 //! - **The call budget** (`budget.rs`), for acquires that may be refused. A refusal answers all that were waiting when
 //!   its call was sent. The budget gets two calls for each accepted one, and one every [`MIN_REFILL_INTERVAL`]. That
-//!   interval backs off while replies are late, or their latency jumps by more than [`MAX_JITTER`].
+//!   interval backs off while replies are slow for the server's load, or their latency jumps by more than [`MAX_JITTER`].
 //!   A backoff also bounds the calls in flight.
 //!
 //! Both restart from their minimum if a whole wait was not enough for an answer (`feedback.rs`).

@@ -542,10 +542,13 @@ fn window_of_a_distant_server_reopens_in_fewer_round_trips() {
 }
 
 #[test]
-fn window_grows_by_one_call_in_a_round_trip_only_at_a_loaded_server() {
-    for (shows_load, expected) in [(true, 64), (false, MAX_WINDOW)] {
-        let sample =
-            LatencySample { pace: Pace::Late, shows_load, ..late(Duration::from_millis(200)) };
+fn window_grows_by_one_call_in_a_round_trip_only_at_a_standing_queue() {
+    for (shows_standing_queue, expected) in [(true, 64), (false, MAX_WINDOW)] {
+        let sample = LatencySample {
+            pace: Pace::Late,
+            shows_standing_queue,
+            ..late(Duration::from_millis(200))
+        };
         let mut rig = rig_with_full_window();
         let closed = rig.in_flight_after(|_| LatencySample { cancels_wait: true, ..sample });
         rig.add_burst(2 * MAX_WINDOW);

@@ -86,6 +86,8 @@ pub(crate) struct LatencySample {
     pub(crate) pace: Pace,
     /// The reply is slow, and the server has named its load as the cause.
     pub(crate) shows_load: bool,
+    /// That has been true of every reply for a while.
+    pub(crate) shows_standing_queue: bool,
 }
 
 impl Default for Window {
@@ -172,7 +174,8 @@ impl Window {
         } else if sample.pace == Pace::Steady && self.is_narrow() {
             // It doubles in each round trip, however distant the server seems.
             self.size += 1;
-        } else if sample.pace == Pace::Late && (self.is_narrow() || sample.shows_load && is_timely)
+        } else if sample.pace == Pace::Late
+            && (self.is_narrow() || sample.shows_standing_queue && is_timely)
         {
             // One more call in each round trip. Doubling would overshoot before a saturation shows, and the baseline may
             // include the others' calls.
