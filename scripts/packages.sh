@@ -75,19 +75,20 @@ library_folders() {
   echo "${folders%:}"
 }
 
-# use_rust VERSION PACKAGE…: puts that toolchain first on PATH.
+# use_rust PACKAGE…: puts conda-forge's toolchain first on PATH, with these parts for other systems. It is older than
+# our `rust-version`, so cargo needs --ignore-rust-version.
 use_rust() {
-  local version=$1 folder said
-  folder=$(cache_folder)/rust-$version
+  local version=1.96 folder said
+  folder=$(cache_folder)/rust-$version-$1
   if [[ ! -e $folder/complete ]]; then
     have micromamba || fail 69 "skipped: micromamba is missing"
     print_message "downloading Rust $version into $folder (only the first time)"
     rm -rf "$folder"
-    said=$(micromamba create --yes --prefix "$folder" --override-channels --channel conda-forge "rust=$version" "${@:2}" 2>&1) ||
+    said=$(micromamba create --yes --prefix "$folder" --override-channels --channel conda-forge "rust=$version" "$@" 2>&1) ||
       fail 69 "skipped: cannot get Rust $version from conda-forge: $(tail -n 4 <<<"$said")"
     touch "$folder/complete"
   fi
   PATH=$folder/bin:$PATH
-  export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-target}/rust-$version CARGO_INCREMENTAL=0
+  export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-target}/${folder##*/} CARGO_INCREMENTAL=0
   rustc --version
 }

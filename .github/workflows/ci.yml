@@ -26,7 +26,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ matrix.command == 'scripts/simulate --bugs' && 360 || 60 }}
     env:
-      RUSTUP_TOOLCHAIN: 1.95.0 # Pinned, because each version of clippy has new lints.
+      RUSTUP_TOOLCHAIN: 1.100.1 # Pinned, because each version of clippy has new lints.
       LEASEHOLD_REQUIRE_SERVERS: 1
     steps:
       - uses: actions/checkout@v5
@@ -35,6 +35,9 @@ jobs:
           persist-credentials: false
       - name: Install Rust
         run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
       - name: Install the servers and tools
         run: |
           sudo apt-get update
@@ -73,7 +76,7 @@ jobs:
     runs-on: ${{ matrix.system }}
     timeout-minutes: 60
     env:
-      RUSTUP_TOOLCHAIN: 1.95.0
+      RUSTUP_TOOLCHAIN: 1.100.1
     steps:
       - uses: actions/checkout@v5
         with:

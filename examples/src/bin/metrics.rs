@@ -76,7 +76,7 @@ where
     for first in 0..count {
         let session = session.clone();
         tasks.spawn(async move {
-            for round in first.. {
+            for round in first..u64::MAX {
                 if job(session.clone(), round).await.is_err() {
                     sleep(50 * MS).await;
                 }

@@ -3,8 +3,6 @@
 //! The tour runs on `leasehold-testing`. With `TOUR_REDIS_URL`, it runs on that server instead, which must be empty. It
 //! disconnects all of its clients.
 
-#![expect(clippy::unwrap_used, reason = "the steps are part of the tests")]
-
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 

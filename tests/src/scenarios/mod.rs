@@ -3,7 +3,6 @@
 //! A scenario is a function that gets a [`Rig`]. The list in [`each_scenario`](crate::each_scenario) names the kinds of
 //! lock that it applies to. To add a primitive, add a [`Kind`]. To add a scenario, add a line to the list.
 
-#![expect(clippy::unwrap_used, reason = "scenarios are tests")]
 #![expect(clippy::missing_errors_doc, reason = "the errors are those of the locks")]
 
 mod faults;

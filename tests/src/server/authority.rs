@@ -18,6 +18,7 @@ impl Authority {
     #[must_use]
     pub fn new() -> Self {
         // An error means that a provider is already installed.
+        #[expect(deprecated, reason = "the provider of the command, which compiles quickly")]
         rustls::crypto::ring::default_provider().install_default().ok();
         let mut parameters = CertificateParams::new([]).expect("no names");
         parameters.distinguished_name.push(DnType::CommonName, "test authority");

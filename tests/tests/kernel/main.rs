@@ -3,8 +3,6 @@
 //! Each test runs in network and mount namespaces of its own, which have only a loopback interface. The suite needs
 //! Linux, `unshare`, iproute2 and nftables, but not root.
 
-#![expect(clippy::unwrap_used, reason = "an error in a helper also fails the test")]
-
 mod host;
 mod names;
 mod packets;

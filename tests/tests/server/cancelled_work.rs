@@ -2,8 +2,6 @@
 //!
 //! Each run starts something that echoes on a socket for as long as it lives.
 
-#![expect(clippy::unwrap_used, reason = "an error in a helper also fails the test")]
-
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream as BlockingStream;
 

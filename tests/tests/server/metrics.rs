@@ -109,7 +109,7 @@ async fn acquires_are_counted_by_outcome() {
         Err(AcquireError::NeverFits { .. })
     ));
     server.kill();
-    assert!(matches!(lock.try_acquire().await, Err(AcquireError::Backend { source: _, .. })));
+    assert!(matches!(lock.try_acquire().await, Err(AcquireError::Backend { .. })));
     session.shutdown(MS).await.ok();
     assert!(matches!(lock.acquire().await, Err(AcquireError::Closed { .. })));
     let outcomes = [

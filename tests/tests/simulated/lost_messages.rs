@@ -155,10 +155,7 @@ fn unconfirmed_hold_ends_with_its_lease() {
                     rig.silence(lock.client(), 40 * SECOND);
                 };
                 let (acquired, ()) = tokio::join!(acquiring, silence);
-                assert!(
-                    matches!(acquired, Err(AcquireError::Backend { source: _, .. })),
-                    "{acquired:?}"
-                );
+                assert!(matches!(acquired, Err(AcquireError::Backend { .. })), "{acquired:?}");
             }
             let again = waiter(&lock);
             let next = other.acquire().await;
@@ -218,10 +215,7 @@ fn acquire_without_a_reply_is_undone() {
         for fault in &FAULTS[1..] {
             fault(rig, lock.client());
             let acquired = lock.acquire_within(SECOND).await;
-            assert!(
-                matches!(acquired, Err(AcquireError::Backend { source: _, .. })),
-                "{acquired:?}"
-            );
+            assert!(matches!(acquired, Err(AcquireError::Backend { .. })), "{acquired:?}");
             sleep(5 * SECOND).await;
             assert!(!other.is_locked().await);
             lock.client().is_idle().await;

@@ -1,7 +1,5 @@
 //! Tests in simulated time. They cover everything that depends on time, order, lost messages or crashes.
 
-#![expect(clippy::unwrap_used, reason = "an error in a helper also fails the test")]
-
 mod absence;
 mod alerts;
 mod cancellation;

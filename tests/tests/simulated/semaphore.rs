@@ -302,7 +302,7 @@ fn foreign_keys_do_not_add_permits() {
         sleep(SECOND).await;
         for _ in 0..5 {
             let refused = pool.try_acquire().await;
-            assert!(matches!(refused, Err(AcquireError::Backend { source: _, .. })), "{refused:?}");
+            assert!(matches!(refused, Err(AcquireError::Backend { .. })), "{refused:?}");
         }
         server.run(&["DEL", "lh1:semaphore:{pool}:notes"]);
         assert_eq!(pool.state().await, (3, 2, 0));

@@ -213,9 +213,7 @@ fn smallest_settings_end_in_errors() {
                     Err(AcquireError::ValidityTooShort { remaining, .. }) => {
                         assert!(remaining < lease)
                     }
-                    Err(
-                        AcquireError::TimedOut { .. } | AcquireError::Backend { source: _, .. },
-                    ) => {}
+                    Err(AcquireError::TimedOut { .. } | AcquireError::Backend { .. }) => {}
                     Err(error) => panic!("{error:?}"),
                 }
             }

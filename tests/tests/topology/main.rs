@@ -13,8 +13,6 @@
 //! | hash tags choose the slot | `cluster` |
 //! | a failover happens under load | `failover`, `sentinel` |
 
-#![expect(clippy::unwrap_used, reason = "an error in a helper also fails the test")]
-
 mod cluster;
 mod crowd;
 mod deadpool;

@@ -114,7 +114,8 @@ async fn top_shows_the_awaited_lock_and_needs_a_terminal() {
     let (mut top, mut terminal) =
         Setting::Terminal.start(&server.url(), &["sh", "-c", script, PROGRAM]);
     let reading = tokio::task::spawn_blocking(move || {
-        let (mut screen, mut buffer) = (vt100::Parser::new(5, 80, 0), [0; 4096]);
+        let [rows, columns] = [5, 80].map(|it: u16| it.try_into().unwrap());
+        let (mut screen, mut buffer) = (vt100::Parser::new(rows, columns, 0), [0; 4096]);
         while !screen.screen().contents().contains("301 locks, 1 waiting") {
             let length = terminal.read(&mut buffer).unwrap();
             screen.process(&buffer[..length]);

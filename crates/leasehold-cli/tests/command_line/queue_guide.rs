@@ -141,7 +141,7 @@ async fn purge_spares_dead_letters_and_ends_beside_a_producer() {
     }
     assert_eq!(queue.status().await.unwrap().jobs, 400);
     let produce = async {
-        for round in 0.. {
+        for round in 0..u32::MAX {
             join_all((0..200).map(async |key| queue.push(&format!("{round}.{key}"), "").await))
                 .await;
         }

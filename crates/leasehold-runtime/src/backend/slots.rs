@@ -145,8 +145,9 @@ pub(super) fn items(list: &Reply) -> &[Reply] {
 
 /// A value in a list of names and values.
 pub(super) fn field<'a>(pairs: &'a Reply, name: &str) -> Option<&'a Reply> {
-    let has_name = |pair: &&[Reply]| matches!(&pair[0], Reply::Bytes(it) if it == name.as_bytes());
-    items(pairs).chunks_exact(2).find(has_name).map(|pair| &pair[1])
+    let has_name =
+        |pair: &&[Reply; 2]| matches!(&pair[0], Reply::Bytes(it) if it == name.as_bytes());
+    items(pairs).as_chunks().0.iter().find(has_name).map(|pair| &pair[1])
 }
 
 /// The IP address in a node's metadata. Redis omits it there if the node announces the IP address as its endpoint.

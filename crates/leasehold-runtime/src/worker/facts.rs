@@ -69,7 +69,7 @@ pub(super) async fn keep(master: Master<'_>) {
 }
 
 fn interval(core: &Core, facts: &Facts) -> Duration {
-    let standby = Some(&facts.standby).filter(|_| core.facts.has_queues());
+    let standby = core.facts.has_queues().then_some(&facts.standby);
     let has_just_evicted =
         facts.last_eviction.is_some_and(|at| facts.asked < at.plus(SHORT_INTERVAL));
     if facts.refusal.is_some() {

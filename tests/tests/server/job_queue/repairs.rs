@@ -1,7 +1,5 @@
 //! `JobQueue::repair` with the scans, snapshots and permissions of a real server.
 
-#![expect(clippy::unwrap_used, reason = "the helpers are part of the tests")]
-
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 

@@ -79,7 +79,7 @@ impl Service {
         let service = self.clone();
         self.spawn(async move {
             let mut ticks = interval(period);
-            for round in 0.. {
+            for round in 0..u64::MAX {
                 ticks.tick().await;
                 service.spawn(call(subject.clone(), round));
             }

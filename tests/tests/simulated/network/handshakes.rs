@@ -16,6 +16,7 @@ const NEW: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 2);
 
 fn play(scenario: impl AsyncFn(&Network) + Copy + Send + Sync + 'static) {
     // This fails if another test has installed it.
+    #[expect(deprecated, reason = "the provider of the command, which compiles quickly")]
     drop(rustls::crypto::ring::default_provider().install_default());
     super::play(scenario);
 }

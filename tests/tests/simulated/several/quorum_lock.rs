@@ -191,7 +191,7 @@ fn dropped_or_unanswered_acquire_leaves_nothing() {
         };
         let unanswered = client.run(lock.acquire());
         let (refused, ..) = join!(unanswered, lose_reply(0), lose_reply(1), lose_reply(2));
-        assert!(matches!(refused, Err(AcquireError::Backend { source: _, .. })), "{refused:?}");
+        assert!(matches!(refused, Err(AcquireError::Backend { .. })), "{refused:?}");
         sleep(5 * SECOND).await;
     });
 }

@@ -39,7 +39,7 @@ impl History {
 async fn use_lock(session: Session, lock: usize, history: Arc<Shared<History>>) {
     let options = LockOptions::default().lease(LEASE);
     let mutex = Mutex::with_options(&session, lock.to_string(), options).unwrap();
-    for turn in 1.. {
+    for turn in 1..u32::MAX {
         let Ok(guard) = mutex.acquire_within(SECOND).await else {
             sleep(20 * MS).await;
             continue;

@@ -1,6 +1,6 @@
 //! Lists what the published crates of a workspace promise: their items, features and public dependencies.
 //!
-//! The items come from rustdoc's JSON. That changes between versions, so this needs Rust 1.93 or newer.
+//! The items come from rustdoc's JSON. That changes between versions, so a new Rust may need a new `public-api`.
 //!
 //! # Limits
 //!
