@@ -7,7 +7,7 @@ use leasehold_runtime::ConfigError;
 use leasehold_runtime::serde_formats;
 
 const MS: Duration = Duration::from_millis(1);
-const MAX_LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+const MAX_LIFETIME: Duration = Duration::from_hours(7 * 24);
 
 /// How long a latch lives, how long [`wait`](crate::Latch::wait) waits for it, and whether a batch may be empty.
 ///
@@ -38,7 +38,7 @@ pub struct LatchOptions {
 impl Default for LatchOptions {
     fn default() -> Self {
         Self {
-            expires_after: Duration::from_secs(3600),
+            expires_after: Duration::from_hours(1),
             max_wait: Some(Duration::from_secs(5)),
             allows_empty: false,
         }

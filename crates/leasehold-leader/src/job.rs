@@ -20,10 +20,10 @@ use crate::candidate::{Candidate, Closed};
 use crate::schedule::Schedule;
 
 /// A run that hangs loses the job's lock after this time.
-const RUN_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
+const RUN_TIMEOUT: Duration = Duration::from_hours(7 * 24);
 
 /// Long enough for a restart or a deployment.
-const DEFAULT_CATCH_UP: Duration = Duration::from_secs(600);
+const DEFAULT_CATCH_UP: Duration = Duration::from_mins(10);
 
 /// A periodic job that runs in only one process each time it is due.
 ///

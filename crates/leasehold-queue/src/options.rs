@@ -12,7 +12,7 @@ use crate::backoff::Backoff;
 
 const MS: Duration = Duration::from_millis(1);
 const DEFAULT_REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
-const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+const WEEK: Duration = Duration::from_hours(7 * 24);
 
 /// The options of a [`JobQueue`](crate::JobQueue). Redis does not store them, so give all processes the same.
 ///
@@ -41,9 +41,9 @@ impl Default for QueueOptions {
         Self {
             attempts: 30,
             backoff: Backoff { first: Duration::from_secs(1), max: Duration::from_secs(60) },
-            time_limit: Duration::from_secs(600),
+            time_limit: Duration::from_mins(10),
             has_dead_letters: false,
-            remember_ids: Duration::from_secs(3600),
+            remember_ids: Duration::from_hours(1),
             max_backlog: 256_000_000,
             lease: None,
             wait_replicas: None,

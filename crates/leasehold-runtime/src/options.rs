@@ -8,10 +8,10 @@ use std::time::Duration;
 use crate::config_error::ConfigError;
 
 const MS: Duration = Duration::from_millis(1);
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 const DEFAULT_LEASE: Duration = Duration::from_secs(30);
-const DEFAULT_HOLD_AT_MOST: Duration = Duration::from_secs(600);
+const DEFAULT_HOLD_AT_MOST: Duration = Duration::from_mins(10);
 const DEFAULT_REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How a lock is held and waited for. Create the options once and use them for several locks.

@@ -24,7 +24,7 @@ const SHORT_INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL_WITH_REPLICAS: Duration = Duration::from_secs(3);
 
 /// A server logs each command that it refuses, and some services raise an alert.
-const INTERVAL_AFTER_REFUSAL: Duration = Duration::from_secs(300);
+const INTERVAL_AFTER_REFUSAL: Duration = Duration::from_mins(5);
 
 /// However many callers wait, a failed read is repeated no sooner.
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(50);

@@ -31,7 +31,7 @@ const PAUSE: Duration = Duration::from_secs(3);
 const PAUSE_AFTER_OTHER_CAUSE: Duration = Duration::from_secs(1);
 
 /// A server logs each command that it refuses.
-const PAUSE_IF_HIDDEN: Duration = Duration::from_secs(300);
+const PAUSE_IF_HIDDEN: Duration = Duration::from_mins(5);
 
 /// Calls find a dead connection sooner, so this only bounds the wait.
 const TIMEOUT: Duration = Duration::from_secs(60);
