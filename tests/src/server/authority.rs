@@ -3,7 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    PKCS_ECDSA_P256_SHA256,
+};
 use redis::{Client, ClientTlsConfig, TlsCertificates};
 
 /// A certificate authority for one test. Clones are the same authority.
@@ -24,7 +27,7 @@ impl Authority {
         parameters.distinguished_name.push(DnType::CommonName, "test authority");
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key");
         let certificate = parameters.self_signed(&key).expect("a certificate").pem();
         Self { root: Arc::new(Issuer::new(parameters, key)), certificate }
     }
@@ -79,7 +82,7 @@ impl Authority {
     /// A certificate with these parameters and its new key, both as PEM.
     #[must_use]
     pub fn sign(&self, parameters: &CertificateParams) -> (String, String) {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key");
         let certificate = parameters.signed_by(&key, &*self.root).expect("a certificate");
         (certificate.pem(), key.serialize_pem())
     }

@@ -21,6 +21,7 @@ fn issued(authority: &Authority, change: impl FnOnce(&mut CertificateParams)) ->
 /// Replaces bytes in a certificate, for flaws that rcgen cannot produce. rustls notices them before the wrong signature.
 fn edited((certificate, key): (String, String), from: &[u8], to: &[u8]) -> (String, String) {
     let mut der = pem::parse(certificate).expect("PEM").into_contents();
+    assert!(der.windows(from.len()).any(|it| it == from), "nothing to replace");
     while let Some(at) = der.windows(from.len()).position(|it| it == from) {
         der[at..at + to.len()].copy_from_slice(to);
     }
