@@ -192,7 +192,8 @@ async fn memory_of_tokens_is_unknown_unless_the_sample_has_all_keys() {
     };
     assert_eq!(memory().await.severity, Severity::Good);
     let fill = "for n = 1, 20000 do redis.call('SET', KEYS[1] .. n, 1) end";
-    run_command(&cluster.nodes()[0], &["EVAL", fill, "1", "{other}"]).await;
+    // With the marker of the grace, all keys are in one slot. So a sample is in the order of slots on any version.
+    run_command(&cluster.nodes()[0], &["EVAL", fill, "1", "{0}"]).await;
     let finding = memory().await;
     assert!(finding.severity == Severity::Note && finding.text.contains("unknown"), "{finding:?}");
 }
