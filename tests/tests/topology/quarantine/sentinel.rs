@@ -6,7 +6,7 @@ use leasehold::{Event, LockOptions, Mutex, MutexGuard, Session};
 use leasehold_tests::proxy::Profile;
 use leasehold_tests::scene::{EventLog, TIMEOUT, run_command};
 use leasehold_tests::topology::Sentinels;
-use leasehold_tests::units::{MS, SECOND};
+use leasehold_tests::units::{GRACE, MS, SECOND};
 use leasehold_tests::{FaultProxy, eventually, is_soak};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -89,7 +89,8 @@ async fn fail_over(group: &Sentinels, round: u32) {
     match round % 3 {
         0 => old.restart(),
         1 => old.thaw(),
-        _ => {}
+        // Both primaries grant locks only after the grace of the new one.
+        _ => sleep(GRACE).await,
     }
     sleep(LEASE).await;
     run_command(old, &["ACL", "SETUSER", "default", "+@all"]).await;
