@@ -118,7 +118,7 @@ async fn rates(load: Load, size: u32) -> Result<[f64; 2]> {
 /// Pushes 20 jobs a second, each to a key of its own.
 async fn produce(queue: JobQueue) {
     let mut pace = interval(SECOND / 20);
-    for key in 0_u64.. {
+    for key in 0..u64::MAX {
         pace.tick().await;
         queue.push(&key.to_string(), "").await.expect("room for the job");
     }
