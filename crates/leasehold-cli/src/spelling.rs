@@ -1,5 +1,7 @@
 //! How tables and messages spell other people's text, and what an operator has to type for such a name.
 
+use leasehold_runtime::engine::escaped_except;
+
 /// Escapes the characters that a terminal would obey or hide. Everything else stays, even backslashes.
 pub(crate) fn printable(text: &str) -> String {
     with_hidden_as(text, |it| it.escape_default().to_string())
@@ -30,8 +32,8 @@ fn is_hidden(before: char, it: char, after: char) -> bool {
         // Fillers, which count as letters or marks.
         '\u{34f}' | '\u{115f}' | '\u{1160}' | '\u{3164}' | '\u{ffa0}' => true,
         _ if it.is_alphanumeric() => false, // Saves the allocation below.
-        // Behind a letter, `escape_debug` leaves combining marks alone.
-        _ => format!("a{it}").escape_debug().count() > 2,
+        // Behind a letter, a combining mark stays.
+        _ => !escaped_except(&format!("a{it}"), &[]).to_string().ends_with(it),
     }
 }
 
@@ -55,13 +57,9 @@ pub(crate) fn shown_name(name: &str) -> String {
 
 /// Escapes backslashes, unprintable characters and bytes that are not UTF-8, as a Rust literal would. Quotes stay.
 pub(crate) fn escaped(bytes: impl AsRef<[u8]>) -> String {
-    const QUOTES: [char; 2] = ['"', '\''];
     let mut text = String::new();
     for chunk in bytes.as_ref().utf8_chunks() {
-        for piece in chunk.valid().split_inclusive(QUOTES) {
-            let (start, quote) = piece.split_at(piece.trim_end_matches(QUOTES).len());
-            text.extend(start.escape_debug().chain(quote.chars()));
-        }
+        text += &escaped_except(chunk.valid(), &['"', '\'']).to_string();
         text += &chunk.invalid().escape_ascii().to_string();
     }
     text
@@ -131,6 +129,7 @@ mod tests {
         let hidden = "\r\x1b\u{9b}\u{a0}\u{61c}\u{200b}\u{200e}\u{200f}\u{202e}\u{feff}\u{3164}a\u{fe0f}\u{200d}";
         assert_eq!(printable(hidden), hidden.escape_default().to_string());
         assert_eq!(shown_name(ordinary), ordinary);
+        assert_eq!(escaped_name("Zu\u{308}rich नमस्ते"), "Zu\u{308}rich नमस्ते");
         assert_eq!(shown_name(r" a\b  "), r"\u{20}a\\b\u{20}\u{20}");
     }
 

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::config_error::ConfigError;
+use crate::escaped::escaped_except;
 
 /// The longest name, in bytes.
 pub const LONGEST_NAME: usize = 512;
@@ -87,9 +88,9 @@ impl From<Vec<u8>> for Name {
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(group) = &self.group {
-            write!(f, "{}/", String::from_utf8_lossy(group).escape_debug())?;
+            write!(f, "{}/", escaped_except(&String::from_utf8_lossy(group), &[]))?;
         }
-        write!(f, "{}", String::from_utf8_lossy(&self.name).escape_debug())
+        write!(f, "{}", escaped_except(&String::from_utf8_lossy(&self.name), &[]))
     }
 }
 
@@ -106,5 +107,10 @@ mod tests {
     #[test]
     fn name_prints_on_one_line() {
         assert_eq!(Name::in_group("shop", "a\nb\0").to_string(), "shop/a\\nb\\0");
+    }
+
+    #[test]
+    fn name_keeps_its_combining_marks() {
+        assert_eq!(Name::in_group("ที่นี่", "नमस्ते").to_string(), "ที่นี่/नमस्ते");
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use leasehold::{ConfigError, Server};
-use leasehold_runtime::engine::read_certificate_file;
+use leasehold_runtime::engine::{escaped_except, read_certificate_file};
 use redis::{Client, ClientTlsConfig, ConnectionAddr, IntoConnectionInfo, TlsCertificates};
 
 use crate::failure::{CONFIG, Failure};
@@ -95,7 +95,7 @@ impl Tls {
             _ => ("--tls-key", &self.tls_key),
         };
         let file = file.clone().unwrap_or_default();
-        let named = format!("{option} {}", file.to_string_lossy().escape_debug());
+        let named = format!("{option} {}", escaped_except(&file.to_string_lossy(), &[]));
         Failure::new(CONFIG, error.message_with(|_| &named))
     }
 }
