@@ -3,8 +3,8 @@
 use leasehold::queue::{Cursor, Page, StoredJob};
 use leasehold::{BackendError, JobQueue};
 
-/// More of a payload than a table shows.
-const PREVIEW_BYTES: usize = 256;
+/// More of a payload than a table shows. With combining marks or joined emoji, a column can take a dozen bytes.
+const PREVIEW_BYTES: usize = 768;
 
 #[derive(Clone, Copy)]
 pub(super) enum List<'a> {

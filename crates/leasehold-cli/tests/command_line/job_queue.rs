@@ -313,6 +313,14 @@ async fn status_finds_a_queue_with_only_its_payloads() {
     }
 }
 
+#[test]
+fn table_cuts_a_payload_between_its_letters() {
+    let (server, word) = (Server::start(), "ที่นี่");
+    assert_eq!(run(&server, &format!("push q a {}", word.repeat(60))).0, 0);
+    let (_, table) = run(&server, "jobs q a");
+    assert!(table.contains(&format!(" {}…", word.repeat(20))), "{table}");
+}
+
 #[tokio::test]
 async fn status_warns_of_two_counts_in_empty_queues() {
     let server = Server::start();
