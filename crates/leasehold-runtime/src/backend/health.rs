@@ -228,6 +228,11 @@ impl ServerHealth {
         self.saturation.is_loaded()
     }
 
+    /// The same, or that scripts fill its time although it answers another connection quickly.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.saturation.is_busy()
+    }
+
     /// Whether that load has made a batch time out, and few replies have been quick since.
     pub(crate) fn is_overwhelmed(&self) -> bool {
         self.restart.is_narrow() && self.is_loaded()

@@ -50,6 +50,9 @@ const MIN_STANDING_TIME: Duration = Duration::from_millis(750);
 pub(crate) enum DelayCause {
     /// The server is busy with many short scripts of leasehold. No level counts then.
     Load,
+    /// Such scripts fill its time, but it answers another connection quickly. A busy runtime beside another application's
+    /// scripts looks the same, so only calls that would be refused anyway back off.
+    Busy,
     /// The server had time to spare, or spent it on something else. No delay shows a saturation then.
     Other,
 }
@@ -77,8 +80,9 @@ pub(super) struct SaturationDetector {
     level_expires: AtomicMoment,
     /// When the streak becomes a standing queue. [`Moment::NEVER`] outside of one.
     stands_from: AtomicMoment,
-    /// Until when each [`DelayCause`] counts. Only one is in the future.
+    /// Until when each [`DelayCause`] counts. `excused_until` and the others are never in the future together.
     loaded_until: AtomicMoment,
+    busy_until: AtomicMoment,
     excused_until: AtomicMoment,
     /// In the future while there is a `saturation`.
     saturated_until: AtomicMoment,
@@ -102,6 +106,7 @@ impl SaturationDetector {
             level_expires: AtomicMoment::new(Moment::FIRST),
             stands_from: AtomicMoment::new(Moment::NEVER),
             loaded_until: AtomicMoment::new(Moment::FIRST),
+            busy_until: AtomicMoment::new(Moment::FIRST),
             excused_until: AtomicMoment::new(Moment::FIRST),
             saturated_until: AtomicMoment::new(Moment::FIRST),
             saturation: Mutex::default(),
@@ -147,6 +152,11 @@ impl SaturationDetector {
         is_ahead(&self.loaded_until)
     }
 
+    /// The same, or [`DelayCause::Busy`].
+    pub(super) fn is_busy(&self) -> bool {
+        self.is_loaded() || is_ahead(&self.busy_until)
+    }
+
     /// See [`MIN_STANDING_TIME`].
     pub(super) fn has_standing_queue(&self) -> bool {
         self.is_loaded() && self.stands_from.get().passed()
@@ -160,7 +170,10 @@ impl SaturationDetector {
     pub(super) fn explain(&self, cause: DelayCause, at: Moment) {
         let mut saturation = self.saturation.lock();
         let until = |it| if cause == it { at.plus(MEMORY) } else { Moment::FIRST };
-        self.loaded_until.set(until(DelayCause::Load));
+        if cause != DelayCause::Busy {
+            self.loaded_until.set(until(DelayCause::Load));
+        }
+        self.busy_until.set(until(DelayCause::Busy));
         self.excused_until.set(until(DelayCause::Other));
         if cause == DelayCause::Other {
             *saturation = None;
@@ -295,6 +308,18 @@ mod tests {
             detector.explain(DelayCause::Other, crate::clock::now());
             assert_eq!(paces(&detector, &[1, 100, 1900]), [Timely, Excused, Excused]);
             assert!(!detector.is_strained());
+        });
+    }
+
+    #[test]
+    fn busy_server_leaves_a_steady_delay_steady() {
+        loom::model(|| {
+            let detector = SaturationDetector::new();
+            detector.explain(DelayCause::Busy, crate::clock::now());
+            assert_eq!(paces(&detector, &[1, 450, 450]), [Timely, Steady, Steady]);
+            assert!(detector.is_busy() && !detector.is_strained());
+            detector.explain(DelayCause::Other, crate::clock::now());
+            assert!(!detector.is_busy());
         });
     }
 

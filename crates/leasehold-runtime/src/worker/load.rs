@@ -58,7 +58,7 @@ pub(super) async fn watch(master: Master<'_>, health: &ServerHealth) {
     let mut distrusts_until = Moment::FIRST;
     loop {
         health.needs_cause().await;
-        let pause = match Box::pin(investigate(master, health)).await {
+        let pause = match Box::pin(investigate(master, health, distrusts_until)).await {
             Finding::Load if distrusts_until.passed() => {
                 health.explain_delay(DelayCause::Load);
                 PAUSE
@@ -70,7 +70,7 @@ pub(super) async fn watch(master: Master<'_>, health: &ServerHealth) {
                 health.explain_delay(DelayCause::Other);
                 PAUSE_AFTER_OTHER_CAUSE
             }
-            Finding::Load | Finding::Nothing => PAUSE,
+            Finding::Load | Finding::Busy | Finding::Nothing => PAUSE,
             Finding::Hidden => PAUSE_IF_HIDDEN,
         };
         sleep(jittered(pause)).await;
@@ -80,6 +80,7 @@ pub(super) async fn watch(master: Master<'_>, health: &ServerHealth) {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Finding {
     Load,
+    Busy,
     NoLoad,
     ForeignScripts,
     Nothing,
@@ -87,7 +88,11 @@ enum Finding {
     Hidden,
 }
 
-async fn investigate(master: Master<'_>, health: &ServerHealth) -> Finding {
+async fn investigate(
+    master: Master<'_>,
+    health: &ServerHealth,
+    distrusts_until: Moment,
+) -> Finding {
     let Master { core, server, .. } = master;
     let ask = |words| core.background.command_within(server, words, TIMEOUT);
     let mut earlier: Option<Usage> = None;
@@ -99,8 +104,13 @@ async fn investigate(master: Master<'_>, health: &ServerHealth) -> Finding {
         };
         let Some(usage) = usage else { return Finding::Hidden };
         let delay = health.note_question(sent);
-        if let Some(found) = earlier.replace(usage).and_then(|before| usage.judge(before, delay)) {
-            return found;
+        match earlier.replace(usage).and_then(|before| usage.judge(before, delay)) {
+            // The next read may show a load.
+            Some(Finding::Busy) if distrusts_until.passed() => {
+                health.explain_delay(DelayCause::Busy);
+            }
+            Some(Finding::Busy) | None => {}
+            Some(found) => return found,
         }
         sleep_until(sent.plus(SPACING)).await;
     }
@@ -154,7 +164,8 @@ impl Usage {
             let most = MAX_SHORT_SCRIPT_TIME * u32::try_from(signs(1)?).ok()?;
             let are_foreign =
                 count / MAX_SCRIPTS_PER_SIGN > signs(0)?.min(signs(1)?) || short > most;
-            Some(if are_foreign { Finding::ForeignScripts } else { Finding::Load })
+            let ours = if is_quick { Finding::Busy } else { Finding::Load };
+            Some(if are_foreign { Finding::ForeignScripts } else { ours })
         } else if own >= too_little || delay <= 2 * MAX_UNEXPLAINED_DELAY {
             None // A quota can stop the server for this long outside of any script.
         } else if all >= too_little {
@@ -194,7 +205,7 @@ mod tests {
         for (evalsha, eval, delay, expected) in [
             ([1010, 610], [10, 10], 500, Some(Finding::Load)),
             ([1010, 510], [10, 10], 50, None),
-            ([1010, 610], [10, 10], 50, Some(Finding::Load)),
+            ([1010, 610], [10, 10], 50, Some(Finding::Busy)),
             ([1010, 260], [10, 10], 500, None),
             ([1010, 30], [10, 10], 500, Some(Finding::NoLoad)),
             ([1010, 30], [10, 10], 150, None),

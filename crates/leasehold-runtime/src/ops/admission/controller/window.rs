@@ -84,9 +84,9 @@ pub(crate) struct LatencySample {
     /// Cancellations have a backlog: dropped callers join the queues in Redis faster than they leave them.
     pub(crate) cancels_wait: bool,
     pub(crate) pace: Pace,
-    /// The reply is slow, and the server has named its load as the cause.
+    /// The reply is slow, and the server has shown that scripts keep it busy.
     pub(crate) shows_load: bool,
-    /// That has been true of every reply for a while.
+    /// Its load has delayed every reply for a while.
     pub(crate) shows_standing_queue: bool,
 }
 
