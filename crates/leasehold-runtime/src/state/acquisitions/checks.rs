@@ -79,7 +79,8 @@ impl Acquisitions {
             };
             if let Some(tracked) = tracked.filter(still_waits).filter(is_due) {
                 tracked.in_flight += 1;
-                tracked.needs_check = false;
+                // A check that comes before the end of the hold doesn't replace the one that its reminder asks for.
+                tracked.needs_check = at < tracked.check_by && tracked.check_by != Moment::NEVER;
                 waiting.push((plan.clone(), tracked.place));
             }
         }
