@@ -35,12 +35,16 @@ impl Checker {
         self.state.lock().numbers.expected.insert(label.to_owned(), number);
     }
 
-    /// Checks a command that has run during a pause. An adoption replaces a hold by one of the same owner.
+    /// Checks a command that has run during a pause. An adoption replaces a hold by one of the same owner, and a reclaim
+    /// restores one, also from a former primary that had ended the pause.
     pub(super) fn check_pause(&self, before: &LockState, now: &LockState) {
         if before.is_paused && now.is_paused {
             let is_known = |owner| before.holds.iter().any(|(_, hold)| hold.owner == owner);
-            let granted =
-                now.holds.iter().find(|(_, it)| !it.is_cooling() && !is_known(it.owner.as_str()));
+            let granted = now.holds.iter().find(|(label, it)| {
+                let state = self.state.lock();
+                let is_restored = state.is_reclaim(it) || state.tokens.deposed.contains(label);
+                !it.is_cooling() && !is_known(it.owner.as_str()) && !is_restored
+            });
             let problem = granted.map(|(label, _)| format!("{label} gets permits during a pause"));
             self.case(Promise::Pause).fails_with(problem);
         }

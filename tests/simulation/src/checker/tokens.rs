@@ -84,6 +84,8 @@ impl Checker {
         }
         self.case(Promise::Tokens)
             .excused_if(tokens.unfenced.contains(label) || tokens.unfenced.contains(owner))
+            // A reader's token is read when it learns of its grant, which can be after the loss.
+            .excused_if(tokens.is_lost && *share == Share::Read && *token == 0)
             .excused_if(excuses.forgotten.contains(label) || tokens.restored.contains(label))
             .fails_with(problem);
     }
