@@ -39,7 +39,10 @@ impl Pool {
     /// may be over. Then this takes only as long as a plain waiter may take to leave the queue.
     pub(super) async fn try_late(&self, wait: Wait) -> Result<Option<PooledPermit>, AcquireError> {
         let Self { session, spec, turn, .. } = self;
-        let once = Wait::once(leave_timeout(&session.core).max(wait.until.left()));
+        let left = wait.until.left();
+        let once = Wait::once(leave_timeout(&session.core).max(left));
+        // A confirmation shares that time.
+        let once = Wait { to_confirm: once.to_confirm.min(left), ..once };
         match acquire(session, || self.plan(), once, None, &Acquiring::begin(spec)).await {
             Ok(hold) => {
                 Ok(hold.map(|hold| PooledPermit { hold, turn_end: once.began.plus(*turn) }))

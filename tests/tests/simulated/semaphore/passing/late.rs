@@ -180,3 +180,26 @@ fn late_request_with_time_left_needs_one_round_trip() {
         }
     });
 }
+
+/// The try and its confirmation each take a round trip. Together they exceed the 250 ms that a request may end late.
+#[test]
+fn late_try_shares_its_time_with_the_confirmation() {
+    play(Kind::AllPermits, async |rig| {
+        let client = rig.client_with(|builder| builder.quarantine(1, MINUTE)).await;
+        let semaphore = passing(&client, 1);
+        let held = client.run(semaphore.acquire_within(10 * MINUTE)).await.unwrap();
+        let mut request = semaphore.acquire_within(200 * MS).boxed();
+        for _ in 0..3 {
+            assert!(client.run(drop_after(1, &mut request)).await.is_none());
+            sleep(HAND_OVER).await;
+        }
+        drop(held);
+        sleep(5 * SECOND).await;
+        rig.simulation().0.set_round_trip(200 * MS);
+        let start = Instant::now();
+        client.run(request).await.unwrap_err();
+        assert!((200 * MS..255 * MS).contains(&start.elapsed()), "{:?}", start.elapsed());
+        sleep(MINUTE).await;
+        rig.lose_data().await;
+    });
+}
