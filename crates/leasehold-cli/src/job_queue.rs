@@ -18,6 +18,7 @@ use clap::Subcommand;
 use leasehold::JobQueue;
 use leasehold::queue::PauseError;
 use leasehold_lua::queue::partitions::read_name;
+use leasehold_runtime::engine::in_quotes;
 
 use self::target::Target;
 use crate::connect::Connection;
@@ -112,9 +113,9 @@ async fn pause(queue: &JobQueue, target: &Target, duration: Duration) -> Result<
     let status = queue.status().await?;
     if status.jobs == 0 && !status.is_damaged && read_name(&target.queue).is_none() {
         say(format!(
-            "{:?} is paused, but has no jobs; {CHECK_THE_NAME}, and if it is partitioned, pause each name that \
+            "{} is paused, but has no jobs; {CHECK_THE_NAME}, and if it is partitioned, pause each name that \
              `job-queue partitions` prints",
-            target.queue
+            in_quotes(&target.queue)
         ));
     }
     target.print_status(queue).await
@@ -126,14 +127,14 @@ async fn resume(queue: &JobQueue, target: &Target) -> Result<u8, Failure> {
     if is_paused {
         queue.resume().await?;
     } else {
-        say(format!("{:?} is not paused", target.queue));
+        say(format!("{} is not paused", in_quotes(&target.queue)));
         target.hint_if_empty(queue).await;
     }
     if status.is_damaged {
         say(format!(
-            "{:?} counts as damaged; after a successful repair, that ends when workers have skipped its lost jobs; \
+            "{} counts as damaged; after a successful repair, that ends when workers have skipped its lost jobs; \
              otherwise pause and repair it now, or its jobs can run out of order",
-            target.queue
+            in_quotes(&target.queue)
         ));
     }
     target.print_status(queue).await?;

@@ -10,6 +10,7 @@ use leasehold::{BackendError, Session};
 use leasehold_lua::FoundName;
 use leasehold_lua::keys::LAYOUT;
 use leasehold_lua::queue::{Calls, KIND};
+use leasehold_runtime::engine::in_quotes;
 use leasehold_runtime::engine::masters::{Master, OpenSlot, pattern_for, slot_of};
 use serde::Serialize;
 use tokio::time::timeout;
@@ -81,9 +82,10 @@ impl fmt::Display for Stray {
         let Self { queue, node, slot } = self;
         write!(
             f,
-            "the queue {queue:?} has keys on {node}, which does not own the slot {slot}; don't restart that node, and \
+            "the queue {} has keys on {node}, which does not own the slot {slot}; don't restart that node, and \
              don't send it SETSLOT STABLE; unless the slot is still migrating, pause the queue and run: \
              leasehold job-queue repair --from {} -- {}",
+            in_quotes(queue),
             quoted(node),
             quoted(queue)
         )

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use leasehold_runtime::engine::in_quotes;
 use leasehold_runtime::{AcquireError, BackendError, ConfigError, LostReason, Name};
 
 /// A push has failed. Nothing has changed, except perhaps after [`Unknown`](Self::Unknown).
@@ -26,7 +27,7 @@ pub enum PushError {
     },
     /// The key has used its share of the backlog, or keeps failing while the queue is nearly full. Other keys may still
     /// have room.
-    #[error("the key {key:?} of the queue \"{queue}\" is full ({})", why_full(*.is_failing))]
+    #[error("the key {key} of the queue \"{queue}\" is full ({})", why_full(*.is_failing), key = in_quotes(.key))]
     #[non_exhaustive]
     KeyFull {
         /// The queue.
@@ -99,7 +100,7 @@ fn why_full(is_failing: bool) -> &'static str {
 pub enum WorkError {
     /// A job has failed, and will run again.
     #[error(
-        "job {id:?} of the key {key:?} in \"{queue}\" failed, and is retried in {retry_in:?}: {error:?}"
+        "job {id} of the key {key} in \"{queue}\" failed, and is retried in {retry_in:?}: {error}", id = in_quotes(.id), key = in_quotes(.key), error = in_quotes(.error)
     )]
     #[non_exhaustive]
     Failed {
@@ -116,7 +117,7 @@ pub enum WorkError {
     },
     /// A job has failed permanently. No job of its key runs until an operator retries or deletes it.
     #[error(
-        "the key {key:?} in \"{queue}\" is blocked until its job {id:?} is retried or deleted: {error:?}"
+        "the key {key} in \"{queue}\" is blocked until its job {id} is retried or deleted: {error}", key = in_quotes(.key), id = in_quotes(.id), error = in_quotes(.error)
     )]
     #[non_exhaustive]
     Blocked {
@@ -130,7 +131,7 @@ pub enum WorkError {
         error: String,
     },
     /// A job has failed permanently, and has become a dead letter. The next job of its key runs.
-    #[error("job {id:?} of the key {key:?} in \"{queue}\" has become a dead letter: {error:?}")]
+    #[error("job {id} of the key {key} in \"{queue}\" has become a dead letter: {error}", id = in_quotes(.id), key = in_quotes(.key), error = in_quotes(.error))]
     #[non_exhaustive]
     Dead {
         /// The queue.
@@ -155,7 +156,7 @@ pub enum WorkError {
     },
     /// A job has lost its lock. It will run again.
     #[error(
-        "job {id:?} of the key {key:?} in \"{queue}\" was cancelled, because it lost its lock: {reason}"
+        "job {id} of the key {key} in \"{queue}\" was cancelled, because it lost its lock: {reason}", id = in_quotes(.id), key = in_quotes(.key)
     )]
     #[non_exhaustive]
     Lost {
@@ -190,7 +191,7 @@ pub enum WorkError {
     },
     /// A job has become a [suspect](crate::StoredJob::is_suspect). One worker reports this, once.
     #[error(
-        "job {id:?} of the key {key:?} in \"{queue}\" is a suspect, because its worker has crashed twice; each session runs one suspect at a time, unless they are released"
+        "job {id} of the key {key} in \"{queue}\" is a suspect, because its worker has crashed twice; each session runs one suspect at a time, unless they are released", id = in_quotes(.id), key = in_quotes(.key)
     )]
     #[non_exhaustive]
     Suspect {
@@ -204,7 +205,7 @@ pub enum WorkError {
     /// A job was put back, because the [replicas](crate::QueueOptions::wait_replicas) have not confirmed its start. It uses
     /// no attempt. A worker reports this at most once a second.
     #[error(
-        "a job of the key {key:?} in \"{queue}\" could not start, because it is not replicated: {source}"
+        "a job of the key {key} in \"{queue}\" could not start, because it is not replicated: {source}", key = in_quotes(.key)
     )]
     #[non_exhaustive]
     NotReplicated {
@@ -218,7 +219,7 @@ pub enum WorkError {
     /// The lock of a key was gone right after the worker had acquired it, so no job has started. A full server that evicts
     /// keys can do that to every job. A failover or an overload can do it to a few. A worker reports this at most once a second.
     #[error(
-        "a job of the key {key:?} in \"{queue}\" could not start, because its lock was lost at once; unless there was a failover or an overload, redis has probably evicted it, so set maxmemory-policy to noeviction"
+        "a job of the key {key} in \"{queue}\" could not start, because its lock was lost at once; unless there was a failover or an overload, redis has probably evicted it, so set maxmemory-policy to noeviction", key = in_quotes(.key)
     )]
     #[non_exhaustive]
     LostBeforeStart {

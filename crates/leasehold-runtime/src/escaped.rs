@@ -34,6 +34,11 @@ pub fn escaped_except(text: &str, kept: &[char]) -> impl fmt::Display {
     })
 }
 
+/// Shows a key, an id or a name in a message. It is like `{:?}`, but keeps combining marks.
+pub fn in_quotes(text: &str) -> impl fmt::Display {
+    fmt::from_fn(move |f| write!(f, "\"{}\"", escaped_except(text, &['\''])))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -50,6 +55,7 @@ mod tests {
     fn marks_stay_unless_they_would_join_other_text() {
         let marked = "Zu\u{308}rich नमस्ते ที่นี่ ❤\u{fe0f}";
         assert_eq!(Escaped(marked).to_string(), marked);
+        assert_eq!(in_quotes("नमस्ते 'a' \"b\"\n").to_string(), r#""नमस्ते 'a' \"b\"\n""#);
         let loose = "\u{301}\u{301}\n\u{301}";
         assert_eq!(Escaped(loose).to_string(), loose.escape_default().to_string());
     }

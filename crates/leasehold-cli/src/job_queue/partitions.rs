@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use leasehold_lua::queue::partitions::{MAX_COUNT, MAX_NAME_BYTES, index_of, names, read_name};
+use leasehold_runtime::engine::in_quotes;
 use serde::Serialize;
 
 use super::target::suggest_spelling;
@@ -52,7 +53,9 @@ pub(super) fn warn_of_wrong_partition(name: &str, key: &str) {
     let right = &names(queue, count)[index_of(key, count)];
     if right != name {
         say(format!(
-            "the key {key:?} belongs to the partition {right:?}, so this job runs outside its order"
+            "the key {key} belongs to the partition {right}, so this job runs outside its order",
+            key = in_quotes(key),
+            right = in_quotes(right)
         ));
     }
 }
@@ -70,8 +73,9 @@ pub(super) fn warn_of_mixed_counts<'a>(in_use: impl Iterator<Item = &'a String>)
     for (queue, forms) in counts.into_iter().filter(|(_, forms)| forms.len() > 1) {
         let forms = Vec::from_iter(forms).join(" and ");
         say(format!(
-            "the queue {queue:?} is in use {forms}; a key's jobs can run out of order, unless you are changing the \
-             count by the guide's steps"
+            "the queue {queue} is in use {forms}; a key's jobs can run out of order, unless you are changing the \
+             count by the guide's steps",
+            queue = in_quotes(queue)
         ));
     }
 }

@@ -7,6 +7,7 @@ use clap::Args;
 use leasehold::queue::{RepairError, RepairEvent};
 use leasehold::{BackendError, Session};
 use leasehold_lua::queue::repair::{Stray, stray};
+use leasehold_runtime::engine::in_quotes;
 use leasehold_runtime::engine::masters::{Master, OpenSlot, slot_of};
 use serde::Serialize;
 
@@ -105,10 +106,10 @@ impl Repaired {
             RepairEvent::PauseExtended => {
                 "jobs have moved, so the pause now lasts for seven days; resume only after a repair has succeeded".into()
             }
-            RepairEvent::Waiting(key) => format!("waiting for the running job of the key {key:?}"),
+            RepairEvent::Waiting(key) => format!("waiting for the running job of the key {key}", key = in_quotes(key)),
             RepairEvent::Unblocked(key) => {
                 self.unblocked_keys.push(key.into());
-                format!("unblocking the key {key:?}, because its failed job is no longer first")
+                format!("unblocking the key {key}, because its failed job is no longer first", key = in_quotes(key))
             }
             RepairEvent::Lost(count) => return self.lost += count,
             RepairEvent::Progress { .. } | _ => return,

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use leasehold::{JobQueue, Session};
+use leasehold_runtime::engine::in_quotes;
 use leasehold_runtime::engine::masters::Master;
 use serde::Serialize;
 
@@ -73,7 +74,9 @@ pub(super) async fn of_all(session: &Session, output: &Output) -> Result<u8, Fai
         is_complete &= row.is_ok();
         match row {
             Ok(row) => queues.push(row),
-            Err(failure) => say(format!("the queue {name:?} is not listed: {failure}")),
+            Err(failure) => {
+                say(format!("the queue {name} is not listed: {failure}", name = in_quotes(name)))
+            }
         }
     }
     if is_complete && queues.is_empty() && !output.is_json() {

@@ -3,6 +3,7 @@
 use clap::Args;
 use leasehold::queue::Status;
 use leasehold::{ConfigError, JobQueue, Session};
+use leasehold_runtime::engine::in_quotes;
 
 use super::rows::{Changed, QueueRow, Queues};
 use crate::failure::Failure;
@@ -48,8 +49,8 @@ impl Target {
     pub(super) async fn hint_if_empty(&self, queue: &JobQueue) {
         if !self.output.is_json() && queue.status().await.is_ok_and(|it| it == Status::default()) {
             say(format!(
-                "nothing is stored for the queue {:?}: it is empty or partitioned, or its name or --prefix is mistyped",
-                self.queue
+                "nothing is stored for the queue {}: it is empty or partitioned, or its name or --prefix is mistyped",
+                in_quotes(&self.queue)
             ));
             suggest_spelling("queue", &self.queue);
         }
